@@ -5,16 +5,13 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
-use std::time::Duration;
 
 use bollard::models::ContainerCreateBody;
 use skep_proto::names::ACCESS_LABEL;
 
 use crate::engine::Client;
 use crate::runtime::{Result, RuntimeError};
-
-/// Timeout of a query.
-const ASK_TIMEOUT: Duration = Duration::from_secs(20);
+use crate::volumes::engine::ASK_TIMEOUT;
 
 /// Mode and group of a volume's folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

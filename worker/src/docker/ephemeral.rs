@@ -2,7 +2,6 @@
 //! one: the engine itself removes only volumes without a name.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use bollard::query_parameters::ListVolumesOptionsBuilder;
 use skep_proto::names::EPHEMERAL_LABEL;
@@ -10,9 +9,6 @@ use skep_proto::names::EPHEMERAL_LABEL;
 use crate::engine::Client;
 use crate::runtime::Result;
 use crate::volumes::engine;
-
-/// Timeout for the list of volumes.
-const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Removes the tasks' own volumes that no container uses. A volume is in use from the creation of
 /// the first container that mounts it.
@@ -22,7 +18,7 @@ pub async fn remove(client: &Client) -> Result<()> {
         .filters(&filters)
         .build();
     let list = |docker: bollard::Docker| async move { docker.list_volumes(Some(options)).await };
-    let found = client.call(LIST_TIMEOUT, list).await?;
+    let found = client.call(engine::ASK_TIMEOUT, list).await?;
     for volume in found.volumes.unwrap_or_default() {
         // Refused if a container has begun to use it meanwhile.
         if let Err(error) = engine::remove(client, &volume.name, false).await {

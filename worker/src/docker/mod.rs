@@ -154,6 +154,7 @@ impl DockerRuntime {
         let node = format!("{LABEL_NODE}={}", self.owner.node_id);
         HashMap::from([("label", vec![cluster, node])])
     }
+
     /// Refuses an image from a registry if the service is pinned to another one.
     async fn check_pinned_image(&self, container: &ContainerSpec) -> Result<()> {
         let (name, id) = (&container.image, &container.image_id);

@@ -17,6 +17,7 @@ use tokio::sync::broadcast;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::port;
+use crate::clock::duration_from_ns;
 use crate::runtime::{Health, Phase, View};
 
 /// Label of a container with its check.
@@ -86,10 +87,6 @@ impl Check {
         let checked = tokio::time::timeout(timeout, checked).await;
         checked.unwrap_or_else(|_| Err(format!("port {}: timed out after {timeout:?}", self.port)))
     }
-}
-
-fn duration_from_ns(ns: i64) -> Duration {
-    Duration::from_nanos(ns.max(0).unsigned_abs())
 }
 
 /// Requests a path, and fails on an error status.

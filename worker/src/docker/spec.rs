@@ -10,7 +10,7 @@ use bollard::models::{
 use skep_proto::companions;
 use skep_proto::names::{GPU_KIND, INPUT_ONCE_LABEL, Words};
 use skep_proto::v1::{
-    Assignment, ContainerSpec, EndpointSpec, HealthCheck, PortConfig, PortMode, ResourceLimits,
+    Assignment, ContainerSpec, EndpointSpec, HealthCheck, PortMode, ResourceLimits,
 };
 
 use super::confine::{devices, memory_and_swap, security_options};

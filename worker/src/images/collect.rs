@@ -102,13 +102,9 @@ impl Collector {
                     self.update_and_save(|book| drop(book.remove(&id)));
                 }
                 // A container uses the image, so the next garbage collection retries.
-                Err(error) => {
-                    tracing::debug!(
-                        image = %id,
-                        %error,
-                        "cannot remove an unused image yet; retrying"
-                    )
-                }
+                Err(error) => tracing::debug!(
+                    image = %id, %error, "cannot remove an unused image yet; retrying"
+                ),
             }
         }
     }
@@ -120,11 +116,8 @@ impl Collector {
         let tags = image.repo_tags.unwrap_or_default();
         let digests = image.repo_digests.unwrap_or_default();
         let is_ours = |tag: &String| {
-            let name = |name: &String| name == tag || format!("{name}:latest") == *tag;
-            brought
-                .names
-                .iter()
-                .any(|n| name(n) || n.starts_with(&format!("{tag}@")))
+            let (mut names, pinned) = (brought.names.iter(), format!("{tag}@"));
+            names.any(|n| n == tag || format!("{n}:latest") == *tag || n.starts_with(&pinned))
         };
         if !tags.iter().all(is_ours) {
             // The image has a tag that no task has used, so somebody else uses it.
@@ -136,13 +129,10 @@ impl Collector {
         }
         for name in names {
             let options = RemoveImageOptionsBuilder::default().build();
-            let removed = self
-                .client
-                .call(REMOVE_TIMEOUT, |docker| async move {
-                    docker.remove_image(&name, Some(options), None).await
-                })
-                .await;
-            match removed {
+            let remove = |docker: bollard::Docker| async move {
+                docker.remove_image(&name, Some(options), None).await
+            };
+            match self.client.call(REMOVE_TIMEOUT, remove).await {
                 Ok(_) | Err(RuntimeError::NoSuchImage(_)) => {}
                 Err(error) => return Err(error),
             }

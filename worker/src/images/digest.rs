@@ -14,11 +14,8 @@ impl Digest {
     /// Parses `sha256:…`.
     pub fn parse(text: &str) -> Option<Self> {
         let hex = text.strip_prefix(PREFIX)?;
-        let fits = hex.len() == 64
-            && hex
-                .bytes()
-                .all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b));
-        fits.then(|| Self(hex.to_owned()))
+        let is_digit = |b: u8| matches!(b, b'0'..=b'9' | b'a'..=b'f');
+        (hex.len() == 64 && hex.bytes().all(is_digit)).then(|| Self(hex.to_owned()))
     }
 
     /// Returns the 64 hexadecimal digits without the prefix.
@@ -50,13 +47,8 @@ impl Hasher {
 
     /// Returns the digest of all bytes hashed.
     pub fn finish(self) -> Digest {
-        use fmt::Write as _;
-        let mut hex = String::with_capacity(64);
-        for byte in self.0.finish().as_ref() {
-            // Writing to a string cannot fail.
-            let _ = write!(hex, "{byte:02x}");
-        }
-        Digest(hex)
+        let sum = self.0.finish();
+        Digest(sum.as_ref().iter().map(|b| format!("{b:02x}")).collect())
     }
 }
 

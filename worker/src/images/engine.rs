@@ -1,7 +1,7 @@
 //! Images in this host's engine: listing, tagging, export and import.
 
 use std::collections::BTreeSet;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,14 +17,12 @@ use skep_proto::v1::HeldImage;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendTimeoutError;
 
-use super::digest::{Digest, Hasher};
+use super::digest::Digest;
 use super::manifest;
-use super::spool::{CHUNK_BYTES, Spool, SpooledBlob};
-use crate::engine::Client;
+use super::spool::{Spool, SpooledBlob, copy_and_hash};
+use crate::engine::{ASK_TIMEOUT, Client};
 use crate::runtime::{Result, RuntimeError};
 
-/// Timeout for a request without image data.
-const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest silence of the engine during an export or import, and longest time in which it takes no
 /// data: before the first byte of an export it writes the image to its disk, and after the last one of
 /// an import it unpacks it.
@@ -41,15 +39,10 @@ pub async fn inspect(client: &Client, reference: &str) -> Result<Option<ImageIns
         let why = format!("invalid image name {text:?}");
         return Err(RuntimeError::Refused(why));
     }
-    let answer = client
-        .call(ASK_TIMEOUT, |docker| async move {
-            docker.inspect_image(reference).await
-        })
-        .await;
-    match answer {
-        Ok(image) => Ok(Some(image)),
+    let ask = |docker: bollard::Docker| async move { docker.inspect_image(reference).await };
+    match client.call(ASK_TIMEOUT, ask).await {
         Err(RuntimeError::NoSuchImage(_)) => Ok(None),
-        Err(error) => Err(error),
+        found => found.map(Some),
     }
 }
 
@@ -69,11 +62,8 @@ pub async fn list_images(client: &Client, reference: &str) -> Result<Vec<HeldIma
         },
     };
     let options = ListImagesOptionsBuilder::default().build();
-    let images = client
-        .call(ASK_TIMEOUT, |docker| async move {
-            docker.list_images(Some(options)).await
-        })
-        .await?;
+    let ask = |docker: bollard::Docker| async move { docker.list_images(Some(options)).await };
+    let images = client.call(ASK_TIMEOUT, ask).await?;
     let named = |names: Vec<String>| -> Vec<String> {
         let is_name = |name: &String| !name.starts_with("<none>");
         names.into_iter().filter(is_name).collect()
@@ -102,11 +92,8 @@ pub async fn tag(client: &Client, id: &Digest, name: &str) -> Result<()> {
         .tag(tag)
         .build();
     let id = id.to_string();
-    client
-        .call(ASK_TIMEOUT, |docker| async move {
-            docker.tag_image(&id, Some(options)).await
-        })
-        .await
+    let ask = |docker: bollard::Docker| async move { docker.tag_image(&id, Some(options)).await };
+    client.call(ASK_TIMEOUT, ask).await
 }
 
 /// Splits a name into repository and tag; `None` for a digest or an id, which are no tags.
@@ -125,11 +112,8 @@ fn repo_and_tag(name: &str) -> Option<(&str, &str)> {
 /// sent. Always 0 with the containerd image store, which requires every layer in an archive.
 pub async fn count_shared_layers(client: &Client, layers: &[Digest]) -> Result<usize> {
     let options = ListImagesOptionsBuilder::default().all(true).build();
-    let images = client
-        .call(ASK_TIMEOUT, |docker| async move {
-            docker.list_images(Some(options)).await
-        })
-        .await?;
+    let ask = |docker: bollard::Docker| async move { docker.list_images(Some(options)).await };
+    let images = client.call(ASK_TIMEOUT, ask).await?;
     let ids: Vec<String> = images.into_iter().map(|i| i.id).collect();
     let counts = stream::iter(ids.into_iter().take(LOOKED_AT_MAX)).map(|id| async move {
         // An image removed in the meantime shares no layers.
@@ -192,10 +176,8 @@ pub async fn export(client: &Client, ids: [Digest; 2], spool: Arc<Spool>) -> Res
         }
     }
     drop(chunks);
-    let missing = split
-        .await
-        .map_err(io::Error::other)
-        .and_then(|split| split)
+    let extracted = split.await.map_err(io::Error::other).flatten();
+    let missing = extracted
         .map_err(|e| RuntimeError::Refused(format!("failed to export image {id}: {e}")))?;
     match missing.first() {
         None => Ok(()),
@@ -218,12 +200,8 @@ fn extract_blobs(
     images: &[Digest],
     spool: &Spool,
 ) -> io::Result<BTreeSet<Digest>> {
-    let source = ChunkReader {
-        chunks,
-        rest: Bytes::new(),
-    };
-    let mut archive = tar::Archive::new(Bounded::new(source));
-    let mut data = vec![0; CHUNK_BYTES];
+    let rest = Bytes::new();
+    let mut archive = tar::Archive::new(Bounded::new(ChunkReader { chunks, rest }));
     for entry in archive.entries()? {
         let mut entry = entry?;
         if !entry.header().entry_type().is_file() {
@@ -231,18 +209,7 @@ fn extract_blobs(
         }
         let is_blob = all_blobs && entry.path_bytes().starts_with(BLOBS.as_bytes());
         let (path, mut file) = spool.create_draft()?;
-        let copied = (|| {
-            let mut hasher = Hasher::default();
-            loop {
-                let count = entry.read(&mut data)?;
-                let Some(data) = data.get(..count).filter(|data| !data.is_empty()) else {
-                    return io::Result::Ok(hasher.finish());
-                };
-                file.write_all(data)?;
-                hasher.update(data);
-            }
-        })();
-        match copied {
+        match copy_and_hash(&mut entry, &mut file).map(|(hasher, _)| hasher.finish()) {
             Ok(digest) if wanted.remove(&digest) || is_blob => {
                 spool.commit_draft(&path, &digest, entry.size())?;
                 images
@@ -274,10 +241,7 @@ impl Read for ChunkReader {
             }
         }
         let now = self.rest.split_to(self.rest.len().min(into.len()));
-        if let Some(into) = into.get_mut(..now.len()) {
-            into.copy_from_slice(&now);
-        }
-        Ok(now.len())
+        (&now[..]).read(into)
     }
 }
 
@@ -305,41 +269,31 @@ pub async fn load(client: &Client, id: &Digest, archive: Archive) -> Result<Dige
     let mut answer = std::pin::pin!(docker.import_image_stream(options, body, None));
     let packing = async {
         if let Some(chunks) = &open {
-            let body = RequestBody {
-                chunks,
-                pause_max: SILENCE_MAX,
-            };
-            pack(archive, &body).await?;
+            let pause_max = SILENCE_MAX;
+            pack(archive, &RequestBody { chunks, pause_max }).await?;
         }
         open = None;
         Ok(())
     };
     let taking = async {
         let mut said = String::new();
-        loop {
-            match answer.next().await {
-                None => {
-                    let what = format!("the {} failed to load image {id}: {said}", client.name());
-                    return parse_loaded_id(&said).ok_or(RuntimeError::Refused(what));
-                }
-                Some(Ok(info)) => said.extend(info.stream),
-                Some(Err(error)) => return Err(client.convert_error(error)),
+        while let Some(info) = answer.next().await {
+            match info {
+                Ok(info) => said.extend(info.stream),
+                Err(error) => return Err(client.convert_error(error)),
             }
         }
+        let what = format!("the {} failed to load image {id}: {said}", client.name());
+        parse_loaded_id(&said).ok_or(RuntimeError::Refused(what))
     };
     let taken = upload_with_timeout(packing, taking, SILENCE_MAX).await;
-    taken.unwrap_or_else(|error| {
-        Err(match error.kind() {
-            io::ErrorKind::TimedOut => RuntimeError::Unavailable(format!(
-                "the {} timed out loading image {id}",
-                client.name()
-            )),
-            _ => {
-                let what = format!("incomplete transfer of image {id}: {error}");
-                RuntimeError::Refused(what)
-            }
-        })
-    })
+    taken.map_err(|error| match error.kind() {
+        io::ErrorKind::TimedOut => RuntimeError::Unavailable(format!(
+            "the {} timed out loading image {id}",
+            client.name()
+        )),
+        _ => RuntimeError::Refused(format!("incomplete transfer of image {id}: {error}")),
+    })?
 }
 
 /// Sends an archive (`packing`) and returns the engine's answer (`taking`), for which it has
@@ -408,11 +362,8 @@ async fn pack(archive: Archive, body: &RequestBody<'_>) -> io::Result<()> {
     let mut files = vec![("manifest.json".to_owned(), Bytes::from(list.to_string()))];
     if is_whole {
         if manifests.is_empty() {
-            manifests.push(manifest::build_manifest(
-                &config_digest,
-                config.len(),
-                &sizes,
-            ));
+            let built = manifest::build_manifest(&config_digest, config.len(), &sizes);
+            manifests.push(built);
         }
         let list = manifests
             .first()
@@ -459,7 +410,10 @@ fn tar_padding(size: u64) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
     use super::*;
+    use crate::images::digest::Hasher;
 
     #[test]
     fn image_name_is_parsed_like_the_engine() {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
 use skep_proto::v1::image_peer_client::ImagePeerClient;
@@ -131,10 +131,8 @@ async fn try_fetch(
     let refused = |why: String| RuntimeError::Refused(format!("image {id}: {why}"));
     let mut image = fetch_description(means, id, sources).await?;
     if native && !image.is_for(&architecture()) {
-        let why = format!(
-            "image {id} is for another architecture: {}",
-            image.architecture
-        );
+        let other = &image.architecture;
+        let why = format!("image {id} is for another architecture: {other}");
         return Err(RuntimeError::NoSuchImage(why).into());
     }
     let (config, layers) = (image.config.take(), std::mem::take(&mut image.layers));
@@ -235,9 +233,8 @@ async fn fetch_description(
                     let obtained = sources.download_blob(id, &digest, 0, claim, CONFIG_BYTES_MAX);
                     obtained.await?;
                 }
-                read_to_end(&part)
-                    .await
-                    .map_err(|e| refused(e.to_string()))?
+                let read = read_to_end(&part).await;
+                read.map_err(|e| refused(e.to_string()))?
             }
         };
         next = image
@@ -281,9 +278,7 @@ async fn read_to_end(part: &Arc<SpooledBlob>) -> io::Result<Bytes> {
         )));
     }
     let chunks: Vec<Bytes> = part.read(0).try_collect().await?;
-    let mut all = BytesMut::new();
-    chunks.iter().for_each(|chunk| all.extend_from_slice(chunk));
-    Ok(all.freeze())
+    Ok(chunks.concat().into())
 }
 
 struct Source {
@@ -333,8 +328,7 @@ impl Sources {
             self.0.iter().partition(|source| source.relay);
         let turn = at.checked_rem(holders.len()).unwrap_or(0);
         holders.rotate_left(turn);
-        let mut all = relays;
-        all.append(&mut holders);
+        let mut all = [relays, holders].concat();
         all.sort_by_key(|source| source.late.load(Ordering::Relaxed));
         all
     }
@@ -436,17 +430,15 @@ async fn download_from(
                 None => Err(Error::unavailable("transfer ended early")),
             };
         };
-        let told = |error: io::Error| Error::unavailable(error.to_string());
+        let broken = |error: io::Error| Error::unavailable(error.to_string());
         if chunk.size > 0 && size.is_none() {
             if chunk.size > most {
-                let text = format!(
-                    "the source reports {} bytes, expected at most {most}",
-                    chunk.size
-                );
+                let size = chunk.size;
+                let text = format!("the source reports {size} bytes, expected at most {most}");
                 return Err(Error::precondition(text));
             }
             size = Some(chunk.size);
-            writer.set_expected_size(chunk.size).map_err(told)?;
+            writer.set_expected_size(chunk.size).map_err(broken)?;
         }
         if chunk.held {
             patience = EXPORT_MAX;
@@ -455,7 +447,7 @@ async fn download_from(
             return Err(Error::precondition("the source did not report a size"));
         }
         if !chunk.data.is_empty() {
-            writer.write(chunk.data).await.map_err(told)?;
+            writer.write(chunk.data).await.map_err(broken)?;
             got = Instant::now();
             patience = ARRIVAL_MAX;
         } else if got.elapsed() > patience {

@@ -53,19 +53,13 @@ impl IdAliases {
         }
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, AliasTable> {
-        self.book.lock()
-    }
-
     /// Returns the engine's own id of the image `id`, if the engine has it.
     pub async fn local_id(&self, client: &Client, id: &Digest) -> Result<Option<Digest>> {
         if let Some(id) = engine::id_of(client, &id.to_string()).await? {
             return Ok(Some(id));
         }
-        let other = self
-            .lock()
-            .get(&id.to_string())
-            .map(|e| e.engine_id.clone());
+        let key = id.to_string();
+        let other = self.book.lock().get(&key).map(|e| e.engine_id.clone());
         match other {
             Some(other) => engine::id_of(client, &other).await,
             None => Ok(None),
@@ -78,26 +72,22 @@ impl IdAliases {
         let in_registry = |digest: &String| digest.rsplit('@').next() == Some(id);
         own == id
             || image.repo_digests.iter().flatten().any(in_registry)
-            || self.lock().get(id).is_some_and(|e| e.engine_id == own)
+            || self.book.lock().get(id).is_some_and(|e| e.engine_id == own)
     }
 
     /// Returns the other ids of the image that the engine calls `engine_id`.
     pub fn other_ids(&self, engine_id: &str) -> Vec<String> {
-        let book = self.lock();
-        let same = book
-            .iter()
-            .filter(|(_, entry)| entry.engine_id == engine_id);
+        let book = self.book.lock();
+        let same = book.iter().filter(|(_, e)| e.engine_id == engine_id);
         same.map(|(id, _)| id.clone()).collect()
     }
 
     /// Returns all known ids of the image `id`, itself included.
     pub fn all_ids(&self, id: &Digest) -> BTreeSet<Digest> {
-        let book = self.lock();
+        let book = self.book.lock();
         let named = book.get(&id.to_string()).map(|e| e.engine_id.clone());
         let engine_id = named.unwrap_or_else(|| id.to_string());
-        let same = book
-            .iter()
-            .filter(|(_, entry)| entry.engine_id == engine_id);
+        let same = book.iter().filter(|(_, e)| e.engine_id == engine_id);
         let same = same.filter_map(|(id, _)| Digest::parse(id));
         same.chain(Digest::parse(&engine_id))
             .chain([id.clone()])
@@ -106,35 +96,27 @@ impl IdAliases {
 
     /// Returns the index or manifest with this digest.
     pub fn document(&self, digest: &Digest) -> Option<Bytes> {
-        let book = self.lock();
+        let book = self.book.lock();
         let entry = book.get(&digest.to_string())?;
         (!entry.document.is_empty()).then(|| Bytes::from(entry.document.clone()))
     }
 
     /// Records that the engine has the image as `engine_id`.
     pub fn record_image(&self, image: &Description, engine_id: &Digest) {
-        let manifests = image
-            .manifests
-            .iter()
-            .map(|(digest, data)| (digest, &data[..]));
-        let config = image.config.iter().map(|(digest, _)| (digest, &[][..]));
-        let others = manifests
-            .chain(config)
-            .filter(|(digest, _)| *digest != engine_id);
-        let others: Vec<_> = others.collect();
+        let manifests = image.manifests.iter().map(|(id, data)| (id, &data[..]));
+        let config = image.config.iter().map(|(id, _)| (id, &[][..]));
+        let all = manifests.chain(config);
+        let others: Vec<_> = all.filter(|(id, _)| *id != engine_id).collect();
         if others.is_empty() {
             return;
         }
-        let mut book = self.lock();
+        let mut book = self.book.lock();
         for (digest, document) in others {
-            let document = if document.len() <= DOCUMENT_BYTES_MAX {
-                String::from_utf8(document.to_vec()).unwrap_or_default()
-            } else {
-                String::new()
-            };
+            let fits = |text: &&str| text.len() <= DOCUMENT_BYTES_MAX;
+            let document = str::from_utf8(document).ok().filter(fits);
             let entry = Entry {
                 engine_id: engine_id.to_string(),
-                document,
+                document: document.unwrap_or_default().to_owned(),
                 noted_at_ns: now_ns(),
             };
             book.insert(digest.to_string(), entry);

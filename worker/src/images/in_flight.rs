@@ -1,7 +1,6 @@
 //! Deduplicates concurrent fetches and exports of one image.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -30,13 +29,9 @@ type Sender = Arc<watch::Sender<Progress>>;
 pub struct InFlight(Arc<Mutex<BTreeMap<Digest, Sender>>>);
 
 impl InFlight {
-    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<Digest, Sender>> {
-        self.0.lock()
-    }
-
     /// Subscribes to the fetch or export of this image, if one is in progress.
     pub fn subscribe(&self, id: &Digest) -> Option<watch::Receiver<Progress>> {
-        self.lock().get(id).map(|sender| sender.subscribe())
+        self.0.lock().get(id).map(|sender| sender.subscribe())
     }
 
     /// Subscribes to the fetch or export of this image; `start` begins one if none is in progress.
@@ -46,7 +41,7 @@ impl InFlight {
         F: FnOnce(Sender) -> Fut,
         Fut: Future<Output = Result<()>> + Send + 'static,
     {
-        let mut flights = self.lock();
+        let mut flights = self.0.lock();
         if let Some(sender) = flights.get(id) {
             return sender.subscribe();
         }
@@ -68,7 +63,7 @@ impl InFlight {
                     end = &mut work => break end,
                     () = sender.closed() => {
                         // Another task may have subscribed in the meantime.
-                        let mut flights = flights.lock();
+                        let mut flights = flights.0.lock();
                         if sender.receiver_count() == 0 {
                             flights.remove(&id);
                             return;
@@ -91,7 +86,7 @@ struct InFlightGuard {
 
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        let mut flights = self.flights.lock();
+        let mut flights = self.flights.0.lock();
         let ours = flights.get(&self.id);
         if ours.is_some_and(|sender| Arc::ptr_eq(sender, &self.sender)) {
             flights.remove(&self.id);
@@ -100,8 +95,7 @@ impl Drop for InFlightGuard {
         self.sender.send_if_modified(|progress| {
             let open = progress.end.is_none();
             if open {
-                let why = "the image operation was interrupted".to_owned();
-                progress.end = Some(Err(RuntimeError::Unavailable(why)));
+                progress.end = Some(Err(interrupted_error()));
             }
             open
         });
@@ -119,9 +113,10 @@ pub async fn wait_for_result(
             return end;
         }
         tell(&now);
-        if flight.changed().await.is_err() {
-            let why = "the image operation was interrupted".to_owned();
-            return Err(RuntimeError::Unavailable(why));
-        }
+        flight.changed().await.map_err(|_| interrupted_error())?;
     }
+}
+
+fn interrupted_error() -> RuntimeError {
+    RuntimeError::Unavailable("the image operation was interrupted".to_owned())
 }

@@ -160,16 +160,14 @@ pub fn build_manifest(
     config_size: usize,
     layers: &[(Digest, u64)],
 ) -> (Digest, Bytes) {
-    let layers: Vec<_> = layers
-        .iter()
-        .map(|(digest, size)| {
-            json!({
-                "mediaType": "application/vnd.oci.image.layer.v1.tar",
-                "digest": digest.to_string(),
-                "size": size,
-            })
+    let describe = |(digest, size): &(Digest, u64)| {
+        json!({
+            "mediaType": "application/vnd.oci.image.layer.v1.tar",
+            "digest": digest.to_string(),
+            "size": size,
         })
-        .collect();
+    };
+    let layers: Vec<_> = layers.iter().map(describe).collect();
     let manifest = json!({
         "schemaVersion": 2,
         "mediaType": MANIFEST,

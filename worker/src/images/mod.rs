@@ -204,31 +204,27 @@ impl Images {
             reference: name.to_owned(),
             image_id: container.image_id.clone(),
         };
-        let found = match Digest::parse(&container.image_id) {
+        let (id, sources) = match Digest::parse(&container.image_id) {
             // The fetch is registered before the manager lists this node as a source, so that nodes
             // that are sent here for the image wait for it.
-            Some(id) => Some((id, None)),
+            Some(id) => (id, None),
             None => {
-                let Some(found) = self.locate(asked.clone()).await else {
-                    return Ok(false);
-                };
-                Digest::parse(&found.image_id).map(|id| (id, Some(found.sources)))
+                let heard = self.heard.get().cloned();
+                let found = locate(heard, &self.means.credentials, asked.clone()).await;
+                match found.map(|found| (Digest::parse(&found.image_id), found.sources)) {
+                    Some((Some(id), sources)) => (id, Some(sources)),
+                    _ => return Ok(false),
+                }
             }
-        };
-        let Some((id, sources)) = found else {
-            return Ok(false);
         };
         // With a digest in the name, every host gets the variant for its architecture.
         let flight = self.fetch(&id, name.contains('@'), sources, asked);
         let came = wait_for_result(flight, |progress| tell(progress_message(name, progress))).await;
-        match came {
-            Ok(()) => {}
-            Err(RuntimeError::NoSuchImage(why)) => {
-                tracing::info!(image = name, %why, "no other node has the image");
-                return Ok(false);
-            }
-            Err(error) => return Err(error),
+        if let Err(RuntimeError::NoSuchImage(why)) = &came {
+            tracing::info!(image = name, %why, "no other node has the image");
+            return Ok(false);
         }
+        came?;
         // Tags the image so that users find it by name, unless the name is taken.
         if engine::id_of(&self.means.client, name).await?.is_none() {
             self.tag(&id, name).await?;
@@ -270,10 +266,6 @@ impl Images {
         })
     }
 
-    async fn locate(&self, asked: LocateImageRequest) -> Option<ImageSources> {
-        locate(self.heard.get().cloned(), &self.means.credentials, asked).await
-    }
-
     /// Returns the reference by which the engine finds exactly the container's image: its name if
     /// that refers to this image, otherwise the id.
     pub async fn reference(&self, container: &ContainerSpec) -> Result<String> {
@@ -281,7 +273,7 @@ impl Images {
         let name = &container.image;
         let found = engine::inspect(client, name).await?;
         let meant = match container.image_id.as_str() {
-            "" => self.lock_known_ids().get(name).cloned(),
+            "" => self.known.lock().get(name).cloned(),
             id => Digest::parse(id),
         };
         let Some(meant) = meant else {
@@ -324,15 +316,11 @@ impl Images {
         Ok(images)
     }
 
-    fn lock_known_ids(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Digest>> {
-        self.known.lock()
-    }
-
     fn cache_id(&self, name: &str, id: Digest) {
         if !name.contains('@') {
             return;
         }
-        let mut known = self.lock_known_ids();
+        let mut known = self.known.lock();
         if known.len() >= KNOWN_MAX {
             // The cache is safe to clear, because missing entries are looked up again.
             known.clear();
@@ -361,16 +349,10 @@ async fn query_managers<T, F: Future<Output = Result<Response<T>, Status>>>(
 ) -> Option<T> {
     let heard = heard?;
     let leader = heard.session.borrow().connected_to.clone();
-    let others: Vec<String> = heard
-        .managers
-        .borrow()
-        .iter()
-        .map(|m| m.addr.clone())
-        .collect();
-    let others = others
-        .into_iter()
-        .filter(|addr| Some(addr) != leader.as_ref());
-    for addr in leader.iter().cloned().chain(others) {
+    let managers = heard.managers.borrow().clone();
+    let mut addrs: Vec<String> = managers.into_iter().map(|m| m.addr).collect();
+    addrs.retain(|addr| Some(addr) != leader.as_ref());
+    for addr in leader.into_iter().chain(addrs) {
         let trust = Trust::Credentials(credentials.clone());
         let client = ImagesClient::new(dial_lazy(&addr, &trust, &options()));
         match tokio::time::timeout(ASK_TIMEOUT, ask(client)).await {
@@ -387,11 +369,8 @@ async fn query_managers<T, F: Future<Output = Result<Response<T>, Status>>>(
 }
 
 fn progress_message(name: &str, progress: &Progress) -> String {
-    let percent = progress
-        .done_bytes
-        .saturating_mul(100)
-        .checked_div(progress.total_bytes);
-    match percent {
+    let done = progress.done_bytes.saturating_mul(100);
+    match done.checked_div(progress.total_bytes) {
         Some(percent) => format!("fetching {name} from other nodes: {percent} %"),
         None => format!("fetching {name} from other nodes"),
     }

@@ -45,10 +45,8 @@ impl Images {
                 .put(digest, &document)
                 .map_err(|e| Error::unavailable(format!("cannot write {digest}: {e}")))?;
         }
-        if let Some(part) = spool
-            .find_in_image(&all, digest)
-            .filter(|part| part.is_complete())
-        {
+        let spooled = spool.find_in_image(&all, digest);
+        if let Some(part) = spooled.filter(|part| part.is_complete()) {
             return Ok(BlobSource::Ready(part));
         }
         match self.fetches.subscribe(id) {
@@ -127,8 +125,6 @@ impl Images {
 
 /// Error that tells the reader to ask another node.
 fn still_downloading(id: &Digest) -> Error {
-    Error::new(
-        Code::Exhausted,
-        format!("this node is still downloading image {id}"),
-    )
+    let text = format!("this node is still downloading image {id}");
+    Error::new(Code::Exhausted, text)
 }

@@ -75,15 +75,13 @@ impl Images {
             let text = "this node has not heard from a manager yet";
             return Err(Error::new(skep_proto::Code::Exhausted, text));
         }
-        match query_managers(heard, &self.means.credentials, ask).await {
-            Some(_) => {
-                self.permits.grant(reader, id, Instant::now());
-                Ok(())
-            }
-            None => Err(Error::permission(format!(
-                "no manager has authorised node {reader} to read image {id}"
-            ))),
+        let permit = query_managers(heard, &self.means.credentials, ask).await;
+        if permit.is_none() {
+            let text = format!("no manager has authorised node {reader} to read image {id}");
+            return Err(Error::permission(text));
         }
+        self.permits.grant(reader, id, Instant::now());
+        Ok(())
     }
 }
 

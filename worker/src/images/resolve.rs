@@ -27,43 +27,29 @@ pub async fn resolve(
     let client = &means.client;
     let image = engine::inspect(client, reference).await?;
     let mut resolved = image.as_ref().map(resolve_locally).unwrap_or_default();
-    resolved
-        .other_ids
-        .extend(means.ids.other_ids(&resolved.image_id));
+    let aliases = means.ids.other_ids(&resolved.image_id);
+    resolved.other_ids.extend(aliases);
     let in_containerd = image.as_ref().is_some_and(engine::is_in_containerd);
     let mut digests = image.and_then(|i| i.repo_digests).unwrap_or_default();
-    let (name, digest) = match reference.split_once('@') {
-        Some((name, digest)) => (name, Some(digest)),
-        None => (reference, None),
-    };
+    let name = reference.split('@').next().unwrap_or(reference);
     // An image without a digest for that repository was only tagged with its name, never pulled
     // from or pushed to it.
     let own = familiar_name(repository(name));
     digests.retain(|digest| digest.split('@').next().map(familiar_name) == Some(own));
     let is_only_here = !resolved.image_id.is_empty() && digests.is_empty();
-    if !ask_registry || is_only_here {
-        return Ok(match digest {
-            Some(_) => resolve_by_digest(resolved, reference, None),
-            None => resolved,
-        });
+    let mut found = None;
+    if ask_registry && !is_only_here {
+        match query_registry(client, reference, credentials.clone(), REGISTRY_TIMEOUT).await {
+            Ok(response) => found = Some(response),
+            Err(error) => resolved.registry_error = error.to_string(),
+        }
     }
-    let found = match query_registry(client, reference, credentials.clone(), REGISTRY_TIMEOUT).await
-    {
-        Ok(found) if digest.is_some() => {
-            return Ok(resolve_by_digest(
-                resolved,
-                reference,
-                Some(&found.platforms),
-            ));
-        }
-        Ok(found) => found,
-        Err(error) => {
-            resolved.registry_error = error.to_string();
-            return Ok(match digest {
-                Some(_) => resolve_by_digest(resolved, reference, None),
-                None => resolved,
-            });
-        }
+    if reference.contains('@') {
+        let platforms = found.as_ref().map(|found| found.platforms.as_slice());
+        return Ok(resolve_by_digest(resolved, reference, platforms));
+    }
+    let Some(found) = found else {
+        return Ok(resolved);
     };
     let Some(digest) = found.descriptor.digest.clone() else {
         "the response contained no digest".clone_into(&mut resolved.registry_error);

@@ -1,10 +1,9 @@
 //! gRPC service that other nodes and managers call for images. Its listener serves volumes, too.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt};
+use futures_util::stream::{BoxStream, StreamExt};
 use skep_proto::access::AccessLayer;
 use skep_proto::response_queue::{Writer, queue};
 use skep_proto::transport::{AcceptOptions, PeerRole, accept_with, caller};
@@ -39,7 +38,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 type RpcResult<T> = Result<Response<T>, Status>;
-type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type RpcStream<T> = BoxStream<'static, Result<T, Status>>;
 
 /// Serves requests for images and volumes until the Tokio task is aborted.
 pub async fn serve(images: Arc<Images>, peers: &VolumePeers, listener: TcpListener) {
@@ -107,8 +106,8 @@ fn to_status(error: RuntimeError) -> Status {
 
 #[tonic::async_trait]
 impl ImagePeer for Service {
-    type ReadPartStream = BoxStream<PartChunk>;
-    type TakeStream = BoxStream<TakenImage>;
+    type ReadPartStream = RpcStream<PartChunk>;
+    type TakeStream = RpcStream<TakenImage>;
 
     async fn read_part(
         &self,
@@ -119,10 +118,8 @@ impl ImagePeer for Service {
         let id = parse_digest("image_id", &asked.image_id)?;
         let part = parse_digest("digest", &asked.digest)?;
         let place = self.reads.clone().try_acquire_owned().map_err(|_| {
-            Error::new(
-                skep_proto::Code::Exhausted,
-                format!("this node is already sending {READS_MAX} image parts"),
-            )
+            let text = format!("this node is already sending {READS_MAX} image parts");
+            Error::new(skep_proto::Code::Exhausted, text)
         })?;
         let (chunks, answer) = queue(WAITING_MAX, PAUSE_MAX);
         let images = self.images.clone();
@@ -169,15 +166,9 @@ impl ImagePeer for Service {
         let client = self.images.means.client.clone();
         let has_it = self.images.means.ids.local_id(&client, &id).await;
         let (news, answer) = queue(WAITING_MAX, PAUSE_MAX);
-        let flight = match has_it.map_err(to_status)? {
-            Some(_) => None,
-            None => Some(self.images.fetch(
-                &id,
-                false,
-                Some(asked.sources),
-                LocateImageRequest::default(),
-            )),
-        };
+        let is_missing = has_it.map_err(to_status)?.is_none();
+        let (sources, query) = (Some(asked.sources), LocateImageRequest::default());
+        let flight = is_missing.then(|| self.images.fetch(&id, false, sources, query));
         let images = self.images.clone();
         tokio::spawn(async move {
             let mut last = TakenImage::default();
@@ -254,14 +245,12 @@ async fn send_blob(
 async fn with_keepalives<T>(wait: impl Future<Output = T>, held: bool, chunks: &ChunkSender) -> T {
     tokio::pin!(wait);
     loop {
-        match tokio::time::timeout(PATIENCE, &mut wait).await {
-            Ok(done) => return done,
-            Err(_) => {
-                chunks.try_send(Ok(PartChunk {
-                    held,
-                    ..PartChunk::default()
-                }));
-            }
+        if let Ok(done) = tokio::time::timeout(PATIENCE, &mut wait).await {
+            return done;
         }
+        chunks.try_send(Ok(PartChunk {
+            held,
+            ..PartChunk::default()
+        }));
     }
 }

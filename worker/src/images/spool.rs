@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::digest::{Digest, Hasher};
 
 /// Maximum bytes per read and per message.
-pub const CHUNK_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum chunks buffered for the disk.
 const WAITING_MAX: usize = 8;
 /// How long an unused blob is kept.
@@ -67,13 +67,10 @@ impl SpooledBlob {
     pub async fn size(&self) -> io::Result<u64> {
         let mut state = self.state();
         let known = state.wait_for(|s| s.size.is_some() || matches!(s.end, Some(Err(_))));
-        match known.await {
-            Ok(state) => match (&state.end, state.size) {
-                (Some(Err(why)), _) => Err(io::Error::other(why.clone())),
-                (_, Some(size)) => Ok(size),
-                (_, None) => Err(gone_error()),
-            },
-            Err(_) => Err(gone_error()),
+        let known = known.await.map_err(|_| gone_error())?;
+        match &known.end {
+            Some(Err(why)) => Err(io::Error::other(why.clone())),
+            _ => known.size.ok_or_else(gone_error),
         }
     }
 
@@ -150,7 +147,7 @@ impl Spool {
 
     /// Removes incomplete blobs of an earlier run whose transfer was not resumed within `keep`.
     fn remove_leftovers(&self, keep: Duration) {
-        let parts = self.lock();
+        let parts = self.parts.lock();
         let is_known = |path: &Path| parts.values().any(|entry| entry.part.path == path);
         let files = std::fs::read_dir(&self.folder).into_iter().flatten();
         for path in files.flatten().map(|file| file.path()) {
@@ -162,13 +159,9 @@ impl Spool {
         }
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<Digest, Entry>> {
-        self.parts.lock()
-    }
-
     /// Returns the blob's spool file, complete or still arriving.
     pub fn get(&self, digest: &Digest) -> Option<Arc<SpooledBlob>> {
-        let mut parts = self.lock();
+        let mut parts = self.parts.lock();
         let entry = parts.get_mut(digest)?;
         entry.used = Instant::now();
         Some(entry.part.clone())
@@ -176,7 +169,7 @@ impl Spool {
 
     /// Records that the image contains the blob.
     pub fn link_to_image(&self, digest: &Digest, image: &Digest) {
-        if let Some(entry) = self.lock().get_mut(digest)
+        if let Some(entry) = self.parts.lock().get_mut(digest)
             && entry.images.insert(image.clone())
         {
             self.added.send_modify(|count| *count += 1);
@@ -191,7 +184,7 @@ impl Spool {
     ) -> Option<Arc<SpooledBlob>> {
         let is_id = ids.contains(digest);
         let is_part = |entry: &Entry| is_id || !entry.images.is_disjoint(ids);
-        let known = self.lock().get(digest).is_some_and(is_part);
+        let known = self.parts.lock().get(digest).is_some_and(is_part);
         known.then(|| self.get(digest)).flatten()
     }
 
@@ -228,7 +221,7 @@ impl Spool {
     }
 
     fn insert(&self, digest: &Digest, part: &Arc<SpooledBlob>) {
-        let mut parts = self.lock();
+        let mut parts = self.parts.lock();
         let before = parts.remove(digest);
         let entry = Entry {
             part: part.clone(),
@@ -258,9 +251,8 @@ impl Spool {
     /// Creates a file for a blob whose digest is only known at its end.
     pub fn create_draft(&self) -> io::Result<(PathBuf, File)> {
         std::fs::create_dir_all(&self.folder)?;
-        let path = self
-            .folder
-            .join(format!("draft-{:016x}", rand::random::<u64>()));
+        let name = format!("draft-{:016x}", rand::random::<u64>());
+        let path = self.folder.join(name);
         let file = File::create(&path)?;
         Ok((path, file))
     }
@@ -299,7 +291,7 @@ impl Spool {
     }
 
     fn remove_unused(&self, keep: Duration) {
-        self.lock().retain(|_, entry| {
+        self.parts.lock().retain(|_, entry| {
             let idle = entry.used.elapsed() >= keep && Arc::strong_count(&entry.part) == 1;
             if idle {
                 let _ = std::fs::remove_file(&entry.part.path);
@@ -320,16 +312,15 @@ pub struct WriteClaim {
 
 impl Drop for WriteClaim {
     fn drop(&mut self) {
-        let gave_up = self.part.state.send_if_modified(|state| {
+        self.part.state.send_if_modified(|state| {
             let open = state.end.is_none();
             if open {
                 state.end = Some(Err("the transfer was aborted".to_owned()));
             }
             open
         });
-        let failed = matches!(self.part.state.borrow().end, Some(Err(_)));
-        if gave_up || failed {
-            let mut parts = self.spool.lock();
+        if matches!(self.part.state.borrow().end, Some(Err(_))) {
+            let mut parts = self.spool.parts.lock();
             let ours = parts.get(&self.digest);
             if ours.is_some_and(|entry| Arc::ptr_eq(&entry.part, &self.part)) {
                 parts.remove(&self.digest);
@@ -341,7 +332,7 @@ impl Drop for WriteClaim {
 impl WriteClaim {
     /// Removes the blob's file, unless a complete blob has replaced it.
     fn discard(&self) {
-        let parts = self.spool.lock();
+        let parts = self.spool.parts.lock();
         let now = parts.get(&self.digest);
         if now.is_none_or(|entry| Arc::ptr_eq(&entry.part, &self.part)) {
             let _ = std::fs::remove_file(&self.part.path);
@@ -391,16 +382,22 @@ fn reopen(path: &Path) -> io::Result<(File, Hasher, u64)> {
         .read(true)
         .write(true)
         .open(path)?;
-    let mut hasher = Hasher::default();
-    let mut written = 0;
+    let (hasher, written) = copy_and_hash(&mut file, &mut io::sink())?;
+    Ok((file, hasher, written))
+}
+
+/// Copies all data; returns the hasher that has read it, and its size.
+pub fn copy_and_hash(from: &mut impl Read, to: &mut impl Write) -> io::Result<(Hasher, u64)> {
+    let (mut hasher, mut size) = (Hasher::default(), 0);
     let mut data = vec![0; CHUNK_BYTES];
     loop {
-        let count = file.read(&mut data)?;
+        let count = from.read(&mut data)?;
         let Some(data) = data.get(..count).filter(|data| !data.is_empty()) else {
-            return Ok((file, hasher, written));
+            return Ok((hasher, size));
         };
+        to.write_all(data)?;
         hasher.update(data);
-        written += len(data);
+        size += len(data);
     }
 }
 
@@ -450,24 +447,17 @@ impl Writer {
 
     /// Verifies the blob's digest; removes the file if it does not match.
     pub async fn finish(self) -> io::Result<()> {
-        let Self {
-            claim,
-            chunks,
-            thread,
-            ..
-        } = self;
-        drop(chunks);
-        let found = thread.await.map_err(io::Error::other)??;
+        let claim = self.claim;
+        drop(self.chunks);
+        let found = self.thread.await.map_err(io::Error::other)??;
         let end = if found == claim.digest {
             Ok(())
         } else {
             claim.discard();
             Err(format!("expected digest {}, got {found}", claim.digest))
         };
-        claim
-            .part
-            .state
-            .send_modify(|state| state.end = Some(end.clone()));
+        let progress = &claim.part.state;
+        progress.send_modify(|state| state.end = Some(end.clone()));
         end.map_err(io::Error::other)
     }
 }

@@ -27,6 +27,7 @@ impl Contact {
     pub(crate) fn from_data(data: Bytes) -> Self {
         Self::from_output(futures_util::stream::iter([Ok(Piece::stdout(data))]))
     }
+
     /// Creates a connection that has only output, and exit code 0.
     pub fn from_output(output: impl Stream<Item = Result<Piece>> + Send + 'static) -> Self {
         Self {

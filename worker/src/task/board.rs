@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_proto::v1::{CompanionStatus, TaskReport, TaskState, TaskStatus};
 use tokio::sync::Notify;
 
@@ -49,13 +49,9 @@ pub struct StatusBoard {
 }
 
 impl StatusBoard {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
-    }
-
     /// Sets a task's newest status, and the name or id of its container.
     pub fn publish(&self, task_id: &str, status: &TaskStatus, container: &str) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let entry = inner.entries.entry(task_id.to_owned()).or_default();
         entry.container = container.to_owned();
         if entry.version > 0 && entry.status == *status {
@@ -70,28 +66,26 @@ impl StatusBoard {
     /// Sets the state of a companion, and the name or id of its container.
     pub fn set_companion(&self, id: &str, state: TaskState, container: &str) {
         let place = (container.to_owned(), state);
-        self.lock().companions.insert(id.to_owned(), place);
+        self.inner.lock().companions.insert(id.to_owned(), place);
     }
 
     /// Removes a task that is gone and whose status no leader needs, or a companion (`TASK/NAME`).
     pub fn remove(&self, id: &str) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.entries.remove(id);
         inner.companions.remove(id);
     }
 
     /// Returns the newest status of every task.
     pub fn all_reports(&self) -> Vec<TaskReport> {
-        self.lock()
-            .entries
-            .iter()
-            .map(|(task_id, entry)| to_report(task_id, entry))
-            .collect()
+        let inner = self.inner.lock();
+        let entries = inner.entries.iter();
+        entries.map(|(id, entry)| to_report(id, entry)).collect()
     }
 
     /// Returns the container and the state of a task, or of a companion (`TASK/NAME`).
     pub fn container(&self, id: &str) -> Option<(String, TaskState)> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let task = inner.entries.get(id);
         task.map(|e| (e.container.clone(), e.status.state()))
             .or_else(|| inner.companions.get(id).cloned())
@@ -99,18 +93,15 @@ impl StatusBoard {
 
     /// Returns the number of known tasks and of running tasks.
     pub fn task_counts(&self) -> (usize, usize) {
-        let inner = self.lock();
-        let running = inner
-            .entries
-            .values()
-            .filter(|e| e.status.state() == TaskState::Running)
-            .count();
+        let inner = self.inner.lock();
+        let states = inner.entries.values().map(|e| e.status.state());
+        let running = states.filter(|state| *state == TaskState::Running).count();
         (inner.entries.len(), running)
     }
 
     /// Starts a new session, in which every unacknowledged status is sent again.
     pub fn start_session(&self) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.in_flight.clear();
         for entry in inner.entries.values_mut() {
             entry.sent = entry.acked;
@@ -140,23 +131,17 @@ impl StatusBoard {
     /// Returns `None` if there is nothing to send or too much is in flight, otherwise whether a
     /// running or final status is among what is pending.
     fn pending_urgency(&self) -> Option<bool> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         if inner.in_flight.len() >= IN_FLIGHT_MAX {
             return None;
         }
-        let mut waiting = None;
-        for entry in inner.entries.values().filter(|e| e.version > e.sent) {
-            if entry.status.state() >= TaskState::Running {
-                return Some(true);
-            }
-            waiting = Some(false);
-        }
-        waiting
+        let unsent = inner.entries.values().filter(|e| e.version > e.sent);
+        unsent.map(|e| e.status.state() >= TaskState::Running).max()
     }
 
     /// Returns the unsent statuses, at most `BATCH_MAX`, as the batch with number `sequence`.
     pub fn take_batch(&self, sequence: u64) -> Vec<TaskReport> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let mut reports = Vec::new();
         let mut sent = Vec::new();
         for (task_id, entry) in &mut inner.entries {
@@ -177,7 +162,7 @@ impl StatusBoard {
 
     /// Records the leader's acknowledgement of batch `sequence` and all before it.
     pub fn acknowledge(&self, sequence: u64) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let later = inner.in_flight.split_off(&sequence.saturating_add(1));
         let settled = std::mem::replace(&mut inner.in_flight, later);
         for (task_id, version) in settled.into_values().flatten() {
@@ -192,7 +177,11 @@ impl StatusBoard {
     /// Returns whether a leader has acknowledged every status.
     #[cfg(test)]
     pub fn is_settled(&self) -> bool {
-        self.lock().entries.values().all(|e| e.acked == e.version)
+        self.inner
+            .lock()
+            .entries
+            .values()
+            .all(|e| e.acked == e.version)
     }
 }
 

@@ -153,22 +153,18 @@ pub fn coordinate(
         return None;
     }
     if main.is_before_start() && !main.is_unwanted() {
-        let broken = members
-            .iter()
-            .find(|(machine, role)| blocks_main(machine, role));
-        if let Some((machine, role)) = broken {
+        if let Some((machine, role)) = members.iter().find(|(m, role)| blocks_main(m, role)) {
             let status = machine.status().clone();
             let title = role.display_name();
-            let error = if status.error.is_empty() {
-                String::new()
-            } else {
-                format!("{title}: {}", strip_task_prefix(&status.error))
+            let error = match status.error.as_str() {
+                "" => String::new(),
+                error => format!("{title}: {}", strip_task_prefix(error)),
             };
             let message = match status.message.as_str() {
                 NOT_STARTED => NOT_STARTED.to_owned(),
                 _ => format!("{title} ended"),
             };
-            main.abort_unstarted(status.state(), &message, error, now_ns);
+            main.end(status.state(), &message, error, now_ns);
             return None;
         }
     }
@@ -260,10 +256,8 @@ pub fn combined_status(
     members: &[(&TaskMachine, &CompanionRole)],
 ) -> TaskStatus {
     let mut status = main.status().clone();
-    status.companions = members
-        .iter()
-        .map(|(m, role)| companion_status(m, role))
-        .collect();
+    let statuses = members.iter().map(|(m, role)| companion_status(m, role));
+    status.companions = statuses.collect();
     let all = || members.iter().map(|(m, role)| (m.status(), *role));
     match status.state() {
         // The task has ended once all its containers have.
@@ -290,11 +284,8 @@ pub fn combined_status(
         TaskState::Running => {
             if let Some((own, role)) = all().find(|(_, role)| !role.is_init() && !role.has_run) {
                 status.set_state(TaskState::Starting);
-                set_companion_message(
-                    &mut status,
-                    format!("waiting for {}", role.display_name()),
-                    own,
-                );
+                let about = format!("waiting for {}", role.display_name());
+                set_companion_message(&mut status, about, own);
             } else if let Some((own, role)) = all().find(|(own, role)| is_down(own, role)) {
                 set_companion_message(&mut status, format!("{} ended", role.display_name()), own);
             }

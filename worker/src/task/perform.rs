@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use super::machine::{Operation, Outcome};
 use super::set::Input;
 use crate::files::Files;
-use crate::runtime::{Created, Result as RuntimeResult, Runtime, RuntimeError};
+use crate::runtime::{Created, Result, Runtime, RuntimeError, container_spec};
 
 /// Runs the operation on the container `reference`. The progress of a pull goes to `inputs`.
 pub async fn perform<R: Runtime>(
@@ -22,31 +22,25 @@ pub async fn perform<R: Runtime>(
     grace_ns: i64,
     inputs: mpsc::Sender<Input>,
 ) -> Outcome {
-    let done = |result: RuntimeResult<()>| match result {
-        Ok(()) => Outcome::Done,
-        Err(error) => Outcome::Failed(error),
-    };
-    match operation {
-        Operation::Inspect => match runtime.inspect(reference).await {
-            Ok(seen) => Outcome::Seen(seen),
-            Err(error) => Outcome::Failed(error),
-        },
+    let done = |()| Outcome::Done;
+    let outcome = match operation {
+        Operation::Inspect => runtime.inspect(reference).await.map(Outcome::Seen),
         Operation::Pull => {
             let task_id = assignment.task_id.clone();
             // Progress that finds the queue full is dropped; newer progress follows.
             let progress = Box::new(move |text| {
                 let _ = inputs.try_send(Input::Progress(task_id.clone(), text));
             });
-            done(runtime.pull(assignment, progress).await)
+            runtime.pull(assignment, progress).await.map(done)
         }
-        Operation::Create => match create(runtime, files, assignment).await {
-            Ok(created) => Outcome::Created(created),
-            Err(error) => Outcome::Failed(error),
-        },
-        Operation::Start => done(runtime.start(reference, assignment).await),
-        Operation::Stop => done(runtime.stop(reference, grace_ns).await),
-        Operation::Remove => done(remove(runtime, assignment, reference).await),
-    }
+        Operation::Create => create(runtime, files, assignment)
+            .await
+            .map(Outcome::Created),
+        Operation::Start => runtime.start(reference, assignment).await.map(done),
+        Operation::Stop => runtime.stop(reference, grace_ns).await.map(done),
+        Operation::Remove => remove(runtime, assignment, reference).await.map(done),
+    };
+    outcome.unwrap_or_else(Outcome::Failed)
 }
 
 /// Creates the container, after writing the secrets and configs that it mounts.
@@ -54,12 +48,8 @@ async fn create<R: Runtime>(
     runtime: &R,
     files: Arc<Files>,
     assignment: &Assignment,
-) -> RuntimeResult<Created> {
-    let has_files = assignment
-        .spec
-        .as_ref()
-        .and_then(|s| s.container.as_ref())
-        .is_some_and(|c| c.files().next().is_some());
+) -> Result<Created> {
+    let has_files = container_spec(assignment).is_some_and(|c| c.files().next().is_some());
     let resolv_conf = runtime.resolv_conf(assignment);
     if !has_files && resolv_conf.is_none() {
         return runtime.create(assignment, &[]).await;
@@ -70,7 +60,7 @@ async fn create<R: Runtime>(
         if let Some(text) = resolv_conf {
             mounts.push(files.write_resolv_conf(&asked.task_id, &text)?);
         }
-        RuntimeResult::Ok(mounts)
+        Result::Ok(mounts)
     };
     let mounts = host::spawn_blocking(place).await.map_err(|e| {
         RuntimeError::Unavailable(format!("failed to write secrets and configs: {e}"))
@@ -79,11 +69,7 @@ async fn create<R: Runtime>(
 }
 
 /// Removes the container, and the volumes that the task's containers shared with the last of these.
-async fn remove<R: Runtime>(
-    runtime: &R,
-    assignment: &Assignment,
-    reference: &str,
-) -> RuntimeResult<()> {
+async fn remove<R: Runtime>(runtime: &R, assignment: &Assignment, reference: &str) -> Result<()> {
     runtime.remove(reference).await?;
     let mounts = assignment.spec.iter().flat_map(TaskSpec::containers);
     let mut mounts = mounts.flat_map(|container| &container.mounts);

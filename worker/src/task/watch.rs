@@ -15,17 +15,17 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_s
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reports the engine's events and failures, until the receiver of `inputs` is dropped.
-pub async fn watch<R: Runtime>(runtime: Arc<R>, inputs: mpsc::Sender<Input>) {
+pub async fn watch_engine<R: Runtime>(runtime: Arc<R>, inputs: mpsc::Sender<Input>) {
     let mut wait = RETRY.0;
     loop {
-        match runtime.events().await {
+        let why = match runtime.events().await {
             Ok(mut events) => {
                 wait = RETRY.0;
                 // The engine does not repeat earlier events, so every container is inspected once.
                 if inputs.send(Input::Engine(None)).await.is_err() {
                     return;
                 }
-                let why = loop {
+                loop {
                     match tokio::time::timeout(PING_INTERVAL, events.next()).await {
                         Ok(Some(event)) => {
                             if inputs.send(Input::Event(event)).await.is_err() {
@@ -39,17 +39,12 @@ pub async fn watch<R: Runtime>(runtime: Arc<R>, inputs: mpsc::Sender<Input>) {
                             }
                         }
                     }
-                };
-                if inputs.send(Input::Engine(Some(why))).await.is_err() {
-                    return;
                 }
             }
-            Err(error) => {
-                let why = Input::Engine(Some(error.to_string()));
-                if inputs.send(why).await.is_err() {
-                    return;
-                }
-            }
+            Err(error) => error.to_string(),
+        };
+        if inputs.send(Input::Engine(Some(why))).await.is_err() {
+            return;
         }
         tokio::select! {
             () = tokio::time::sleep(wait) => {}

@@ -156,13 +156,11 @@ impl XattrReader {
             };
             let key = [prefix, &escape(name)].concat();
             let size = u64::try_from(LENGTH_BYTES_MAX + key.len() + value.len());
-            room = size
-                .ok()
-                .and_then(|size| room.checked_sub(size))
-                .ok_or_else(|| {
-                    let text = "its extended attributes exceed 16 MiB: remove some of them";
-                    io::Error::new(io::ErrorKind::FileTooLarge, text)
-                })?;
+            let left = size.ok().and_then(|size| room.checked_sub(size));
+            room = left.ok_or_else(|| {
+                let text = "its extended attributes exceed 16 MiB: remove some of them";
+                io::Error::new(io::ErrorKind::FileTooLarge, text)
+            })?;
             records.push((key, value));
         }
         Ok(records)
@@ -187,13 +185,7 @@ impl Attributes {
         entry: &mut tar::Entry<'_, impl io::Read>,
         escaped: bool,
     ) -> io::Result<Self> {
-        let name_of = |text: &[u8]| {
-            if escaped {
-                unescape(text)
-            } else {
-                text.to_vec()
-            }
-        };
+        let decode_name: fn(&[u8]) -> Vec<u8> = if escaped { unescape } else { <[u8]>::to_vec };
         let header = entry.header();
         let id = |id: u64| u32::try_from(id).map_err(io::Error::other);
         let mut found = Self {
@@ -207,10 +199,10 @@ impl Attributes {
             let (key, value) = (record.key_bytes(), record.value_bytes());
             let text = || std::str::from_utf8(value).unwrap_or_default();
             if let Some(name) = key.strip_prefix(XATTR) {
-                found.xattrs.push((name_of(name), value.to_vec()));
+                found.xattrs.push((decode_name(name), value.to_vec()));
             } else if let Some(name) = key.strip_prefix(XATTR_BASE64) {
                 let value = BASE64.decode(value).map_err(io::Error::other)?;
-                found.xattrs.push((name_of(name), value));
+                found.xattrs.push((decode_name(name), value));
             } else if key == MTIME {
                 let (seconds, nanos) = text().split_once('.').unwrap_or((text(), "0"));
                 let number = |text: &str| text.parse().map_err(io::Error::other);

@@ -14,8 +14,8 @@ use tokio::process::Command;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{ChunkWriter, PIECE_BYTES_MAX, PIECES_MAX, disk, stdout_chunk};
-use crate::runtime::reached::Contact;
+use super::{ChunkWriter, PIECE_BYTES_MAX, PIECES_MAX, disk};
+use crate::runtime::reached::{Contact, Piece};
 use crate::runtime::{Result, RuntimeError};
 
 /// First line of a file in the format of age.
@@ -72,9 +72,8 @@ pub async fn check_destination(asked: TryBackupDestination) -> Contact {
         let late = |_| Some(format!("its disk did not respond within {TRIAL_TIMEOUT:?}"));
         tried.await.unwrap_or_else(late)
     };
-    Contact::from_output(stream::iter(
-        reason.map(|text| Ok(stdout_chunk(text.into()))),
-    ))
+    let output = reason.map(|text| Ok(Piece::stdout(text.into())));
+    Contact::from_output(stream::iter(output))
 }
 
 async fn check_directory(directory: String) -> Option<String> {

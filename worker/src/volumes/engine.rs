@@ -14,20 +14,23 @@ use crate::engine::{Client, LABEL_TASK, visible_target};
 use crate::runtime::{Result, RuntimeError};
 
 /// Timeout of a query.
-const ASK_TIMEOUT: Duration = Duration::from_secs(20);
+pub const ASK_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for removing a volume, whose files the engine deletes.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Engine's error text for a volume that does not exist.
 const MISSING: &str = "no such volume";
 
+/// Returns the engine's list of all volumes.
+pub async fn list_all(client: &Client) -> Result<bollard::models::VolumeListResponse> {
+    let all = None::<ListVolumesOptions>;
+    let ask = |docker: bollard::Docker| async move { docker.list_volumes(all).await };
+    client.call(ASK_TIMEOUT, ask).await
+}
+
 /// Lists the volumes, or those with this name: one or none.
 pub async fn list(client: &Client, name: &str) -> Result<Vec<Volume>> {
     let found = if name.is_empty() {
-        let ask = |docker: bollard::Docker| async move {
-            docker.list_volumes(None::<ListVolumesOptions>).await
-        };
-        let listed = client.call(ASK_TIMEOUT, ask).await?;
-        listed.volumes.unwrap_or_default()
+        list_all(client).await?.volumes.unwrap_or_default()
     } else {
         match inspect(client, name).await? {
             Some(volume) => vec![volume],
@@ -66,9 +69,8 @@ pub async fn find(client: &Client, name: &str) -> Result<Option<Volume>> {
 /// Returns the containers that mount each volume, in any state.
 async fn uses_by_volume(client: &Client) -> Result<HashMap<String, Vec<VolumeUse>>> {
     let options = ListContainersOptionsBuilder::default().all(true).build();
-    let ask = |docker: bollard::Docker| async move { docker.list_containers(Some(options)).await };
     let mut uses: HashMap<String, Vec<VolumeUse>> = HashMap::new();
-    for container in client.call(ASK_TIMEOUT, ask).await? {
+    for container in client.list_containers(ASK_TIMEOUT, options).await? {
         for (volume, used) in container_uses(container) {
             uses.entry(volume).or_default().push(used);
         }
@@ -80,9 +82,7 @@ fn container_uses(container: ContainerSummary) -> Vec<(String, VolumeUse)> {
     use ContainerSummaryStateEnum as S;
     let state = container.state.unwrap_or(S::EMPTY);
     let names = container.names.unwrap_or_default();
-    let name = names
-        .first()
-        .map_or("", |name| name.trim_start_matches('/'));
+    let name = names.first().map_or("", |n| n.trim_start_matches('/'));
     let labels = container.labels.unwrap_or_default();
     let used = VolumeUse {
         container_id: container.id.unwrap_or_default(),
@@ -139,10 +139,6 @@ pub async fn remove(client: &Client, name: &str, force: bool) -> Result<()> {
 }
 
 fn is_missing(error: &RuntimeError) -> bool {
-    match error {
-        RuntimeError::Refused(message) | RuntimeError::NotFound(message) => {
-            message.to_ascii_lowercase().contains(MISSING)
-        }
-        _ => false,
-    }
+    matches!(error, RuntimeError::Refused(message) | RuntimeError::NotFound(message)
+        if message.to_ascii_lowercase().contains(MISSING))
 }

@@ -57,18 +57,15 @@ impl Read for SparseReader<'_> {
         };
         let most = usize::try_from(*left).map_or(into.len(), |left| left.min(into.len()));
         let into = into.get_mut(..most).unwrap_or_default();
-        let read = if self.is_short {
-            0
-        } else {
-            self.file.read_at(into, *at)?
-        };
-        let read = if read == 0 {
+        let mut read = 0;
+        if !self.is_short {
+            read = self.file.read_at(into, *at)?;
+        }
+        if read == 0 {
             self.is_short = true;
             into.fill(0);
-            into.len()
-        } else {
-            read
-        };
+            read = into.len();
+        }
         let length = u64::try_from(read).unwrap_or(0);
         *at += length;
         *left -= length;

@@ -7,7 +7,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use prost::Message;
 use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
@@ -20,7 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use super::{PIECES_MAX, last_checkpoint, stdout_chunk, unpack_from};
+use super::{PIECES_MAX, last_checkpoint, unpack_from};
 use crate::engine::Client;
 use crate::runtime::reached::{Contact, Piece};
 use crate::runtime::{Result, RuntimeError};
@@ -107,7 +107,7 @@ async fn open_stream(
 }
 
 fn to_chunk(fetched: &FetchedVolume) -> Piece {
-    stdout_chunk(fetched.encode_to_vec().into())
+    Piece::stdout(fetched.encode_to_vec().into())
 }
 
 /// The archive, read by a thread that may wait.
@@ -176,9 +176,7 @@ impl Read for IncomingArchive {
                 io::Error::other(text)
             })?;
         }
-        let mut rest: &[u8] = &self.rest;
-        let length = rest.read(into)?;
-        self.rest.advance(length);
-        Ok(length)
+        let now = self.rest.split_to(self.rest.len().min(into.len()));
+        (&now[..]).read(into)
     }
 }

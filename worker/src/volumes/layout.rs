@@ -125,13 +125,10 @@ impl VolumeFolder {
     /// Locks the volume against other writers, and makes an empty folder for its new content.
     pub fn begin_replace(self) -> Result<Replacement, String> {
         let folder = File::open(&self.0).map_err(|error| error_chain(&error))?;
-        match folder.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => {
-                return Err("the volume is already being written".to_owned());
-            }
-            Err(TryLockError::Error(error)) => return Err(error_chain(&error)),
-        }
+        folder.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => "the volume is already being written".to_owned(),
+            TryLockError::Error(error) => error_chain(&error),
+        })?;
         let new = self.0.join(NEW);
         // Left over by a crash.
         remove(&new)

@@ -35,7 +35,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use prost::Message;
 use skep_proto::v1::reach::What;
-use skep_proto::v1::{ListVolumes, ReadVolume, Volume, VolumeList, WriteVolume};
+use skep_proto::v1::{ReadVolume, Volume, VolumeList, WriteVolume};
 use skep_proto::volumes::COPY_LABEL;
 use tokio::io::{AsyncRead, AsyncReadExt, duplex};
 use tokio::runtime::Handle;
@@ -74,23 +74,24 @@ pub async fn handle_request(
     };
     match what {
         What::ListVolumes(asked) => {
-            let volumes = list(client, &asked).await?;
+            let mut volumes = engine::list(client, &asked.name).await?;
+            if asked.sizes {
+                volumes = size::measure(volumes).await;
+            }
             let data = VolumeList { volumes }.encode_to_vec();
             // In chunks, because a message of the stream has a maximum size.
             let pieces: Vec<_> = data
                 .chunks(PIECE_BYTES_MAX)
-                .map(|data| Ok(stdout_chunk(Bytes::copy_from_slice(data))))
+                .map(|data| Ok(Piece::stdout(Bytes::copy_from_slice(data))))
                 .collect();
             Ok(Contact::from_output(stream::iter(pieces)))
         }
         What::RemoveVolume(asked) => {
             let client = client.clone();
             // Answers at once, because the engine may have many files to delete.
-            let removed =
-                stream::once(
-                    async move { engine::remove(&client, &asked.name, asked.force).await },
-                );
-            let failed = removed.filter_map(|removed| async { removed.err().map(Err) });
+            let remove = async move { engine::remove(&client, &asked.name, asked.force).await };
+            let failed =
+                stream::once(remove).filter_map(|removed| async { removed.err().map(Err) });
             Ok(Contact::from_output(failed))
         }
         What::ReadVolume(asked) => read(client, asked).await,
@@ -102,13 +103,6 @@ pub async fn handle_request(
         _ => Err(RuntimeError::Refused(
             "this request must target a task, not a node".to_owned(),
         )),
-    }
-}
-
-fn stdout_chunk(data: Bytes) -> Piece {
-    Piece {
-        stderr: false,
-        data,
     }
 }
 
@@ -124,15 +118,6 @@ fn error_chain(error: &io::Error) -> String {
         cause = error.source();
     }
     text
-}
-
-async fn list(client: &Client, asked: &ListVolumes) -> Result<Vec<Volume>> {
-    let volumes = engine::list(client, &asked.name).await?;
-    if asked.sizes {
-        Ok(size::measure(volumes).await)
-    } else {
-        Ok(volumes)
-    }
 }
 
 async fn require_volume(client: &Client, name: &str) -> Result<Volume> {
@@ -249,7 +234,7 @@ async fn last_checkpoint(client: &Client, asked: &WriteVolume) -> Result<Option<
 
 async fn write(client: &Arc<Client>, asked: WriteVolume) -> Result<Contact> {
     let first = last_checkpoint(client, &asked).await?;
-    let first = first.map(|mark| stdout_chunk(mark.into()));
+    let first = first.map(|mark| Piece::stdout(mark.into()));
     let (near, far) = duplex(BUFFER_BYTES);
     let client = client.clone();
     let done = stream::once(async move {
@@ -319,9 +304,8 @@ struct ChunkWriter(mpsc::Sender<Result<Piece>>);
 impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let bytes = bytes.get(..PIECE_BYTES_MAX).unwrap_or(bytes);
-        let sent = self
-            .0
-            .blocking_send(Ok(stdout_chunk(Bytes::copy_from_slice(bytes))));
+        let piece = Piece::stdout(Bytes::copy_from_slice(bytes));
+        let sent = self.0.blocking_send(Ok(piece));
         sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
         Ok(bytes.len())
     }

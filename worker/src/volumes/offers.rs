@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_proto::v1::{OfferVolume, ReadVolume};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -36,15 +36,11 @@ pub struct OfferGuard {
 
 impl Drop for OfferGuard {
     fn drop(&mut self) {
-        self.offers.lock().remove(&self.id);
+        self.offers.0.lock().remove(&self.id);
     }
 }
 
 impl Offers {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Offer>> {
-        self.0.lock()
-    }
-
     /// Offers a volume until the returned value is dropped.
     pub fn create(self: &Arc<Self>, asked: OfferVolume, now: Instant) -> OfferGuard {
         let id = format!("{:032x}", rand::random::<u128>());
@@ -55,7 +51,7 @@ impl Offers {
             until: now + HOLDS,
             withdrawn: withdrawn.clone(),
         };
-        self.lock().insert(id.clone(), offer);
+        self.0.lock().insert(id.clone(), offer);
         OfferGuard {
             id,
             offers: self.clone(),
@@ -71,7 +67,7 @@ impl Offers {
         reader: &str,
         now: Instant,
     ) -> Option<(ReadVolume, CancellationToken)> {
-        let mut offers = self.lock();
+        let mut offers = self.0.lock();
         offers.get(id).filter(|offer| offer.reader == reader)?;
         let offer = offers.remove(id).filter(|offer| offer.until > now)?;
         Some((offer.read, offer.withdrawn))
@@ -111,6 +107,6 @@ mod tests {
         let gone = make().id.clone();
         assert!(offers.take(&gone, "b", now).is_none(), "it was withdrawn");
         drop(late);
-        assert!(offers.lock().is_empty());
+        assert!(offers.0.lock().is_empty());
     }
 }

@@ -272,10 +272,8 @@ impl<W: Write> Packer<W> {
         data: impl Read,
     ) -> io::Result<()> {
         if !records.is_empty() {
-            let encoded = records
-                .iter()
-                .flat_map(|(k, v)| attributes::encode_record(k, v));
-            let encoded: Vec<u8> = encoded.collect();
+            let encode = |(key, value): &(Vec<u8>, Vec<u8>)| attributes::encode_record(key, value);
+            let encoded: Vec<u8> = records.iter().flat_map(encode).collect();
             self.write_extension(Header::new_ustar(), EntryType::XHeader, &encoded)?;
         }
         self.set_name_field(&mut header.as_old_mut().name, path, EntryType::GNULongName)?;

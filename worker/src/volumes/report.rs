@@ -4,11 +4,12 @@
 //! Invariant: a report that is not marked as truncated lists every named volume.
 
 use std::collections::HashMap;
+use std::mem::replace;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::models::Volume;
-use bollard::query_parameters::{EventsOptionsBuilder, ListVolumesOptions};
+use bollard::query_parameters::EventsOptionsBuilder;
 use futures_util::{FutureExt, StreamExt};
 use prost::Message;
 use skep_proto::names::EPHEMERAL_LABEL;
@@ -18,11 +19,10 @@ use skep_proto::volumes::{
 };
 use tokio::sync::watch;
 
+use super::engine::{ASK_TIMEOUT, list_all};
 use crate::engine::Client;
 use crate::runtime::Result;
 
-/// Timeout of a query.
-const ASK_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the start of a worker waits for the first report.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay after an event, so that a burst of them causes one listing.
@@ -49,11 +49,7 @@ pub async fn initial_report(client: &Client) -> Option<ReportedVolumes> {
 /// Keeps the volumes in `description` up to date, until the Tokio task is aborted.
 pub async fn run(client: Arc<Client>, description: watch::Sender<NodeDescription>) {
     let publish = |volumes: Option<ReportedVolumes>| {
-        description.send_if_modified(|held| {
-            let changed = held.volumes != volumes;
-            held.volumes = volumes;
-            changed
-        });
+        description.send_if_modified(|held| replace(&mut held.volumes, volumes) != held.volumes);
     };
     loop {
         if let Err(error) = follow(&client, &publish).await {
@@ -92,15 +88,11 @@ async fn follow(client: &Client, publish: impl Fn(Option<ReportedVolumes>)) -> R
 
 /// Lists the named volumes. `engine_id` is filled in when a volume first needs it.
 async fn list(client: &Client, engine_id: &mut Option<String>) -> Result<ReportedVolumes> {
-    let ask = |docker: bollard::Docker| async move {
-        docker.list_volumes(None::<ListVolumesOptions>).await
-    };
-    let listed = client.call(ASK_TIMEOUT, ask).await?;
+    let listed = list_all(client).await?;
     let mut volumes = listed.volumes.unwrap_or_default();
     volumes.retain(is_named);
     if engine_id.is_none() && volumes.iter().any(|volume| copy_label(volume).is_none()) {
-        let ask = |docker: bollard::Docker| async move { docker.info().await };
-        *engine_id = client.call(ASK_TIMEOUT, ask).await?.id;
+        *engine_id = client.info(ASK_TIMEOUT).await?.id;
     }
     let mut report = build_report(volumes, engine_id.as_deref().unwrap_or_default());
     // A driver that does not answer causes a warning, and its volumes may be left out.

@@ -56,7 +56,7 @@ impl VolumePeers {
     /// Offers a volume for as long as the manager keeps the stream open.
     pub(super) fn offer(&self, asked: OfferVolume) -> Contact {
         let held = self.offers.create(asked, Instant::now());
-        let id = Ok(super::stdout_chunk(held.id.clone().into()));
+        let id = Ok(Piece::stdout(held.id.clone().into()));
         let kept = stream::once(async move {
             let _held = held;
             std::future::pending().await
@@ -82,9 +82,8 @@ impl VolumePeer for Service {
         request: Request<ReadOfferedVolume>,
     ) -> Result<Response<Self::ReadStream>, Status> {
         let caller = caller(&request)?;
-        let reader = &caller
-            .require(&[PeerRole::Worker, PeerRole::Manager])?
-            .node_id;
+        let roles = [PeerRole::Worker, PeerRole::Manager];
+        let reader = &caller.require(&roles)?.node_id;
         let asked = request.get_ref();
         let offered = self.offers.take(&asked.offer, reader, Instant::now());
         let (read, withdrawn) = offered.ok_or_else(|| {
@@ -167,7 +166,7 @@ mod tests {
         let volume = open.clone();
         let pieces = stream::repeat_with(move || {
             let _open = &volume;
-            Ok(super::super::stdout_chunk(Bytes::from_static(b"data")))
+            Ok(Piece::stdout(Bytes::from_static(b"data")))
         });
         let (chunks, mut unread) = queue(PIECES_MAX, Duration::from_millis(10));
         let sent = send(pieces.boxed(), &chunks);

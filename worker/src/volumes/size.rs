@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_proto::v1::Volume;
 
 use super::{disk, layout};
@@ -27,10 +27,6 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Folders of the volumes whose measurement was given up and still waits in the kernel. They are not
 /// measured again meanwhile, because each attempt would cost another thread.
 static STALLED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-
-fn lock_stalled() -> MutexGuard<'static, BTreeSet<String>> {
-    STALLED.lock()
-}
 
 /// Returns the volumes with their sizes, as far as they are mounted and their disks answer.
 pub async fn measure(volumes: Vec<Volume>) -> Vec<Volume> {
@@ -61,7 +57,7 @@ async fn run_with_watchdog(
     limit: Duration,
     walk: impl FnOnce(&Progress) -> Option<i64> + Send + 'static,
 ) -> Option<i64> {
-    if lock_stalled().contains(folder) {
+    if STALLED.lock().contains(folder) {
         return None;
     }
     let has_advanced = Arc::new(AtomicBool::new(false));
@@ -70,7 +66,7 @@ async fn run_with_watchdog(
         let size = walk(&progress);
         // A step first, or a folder that is given up just now would stay in the set.
         progress.step();
-        lock_stalled().remove(&own);
+        STALLED.lock().remove(&own);
         size
     }));
     loop {
@@ -82,7 +78,7 @@ async fn run_with_watchdog(
             }
             Err(_) => {}
         }
-        let mut stalled = lock_stalled();
+        let mut stalled = STALLED.lock();
         if !has_advanced.swap(false, Ordering::Relaxed) {
             tracing::warn!(folder, "a volume's disk has not responded for {limit:?}");
             stalled.insert(folder.to_owned());

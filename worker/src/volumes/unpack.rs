@@ -31,20 +31,14 @@ pub fn unpack(
     archive: impl Read,
     open: impl FnOnce(&ArchiveHeader) -> Result<Folders, String>,
 ) -> Result<ArchiveHeader, String> {
-    let broken = |error: &io::Error| {
-        format!(
-            "the backup is damaged or incomplete: {}",
-            error_chain(error)
-        )
-    };
-    let archive = zstd::Decoder::new(archive).map_err(|error| broken(&error))?;
+    let damaged = |why: String| format!("the backup is damaged or incomplete: {why}");
+    let broken = |error: io::Error| damaged(error_chain(&error));
+    let archive = zstd::Decoder::new(archive).map_err(broken)?;
     let mut archive = Archive::new(Bounded::new(ArchiveReader(archive)));
     archive.set_preserve_mtime(false);
-    let mut entries = archive.entries().map_err(|error| broken(&error))?;
-    let mut first = match entries.next() {
-        Some(first) => first.map_err(|error| broken(&error))?,
-        None => return Err("the backup is empty".to_owned()),
-    };
+    let mut entries = archive.entries().map_err(broken)?;
+    let first = entries.next().ok_or("the backup is empty")?;
+    let mut first = first.map_err(broken)?;
     let head = ArchiveHeader::read(&mut first)?;
     let mut tree = Unpacker {
         folders: open(&head)?,
@@ -53,13 +47,13 @@ pub fn unpack(
         escaped: head.escaped,
     };
     for entry in entries {
-        let mut entry = entry.map_err(|error| broken(&error))?;
-        let path = entry.path().map_err(|error| broken(&error))?.into_owned();
+        let mut entry = entry.map_err(broken)?;
+        let path = entry.path().map_err(broken)?.into_owned();
         tree.unpack_entry(&mut entry, &path).map_err(|error| {
             let what = format!("{}: {}", path.display(), error_chain(&error));
             match error.kind() {
                 ErrorKind::UnexpectedEof | ErrorKind::InvalidData | ErrorKind::InvalidInput => {
-                    format!("the backup is damaged or incomplete: {what}")
+                    damaged(what)
                 }
                 _ => what,
             }
@@ -67,7 +61,7 @@ pub fn unpack(
     }
     // The checksum of the compressed data comes last.
     let mut rest = archive.into_inner();
-    io::copy(&mut rest, &mut io::sink()).map_err(|error| broken(&error))?;
+    io::copy(&mut rest, &mut io::sink()).map_err(broken)?;
     // The volume's own folder is the last entry.
     if tree.has_root {
         Ok(head)

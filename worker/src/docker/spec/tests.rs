@@ -1,5 +1,5 @@
 use skep_proto::v1::{
-    AppArmor, Device, DnsConfig, LogDriver, Mount as MountSpec, MountType, Privileges,
+    AppArmor, Device, DnsConfig, LogDriver, Mount as MountSpec, MountType, PortConfig, Privileges,
     ResourceRequirements, SeLinuxContext, Seccomp, TaskSpec, Ulimit, app_armor, seccomp,
 };
 

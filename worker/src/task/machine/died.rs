@@ -4,6 +4,7 @@
 use skep_proto::v1::{MountType, PortMode, TaskState};
 
 use super::{ContainerKnowledge, Operation, TaskMachine};
+use crate::runtime::container_spec;
 
 impl TaskMachine {
     /// Handles the engine's event that the process of a container has exited.
@@ -41,8 +42,7 @@ impl TaskMachine {
     /// Returns whether the task has volumes. Some volume drivers attach a volume to one host at
     /// a time, so it is free only once the engine has unmounted it.
     pub(super) fn has_volumes(&self) -> bool {
-        let spec = self.assignment.as_ref().and_then(|a| a.spec.as_ref());
-        let container = spec.and_then(|s| s.container.as_ref());
+        let container = self.assignment.as_ref().and_then(container_spec);
         container.is_none_or(|c| c.mounts.iter().any(|m| m.r#type() == MountType::Volume))
     }
 }

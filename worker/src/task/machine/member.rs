@@ -45,11 +45,6 @@ impl TaskMachine {
         self.starts_again = true;
     }
 
-    /// Ends a task that never ran, because one of its companions cannot do its part.
-    pub fn abort_unstarted(&mut self, state: TaskState, message: &str, error: String, now_ns: i64) {
-        self.end(state, message, error, now_ns);
-    }
-
     /// Stops a companion, and removes it if its task is to be removed: the main container has
     /// ended.
     pub fn stop_with_main(&mut self, main: &Self) {

@@ -75,16 +75,17 @@ pub enum NextStep {
     Forget,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Default)]
 enum ContainerKnowledge {
     /// The container must be inspected before anything else.
     Unknown,
+    #[default]
     Absent,
     Present(View),
 }
 
 /// State machine of one task on this host.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct TaskMachine {
     task_id: String,
     /// Newest assignment; `None` for an orphaned container, whose task was not assigned.
@@ -122,8 +123,9 @@ pub struct TaskMachine {
     certainty: Certainty,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum ImageState {
+    #[default]
     Assumed,
     Missing,
     Pulled,
@@ -133,34 +135,19 @@ impl TaskMachine {
     /// Creates the state machine of a new task. `maybe_running`: the host may already have its
     /// container, so it is inspected first.
     pub fn for_new_task(assignment: Assignment, maybe_running: bool) -> Self {
-        let container = if maybe_running {
-            ContainerKnowledge::Unknown
+        let (container, certainty) = if maybe_running {
+            (ContainerKnowledge::Unknown, Certainty::Inherited)
         } else {
-            ContainerKnowledge::Absent
+            (ContainerKnowledge::Absent, Certainty::Known)
         };
         Self {
             task_id: assignment.task_id.clone(),
             reference: container_name(&assignment),
             desired: assignment.desired(),
             assignment: Some(assignment),
-            forget: false,
-            status: TaskStatus::default(),
             container,
-            image: ImageState::Assumed,
-            auth_withheld: false,
-            needs_leader: false,
-            failure: None,
-            leaving: DrainState::default(),
-            fenced: None,
-            busy: None,
-            notes: String::new(),
-            stale: false,
-            retries: 0,
-            not_before_ns: 0,
-            is_held: false,
-            starts_again: false,
-            has_run: false,
-            certainty: Certainty::new(maybe_running),
+            certainty,
+            ..Self::default()
         }
     }
 
@@ -179,17 +166,13 @@ impl TaskMachine {
     /// Creates the state machine of an orphaned container, which it stops and removes.
     pub fn for_orphan(task_id: String, container_id: String) -> Self {
         Self {
-            assignment: None,
+            task_id,
             reference: container_id,
             desired: TaskState::Remove,
             forget: true,
-            ..Self::for_new_task(
-                Assignment {
-                    task_id,
-                    ..Assignment::default()
-                },
-                true,
-            )
+            container: ContainerKnowledge::Unknown,
+            certainty: Certainty::Inherited,
+            ..Self::default()
         }
     }
 
@@ -350,7 +333,9 @@ impl TaskMachine {
     }
 
     fn on_inspected(&mut self, seen: Option<View>, now_ns: i64) {
-        self.certainty.mark_inspected();
+        if self.certainty == Certainty::Inherited {
+            self.certainty = Certainty::Known;
+        }
         match seen {
             Some(view) if view.task_id == self.task_id => {
                 self.retries = 0;
@@ -385,20 +370,15 @@ impl TaskMachine {
 
     fn step_without_container(&mut self, now_ns: i64) -> NextStep {
         if self.is_unwanted() {
-            if !self.is_terminal() {
-                self.end(TaskState::Shutdown, "shutdown", String::new(), now_ns);
-            }
-            return if self.forget {
-                NextStep::Forget
-            } else {
-                NextStep::Idle
-            };
+            self.end(TaskState::Shutdown, "shutdown", String::new(), now_ns);
         }
-        let state = self.status.state();
+        if self.forget {
+            return NextStep::Forget;
+        }
         if self.is_terminal() {
             return NextStep::Idle;
         }
-        if state >= TaskState::Starting {
+        if self.status.state() >= TaskState::Starting {
             let error = format!(
                 "container {} was removed from outside the swarm",
                 self.reference
@@ -409,10 +389,8 @@ impl TaskMachine {
         self.advance(TaskState::Preparing, "preparing", now_ns);
         match self.image {
             ImageState::Missing if self.auth_withheld => {
-                self.set_message(
-                    "waiting for a manager to send the registry credentials",
-                    now_ns,
-                );
+                let message = "waiting for a manager to send the registry credentials";
+                self.set_message(message, now_ns);
                 NextStep::Idle
             }
             ImageState::Missing => NextStep::Run(Operation::Pull),
@@ -423,11 +401,8 @@ impl TaskMachine {
     fn step_with_container(&mut self, view: &View, now_ns: i64) -> NextStep {
         match view.phase {
             Phase::Exited if self.starts_again && !self.is_unwanted() => return self.start(now_ns),
-            Phase::Exited => {
-                if !self.is_terminal() {
-                    self.finish_from_exit(view, now_ns);
-                }
-            }
+            Phase::Exited if self.is_terminal() => {}
+            Phase::Exited => self.finish_from_exit(view, now_ns),
             Phase::Running => return self.step_running(view, now_ns),
             Phase::Created if self.is_terminal() => {}
             Phase::Created if self.is_unwanted() => {
@@ -566,11 +541,7 @@ impl TaskMachine {
     }
 
     fn schedule_retry(&mut self, why: &str, now_ns: i64) {
-        let wait = RETRY_NS
-            .0
-            .checked_shl(self.retries.min(16))
-            .unwrap_or(RETRY_NS.1)
-            .min(RETRY_NS.1);
+        let wait = (RETRY_NS.0 << self.retries.min(16)).min(RETRY_NS.1);
         self.retries = self.retries.saturating_add(1);
         self.not_before_ns = now_ns.saturating_add(wait);
         if !self.is_terminal() {

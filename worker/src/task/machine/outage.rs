@@ -7,29 +7,14 @@ use skep_proto::v1::TaskState;
 use super::{ContainerKnowledge, TaskMachine, WITH_ENGINE};
 
 /// How far the status is known to match the container.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Certainty {
     /// An earlier agent may have started the container, and it has not been inspected since.
     Inherited,
+    #[default]
     Known,
     /// The task was ended without its engine. Its container is inspected when the engine is back.
     Abandoned,
-}
-
-impl Certainty {
-    pub(super) fn new(maybe_running: bool) -> Self {
-        if maybe_running {
-            Self::Inherited
-        } else {
-            Self::Known
-        }
-    }
-
-    pub(super) fn mark_inspected(&mut self) {
-        if *self == Self::Inherited {
-            *self = Self::Known;
-        }
-    }
 }
 
 impl TaskMachine {

@@ -1,7 +1,7 @@
 //! Updates of the status that is reported to the leader.
 
 use skep_proto::companions;
-use skep_proto::v1::{ContainerStatus, TaskState};
+use skep_proto::v1::TaskState;
 
 use super::TaskMachine;
 use crate::runtime::{Health, Phase, View};
@@ -11,10 +11,7 @@ impl TaskMachine {
         if self.is_terminal() {
             return;
         }
-        let container = self
-            .status
-            .container
-            .get_or_insert_with(ContainerStatus::default);
+        let container = self.status.container.get_or_insert_default();
         container.container_id = view.id.clone();
         container.pid = view.pid;
         container.health = match view.health {
@@ -62,7 +59,7 @@ impl TaskMachine {
 
     /// Sets the final state, once: later calls have no effect. A task whose container could not
     /// be created was never running, and is rejected rather than failed.
-    pub(super) fn end(&mut self, state: TaskState, message: &str, error: String, now_ns: i64) {
+    pub fn end(&mut self, state: TaskState, message: &str, error: String, now_ns: i64) {
         if self.is_terminal() {
             return;
         }

@@ -45,9 +45,7 @@ impl<R: Runtime> TaskLoop<R> {
         let Some(after_ns) = self.fence_after_ns(id) else {
             return;
         };
-        if !self.fence.guarded.contains(id) {
-            self.fence.guarded.insert(id.to_owned());
-        }
+        self.fence.guarded.insert(id.to_owned());
         if self.fence.lease.has_lapsed(after_ns) {
             // The managers wait for the grace period of the main container.
             let main = self.entries.get(companions::split(id).0);
@@ -71,12 +69,8 @@ impl<R: Runtime> TaskLoop<R> {
                 None => {}
             }
         }
-        if self
-            .fence
-            .saving
-            .as_ref()
-            .is_none_or(JoinHandle::is_finished)
-        {
+        let saving = self.fence.saving.as_ref();
+        if saving.is_none_or(JoinHandle::is_finished) {
             self.fence.saving = Some(host::spawn_blocking(move || {
                 if let Err(error) = lease.save() {
                     tracing::debug!(%error, "cannot save the time of the last heartbeat");

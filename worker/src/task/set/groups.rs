@@ -37,11 +37,10 @@ impl<R: Runtime> TaskLoop<R> {
                     entry.machine.assign(assignment);
                     entry.role.get_or_insert(role);
                 }
-                None => self.add_companion(
-                    role,
-                    id,
-                    TaskMachine::for_new_task(assignment, maybe_running),
-                ),
+                None => {
+                    let machine = TaskMachine::for_new_task(assignment, maybe_running);
+                    self.insert(id, machine, Some(role));
+                }
             }
         }
     }
@@ -57,14 +56,7 @@ impl<R: Runtime> TaskLoop<R> {
             let id = assignment.task_id.clone();
             let machine =
                 TaskMachine::from_stored(assignment, role.final_status(status), auth_withheld);
-            self.add_companion(role.with_status(status), id, machine);
-        }
-    }
-
-    fn add_companion(&mut self, role: CompanionRole, id: String, machine: TaskMachine) {
-        self.insert(id.clone(), machine);
-        if let Some(entry) = self.entries.get_mut(&id) {
-            entry.role = Some(role);
+            self.insert(id, machine, Some(role.with_status(status)));
         }
     }
 
@@ -97,11 +89,8 @@ impl<R: Runtime> TaskLoop<R> {
     fn container_states(&self, ids: &[String]) -> Vec<Option<(TaskState, bool, bool)>> {
         let state = |id: &String| {
             let machine = &self.entries.get(id)?.machine;
-            Some((
-                machine.status().state(),
-                machine.is_up(),
-                machine.has_ended(),
-            ))
+            let state = machine.status().state();
+            Some((state, machine.is_up(), machine.has_ended()))
         };
         ids.iter().map(state).collect()
     }

@@ -24,7 +24,8 @@ use super::last_line;
 use super::lease::Lease;
 use super::machine::{NextStep, Operation, Outcome, TaskMachine};
 use super::perform::perform;
-use crate::clock::now_ns;
+use super::watch::watch_engine;
+use crate::clock::{duration_from_ns, now_ns};
 use crate::disk;
 use crate::files::Files;
 use crate::runtime::{Event, Listed, Result as RuntimeResult, Runtime};
@@ -49,8 +50,8 @@ pub enum Input {
     Unlisted(Vec<String>),
     /// Progress of a pull: task id and text.
     Progress(String, String),
-    /// Asks for the longest stop grace period of all tasks, in nanoseconds.
-    Grace(oneshot::Sender<i64>),
+    /// Asks for the longest stop grace period of all tasks.
+    Grace(oneshot::Sender<Duration>),
     /// Stops and removes all containers; answered once none is left.
     Leave(oneshot::Sender<()>),
 }
@@ -75,9 +76,9 @@ impl TasksHandle {
     /// Returns the longest stop grace period of this node's tasks.
     pub async fn longest_grace(&self) -> Duration {
         let (sender, receiver) = oneshot::channel();
-        let asked = self.0.send(Input::Grace(sender)).await.is_ok();
-        let grace_ns = if asked { receiver.await.ok() } else { None };
-        Duration::from_nanos(grace_ns.map_or(0, |ns| ns.max(0).unsigned_abs()))
+        // If the event loop has ended, `sender` is dropped with the error.
+        let _ = self.0.send(Input::Grace(sender)).await;
+        receiver.await.unwrap_or_default()
     }
 
     /// Stops and removes every container of this node, and waits until that is done. `false` if
@@ -164,7 +165,7 @@ impl<R: Runtime> TaskLoop<R> {
             let task_id = assignment.task_id.clone();
             tasks.restore_companions(&assignment, &status, stored.auth_withheld);
             let machine = TaskMachine::from_stored(assignment, status, stored.auth_withheld);
-            tasks.insert(task_id.clone(), machine);
+            tasks.insert(task_id.clone(), machine, None);
             tasks.publish(&task_id);
         }
         (tasks, TasksHandle(handle), engine_errors)
@@ -174,24 +175,20 @@ impl<R: Runtime> TaskLoop<R> {
     /// the containers again.
     pub async fn run(mut self) {
         let mut watchers = JoinSet::new();
-        watchers.spawn(super::watch::watch(
-            self.runtime.clone(),
-            self.handle.clone(),
-        ));
-        let mut reconcile = tokio::time::interval(self.reconcile_interval);
-        reconcile.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut lease = tokio::time::interval(fence::CHECK_INTERVAL);
-        lease.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut outage = tokio::time::interval(outage::CHECK_INTERVAL);
-        outage.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let ids: Vec<String> = self.entries.keys().cloned().collect();
-        let mut wake = self.step_all(&ids);
+        watchers.spawn(watch_engine(self.runtime.clone(), self.handle.clone()));
+        let ticks = |period| {
+            let mut interval = tokio::time::interval(period);
+            interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+            interval
+        };
+        let mut reconcile = ticks(self.reconcile_interval);
+        let (mut lease, mut outage) = (ticks(fence::CHECK_INTERVAL), ticks(outage::CHECK_INTERVAL));
+        let mut wake = self.step_all(&self.all_ids());
         loop {
             let alarm = async {
                 match wake {
                     Some(at) => {
-                        let wait = at.saturating_sub(now_ns()).max(0).unsigned_abs();
-                        tokio::time::sleep(Duration::from_nanos(wait)).await;
+                        tokio::time::sleep(duration_from_ns(at.saturating_sub(now_ns()))).await
                     }
                     None => std::future::pending().await,
                 }
@@ -216,7 +213,7 @@ impl<R: Runtime> TaskLoop<R> {
                     // Steps all state machines, as it is unknown which are due; the others ask for
                     // the same time again.
                     wake = None;
-                    self.entries.keys().cloned().collect()
+                    self.all_ids()
                 }
             };
             wake = earliest(wake, self.step_all(&touched));
@@ -224,10 +221,23 @@ impl<R: Runtime> TaskLoop<R> {
         }
     }
 
-    fn insert(&mut self, task_id: String, machine: TaskMachine) {
+    /// Returns the ids of all containers.
+    fn all_ids(&self) -> Vec<String> {
+        self.entries.keys().cloned().collect()
+    }
+
+    /// Changes the state machine of a container, if there is one. Returns its id, to be stepped.
+    fn update(&mut self, id: String, change: impl FnOnce(&mut TaskMachine)) -> Vec<String> {
+        if let Some(entry) = self.entries.get_mut(&id) {
+            change(&mut entry.machine);
+        }
+        vec![id]
+    }
+
+    fn insert(&mut self, task_id: String, machine: TaskMachine, role: Option<CompanionRole>) {
         let entry = Entry {
             machine,
-            role: None,
+            role,
             running: None,
             unwanted: CancellationToken::new(),
         };
@@ -237,24 +247,14 @@ impl<R: Runtime> TaskLoop<R> {
     fn handle_input(&mut self, input: Input) -> Vec<String> {
         match input {
             Input::Assigned(change, kept) => self.apply_assignments(change, &kept),
-            Input::Event(Event::Touched(task_id)) => {
-                if let Some(entry) = self.entries.get_mut(&task_id) {
-                    entry.machine.mark_touched();
-                }
-                vec![task_id]
-            }
+            Input::Event(Event::Touched(id)) => self.update(id, TaskMachine::mark_touched),
             Input::Event(Event::Died {
                 task_id,
                 container_id,
                 exit_code,
-            }) => {
-                if let Some(entry) = self.entries.get_mut(&task_id) {
-                    entry
-                        .machine
-                        .on_process_exit(&container_id, exit_code, now_ns());
-                }
-                vec![task_id]
-            }
+            }) => self.update(task_id, |machine| {
+                machine.on_process_exit(&container_id, exit_code, now_ns())
+            }),
             Input::Engine(Some(error)) => {
                 if *self.engine_error.borrow() != error {
                     tracing::warn!(%error, "Docker Engine is not available");
@@ -263,12 +263,12 @@ impl<R: Runtime> TaskLoop<R> {
                     entry.machine.on_engine_down(&error, now_ns());
                 }
                 self.on_engine_down(error, outage::GRACE);
-                self.entries.keys().cloned().collect()
+                self.all_ids()
             }
             Input::Engine(None) => {
                 self.on_engine_up();
                 self.start_listing();
-                self.entries.keys().cloned().collect()
+                self.all_ids()
             }
             Input::Unlisted(task_ids) => {
                 for task_id in &task_ids {
@@ -278,16 +278,11 @@ impl<R: Runtime> TaskLoop<R> {
                 }
                 task_ids
             }
-            Input::Progress(task_id, text) => {
-                if let Some(entry) = self.entries.get_mut(&task_id) {
-                    entry.machine.report_progress(text, now_ns());
-                }
-                vec![task_id]
-            }
+            Input::Progress(id, text) => self.update(id, |m| m.report_progress(text, now_ns())),
             Input::Grace(sender) => {
                 let running = self.entries.values().filter(|e| !e.machine.has_ended());
                 let longest = running.map(|e| e.machine.grace_ns()).max();
-                let _ = sender.send(longest.unwrap_or(0));
+                let _ = sender.send(duration_from_ns(longest.unwrap_or(0)));
                 Vec::new()
             }
             Input::Leave(sender) => {
@@ -297,7 +292,7 @@ impl<R: Runtime> TaskLoop<R> {
                 for entry in self.entries.values_mut() {
                     entry.machine.remove();
                 }
-                self.entries.keys().cloned().collect()
+                self.all_ids()
             }
         }
     }
@@ -336,7 +331,7 @@ impl<R: Runtime> TaskLoop<R> {
                 Some(entry) => entry.machine.assign(assignment),
                 None => {
                     let machine = TaskMachine::for_new_task(assignment, maybe_running);
-                    self.insert(task_id.clone(), machine);
+                    self.insert(task_id.clone(), machine, None);
                 }
             }
             touched.push(task_id);
@@ -376,7 +371,7 @@ impl<R: Runtime> TaskLoop<R> {
                 tracing::info!(task = %container.task_id, "removing a container without a task");
                 let machine =
                     TaskMachine::for_orphan(container.task_id.clone(), container.id.clone());
-                self.insert(container.task_id.clone(), machine);
+                self.insert(container.task_id.clone(), machine, None);
             }
             phases.insert(container.task_id, container.phase);
         }
@@ -384,7 +379,7 @@ impl<R: Runtime> TaskLoop<R> {
             entry.machine.on_listing(phases.get(task_id).copied());
         }
         self.swept = self.leaving.is_some();
-        self.entries.keys().cloned().collect()
+        self.all_ids()
     }
 
     fn on_operation_done(
@@ -403,7 +398,7 @@ impl<R: Runtime> TaskLoop<R> {
                 };
                 entry.running = None;
                 entry.machine.apply_outcome(Outcome::Interrupted, now_ns());
-                return self.entries.keys().cloned().collect();
+                return self.all_ids();
             }
         };
         if matches!(outcome, Outcome::NoSpace(_)) {
@@ -418,11 +413,7 @@ impl<R: Runtime> TaskLoop<R> {
 
     /// Steps these tasks' state machines; returns the earliest time at which one is due again.
     fn step_all(&mut self, task_ids: &[String]) -> Option<i64> {
-        let mut wake = None;
-        for task_id in task_ids {
-            wake = earliest(wake, self.step(task_id));
-        }
-        wake
+        task_ids.iter().filter_map(|id| self.step(id)).min()
     }
 
     fn step_one(&mut self, task_id: &str) -> Option<i64> {
@@ -520,20 +511,13 @@ impl<R: Runtime> TaskLoop<R> {
                     return (task_id, Outcome::Interrupted);
                 }
             }
+            let (runtime, task) = (runtime.as_ref(), &assignment);
             let mut outcome = perform(
-                runtime.as_ref(),
-                files,
-                operation,
-                &assignment,
-                &reference,
-                grace_ns,
-                inputs,
+                runtime, files, operation, task, &reference, grace_ns, inputs,
             )
             .await;
-            if matches!(
-                operation,
-                Operation::Pull | Operation::Create | Operation::Start
-            ) && let Outcome::Failed(error) = &outcome
+            if [Operation::Pull, Operation::Create, Operation::Start].contains(&operation)
+                && let Outcome::Failed(error) = &outcome
                 && disk::is_out_of_space(error)
                 && disk::is_low_on_space(runtime.free_bytes().await)
             {
@@ -544,7 +528,7 @@ impl<R: Runtime> TaskLoop<R> {
                 let _ = unwanted.run_until_cancelled(listens).await;
             }
             if may_fail && let Outcome::Seen(Some(view)) = &mut outcome {
-                last_line::add_to_view(runtime.as_ref(), view).await;
+                last_line::add_to_view(runtime, view).await;
             }
             (task_id, outcome)
         })
@@ -561,8 +545,5 @@ impl<R: Runtime> TaskLoop<R> {
 }
 
 fn earliest(a: Option<i64>, b: Option<i64>) -> Option<i64> {
-    match (a, b) {
-        (Some(a), Some(b)) => Some(a.min(b)),
-        (a, b) => a.or(b),
-    }
+    a.into_iter().chain(b).min()
 }

@@ -45,7 +45,7 @@ impl<R: Runtime> TaskLoop<R> {
     pub(super) fn check_outage(&mut self) -> Vec<String> {
         let is_over = self.give_up_at.is_some_and(|at| at <= Instant::now());
         let why = self.engine_error.borrow().clone();
-        let ids: Vec<String> = self.entries.keys().cloned().collect();
+        let ids = self.all_ids();
         for id in &ids {
             // Companions follow their main container, which sorts before them.
             let (task_id, companion) = companions::split(id);
