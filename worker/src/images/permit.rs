@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use skep_proto::id::NodeId;
 use skep_proto::v1::MayReadRequest;
 use skep_proto::v1::images_client::ImagesClient;
 use skep_proto::{Error, Result};
@@ -21,12 +22,12 @@ const PERMITS_MAX: usize = 4_096;
 
 /// Expiry of each read permission, by reading node and image id.
 #[derive(Debug, Default)]
-pub struct Permits(Mutex<BTreeMap<(String, Digest), Instant>>);
+pub struct Permits(Mutex<BTreeMap<(NodeId, Digest), Instant>>);
 
 impl Permits {
     fn is_granted(&self, reader: &str, id: &Digest, now: Instant) -> bool {
         let permits = self.0.lock();
-        let until = permits.get(&(reader.to_owned(), id.clone()));
+        let until = permits.get(&(NodeId::from(reader), id.clone()));
         until.is_some_and(|until| *until > now)
     }
 
@@ -36,7 +37,7 @@ impl Permits {
             permits.retain(|_, until| *until > now);
         }
         if permits.len() < PERMITS_MAX {
-            permits.insert((reader.to_owned(), id.clone()), now + HOLDS);
+            permits.insert((NodeId::from(reader), id.clone()), now + HOLDS);
         }
     }
 }

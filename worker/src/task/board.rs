@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use skep_proto::id::TaskId;
 use skep_proto::v1::{CompanionStatus, TaskReport, TaskState, TaskStatus};
 use tokio::sync::Notify;
 
@@ -34,11 +35,11 @@ struct Entry {
 
 #[derive(Debug, Default)]
 struct Inner {
-    entries: BTreeMap<String, Entry>,
+    entries: BTreeMap<TaskId, Entry>,
     /// Containers of companions with their states, by `TASK/NAME`. Their statuses are a part of the
     /// task's.
     companions: BTreeMap<String, (String, TaskState)>,
-    in_flight: BTreeMap<u64, Vec<(String, u64)>>,
+    in_flight: BTreeMap<u64, Vec<(TaskId, u64)>>,
 }
 
 /// Newest statuses of all tasks of a host.
@@ -52,7 +53,7 @@ impl StatusBoard {
     /// Sets a task's newest status, and the name or id of its container.
     pub fn publish(&self, task_id: &str, status: &TaskStatus, container: &str) {
         let mut inner = self.inner.lock();
-        let entry = inner.entries.entry(task_id.to_owned()).or_default();
+        let entry = inner.entries.entry(task_id.into()).or_default();
         entry.container = container.to_owned();
         if entry.version > 0 && entry.status == *status {
             return;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use skep_proto::id::NodeId;
 use skep_proto::v1::{OfferVolume, ReadVolume};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -20,7 +21,7 @@ pub struct Offers(Mutex<BTreeMap<String, Offer>>);
 struct Offer {
     read: ReadVolume,
     /// Id of the node that may read the volume.
-    reader: String,
+    reader: NodeId,
     until: Instant,
     withdrawn: CancellationToken,
 }
@@ -47,7 +48,7 @@ impl Offers {
         let withdrawn = CancellationToken::new();
         let offer = Offer {
             read: asked.read.unwrap_or_default(),
-            reader: asked.reader,
+            reader: asked.reader.into(),
             until: now + HOLDS,
             withdrawn: withdrawn.clone(),
         };
