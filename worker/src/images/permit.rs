@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use skep_proto::id::NodeId;
 use skep_proto::v1::MayReadRequest;
 use skep_proto::v1::images_client::ImagesClient;
 use skep_proto::{Error, Result};
@@ -21,12 +22,12 @@ const PERMITS_MAX: usize = 4_096;
 
 /// Expiry of each read permission, by reading node and image id.
 #[derive(Debug, Default)]
-pub struct Permits(Mutex<BTreeMap<(String, Digest), Instant>>);
+pub struct Permits(Mutex<BTreeMap<(NodeId, Digest), Instant>>);
 
 impl Permits {
     fn is_granted(&self, reader: &str, id: &Digest, now: Instant) -> bool {
         let permits = self.0.lock();
-        let until = permits.get(&(reader.to_owned(), id.clone()));
+        let until = permits.get(&(NodeId::from(reader), id.clone()));
         until.is_some_and(|until| *until > now)
     }
 
@@ -36,7 +37,7 @@ impl Permits {
             permits.retain(|_, until| *until > now);
         }
         if permits.len() < PERMITS_MAX {
-            permits.insert((reader.to_owned(), id.clone()), now + HOLDS);
+            permits.insert((NodeId::from(reader), id.clone()), now + HOLDS);
         }
     }
 }
@@ -75,15 +76,13 @@ impl Images {
             let text = "this node has not heard from a manager yet";
             return Err(Error::new(skep_proto::Code::Exhausted, text));
         }
-        match query_managers(heard, &self.means.credentials, ask).await {
-            Some(_) => {
-                self.permits.grant(reader, id, Instant::now());
-                Ok(())
-            }
-            None => Err(Error::permission(format!(
-                "no manager has authorised node {reader} to read image {id}"
-            ))),
+        let permit = query_managers(heard, &self.means.credentials, ask).await;
+        if permit.is_none() {
+            let text = format!("no manager has authorised node {reader} to read image {id}");
+            return Err(Error::permission(text));
         }
+        self.permits.grant(reader, id, Instant::now());
+        Ok(())
     }
 }
 

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
+use skep_proto::id::NodeId;
 use skep_proto::v1::{OfferVolume, ReadVolume};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -20,7 +21,7 @@ pub struct Offers(Mutex<BTreeMap<String, Offer>>);
 struct Offer {
     read: ReadVolume,
     /// Id of the node that may read the volume.
-    reader: String,
+    reader: NodeId,
     until: Instant,
     withdrawn: CancellationToken,
 }
@@ -36,26 +37,22 @@ pub struct OfferGuard {
 
 impl Drop for OfferGuard {
     fn drop(&mut self) {
-        self.offers.lock().remove(&self.id);
+        self.offers.0.lock().remove(&self.id);
     }
 }
 
 impl Offers {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Offer>> {
-        self.0.lock()
-    }
-
     /// Offers a volume until the returned value is dropped.
     pub fn create(self: &Arc<Self>, asked: OfferVolume, now: Instant) -> OfferGuard {
         let id = format!("{:032x}", rand::random::<u128>());
         let withdrawn = CancellationToken::new();
         let offer = Offer {
             read: asked.read.unwrap_or_default(),
-            reader: asked.reader,
+            reader: asked.reader.into(),
             until: now + HOLDS,
             withdrawn: withdrawn.clone(),
         };
-        self.lock().insert(id.clone(), offer);
+        self.0.lock().insert(id.clone(), offer);
         OfferGuard {
             id,
             offers: self.clone(),
@@ -71,7 +68,7 @@ impl Offers {
         reader: &str,
         now: Instant,
     ) -> Option<(ReadVolume, CancellationToken)> {
-        let mut offers = self.lock();
+        let mut offers = self.0.lock();
         offers.get(id).filter(|offer| offer.reader == reader)?;
         let offer = offers.remove(id).filter(|offer| offer.until > now)?;
         Some((offer.read, offer.withdrawn))
@@ -111,6 +108,6 @@ mod tests {
         let gone = make().id.clone();
         assert!(offers.take(&gone, "b", now).is_none(), "it was withdrawn");
         drop(late);
-        assert!(offers.lock().is_empty());
+        assert!(offers.0.lock().is_empty());
     }
 }
