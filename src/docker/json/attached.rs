@@ -2,25 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
 use skep_proto::objects::Identified;
 use skep_proto::v1;
 
-/// Standalone container, as an engine lists it under a network, with its node's name added.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Container {
-    #[serde(rename = "Name")]
-    name: String,
-    #[serde(rename = "EndpointID")]
-    endpoint: String,
-    #[serde(rename = "MacAddress")]
-    mac: String,
-    #[serde(rename = "IPv4Address")]
-    ipv4: String,
-    #[serde(rename = "IPv6Address")]
-    ipv6: String,
-    #[serde(rename = "Node")]
-    node: String,
+json_objects! {
+    /// Standalone container, as an engine lists it under a network, with its node's name added.
+    pub struct Container from(container: &v1::AttachedContainer, node: &v1::Node, length: &str) {
+        name: String,
+        #[serde(rename = "EndpointID")]
+        endpoint: String = String::new(),
+        #[serde(rename = "MacAddress")]
+        mac: String = String::new(),
+        #[serde(rename = "IPv4Address")]
+        ipv4: String = address(container, false, length),
+        #[serde(rename = "IPv6Address")]
+        ipv6: String = address(container, true, length),
+        node: String = node.hostname().to_owned(),
+    }
 }
 
 /// Returns the network's standalone containers by id, without those on nodes that are down.
@@ -37,24 +35,18 @@ pub fn containers_on_network(
         let attached = description.and_then(|description| description.attached.as_ref());
         let containers = attached.into_iter().flat_map(|all| &all.containers);
         for container in containers.filter(|c| c.network_id == network.id()) {
-            let addr = |is_v6: bool| {
-                let mut addrs = container.addrs.iter();
-                let addr = addrs.find(|addr| addr.contains(':') == is_v6);
-                addr.map(|addr| format!("{addr}/{length}"))
-                    .unwrap_or_default()
-            };
-            let shown = Container {
-                name: container.name.clone(),
-                endpoint: String::new(),
-                mac: String::new(),
-                ipv4: addr(false),
-                ipv6: addr(true),
-                node: node.hostname().to_owned(),
-            };
+            let shown = Container::new(container, node, length);
             found.insert(container.id.clone(), shown);
         }
     }
     found
+}
+
+/// Returns the container's address of one family with its prefix length; empty if it has none.
+fn address(container: &v1::AttachedContainer, is_v6: bool, length: &str) -> String {
+    let mut addrs = container.addrs.iter();
+    let addr = addrs.find(|addr| addr.contains(':') == is_v6);
+    addr.map_or_else(String::new, |addr| format!("{addr}/{length}"))
 }
 
 #[cfg(test)]

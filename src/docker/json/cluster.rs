@@ -16,7 +16,7 @@ use super::{BackupSchedule, BackupStatus, ConversionError, Head, View, if_set, i
 
 /// The swarm object, without its private keys.
 #[serde_with::skip_serializing_none]
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Cluster {
     #[serde(flatten)]
@@ -33,7 +33,7 @@ pub struct Cluster {
 }
 
 /// Address pools of networks, and the port for overlay traffic; only in Docker's API.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Addressing {
     /// Address pools for networks' subnets; null if there are none.
@@ -42,11 +42,11 @@ struct Addressing {
     data_path_port: u32,
 }
 
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct JoinTokens {
-    worker: String,
-    manager: String,
+json_objects! {
+    struct JoinTokens from(tokens: &v1::JoinTokens) {
+        worker: String,
+        manager: String,
+    }
 }
 
 #[serde_with::skip_serializing_none]
@@ -73,13 +73,16 @@ pub(crate) struct ClusterSpec {
     forget_nodes_after: Option<i64>,
 }
 
-/// Scheduling defaults of the swarm.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Placement {
-    strategy: &'static str,
-    preemption: bool,
-    ignore_volumes: bool,
+json_objects! {
+    /// Scheduling defaults of the swarm.
+    struct Placement from(spec: &v1::ClusterSpec) {
+        strategy: &'static str = match spec.strategy() {
+            v1::PlacementStrategy::Unspecified => v1::PlacementStrategy::Spread.word(),
+            strategy => strategy.word(),
+        },
+        preemption: bool,
+        ignore_volumes: bool,
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -244,15 +247,8 @@ impl ClusterSpec {
             View::Api => spec.forced_rotation,
             View::Inspect => 0,
         };
+        let in_view = |ns: i64| view.always_in_inspect(ns);
         let raft = spec.raft.as_ref().map(Into::into).unwrap_or_default();
-        let placement = Placement {
-            strategy: match spec.strategy() {
-                v1::PlacementStrategy::Unspecified => v1::PlacementStrategy::Spread.word(),
-                strategy => strategy.word(),
-            },
-            preemption: spec.preemption,
-            ignore_volumes: spec.ignore_volumes,
-        };
         Self {
             name: view.always_in_inspect(spec.name.clone()),
             labels: spec.labels.clone(),
@@ -261,14 +257,10 @@ impl ClusterSpec {
             },
             raft: (view == View::Api).then_some(raft),
             dispatcher: Dispatcher {
-                heartbeat_period: spec
-                    .heartbeat_period_ns
-                    .and_then(|ns| view.always_in_inspect(ns)),
+                heartbeat_period: spec.heartbeat_period_ns.and_then(in_view),
             },
             ca_config: CaConfig {
-                node_cert_expiry: spec
-                    .node_cert_expiry_ns
-                    .and_then(|ns| view.always_in_inspect(ns)),
+                node_cert_expiry: spec.node_cert_expiry_ns.and_then(in_view),
                 force_rotate,
                 ..CaConfig::default()
             },
@@ -278,7 +270,7 @@ impl ClusterSpec {
             encryption_config: EncryptionConfig {
                 auto_lock_managers: spec.autolock,
             },
-            placement: view.only_in_inspect(Some(placement)),
+            placement: view.only_in_inspect(Some(spec.into())),
             rebalance: view.only_in_inspect(spec.rebalance.as_ref().map(Into::into)),
             backup: view.only_in_inspect(spec.backup.as_ref().map(Into::into)),
             forget_nodes_after: view.only_in_inspect(if_set(spec.forget_nodes_after_ns)),
@@ -289,12 +281,9 @@ impl ClusterSpec {
     /// swarm's, by a key, or by a changed `ForceRotate` counter.
     pub fn requested_rotation(&self, cluster: &v1::Cluster) -> Option<v1::RotateRootCa> {
         let config = &self.ca_config;
-        let own = cluster
-            .root_ca
-            .as_ref()
-            .map(|root| root.cert_pem.as_slice());
+        let own = cluster.root_ca.as_ref().map(|ca| ca.cert_pem.trim_ascii());
         let given = config.signing_ca_cert.trim().as_bytes();
-        let is_new = !given.is_empty() && own.map(<[u8]>::trim_ascii) != Some(given);
+        let is_new = !given.is_empty() && own != Some(given);
         if is_new || !config.signing_ca_key.0.is_empty() {
             return Some(v1::RotateRootCa {
                 ca_cert: config.signing_ca_cert.clone().into(),
@@ -311,10 +300,6 @@ impl ClusterSpec {
         if !self.ca_config.external_cas.is_empty() {
             return Err(ConversionError::Unsupported("external CAs"));
         }
-        let log_driver = self.task_defaults.log_driver.map(|driver| v1::LogDriver {
-            name: driver.name,
-            options: driver.options,
-        });
         let history = self.orchestration.task_history_retention_limit;
         Ok(v1::ClusterSpec {
             // The name is optional and cannot be cleared.
@@ -328,7 +313,7 @@ impl ClusterSpec {
             node_cert_expiry_ns: (self.ca_config.node_cert_expiry)
                 .and_then(if_set)
                 .or(base.node_cert_expiry_ns),
-            log_driver,
+            log_driver: self.task_defaults.log_driver.map(Into::into),
             autolock: self.encryption_config.auto_lock_managers,
             forced_rotation: self.ca_config.force_rotate,
             raft: self.raft.unwrap_or_default().non_default_settings(),
@@ -365,16 +350,10 @@ impl Cluster {
     }
 
     /// Adds the join tokens.
-    pub(crate) fn with_tokens(self, cluster: &v1::Cluster) -> Self {
+    pub(crate) fn with_tokens(mut self, cluster: &v1::Cluster) -> Self {
         let tokens = cluster.join_tokens.clone().unwrap_or_default();
-        let join_tokens = Some(JoinTokens {
-            worker: tokens.worker,
-            manager: tokens.manager,
-        });
-        Self {
-            join_tokens,
-            ..self
-        }
+        self.join_tokens = Some(JoinTokens::from(&tokens));
+        self
     }
 }
 

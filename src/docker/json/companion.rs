@@ -36,31 +36,19 @@ impl From<&v1::Companion> for Companion {
     }
 }
 
-/// Status of a further container.
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct CompanionStatus {
-    name: String,
-    state: &'static str,
-    #[serde(skip_serializing_if = "is_default")]
-    message: String,
-    #[serde(skip_serializing_if = "is_default")]
-    err: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    container_status: Option<Container>,
-    #[serde(skip_serializing_if = "is_default")]
-    restarts: u32,
-}
-
-impl From<v1::CompanionStatus> for CompanionStatus {
-    fn from(status: v1::CompanionStatus) -> Self {
-        Self {
-            state: status.state().word(),
-            name: status.name,
-            message: status.message,
-            err: status.error,
-            container_status: status.container.map(|c| Container::new(c, View::Inspect)),
-            restarts: status.restarts,
-        }
+json_objects! {
+    /// Status of a further container.
+    pub(super) struct CompanionStatus from(status: &v1::CompanionStatus) {
+        name: String,
+        state: &'static str = status.state().word(),
+        #[serde(skip_serializing_if = "is_default")]
+        message: String,
+        #[serde(skip_serializing_if = "is_default")]
+        err: String = status.error.clone(),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        container_status: Option<Container> =
+            status.container.as_ref().map(|c| Container::new(c, View::Inspect)),
+        #[serde(skip_serializing_if = "is_default")]
+        restarts: u32,
     }
 }

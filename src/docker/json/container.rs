@@ -190,25 +190,13 @@ impl ContainerSpec {
             mounts: c.mounts.iter().map(|m| Mount::new(m, view)).collect(),
             healthcheck: c.health.as_ref().map(Into::into),
             hosts: c.hosts.clone(),
-            dns_config: c.dns.as_ref().map(|dns| DnsConfig {
-                nameservers: dns.nameservers.clone(),
-                search: dns.search.clone(),
-                options: dns.options.clone(),
-            }),
+            dns_config: c.dns.as_ref().map(Into::into),
             secrets: c.secrets.iter().map(Into::into).collect(),
             configs: c.configs.iter().map(Into::into).collect(),
             sysctls: c.sysctls.clone(),
             capability_add: c.cap_add.clone(),
             capability_drop: c.cap_drop.clone(),
-            ulimits: c
-                .ulimits
-                .iter()
-                .map(|limit| Ulimit {
-                    name: limit.name.clone(),
-                    hard: limit.hard,
-                    soft: limit.soft,
-                })
-                .collect(),
+            ulimits: c.ulimits.iter().map(Into::into).collect(),
             image_id: c.image_id.clone(),
             devices: c.devices.iter().map(Into::into).collect(),
             plain,
@@ -228,14 +216,14 @@ impl ContainerSpec {
         if base.isolation == "default" {
             base.isolation.clear();
         }
-        let mounts = self.mounts.into_iter().map(|m| m.merge_onto(&base.mounts));
         let configs = self.configs.into_iter().map(TryInto::try_into);
+        let ulimits = self.ulimits.into_iter();
+        let ulimits = ulimits.map(|Ulimit { name, hard, soft }| v1::Ulimit { name, soft, hard });
+        if self.image != base.image {
+            base.image_id.clear();
+        }
+        let mounts = self.mounts.into_iter().map(|m| m.merge_onto(&base.mounts));
         Ok(v1::ContainerSpec {
-            image_id: if self.image == base.image {
-                base.image_id.clone()
-            } else {
-                String::new()
-            },
             image: self.image,
             labels: self.labels,
             command: self.command,
@@ -256,42 +244,23 @@ impl ContainerSpec {
             sysctls: self.sysctls,
             cap_add: self.capability_add,
             cap_drop: self.capability_drop,
-            ulimits: self
-                .ulimits
-                .into_iter()
-                .map(|limit| v1::Ulimit {
-                    name: limit.name,
-                    soft: limit.soft,
-                    hard: limit.hard,
-                })
-                .collect(),
+            ulimits: ulimits.collect(),
             ..base
         })
     }
 }
 
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct HealthCheck {
-    test: Vec<String>,
-    interval: i64,
-    timeout: i64,
-    start_period: i64,
-    start_interval: i64,
-    retries: i64,
-}
-
-impl From<&v1::HealthCheck> for HealthCheck {
-    fn from(health: &v1::HealthCheck) -> Self {
-        Self {
-            test: health.test.clone(),
-            interval: health.interval_ns,
-            timeout: health.timeout_ns,
-            start_period: health.start_period_ns,
-            start_interval: health.start_interval_ns,
-            retries: health.retries,
-        }
+json_objects! {
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct HealthCheck from(health: &v1::HealthCheck) {
+        test: Vec<String>,
+        interval: i64 = health.interval_ns,
+        timeout: i64 = health.timeout_ns,
+        start_period: i64 = health.start_period_ns,
+        start_interval: i64 = health.start_interval_ns,
+        retries: i64,
     }
 }
 
@@ -308,41 +277,32 @@ impl From<HealthCheck> for v1::HealthCheck {
     }
 }
 
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct DnsConfig {
-    nameservers: Vec<String>,
-    search: Vec<String>,
-    options: Vec<String>,
-}
+json_objects! {
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct DnsConfig from(dns: &v1::DnsConfig) {
+        nameservers: Vec<String>,
+        search: Vec<String>,
+        options: Vec<String>,
+    }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Ulimit {
-    name: String,
-    hard: i64,
-    soft: i64,
-}
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Ulimit from(limit: &v1::Ulimit) {
+        name: String,
+        hard: i64,
+        soft: i64,
+    }
 
-/// A host device, with the field names that Docker uses for containers.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Device {
-    path_on_host: String,
-    #[serde(skip_serializing_if = "is_default")]
-    path_in_container: String,
-    #[serde(skip_serializing_if = "is_default")]
-    cgroup_permissions: String,
-}
-
-impl From<&v1::Device> for Device {
-    fn from(d: &v1::Device) -> Self {
-        Self {
-            path_on_host: d.source.clone(),
-            path_in_container: d.target.clone(),
-            cgroup_permissions: d.permissions.clone(),
-        }
+    /// A host device, with the field names that Docker uses for containers.
+    #[derive(Deserialize)]
+    struct Device from(device: &v1::Device) {
+        path_on_host: String = device.source.clone(),
+        #[serde(skip_serializing_if = "is_default")]
+        path_in_container: String = device.target.clone(),
+        #[serde(skip_serializing_if = "is_default")]
+        cgroup_permissions: String = device.permissions.clone(),
     }
 }
 

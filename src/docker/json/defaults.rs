@@ -1,9 +1,7 @@
 //! Fills a service spec with defaults, for `insertDefaults`.
 
 use skep_proto::defaults::{RESTART_DELAY_NS_DEFAULT, STOP_GRACE_PERIOD_NS_DEFAULT};
-use skep_proto::v1::{
-    DnsConfig, Placement, ResourceRequirements, RestartPolicy, ServiceSpec, UpdateConfig,
-};
+use skep_proto::v1::{ServiceSpec, UpdateConfig};
 
 /// Fills in every default that Swarm fills in.
 pub fn insert(spec: &mut ServiceSpec) {
@@ -12,15 +10,14 @@ pub fn insert(spec: &mut ServiceSpec) {
         container
             .stop_grace_period_ns
             .get_or_insert(STOP_GRACE_PERIOD_NS_DEFAULT);
-        container.dns.get_or_insert_with(DnsConfig::default);
+        container.dns.get_or_insert_default();
     }
-    task.resources
-        .get_or_insert_with(ResourceRequirements::default);
+    task.resources.get_or_insert_default();
     task.restart
-        .get_or_insert_with(RestartPolicy::default)
+        .get_or_insert_default()
         .delay_ns
         .get_or_insert(RESTART_DELAY_NS_DEFAULT);
-    task.placement.get_or_insert_with(Placement::default);
+    task.placement.get_or_insert_default();
     let monitor_ns = spec.monitor_ns(None);
     for config in [&mut spec.update, &mut spec.rollback] {
         config

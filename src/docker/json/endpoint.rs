@@ -8,34 +8,26 @@ use super::network::{NetworkIndex, VirtualIp, sort_addresses};
 use super::policy::parse_enum;
 use super::{ConversionError, View, if_set, is_default};
 
-/// Requested ports and name resolution.
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct EndpointSpec {
-    mode: Option<String>,
-    #[serde(skip_deserializing)]
-    sticky: Option<bool>,
-    #[serde(skip_deserializing)]
-    local_first: Option<bool>,
-    ports: Vec<Port>,
-    /// Ports of the virtual addresses that lead to another port of the tasks.
-    #[serde(skip_deserializing)]
-    virtual_ports: Option<Vec<Port>>,
+json_objects! {
+    /// Requested ports and name resolution.
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    pub(super) struct EndpointSpec from(endpoint: &v1::EndpointSpec, view: View) {
+        mode: Option<String> = Some(endpoint.mode().word().into()),
+        #[serde(skip_deserializing)]
+        sticky: Option<bool> = view.only_in_inspect(if_set(endpoint.sticky)),
+        #[serde(skip_deserializing)]
+        local_first: Option<bool> = view.only_in_inspect(if_set(endpoint.local_first)),
+        ports: Vec<Port> = convert_ports(&endpoint.ports, view),
+        /// Ports of the virtual addresses that lead to another port of the tasks.
+        #[serde(skip_deserializing)]
+        virtual_ports: Option<Vec<Port>> =
+            view.only_in_inspect(if_set(convert_virtual_ports(&endpoint.virtual_ports, view))),
+    }
 }
 
 impl EndpointSpec {
-    pub fn new(endpoint: &v1::EndpointSpec, view: View) -> Self {
-        Self {
-            mode: Some(endpoint.mode().word().into()),
-            sticky: view.only_in_inspect(if_set(endpoint.sticky)),
-            local_first: view.only_in_inspect(if_set(endpoint.local_first)),
-            ports: convert_ports(&endpoint.ports, view),
-            virtual_ports: view
-                .only_in_inspect(if_set(convert_virtual_ports(&endpoint.virtual_ports, view))),
-        }
-    }
-
     /// Converts to Skep's endpoint spec; `base` supplies the fields that Docker's API lacks.
     pub fn merge_onto(
         self,
@@ -49,7 +41,7 @@ impl EndpointSpec {
         };
         let base = base.unwrap_or_default();
         let ports = self.ports.into_iter().map(|port| {
-            let mut port = v1::PortConfig::try_from(port)?;
+            let port = v1::PortConfig::try_from(port)?;
             let is_same = |old: &&v1::PortConfig| {
                 let in_docker = v1::PortConfig {
                     bind: String::new(),
@@ -58,10 +50,8 @@ impl EndpointSpec {
                 };
                 in_docker == port
             };
-            if let Some(old) = base.ports.iter().find(is_same) {
-                port = old.clone();
-            }
-            Ok(port)
+            let old = base.ports.iter().find(is_same);
+            Ok(old.cloned().unwrap_or(port))
         });
         Ok(v1::EndpointSpec {
             ports: ports.collect::<Result<_, ConversionError>>()?,
@@ -129,35 +119,28 @@ impl Endpoint {
     }
 }
 
-/// Published port.
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct Port {
-    name: String,
-    protocol: String,
-    target_port: u32,
-    published_port: u32,
-    publish_mode: String,
-    #[serde(skip_deserializing)]
-    bind: Option<String>,
-    /// Version of the PROXY protocol.
-    #[serde(skip_deserializing)]
-    proxy_protocol: Option<u32>,
+json_objects! {
+    /// Published port.
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    pub(super) struct Port from(port: &v1::PortConfig, view: View) {
+        name: String,
+        protocol: String = port.protocol().word().into(),
+        target_port: u32,
+        published_port: u32,
+        publish_mode: String = port.mode().word().into(),
+        #[serde(skip_deserializing)]
+        bind: Option<String> = view.only_in_inspect(if_set(port.bind.clone())),
+        /// Version of the PROXY protocol.
+        #[serde(skip_deserializing)]
+        proxy_protocol: Option<u32> = view.only_in_inspect(if_set(port.proxy_protocol)),
+    }
 }
 
 /// Converts published ports.
 pub(super) fn convert_ports(ports: &[v1::PortConfig], view: View) -> Vec<Port> {
-    let port = |port: &v1::PortConfig| Port {
-        name: port.name.clone(),
-        protocol: port.protocol().word().into(),
-        target_port: port.target_port,
-        published_port: port.published_port,
-        publish_mode: port.mode().word().into(),
-        bind: view.only_in_inspect(if_set(port.bind.clone())),
-        proxy_protocol: view.only_in_inspect(if_set(port.proxy_protocol)),
-    };
-    ports.iter().map(port).collect()
+    ports.iter().map(|port| Port::new(port, view)).collect()
 }
 
 /// Converts ports of virtual addresses, which are not published.

@@ -21,12 +21,12 @@ pub struct Event {
     time_nano: i64,
 }
 
-#[derive(Debug, Clone, Serialize)]
-struct Actor {
-    #[serde(rename = "ID")]
-    id: String,
-    #[serde(rename = "Attributes")]
-    attributes: BTreeMap<String, String>,
+json_objects! {
+    struct Actor from(event: &v1::Event) {
+        #[serde(rename = "ID")]
+        id: String,
+        attributes: BTreeMap<String, String>,
+    }
 }
 
 impl From<&v1::Event> for Event {
@@ -34,10 +34,7 @@ impl From<&v1::Event> for Event {
         Self {
             kind: event.kind().word(),
             action: action_word(event.action()),
-            actor: Actor {
-                id: event.id.clone(),
-                attributes: event.attributes.clone(),
-            },
+            actor: event.into(),
             scope: "swarm",
             time: event.at_ns / 1_000_000_000,
             time_nano: event.at_ns,

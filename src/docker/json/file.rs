@@ -74,20 +74,15 @@ impl File {
             }
             _ => return None,
         };
-        let v1::FileSpec {
-            name,
-            labels,
-            templating,
-            ..
-        } = spec.clone().unwrap_or_default();
+        let spec = spec.clone().unwrap_or_default();
         Some(Self {
             head: Head::new(meta.as_ref().unwrap_or(&Meta::default()), view),
             spec: FileSpec {
-                name,
-                labels,
+                name: spec.name,
+                labels: spec.labels,
                 data: STANDARD.encode(data),
                 driver: None,
-                templating: if_set(templating).map(|name| Driver {
+                templating: if_set(spec.templating).map(|name| Driver {
                     name,
                     options: BTreeMap::new(),
                 }),

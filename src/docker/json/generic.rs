@@ -4,15 +4,13 @@ use serde::{Deserialize, Serialize};
 use skep_proto::v1;
 
 /// Generic resource, as a named or a counted one; exactly one of the fields is set.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Generic {
-    #[serde(rename = "NamedResourceSpec", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "NamedResourceSpec")]
     named: Option<NamedResource>,
-    #[serde(
-        rename = "DiscreteResourceSpec",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(rename = "DiscreteResourceSpec")]
     discrete: Option<DiscreteResource>,
 }
 
@@ -61,28 +59,17 @@ pub(super) fn to_entries(resources: &[v1::GenericResource]) -> Vec<Generic> {
 pub(super) fn group_by_kind(entries: Vec<Generic>) -> Vec<v1::GenericResource> {
     let mut kinds: Vec<v1::GenericResource> = Vec::new();
     for entry in entries {
-        let kind = match (&entry.named, &entry.discrete) {
-            (Some(named), _) => named.kind.clone(),
-            (None, Some(discrete)) => discrete.kind.clone(),
+        let (kind, name, count) = match (entry.named, entry.discrete) {
+            (Some(named), _) => (named.kind, Some(named.value), 0),
+            (None, Some(discrete)) => (discrete.kind, None, discrete.value),
             (None, None) => continue,
         };
-        let at = kinds.iter().position(|known| known.kind == kind);
-        let at = at.unwrap_or_else(|| {
-            kinds.push(v1::GenericResource {
-                kind,
-                ..v1::GenericResource::default()
-            });
-            kinds.len() - 1
-        });
-        let Some(resource) = kinds.get_mut(at) else {
-            continue;
-        };
-        match (entry.named, entry.discrete) {
-            (Some(named), _) => resource.names.push(named.value),
-            (None, Some(discrete)) => {
-                resource.count = resource.count.saturating_add(discrete.value);
-            }
-            (None, None) => {}
+        if let Some(known) = kinds.iter_mut().find(|known| known.kind == kind) {
+            known.names.extend(name);
+            known.count = known.count.saturating_add(count);
+        } else {
+            let names = Vec::from_iter(name);
+            kinds.push(v1::GenericResource { kind, count, names });
         }
     }
     kinds

@@ -7,6 +7,9 @@
 //! Invariant: pure, so that it can be tested against recorded responses, and without fields for
 //! secrets (registry credentials, the CA's key), so that they cannot be printed.
 
+#[macro_use]
+mod declare;
+
 mod attached;
 mod backup;
 pub mod cluster;
@@ -50,8 +53,10 @@ pub use cluster::Cluster;
 pub use event::{Event, action_word};
 pub use file::File;
 pub use info::Info;
+pub use mount::type_word as mount_type_word;
 pub use network::NetworkIndex;
 pub use node::Node;
+pub use privileges::{app_armor_word, seccomp_word};
 pub(crate) use round_trip::RoundTripDetails;
 pub use service::Service;
 pub(crate) use service::ServiceStatus;
@@ -112,33 +117,32 @@ pub struct Version {
     index: Option<u64>,
 }
 
-/// JSON fields that all objects have in common.
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Head {
-    #[serde(rename = "ID")]
-    id: String,
-    version: Version,
-    created_at: String,
-    updated_at: String,
+impl Version {
+    fn new(index: u64, view: View) -> Self {
+        let index = view.always_in_inspect(index);
+        Self { index }
+    }
 }
 
-impl Head {
-    fn new(meta: &Meta, view: View) -> Self {
-        Self {
-            id: meta.id.clone(),
-            version: Version {
-                index: view.always_in_inspect(meta.version),
-            },
-            created_at: human::rfc3339(meta.created_at_ns),
-            updated_at: human::rfc3339(meta.updated_at_ns),
-        }
+json_objects! {
+    /// JSON fields that all objects have in common.
+    pub struct Head from(meta: &Meta, view: View) {
+        #[serde(rename = "ID")]
+        id: String,
+        version: Version = Version::new(meta.version, view),
+        created_at: String = human::rfc3339(meta.created_at_ns),
+        updated_at: String = human::rfc3339(meta.updated_at_ns),
     }
 }
 
 /// Formats a time; `None` if there is none.
 fn format_time(ns: i64) -> Option<String> {
     (ns != 0).then(|| human::rfc3339(ns))
+}
+
+/// Returns the time zone of a schedule, which is UTC unless it names one.
+pub fn zone_or_utc(zone: &str) -> &str {
+    if zone.is_empty() { "UTC" } else { zone }
 }
 
 /// Whether the value is its type's default, which Go omits under `omitempty`.

@@ -8,70 +8,88 @@ use skep_proto::v1::{self, MountType};
 
 use super::{ConversionError, View, if_set, is_default};
 
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Mount {
-    #[serde(rename = "Type")]
-    kind: String,
-    source: String,
-    pub(super) target: String,
-    read_only: bool,
-    consistency: String,
-    bind_options: Option<BindOptions>,
-    volume_options: Option<VolumeOptions>,
-    tmpfs_options: Option<TmpfsOptions>,
-}
+json_objects! {
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    pub struct Mount from(mount: &v1::Mount, view: View) {
+        #[serde(rename = "Type")]
+        kind: String = type_word(mount.r#type()).into(),
+        source: String,
+        pub(super) target: String,
+        read_only: bool,
+        consistency: String,
+        bind_options: Option<BindOptions> = if_set(BindOptions::from(mount)),
+        volume_options: Option<VolumeOptions> = if_set(VolumeOptions::new(mount, view)),
+        tmpfs_options: Option<TmpfsOptions> = if_set(TmpfsOptions::from(mount)),
+    }
 
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct BindOptions {
-    propagation: String,
-    non_recursive: bool,
-    create_mountpoint: bool,
-    read_only_non_recursive: bool,
-    read_only_force_recursive: bool,
-}
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct BindOptions from(mount: &v1::Mount) {
+        propagation: String,
+        non_recursive: bool,
+        create_mountpoint: bool,
+        read_only_non_recursive: bool,
+        read_only_force_recursive: bool,
+    }
 
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct VolumeOptions {
-    no_copy: bool,
-    labels: BTreeMap<String, String>,
-    subpath: String,
-    driver_config: Option<Driver>,
-    #[serde(skip_deserializing)]
-    kind: Option<&'static str>,
-}
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct VolumeOptions from(mount: &v1::Mount, view: View) {
+        no_copy: bool = mount.volume_no_copy,
+        labels: BTreeMap<String, String> = mount.volume_labels.clone(),
+        subpath: String = mount.volume_subpath.clone(),
+        driver_config: Option<Driver> = if_set(Driver {
+            name: mount.volume_driver.clone(),
+            options: mount.volume_options.clone(),
+        }),
+        #[serde(skip_deserializing)]
+        kind: Option<&'static str> =
+            view.only_in_inspect(if_set(mount.volume_kind()).map(Words::word)),
+    }
 
-/// Driver for a volume or for logs, with its options.
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct Driver {
-    pub name: String,
-    pub options: BTreeMap<String, String>,
-}
+    /// Driver for a volume or for logs, with its options.
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    pub(super) struct Driver from(driver: &v1::LogDriver) {
+        pub name: String,
+        pub options: BTreeMap<String, String>,
+    }
 
-impl From<&v1::LogDriver> for Driver {
-    fn from(driver: &v1::LogDriver) -> Self {
-        Self {
-            name: driver.name.clone(),
-            options: driver.options.clone(),
-        }
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct TmpfsOptions from(mount: &v1::Mount) {
+        size_bytes: i64 = mount.tmpfs_size_bytes,
+        mode: u32 = mount.tmpfs_mode,
+        /// Mount options, each a flag or a name with its value.
+        options: Vec<Vec<String>> = split_options(&mount.tmpfs_options),
     }
 }
 
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct TmpfsOptions {
-    size_bytes: i64,
-    mode: u32,
-    /// Mount options, each a flag or a name with its value.
-    options: Vec<Vec<String>>,
+/// Returns the word for the type of a mount.
+pub fn type_word(kind: MountType) -> &'static str {
+    match kind {
+        MountType::Bind => "bind",
+        MountType::Volume => "volume",
+        MountType::Tmpfs => "tmpfs",
+    }
+}
+
+fn split_options(options: &str) -> Vec<Vec<String>> {
+    let words = |option: &str| option.splitn(2, '=').map(str::to_owned).collect();
+    let options = options.split(',').filter(|option| !option.is_empty());
+    options.map(words).collect()
+}
+
+impl From<Driver> for v1::LogDriver {
+    fn from(Driver { name, options }: Driver) -> Self {
+        Self { name, options }
+    }
 }
 
 /// Object of a mount that Docker keeps even if it is empty.
@@ -113,49 +131,6 @@ impl Mount {
         }
     }
 
-    pub(super) fn new(mount: &v1::Mount, view: View) -> Self {
-        let words = |option: &str| option.splitn(2, '=').map(str::to_owned).collect();
-        Self {
-            kind: match mount.r#type() {
-                MountType::Bind => "bind",
-                MountType::Volume => "volume",
-                MountType::Tmpfs => "tmpfs",
-            }
-            .into(),
-            source: mount.source.clone(),
-            target: mount.target.clone(),
-            read_only: mount.read_only,
-            consistency: mount.consistency.clone(),
-            bind_options: if_set(BindOptions {
-                propagation: mount.propagation.clone(),
-                non_recursive: mount.non_recursive,
-                create_mountpoint: mount.create_mountpoint,
-                read_only_non_recursive: mount.read_only_non_recursive,
-                read_only_force_recursive: mount.read_only_force_recursive,
-            }),
-            volume_options: if_set(VolumeOptions {
-                no_copy: mount.volume_no_copy,
-                labels: mount.volume_labels.clone(),
-                subpath: mount.volume_subpath.clone(),
-                driver_config: if_set(Driver {
-                    name: mount.volume_driver.clone(),
-                    options: mount.volume_options.clone(),
-                }),
-                kind: view.only_in_inspect(if_set(mount.volume_kind()).map(Words::word)),
-            }),
-            tmpfs_options: if_set(TmpfsOptions {
-                size_bytes: mount.tmpfs_size_bytes,
-                mode: mount.tmpfs_mode,
-                options: mount
-                    .tmpfs_options
-                    .split(',')
-                    .filter(|option| !option.is_empty())
-                    .map(words)
-                    .collect(),
-            }),
-        }
-    }
-
     /// Converts to Skep's mount. A volume keeps the kind that it has in `base`, the mounts so far.
     pub(super) fn merge_onto(self, base: &[v1::Mount]) -> Result<v1::Mount, ConversionError> {
         let mut mount = v1::Mount::try_from(self)?;
@@ -176,10 +151,8 @@ impl TryFrom<Mount> for v1::Mount {
             "volume" => MountType::Volume,
             "tmpfs" => MountType::Tmpfs,
             _ => {
-                return Err(ConversionError::invalid(format!(
-                    "invalid MountType: {:?}",
-                    mount.kind
-                )));
+                let message = format!("invalid MountType: {:?}", mount.kind);
+                return Err(ConversionError::Invalid(message));
             }
         };
         let bind = mount.bind_options.unwrap_or_default();

@@ -9,7 +9,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1;
 
 use super::mount::Driver;
-use super::{ConversionError, Head, View};
+use super::{ConversionError, Head, View, if_set};
 
 /// Driver of multi-host networks, the default.
 pub const OVERLAY: &str = "overlay";
@@ -61,22 +61,24 @@ struct Ipam {
     config: Vec<Subnet>,
 }
 
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "super::is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Subnet {
-    subnet: String,
-    #[serde(rename = "IPRange")]
-    range: String,
-    gateway: String,
-    #[serde(rename = "AuxiliaryAddresses")]
-    reserved: BTreeMap<String, String>,
+json_objects! {
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "super::is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Subnet from(subnet: &v1::Subnet) {
+        subnet: String,
+        #[serde(rename = "IPRange")]
+        range: String,
+        gateway: String,
+        #[serde(rename = "AuxiliaryAddresses")]
+        reserved: BTreeMap<String, String>,
+    }
 }
 
 /// Node that has tasks on the network.
 #[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
 struct Peer {
-    #[serde(rename = "Name")]
     name: String,
     #[serde(rename = "IP")]
     ip: String,
@@ -84,38 +86,25 @@ struct Peer {
 
 /// Service on the network.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
 struct Member {
     #[serde(rename = "VIP")]
     vip: String,
-    #[serde(rename = "Ports")]
     ports: Vec<String>,
     #[serde(rename = "LocalLBIndex")]
     index: u32,
-    #[serde(rename = "Tasks")]
     tasks: Vec<MemberTask>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
 struct MemberTask {
-    #[serde(rename = "Name")]
     name: String,
     #[serde(rename = "EndpointID")]
     id: String,
     #[serde(rename = "EndpointIP")]
     ip: String,
-    #[serde(rename = "Info")]
     info: BTreeMap<&'static str, String>,
-}
-
-impl From<&v1::Subnet> for Subnet {
-    fn from(subnet: &v1::Subnet) -> Self {
-        Self {
-            subnet: subnet.subnet.clone(),
-            range: subnet.range.clone(),
-            gateway: subnet.gateway.clone(),
-            reserved: subnet.reserved.clone(),
-        }
-    }
 }
 
 impl From<&v1::Network> for Network {
@@ -126,11 +115,7 @@ impl From<&v1::Network> for Network {
             id: network.id().to_owned(),
             created: human::rfc3339(network.meta().created_at_ns),
             scope: SWARM,
-            driver: if spec.driver.is_empty() {
-                OVERLAY.to_owned()
-            } else {
-                spec.driver
-            },
+            driver: if_set(spec.driver).unwrap_or_else(|| OVERLAY.to_owned()),
             ipv4: true,
             ipv6: spec.ipv6,
             ipam: Ipam {
@@ -145,7 +130,7 @@ impl From<&v1::Network> for Network {
             config_only: false,
             containers: None,
             options: spec.options,
-            labels: Some(spec.labels).filter(|labels| !labels.is_empty()),
+            labels: if_set(spec.labels),
             peers: Vec::new(),
             services: BTreeMap::new(),
         }
@@ -178,9 +163,7 @@ impl Network {
     /// Adds the standalone containers on the network, if there are any.
     pub fn with_containers(mut self, found: &v1::Network, nodes: &[v1::Node]) -> Self {
         let containers = super::attached::containers_on_network(found, nodes);
-        self.containers = (!containers.is_empty())
-            .then(|| serde_json::to_value(containers).ok())
-            .flatten();
+        self.containers = if_set(containers).and_then(|all| serde_json::to_value(all).ok());
         self
     }
 
@@ -300,24 +283,16 @@ impl TryFrom<NetworkSpec> for v1::NetworkSpec {
     }
 }
 
-/// Network attachment of a task: clients may write a name, and read an id.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct AttachmentConfig {
-    target: String,
-    #[serde(skip_serializing_if = "super::is_default")]
-    aliases: Vec<String>,
-    #[serde(skip_serializing_if = "super::is_default")]
-    driver_opts: BTreeMap<String, String>,
-}
-
-impl From<&v1::NetworkAttachment> for AttachmentConfig {
-    fn from(attachment: &v1::NetworkAttachment) -> Self {
-        Self {
-            target: attachment.network.clone(),
-            aliases: attachment.aliases.clone(),
-            driver_opts: attachment.options.clone(),
-        }
+json_objects! {
+    /// Network attachment of a task: clients may write a name, and read an id.
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    pub struct AttachmentConfig from(attachment: &v1::NetworkAttachment) {
+        target: String = attachment.network.clone(),
+        #[serde(skip_serializing_if = "super::is_default")]
+        aliases: Vec<String>,
+        #[serde(skip_serializing_if = "super::is_default")]
+        driver_opts: BTreeMap<String, String> = attachment.options.clone(),
     }
 }
 
@@ -475,14 +450,14 @@ struct AttachedIpam {
     configs: Vec<AttachedSubnet>,
 }
 
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct AttachedSubnet {
-    subnet: String,
-    #[serde(skip_serializing_if = "super::is_default")]
-    range: String,
-    #[serde(skip_serializing_if = "super::is_default")]
-    gateway: String,
+json_objects! {
+    struct AttachedSubnet from(subnet: &v1::Subnet) {
+        subnet: String,
+        #[serde(skip_serializing_if = "super::is_default")]
+        range: String,
+        #[serde(skip_serializing_if = "super::is_default")]
+        gateway: String,
+    }
 }
 
 impl AttachedNetwork {
@@ -498,16 +473,11 @@ impl AttachedNetwork {
         };
         let ipam = |name: &str, subnets: &[v1::Subnet]| {
             // Like its addresses, the ingress network's subnets are shown for IPv4 only.
-            let subnets = subnets.iter().cloned();
+            let subnets = subnets.iter();
             let subnets = subnets.filter(|s| !spec.ingress || !s.subnet.contains(':'));
-            let configs = subnets.map(|s| AttachedSubnet {
-                subnet: s.subnet,
-                range: s.range,
-                gateway: s.gateway,
-            });
             AttachedIpam {
                 driver: driver(name, BTreeMap::new()),
-                configs: configs.collect(),
+                configs: subnets.map(Into::into).collect(),
             }
         };
         // The spec of Docker's own ingress network names no drivers.

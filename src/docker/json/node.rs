@@ -23,27 +23,28 @@ pub struct Node {
     manager_status: Option<ManagerStatus>,
 }
 
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct NodeSpec {
-    name: String,
-    #[serde_with(skip_apply)]
-    labels: BTreeMap<String, String>,
-    role: String,
-    availability: String,
-    #[serde(skip_deserializing)]
-    allow: Option<AllowedPrivileges>,
-}
+json_objects! {
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    pub struct NodeSpec from(spec: &v1::NodeSpec, view: View) {
+        name: String,
+        #[serde_with(skip_apply)]
+        labels: BTreeMap<String, String>,
+        role: String = spec.role().word().into(),
+        availability: String = spec.availability().word().into(),
+        #[serde(skip_deserializing)]
+        allow: Option<AllowedPrivileges> =
+            view.only_in_inspect(spec.allow.as_ref().map(Into::into)),
+    }
 
-/// Host privileges that tasks on this node may use.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct AllowedPrivileges {
-    privileged: bool,
-    devices: bool,
-    #[serde(rename = "GPUs")]
-    gpus: bool,
+    /// Host privileges that tasks on this node may use.
+    struct AllowedPrivileges from(allow: &v1::NodePermissions) {
+        privileged: bool,
+        devices: bool,
+        #[serde(rename = "GPUs")]
+        gpus: bool,
+    }
 }
 
 #[serde_with::skip_serializing_none]
@@ -60,63 +61,42 @@ struct Description {
     skep_version: Option<String>,
 }
 
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Engine {
-    engine_version: Option<String>,
-    labels: BTreeMap<String, String>,
-    plugins: Vec<Plugin>,
-    error: Option<String>,
-}
+json_objects! {
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    struct Engine from(engine: &v1::EngineDescription, view: View) {
+        engine_version: Option<String> = view.always_in_inspect(engine.version.clone()),
+        labels: BTreeMap<String, String>,
+        plugins: Vec<Plugin> = engine.plugins.iter().map(Into::into).collect(),
+        error: Option<String> = view.only_in_inspect(if_set(engine.error.clone())),
+    }
 
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Plugin {
-    #[serde(rename = "Type", skip_serializing_if = "is_default")]
-    kind: String,
-    #[serde(skip_serializing_if = "is_default")]
-    name: String,
-}
+    struct Plugin from(plugin: &v1::Plugin) {
+        #[serde(rename = "Type", skip_serializing_if = "is_default")]
+        kind: String = plugin.r#type.clone(),
+        #[serde(skip_serializing_if = "is_default")]
+        name: String,
+    }
 
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Status {
-    state: &'static str,
-    #[serde(skip_serializing_if = "is_default")]
-    message: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    addr: Option<String>,
-}
+    struct Status from(status: &v1::NodeStatus, view: View) {
+        state: &'static str = status.state().word(),
+        #[serde(skip_serializing_if = "is_default")]
+        message: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        addr: Option<String> = view.always_in_inspect(status.addr.clone()),
+    }
 
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ManagerStatus {
-    leader: bool,
-    #[serde_with(skip_apply)]
-    reachability: &'static str,
-    /// Reason why the manager is not healthy. Docker has no such field, and its clients ignore it.
-    problem: String,
-    addr: Option<String>,
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    struct ManagerStatus from(manager: &v1::ManagerStatus, view: View) {
+        leader: bool,
+        #[serde_with(skip_apply)]
+        reachability: &'static str = manager.reachability().word(),
+        /// Reason why the manager is not healthy. Docker has no such field, and its clients ignore it.
+        problem: String,
+        addr: Option<String> = view.always_in_inspect(manager.addr.clone()),
+    }
 }
 
 impl NodeSpec {
-    fn new(spec: v1::NodeSpec, view: View) -> Self {
-        let allow = spec.allow.map(|allow| AllowedPrivileges {
-            privileged: allow.privileged,
-            devices: allow.devices,
-            gpus: allow.gpus,
-        });
-        Self {
-            role: spec.role().word().into(),
-            availability: spec.availability().word().into(),
-            name: spec.name,
-            labels: spec.labels,
-            allow: view.only_in_inspect(allow),
-        }
-    }
-
     /// Converts to Skep's spec; `base` supplies the fields that Docker's API lacks.
     pub fn merge_onto(self, base: v1::NodeSpec) -> Result<v1::NodeSpec, ConversionError> {
         let role: v1::Role = parse_required(&self.role, "Role")?;
@@ -154,41 +134,22 @@ impl Node {
         let description = node.description.clone().unwrap_or_default();
         Self {
             head: Head::new(node.meta(), view),
-            spec: NodeSpec::new(node.spec.clone().unwrap_or_default(), view),
+            spec: NodeSpec::new(&node.spec.clone().unwrap_or_default(), view),
             description: Description::new(description, tls_info, view),
-            status: Status {
-                state: status.state().word(),
-                message: status.message,
-                addr: view.always_in_inspect(status.addr),
-            },
-            manager_status: node.manager.as_ref().map(|manager| ManagerStatus {
-                leader: manager.leader,
-                reachability: manager.reachability().word(),
-                problem: manager.problem.clone(),
-                addr: view.always_in_inspect(manager.addr.clone()),
-            }),
+            status: Status::new(&status, view),
+            manager_status: node.manager.as_ref().map(|m| ManagerStatus::new(m, view)),
         }
     }
 }
 
 impl Description {
     fn new(description: v1::NodeDescription, tls_info: Option<TlsInfo>, view: View) -> Self {
-        let engine = description.engine.unwrap_or_default();
-        let plugins = engine.plugins.into_iter().map(|plugin| Plugin {
-            kind: plugin.r#type,
-            name: plugin.name,
-        });
         let resources = description.resources.unwrap_or_default();
         Self {
             hostname: view.always_in_inspect(description.hostname),
             platform: Platform::new(&description.platform.unwrap_or_default(), view),
             resources: ResourceAmounts::new(&resources, &description.generic),
-            engine: Engine {
-                engine_version: view.always_in_inspect(engine.version),
-                labels: engine.labels,
-                plugins: plugins.collect(),
-                error: view.only_in_inspect(if_set(engine.error)),
-            },
+            engine: Engine::new(&description.engine.unwrap_or_default(), view),
             tls_info,
             skep_version: view.only_in_inspect(if_set(description.skep_version)),
         }

@@ -8,16 +8,13 @@ use super::generic::{self, Generic};
 use super::{View, is_default};
 
 /// Placement, in the field order of Docker's API.
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase", remote = "Self")]
 pub(super) struct Placement {
-    #[serde(skip_serializing_if = "is_default")]
     constraints: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
     preferences: Vec<Preference>,
-    #[serde(skip_serializing_if = "is_default")]
     max_replicas: u64,
-    #[serde(skip_serializing_if = "is_default")]
     platforms: Vec<Platform>,
     #[serde(skip)]
     affinities: Vec<Affinity>,
@@ -70,33 +67,24 @@ struct Spread {
     spread_descriptor: String,
 }
 
-/// Rule that places tasks near another service's tasks, or away from them.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Affinity {
-    service: String,
-    away: bool,
-    preferred: bool,
-    #[serde(skip_serializing_if = "is_default")]
-    topology: String,
-}
+json_objects! {
+    /// Rule that places tasks near another service's tasks, or away from them.
+    struct Affinity from(affinity: &v1::Affinity) {
+        service: String,
+        away: bool,
+        preferred: bool,
+        #[serde(skip_serializing_if = "is_default")]
+        topology: String,
+    }
 
-/// Architecture and operating system.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct Platform {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    architecture: Option<String>,
-    #[serde(rename = "OS", skip_serializing_if = "Option::is_none")]
-    os: Option<String>,
-}
-
-impl Platform {
-    pub fn new(platform: &v1::Platform, view: View) -> Self {
-        Self {
-            architecture: view.always_in_inspect(platform.architecture.clone()),
-            os: view.always_in_inspect(platform.os.clone()),
-        }
+    /// Architecture and operating system.
+    #[serde_with::skip_serializing_none]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    pub(super) struct Platform from(platform: &v1::Platform, view: View) {
+        architecture: Option<String> = view.always_in_inspect(platform.architecture.clone()),
+        #[serde(rename = "OS")]
+        os: Option<String> = view.always_in_inspect(platform.os.clone()),
     }
 }
 
@@ -108,18 +96,12 @@ impl Placement {
             }),
         };
         let platform = |platform| Platform::new(platform, view);
-        let affinity = |affinity: &v1::Affinity| Affinity {
-            service: affinity.service.clone(),
-            away: affinity.away,
-            preferred: affinity.preferred,
-            topology: affinity.topology.clone(),
-        };
         Self {
             constraints: placement.constraints.clone(),
             preferences: placement.spread_over.iter().map(spread).collect(),
             max_replicas: placement.max_replicas,
             platforms: placement.platforms.iter().map(platform).collect(),
-            affinities: placement.affinities.iter().map(affinity).collect(),
+            affinities: placement.affinities.iter().map(Into::into).collect(),
             priority: placement.priority,
             strategy: match placement.strategy() {
                 v1::PlacementStrategy::Unspecified => "",
@@ -131,22 +113,16 @@ impl Placement {
 
     /// Converts to Skep's placement; `base` supplies the fields that Docker's API lacks.
     pub fn merge_onto(self, base: Option<v1::Placement>) -> v1::Placement {
+        let platforms = self.platforms.into_iter().map(|platform| v1::Platform {
+            architecture: platform.architecture.unwrap_or_default(),
+            os: platform.os.unwrap_or_default(),
+        });
+        let spreads = self.preferences.into_iter().filter_map(|p| p.spread);
         v1::Placement {
             constraints: self.constraints,
             max_replicas: self.max_replicas,
-            platforms: self
-                .platforms
-                .into_iter()
-                .map(|platform| v1::Platform {
-                    architecture: platform.architecture.unwrap_or_default(),
-                    os: platform.os.unwrap_or_default(),
-                })
-                .collect(),
-            spread_over: self
-                .preferences
-                .into_iter()
-                .filter_map(|preference| Some(preference.spread?.spread_descriptor))
-                .collect(),
+            platforms: platforms.collect(),
+            spread_over: spreads.map(|spread| spread.spread_descriptor).collect(),
             ..base.unwrap_or_default()
         }
     }
@@ -164,34 +140,26 @@ pub(super) struct Resources {
     memory_swappiness: Option<i64>,
 }
 
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Limits {
-    #[serde(rename = "NanoCPUs")]
-    nano_cpus: i64,
-    memory_bytes: i64,
-    pids: i64,
-}
+json_objects! {
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Limits from(limits: &v1::ResourceLimits) {
+        #[serde(rename = "NanoCPUs")]
+        nano_cpus: i64,
+        memory_bytes: i64,
+        pids: i64,
+    }
 
-/// Resources of a node, or reservations of a task.
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct ResourceAmounts {
-    #[serde(rename = "NanoCPUs")]
-    nano_cpus: i64,
-    memory_bytes: i64,
-    pub generic_resources: Vec<Generic>,
-}
-
-impl ResourceAmounts {
-    pub fn new(resources: &v1::Resources, generic: &[v1::GenericResource]) -> Self {
-        Self {
-            nano_cpus: resources.nano_cpus,
-            memory_bytes: resources.memory_bytes,
-            generic_resources: generic::to_entries(generic),
-        }
+    /// Resources of a node, or reservations of a task.
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    pub(super) struct ResourceAmounts from(own: &v1::Resources, generic: &[v1::GenericResource]) {
+        #[serde(rename = "NanoCPUs")]
+        nano_cpus: i64,
+        memory_bytes: i64,
+        pub generic_resources: Vec<Generic> = generic::to_entries(generic),
     }
 }
 
@@ -206,11 +174,7 @@ impl Resources {
         let reserved = resources.reservations;
         let swap = resources.limits.unwrap_or_default();
         Some(Self {
-            limits: resources.limits.map(|limits| Limits {
-                nano_cpus: limits.nano_cpus,
-                memory_bytes: limits.memory_bytes,
-                pids: limits.pids,
-            }),
+            limits: resources.limits.as_ref().map(Into::into),
             reservations: (reserved.is_some() || !task.generic_resources.is_empty()).then(|| {
                 ResourceAmounts::new(&reserved.unwrap_or_default(), &task.generic_resources)
             }),

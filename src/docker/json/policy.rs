@@ -6,29 +6,21 @@ use skep_proto::v1;
 
 use super::{ConversionError, View, if_set, is_default};
 
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct RestartPolicy {
-    condition: String,
-    delay: Option<i64>,
-    #[serde(skip_deserializing)]
-    max_delay: Option<i64>,
-    max_attempts: Option<u64>,
-    pub window: Option<i64>,
+json_objects! {
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    pub(super) struct RestartPolicy from(policy: &v1::RestartPolicy, view: View) {
+        condition: String = policy.condition().word().into(),
+        delay: Option<i64> = policy.delay_ns,
+        #[serde(skip_deserializing)]
+        max_delay: Option<i64> = view.only_in_inspect(policy.max_delay_ns),
+        max_attempts: Option<u64> = Some(policy.max_attempts),
+        pub window: Option<i64> = if_set(policy.window_ns),
+    }
 }
 
 impl RestartPolicy {
-    pub fn new(policy: &v1::RestartPolicy, view: View) -> Self {
-        Self {
-            condition: policy.condition().word().into(),
-            delay: policy.delay_ns,
-            max_delay: view.only_in_inspect(policy.max_delay_ns),
-            max_attempts: Some(policy.max_attempts),
-            window: if_set(policy.window_ns),
-        }
-    }
-
     /// Converts to Skep's policy; `base` supplies the fields that Docker's API lacks.
     pub fn merge_onto(
         self,
@@ -45,24 +37,26 @@ impl RestartPolicy {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct UpdateConfig {
-    parallelism: u64,
-    #[serde(skip_serializing_if = "is_default")]
-    delay: i64,
-    #[serde(skip_serializing_if = "is_default")]
-    failure_action: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    monitor: Option<i64>,
-    max_failure_ratio: Ratio,
-    order: String,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
-    progress_deadline: Option<i64>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
-    canary: Option<u64>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
-    auto_promote: Option<bool>,
+json_objects! {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    pub(super) struct UpdateConfig from(config: &v1::UpdateConfig, view: View) {
+        parallelism: u64,
+        #[serde(skip_serializing_if = "is_default")]
+        delay: i64 = config.delay_ns,
+        #[serde(skip_serializing_if = "is_default")]
+        failure_action: String = config.failure_action().word().into(),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        monitor: Option<i64> = config.monitor_ns.and_then(|ns| view.always_in_inspect(ns)),
+        max_failure_ratio: Ratio = Ratio { value: config.max_failure_ratio, view },
+        order: String = config.order().word().into(),
+        #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+        progress_deadline: Option<i64> = view.only_in_inspect(config.progress_deadline_ns),
+        #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+        canary: Option<u64> = view.only_in_inspect(if_set(config.canary)),
+        #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+        auto_promote: Option<bool> = view.only_in_inspect(if_set(config.auto_promote)),
+    }
 }
 
 /// Float that Docker's API writes as Go does for 32 bits: integers without a decimal point, and no
@@ -93,23 +87,6 @@ impl Serialize for Ratio {
 }
 
 impl UpdateConfig {
-    pub fn new(config: &v1::UpdateConfig, view: View) -> Self {
-        Self {
-            parallelism: config.parallelism,
-            delay: config.delay_ns,
-            failure_action: config.failure_action().word().into(),
-            monitor: config.monitor_ns.and_then(|ns| view.always_in_inspect(ns)),
-            max_failure_ratio: Ratio {
-                value: config.max_failure_ratio,
-                view,
-            },
-            order: config.order().word().into(),
-            progress_deadline: view.only_in_inspect(config.progress_deadline_ns),
-            canary: view.only_in_inspect(if_set(config.canary)),
-            auto_promote: view.only_in_inspect(if_set(config.auto_promote)),
-        }
-    }
-
     /// Converts to Skep's config; `base` supplies the fields that Docker's API lacks.
     pub fn merge_onto(
         self,
@@ -135,11 +112,7 @@ pub(super) fn parse_enum<T: Words>(text: &str, what: &str) -> Result<Option<T>, 
     if text.is_empty() {
         return Ok(None);
     }
-    let value = T::from_word(text);
-    value.map(Some).ok_or_else(|| {
-        ConversionError::invalid(format!(
-            "invalid {what}: {text:?} (expected {})",
-            T::all_words()
-        ))
-    })
+    let why = || format!("invalid {what}: {text:?} (expected {})", T::all_words());
+    let value = T::from_word(text).ok_or_else(why);
+    value.map(Some).map_err(ConversionError::Invalid)
 }

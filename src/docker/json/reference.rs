@@ -1,31 +1,22 @@
 //! References of a container to secrets and configs.
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::Value;
 use skep_proto::v1;
 
 use super::ConversionError;
 
-/// Name, owner and mode of the file that has a secret or config in the container.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct FileTarget {
-    name: String,
-    #[serde(rename = "UID")]
-    uid: String,
-    #[serde(rename = "GID")]
-    gid: String,
-    mode: u32,
-}
-
-impl From<&v1::FileReference> for FileTarget {
-    fn from(file: &v1::FileReference) -> Self {
-        Self {
-            name: file.target.clone(),
-            uid: file.uid.clone(),
-            gid: file.gid.clone(),
-            mode: file.mode,
-        }
+json_objects! {
+    /// Name, owner and mode of the file that has a secret or config in the container.
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct FileTarget from(file: &v1::FileReference) {
+        name: String = file.target.clone(),
+        #[serde(rename = "UID")]
+        uid: String,
+        #[serde(rename = "GID")]
+        gid: String,
+        mode: u32,
     }
 }
 
@@ -42,22 +33,14 @@ impl FileTarget {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct SecretReference {
-    file: Option<FileTarget>,
-    #[serde(rename = "SecretID")]
-    secret_id: String,
-    secret_name: String,
-}
-
-impl From<&v1::FileReference> for SecretReference {
-    fn from(file: &v1::FileReference) -> Self {
-        Self {
-            file: Some(file.into()),
-            secret_id: file.id.clone(),
-            secret_name: file.name.clone(),
-        }
+json_objects! {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    pub(super) struct SecretReference from(file: &v1::FileReference) {
+        file: Option<FileTarget> = Some(file.into()),
+        #[serde(rename = "SecretID")]
+        secret_id: String = file.id.clone(),
+        secret_name: String = file.name.clone(),
     }
 }
 
@@ -68,26 +51,17 @@ impl From<SecretReference> for v1::FileReference {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct ConfigReference {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    file: Option<FileTarget>,
-    #[serde(skip_serializing)]
-    runtime: Option<Value>,
-    #[serde(rename = "ConfigID")]
-    config_id: String,
-    config_name: String,
-}
-
-impl From<&v1::FileReference> for ConfigReference {
-    fn from(file: &v1::FileReference) -> Self {
-        Self {
-            file: Some(file.into()),
-            runtime: None,
-            config_id: file.id.clone(),
-            config_name: file.name.clone(),
-        }
+json_objects! {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    pub(super) struct ConfigReference from(file: &v1::FileReference) {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        file: Option<FileTarget> = Some(file.into()),
+        #[serde(skip_serializing)]
+        runtime: Option<Value> = None,
+        #[serde(rename = "ConfigID")]
+        config_id: String = file.id.clone(),
+        config_name: String = file.name.clone(),
     }
 }
 

@@ -36,17 +36,21 @@ pub struct Service {
     volume_backups: Vec<SlotBackup>,
 }
 
-#[serde_with::skip_serializing_none]
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct UpdateStatus {
-    state: &'static str,
-    started_at: Option<String>,
-    completed_at: Option<String>,
-    message: Option<String>,
-    slots: Option<u64>,
-    done: Option<u64>,
-    failures: Option<u64>,
+json_objects! {
+    #[serde_with::skip_serializing_none]
+    struct UpdateStatus from(status: &v1::UpdateStatus, view: View) {
+        state: &'static str = match (status.state(), view) {
+            // Docker has no state for a canary; it is shown as an update in progress.
+            (update_status::State::Canary, View::Api) => update_status::State::Updating.word(),
+            (state, _) => state.word(),
+        },
+        started_at: Option<String> = format_time(status.started_at_ns),
+        completed_at: Option<String> = format_time(status.completed_at_ns),
+        message: Option<String> = view.always_in_inspect(status.message.clone()),
+        slots: Option<u64> = view.only_in_inspect(Some(status.slots)),
+        done: Option<u64> = view.only_in_inspect(Some(status.done)),
+        failures: Option<u64> = view.only_in_inspect(Some(status.failures)),
+    }
 }
 
 /// Counts of a service's running and desired tasks.
@@ -67,16 +71,13 @@ impl Service {
             service.previous_spec.as_ref().map(Into::into),
         );
         let endpoint = Endpoint::new(service, networks);
+        let backups = service.volume_backups.iter();
         Self {
             schedule_status: service.schedule_status.as_ref().map(Into::into),
             homes: service.homes.iter().map(Into::into).collect(),
             scaled: service.scaled.as_ref().map(Into::into),
             followed_image: service.followed_image.as_ref().map(Into::into),
-            volume_backups: service
-                .volume_backups
-                .iter()
-                .flat_map(SlotBackup::from_status)
-                .collect(),
+            volume_backups: backups.flat_map(SlotBackup::from_status).collect(),
             ..Self::from_parts(service, specs, endpoint, View::Inspect)
         }
     }
@@ -100,19 +101,15 @@ impl Service {
         endpoint: Endpoint,
         view: View,
     ) -> Self {
+        let update = service.update_status.as_ref();
         Self {
             head: Head::new(service.meta(), view),
             spec,
             previous_spec,
             endpoint,
-            update_status: service
-                .update_status
-                .as_ref()
-                .map(|status| UpdateStatus::new(status, view)),
+            update_status: update.map(|status| UpdateStatus::new(status, view)),
             service_status: None,
-            job_status: service
-                .job_status
-                .map(|status| JobStatus::new(status, view)),
+            job_status: service.job_status.map(|job| JobStatus::new(job, view)),
             schedule_status: None,
             homes: Vec::new(),
             scaled: None,
@@ -126,24 +123,6 @@ impl Service {
         let specs = self.previous_spec.iter_mut().chain([&mut self.spec]);
         specs.for_each(ServiceSpec::add_legacy_networks);
         self
-    }
-}
-
-impl UpdateStatus {
-    fn new(status: &v1::UpdateStatus, view: View) -> Self {
-        Self {
-            state: match (status.state(), view) {
-                // Docker has no state for a canary; it is shown as an update in progress.
-                (update_status::State::Canary, View::Api) => update_status::State::Updating.word(),
-                (state, _) => state.word(),
-            },
-            started_at: format_time(status.started_at_ns),
-            completed_at: format_time(status.completed_at_ns),
-            message: view.always_in_inspect(status.message.clone()),
-            slots: view.only_in_inspect(Some(status.slots)),
-            done: view.only_in_inspect(Some(status.done)),
-            failures: view.only_in_inspect(Some(status.failures)),
-        }
     }
 }
 

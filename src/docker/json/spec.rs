@@ -85,9 +85,7 @@ impl From<&v1::ServiceSpec> for Mode {
     fn from(spec: &v1::ServiceSpec) -> Self {
         let mut mode = Self::default();
         match &spec.mode {
-            None => {
-                mode.replicated = Some(Replicated { replicas: Some(1) });
-            }
+            None => mode.replicated = Some(Replicated { replicas: Some(1) }),
             Some(V1Mode::Replicated(replicated)) => {
                 mode.replicated = Some(Replicated {
                     replicas: Some(replicated.replicas),
@@ -110,12 +108,8 @@ impl TryFrom<Mode> for V1Mode {
     type Error = ConversionError;
 
     fn try_from(mode: Mode) -> Result<Self, ConversionError> {
-        match (
-            mode.replicated,
-            mode.global,
-            mode.replicated_job,
-            mode.global_job,
-        ) {
+        let job = mode.replicated_job;
+        match (mode.replicated, mode.global, job, mode.global_job) {
             (replicated, None, None, None) => Ok(Self::Replicated(v1::Replicated {
                 replicas: replicated.and_then(|r| r.replicas).unwrap_or(1),
             })),
@@ -148,7 +142,10 @@ impl ServiceSpec {
         let docker = Self {
             name: view.always_in_inspect(spec.name.clone()),
             labels: spec.labels.clone(),
-            task_template: TaskSpec::new(&task, view).with_runtime(),
+            task_template: TaskSpec {
+                runtime: RUNTIME.into(),
+                ..TaskSpec::new(&task, view)
+            },
             mode: spec.into(),
             update_config: spec.update.as_ref().map(update),
             rollback_config: spec.rollback.as_ref().map(update),
@@ -186,15 +183,9 @@ impl ServiceSpec {
         if self.task_template.networks.is_empty() {
             self.task_template.networks = self.networks;
         }
-        let update = self
-            .update_config
-            .map(|config| config.merge_onto(base.update));
-        let rollback = self
-            .rollback_config
-            .map(|config| config.merge_onto(base.rollback));
-        let endpoint = self
-            .endpoint_spec
-            .map(|spec| spec.merge_onto(base.endpoint));
+        let update = self.update_config.map(|c| c.merge_onto(base.update));
+        let rollback = self.rollback_config.map(|c| c.merge_onto(base.rollback));
+        let endpoint = self.endpoint_spec.map(|e| e.merge_onto(base.endpoint));
         // Docker's clients set scaling by labels; without these, Skep's own setting is kept.
         let by_labels =
             |labels| parse::scaling_from_labels(labels).map_err(ConversionError::invalid);
@@ -242,14 +233,15 @@ pub(super) struct TaskSpec {
     runtime: String,
 }
 
-/// GPUs of a task: a count (-1: all of its node) or specific ids.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Gpus {
-    #[serde(skip_serializing_if = "is_default")]
-    count: i64,
-    #[serde(rename = "IDs", skip_serializing_if = "is_default")]
-    ids: Vec<String>,
+json_objects! {
+    /// GPUs of a task: a count (-1: all of its node) or specific ids.
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default)]
+    struct Gpus from(gpus: &v1::GpuRequest) {
+        count: i64,
+        #[serde(rename = "IDs")]
+        ids: Vec<String>,
+    }
 }
 
 /// Runtime of all tasks.
@@ -264,10 +256,6 @@ impl TaskSpec {
             View::Api => task.container.as_ref(),
             View::Inspect => Some(task.container.as_ref().unwrap_or(&empty)),
         };
-        let gpus = task.gpus.as_ref().map(|gpus| Gpus {
-            count: gpus.count,
-            ids: gpus.ids.clone(),
-        });
         Self {
             container_spec: container.map(|container| ContainerSpec::new(container, view)),
             resources: Resources::new(task, view),
@@ -275,7 +263,7 @@ impl TaskSpec {
             placement: task.placement.as_ref().map(|p| Placement::new(p, view)),
             networks: task.networks.iter().map(Into::into).collect(),
             log_driver: task.log_driver.as_ref().map(Into::into),
-            gpus: view.only_in_inspect(gpus),
+            gpus: view.only_in_inspect(task.gpus.as_ref().map(Into::into)),
             companions: match view {
                 View::Api => Vec::new(),
                 View::Inspect => task.companions.iter().map(Into::into).collect(),
@@ -288,27 +276,16 @@ impl TaskSpec {
         }
     }
 
-    fn with_runtime(self) -> Self {
-        Self {
-            runtime: RUNTIME.into(),
-            ..self
-        }
-    }
-
     fn merge_onto(self, base: v1::TaskSpec) -> Result<v1::TaskSpec, ConversionError> {
         match self.runtime.as_str() {
             "" | RUNTIME => {}
-            "plugin" => {
-                return Err(ConversionError::Unsupported("plugins as services"));
-            }
+            "plugin" => return Err(ConversionError::Unsupported("plugins as services")),
             _ => return Err(ConversionError::invalid("unsupported runtime")),
         }
         let container = self
             .container_spec
             .ok_or_else(|| ConversionError::invalid("mismatched Runtime and *Spec fields"))?;
-        let restart = self
-            .restart_policy
-            .map(|policy| policy.merge_onto(base.restart));
+        let restart = self.restart_policy.map(|p| p.merge_onto(base.restart));
         let networks = self.networks.into_iter();
         let networks = networks.map(|n| n.merge_onto(&base.networks)).collect();
         let mut task = v1::TaskSpec {
@@ -318,10 +295,7 @@ impl TaskSpec {
                 Some(placement) => Some(placement.merge_onto(base.placement)),
                 None => if_set(Placement::default().merge_onto(base.placement)),
             },
-            log_driver: self.log_driver.map(|driver| v1::LogDriver {
-                name: driver.name,
-                options: driver.options,
-            }),
+            log_driver: self.log_driver.map(Into::into),
             force_update: self.force_update,
             networks,
             ..base

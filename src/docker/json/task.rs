@@ -45,61 +45,57 @@ pub struct Task {
     verdict: Option<Verdict>,
 }
 
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Status {
-    timestamp: String,
-    state: &'static str,
-    #[serde(skip_serializing_if = "is_default")]
-    message: String,
-    #[serde(skip_serializing_if = "is_default")]
-    err: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    container_status: Option<Container>,
-    port_status: Ports,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    companions: Vec<CompanionStatus>,
-}
+json_objects! {
+    struct Status from(status: &v1::TaskStatus, view: View) {
+        timestamp: String = human::rfc3339(status.at_ns),
+        state: &'static str = status.state().word(),
+        #[serde(skip_serializing_if = "is_default")]
+        message: String,
+        #[serde(skip_serializing_if = "is_default")]
+        err: String = status.error.clone(),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        container_status: Option<Container> =
+            status.container.as_ref().map(|c| Container::new(c, view)),
+        port_status: Ports = Ports::new(status, view),
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        companions: Vec<CompanionStatus> = match view {
+            View::Api => Vec::new(),
+            View::Inspect => status.companions.iter().map(Into::into).collect(),
+        },
+    }
 
-#[derive(Debug, Clone, Serialize)]
-pub(super) struct Container {
-    #[serde(rename = "ContainerID")]
-    id: String,
-    #[serde(rename = "PID")]
-    pid: i64,
-    #[serde(rename = "ExitCode")]
-    exit_code: i32,
-    #[serde(rename = "OOMKilled", skip_serializing_if = "Option::is_none")]
-    oom_killed: Option<bool>,
-    #[serde(rename = "Health", skip_serializing_if = "Option::is_none")]
-    health: Option<String>,
-}
+    pub(super) struct Container from(container: &v1::ContainerStatus, view: View) {
+        #[serde(rename = "ContainerID")]
+        id: String = container.container_id.clone(),
+        #[serde(rename = "PID")]
+        pid: i64,
+        exit_code: i32 = container.exit_code.unwrap_or_default(),
+        #[serde(rename = "OOMKilled", skip_serializing_if = "Option::is_none")]
+        oom_killed: Option<bool> = view.only_in_inspect(if_set(container.oom_killed)),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        health: Option<String> = view.only_in_inspect(if_set(container.health.clone())),
+    }
 
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Ports {
-    #[serde(skip_serializing_if = "is_default")]
-    ports: Vec<Port>,
-}
+    struct Ports from(status: &v1::TaskStatus, view: View) {
+        #[serde(skip_serializing_if = "is_default")]
+        ports: Vec<Port> = convert_ports(&status.ports, view),
+    }
 
-/// Scheduler's explanation of why the task is pending.
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Verdict {
-    summary: String,
-    nodes: u32,
-    refusals: Vec<Refusal>,
-}
+    /// Scheduler's explanation of why the task is pending.
+    struct Verdict from(verdict: &v1::Verdict) {
+        summary: String,
+        nodes: u32,
+        refusals: Vec<Refusal> = verdict.refusals.iter().map(Into::into).collect(),
+    }
 
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Refusal {
-    filter: String,
-    nodes: u32,
-    reason: String,
-    nearest: String,
-    missing: String,
-    remedy: String,
+    struct Refusal from(refusal: &v1::Refusal) {
+        filter: String = filter_word(refusal.filter()).to_owned(),
+        nodes: u32,
+        reason: String,
+        nearest: String,
+        missing: String,
+        remedy: String,
+    }
 }
 
 impl Task {
@@ -108,7 +104,6 @@ impl Task {
     pub fn new(task: &v1::Task, service: Option<&v1::Service>, networks: &NetworkIndex) -> Self {
         Self {
             name: Some(task.name()),
-            slot: task.slot,
             networks_attachments: networks.attachments(&task.addresses),
             assigned_generic_resources: generic::to_entries(&task.generic),
             verdict: task.verdict.as_ref().map(Into::into),
@@ -124,13 +119,10 @@ impl Task {
     ) -> Self {
         let mut shown = Self::for_view(task, service, View::Api);
         let written = service.and_then(|service| spec_as_written(service, task.template_version));
-        if let Some(spec) = written {
-            shown.spec = spec
-                .task
-                .as_ref()
-                .map(|task| round_trip::task_as_written(spec, task));
-        }
         let template = written.and_then(|spec| spec.task.as_ref());
+        if let Some(spec) = written {
+            shown.spec = template.map(|task| round_trip::task_as_written(spec, task));
+        }
         shown.networks_attachments =
             networks.attachments(&sort_addresses(&task.addresses, template));
         shown.spec.get_or_insert_with(|| {
@@ -171,7 +163,7 @@ impl Task {
             service_id: view.always_in_inspect(task.service_id.clone()),
             slot: task.slot,
             node_id: task.node_id.clone(),
-            status: Status::new(status, view),
+            status: Status::new(&status, view),
             desired_state: task.desired().word(),
             networks_attachments: Vec::new(),
             generic_resources: Vec::new(),
@@ -194,55 +186,6 @@ fn spec_as_written(service: &v1::Service, template_version: u64) -> Option<&v1::
         let spec = spec.as_ref().filter(|spec| spec.task == *template)?;
         Some(wording.as_deref().unwrap_or(spec))
     })
-}
-
-impl Status {
-    fn new(status: v1::TaskStatus, view: View) -> Self {
-        Self {
-            timestamp: human::rfc3339(status.at_ns),
-            state: status.state().word(),
-            port_status: Ports {
-                ports: convert_ports(&status.ports, view),
-            },
-            message: status.message,
-            err: status.error,
-            container_status: status.container.map(|c| Container::new(c, view)),
-            companions: match view {
-                View::Api => Vec::new(),
-                View::Inspect => status.companions.into_iter().map(Into::into).collect(),
-            },
-        }
-    }
-}
-
-impl Container {
-    pub(super) fn new(container: v1::ContainerStatus, view: View) -> Self {
-        Self {
-            id: container.container_id,
-            pid: container.pid,
-            exit_code: container.exit_code.unwrap_or_default(),
-            oom_killed: view.only_in_inspect(if_set(container.oom_killed)),
-            health: view.only_in_inspect(if_set(container.health)),
-        }
-    }
-}
-
-impl From<&v1::Verdict> for Verdict {
-    fn from(verdict: &v1::Verdict) -> Self {
-        let refusal = |refusal: &v1::Refusal| Refusal {
-            filter: filter_word(refusal.filter()).to_owned(),
-            nodes: refusal.nodes,
-            reason: refusal.reason.clone(),
-            nearest: refusal.nearest.clone(),
-            missing: refusal.missing.clone(),
-            remedy: refusal.remedy.clone(),
-        };
-        Self {
-            summary: verdict.summary.clone(),
-            nodes: verdict.nodes,
-            refusals: verdict.refusals.iter().map(refusal).collect(),
-        }
-    }
 }
 
 /// Returns the name of a scheduling filter.

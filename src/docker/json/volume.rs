@@ -7,7 +7,7 @@ use skep_proto::names::Words;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{self, VolumeOwner};
 
-use super::BackupStatus;
+use super::{BackupStatus, if_set};
 
 /// Volume of a node.
 #[derive(Debug, Clone, Serialize)]
@@ -33,50 +33,44 @@ pub struct Volume {
     record: Option<VolumeRecord>,
 }
 
-/// The swarm's record of a volume.
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct VolumeRecord {
-    kind: &'static str,
-    /// State of this node's copy.
-    state: &'static str,
-    stack: String,
-    owner: Owner,
-    copies: Vec<VolumeCopy>,
-    #[serde(rename = "Move", skip_serializing_if = "Option::is_none")]
-    last_move: Option<VolumeMove>,
-}
+json_objects! {
+    /// The swarm's record of a volume.
+    struct VolumeRecord from(record: &v1::SwarmVolume, owner: VolumeOwner, node_id: &str) {
+        kind: &'static str = record.kind().word(),
+        /// State of this node's copy.
+        state: &'static str = record.copy_on(node_id).map_or("", copy_state_name),
+        stack: String,
+        owner: Owner = Owner::new(record, owner),
+        copies: Vec<VolumeCopy> = record.copies.iter().map(Into::into).collect(),
+        #[serde(rename = "Move", skip_serializing_if = "Option::is_none")]
+        last_move: Option<VolumeMove> = record.r#move.as_ref().map(Into::into),
+    }
 
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Owner {
-    #[serde(rename = "ServiceID")]
-    service_id: String,
-    service: String,
-    slot: u64,
-    state: &'static str,
-}
+    struct Owner from(record: &v1::SwarmVolume, owner: VolumeOwner) {
+        #[serde(rename = "ServiceID")]
+        service_id: String,
+        service: String = record.service_name.clone(),
+        slot: u64,
+        state: &'static str = owner_state_name(owner),
+    }
 
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct VolumeCopy {
-    node: Node,
-    state: &'static str,
-}
+    struct VolumeCopy from(copy: &v1::VolumeCopy) {
+        node: Node = Node::new(&copy.node_id, &copy.hostname),
+        state: &'static str = copy_state_name(copy),
+    }
 
-/// A move that is under way, or the outcome of the last one.
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct VolumeMove {
-    #[serde(rename = "FromNodeID")]
-    from_node_id: String,
-    #[serde(rename = "ToNodeID")]
-    to_node_id: String,
-    stage: &'static str,
-    since: Option<String>,
-    bytes: u64,
-    error: String,
-    hint: String,
+    /// A move that is under way, or the outcome of the last one.
+    struct VolumeMove from(moving: &v1::VolumeMove) {
+        #[serde(rename = "FromNodeID")]
+        from_node_id: String,
+        #[serde(rename = "ToNodeID")]
+        to_node_id: String,
+        stage: &'static str = stage_name(moving.stage()),
+        since: Option<String> = super::format_time(moving.stage_at_ns),
+        bytes: u64,
+        error: String,
+        hint: String,
+    }
 }
 
 /// Returns the word for the state of a copy.
@@ -114,39 +108,6 @@ pub fn stage_name(stage: Stage) -> &'static str {
     }
 }
 
-impl VolumeRecord {
-    fn new(record: &v1::SwarmVolume, owner: VolumeOwner, node_id: &str) -> Self {
-        let copy = |copy: &v1::VolumeCopy| VolumeCopy {
-            node: Node {
-                id: copy.node_id.clone(),
-                hostname: copy.hostname.clone(),
-            },
-            state: copy_state_name(copy),
-        };
-        Self {
-            kind: record.kind().word(),
-            state: record.copy_on(node_id).map_or("", copy_state_name),
-            stack: record.stack.clone(),
-            owner: Owner {
-                service_id: record.service_id.clone(),
-                service: record.service_name.clone(),
-                slot: record.slot,
-                state: owner_state_name(owner),
-            },
-            copies: record.copies.iter().map(copy).collect(),
-            last_move: record.r#move.as_ref().map(|moving| VolumeMove {
-                from_node_id: moving.from_node_id.clone(),
-                to_node_id: moving.to_node_id.clone(),
-                stage: stage_name(moving.stage()),
-                since: super::format_time(moving.stage_at_ns),
-                bytes: moving.bytes,
-                error: moving.error.clone(),
-                hint: moving.hint.clone(),
-            }),
-        }
-    }
-}
-
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Usage {
@@ -154,63 +115,47 @@ struct Usage {
     size: i64,
 }
 
-#[derive(Debug, Clone, Serialize)]
-struct Node {
-    #[serde(rename = "ID")]
-    id: String,
-    #[serde(rename = "Hostname")]
-    hostname: String,
-}
+json_objects! {
+    struct Node from(id: &str, hostname: &str) {
+        #[serde(rename = "ID")]
+        id: String = id.to_owned(),
+        hostname: String = hostname.to_owned(),
+    }
 
-/// A container that mounts the volume, or the slot that it belongs to.
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct VolumeUser {
-    #[serde(rename = "ServiceID")]
-    service_id: String,
-    service: String,
-    slot: u64,
-    #[serde(rename = "TaskID")]
-    task_id: String,
-    #[serde(rename = "ContainerID")]
-    container_id: String,
-    container: String,
-    target: String,
-    running: bool,
+    /// A container that mounts the volume, or the slot that it belongs to.
+    struct VolumeUser from(used: &v1::VolumeUse) {
+        #[serde(rename = "ServiceID")]
+        service_id: String,
+        service: String = used.service_name.clone(),
+        slot: u64,
+        #[serde(rename = "TaskID")]
+        task_id: String,
+        #[serde(rename = "ContainerID")]
+        container_id: String,
+        container: String = used.container_name.clone(),
+        target: String,
+        running: bool,
+    }
 }
 
 impl Volume {
     /// Converts a volume of the node with this id and name.
     pub fn for_node(volume: &v1::Volume, node_id: &str, node: &str, unreachable: bool) -> Self {
         let record = volume.record.as_ref();
-        let some = |map: &BTreeMap<String, String>| (!map.is_empty()).then(|| map.clone());
-        let used = |used: &v1::VolumeUse| VolumeUser {
-            service_id: used.service_id.clone(),
-            service: used.service_name.clone(),
-            slot: used.slot,
-            task_id: used.task_id.clone(),
-            container_id: used.container_id.clone(),
-            container: used.container_name.clone(),
-            target: used.target.clone(),
-            running: used.running,
-        };
         Self {
             created_at: volume.created_at.clone(),
             driver: volume.driver.clone(),
-            labels: some(&volume.labels),
+            labels: if_set(volume.labels.clone()),
             mountpoint: volume.mountpoint.clone(),
             name: volume.name.clone(),
-            options: some(&volume.options),
+            options: if_set(volume.options.clone()),
             scope: volume.scope.clone(),
             usage_data: volume.size_bytes.map(|size| Usage {
                 ref_count: volume.uses.len(),
                 size,
             }),
-            node: Node {
-                id: node_id.to_owned(),
-                hostname: node.to_owned(),
-            },
-            used_by: volume.uses.iter().map(used).collect(),
+            node: Node::new(node_id, node),
+            used_by: volume.uses.iter().map(Into::into).collect(),
             backup: volume.backup.as_ref().map(Into::into),
             unreachable,
             record: record.map(|record| VolumeRecord::new(record, volume.owner(), node_id)),
