@@ -102,10 +102,10 @@ pub fn canonicalize(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Re
         Shape::List(shape, identity) => normalize_list(node, shape, *identity, place)?,
         Shape::OneOrList(shape, identity) => match &node.value {
             Value::Seq(_) => normalize_list(node, shape, *identity, place)?,
-            _ => Node::new(
-                Value::Seq(vec![canonicalize(node, shape, place)?]),
-                &node.at,
-            ),
+            _ => {
+                let item = canonicalize(node, shape, place)?;
+                Node::new(Value::Seq(vec![item]), &node.at)
+            }
         },
         Shape::Pairs | Shape::Options => normalize_pairs(node, place)?,
         Shape::Command => normalize_command(node, place)?,
@@ -128,7 +128,8 @@ fn accepts(shape: &Shape, node: &Node) -> bool {
     }
 }
 
-fn type_mismatch(node: &Node, wanted: &str, place: &ValuePosition<'_>) -> skep_proto::Error {
+/// Returns the error for a value of another kind than `wanted`.
+pub fn type_mismatch(node: &Node, wanted: &str, place: &ValuePosition<'_>) -> skep_proto::Error {
     place.error(&node.at, format!("expected {wanted}, got {}", node.kind()))
 }
 
@@ -163,10 +164,8 @@ fn normalize_names(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Res
     let entries = entries
         .iter()
         .map(|(name, entry)| Ok((name.clone(), canonicalize(entry, shape, &place.key(name))?)));
-    Ok(Node::new(
-        Value::Map(entries.collect::<Result<_>>()?),
-        &node.at,
-    ))
+    let entries = entries.collect::<Result<_>>()?;
+    Ok(Node::new(Value::Map(entries), &node.at))
 }
 
 fn normalize_list(
@@ -185,11 +184,8 @@ fn normalize_list(
         }
         canonicalize(item, shape, &place)
     });
-    let items: Vec<Node> = items.collect::<Result<_>>()?;
-    Ok(Node::new(
-        Value::Seq(super::merge::deduplicate(items, identity)),
-        &node.at,
-    ))
+    let items = super::merge::deduplicate(items.collect::<Result<_>>()?, identity);
+    Ok(Node::new(Value::Seq(items), &node.at))
 }
 
 /// Converts `KEY=value` items to a mapping; a key alone has a null value.
@@ -230,11 +226,8 @@ fn normalize_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
             }
         }
         _ => {
-            return Err(type_mismatch(
-                node,
-                "a mapping, or a list of KEY=value",
-                place,
-            ));
+            let wanted = "a mapping, or a list of KEY=value";
+            return Err(type_mismatch(node, wanted, place));
         }
     }
     Ok(Node::new(Value::Map(long), &node.at))
@@ -259,21 +252,19 @@ fn normalize_scalar(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Re
     let Some(text) = node.scalar() else {
         return Err(type_mismatch(node, wanted, place));
     };
+    let wrong = || place.error(&node.at, format!("expected {wanted}, got {text:?}"));
     let value = match shape {
         _ if place.unfilled && text.contains('$') => Value::Text(text.to_owned()),
         Shape::Path => Value::Text(place.absolute(text)),
         Shape::Bool => match text.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" | "y" | "1" => Value::Plain("true".into()),
             "false" | "no" | "off" | "n" | "0" => Value::Plain("false".into()),
-            _ => return Err(place.error(&node.at, format!("expected {wanted}, got {text:?}"))),
+            _ => return Err(wrong()),
         },
-        Shape::Integer => match parse_integer(text.trim()) {
-            Some(number) => Value::Plain(number.to_string()),
-            None => return Err(place.error(&node.at, format!("expected {wanted}, got {text:?}"))),
-        },
+        Shape::Integer => Value::Plain(parse_integer(text.trim()).ok_or_else(wrong)?.to_string()),
         Shape::Number => match text.trim().parse::<f64>() {
             Ok(number) if number.is_finite() => Value::Plain(number.to_string()),
-            _ => return Err(place.error(&node.at, format!("expected {wanted}, got {text:?}"))),
+            _ => return Err(wrong()),
         },
         _ => Value::Text(text.to_owned()),
     };

@@ -27,17 +27,13 @@ pub struct Disk;
 
 impl Files for Disk {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let mut data = Vec::new();
-        let read = if path.as_os_str() == "-" {
-            io::stdin()
-                .lock()
-                .take(BYTES_MAX + 1)
-                .read_to_end(&mut data)
+        let source: Box<dyn Read> = if path.as_os_str() == "-" {
+            Box::new(io::stdin().lock())
         } else {
-            std::fs::File::open(path)?
-                .take(BYTES_MAX + 1)
-                .read_to_end(&mut data)
-        }?;
+            Box::new(std::fs::File::open(path)?)
+        };
+        let mut data = Vec::new();
+        let read = source.take(BYTES_MAX + 1).read_to_end(&mut data)?;
         if read as u64 > BYTES_MAX {
             return Err(io::Error::other(format!(
                 "is larger than {BYTES_MAX} bytes"

@@ -5,7 +5,7 @@ use skep_proto::names::Words;
 use skep_proto::suggest;
 use skep_proto::v1::PortConfig;
 
-use super::canonical::ValuePosition;
+use super::canonical::{ValuePosition, type_mismatch};
 use super::tree::{Map, MergeMode, Node, Value};
 use crate::parse;
 
@@ -26,49 +26,15 @@ const PROPAGATIONS: &[&str] = &[
 
 fn expect_scalar<'a>(node: &'a Node, wanted: &str, place: &ValuePosition<'_>) -> Result<&'a str> {
     node.scalar()
-        .ok_or_else(|| place.error(&node.at, format!("expected {wanted}, got {}", node.kind())))
+        .ok_or_else(|| type_mismatch(node, wanted, place))
 }
 
-/// Expands `./other.yaml` to a mapping with the key `path`.
-pub fn include(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    Ok(wrap_in_key(node, "path"))
-}
-
-/// Expands `./web`, the build context, to a mapping with the key `context`.
-pub fn build(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    Ok(wrap_in_key(node, "context"))
-}
-
-/// Expands `web`, a service of the same file, to a mapping with the key `service`.
-pub fn extends(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    Ok(wrap_in_key(node, "service"))
-}
-
-/// Expands `./web.env` to a mapping with the key `path`.
-pub fn env_file(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    Ok(wrap_in_key(node, "path"))
-}
-
-/// Expands the name of a secret or config to a mapping with the key `source`.
-pub fn file_reference(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    Ok(wrap_in_key(node, "source"))
-}
-
-/// Expands `0 3 * * *` to a mapping with the key `cron`.
-pub fn schedule(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    Ok(wrap_in_key(node, "cron"))
-}
-
-/// Expands `0 4 * * *` to a mapping with the key `schedule`.
-pub fn backup(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    Ok(wrap_in_key(node, "schedule"))
-}
-
-fn wrap_in_key(node: &Node, key: &str) -> Node {
-    match node.scalar() {
+/// Expands a scalar to a mapping with this one key, such as `./web` to `context: ./web`.
+pub fn wrap_in_key(node: &Node, key: &str) -> Result<Node> {
+    Ok(match node.scalar() {
         Some(text) => Node::map([(key, Some(Node::text(text, &node.at)))], &node.at),
         None => node.clone(),
-    }
+    })
 }
 
 /// Drops empty strings, which unset variables leave behind.
@@ -107,25 +73,16 @@ pub fn depends_on(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         Value::Seq(items) => {
             for item in items {
                 let name = expect_scalar(item, "a service name", place)?;
-                let entry = Node::map(
-                    [
-                        ("condition", Some(Node::text("service_started", &item.at))),
-                        ("required", Some(Node::plain(true, &item.at))),
-                    ],
-                    &item.at,
-                );
-                long.insert(name.to_owned(), entry);
+                let entry = [
+                    ("condition", Some(Node::text("service_started", &item.at))),
+                    ("required", Some(Node::plain(true, &item.at))),
+                ];
+                long.insert(name.to_owned(), Node::map(entry, &item.at));
             }
         }
         // Its defaults are filled in after merging, so that they override nothing.
         Value::Map(_) => return Ok(node.clone()),
-        _ => {
-            let message = format!(
-                "expected a list or mapping of services, got {}",
-                node.kind()
-            );
-            return Err(place.error(&node.at, message));
-        }
+        _ => return Err(type_mismatch(node, "a list or mapping of services", place)),
     }
     Ok(Node::new(Value::Map(long), &node.at))
 }
@@ -145,11 +102,7 @@ pub fn extra_hosts(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                 if entry.over == MergeMode::Remove {
                     continue;
                 }
-                let ips: Vec<&Node> = match entry.as_seq() {
-                    Some(ips) => ips.iter().collect(),
-                    None => vec![entry],
-                };
-                for ip in ips {
+                for ip in entry.as_seq().unwrap_or(std::slice::from_ref(entry)) {
                     let ip_text = expect_scalar(ip, "an address", &place.key(host))?;
                     long.push(host_entry(host, ip_text, ip));
                 }
@@ -240,19 +193,15 @@ pub fn ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
             let address = [written, &port.bind].into_iter().find(|ip| !ip.is_empty());
             let published = (port.published_port > 0)
                 .then(|| Node::text(port.published_port.to_string(), &item.at));
-            long.push(Node::map(
-                [
-                    ("target", Some(Node::plain(port.target_port, &item.at))),
-                    ("published", published),
-                    ("host_ip", address.map(|ip| Node::text(ip, &item.at))),
-                    (
-                        "protocol",
-                        Some(Node::text(port.protocol().word(), &item.at)),
-                    ),
-                    ("mode", Some(Node::text(port.mode().word(), &item.at))),
-                ],
-                &item.at,
-            ));
+            let word = |word: &str| Some(Node::text(word, &item.at));
+            let entries = [
+                ("target", Some(Node::plain(port.target_port, &item.at))),
+                ("published", published),
+                ("host_ip", address.and_then(word)),
+                ("protocol", word(port.protocol().word())),
+                ("mode", word(port.mode().word())),
+            ];
+            long.push(Node::map(entries, &item.at));
         }
     }
     Ok(Node::new(Value::Seq(long), &node.at))
@@ -274,10 +223,8 @@ fn short_port(text: &str) -> parse::Parsed<Vec<PortConfig>> {
     }
     let mut ports = Vec::new();
     for one in parse::port(published)? {
-        ports.extend(parse::port(&format!(
-            "{address}:{}:{target}",
-            one.target_port
-        ))?);
+        let number = one.target_port;
+        ports.extend(parse::port(&format!("{address}:{number}:{target}"))?);
     }
     Ok(ports)
 }
@@ -290,10 +237,8 @@ pub fn mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         let Value::Map(entries) = &mut node.value else {
             return Err(place.error(at, "expected a mount such as data:/data"));
         };
-        let kind = match entries.get("type").and_then(Node::scalar) {
-            Some(kind) => kind.to_owned(),
-            None => "volume".to_owned(),
-        };
+        let kind = entries.get("type").and_then(Node::scalar);
+        let kind = kind.unwrap_or("volume").to_owned();
         entries.insert("type".into(), Node::text(kind.as_str(), at));
         if kind == "bind"
             && let Some(source) = entries.get_mut("source")
@@ -346,21 +291,17 @@ pub fn mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         }
     }
     let some = |map: Map| (!map.is_empty()).then(|| Node::new(Value::Map(map), at));
-    Ok(Node::map(
-        [
-            (
-                "type",
-                Some(Node::text(if is_bind { "bind" } else { "volume" }, at)),
-            ),
-            ("source", source.map(|s| Node::text(s, at))),
-            ("target", Some(Node::text(target, at))),
-            ("read_only", read_only),
-            ("consistency", consistency),
-            ("bind", some(bind)),
-            ("volume", some(volume)),
-        ],
-        at,
-    ))
+    let kind = if is_bind { "bind" } else { "volume" };
+    let entries = [
+        ("type", Some(Node::text(kind, at))),
+        ("source", source.map(|s| Node::text(s, at))),
+        ("target", Some(Node::text(target, at))),
+        ("read_only", read_only),
+        ("consistency", consistency),
+        ("bind", some(bind)),
+        ("volume", some(volume)),
+    ];
+    Ok(Node::map(entries, at))
 }
 
 /// Parses a device such as `/dev/a:/dev/b:rw`, or a CDI name.
@@ -370,12 +311,10 @@ pub fn device(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     };
     let device = parse::device(text).map_err(|e| place.error(&node.at, e))?;
     let some = |s: String| (!s.is_empty()).then(|| Node::text(s, &node.at));
-    Ok(Node::map(
-        [
-            ("source", some(device.source)),
-            ("target", some(device.target)),
-            ("permissions", some(device.permissions)),
-        ],
-        &node.at,
-    ))
+    let entries = [
+        ("source", some(device.source)),
+        ("target", some(device.target)),
+        ("permissions", some(device.permissions)),
+    ];
+    Ok(Node::map(entries, &node.at))
 }

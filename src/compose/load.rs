@@ -14,7 +14,7 @@ use super::canonical::{ValuePosition, canonicalize};
 use super::files::Files;
 use super::interpolate::{self, Variables};
 use super::merge::{merge, strip_merge_tags};
-use super::tree::{Map, MergeMode, Node, Value, error_at, join_path};
+use super::tree::{Map, MergeMode, Node, SourceLocation, Value, error_at, join_path};
 use super::variables::{Rules, Source};
 use super::{defaults, lint, profiles, schema, yaml};
 use crate::text;
@@ -93,11 +93,8 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<ComposeProject> {
     };
     let env_files: Vec<PathBuf> = options.env_files.iter().map(|p| here.join(p)).collect();
     let mut scope = loader.load_variables(&BTreeMap::new(), &env_files, &folder)?;
-    let paths: Vec<PathBuf> = options
-        .files
-        .iter()
-        .map(|p| resolve_path(&here, p))
-        .collect();
+    let paths = options.files.iter().map(|path| resolve_path(&here, path));
+    let paths: Vec<PathBuf> = paths.collect();
     let mut documents = loader.read_documents(&paths)?;
     if let Some(name) = loader.project_name(&mut documents, &scope)? {
         scope.entry(PROJECT_NAME.to_owned()).or_insert(name);
@@ -252,7 +249,7 @@ impl Loader<'_> {
         scope: &BTreeMap<String, String>,
         chain: &mut Vec<PathBuf>,
     ) -> Result<Node> {
-        let mut whole = empty_node();
+        let mut whole = Node::map([], &SourceLocation::default());
         for (path, node) in documents {
             push_include(&path, chain)?;
             let mut next = self.normalize(node, folder, scope)?;
@@ -289,7 +286,7 @@ impl Loader<'_> {
             let mut part = self
                 .read_documents(&paths)
                 .and_then(|documents| self.merge_project(documents, &inner, &scope, chain))
-                .map_err(|e| e.hint_or(format!("it is included at {}", include.at)))?;
+                .map_err(|e| hint_if_none(e, format!("it is included at {}", include.at)))?;
             self.included.borrow_mut().extend(scope);
             if let Some(sections) = part.as_map_mut() {
                 sections.retain(|name, _| SECTIONS.contains(&name.as_str()));
@@ -303,7 +300,7 @@ impl Loader<'_> {
     /// Loads a file that services extend, without what it includes.
     fn load_base_file(&self, path: &Path, scope: &BTreeMap<String, String>) -> Result<Node> {
         let folder = path.parent().unwrap_or(path);
-        let mut whole = empty_node();
+        let mut whole = Node::map([], &SourceLocation::default());
         for (_, node) in self.read_documents(&[path.to_owned()])? {
             whole = merge(whole, self.normalize(node, folder, scope)?, &schema::FILE);
         }
@@ -396,11 +393,8 @@ impl Loader<'_> {
         scope: &BTreeMap<String, String>,
         seen: &mut Vec<String>,
     ) -> Result<Node> {
-        let services = tree.get("services").and_then(Node::as_map);
-        let mut service = services
-            .and_then(|s| s.get(name))
-            .cloned()
-            .unwrap_or_default();
+        let service = tree.get("services").and_then(|services| services.get(name));
+        let mut service = service.cloned().unwrap_or_default();
         let is_used =
             |e: &&Node| !e.is_null() && ![e.over, service.over].contains(&MergeMode::Remove);
         let Some(extends) = service.get("extends").filter(is_used).cloned() else {
@@ -426,18 +420,15 @@ impl Loader<'_> {
                 other_path = PathBuf::from(file);
                 other = self
                     .load_base_file(&other_path, scope)
-                    .map_err(|e| e.hint_or(format!("it is extended at {}", extends.at)))?;
+                    .map_err(|e| hint_if_none(e, format!("it is extended at {}", extends.at)))?;
                 (&other, other_path.as_path())
             }
         };
         let there = tree.get("services").and_then(Node::as_map);
         if !there.is_some_and(|s| s.contains_key(&base)) {
             let known: Vec<&str> = there.into_iter().flatten().map(|(n, _)| &**n).collect();
-            return Err(error_at(
-                &extends.at,
-                &place,
-                suggest::unknown("service", &base, &known),
-            ));
+            let message = suggest::unknown("service", &base, &known);
+            return Err(error_at(&extends.at, &place, message));
         }
         let base = self.resolve_extends(tree, &base, path, scope, seen)?;
         seen.pop();
@@ -450,13 +441,6 @@ impl Loader<'_> {
     }
 }
 
-fn empty_node() -> Node {
-    Node {
-        value: Value::Map(Map::new()),
-        ..Node::default()
-    }
-}
-
 fn decode_file(data: std::io::Result<Vec<u8>>, path: &Path, field: &str) -> Result<String> {
     let text = data.map_err(|e| e.to_string()).and_then(text::decode);
     text.map_err(|e| Error::invalid(field, format!("{}: {e}", path.display())))
@@ -464,10 +448,8 @@ fn decode_file(data: std::io::Result<Vec<u8>>, path: &Path, field: &str) -> Resu
 
 fn push_include(path: &Path, chain: &mut Vec<PathBuf>) -> Result<()> {
     if chain.iter().any(|p| p == path) || chain.len() >= CHAIN_MAX {
-        return Err(Error::invalid(
-            path.display().to_string(),
-            "files include each other in a cycle",
-        ));
+        let message = "files include each other in a cycle";
+        return Err(Error::invalid(path.display().to_string(), message));
     }
     chain.push(path.to_owned());
     Ok(())
@@ -475,10 +457,8 @@ fn push_include(path: &Path, chain: &mut Vec<PathBuf>) -> Result<()> {
 
 /// Returns the path relative to the working directory, if it is below it.
 fn display_path(path: &Path, here: &Path) -> String {
-    path.strip_prefix(here)
-        .unwrap_or(path)
-        .display()
-        .to_string()
+    let relative = path.strip_prefix(here).unwrap_or(path);
+    relative.display().to_string()
 }
 
 /// Escapes dollar signs, so that they survive interpolation.
@@ -501,16 +481,10 @@ fn escape_dollars(node: &Node) -> Node {
 }
 
 /// Sets a hint on an error that has none.
-trait HintOr {
-    fn hint_or(self, hint: String) -> Self;
-}
-
-impl HintOr for Error {
-    fn hint_or(self, hint: String) -> Self {
-        if self.hint.is_empty() {
-            self.hint(hint)
-        } else {
-            self
-        }
+fn hint_if_none(error: Error, hint: String) -> Error {
+    if error.hint.is_empty() {
+        error.hint(hint)
+    } else {
+        error
     }
 }

@@ -31,12 +31,8 @@ fn merge_values(base: Node, over: Node, shape: &Shape) -> Node {
         Shape::Either(a, b) => {
             // Only nodes of the same kind are merged, so the override's kind selects the shape for
             // both.
-            let shape = if over.as_map().is_some() || over.as_seq().is_some() {
-                b
-            } else {
-                a
-            };
-            return merge_values(base, over, shape);
+            let is_scalar = over.as_map().is_none() && over.as_seq().is_none();
+            return merge_values(base, over, if is_scalar { a } else { b });
         }
         shape => shape,
     };
@@ -143,9 +139,5 @@ pub fn strip_merge_tags(node: Node) -> Node {
         }
         value => value,
     };
-    Node {
-        value,
-        at: node.at,
-        over: MergeMode::Merge,
-    }
+    Node::new(value, &node.at)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use skep_proto::Result;
 use skep_proto::suggest;
 
-use super::tree::{Node, SourceLocation, error_at, join_path};
+use super::tree::{Node, error_at, join_path};
 
 /// Removes inactive services, and the secrets and configs that only those use.
 pub fn select_services(tree: &mut Node, profiles: &BTreeSet<String>) -> Result<()> {
@@ -16,12 +16,8 @@ pub fn select_services(tree: &mut Node, profiles: &BTreeSet<String>) -> Result<(
             let wanted: Vec<&str> = service.get_texts("profiles").collect();
             all || wanted.is_empty() || wanted.iter().any(|p| profiles.contains(*p))
         };
-        let names: Vec<String> = services.keys().cloned().collect();
-        for name in names {
-            if services.get(&name).is_some_and(|s| !is_active(s)) {
-                gone.extend(services.remove(&name));
-            }
-        }
+        let inactive = services.extract_if(.., |_, service| !is_active(service));
+        gone.extend(inactive.map(|(_, service)| service));
         let here: BTreeSet<String> = services.keys().cloned().collect();
         for (name, service) in services.iter_mut() {
             check_dependencies(name, service, &here)?;
@@ -45,28 +41,18 @@ pub fn select_services(tree: &mut Node, profiles: &BTreeSet<String>) -> Result<(
 
 /// Checks that dependencies are active, and drops optional ones that are not.
 fn check_dependencies(name: &str, service: &mut Node, here: &BTreeSet<String>) -> Result<()> {
-    let at = |node: &Node| node.at.clone();
     let Some(depends_on) = service.map_mut("depends_on") else {
         return Ok(());
     };
-    let missing: Vec<(String, SourceLocation, bool)> = depends_on
-        .iter()
-        .filter(|(other, _)| !here.contains(*other))
-        .map(|(other, node)| {
-            let required = node.get_text("required") != Some("false");
-            (other.clone(), at(node), required)
-        })
-        .collect();
-    for (other, at, required) in missing {
-        if required {
+    for (other, node) in depends_on.iter() {
+        if !here.contains(other) && node.get_text("required") != Some("false") {
             let known: Vec<&str> = here.iter().map(String::as_str).collect();
             let path = join_path(&join_path("services", name), "depends_on");
-            return Err(
-                error_at(&at, &path, suggest::unknown("service", &other, &known))
-                    .hint("a service in a profile is only available when that profile is active"),
-            );
+            let message = suggest::unknown("service", other, &known);
+            return Err(error_at(&node.at, &path, message)
+                .hint("a service in a profile is only available when that profile is active"));
         }
-        depends_on.remove(&other);
     }
+    depends_on.retain(|other, _| here.contains(other));
     Ok(())
 }

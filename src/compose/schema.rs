@@ -83,43 +83,44 @@ const fn ignored_key(name: &'static str, why: &'static str) -> Key {
     }
 }
 
-use Shape::{Bool, Command, Integer, Number, Options, Pairs, Path, Text};
+use Shape::{
+    Bool, Command, Integer, Keys, List, Number, OneOrList, Options, Pairs, Path, Short, Text,
+};
 
-const WORDS: Shape = Shape::OneOrList(&Text, Some(identity::text));
-const LIST: Shape = Shape::List(&Text, Some(identity::text));
+const WORDS: Shape = OneOrList(&Text, Some(identity::text));
+const LIST: Shape = List(&Text, Some(identity::text));
+
+const NO_MODELS: &str = "Docker's model runner is not available in a swarm";
 
 static SERVICES: LazyLock<Shape> = LazyLock::new(|| Shape::Names(&SERVICE));
 
 /// Top-level keys of a compose file.
 pub static FILE: LazyLock<Shape> = LazyLock::new(|| {
-    Shape::Keys(Vec::leak(vec![
+    Keys(Vec::leak(vec![
         supported_key("version", &Text),
         supported_key("name", &Text),
-        supported_key("include", &Shape::List(&INCLUDE, None)),
+        supported_key("include", &List(&INCLUDE, None)),
         supported_key("services", &SERVICES),
         supported_key("networks", &Shape::Names(&NETWORK)),
         supported_key("volumes", &Shape::Names(&VOLUME)),
         supported_key("secrets", &Shape::Names(&SECRET)),
         supported_key("configs", &Shape::Names(&CONFIG)),
-        ignored_key(
-            "models",
-            "Docker's model runner is not available in a swarm",
-        ),
+        ignored_key("models", NO_MODELS),
     ]))
 });
 
-const INCLUDE: Shape = Shape::Short(
-    forms::include,
-    &Shape::Keys(&[
-        supported_key("path", &Shape::OneOrList(&Path, None)),
-        supported_key("env_file", &Shape::OneOrList(&Path, None)),
+const INCLUDE: Shape = Short(
+    |node, _| forms::wrap_in_key(node, "path"),
+    &Keys(&[
+        supported_key("path", &OneOrList(&Path, None)),
+        supported_key("env_file", &OneOrList(&Path, None)),
         supported_key("project_directory", &Path),
     ]),
 );
 
-const EXTERNAL: Shape = Shape::Either(&Bool, &Shape::Keys(&[supported_key("name", &Text)]));
+const EXTERNAL: Shape = Shape::Either(&Bool, &Keys(&[supported_key("name", &Text)]));
 
-const VOLUME: Shape = Shape::Keys(&[
+const VOLUME: Shape = Keys(&[
     supported_key("name", &Text),
     supported_key("driver", &Text),
     supported_key("driver_opts", &Options),
@@ -128,8 +129,8 @@ const VOLUME: Shape = Shape::Keys(&[
     supported_key("x-skep", &super::skep::VOLUME),
 ]);
 
-const SUBNETS: Shape = Shape::List(
-    &Shape::Keys(&[
+const SUBNETS: Shape = List(
+    &Keys(&[
         supported_key("subnet", &Text),
         supported_key("ip_range", &Text),
         supported_key("gateway", &Text),
@@ -138,7 +139,7 @@ const SUBNETS: Shape = Shape::List(
     Some(identity::subnet),
 );
 
-const NETWORK: Shape = Shape::Keys(&[
+const NETWORK: Shape = Keys(&[
     supported_key("name", &Text),
     supported_key("driver", &Text),
     supported_key("driver_opts", &Options),
@@ -150,7 +151,7 @@ const NETWORK: Shape = Shape::Keys(&[
     ignored_key("enable_ipv4", "swarm networks always have IPv4"),
     supported_key(
         "ipam",
-        &Shape::Keys(&[
+        &Keys(&[
             supported_key("driver", &Text),
             ignored_key(
                 "options",
@@ -165,7 +166,7 @@ const ONE_OF_MANY: &str = "a service can have many tasks, each with its own addr
 const ROUTES: &str = "the node chooses a task's default route";
 
 /// Keys of a service's attachment to a network.
-const ATTACHMENT: Shape = Shape::Keys(&[
+const ATTACHMENT: Shape = Keys(&[
     supported_key("aliases", &LIST),
     supported_key("driver_opts", &Options),
     ignored_key("gw_priority", ROUTES),
@@ -180,7 +181,7 @@ const ATTACHMENT: Shape = Shape::Keys(&[
 
 const NO_DRIVERS: &str = "managers store secrets and configs without a driver";
 
-const SECRET: Shape = Shape::Keys(&[
+const SECRET: Shape = Keys(&[
     supported_key("name", &Text),
     supported_key("file", &Path),
     supported_key("environment", &Text),
@@ -192,7 +193,7 @@ const SECRET: Shape = Shape::Keys(&[
     ignored_key("driver_opts", NO_DRIVERS),
 ]);
 
-const CONFIG: Shape = Shape::Keys(&[
+const CONFIG: Shape = Keys(&[
     supported_key("name", &Text),
     supported_key("file", &Path),
     supported_key("environment", &Text),
@@ -202,18 +203,18 @@ const CONFIG: Shape = Shape::Keys(&[
     supported_key("template_driver", &Text),
 ]);
 
-const FILE_REFERENCE: Shape = Shape::Short(
-    forms::file_reference,
-    &Shape::Keys(&[
+const FILE_REFERENCE: Shape = Short(
+    |node, _| forms::wrap_in_key(node, "source"),
+    &Keys(&[
         supported_key("source", &Text),
         supported_key("target", &Text),
         supported_key("uid", &Text),
         supported_key("gid", &Text),
-        supported_key("mode", &Shape::Short(forms::mode, &Text)),
+        supported_key("mode", &Short(forms::mode, &Text)),
     ]),
 );
 
-const PORT: Shape = Shape::Keys(&[
+const PORT: Shape = Keys(&[
     supported_key("name", &Text),
     supported_key("target", &Integer),
     supported_key("published", &Text),
@@ -224,9 +225,9 @@ const PORT: Shape = Shape::Keys(&[
     supported_key("x-skep", &super::skep::PORT),
 ]);
 
-const MOUNT: Shape = Shape::Short(
+const MOUNT: Shape = Short(
     forms::mount,
-    &Shape::Keys(&[
+    &Keys(&[
         supported_key("type", &Text),
         supported_key("source", &Text),
         supported_key("target", &Text),
@@ -234,7 +235,7 @@ const MOUNT: Shape = Shape::Short(
         supported_key("consistency", &Text),
         supported_key(
             "bind",
-            &Shape::Keys(&[
+            &Keys(&[
                 supported_key("propagation", &Text),
                 supported_key("create_host_path", &Bool),
                 supported_key("recursive", &Text),
@@ -243,7 +244,7 @@ const MOUNT: Shape = Shape::Short(
         ),
         supported_key(
             "volume",
-            &Shape::Keys(&[
+            &Keys(&[
                 supported_key("labels", &Pairs),
                 supported_key("nocopy", &Bool),
                 supported_key("subpath", &Text),
@@ -251,9 +252,9 @@ const MOUNT: Shape = Shape::Short(
         ),
         supported_key(
             "tmpfs",
-            &Shape::Keys(&[
+            &Keys(&[
                 supported_key("size", &Text),
-                supported_key("mode", &Shape::Short(forms::mode, &Text)),
+                supported_key("mode", &Short(forms::mode, &Text)),
                 supported_key("options", &WORDS),
             ]),
         ),
@@ -261,25 +262,25 @@ const MOUNT: Shape = Shape::Short(
     ]),
 );
 
-const DEVICE: Shape = Shape::Short(
+const DEVICE: Shape = Short(
     forms::device,
-    &Shape::Keys(&[
+    &Keys(&[
         supported_key("source", &Text),
         supported_key("target", &Text),
         supported_key("permissions", &Text),
     ]),
 );
 
-const ENV_FILE: Shape = Shape::Short(
-    forms::env_file,
-    &Shape::Keys(&[
+const ENV_FILE: Shape = Short(
+    |node, _| forms::wrap_in_key(node, "path"),
+    &Keys(&[
         supported_key("path", &Path),
         supported_key("required", &Bool),
         supported_key("format", &Text),
     ]),
 );
 
-const DEPENDENCY: Shape = Shape::Keys(&[
+const DEPENDENCY: Shape = Keys(&[
     supported_key("condition", &Text),
     supported_key("required", &Bool),
     ignored_key(
@@ -290,13 +291,13 @@ const DEPENDENCY: Shape = Shape::Keys(&[
 
 const ULIMIT: Shape = Shape::Either(
     &Integer,
-    &Shape::Keys(&[
+    &Keys(&[
         supported_key("soft", &Integer),
         supported_key("hard", &Integer),
     ]),
 );
 
-const GPU: Shape = Shape::Keys(&[
+const GPU: Shape = Keys(&[
     supported_key("capabilities", &LIST),
     supported_key("count", &Text),
     supported_key("device_ids", &LIST),
@@ -304,10 +305,10 @@ const GPU: Shape = Shape::Keys(&[
     ignored_key("options", "GPU drivers only receive the device ids"),
 ]);
 
-const HEALTHCHECK: Shape = Shape::Keys(&[
+const HEALTHCHECK: Shape = Keys(&[
     supported_key(
         "test",
-        &Shape::Whole(&Shape::Either(&Text, &Shape::List(&Text, None))),
+        &Shape::Whole(&Shape::Either(&Text, &List(&Text, None))),
     ),
     supported_key("interval", &Text),
     supported_key("timeout", &Text),
@@ -317,7 +318,7 @@ const HEALTHCHECK: Shape = Shape::Keys(&[
     supported_key("disable", &Bool),
 ]);
 
-const ROLLOUT: Shape = Shape::Keys(&[
+const ROLLOUT: Shape = Keys(&[
     supported_key("parallelism", &Integer),
     supported_key("delay", &Text),
     supported_key("failure_action", &Text),
@@ -326,16 +327,16 @@ const ROLLOUT: Shape = Shape::Keys(&[
     supported_key("order", &Text),
 ]);
 
-const GENERIC: Shape = Shape::Keys(&[supported_key(
+const GENERIC: Shape = Keys(&[supported_key(
     "discrete_resource_spec",
-    &Shape::Keys(&[
+    &Keys(&[
         supported_key("kind", &Text),
         supported_key("value", &Integer),
     ]),
 )]);
 
 /// Keys of a service's `deploy` section.
-pub const DEPLOY: Shape = Shape::Keys(&[
+pub const DEPLOY: Shape = Keys(&[
     supported_key("mode", &Text),
     supported_key("replicas", &Integer),
     supported_key("labels", &Pairs),
@@ -344,10 +345,10 @@ pub const DEPLOY: Shape = Shape::Keys(&[
     supported_key("rollback_config", &ROLLOUT),
     supported_key(
         "resources",
-        &Shape::Keys(&[
+        &Keys(&[
             supported_key(
                 "limits",
-                &Shape::Keys(&[
+                &Keys(&[
                     supported_key("cpus", &Text),
                     supported_key("memory", &Text),
                     supported_key("pids", &Integer),
@@ -355,18 +356,18 @@ pub const DEPLOY: Shape = Shape::Keys(&[
             ),
             supported_key(
                 "reservations",
-                &Shape::Keys(&[
+                &Keys(&[
                     supported_key("cpus", &Text),
                     supported_key("memory", &Text),
-                    supported_key("generic_resources", &Shape::List(&GENERIC, None)),
-                    supported_key("devices", &Shape::List(&GPU, None)),
+                    supported_key("generic_resources", &List(&GENERIC, None)),
+                    supported_key("devices", &List(&GPU, None)),
                 ]),
             ),
         ]),
     ),
     supported_key(
         "restart_policy",
-        &Shape::Keys(&[
+        &Keys(&[
             supported_key("condition", &Text),
             supported_key("delay", &Text),
             supported_key("max_attempts", &Integer),
@@ -375,25 +376,25 @@ pub const DEPLOY: Shape = Shape::Keys(&[
     ),
     supported_key(
         "placement",
-        &Shape::Keys(&[
+        &Keys(&[
             supported_key("constraints", &LIST),
             supported_key(
                 "preferences",
-                &Shape::List(&Shape::Keys(&[supported_key("spread", &Text)]), None),
+                &List(&Keys(&[supported_key("spread", &Text)]), None),
             ),
             supported_key("max_replicas_per_node", &Integer),
         ]),
     ),
 ]);
 
-const LOGGING: Shape = Shape::Keys(&[
+const LOGGING: Shape = Keys(&[
     supported_key("driver", &Text),
     supported_key("options", &Options),
 ]);
 
-const EXTENDS: Shape = Shape::Whole(&Shape::Short(
-    forms::extends,
-    &Shape::Keys(&[
+const EXTENDS: Shape = Shape::Whole(&Short(
+    |node, _| forms::wrap_in_key(node, "service"),
+    &Keys(&[
         supported_key("service", &Text),
         supported_key("file", &Path),
     ]),
@@ -401,9 +402,9 @@ const EXTENDS: Shape = Shape::Whole(&Shape::Short(
 
 const BY_HAND: &str = "build the image with docker build, which supports it, and set image";
 
-const BUILD: Shape = Shape::Short(
-    forms::build,
-    &Shape::Keys(&[
+const BUILD: Shape = Short(
+    |node, _| forms::wrap_in_key(node, "context"),
+    &Keys(&[
         ignored_key("additional_contexts", BY_HAND),
         supported_key("args", &Pairs),
         ignored_key("cache_from", BY_HAND),
@@ -445,7 +446,7 @@ pub static SERVICE: LazyLock<Shape> = LazyLock::new(|| {
         keys.insert(position, key);
     }
     keys.push(supported_key("x-skep", &super::skep::SHAPE));
-    Shape::Keys(keys.leak())
+    Keys(keys.leak())
 });
 
 /// Returns the keys of the plain fields under `prefix`.
@@ -468,10 +469,7 @@ const SERVICE_KEYS: &[Key] = &[
     supported_key("cap_add", &LIST),
     supported_key("cap_drop", &LIST),
     supported_key("command", &Command),
-    supported_key(
-        "configs",
-        &Shape::List(&FILE_REFERENCE, Some(identity::config)),
-    ),
+    supported_key("configs", &List(&FILE_REFERENCE, Some(identity::config))),
     ignored_key("container_name", "tasks are named STACK_SERVICE.SLOT.ID"),
     supported_key("cpus", &Text),
     ignored_key(
@@ -480,20 +478,17 @@ const SERVICE_KEYS: &[Key] = &[
     ),
     supported_key(
         "depends_on",
-        &Shape::Short(forms::depends_on, &Shape::Names(&DEPENDENCY)),
+        &Short(forms::depends_on, &Shape::Names(&DEPENDENCY)),
     ),
     supported_key("deploy", &DEPLOY),
     ignored_key("develop", "it only applies to local development"),
     ignored_key("device_cgroup_rules", "nodes allow devices by path"),
-    supported_key("devices", &Shape::List(&DEVICE, Some(identity::mount))),
-    supported_key("dns", &Shape::Short(forms::drop_empty_strings, &WORDS)),
+    supported_key("devices", &List(&DEVICE, Some(identity::mount))),
+    supported_key("dns", &Short(forms::drop_empty_strings, &WORDS)),
     supported_key("dns_opt", &WORDS),
     supported_key("dns_search", &WORDS),
     supported_key("entrypoint", &Command),
-    supported_key(
-        "env_file",
-        &Shape::OneOrList(&ENV_FILE, Some(identity::env_file)),
-    ),
+    supported_key("env_file", &OneOrList(&ENV_FILE, Some(identity::env_file))),
     supported_key("environment", &Pairs),
     ignored_key(
         "expose",
@@ -501,12 +496,12 @@ const SERVICE_KEYS: &[Key] = &[
     ),
     supported_key("extends", &EXTENDS),
     ignored_key("external_links", BY_NAME),
-    supported_key("extra_hosts", &Shape::Short(forms::extra_hosts, &LIST)),
-    supported_key("gpus", &Shape::Short(forms::gpus, &Shape::List(&GPU, None))),
+    supported_key("extra_hosts", &Short(forms::extra_hosts, &LIST)),
+    supported_key("gpus", &Short(forms::gpus, &List(&GPU, None))),
     supported_key("group_add", &LIST),
     supported_key("healthcheck", &HEALTHCHECK),
     supported_key("image", &Text),
-    supported_key("label_file", &Shape::OneOrList(&Path, Some(identity::text))),
+    supported_key("label_file", &OneOrList(&Path, Some(identity::text))),
     supported_key("labels", &Pairs),
     ignored_key("links", BY_NAME),
     supported_key("logging", &LOGGING),
@@ -515,17 +510,14 @@ const SERVICE_KEYS: &[Key] = &[
     supported_key("mem_reservation", &Text),
     supported_key("mem_swappiness", &Integer),
     supported_key("memswap_limit", &Text),
-    ignored_key(
-        "models",
-        "Docker's model runner is not available in a swarm",
-    ),
+    ignored_key("models", NO_MODELS),
     supported_key("network_mode", &Text),
     supported_key("networks", &Shape::NamesOrList(&ATTACHMENT)),
     supported_key("pids_limit", &Integer),
     supported_key("platform", &Text),
     supported_key(
         "ports",
-        &Shape::Short(forms::ports, &Shape::List(&PORT, Some(identity::port))),
+        &Short(forms::ports, &List(&PORT, Some(identity::port))),
     ),
     ignored_key("post_start", NO_HOOKS),
     ignored_key("pre_start", NO_HOOKS),
@@ -536,26 +528,20 @@ const SERVICE_KEYS: &[Key] = &[
     ignored_key("pull_refresh_after", PULLING),
     supported_key("restart", &Text),
     supported_key("scale", &Integer),
-    supported_key(
-        "secrets",
-        &Shape::List(&FILE_REFERENCE, Some(identity::secret)),
-    ),
+    supported_key("secrets", &List(&FILE_REFERENCE, Some(identity::secret))),
     supported_key(
         "security_opt",
-        &Shape::List(
-            &Shape::Short(forms::security_opt, &Text),
-            Some(identity::text),
-        ),
+        &List(&Short(forms::security_opt, &Text), Some(identity::text)),
     ),
     ignored_key("storage_opt", "each engine chooses its storage options"),
     supported_key("sysctls", &Pairs),
-    supported_key("tmpfs", &Shape::OneOrList(&Text, Some(identity::tmpfs))),
+    supported_key("tmpfs", &OneOrList(&Text, Some(identity::tmpfs))),
     supported_key("ulimits", &Shape::Names(&ULIMIT)),
     ignored_key(
         "use_api_socket",
         "mount the engine's socket explicitly if a task needs it",
     ),
-    supported_key("volumes", &Shape::List(&MOUNT, Some(identity::mount))),
+    supported_key("volumes", &List(&MOUNT, Some(identity::mount))),
     ignored_key("volumes_from", "tasks share volumes by name"),
 ];
 

@@ -13,12 +13,11 @@ use skep_proto::v1::{
 use super::schema::{Shape, plain_keys, supported_key};
 use super::view::View;
 use super::{fields, forms};
-use crate::parse;
-use crate::parse::parse_affinity;
+use crate::parse::{self, parse_affinity};
 use Shape::{Bool, Integer, Text};
 
 const SCHEDULE: Shape = Shape::Short(
-    forms::schedule,
+    |node, _| forms::wrap_in_key(node, "cron"),
     &Shape::Keys(&[
         supported_key("cron", &Text),
         supported_key("timezone", &Text),
@@ -55,7 +54,7 @@ pub const VOLUME: Shape = Shape::Keys(&[
 ]);
 
 const BACKUP: Shape = Shape::Short(
-    forms::backup,
+    |node, _| forms::wrap_in_key(node, "schedule"),
     &Shape::Keys(&[
         supported_key("schedule", &Text),
         supported_key("timezone", &Text),
@@ -114,24 +113,21 @@ pub fn apply(
             }
         }
     }
-    for key in ["role", "container"] {
-        let place = view.get(key);
-        if place.is_present() {
-            return Err(place.error("requires network_mode: service:NAME"));
-        }
-    }
+    view.refuse_keys(
+        &["role", "container"],
+        "requires network_mode: service:NAME",
+    )?;
     let endpoint = spec.endpoint.get_or_insert_default();
     endpoint.sticky = view.get("sticky").is_true();
     endpoint.local_first = view.get("local_first").is_true();
     for port in view.get("virtual_ports").items() {
-        let ports = port.parse_with(parse::port)?.unwrap_or_default();
+        let ports = port.parse_or_default(parse::port)?;
         endpoint.virtual_ports.extend(ports);
     }
     spec.schedule = read_schedule(&view.get("schedule"))?;
     spec.max_unavailable = view.get("max_unavailable").parse_number()?;
     spec.scaling = read_scaling(&view.get("scale"))?;
-    let interval = view.get("follow_image").parse_with(parse::duration)?;
-    spec.follow_image_ns = interval.unwrap_or_default();
+    spec.follow_image_ns = view.get("follow_image").parse_or_default(parse::duration)?;
     make_tag_explicit(spec);
     apply_disconnect(spec, view)?;
     apply_rollout(spec, view)?;
@@ -191,26 +187,16 @@ fn read_scaling(view: &View<'_>) -> Result<Option<Scaling>> {
     if !view.is_present() {
         return Ok(None);
     }
-    let peaks = view.get("peak");
-    let peaks = peaks.items().map(|peak| peak.parse_with(parse::peak));
+    let peaks = view.get("peak").items();
+    let peaks = peaks.filter_map(|peak| peak.parse_with(parse::peak).transpose());
     Ok(Some(Scaling {
         min: view.get("min").parse_number()?.unwrap_or(1),
         max: view.get("max").parse_number()?.unwrap_or_default(),
-        cpu_percent: view
-            .get("cpu")
-            .parse_with(parse::percent)?
-            .unwrap_or_default(),
-        memory_percent: view
-            .get("memory")
-            .parse_with(parse::percent)?
-            .unwrap_or_default(),
+        cpu_percent: view.get("cpu").parse_or_default(parse::percent)?,
+        memory_percent: view.get("memory").parse_or_default(parse::percent)?,
         connections: view.get("connections").parse_number()?.unwrap_or_default(),
         prometheus: view.get("prometheus").parse_with(parse::prometheus)?,
-        peaks: peaks
-            .collect::<Result<Vec<_>>>()?
-            .into_iter()
-            .flatten()
-            .collect(),
+        peaks: peaks.collect::<Result<_>>()?,
         window_ns: view.get("window").parse_with(parse::duration)?,
         idle_ns: view.get("idle").parse_with(parse::duration)?,
         wake_timeout_ns: view.get("wake_timeout").parse_with(parse::duration)?,

@@ -3,6 +3,7 @@
 use skep_proto::names::Words;
 use skep_proto::{Error, Result};
 
+use super::parse::Parsed;
 use super::tree::{Node, error_at, join_path};
 
 /// Tree node that may be absent, with the keys that lead to it.
@@ -61,6 +62,11 @@ impl<'a> View<'a> {
         }
     }
 
+    /// Parses the scalar; an absent one gives the type's default.
+    pub fn parse_or_default<T: Default>(&self, parse: impl Fn(&str) -> Parsed<T>) -> Result<T> {
+        Ok(self.parse_with(parse)?.unwrap_or_default())
+    }
+
     /// Parses the scalar as a word of an enum.
     pub fn parse_enum<T: Words>(&self) -> Result<Option<T>> {
         self.parse_with(|word| {
@@ -98,17 +104,21 @@ impl<'a> View<'a> {
             .map(move |(key, node)| (&**key, View::new(Some(node), join_path(&path, key))))
     }
 
+    /// Refuses the first of these keys that is present.
+    pub fn refuse_keys(&self, keys: &[&str], message: &str) -> Result<()> {
+        let given = keys.iter().map(|key| self.get(key)).find(View::is_present);
+        given.map_or(Ok(()), |view| Err(view.error(message)))
+    }
+
     /// Returns the items of a list as text.
     pub fn texts(&self) -> Vec<String> {
         self.items().map(|item| item.text()).collect()
     }
 
     /// Returns the entries of a mapping as text; a missing value is empty.
-    pub fn pairs(&self) -> Vec<(String, String)> {
-        let pairs = self.entries();
-        pairs
-            .map(|(key, value)| (key.to_owned(), value.text()))
-            .collect()
+    pub fn pairs<C: FromIterator<(String, String)>>(&self) -> C {
+        let pair = |(key, value): (&str, View<'_>)| (key.to_owned(), value.text());
+        self.entries().map(pair).collect()
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde::ser::{Serialize, SerializeMap, SerializeSeq, Serializer};
+use serde::ser::{Serialize, Serializer};
 use serde_saphyr::{Location, Spanned, Tagged};
 use skep_proto::{Error, Result};
 
@@ -31,11 +31,8 @@ pub fn parse(file: &str, text: &str) -> Result<Vec<Node>> {
             file: file.clone(),
             line,
         };
-        let wrong = error_at(&at, "", error);
-        match text::describe_odd_whitespace(text, line) {
-            Some(hint) => wrong.hint(hint),
-            None => wrong,
-        }
+        let hint = text::describe_odd_whitespace(text, line);
+        error_at(&at, "", error).hint(hint.unwrap_or_default())
     })?;
     let source = SourceFile { file, text };
     let documents = documents.into_iter();
@@ -97,11 +94,8 @@ fn to_node(
         Some("!reset") => MergeMode::Remove,
         Some("!override") => MergeMode::Replace,
         Some(tag) if tag.starts_with('!') => {
-            return Err(error_at(
-                &at,
-                "",
-                format!("unknown tag {tag}; expected !reset or !override"),
-            ));
+            let message = format!("unknown tag {tag}; expected !reset or !override");
+            return Err(error_at(&at, "", message));
         }
         _ => MergeMode::Merge,
     };
@@ -135,7 +129,7 @@ fn to_node(
 }
 
 impl<'de> Deserialize<'de> for RawValue {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(RawValueVisitor)
     }
 }
@@ -149,47 +143,47 @@ impl<'de> Visitor<'de> for RawValueVisitor {
         f.write_str("a compose file value")
     }
 
-    fn visit_unit<E>(self) -> std::result::Result<RawValue, E> {
+    fn visit_unit<E>(self) -> Result<RawValue, E> {
         Ok(RawValue::Null)
     }
 
-    fn visit_none<E>(self) -> std::result::Result<RawValue, E> {
+    fn visit_none<E>(self) -> Result<RawValue, E> {
         Ok(RawValue::Null)
     }
 
-    fn visit_some<D: Deserializer<'de>>(self, inner: D) -> std::result::Result<RawValue, D::Error> {
+    fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<RawValue, D::Error> {
         RawValue::deserialize(inner)
     }
 
-    fn visit_bool<E>(self, value: bool) -> std::result::Result<RawValue, E> {
+    fn visit_bool<E>(self, value: bool) -> Result<RawValue, E> {
         Ok(RawValue::Plain(value.to_string()))
     }
 
-    fn visit_i64<E>(self, value: i64) -> std::result::Result<RawValue, E> {
+    fn visit_i64<E>(self, value: i64) -> Result<RawValue, E> {
         Ok(RawValue::Plain(value.to_string()))
     }
 
-    fn visit_u64<E>(self, value: u64) -> std::result::Result<RawValue, E> {
+    fn visit_u64<E>(self, value: u64) -> Result<RawValue, E> {
         Ok(RawValue::Plain(value.to_string()))
     }
 
-    fn visit_i128<E>(self, value: i128) -> std::result::Result<RawValue, E> {
+    fn visit_i128<E>(self, value: i128) -> Result<RawValue, E> {
         Ok(RawValue::Plain(value.to_string()))
     }
 
-    fn visit_u128<E>(self, value: u128) -> std::result::Result<RawValue, E> {
+    fn visit_u128<E>(self, value: u128) -> Result<RawValue, E> {
         Ok(RawValue::Plain(value.to_string()))
     }
 
-    fn visit_f64<E>(self, value: f64) -> std::result::Result<RawValue, E> {
+    fn visit_f64<E>(self, value: f64) -> Result<RawValue, E> {
         Ok(RawValue::Plain(value.to_string()))
     }
 
-    fn visit_str<E>(self, value: &str) -> std::result::Result<RawValue, E> {
+    fn visit_str<E>(self, value: &str) -> Result<RawValue, E> {
         Ok(RawValue::Text(value.to_owned()))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> std::result::Result<RawValue, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<RawValue, A::Error> {
         let mut items = Vec::new();
         while let Some(item) = seq.next_element()? {
             items.push(item);
@@ -197,7 +191,7 @@ impl<'de> Visitor<'de> for RawValueVisitor {
         Ok(RawValue::Seq(items))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> std::result::Result<RawValue, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<RawValue, A::Error> {
         let mut entries = Vec::new();
         while let Some(entry) = map.next_entry()? {
             entries.push(entry);
@@ -207,7 +201,7 @@ impl<'de> Visitor<'de> for RawValueVisitor {
 }
 
 impl Serialize for Node {
-    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match &self.value {
             Value::Null => serializer.serialize_unit(),
             Value::Text(text) => serializer.serialize_str(text),
@@ -222,20 +216,8 @@ impl Serialize for Node {
                     serializer.serialize_str(text)
                 }
             }
-            Value::Seq(items) => {
-                let mut seq = serializer.serialize_seq(Some(items.len()))?;
-                for item in items {
-                    seq.serialize_element(item)?;
-                }
-                seq.end()
-            }
-            Value::Map(entries) => {
-                let mut map = serializer.serialize_map(Some(entries.len()))?;
-                for (key, value) in entries {
-                    map.serialize_entry(key, value)?;
-                }
-                map.end()
-            }
+            Value::Seq(items) => serializer.collect_seq(items),
+            Value::Map(entries) => serializer.collect_map(entries),
         }
     }
 }

@@ -58,10 +58,8 @@ pub fn find_owners(services: &View<'_>) -> Result<BTreeMap<String, String>> {
 
 /// Returns the service whose network namespace this one joins.
 pub fn joined_service<'a>(service: &View<'a>) -> Option<&'a str> {
-    service
-        .get("network_mode")
-        .as_str()?
-        .strip_prefix(OF_SERVICE)
+    let mode = service.get("network_mode").as_str()?;
+    mode.strip_prefix(OF_SERVICE)
 }
 
 /// Adds the container `name` to the tasks of its owner.
@@ -71,14 +69,11 @@ pub fn add_to_owner(
     view: &View<'_>,
     owner: &mut DesiredService,
 ) -> Result<()> {
-    for key in OF_THE_OWNER {
-        let given = view.get(key);
-        if given.is_present() {
-            let of = joined_service(view).unwrap_or_default();
-            let message =
-                format!("this container shares the network of {of}; set {key} there instead");
-            return Err(given.error(message));
-        }
+    let joined = joined_service(view).unwrap_or_default();
+    for &key in OF_THE_OWNER {
+        let message =
+            format!("this container shares the network of {joined}; set {key} there instead");
+        view.refuse_keys(&[key], &message)?;
     }
     warn_ignored_keys(project, name, view);
     let container = project.convert_container(name, view)?;

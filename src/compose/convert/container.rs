@@ -26,7 +26,7 @@ pub fn convert_container(project: &Project<'_>, view: &View<'_>) -> Result<Conta
         dns: convert_dns(view),
         cap_add,
         cap_drop,
-        sysctls: view.get("sysctls").pairs().into_iter().collect(),
+        sysctls: view.get("sysctls").pairs(),
         ..ContainerSpec::default()
     };
     fields::read_keys(&mut container, view, "")?;
@@ -69,11 +69,8 @@ fn convert_environment(project: &Project<'_>, view: &View<'_>) -> Result<Vec<Str
         variables.extend(found.into_iter().map(|(name, value)| (name, Some(value))));
     }
     for (name, value) in view.get("environment").entries() {
-        let value = match value.as_str() {
-            Some(value) => Some(value.to_owned()),
-            None => project.variable(name),
-        };
-        variables.insert(name.to_owned(), value);
+        let value = value.as_str().map(str::to_owned);
+        variables.insert(name.to_owned(), value.or_else(|| project.variable(name)));
     }
     let lines = variables.into_iter().map(|(name, value)| match value {
         Some(value) => format!("{name}={value}"),
@@ -90,7 +87,7 @@ fn convert_labels(project: &Project<'_>, view: &View<'_>) -> Result<BTreeMap<Str
         let found = read_env_file(project, &file, &View::new(None, ""), false, &outside)?;
         labels.extend(found);
     }
-    labels.extend(view.get("labels").pairs());
+    labels.extend(view.get("labels").pairs::<Vec<_>>());
     Ok(labels)
 }
 
@@ -143,23 +140,20 @@ fn convert_health_check(view: &View<'_>) -> Result<Option<HealthCheck>> {
         return Ok(Some(none()));
     }
     let kinds = ["CMD", "CMD-SHELL", "HTTP", "TCP"];
-    if test
-        .first()
-        .is_some_and(|first| !kinds.contains(&first.as_str()))
-    {
+    if test.first().is_some_and(|t| !kinds.contains(&t.as_str())) {
         return Err(view
             .get("test")
             .error("the list must start with NONE, CMD, CMD-SHELL, HTTP or TCP")
             .hint("use a string to run the command in a shell"));
     }
-    let time = |key| view.get(key).parse_with(parse::duration);
+    let time = |key| view.get(key).parse_or_default(parse::duration);
     Ok(Some(HealthCheck {
         test,
-        interval_ns: time("interval")?.unwrap_or_default(),
-        timeout_ns: time("timeout")?.unwrap_or_default(),
+        interval_ns: time("interval")?,
+        timeout_ns: time("timeout")?,
         retries: view.get("retries").parse_number()?.unwrap_or_default(),
-        start_period_ns: time("start_period")?.unwrap_or_default(),
-        start_interval_ns: time("start_interval")?.unwrap_or_default(),
+        start_period_ns: time("start_period")?,
+        start_interval_ns: time("start_interval")?,
     }))
 }
 

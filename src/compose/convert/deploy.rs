@@ -7,9 +7,8 @@ use skep_proto::v1::{
     UpdateConfig,
 };
 
-use crate::parse;
-use crate::parse::{MODES, parse_mode};
-use crate::view::View;
+use crate::parse::{self, MODES, parse_mode};
+use crate::view::{View, parse_number};
 
 /// Fills in all parts of the spec except the container. Returns whether the file sets the number of
 /// replicas.
@@ -33,10 +32,8 @@ pub fn apply(spec: &mut ServiceSpec, view: &View<'_>) -> Result<bool> {
     spec.mode = Some(parse_mode(word, count).map_err(|e| place.error(e.message))?);
     spec.update = convert_update_config(&deploy.get("update_config"))?;
     spec.rollback = convert_update_config(&deploy.get("rollback_config"))?;
-    let mut ports = Vec::new();
-    for item in view.get("ports").items() {
-        ports.push(convert_port(&item)?);
-    }
+    let ports = view.get("ports").items().map(|item| convert_port(&item));
+    let ports = ports.collect::<Result<_>>()?;
     let endpoint_mode = deploy.get("endpoint_mode").parse_enum()?;
     spec.endpoint = Some(EndpointSpec {
         ports,
@@ -50,7 +47,7 @@ pub fn apply(spec: &mut ServiceSpec, view: &View<'_>) -> Result<bool> {
     let logging = view.get("logging");
     task.log_driver = logging.is_present().then(|| LogDriver {
         name: logging.get("driver").text(),
-        options: logging.get("options").pairs().into_iter().collect(),
+        options: logging.get("options").pairs(),
     });
     Ok(count.is_some())
 }
@@ -62,15 +59,11 @@ fn convert_update_config(view: &View<'_>) -> Result<Option<UpdateConfig>> {
     let mut config = UpdateConfig {
         // Without a default of 1, the unset field would be 0, which means all at once.
         parallelism: view.get("parallelism").parse_number()?.unwrap_or(1),
-        delay_ns: view
-            .get("delay")
-            .parse_with(parse::duration)?
-            .unwrap_or_default(),
+        delay_ns: view.get("delay").parse_or_default(parse::duration)?,
         monitor_ns: view.get("monitor").parse_with(parse::duration)?,
         max_failure_ratio: view
             .get("max_failure_ratio")
-            .parse_with(parse::ratio)?
-            .unwrap_or_default(),
+            .parse_or_default(parse::ratio)?,
         ..UpdateConfig::default()
     };
     if let Some(action) = view.get("failure_action").parse_enum()? {
@@ -108,9 +101,7 @@ fn convert_port(view: &View<'_>) -> Result<PortConfig> {
         port.set_mode(mode);
     }
     let version = view.get("x-skep").get("proxy_protocol");
-    port.proxy_protocol = version
-        .parse_with(parse::proxy_protocol)?
-        .unwrap_or_default();
+    port.proxy_protocol = version.parse_or_default(parse::proxy_protocol)?;
     Ok(port)
 }
 
@@ -121,7 +112,7 @@ pub fn convert_resources(
 ) -> Result<Option<ResourceRequirements>> {
     let resources = view.get("deploy").get("resources");
     let (limits, reservations) = (resources.get("limits"), resources.get("reservations"));
-    let mut made = ResourceRequirements::default();
+    let mut converted = ResourceRequirements::default();
     let either =
         |a: View<'_>, b: &str, parse: fn(&str) -> parse::Parsed<i64>| match a.parse_with(parse)? {
             Some(value) => Ok(Some(value)),
@@ -139,13 +130,8 @@ pub fn convert_resources(
     };
     let swap = swap_limit(&view.get("memswap_limit"), memory)?;
     let swappiness = view.get("mem_swappiness").parse_number()?;
-    if cpus.is_some()
-        || memory.is_some()
-        || pids.is_some()
-        || swap.is_some()
-        || swappiness.is_some()
-    {
-        let limits = made.limits.get_or_insert_default();
+    if [cpus, memory, pids, swap, swappiness] != [None; 5] {
+        let limits = converted.limits.get_or_insert_default();
         limits.nano_cpus = cpus.unwrap_or_default();
         limits.memory_bytes = memory.unwrap_or_default();
         limits.pids = pids.unwrap_or_default();
@@ -155,7 +141,7 @@ pub fn convert_resources(
     let cpus = reservations.get("cpus").parse_with(parse::cpus)?;
     let memory = either(reservations.get("memory"), "mem_reservation", parse::size)?;
     if cpus.is_some() || memory.is_some() {
-        let reservations = made.reservations.get_or_insert_default();
+        let reservations = converted.reservations.get_or_insert_default();
         reservations.nano_cpus = cpus.unwrap_or_default();
         reservations.memory_bytes = memory.unwrap_or_default();
     }
@@ -185,7 +171,7 @@ pub fn convert_resources(
             return Err(more.error("GPUs are requested twice; request them all in one entry"));
         }
     };
-    Ok((made != ResourceRequirements::default()).then_some(made))
+    Ok((converted != ResourceRequirements::default()).then_some(converted))
 }
 
 /// Returns the swap limit. Compose's value is the sum of memory and swap; Skep's is swap alone.
@@ -231,11 +217,7 @@ fn convert_gpus(view: &View<'_>) -> Result<GpuRequest> {
             .ok_or_else(|| format!("expected a number or all, got {word:?}")),
     })?;
     Ok(GpuRequest {
-        count: match (number, ids.is_empty()) {
-            (Some(count), _) => count,
-            (None, true) => -1,
-            (None, false) => 0,
-        },
+        count: number.unwrap_or(if ids.is_empty() { -1 } else { 0 }),
         ids,
     })
 }
@@ -243,24 +225,18 @@ fn convert_gpus(view: &View<'_>) -> Result<GpuRequest> {
 fn convert_restart_policy(view: &View<'_>) -> Result<Option<RestartPolicy>> {
     let policy = view.get("deploy").get("restart_policy");
     if policy.is_present() {
-        let mut made = RestartPolicy {
+        let mut converted = RestartPolicy {
             delay_ns: policy.get("delay").parse_with(parse::duration)?,
-            max_attempts: policy
-                .get("max_attempts")
-                .parse_number()?
-                .unwrap_or_default(),
-            window_ns: policy
-                .get("window")
-                .parse_with(parse::duration)?
-                .unwrap_or_default(),
+            max_attempts: policy.get("max_attempts").parse_or_default(parse_number)?,
+            window_ns: policy.get("window").parse_or_default(parse::duration)?,
             ..RestartPolicy::default()
         };
         if let Some(condition) = policy.get("condition").parse_enum()? {
-            made.set_condition(condition);
+            converted.set_condition(condition);
         }
-        return Ok(Some(made));
+        return Ok(Some(converted));
     }
-    let made = view.get("restart").parse_with(|word| {
+    view.get("restart").parse_with(|word| {
         let (word, most) = word.split_once(':').unwrap_or((word, "0"));
         let mut policy = RestartPolicy::default();
         policy.set_condition(match word {
@@ -277,30 +253,29 @@ fn convert_restart_policy(view: &View<'_>) -> Result<Option<RestartPolicy>> {
             .parse()
             .map_err(|_| format!("{most} is not a valid number of attempts"))?;
         Ok(policy)
-    })?;
-    Ok(made)
+    })
 }
 
 fn convert_placement(view: &View<'_>) -> Result<Option<Placement>> {
-    let says = view.get("deploy").get("placement");
-    let mut made = Placement {
-        constraints: says.get("constraints").texts(),
-        max_replicas: says
+    let section = view.get("deploy").get("placement");
+    let mut converted = Placement {
+        constraints: section.get("constraints").texts(),
+        max_replicas: section
             .get("max_replicas_per_node")
-            .parse_number()?
-            .unwrap_or_default(),
+            .parse_or_default(parse_number)?,
         ..Placement::default()
     };
-    for item in says.get("preferences").items() {
+    for item in section.get("preferences").items() {
         let spread = item.get("spread");
         let label = spread
             .as_str()
             .ok_or_else(|| item.error("spread is missing"))?;
-        made.spread_over.push(label.to_owned());
+        converted.spread_over.push(label.to_owned());
     }
-    made.platforms
+    converted
+        .platforms
         .extend(view.get("platform").parse_with(parse_platform)?);
-    Ok((made != Placement::default()).then_some(made))
+    Ok((converted != Placement::default()).then_some(converted))
 }
 
 /// Parses a platform such as `linux/amd64`; a variant after it is ignored, since the image

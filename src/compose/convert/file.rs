@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use skep_proto::Result;
 use skep_proto::v1::{FileSpec, Kind};
-use skep_proto::{Error, Result};
 
 use super::{NAMESPACE, Project, is_external};
 use crate::view::View;
@@ -25,24 +25,18 @@ pub fn convert_file(
     view: &View<'_>,
 ) -> Result<Option<DesiredFile>> {
     if is_external(view) {
-        let more = [
+        let keys = [
             "file",
             "content",
             "environment",
             "labels",
             "template_driver",
         ];
-        if let Some(key) = more.into_iter().find(|key| view.get(key).is_present()) {
-            let message = "cannot be set on an external secret or config";
-            return Err(view.get(key).error(message));
-        }
+        view.refuse_keys(&keys, "cannot be set on an external secret or config")?;
         return Ok(None);
     }
-    let sources = ["file", "content", "environment"];
-    let given: Vec<&str> = sources
-        .into_iter()
-        .filter(|key| view.get(key).is_present())
-        .collect();
+    let mut given = vec!["file", "content", "environment"];
+    given.retain(|key| view.get(key).is_present());
     let [source] = given.as_slice() else {
         let error = if given.is_empty() {
             view.error("has no content")
@@ -67,10 +61,9 @@ pub fn convert_file(
             .into_bytes(),
     };
     if data.is_empty() {
-        return Err(empty_content_error(&from));
+        return Err(from.error("the content is empty"));
     }
-    let mut labels: std::collections::BTreeMap<_, _> =
-        view.get("labels").pairs().into_iter().collect();
+    let mut labels: std::collections::BTreeMap<_, _> = view.get("labels").pairs();
     labels.insert(NAMESPACE.to_owned(), project.name.to_owned());
     Ok(Some(DesiredFile {
         kind,
@@ -81,8 +74,4 @@ pub fn convert_file(
             templating: view.get("template_driver").text(),
         },
     }))
-}
-
-fn empty_content_error(from: &View<'_>) -> Error {
-    from.error("the content is empty")
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::OF_THE_ENGINE;
 use super::companion::joined_service;
 use crate::schema::{self, Shape};
-use crate::tree::{Node, Value};
+use crate::tree::{Node, Value, join_path};
 use crate::view::View;
 
 /// Ignored keys, each with the reason and the names of the services or sections that use it.
@@ -72,11 +72,8 @@ pub fn warnings(root: &View<'_>) -> Vec<String> {
 }
 
 fn record_key<'a>(found: &mut IgnoredKeys<'a>, key: &str, why: &'static str, who: &'a str) {
-    let entry = found.entry(key.to_owned());
-    entry
-        .or_insert_with(|| (why, BTreeSet::new()))
-        .1
-        .insert(who);
+    let (_, users) = found.entry(key.into()).or_insert((why, BTreeSet::new()));
+    users.insert(who);
 }
 
 fn collect_ignored<'a>(
@@ -95,10 +92,7 @@ fn collect_ignored<'a>(
                 let Some(key) = keys.iter().find(|k| k.name == name) else {
                     continue;
                 };
-                let path = match path {
-                    "" => name.clone(),
-                    path => format!("{path}.{name}"),
-                };
+                let path = join_path(path, name);
                 match key.ignored {
                     Some(why) if !entry.is_null() => record_key(found, &path, why, who),
                     Some(_) => {}

@@ -123,7 +123,7 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn Files) -> Result
         for (key, view) in root.get(section).entries() {
             let full = project.full_name(key, &view);
             match file::convert_file(&project, kind, &full, &view)? {
-                Some(made) => stack.files.push(made),
+                Some(file) => stack.files.push(file),
                 None => stack.external.push((kind, full.clone())),
             }
             let names = match kind {
@@ -151,10 +151,7 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn Files) -> Result
         let mut service = project.convert_service(name, &services.get(name))?;
         service.spec.depends_on =
             companion::merge_dependencies(project.name, name, &waits, &owners);
-        for other in containers
-            .iter()
-            .filter(|other| owners.get(*other) == Some(name))
-        {
+        for other in containers.iter().filter(|c| owners.get(*c) == Some(name)) {
             companion::add_to_owner(&project, other, &services.get(other), &mut service)?;
         }
         stack.services.push(service);
@@ -192,26 +189,17 @@ impl Project<'_> {
     fn convert_service(&self, name: &str, view: &View<'_>) -> Result<DesiredService> {
         let mut spec = ServiceSpec {
             name: format!("{}_{name}", self.name),
-            labels: view
-                .get("deploy")
-                .get("labels")
-                .pairs()
-                .into_iter()
-                .collect(),
+            labels: view.get("deploy").get("labels").pairs(),
             ..ServiceSpec::default()
         };
-        let Container {
-            spec: container,
-            build,
-            must_build,
-        } = self.convert_container(name, view)?;
+        let container = self.convert_container(name, view)?;
         spec.labels
             .insert(NAMESPACE.to_owned(), self.name.to_owned());
         spec.labels
-            .insert(IMAGE.to_owned(), container.image.clone());
+            .insert(IMAGE.to_owned(), container.spec.image.clone());
         let counted = deploy::apply(&mut spec, view)?;
         let task = spec.task.get_or_insert_default();
-        task.container = Some(container);
+        task.container = Some(container.spec);
         task.networks = self.networks.attachments_for(name, view)?;
         skep::apply(&mut spec, &view.get("x-skep"), &|name| {
             if self.services.get(name).is_present() {
@@ -223,8 +211,8 @@ impl Project<'_> {
         Ok(DesiredService {
             spec,
             counted,
-            build,
-            must_build,
+            build: container.build,
+            must_build: container.must_build,
             companions: Vec::new(),
         })
     }
@@ -272,15 +260,12 @@ impl Project<'_> {
                 let known: Vec<&str> = names.keys().map(String::as_str).collect();
                 return Err(source.error(suggest::unknown("name", key, &known)));
             };
-            let mode = item
-                .get("mode")
-                .parse_with(|m| u32::from_str_radix(m, 8).map_err(|e| e.to_string()))?;
             references.push(FileReference {
                 name: name.clone(),
                 target: item.get("target").as_str().unwrap_or(key).to_owned(),
                 uid: item.get("uid").text(),
                 gid: item.get("gid").text(),
-                mode: mode.unwrap_or_default(),
+                mode: mount::parse_octal_mode(&item.get("mode"))?,
                 ..FileReference::default()
             });
         }

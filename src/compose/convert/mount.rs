@@ -15,8 +15,7 @@ pub fn convert_mounts(project: &Project<'_>, service: &View<'_>) -> Result<Vec<M
         mounts.push(convert_mount(project, &view)?);
     }
     for view in service.get("tmpfs").items() {
-        let made = view.parse_with(parse_tmpfs)?;
-        mounts.extend(made);
+        mounts.extend(view.parse_with(parse_tmpfs)?);
     }
     Ok(mounts)
 }
@@ -50,14 +49,11 @@ fn convert_mount(project: &Project<'_>, view: &View<'_>) -> Result<Mount> {
         MountType::Volume => "volume",
         MountType::Tmpfs => "tmpfs",
     };
-    let others = ["bind", "volume", "tmpfs"]
-        .into_iter()
-        .filter(|p| *p != part);
-    for other in others {
+    for other in ["bind", "volume", "tmpfs"] {
         let options = view.get(other);
         // Ignores `selinux`, which the short form sets for a named volume as well: `data:/data:z`.
         let meant = options.entries().any(|(key, _)| key != "selinux");
-        if meant {
+        if other != part && meant {
             return Err(options.error(format!("requires type: {other}")));
         }
     }
@@ -65,15 +61,14 @@ fn convert_mount(project: &Project<'_>, view: &View<'_>) -> Result<Mount> {
     match kind {
         MountType::Bind => apply_bind_options(&mut mount, &options)?,
         MountType::Tmpfs => {
-            let size = options.get("size").parse_with(parse::size)?;
-            mount.tmpfs_size_bytes = size.unwrap_or_default();
+            mount.tmpfs_size_bytes = options.get("size").parse_or_default(parse::size)?;
             mount.tmpfs_mode = parse_octal_mode(&options.get("mode"))?;
             mount.tmpfs_options = options.get("options").texts().join(",");
         }
         MountType::Volume => {
             mount.volume_no_copy = options.get("nocopy").is_true();
             mount.volume_subpath = options.get("subpath").text();
-            mount.volume_labels = options.get("labels").pairs().into_iter().collect();
+            mount.volume_labels = options.get("labels").pairs();
             if !mount.source.is_empty() {
                 resolve_named_volume(project, &mut mount, view)?;
             }
@@ -82,26 +77,17 @@ fn convert_mount(project: &Project<'_>, view: &View<'_>) -> Result<Mount> {
     Ok(mount)
 }
 
-fn parse_octal_mode(view: &View<'_>) -> Result<u32> {
-    let mode = view.parse_with(|m| u32::from_str_radix(m, 8).map_err(|e| e.to_string()))?;
-    Ok(mode.unwrap_or_default())
+/// Parses permission bits in their normalized form; 0 if there are none.
+pub fn parse_octal_mode(view: &View<'_>) -> Result<u32> {
+    view.parse_or_default(|m| u32::from_str_radix(m, 8).map_err(|e| e.to_string()))
 }
 
 fn apply_bind_options(mount: &mut Mount, options: &View<'_>) -> Result<()> {
     mount.propagation = options.get("propagation").text();
     mount.create_mountpoint = options.get("create_host_path").is_true();
-    match options.get("recursive").as_str() {
-        None | Some("enabled") => {}
-        Some("disabled") => mount.non_recursive = true,
-        Some("writable") => mount.read_only_non_recursive = true,
-        Some("readonly") => mount.read_only_force_recursive = true,
-        Some(word) => {
-            return Err(options.get("recursive").error(format!(
-                "expected enabled, disabled, writable or readonly, got {word:?}"
-            )));
-        }
-    }
-    Ok(())
+    let recursive = options.get("recursive");
+    let word = recursive.as_str().unwrap_or("enabled");
+    parse::set_bind_recursive(mount, word).map_err(|why| recursive.error(why))
 }
 
 /// Fills in a named volume from the file's `volumes` section.
@@ -117,17 +103,16 @@ fn resolve_named_volume(project: &Project<'_>, mount: &mut Mount, view: &View<'_
     }
     let volume = project.volumes.get(&key);
     mount.source = project.full_name(&key, &volume);
-    let kind = volume
-        .get("x-skep")
-        .get("kind")
-        .parse_with(parse::volume_kind)?;
-    mount.set_volume_kind(kind.unwrap_or_default());
+    let kind = volume.get("x-skep").get("kind");
+    mount.set_volume_kind(kind.parse_or_default(parse::volume_kind)?);
     if is_external(&volume) {
         return Ok(());
     }
     mount.volume_driver = volume.get("driver").text();
-    mount.volume_options = volume.get("driver_opts").pairs().into_iter().collect();
-    mount.volume_labels.extend(volume.get("labels").pairs());
+    mount.volume_options = volume.get("driver_opts").pairs();
+    mount
+        .volume_labels
+        .extend(volume.get("labels").pairs::<Vec<_>>());
     let label = (NAMESPACE.to_owned(), project.name.to_owned());
     mount.volume_labels.extend([label]);
     Ok(())

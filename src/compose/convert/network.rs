@@ -33,8 +33,8 @@ impl Networks {
     ) -> Result<Self> {
         let mut networks = Self::default();
         let nothing = View::new(None, "networks.default");
-        let is_said = section.entries().any(|(key, _)| key == DEFAULT);
-        let implied = (!is_said).then_some((DEFAULT, nothing));
+        let is_declared = section.entries().any(|(key, _)| key == DEFAULT);
+        let implied = (!is_declared).then_some((DEFAULT, nothing));
         for (key, view) in section.entries().chain(implied) {
             let name = full_name(key, &view);
             if let Some(spec) = convert_network(stack, &name, &view)? {
@@ -47,11 +47,11 @@ impl Networks {
 
     /// Returns the keys of a service's networks, each with its attachment options.
     fn service_networks<'a>(service: &View<'a>) -> Vec<(&'a str, View<'a>)> {
-        let said: Vec<_> = service.get("networks").entries().collect();
-        if said.is_empty() {
+        let listed: Vec<_> = service.get("networks").entries().collect();
+        if listed.is_empty() {
             vec![(DEFAULT, View::new(None, ""))]
         } else {
-            said
+            listed
         }
     }
 
@@ -84,12 +84,12 @@ impl Networks {
             let of_tasks = chosen.get("ip").items();
             let mut addrs = Vec::new();
             for place in std::iter::once(view.get("ipv4_address")).chain(of_tasks) {
-                addrs.extend(place.parse_with(parse::addresses)?.unwrap_or_default());
+                addrs.extend(place.parse_or_default(parse::addresses)?);
             }
             attachments.push(NetworkAttachment {
                 network: network.clone(),
                 aliases,
-                options: view.get("driver_opts").pairs().into_iter().collect(),
+                options: view.get("driver_opts").pairs(),
                 virtual_addr: chosen.get("vip").text(),
                 addrs,
             });
@@ -103,14 +103,9 @@ impl Networks {
         self,
         services: impl Iterator<Item = View<'a>>,
     ) -> (Vec<NetworkSpec>, Vec<String>) {
-        let mut used = BTreeSet::new();
-        for service in services.filter(|service| engine_network_mode(service).is_none()) {
-            used.extend(
-                Self::service_networks(&service)
-                    .into_iter()
-                    .map(|(key, _)| key),
-            );
-        }
+        let attached = services.filter(|service| engine_network_mode(service).is_none());
+        let networks = attached.flat_map(|service| Self::service_networks(&service));
+        let used: BTreeSet<&str> = networks.map(|(key, _)| key).collect();
         let Self { names, mut own } = self;
         own.retain(|key, _| used.contains(key.as_str()));
         let external = names.into_iter().filter(|(key, name)| {
@@ -132,7 +127,7 @@ fn engine_network_mode<'a>(service: &View<'a>) -> Option<&'a str> {
 /// Converts an entry of the `networks` section; `None` if it is external.
 fn convert_network(stack: &str, name: &str, view: &View<'_>) -> Result<Option<NetworkSpec>> {
     if is_external(view) {
-        let more = [
+        let keys = [
             "driver",
             "driver_opts",
             "internal",
@@ -140,10 +135,7 @@ fn convert_network(stack: &str, name: &str, view: &View<'_>) -> Result<Option<Ne
             "ipam",
             "labels",
         ];
-        if let Some(key) = more.into_iter().find(|key| view.get(key).is_present()) {
-            let message = "cannot be set on an external network";
-            return Err(view.get(key).error(message));
-        }
+        view.refuse_keys(&keys, "cannot be set on an external network")?;
         return Ok(None);
     }
     let ipam = view.get("ipam");
@@ -157,16 +149,16 @@ fn convert_network(stack: &str, name: &str, view: &View<'_>) -> Result<Option<Ne
         subnet: config.get("subnet").text(),
         gateway: config.get("gateway").text(),
         range: config.get("ip_range").text(),
-        reserved: config.get("aux_addresses").pairs().into_iter().collect(),
+        reserved: config.get("aux_addresses").pairs(),
         ..Subnet::default()
     });
-    let mut labels: BTreeMap<_, _> = view.get("labels").pairs().into_iter().collect();
+    let mut labels: BTreeMap<_, _> = view.get("labels").pairs();
     labels.insert(NAMESPACE.to_owned(), stack.to_owned());
     Ok(Some(NetworkSpec {
         name: name.to_owned(),
         labels,
         driver: view.get("driver").text(),
-        options: view.get("driver_opts").pairs().into_iter().collect(),
+        options: view.get("driver_opts").pairs(),
         internal: view.get("internal").is_true(),
         attachable: view.get("attachable").is_true(),
         ingress: false,

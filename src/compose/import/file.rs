@@ -39,7 +39,7 @@ impl<T: AsRef<str>> From<T> for Text {
 }
 
 impl Serialize for Text {
-    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&self.0)
     }
 }
@@ -50,13 +50,13 @@ fn unset<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// Writes a count. Numbers of stack files are signed.
-fn count<S: Serializer>(number: &Option<u64>, to: S) -> std::result::Result<S::Ok, S::Error> {
+fn count<S: Serializer>(number: &Option<u64>, to: S) -> Result<S::Ok, S::Error> {
     let number = number.map(|n| i64::try_from(n).unwrap_or(i64::MAX));
     number.serialize(to)
 }
 
 /// Writes each port once.
-fn each_once<S: Serializer>(ports: &[Port], to: S) -> std::result::Result<S::Ok, S::Error> {
+fn each_once<S: Serializer>(ports: &[Port], to: S) -> Result<S::Ok, S::Error> {
     let mut known = BTreeSet::new();
     let ports: Vec<&Port> = ports.iter().filter(|port| known.insert(*port)).collect();
     ports.serialize(to)
@@ -67,10 +67,7 @@ fn each_once<S: Serializer>(ports: &[Port], to: S) -> std::result::Result<S::Ok,
 pub const VOLUME_KIND: &str = "x-skep.kind";
 
 /// Writes volumes, each with its [`VOLUME_KIND`].
-fn with_kinds<S: Serializer>(
-    volumes: &BTreeMap<String, Volume>,
-    to: S,
-) -> std::result::Result<S::Ok, S::Error> {
+fn with_kinds<S: Serializer>(volumes: &BTreeMap<String, Volume>, to: S) -> Result<S::Ok, S::Error> {
     #[derive(Serialize)]
     #[serde(untagged)]
     enum Entry {
@@ -96,17 +93,17 @@ fn with_kinds<S: Serializer>(
 }
 
 /// Defines structs of the file whose unset fields are not written.
-macro_rules! section {
-    ($(#[$meta:meta])* $name:ident { $($(#[$field_meta:meta])* $field:ident: $kind:ty,)* }) => {
+macro_rules! sections {
+    ($($(#[$meta:meta])* $name:ident { $($(#[$field_meta:meta])* $field:ident: $kind:ty,)* })*) => {$(
         $(#[$meta])*
         #[derive(Debug, Clone, Default, PartialEq, Serialize)]
         pub struct $name {
             $($(#[$field_meta])* #[serde(skip_serializing_if = "unset")] pub $field: $kind,)*
         }
-    };
+    )*};
 }
 
-section! {
+sections! {
     /// Generated stack file.
     File {
         name: String,
@@ -117,9 +114,7 @@ section! {
         configs: BTreeMap<String, Content>,
         secrets: BTreeMap<String, Content>,
     }
-}
 
-section! {
     /// Entry of `services`.
     Service {
         image: Text,
@@ -164,9 +159,7 @@ section! {
         #[serde(rename = "x-skep")]
         skep: Skep,
     }
-}
 
-section! {
     /// Published port of a service.
     #[derive(Eq, PartialOrd, Ord)]
     Port {
@@ -176,19 +169,13 @@ section! {
         protocol: Text,
         mode: String,
     }
-}
 
-section! {
     /// Network attachment of a service.
     Attachment { aliases: Vec<Text>, }
-}
 
-section! {
     /// Entry of the top-level `networks`.
     Network { name: Text, external: bool, }
-}
 
-section! {
     /// Mount of a service, under `volumes`.
     Mount {
         r#type: String,
@@ -199,24 +186,16 @@ section! {
         volume: MountVolume,
         tmpfs: MountTmpfs,
     }
-}
 
-section! {
     /// Options of a bind mount.
     MountBind { propagation: String, create_host_path: bool, }
-}
 
-section! {
     /// Options of a volume mount.
     MountVolume { subpath: Text, nocopy: bool, }
-}
 
-section! {
     /// Options of a tmpfs mount.
     MountTmpfs { size: String, }
-}
 
-section! {
     /// Reference of a service to a secret or config.
     Reference {
         source: String,
@@ -225,14 +204,10 @@ section! {
         gid: Text,
         mode: String,
     }
-}
 
-section! {
     /// Dependency on another service.
     Dependency { condition: String, }
-}
 
-section! {
     /// Health check of a service's containers.
     Check {
         test: Vec<Text>,
@@ -241,14 +216,10 @@ section! {
         retries: i64,
         start_period: String,
     }
-}
 
-section! {
     /// Logging driver of a service's containers.
     Logging { driver: Text, options: BTreeMap<String, Text>, }
-}
 
-section! {
     /// Replicas, placement, resources and update policy.
     Deploy {
         mode: String,
@@ -261,9 +232,7 @@ section! {
         placement: Placement,
         resources: Resources,
     }
-}
 
-section! {
     /// Policy of updates or rollbacks.
     Rollout {
         #[serde(serialize_with = "count")]
@@ -273,9 +242,7 @@ section! {
         failure_action: String,
         order: String,
     }
-}
 
-section! {
     /// Restart policy of a service's tasks.
     Restart {
         condition: String,
@@ -284,9 +251,7 @@ section! {
         max_attempts: Option<u64>,
         window: String,
     }
-}
 
-section! {
     /// Placement of tasks.
     Placement {
         constraints: Vec<Text>,
@@ -294,19 +259,13 @@ section! {
         #[serde(serialize_with = "count")]
         max_replicas_per_node: Option<u64>,
     }
-}
 
-section! {
     /// Node label over whose values tasks are spread.
     Preference { spread: Text, }
-}
 
-section! {
     /// Limits and reservations of a task.
     Resources { limits: Amounts, reservations: Amounts, }
-}
 
-section! {
     /// Amounts of a limit or a reservation.
     Amounts {
         cpus: String,
@@ -314,14 +273,10 @@ section! {
         pids: Option<i64>,
         devices: Vec<Gpus>,
     }
-}
 
-section! {
     /// GPU reservation.
     Gpus { capabilities: Vec<String>, count: String, }
-}
 
-section! {
     /// `x-skep`: settings that compose has no key for.
     Skep {
         schedule: Option<Schedule>,
@@ -341,9 +296,7 @@ section! {
         role: String,
         container: Text,
     }
-}
 
-section! {
     /// Scaling of a service by load.
     Scale {
         #[serde(serialize_with = "count")]
@@ -354,9 +307,7 @@ section! {
         memory: String,
         window: String,
     }
-}
 
-section! {
     /// Schedule of a job.
     Schedule {
         cron: Text,
@@ -367,9 +318,7 @@ section! {
         history_limit: Option<u64>,
         suspended: bool,
     }
-}
 
-section! {
     /// Entry of the top-level `volumes`.
     Volume {
         name: Text,
@@ -378,9 +327,7 @@ section! {
         labels: BTreeMap<String, Text>,
         external: bool,
     }
-}
 
-section! {
     /// Content of a secret or config.
     Content { content: Text, external: bool, }
 }

@@ -7,6 +7,17 @@
 //! Invariant: pure, so that every conversion can be tested without a cluster. Nothing is dropped
 //! silently, and `skep stack config` accepts every generated file.
 
+/// Defines structs of a manifest whose keys are in this case; absent fields have their defaults.
+macro_rules! blocks {
+    ($case:literal: $($name:ident { $($(#[$meta:meta])* $field:ident: $kind:ty,)* })*) => {$(
+        #[derive(Debug, Clone, Default, Deserialize)]
+        #[serde(default, rename_all = $case)]
+        pub struct $name {
+            $($(#[$meta])* pub $field: $kind,)*
+        }
+    )*};
+}
+
 pub mod field_use;
 pub mod file;
 pub mod marathon;

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 use std::rc::Rc;
 
-use serde::de::value::MapAccessDeserializer;
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 use skep_proto::{Error, Result};
@@ -13,6 +13,7 @@ use skep_proto::{Error, Result};
 use super::field_use::{FieldUse, PathStep, TrackedValue};
 use super::remarks::Remarks;
 use crate::text;
+use crate::tree::join_path;
 
 /// Rule for a key of a manifest that is not imported.
 #[derive(Debug, Clone, Copy)]
@@ -52,10 +53,7 @@ pub fn parse_documents(text: &str) -> Result<Vec<Value>> {
         let error = error.without_snippet();
         let line = error.location().map_or(0, |l| l.line());
         let wrong = Error::invalid(format!("line {line}"), error.to_string());
-        match text::describe_odd_whitespace(text, line) {
-            Some(hint) => wrong.hint(hint),
-            None => wrong,
-        }
+        wrong.hint(text::describe_odd_whitespace(text, line).unwrap_or_default())
     })?;
     Ok(found.into_iter().map(strip_nulls).collect())
 }
@@ -65,11 +63,8 @@ fn strip_nulls(value: Value) -> Value {
     match value {
         Value::Object(entries) => {
             let entries = entries.into_iter().filter(|(_, entry)| !entry.is_null());
-            Value::Object(
-                entries
-                    .map(|(key, entry)| (key, strip_nulls(entry)))
-                    .collect(),
-            )
+            let entries = entries.map(|(key, entry)| (key, strip_nulls(entry)));
+            Value::Object(entries.collect())
         }
         Value::Array(items) => Value::Array(items.into_iter().map(strip_nulls).collect()),
         value => value,
@@ -152,26 +147,19 @@ fn report_key(
             PathStep::Item(index) => v.get(index),
         });
         if let PathStep::Key(key) = step {
-            if !path.is_empty() {
-                path.push('.');
-            }
-            path.push_str(key);
+            path = join_path(&path, key);
         }
     }
     let value = value.unwrap_or(&Value::Null);
     if is_empty_value(value) {
         return;
     }
-    match find_rule(known, &path) {
-        Some(rule) if rule.is_silent_for(value) => {}
-        Some(rule) if !rule.why.is_empty() => {
-            remarks.add(who, format!("{path} is left out: {}", rule.why));
-        }
-        _ => remarks.add(
-            who,
-            format!("{path} is left out: a stack has nothing like it"),
-        ),
-    }
+    let why = match find_rule(known, &path) {
+        Some(rule) if rule.is_silent_for(value) => return,
+        Some(rule) if !rule.why.is_empty() => rule.why,
+        _ => "a stack has nothing like it",
+    };
+    remarks.add(who, format!("{path} is left out: {why}"));
 }
 
 /// Returns the rule for the key at the end of a path.
@@ -249,7 +237,7 @@ impl From<String> for ScalarString {
 }
 
 impl<'de> Deserialize<'de> for ScalarString {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let place = FieldUse::current_field();
         let text = deserializer.deserialize_any(ScalarVisitor)?;
         Ok(Self { text, place })
@@ -265,23 +253,23 @@ impl Visitor<'_> for ScalarVisitor {
         f.write_str("a string, a number or a boolean")
     }
 
-    fn visit_str<E>(self, value: &str) -> std::result::Result<String, E> {
+    fn visit_str<E>(self, value: &str) -> Result<String, E> {
         Ok(value.to_owned())
     }
 
-    fn visit_bool<E>(self, value: bool) -> std::result::Result<String, E> {
+    fn visit_bool<E>(self, value: bool) -> Result<String, E> {
         Ok(value.to_string())
     }
 
-    fn visit_i64<E>(self, value: i64) -> std::result::Result<String, E> {
+    fn visit_i64<E>(self, value: i64) -> Result<String, E> {
         Ok(value.to_string())
     }
 
-    fn visit_u64<E>(self, value: u64) -> std::result::Result<String, E> {
+    fn visit_u64<E>(self, value: u64) -> Result<String, E> {
         Ok(value.to_string())
     }
 
-    fn visit_f64<E>(self, value: f64) -> std::result::Result<String, E> {
+    fn visit_f64<E>(self, value: f64) -> Result<String, E> {
         Ok(value.to_string())
     }
 }
@@ -297,7 +285,7 @@ impl<T> Default for LenientList<T> {
 }
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for LenientList<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(LenientListVisitor(PhantomData))
     }
 }
@@ -311,18 +299,11 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for LenientListVisitor<T> {
         f.write_str("an object or a list of objects")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(
-        self,
-        mut seq: A,
-    ) -> std::result::Result<LenientList<T>, A::Error> {
-        let mut items = Vec::new();
-        while let Some(item) = seq.next_element()? {
-            items.push(item);
-        }
-        Ok(LenientList(items))
+    fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<LenientList<T>, A::Error> {
+        Vec::deserialize(SeqAccessDeserializer::new(seq)).map(LenientList)
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, map: A) -> std::result::Result<LenientList<T>, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<LenientList<T>, A::Error> {
         T::deserialize(MapAccessDeserializer::new(map)).map(|one| LenientList(vec![one]))
     }
 }

@@ -20,6 +20,16 @@ impl Remarks {
         }
     }
 
+    /// Tells the user to label nodes, if a constraint or preference has a label as its `key`.
+    pub(super) fn require_node_label(&mut self, who: &str, key: &str) {
+        if let Some(label) = key.strip_prefix("node.labels.") {
+            let text = format!(
+                "asks nodes for the label {label}: skep node update --label-add {label}=VALUE NODE"
+            );
+            self.add(who, text);
+        }
+    }
+
     /// Returns the remarks on `who`, each with its name.
     pub fn for_object(&self, who: &str) -> Vec<String> {
         let found = self.found.iter();
@@ -32,10 +42,8 @@ impl Remarks {
         let found = self.found.into_iter();
         sort_by_number(found.map(|(text, (number, names))| {
             let names = names.into_iter().map(|(name, number)| (number, name));
-            (
-                number,
-                format!("{}: {text}", sort_by_number(names).join(", ")),
-            )
+            let names = sort_by_number(names).join(", ");
+            (number, format!("{names}: {text}"))
         }))
     }
 }

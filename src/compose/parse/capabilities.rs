@@ -8,12 +8,10 @@ const ALL: &str = "ALL";
 
 /// Normalizes and deduplicates the lists for a new service. A capability in both of them is added.
 pub fn normalize_lists(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
-    let (add, mut drop) = (
-        collapse_all(to_canonical_set(add)),
-        collapse_all(to_canonical_set(drop)),
-    );
+    let add = collapse_all(to_canonical_set(add));
+    let mut drop = collapse_all(to_canonical_set(drop));
     drop.retain(|name| !add.contains(name));
-    (to_list(add), to_list(drop))
+    (Vec::from_iter(add), Vec::from_iter(drop))
 }
 
 /// Updates the lists of a service. Dropping an added capability only undoes the addition, and
@@ -22,17 +20,12 @@ pub fn update_lists(lists: (&mut Vec<String>, &mut Vec<String>), add: &[String],
     if add.is_empty() && drop.is_empty() {
         return;
     }
-    let reset = |given: &[String]| given.iter().any(|name| canonical_name(name) == RESET);
-    let mut added = if reset(add) {
-        BTreeSet::new()
-    } else {
-        to_canonical_set(lists.0)
+    let kept = |old: &[String], given: &[String]| {
+        let is_reset = given.iter().any(|name| canonical_name(name) == RESET);
+        to_canonical_set(if is_reset { &[] } else { old })
     };
-    let mut dropped = if reset(drop) {
-        BTreeSet::new()
-    } else {
-        to_canonical_set(lists.1)
-    };
+    let mut added = kept(lists.0.as_slice(), add);
+    let mut dropped = kept(lists.1.as_slice(), drop);
     let (add, drop) = (to_canonical_set(add), to_canonical_set(drop));
     for name in drop.difference(&add) {
         if !added.remove(name) {
@@ -44,8 +37,8 @@ pub fn update_lists(lists: (&mut Vec<String>, &mut Vec<String>), add: &[String],
             added.insert(name);
         }
     }
-    *lists.0 = to_list(added);
-    *lists.1 = to_list(dropped);
+    *lists.0 = Vec::from_iter(added);
+    *lists.1 = Vec::from_iter(dropped);
 }
 
 /// Normalizes a capability's name: `net_admin` becomes `CAP_NET_ADMIN`.
@@ -70,10 +63,6 @@ fn collapse_all(names: BTreeSet<String>) -> BTreeSet<String> {
     } else {
         names
     }
-}
-
-fn to_list(names: BTreeSet<String>) -> Vec<String> {
-    names.into_iter().collect()
 }
 
 #[cfg(test)]

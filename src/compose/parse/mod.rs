@@ -19,8 +19,8 @@ pub use backup::volume_backup;
 pub use file::file;
 pub use host::{OptionalLimit, SecurityOption, device, security_option, swap, swappiness};
 pub use moment::{point_in_time, until_filter};
-pub use mount::mount;
-pub use mount::volume_kind;
+pub(crate) use mount::set_bind_recursive;
+pub use mount::{mount, volume_kind};
 pub use network::{addresses, attachment};
 pub use number::{cpus, duration, ratio, size};
 pub use pairs::{
@@ -30,7 +30,7 @@ pub use pairs::{
 pub use port::{PortSpec, host_address, port, proxy_protocol};
 pub use scaling::{peak, percent, prometheus, scaling_from_labels};
 pub use scheduling::{MODES, parse_affinity, parse_mode};
-pub use words::{shell_words, strategy};
+pub use words::{shell_words, strategy, word};
 
 /// Parsed value, or the error that clap shows beside the flag's name.
 pub type Parsed<T> = Result<T, String>;

@@ -60,7 +60,9 @@ fn set_field(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
         ("target" | "dst" | "destination", Some(target)) => mount.target = target.to_owned(),
         ("consistency", Some(word)) => mount.consistency = word.to_ascii_lowercase(),
         ("bind-propagation", Some(word)) => mount.propagation = word.to_ascii_lowercase(),
-        ("bind-recursive", Some(word)) => set_bind_recursive(mount, word)?,
+        ("bind-recursive", Some(word)) => {
+            set_bind_recursive(mount, word).map_err(|e| format!("{key}: {e}"))?;
+        }
         ("volume-driver", Some(driver)) => mount.volume_driver = driver.to_owned(),
         ("volume-subpath", Some(path)) => mount.volume_subpath = path.to_owned(),
         ("volume-kind", Some(word)) => {
@@ -101,7 +103,8 @@ pub fn volume_kind(word: &str) -> Parsed<VolumeKind> {
         .ok_or_else(|| format!("expected single, per-node or shared, got {word:?}"))
 }
 
-fn set_bind_recursive(mount: &mut Mount, word: &str) -> Parsed<()> {
+/// Sets how a bind mount treats the mounts below its source.
+pub(crate) fn set_bind_recursive(mount: &mut Mount, word: &str) -> Parsed<()> {
     match word {
         "enabled" => {}
         "disabled" => mount.non_recursive = true,
@@ -109,7 +112,7 @@ fn set_bind_recursive(mount: &mut Mount, word: &str) -> Parsed<()> {
         "readonly" => mount.read_only_force_recursive = true,
         _ => {
             return Err(format!(
-                "bind-recursive: expected enabled, disabled, writable or readonly, got {word:?}"
+                "expected enabled, disabled, writable or readonly, got {word:?}"
             ));
         }
     }

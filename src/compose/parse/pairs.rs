@@ -33,20 +33,15 @@ pub fn update_log_driver(driver: &mut LogDriver, name: Option<&String>, options:
 
 /// Parses `NAME=value`; `NAME` alone takes its value from the local environment.
 pub fn env(text: &str) -> Parsed<String> {
-    let (name, value) = match text.split_once('=') {
-        Some((name, _)) => (name, Some(text.to_owned())),
-        None => (
-            text,
-            std::env::var(text).ok().map(|v| format!("{text}={v}")),
-        ),
-    };
+    let name = text.split('=').next().unwrap_or(text);
     if name.is_empty() || name.contains(char::is_whitespace) {
         return Err(
             "the name is missing or invalid; expected NAME=value, such as MODE=fast".into(),
         );
     }
     // A variable that is not set stays a bare name, which the engine treats as unset.
-    Ok(value.unwrap_or_else(|| text.to_owned()))
+    let local = (name == text).then(|| std::env::var(name).ok()).flatten();
+    Ok(local.map_or_else(|| text.to_owned(), |value| format!("{name}={value}")))
 }
 
 /// Parses `key=value` of `--filter`.

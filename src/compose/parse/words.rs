@@ -55,8 +55,12 @@ pub fn shell_words(text: &str) -> Parsed<Vec<String>> {
 
 /// Parses `spread`, `binpack`, or `default` for no preference.
 pub fn strategy(text: &str) -> Parsed<PlacementStrategy> {
-    PlacementStrategy::from_word(text)
-        .ok_or_else(|| format!("expected one of {}", PlacementStrategy::all_words()))
+    word(text)
+}
+
+/// Parses one of the words of an enum.
+pub fn word<T: Words>(text: &str) -> Parsed<T> {
+    T::from_word(text).ok_or_else(|| format!("expected one of {}", T::all_words()))
 }
 
 #[cfg(test)]

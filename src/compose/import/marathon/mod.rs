@@ -15,6 +15,7 @@ use super::read::{self, ScalarString};
 use super::remarks::Remarks;
 use super::specs::{self, ImportedService, ImportedStack};
 use super::{Imported, probe, units};
+use crate::identity::clean_path;
 pub use types::UNSUPPORTED_KEYS;
 use types::{App, Port, Strategy, Value};
 
@@ -57,22 +58,8 @@ pub fn import(text: &str) -> Result<Imported> {
 
 /// Resolves an app's path relative to its group.
 fn absolute_app_id(group: &str, id: &str) -> String {
-    let mut parts: Vec<&str> = if id.starts_with('/') {
-        Vec::new()
-    } else {
-        group.split('/').collect()
-    };
-    for part in id.split('/') {
-        match part {
-            "." => {}
-            ".." => {
-                parts.pop();
-            }
-            part => parts.push(part),
-        }
-    }
-    parts.retain(|part| !part.is_empty());
-    format!("/{}", parts.join("/"))
+    let group = if id.starts_with('/') { "" } else { group };
+    format!("/{}", clean_path(&format!("{group}/{id}")))
 }
 
 impl Import {
@@ -102,10 +89,7 @@ impl Import {
         let name = units::unused_name(&self.stack.services, &id);
         let service = self.build_service(&who, &name, app);
         self.stack.services.insert(name.clone(), service);
-        let waits = app
-            .dependencies
-            .iter()
-            .map(|other| absolute_app_id(group, other));
+        let waits = app.dependencies.iter().map(|id| absolute_app_id(group, id));
         self.waits.push((name.clone(), waits.collect()));
         self.names.insert(id, name);
         Ok(())
@@ -219,6 +203,10 @@ impl Import {
         };
         let is_plain =
             |value: &str| !value.contains(['*', '(', '[', '|', '+', '?', '\\', '^', '$']);
+        let constraints = &mut placement.constraints;
+        let mut compare = |field: &str, operator: &str, value: &str| {
+            constraints.push(format!("{}{operator}{value}", key(field)));
+        };
         match words.as_slice() {
             ["hostname" | "@hostname", "UNIQUE", ..] => placement.max_replicas = 1,
             ["hostname" | "@hostname", "MAX_PER", most] if most.parse::<u64>().is_ok() => {
@@ -227,21 +215,9 @@ impl Import {
             // The scheduler spreads tasks over nodes by default.
             ["hostname" | "@hostname", "GROUP_BY", ..] => return,
             [field, "GROUP_BY", ..] => placement.spread_over.push(key(field)),
-            [field, "CLUSTER" | "IS", value] => {
-                placement
-                    .constraints
-                    .push(format!("{}=={value}", key(field)));
-            }
-            [field, "LIKE", value] if is_plain(value) => {
-                placement
-                    .constraints
-                    .push(format!("{}=={value}", key(field)));
-            }
-            [field, "UNLIKE", value] if is_plain(value) => {
-                placement
-                    .constraints
-                    .push(format!("{}!={value}", key(field)));
-            }
+            [field, "CLUSTER" | "IS", value] => compare(field, "==", value),
+            [field, "LIKE", value] if is_plain(value) => compare(field, "==", value),
+            [field, "UNLIKE", value] if is_plain(value) => compare(field, "!=", value),
             words => {
                 let text = format!(
                     "the constraint {} is left out: one compares a node's label with a value",
@@ -251,12 +227,7 @@ impl Import {
             }
         }
         let label = words.first().map(|field| key(field)).unwrap_or_default();
-        if let Some(label) = label.strip_prefix("node.labels.") {
-            let text = format!(
-                "asks nodes for the label {label}: skep node update --label-add {label}=VALUE NODE"
-            );
-            self.remarks.add(who, text);
-        }
+        self.remarks.require_node_label(who, &label);
     }
 
     /// Publishes host ports and returns the container port of each mapping.
@@ -265,16 +236,12 @@ impl Import {
         let balanced = app.labels.contains_key("HAPROXY_GROUP");
         // An app on its host's network reads its ports from `$PORT…` variables.
         let by_host = host_network_ports(app);
-        let mappings: Vec<&Port> = app
-            .container
-            .port_mappings
-            .iter()
-            .chain(&app.container.docker.port_mappings)
-            .chain(&by_host)
-            .collect();
-        for (index, port) in mappings.into_iter().enumerate() {
+        let container = &app.container;
+        let mappings = container.port_mappings.iter();
+        let mappings = mappings.chain(&container.docker.port_mappings);
+        for (index, port) in mappings.chain(&by_host).enumerate() {
             let free = u16::try_from(index).unwrap_or(0).saturating_add(FREE_PORT);
-            let is_told = *port.container_port == 0 || !by_host.is_empty();
+            let is_assigned = *port.container_port == 0 || !by_host.is_empty();
             let number = match *port.container_port {
                 0 => free,
                 number => number,
@@ -287,7 +254,7 @@ impl Import {
             }
             let names = [format!("PORT{index}"), format!("PORT_{}", port.name)];
             let asked = |name: &&String| {
-                !name.ends_with('_') && (is_told || app.cmd.contains(name.as_str()))
+                !name.ends_with('_') && (is_assigned || app.cmd.contains(name.as_str()))
             };
             for name in names.iter().filter(asked) {
                 service.container().env.push(format!("{name}={number}"));
@@ -301,10 +268,8 @@ impl Import {
                 if let Some((published, mode)) = published
                     && let Err(why) = service.publish("", published, number, protocol, mode)
                 {
-                    self.remarks.add(
-                        who,
-                        format!("port {published} is left out: protocol: {why}"),
-                    );
+                    let text = format!("port {published} is left out: protocol: {why}");
+                    self.remarks.add(who, text);
                 }
             }
             if published.is_none() {
@@ -326,11 +291,8 @@ impl Import {
         let Some(check) = app.health_checks.first() else {
             return;
         };
-        if app.health_checks.len() > 1 {
-            app.health_checks
-                .iter()
-                .skip(1)
-                .for_each(Field::mark_handled);
+        for other in app.health_checks.iter().skip(1) {
+            other.mark_handled();
             let text = "only one healthcheck is supported: its other checks are left out";
             self.remarks.add(who, text);
         }
@@ -377,22 +339,22 @@ impl Import {
             if let Some(external) = &volume.external {
                 let key = units::sanitize_name(&external.name);
                 let driver = external.options.get("dvdi/driver");
-                let made = Mount {
+                let shared = Mount {
                     source: external.name.to_string(),
                     volume_driver: driver.map(ToString::to_string).unwrap_or_default(),
                     ..Mount::default()
                 };
-                self.stack.volumes.insert(key.clone(), made);
+                self.stack.volumes.insert(key.clone(), shared);
                 mount.source = key;
             } else if volume.persistent.is_some() {
                 let key = format!("{} {}", app.id, volume.container_path);
                 let key = units::sanitize_name(&key);
                 // Each task has a volume of its own.
-                let made = Mount {
+                let shared = Mount {
                     source: format!("{key}-{{{{.Task.Slot}}}}"),
                     ..Mount::default()
                 };
-                self.stack.volumes.insert(key.clone(), made);
+                self.stack.volumes.insert(key.clone(), shared);
                 mount.source = key;
             } else if volume.host_path.starts_with('/') {
                 mount.set_type(MountType::Bind);

@@ -8,19 +8,6 @@ use serde::Deserialize;
 use crate::import::field_use::Field;
 use crate::import::read::{ScalarString, UnsupportedKey, ignore_silently, with_remark};
 
-/// Defines structs of an app; absent fields have their defaults.
-macro_rules! objects {
-    ($($name:ident { $($(#[$meta:meta])* $field:ident: $kind:ty,)* })*) => {
-        $(
-            #[derive(Debug, Clone, Default, Deserialize)]
-            #[serde(default, rename_all = "camelCase")]
-            pub struct $name {
-                $($(#[$meta])* pub $field: $kind,)*
-            }
-        )*
-    };
-}
-
 /// Value of an environment variable, or a reference to a secret.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(untagged)]
@@ -29,7 +16,7 @@ pub enum Value {
     Secret { secret: ScalarString },
 }
 
-objects! {
+blocks! { "camelCase":
     // App or group, depending on which keys are present.
     App {
         id: ScalarString,

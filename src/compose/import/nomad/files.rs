@@ -130,18 +130,13 @@ impl Import {
             );
             return self.remarks.add(who, text);
         }
-        let source = if is_path {
-            source.into()
+        let (kind, source) = if is_path {
+            (MountType::Bind, source.into())
         } else {
-            self.declare_volume(source)
+            (MountType::Volume, self.declare_volume(source))
         };
         spec.mounts.push(Mount {
-            r#type: if is_path {
-                MountType::Bind
-            } else {
-                MountType::Volume
-            }
-            .into(),
+            r#type: kind.into(),
             source,
             target: target.into(),
             read_only,

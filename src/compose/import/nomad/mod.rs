@@ -128,14 +128,8 @@ impl Import {
         });
         for task in first {
             let mut service = ImportedService::default();
-            service.set_mode(
-                if is_global {
-                    "global-job"
-                } else {
-                    "replicated-job"
-                },
-                None,
-            );
+            let scope = if is_global { "global" } else { "replicated" };
+            service.set_mode(&format!("{scope}-job"), None);
             service.task().restart = restart.map(|r| convert_restart(r, true));
             *service.placement() = Placement {
                 priority: 0,
@@ -148,14 +142,13 @@ impl Import {
             let when = if is_before { "before" } else { "after" };
             let text = format!("{name} runs once when the stack is deployed, not {when} each task");
             self.remarks.add(&who, text);
-            if !is_before {
-                continue;
+            if is_before {
+                before.push(Dependency {
+                    service: name,
+                    condition: Condition::Completed.into(),
+                    timeout_ns: 0,
+                });
             }
-            before.push(Dependency {
-                service: name,
-                condition: Condition::Completed.into(),
-                timeout_ns: 0,
-            });
         }
         for task in others {
             if let Some(lifecycle) = &task.lifecycle
@@ -214,7 +207,7 @@ impl Import {
             Some(key) => {
                 let constraint = format!("{key}{operator}{right}");
                 placement.constraints.push(constraint);
-                self.require_node_label(who, &key);
+                self.remarks.require_node_label(who, &key);
             }
             None => {
                 let text = format!(
@@ -230,7 +223,7 @@ impl Import {
         let key = convert_attribute(&spread.attribute);
         match key.filter(|key| key.starts_with("node.labels.")) {
             Some(key) => {
-                self.require_node_label(who, &key);
+                self.remarks.require_node_label(who, &key);
                 placement.spread_over.push(key);
             }
             // Spreading over nodes needs no setting, because Skep's scheduler does it by default.
@@ -242,15 +235,6 @@ impl Import {
                 );
                 self.remarks.add(who, text);
             }
-        }
-    }
-
-    fn require_node_label(&mut self, who: &str, key: &str) {
-        if let Some(label) = key.strip_prefix("node.labels.") {
-            let text = format!(
-                "asks nodes for the label {label}: skep node update --label-add {label}=VALUE NODE"
-            );
-            self.remarks.add(who, text);
         }
     }
 }
@@ -293,14 +277,11 @@ fn convert_restart(restart: &types::Restart, is_job: bool) -> RestartPolicy {
 
 fn convert_update(update: &Update, is_global: bool) -> UpdateConfig {
     let deadline = update.progress_deadline.filter(|ns| *ns > 0);
+    // For system jobs, `stagger` is the time between two nodes.
+    let stagger = if is_global { *update.stagger } else { 0 };
     let mut config = UpdateConfig {
         monitor_ns: Some(*update.min_healthy_time).filter(|ns| *ns > 0),
-        // For system jobs, `stagger` is the time between two nodes.
-        delay_ns: if is_global {
-            (*update.stagger).max(0)
-        } else {
-            0
-        },
+        delay_ns: stagger.max(0),
         progress_deadline_ns: deadline.filter(|ns| *ns != PROGRESS_DEADLINE_NS),
         canary: *update.canary,
         auto_promote: *update.auto_promote && *update.canary > 0,

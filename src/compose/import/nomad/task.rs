@@ -58,10 +58,7 @@ impl Import {
         }
         self.convert_resources(&who, task, &mut service);
         self.convert_mounts(&who, facts, group, task, service.container());
-        let is_first = group
-            .tasks
-            .first()
-            .is_some_and(|first| first.name == task.name);
+        let is_first = group.tasks.first().is_some_and(|t| t.name == task.name);
         self.publish_ports(&who, facts, group, task, is_first, &mut service);
         let own = |known: &&NomadService| match &*known.task_name {
             "" => {
@@ -71,12 +68,8 @@ impl Import {
             }
             name => *name == *task.name,
         };
-        let known: Vec<&NomadService> = group
-            .services
-            .iter()
-            .filter(own)
-            .chain(&task.services)
-            .collect();
+        let known = group.services.iter().filter(own).chain(&task.services);
+        let known: Vec<&NomadService> = known.collect();
         for known in &known {
             self.convert_registration(&who, facts, known, &mut service);
         }
@@ -160,20 +153,20 @@ impl Import {
     }
 
     fn convert_resources(&mut self, who: &str, task: &Task, service: &mut ImportedService) {
-        let (of, spec) = (&task.resources, service.task());
+        let (wanted, spec) = (&task.resources, service.task());
         let kept = spec.resources.get_or_insert_default();
         let limits = kept.limits.get_or_insert_default();
         let reserved = kept.reservations.get_or_insert_default();
         limits.pids = task.config.pids_limit.unwrap_or(0).max(0);
         let size = |mb: i64| units::to_bytes(mb as f64 * 1_048_576.0);
-        if *of.memory > 0 {
-            reserved.memory_bytes = size(*of.memory);
-            limits.memory_bytes = size((*of.memory).max(*of.memory_max));
+        if *wanted.memory > 0 {
+            reserved.memory_bytes = size(*wanted.memory);
+            limits.memory_bytes = size((*wanted.memory).max(*wanted.memory_max));
         }
-        if *of.cores > 0 {
-            reserved.nano_cpus = units::to_nano_cpus(*of.cores as f64);
+        if *wanted.cores > 0 {
+            reserved.nano_cpus = units::to_nano_cpus(*wanted.cores as f64);
         }
-        for device in &of.devices {
+        for device in &wanted.devices {
             if device.name.ends_with("gpu") {
                 spec.gpus = Some(specs::request_gpus(device.count.unwrap_or(1)));
             } else {
@@ -287,9 +280,7 @@ fn health_check_test(facts: &GroupVariables, check: &Check, label: &str) -> Opti
                 "" => "http",
                 scheme => scheme,
             };
-            facts
-                .port(label)
-                .map(|port| probe::http_check(scheme, port, &check.path))
+            Some(probe::http_check(scheme, facts.port(label)?, &check.path))
         }
         "tcp" => facts.port(label).map(probe::tcp_check),
         "script" => Some(probe::exec_check(

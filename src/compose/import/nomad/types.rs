@@ -8,19 +8,6 @@ use serde::Deserialize;
 use crate::import::field_use::Field;
 use crate::import::read::{LenientList, ScalarString};
 
-/// Defines structs of a job; absent fields have their defaults.
-macro_rules! blocks {
-    ($case:literal: $($name:ident { $($(#[$meta:meta])* $field:ident: $kind:ty,)* })*) => {
-        $(
-            #[derive(Debug, Clone, Default, Deserialize)]
-            #[serde(default, rename_all = $case)]
-            pub struct $name {
-                $($(#[$meta])* pub $field: $kind,)*
-            }
-        )*
-    };
-}
-
 /// String map.
 pub type StringMap = BTreeMap<String, ScalarString>;
 
