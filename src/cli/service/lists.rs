@@ -6,7 +6,9 @@ use skep_compose::parse::{self, HostEntry, HostRemoval, Pair, PortSpec, Ulimit};
 use skep_proto::names::Words;
 use skep_proto::v1::{Device, Mount, PortConfig, ServiceSpec};
 
-use super::flags::{FileChanges, PlacementChanges, alone, container_mut, task_mut};
+use super::flags::{
+    FileChanges, PlacementChanges, add_or_replace, alone, container_mut, task_mut, update_list,
+};
 
 /// Flags that add to lists and remove from them.
 #[derive(Debug, Default, clap::Args)]
@@ -115,16 +117,12 @@ impl ListFlags {
     pub fn apply(&self, spec: &mut ServiceSpec) {
         update_map(&mut spec.labels, &self.label_add, &self.label_rm);
         self.apply_ports(spec);
-        let mut placement = task_mut(spec).placement.clone().unwrap_or_default();
-        update_list(
-            &mut placement.constraints,
-            &self.constraint_add,
-            &self.constraint_rm,
-        );
-        if task_mut(spec).placement.is_some() || !placement.constraints.is_empty() {
-            task_mut(spec).placement = Some(placement);
+        let task = task_mut(spec);
+        if task.placement.is_some() || !self.constraint_add.is_empty() {
+            let constraints = &mut task.placement.get_or_insert_default().constraints;
+            update_list(constraints, &self.constraint_add, &self.constraint_rm);
         }
-        self.placement.apply(task_mut(spec));
+        self.placement.apply(task);
         let c = container_mut(spec);
         self.files.apply(c);
         update_map(
@@ -136,11 +134,8 @@ impl ListFlags {
         update_by_key(&mut c.env, &self.env_add, &self.env_rm, |e| {
             e.split('=').next().unwrap_or(e)
         });
-        let remove: Vec<String> = self
-            .mount_rm
-            .iter()
-            .map(|t| t.trim_end_matches('/').to_owned())
-            .collect();
+        let remove = self.mount_rm.iter().map(|path| path.trim_end_matches('/'));
+        let remove: Vec<String> = remove.map(str::to_owned).collect();
         update_by_key(&mut c.mounts, &self.mount_add, &remove, |m| {
             m.target.trim_end_matches('/')
         });
@@ -164,11 +159,8 @@ impl ListFlags {
         let mut dns = c.dns.clone().unwrap_or_default();
         let texts =
             |ips: &[std::net::IpAddr]| ips.iter().map(ToString::to_string).collect::<Vec<_>>();
-        update_list(
-            &mut dns.nameservers,
-            &texts(&self.dns_add),
-            &texts(&self.dns_rm),
-        );
+        let (add, rm) = (texts(&self.dns_add), texts(&self.dns_rm));
+        update_list(&mut dns.nameservers, &add, &rm);
         update_list(&mut dns.search, &self.dns_search_add, &self.dns_search_rm);
         update_list(&mut dns.options, &self.dns_option_add, &self.dns_option_rm);
         if c.dns.is_some() || dns != Default::default() {
@@ -254,22 +246,8 @@ fn update_map(map: &mut BTreeMap<String, String>, add: &[Pair], rm: &[String]) {
     map.extend(add.iter().cloned());
 }
 
-fn update_list(items: &mut Vec<String>, add: &[String], rm: &[String]) {
-    items.retain(|item| !rm.contains(item));
-    for item in add {
-        if !items.contains(item) {
-            items.push(item.clone());
-        }
-    }
-}
-
 /// Removes items by key, then adds new ones; each replaces an old one with the same key.
 fn update_by_key<T: Clone>(items: &mut Vec<T>, add: &[T], rm: &[String], key: impl Fn(&T) -> &str) {
     items.retain(|item| !rm.iter().any(|r| r == key(item)));
-    for new in add {
-        match items.iter_mut().find(|item| key(item) == key(new)) {
-            Some(item) => *item = new.clone(),
-            None => items.push(new.clone()),
-        }
-    }
+    add_or_replace(items, add, key);
 }

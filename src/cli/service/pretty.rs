@@ -4,7 +4,7 @@ mod backups;
 mod container;
 mod job;
 
-use std::fmt::{Result, Write};
+use std::fmt::{Display, Result, Write};
 
 use skep_docker::json::NetworkIndex;
 use skep_proto::human;
@@ -16,7 +16,6 @@ use skep_proto::v1::{
 };
 
 use super::flags::affinity_text;
-use crate::cli::rows::capitalize;
 
 /// Formats one service; `networks` holds the names of the networks it may be on.
 pub fn format_service(service: &Service, networks: &NetworkIndex, now_ns: i64) -> String {
@@ -49,20 +48,14 @@ fn write_service(
         writeln!(text, "Service Mode:\tReplicated")?;
         writeln!(text, " Replicas:\t{}", spec.replicas())?;
     }
-    if spec.stopped {
-        writeln!(text, "Stopped:\ttrue")?;
-    }
+    write_if_set(text, "Stopped:\t", &spec.stopped)?;
     job::write_dependencies(text, &spec)?;
     write_update_status(text, service, now_ns)?;
     let task = spec.task.clone().unwrap_or_default();
     write_placement(text, &task)?;
     write_rollout(text, "UpdateConfig", "Update order", spec.update.as_ref())?;
-    write_rollout(
-        text,
-        "RollbackConfig",
-        "Rollback order",
-        spec.rollback.as_ref(),
-    )?;
+    let rollback = spec.rollback.as_ref();
+    write_rollout(text, "RollbackConfig", "Rollback order", rollback)?;
     write_follow_image(text, service, &spec, now_ns)?;
     write_restart_policy(text, &task)?;
     write_relocation_settings(text, service, &spec)?;
@@ -74,6 +67,30 @@ fn write_service(
     write_networks(text, &task, known)?;
     write_endpoint(text, service, &spec)?;
     write_healthcheck(text, &container)
+}
+
+/// Writes a line with a label and a value, unless the value is its type's default.
+fn write_if_set<T>(text: &mut String, label: &str, value: &T) -> Result
+where
+    T: Default + PartialEq + Display,
+{
+    if *value == T::default() {
+        return Ok(());
+    }
+    writeln!(text, "{label}{value}")
+}
+
+/// Writes a line with a label and the items, unless there are none.
+fn write_list(text: &mut String, label: &str, items: &[String], separator: &str) -> Result {
+    if items.is_empty() {
+        return Ok(());
+    }
+    writeln!(text, "{label}{}", items.join(separator))
+}
+
+/// Writes a line with a label and a duration, if there is one.
+fn write_duration(text: &mut String, label: &str, ns: Option<i64>) -> Result {
+    ns.map_or(Ok(()), |ns| writeln!(text, "{label}{}", human::exact(ns)))
 }
 
 fn write_update_status(text: &mut String, service: &Service, now_ns: i64) -> Result {
@@ -108,24 +125,16 @@ fn write_placement(text: &mut String, task: &TaskSpec) -> Result {
     if !placement.constraints.is_empty() {
         writeln!(text, " Constraints:\t[{}]", placement.constraints.join(" "))?;
     }
-    if placement.max_replicas > 0 {
-        writeln!(text, " Max Replicas Per Node:\t{}", placement.max_replicas)?;
-    }
-    if !placement.spread_over.is_empty() {
-        let spread = |label: &String| format!("spread={label}");
-        let levels: Vec<String> = placement.spread_over.iter().map(spread).collect();
-        writeln!(text, " Preferences:\t{}", levels.join(" "))?;
-    }
+    write_if_set(text, " Max Replicas Per Node:\t", &placement.max_replicas)?;
+    let spread = |label: &String| format!("spread={label}");
+    let levels: Vec<String> = placement.spread_over.iter().map(spread).collect();
+    write_list(text, " Preferences:\t", &levels, " ")?;
     for (title, away) in [("Near", false), ("Away From", true)] {
         let rules = placement.affinities.iter().filter(|a| a.away == away);
         let rules: Vec<String> = rules.map(affinity_text).collect();
-        if !rules.is_empty() {
-            writeln!(text, " {title}:\t{}", rules.join(" "))?;
-        }
+        write_list(text, &format!(" {title}:\t"), &rules, " ")?;
     }
-    if placement.priority != 0 {
-        writeln!(text, " Priority:\t{}", placement.priority)?;
-    }
+    write_if_set(text, " Priority:\t", &placement.priority)?;
     if placement.strategy() != PlacementStrategy::Unspecified {
         writeln!(text, " Strategy:\t{}", placement.strategy().word())?;
     }
@@ -147,9 +156,7 @@ fn write_rollout(
         writeln!(text, " Delay:\t\t{}", human::exact(config.delay_ns))?;
     }
     writeln!(text, " On failure:\t{}", config.failure_action().word())?;
-    if let Some(monitor) = config.monitor_ns {
-        writeln!(text, " Monitoring Period: {}", human::exact(monitor))?;
-    }
+    write_duration(text, " Monitoring Period: ", config.monitor_ns)?;
     writeln!(text, " Max failure ratio: {}", config.max_failure_ratio)?;
     writeln!(text, " {order}:      {}", config.order().word())?;
     match config.progress_deadline_ns {
@@ -158,12 +165,11 @@ fn write_rollout(
         Some(ns) => writeln!(text, " Progress deadline: {}", human::exact(ns))?,
     }
     if config.canary > 0 {
-        let how = if config.auto_promote {
-            ", promoted by themselves"
-        } else {
-            ""
-        };
-        writeln!(text, " Canaries:      {}{how}", config.canary)?;
+        write!(text, " Canaries:      {}", config.canary)?;
+        if config.auto_promote {
+            write!(text, ", promoted by themselves")?;
+        }
+        writeln!(text)?;
     }
     Ok(())
 }
@@ -179,25 +185,15 @@ fn write_follow_image(
         return Ok(());
     }
     let ago = |ns| human::ago(now_ns, ns).to_lowercase();
-    writeln!(
-        text,
-        "Follow Image:\tevery {}",
-        human::exact(spec.follow_image_ns)
-    )?;
+    write_duration(text, "Follow Image:\tevery ", Some(spec.follow_image_ns))?;
     let last = service.followed_image.clone().unwrap_or_default();
     if !last.digest.is_empty() {
         writeln!(text, " Last update:\t{}, {}", last.digest, ago(last.at_ns))?;
     }
-    if !last.failure.is_empty() {
-        writeln!(text, " Taken back:\t{}", last.failure)?;
-    }
+    write_if_set(text, " Taken back:\t", &last.failure)?;
     if !last.error.is_empty() {
-        writeln!(
-            text,
-            " Registry:\t{} ({})",
-            last.error,
-            ago(last.error_at_ns)
-        )?;
+        let since = ago(last.error_at_ns);
+        writeln!(text, " Registry:\t{} ({since})", last.error)?;
     }
     Ok(())
 }
@@ -208,15 +204,9 @@ fn write_restart_policy(text: &mut String, task: &TaskSpec) -> Result {
     };
     writeln!(text, "RestartPolicy:")?;
     writeln!(text, " Condition:\t{}", policy.condition().word())?;
-    if let Some(ns) = policy.delay_ns {
-        writeln!(text, " Delay:\t\t{}", human::exact(ns))?;
-    }
-    if let Some(ns) = policy.max_delay_ns {
-        writeln!(text, " Max delay:\t{}", human::exact(ns))?;
-    }
-    if policy.max_attempts > 0 {
-        writeln!(text, " Max attempts:\t{}", policy.max_attempts)?;
-    }
+    write_duration(text, " Delay:\t\t", policy.delay_ns)?;
+    write_duration(text, " Max delay:\t", policy.max_delay_ns)?;
+    write_if_set(text, " Max attempts:\t", &policy.max_attempts)?;
     if policy.window_ns > 0 {
         writeln!(text, " Window:\t{}", human::exact(policy.window_ns))?;
     }
@@ -236,9 +226,7 @@ fn write_relocation_settings(text: &mut String, service: &Service, spec: &Servic
             "replace"
         };
         writeln!(text, " Action:\t{action}")?;
-        if let Some(after) = policy.replace_after_ns {
-            writeln!(text, " After:\t\t{}", human::exact(after))?;
-        }
+        write_duration(text, " After:\t\t", policy.replace_after_ns)?;
         writeln!(text, " When back:\t{}", policy.when_back().word())?;
     }
     if let Some(rule) = &spec.scaling {
@@ -252,29 +240,17 @@ fn write_relocation_settings(text: &mut String, service: &Service, spec: &Servic
             writeln!(text, " Connections:\t{} per task", rule.connections)?;
         }
         if let Some(measure) = &rule.prometheus {
-            writeln!(
-                text,
-                " Prometheus:\t{} per task: {}",
-                measure.per_task, measure.query
-            )?;
+            let (target, query) = (measure.per_task, &measure.query);
+            writeln!(text, " Prometheus:\t{target} per task: {query}")?;
         }
         for peak in &rule.peaks {
             writeln!(text, " Peak:\t\tat least {} from {}", peak.min, peak.cron)?;
         }
-        for (name, time) in [
-            ("Idle", rule.idle_ns),
-            ("Wake timeout", rule.wake_timeout_ns),
-        ] {
-            if let Some(time) = time {
-                writeln!(text, " {name}:\t{}", human::exact(time))?;
-            }
-        }
+        write_duration(text, " Idle:\t", rule.idle_ns)?;
+        write_duration(text, " Wake timeout:\t", rule.wake_timeout_ns)?;
         if let Some(last) = &service.scaled {
-            writeln!(
-                text,
-                " Last change:\t{} to {}: {}",
-                last.from, last.to, last.cause
-            )?;
+            let (from, to) = (last.from, last.to);
+            writeln!(text, " Last change:\t{from} to {to}: {}", last.cause)?;
         }
     }
     if !service.homes.is_empty() {
@@ -311,11 +287,8 @@ fn write_resources(text: &mut String, task: &TaskSpec) -> Result {
         writeln!(text, " Reservations:")?;
         write_cpu_and_memory(text, reserved.nano_cpus, reserved.memory_bytes)?;
         if !task.generic_resources.is_empty() {
-            writeln!(
-                text,
-                "  Generic:\t{}",
-                human::generic(&task.generic_resources)
-            )?;
+            let generic = human::generic(&task.generic_resources);
+            writeln!(text, "  Generic:\t{generic}")?;
         }
         match &task.gpus {
             Some(gpus) if !gpus.ids.is_empty() => {
@@ -329,9 +302,7 @@ fn write_resources(text: &mut String, task: &TaskSpec) -> Result {
     if limits != ResourceLimits::default() {
         writeln!(text, " Limits:")?;
         write_cpu_and_memory(text, limits.nano_cpus, limits.memory_bytes)?;
-        if limits.pids != 0 {
-            writeln!(text, "  PIDs:\t\t{}", limits.pids)?;
-        }
+        write_if_set(text, "  PIDs:\t\t", &limits.pids)?;
         match limits.swap_bytes {
             Some(-1) => writeln!(text, "  Swap:\t\tunlimited")?,
             Some(bytes) => writeln!(text, "  Swap:\t\t{}", human::bytes(bytes))?,
@@ -361,20 +332,11 @@ fn write_networks(text: &mut String, task: &TaskSpec, known: &NetworkIndex) -> R
     let networks = task.networks.iter();
     let names: Vec<&str> = networks.map(|n| known.name(&n.network)).collect();
     writeln!(text, "Networks: {} ", names.join(" "))?;
-    let chosen = task.networks.iter();
-    for network in chosen.filter(|n| !n.virtual_addr.is_empty() || !n.addrs.is_empty()) {
-        let own = Some(&network.virtual_addr).filter(|addr| !addr.is_empty());
-        let all: Vec<String> = own
-            .map(|addr| format!("vip {addr}"))
-            .into_iter()
-            .chain(network.addrs.iter().map(|addr| format!("ip {addr}")))
-            .collect();
-        writeln!(
-            text,
-            " {}:\t{}",
-            known.name(&network.network),
-            all.join(", ")
-        )?;
+    for (network, name) in task.networks.iter().zip(names) {
+        let vip = Some(&network.virtual_addr).filter(|addr| !addr.is_empty());
+        let mut all = Vec::from_iter(vip.map(|addr| format!("vip {addr}")));
+        all.extend(network.addrs.iter().map(|addr| format!("ip {addr}")));
+        write_list(text, &format!(" {name}:\t"), &all, ", ")?;
     }
     Ok(())
 }
@@ -382,12 +344,8 @@ fn write_networks(text: &mut String, task: &TaskSpec, known: &NetworkIndex) -> R
 fn write_endpoint(text: &mut String, service: &Service, spec: &ServiceSpec) -> Result {
     let endpoint = spec.endpoint.clone().unwrap_or_default();
     writeln!(text, "Endpoint Mode:\t{}", endpoint.mode().word())?;
-    if endpoint.sticky {
-        writeln!(text, "Sticky:\t\ttrue")?;
-    }
-    if endpoint.local_first {
-        writeln!(text, "Local First:\ttrue")?;
-    }
+    write_if_set(text, "Sticky:\t\t", &endpoint.sticky)?;
+    write_if_set(text, "Local First:\t", &endpoint.local_first)?;
     for port in &endpoint.virtual_ports {
         let protocol = port.protocol().word();
         let (number, target) = (port.published_port, port.target_port);
@@ -403,12 +361,8 @@ fn write_endpoint(text: &mut String, service: &Service, spec: &ServiceSpec) -> R
         writeln!(text, "  Protocol = {}", port.protocol().word())?;
         writeln!(text, "  TargetPort = {}", port.target_port)?;
         writeln!(text, "  PublishMode = {}", port.mode().word())?;
-        if !port.bind.is_empty() {
-            writeln!(text, "  Bind = {}", port.bind)?;
-        }
-        if port.proxy_protocol != 0 {
-            writeln!(text, "  ProxyProtocol = v{}", port.proxy_protocol)?;
-        }
+        write_if_set(text, "  Bind = ", &port.bind)?;
+        write_if_set(text, "  ProxyProtocol = v", &port.proxy_protocol)?;
     }
     Ok(())
 }
@@ -419,17 +373,15 @@ fn write_healthcheck(text: &mut String, container: &ContainerSpec) -> Result {
     };
     writeln!(text, "Healthcheck:")?;
     let durations = [
-        ("interval", health.interval_ns),
-        ("timeout", health.timeout_ns),
-        ("start period", health.start_period_ns),
-        ("start interval", health.start_interval_ns),
+        ("Interval", health.interval_ns),
+        ("Timeout", health.timeout_ns),
+        ("Start period", health.start_period_ns),
+        ("Start interval", health.start_interval_ns),
     ];
     for (name, ns) in durations.into_iter().filter(|(_, ns)| *ns != 0) {
-        writeln!(text, "  {} = {}", capitalize(name), human::exact(ns))?;
+        writeln!(text, "  {name} = {}", human::exact(ns))?;
     }
-    if health.retries != 0 {
-        writeln!(text, "  Retries = {}", health.retries)?;
-    }
+    write_if_set(text, "  Retries = ", &health.retries)?;
     if !health.test.is_empty() {
         writeln!(text, "  Tests:")?;
         writeln!(text, "    Test = {}", health.test.join(" "))?;

@@ -84,10 +84,8 @@ pub struct PlanArgs {
 pub async fn plan(args: PlanArgs, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut update = args.update;
     if update.pinning.should_build() {
-        return Err(CommandError::usage(Error::invalid(
-            "--build",
-            "cannot be used with a plan",
-        )));
+        let error = Error::invalid("--build", "cannot be used with a plan");
+        return Err(CommandError::usage(error));
     }
     update.dry_run = DryRun::for_plan(args.format.or(update.dry_run.plan_format));
     run(update, ui, session).await
@@ -126,13 +124,13 @@ fn unmatched_removals(args: &Args, spec: &ServiceSpec) -> Result<Vec<String>> {
         if *changed != spec {
             return;
         }
-        let mut said = format!("{text}: nothing to remove");
+        let mut warning = format!("{text}: nothing to remove");
         let open = spec.endpoint.iter().flat_map(|e| &e.ports).cloned();
         let open: Vec<_> = open.collect();
         if text.starts_with("--publish-rm") && !open.is_empty() {
-            said.push_str(&format!("; published ports: {}", format_ports(&open)));
+            warning.push_str(&format!("; published ports: {}", format_ports(&open)));
         }
-        missed.push(said);
+        missed.push(warning);
     };
     for (text, alone) in args.lists.removals() {
         let mut changed = spec.clone();
@@ -340,7 +338,7 @@ mod tests {
     #[test]
     fn removing_a_missing_item_is_reported() {
         let line = |line: &[&str]| Line::try_parse_from([&["update"], line, &["web"]].concat());
-        let said =
+        let warnings =
             |flags: &[&str]| unmatched_removals(&line(flags).unwrap().args, &example()).unwrap();
         for (flag, value) in [
             ("--env-rm", "NO"),
@@ -366,13 +364,13 @@ mod tests {
             ("--anti-affinity-rm", "no"),
         ] {
             let there_was_none = format!("{flag} {value}: nothing to remove");
-            assert_eq!(said(&[flag, value]), [there_was_none]);
+            assert_eq!(warnings(&[flag, value]), [there_was_none]);
         }
         assert_eq!(
-            said(&["--publish-rm", "80/udp", "--publish-rm", "80"]),
+            warnings(&["--publish-rm", "80/udp", "--publish-rm", "80"]),
             ["--publish-rm 80/udp: nothing to remove; published ports: 8080:80/tcp"]
         );
-        assert_eq!(said(&["--env-add", "A=1"]), [""; 0]);
+        assert_eq!(warnings(&["--env-add", "A=1"]), [""; 0]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use skep_compose::fields::Section;
 use skep_compose::parse::{self, Pair};
 use skep_proto::v1::TaskSpec;
 
-use super::{plain, set_if_some};
+use super::plain;
 
 /// Command, split into words.
 #[derive(Debug, Clone)]
@@ -41,10 +41,9 @@ impl Flags {
             parse::update_log_driver(driver, self.log_driver.as_ref(), &self.log_opt);
         }
         let container = task.container.get_or_insert_default();
-        set_if_some(
-            &mut container.command,
-            self.entrypoint.as_ref().map(|c| &c.0),
-        );
+        if let Some(words) = &self.entrypoint {
+            container.command.clone_from(&words.0);
+        }
         self.plain.apply(container);
         self.draining.apply(container);
     }

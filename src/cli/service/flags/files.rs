@@ -3,7 +3,7 @@
 use skep_compose::parse;
 use skep_proto::v1::{ContainerSpec, FileReference};
 
-use super::alone;
+use super::{add_or_replace, alone};
 
 /// Secret and config flags of `create`.
 #[derive(Debug, Default, clap::Args)]
@@ -62,12 +62,7 @@ fn update_references(files: &mut Vec<FileReference>, add: &[FileReference], rm: 
         !rm.iter()
             .any(|name| name.eq_ignore_ascii_case(&file.name) || *name == file.id)
     });
-    for new in add {
-        match files.iter_mut().find(|file| file.target == new.target) {
-            Some(file) => *file = new.clone(),
-            None => files.push(new.clone()),
-        }
-    }
+    add_or_replace(files, add, |file| &file.target);
 }
 
 #[cfg(test)]

@@ -52,10 +52,8 @@ impl Flags {
             || self.health_start_interval.is_some();
         if self.no_healthcheck {
             if any {
-                return Err(Error::invalid(
-                    "--no-healthcheck",
-                    "conflicts with --health-* options",
-                ));
+                let message = "conflicts with --health-* options";
+                return Err(Error::invalid("--no-healthcheck", message));
             }
             *health = Some(HealthCheck {
                 test: vec!["NONE".into()],
@@ -82,17 +80,11 @@ impl Flags {
         } else if health.test.first().is_some_and(|t| t == "NONE") {
             health.test.clear();
         }
-        set_if_some(&mut health.interval_ns, self.health_interval.as_ref());
-        set_if_some(&mut health.timeout_ns, self.health_timeout.as_ref());
-        set_if_some(&mut health.retries, self.health_retries.as_ref());
-        set_if_some(
-            &mut health.start_period_ns,
-            self.health_start_period.as_ref(),
-        );
-        set_if_some(
-            &mut health.start_interval_ns,
-            self.health_start_interval.as_ref(),
-        );
+        set_if_some(&mut health.interval_ns, self.health_interval);
+        set_if_some(&mut health.timeout_ns, self.health_timeout);
+        set_if_some(&mut health.retries, self.health_retries);
+        set_if_some(&mut health.start_period_ns, self.health_start_period);
+        set_if_some(&mut health.start_interval_ns, self.health_start_interval);
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! Flags for jobs and their schedules.
 
-use skep_proto::names::Words;
+use skep_compose::parse;
 use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{Concurrency, MissedRuns, Schedule, ServiceSpec};
 use skep_proto::{Error, Result};
@@ -20,13 +20,13 @@ pub struct Flags {
     #[arg(long, value_name = "ZONE")]
     timezone: Option<String>,
     /// Policy if a run is due during another: forbid, replace or allow [default: forbid]
-    #[arg(long, value_name = "WORD", value_parser = parse_concurrency)]
+    #[arg(long, value_name = "WORD", value_parser = parse::word::<Concurrency>)]
     concurrency: Option<Concurrency>,
     /// Number of finished runs to keep, with their tasks and logs [default: 5]
     #[arg(long, value_name = "N")]
     history_limit: Option<u64>,
     /// Policy for missed runs: once (one run for all) or skip [default: once]
-    #[arg(long, value_name = "WORD", value_parser = parse_missed_runs)]
+    #[arg(long, value_name = "WORD", value_parser = parse::word::<MissedRuns>)]
     missed: Option<MissedRuns>,
     /// Suspend the schedule: keep it, but start no runs
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
@@ -34,28 +34,14 @@ pub struct Flags {
     suspend: Option<bool>,
 }
 
-fn parse_concurrency(word: &str) -> Result<Concurrency, String> {
-    Concurrency::from_word(word)
-        .ok_or_else(|| format!("expected one of {}", Concurrency::all_words()))
-}
-
-fn parse_missed_runs(word: &str) -> Result<MissedRuns, String> {
-    MissedRuns::from_word(word)
-        .ok_or_else(|| format!("expected one of {}", MissedRuns::all_words()))
-}
-
 impl Flags {
     pub(super) fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         if let Some(max) = self.max_concurrent {
-            match &mut spec.mode {
-                Some(Mode::ReplicatedJob(job)) => job.max_concurrent = Some(max),
-                _ => {
-                    return Err(Error::invalid(
-                        "--max-concurrent",
-                        "max-concurrent can only be used with replicated-job mode",
-                    ));
-                }
-            }
+            let Some(Mode::ReplicatedJob(job)) = &mut spec.mode else {
+                let message = "max-concurrent can only be used with replicated-job mode";
+                return Err(Error::invalid("--max-concurrent", message));
+            };
+            job.max_concurrent = Some(max);
         }
         match self.schedule.as_deref().map(str::trim) {
             Some("") => spec.schedule = None,
@@ -82,7 +68,7 @@ impl Flags {
     }
 
     fn apply_schedule(&self, schedule: &mut Schedule) {
-        super::set_if_some(&mut schedule.timezone, self.timezone.as_ref());
+        super::set_if_some(&mut schedule.timezone, self.timezone.clone());
         if let Some(policy) = self.concurrency {
             schedule.set_concurrency(policy);
         }
@@ -90,7 +76,7 @@ impl Flags {
         if let Some(policy) = self.missed {
             schedule.set_missed(policy);
         }
-        super::set_if_some(&mut schedule.suspended, self.suspend.as_ref());
+        super::set_if_some(&mut schedule.suspended, self.suspend);
     }
 }
 

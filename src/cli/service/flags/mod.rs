@@ -97,9 +97,29 @@ pub fn task_mut(spec: &mut ServiceSpec) -> &mut TaskSpec {
 }
 
 /// Overwrites `place` with `value`, if there is one.
-fn set_if_some<T: Clone>(place: &mut T, value: Option<&T>) {
+fn set_if_some<T>(place: &mut T, value: Option<T>) {
     if let Some(value) = value {
-        *place = value.clone();
+        *place = value;
+    }
+}
+
+/// Adds each of `new` to `items`, in place of the first item with the same key if there is one.
+pub fn add_or_replace<T: Clone>(items: &mut Vec<T>, new: &[T], key: impl Fn(&T) -> &str) {
+    for new in new {
+        match items.iter_mut().find(|item| key(item) == key(new)) {
+            Some(item) => *item = new.clone(),
+            None => items.push(new.clone()),
+        }
+    }
+}
+
+/// Removes `rm` from `items`, then appends those of `add` that are missing.
+pub fn update_list(items: &mut Vec<String>, add: &[String], rm: &[String]) {
+    items.retain(|item| !rm.contains(item));
+    for item in add {
+        if !items.contains(item) {
+            items.push(item.clone());
+        }
     }
 }
 

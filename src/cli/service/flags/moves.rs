@@ -1,7 +1,6 @@
 //! Flags for drains and for the loss of a node.
 
 use skep_compose::parse;
-use skep_proto::names::Words;
 use skep_proto::v1::{ServiceSpec, WhenBack};
 
 #[derive(Debug, Default, clap::Args)]
@@ -18,7 +17,7 @@ pub struct Flags {
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     replace_after: Option<i64>,
     /// Task to keep when the node is back: keep-old or keep-new [default: whichever runs]
-    #[arg(long, value_name = "WORD", value_parser = parse_when_back)]
+    #[arg(long, value_name = "WORD", value_parser = parse::word::<WhenBack>)]
     when_back: Option<WhenBack>,
 }
 
@@ -34,10 +33,6 @@ fn parse_limit(text: &str) -> Result<UnavailableLimit, String> {
             .map(|n| UnavailableLimit(Some(n)))
             .map_err(|_| "expected a number, or none".to_owned()),
     }
-}
-
-fn parse_when_back(word: &str) -> Result<WhenBack, String> {
-    WhenBack::from_word(word).ok_or_else(|| format!("expected one of {}", WhenBack::all_words()))
 }
 
 impl Flags {

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use skep_client::Client;
 use skep_compose::parse::{self, PortSpec};
-use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{EndpointMode, NetworkAttachment, ServiceSpec, TaskSpec};
 use skep_proto::{Code, Result};
 
-use super::alone;
+use super::{add_or_replace, alone};
 
 /// Network flags of `create`.
 #[derive(Debug, Default, clap::Args)]
@@ -80,12 +79,7 @@ impl UpdateFlags {
     pub fn apply(&self, task: &mut TaskSpec) {
         let networks = &mut task.networks;
         networks.retain(|old| !self.network_rm.contains(&old.network));
-        for new in &self.network_add {
-            match networks.iter_mut().find(|old| old.network == new.network) {
-                Some(old) => *old = new.clone(),
-                None => networks.push(new.clone()),
-            }
-        }
+        add_or_replace(networks, &self.network_add, |new| &new.network);
     }
 }
 
@@ -96,7 +90,7 @@ impl UpdateFlags {
 pub struct EndpointFlags {
     /// Endpoint mode: vip, one virtual IP for all tasks, or dnsrr, DNS round-robin over the tasks'
     /// own addresses [default: vip]
-    #[arg(long, value_name = "MODE", value_parser = parse_endpoint_mode)]
+    #[arg(long, value_name = "MODE", value_parser = parse::word::<EndpointMode>)]
     endpoint_mode: Option<EndpointMode>,
     /// Session affinity: send a client's connections to the same task
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
@@ -117,11 +111,6 @@ fn parse_virtual_port(text: &str) -> std::result::Result<PortSpec, String> {
         "" => Ok(PortSpec::new()),
         text => parse::port(text),
     }
-}
-
-fn parse_endpoint_mode(word: &str) -> std::result::Result<EndpointMode, String> {
-    EndpointMode::from_word(word)
-        .ok_or_else(|| format!("expected one of {}", EndpointMode::all_words()))
 }
 
 impl EndpointFlags {
@@ -169,7 +158,7 @@ mod tests {
         EndpointFlags::default().apply(&mut spec);
         assert_eq!(spec.endpoint, None);
         let both = EndpointFlags {
-            endpoint_mode: Some(parse_endpoint_mode("dnsrr").unwrap()),
+            endpoint_mode: Some(parse::word::<EndpointMode>("dnsrr").unwrap()),
             sticky: Some(true),
             local_first: Some(true),
             virtual_port: Some(vec![parse_virtual_port("80:8080").unwrap()]),
@@ -187,6 +176,10 @@ mod tests {
         assert_eq!(endpoint.mode(), EndpointMode::Vip);
         assert!(endpoint.sticky && endpoint.local_first);
         assert_eq!(endpoint.virtual_ports, []);
-        assert!(parse_endpoint_mode("lb").unwrap_err().contains("dnsrr"));
+        assert!(
+            parse::word::<EndpointMode>("lb")
+                .unwrap_err()
+                .contains("dnsrr")
+        );
     }
 }

@@ -5,7 +5,7 @@ use skep_proto::v1::{
     Affinity, GenericResource, GpuRequest, Placement, PlacementStrategy, TaskSpec,
 };
 
-use super::alone;
+use super::{alone, update_list};
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
@@ -61,11 +61,8 @@ impl CreateFlags {
             task.placement.get_or_insert_default().spread_over = self.placement_pref;
         }
         task.generic_resources = self.generic_resource;
-        let rules = self
-            .affinity
-            .into_iter()
-            .chain(self.anti_affinity.into_iter().map(to_anti_affinity));
-        let rules: Vec<Affinity> = rules.collect();
+        let mut rules = self.affinity;
+        rules.extend(self.anti_affinity.into_iter().map(to_anti_affinity));
         if !rules.is_empty() {
             task.placement.get_or_insert_default().affinities = rules;
         }
@@ -116,14 +113,8 @@ impl UpdateFlags {
 
     pub fn apply(&self, task: &mut TaskSpec) {
         let mut placement = task.placement.clone().unwrap_or_default();
-        placement
-            .spread_over
-            .retain(|p| !self.placement_pref_rm.contains(p));
-        for new in &self.placement_pref_add {
-            if !placement.spread_over.contains(new) {
-                placement.spread_over.push(new.clone());
-            }
-        }
+        let (add, rm) = (&self.placement_pref_add, &self.placement_pref_rm);
+        update_list(&mut placement.spread_over, add, rm);
         self.apply_affinities(&mut placement);
         if task.placement.is_some() || placement != Placement::default() {
             task.placement = Some(placement);
@@ -147,11 +138,8 @@ impl UpdateFlags {
                 .affinities
                 .retain(|r| r.away != is_away || !named(r));
             for new in add {
-                let new = if is_away {
-                    to_anti_affinity(new.clone())
-                } else {
-                    new.clone()
-                };
+                let mut new = new.clone();
+                new.away |= is_away;
                 let same = |r: &Affinity| {
                     r.away == new.away
                         && r.topology == new.topology
@@ -192,11 +180,9 @@ fn parse_generic_resource(text: &str) -> Parsed<GenericResource> {
 /// Parses GPUs as `docker run` does: `2`, `all`, `device=0,1`.
 fn parse_gpus(text: &str) -> Parsed<GpuRequest> {
     let text = text.trim().trim_matches('"');
+    let counted = |count| GpuRequest { count, ids: vec![] };
     if text.eq_ignore_ascii_case("all") {
-        return Ok(GpuRequest {
-            count: -1,
-            ..GpuRequest::default()
-        });
+        return Ok(counted(-1));
     }
     if let Some(ids) = text.strip_prefix("device=") {
         let ids = ids.split(',').map(|id| id.trim().to_owned()).collect();
@@ -204,10 +190,7 @@ fn parse_gpus(text: &str) -> Parsed<GpuRequest> {
     }
     let count = text.strip_prefix("count=").unwrap_or(text);
     match count.parse::<i64>() {
-        Ok(count) if count >= 0 => Ok(GpuRequest {
-            count,
-            ..GpuRequest::default()
-        }),
+        Ok(count) if count >= 0 => Ok(counted(count)),
         _ => Err("expected a number, all, or ids such as device=0,1".into()),
     }
 }

@@ -43,25 +43,19 @@ impl Flags {
             || self.memory_swap.is_some()
             || self.memory_swappiness.is_some();
         if any {
-            let limits = task
-                .resources
-                .get_or_insert_default()
-                .limits
-                .get_or_insert_default();
-            set_if_some(&mut limits.nano_cpus, self.limit_cpu.as_ref());
-            set_if_some(&mut limits.memory_bytes, self.limit_memory.as_ref());
-            set_if_some(&mut limits.pids, self.limit_pids.as_ref());
-            set_if_some(&mut limits.swap_bytes, self.memory_swap.as_ref());
-            set_if_some(&mut limits.swappiness, self.memory_swappiness.as_ref());
+            let resources = task.resources.get_or_insert_default();
+            let limits = resources.limits.get_or_insert_default();
+            set_if_some(&mut limits.nano_cpus, self.limit_cpu);
+            set_if_some(&mut limits.memory_bytes, self.limit_memory);
+            set_if_some(&mut limits.pids, self.limit_pids);
+            set_if_some(&mut limits.swap_bytes, self.memory_swap);
+            set_if_some(&mut limits.swappiness, self.memory_swappiness);
         }
         if self.reserve_cpu.is_some() || self.reserve_memory.is_some() {
-            let reservations = task
-                .resources
-                .get_or_insert_default()
-                .reservations
-                .get_or_insert_default();
-            set_if_some(&mut reservations.nano_cpus, self.reserve_cpu.as_ref());
-            set_if_some(&mut reservations.memory_bytes, self.reserve_memory.as_ref());
+            let resources = task.resources.get_or_insert_default();
+            let reservations = resources.reservations.get_or_insert_default();
+            set_if_some(&mut reservations.nano_cpus, self.reserve_cpu);
+            set_if_some(&mut reservations.memory_bytes, self.reserve_memory);
         }
         if let Some(max) = self.replicas_max_per_node {
             task.placement.get_or_insert_default().max_replicas = max;

@@ -1,7 +1,6 @@
 //! Flags of the restart policy.
 
 use skep_compose::parse;
-use skep_proto::names::Words;
 use skep_proto::v1::{RestartCondition, TaskSpec};
 
 use super::set_if_some;
@@ -11,7 +10,7 @@ use super::set_if_some;
 #[command(next_help_heading = "Restart")]
 pub struct Flags {
     /// When to restart a task: none, on-failure or any [default: any]
-    #[arg(long, value_name = "WORD", value_parser = parse_condition)]
+    #[arg(long, value_name = "WORD", value_parser = parse::word::<RestartCondition>)]
     restart_condition: Option<RestartCondition>,
     /// Delay before a restart [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
@@ -26,11 +25,6 @@ pub struct Flags {
     /// Time window in which restarts count towards the maximum; 0 counts them all
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     restart_window: Option<i64>,
-}
-
-fn parse_condition(word: &str) -> Result<RestartCondition, String> {
-    RestartCondition::from_word(word)
-        .ok_or_else(|| format!("expected one of {}", RestartCondition::all_words()))
 }
 
 impl Flags {
@@ -49,7 +43,7 @@ impl Flags {
         }
         policy.delay_ns = self.restart_delay.or(policy.delay_ns);
         policy.max_delay_ns = self.restart_max_delay.or(policy.max_delay_ns);
-        set_if_some(&mut policy.max_attempts, self.restart_max_attempts.as_ref());
-        set_if_some(&mut policy.window_ns, self.restart_window.as_ref());
+        set_if_some(&mut policy.max_attempts, self.restart_max_attempts);
+        set_if_some(&mut policy.window_ns, self.restart_window);
     }
 }

@@ -17,7 +17,7 @@ pub struct UpdateFlags {
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     update_delay: Option<i64>,
     /// Action on failure: pause, continue or rollback [default: pause]
-    #[arg(long, value_name = "WORD", value_parser = parse_update_action)]
+    #[arg(long, value_name = "WORD", value_parser = parse::word::<FailureAction>)]
     update_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate
     #[arg(long, value_name = "RATIO", value_parser = parse::ratio)]
@@ -26,7 +26,7 @@ pub struct UpdateFlags {
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     update_monitor: Option<i64>,
     /// Order of replacement: stop-first or start-first [default: stop-first]
-    #[arg(long, value_name = "WORD", value_parser = parse_order)]
+    #[arg(long, value_name = "WORD", value_parser = parse::word::<UpdateOrder>)]
     update_order: Option<UpdateOrder>,
     /// Time a new task may take to run before it counts as failed; 0 for no limit [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
@@ -77,7 +77,7 @@ pub struct RollbackFlags {
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     rollback_monitor: Option<i64>,
     /// Order of replacement: stop-first or start-first [default: stop-first]
-    #[arg(long, value_name = "WORD", value_parser = parse_order)]
+    #[arg(long, value_name = "WORD", value_parser = parse::word::<UpdateOrder>)]
     rollback_order: Option<UpdateOrder>,
     /// Time a task may take to run before it counts as failed; 0 for no limit [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
@@ -100,22 +100,12 @@ impl RollbackFlags {
     }
 }
 
-fn parse_update_action(word: &str) -> Result<FailureAction, String> {
-    FailureAction::from_word(word)
-        .ok_or_else(|| format!("expected one of {}", FailureAction::all_words()))
-}
-
 fn parse_rollback_action(word: &str) -> Result<FailureAction, String> {
     match FailureAction::from_word(word) {
         Some(FailureAction::Rollback) => Err("a rollback cannot itself be rolled back".into()),
         Some(action) => Ok(action),
         None => Err("expected one of pause, continue".into()),
     }
-}
-
-fn parse_order(word: &str) -> Result<UpdateOrder, String> {
-    UpdateOrder::from_word(word)
-        .ok_or_else(|| format!("expected one of {}", UpdateOrder::all_words()))
 }
 
 /// Given values of the update or rollback flags.
@@ -142,22 +132,19 @@ impl RolloutValues {
             parallelism: 1,
             ..UpdateConfig::default()
         });
-        set_if_some(&mut config.parallelism, self.parallelism.as_ref());
-        set_if_some(&mut config.delay_ns, self.delay_ns.as_ref());
+        set_if_some(&mut config.parallelism, self.parallelism);
+        set_if_some(&mut config.delay_ns, self.delay_ns);
         if let Some(action) = self.failure_action {
             config.set_failure_action(action);
         }
-        set_if_some(
-            &mut config.max_failure_ratio,
-            self.max_failure_ratio.as_ref(),
-        );
+        set_if_some(&mut config.max_failure_ratio, self.max_failure_ratio);
         config.monitor_ns = self.monitor_ns.or(config.monitor_ns);
         if let Some(order) = self.order {
             config.set_order(order);
         }
         config.progress_deadline_ns = self.progress_deadline_ns.or(config.progress_deadline_ns);
-        set_if_some(&mut config.canary, self.canary.as_ref());
-        set_if_some(&mut config.auto_promote, self.auto_promote.as_ref());
+        set_if_some(&mut config.canary, self.canary);
+        set_if_some(&mut config.auto_promote, self.auto_promote);
     }
 }
 
@@ -188,7 +175,10 @@ mod tests {
     #[test]
     fn a_rollback_cannot_roll_back() {
         assert!(parse_rollback_action("rollback").is_err());
-        assert_eq!(parse_update_action("rollback"), Ok(FailureAction::Rollback));
-        assert!(parse_order("first").is_err());
+        assert_eq!(
+            parse::word::<FailureAction>("rollback"),
+            Ok(FailureAction::Rollback)
+        );
+        assert!(parse::word::<UpdateOrder>("first").is_err());
     }
 }

@@ -50,16 +50,16 @@ impl Flags {
         if self.no_scale {
             spec.scaling = None;
         }
-        let old = spec.scaling.clone();
-        let mut rule = old.clone().unwrap_or(Scaling {
+        let untouched = Scaling {
             min: 1,
             ..Scaling::default()
-        });
-        super::set_if_some(&mut rule.min, self.scale_min.as_ref());
-        super::set_if_some(&mut rule.max, self.scale_max.as_ref());
-        super::set_if_some(&mut rule.cpu_percent, self.scale_cpu.as_ref());
-        super::set_if_some(&mut rule.memory_percent, self.scale_memory.as_ref());
-        super::set_if_some(&mut rule.connections, self.scale_connections.as_ref());
+        };
+        let mut rule = spec.scaling.as_ref().unwrap_or(&untouched).clone();
+        super::set_if_some(&mut rule.min, self.scale_min);
+        super::set_if_some(&mut rule.max, self.scale_max);
+        super::set_if_some(&mut rule.cpu_percent, self.scale_cpu);
+        super::set_if_some(&mut rule.memory_percent, self.scale_memory);
+        super::set_if_some(&mut rule.connections, self.scale_connections);
         if self.scale_prometheus.is_some() {
             rule.prometheus.clone_from(&self.scale_prometheus);
         }
@@ -69,11 +69,7 @@ impl Flags {
         rule.window_ns = self.scale_window.or(rule.window_ns);
         rule.idle_ns = self.scale_idle.or(rule.idle_ns);
         rule.wake_timeout_ns = self.scale_wake_timeout.or(rule.wake_timeout_ns);
-        let untouched = Scaling {
-            min: 1,
-            ..Scaling::default()
-        };
-        if old.is_some() || rule != untouched {
+        if spec.scaling.is_some() || rule != untouched {
             spec.scaling = Some(rule);
         }
     }

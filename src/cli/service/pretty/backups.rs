@@ -2,6 +2,7 @@
 
 use std::fmt::{Result, Write};
 
+use skep_docker::json::zone_or_utc;
 use skep_proto::v1::{Service, ServiceSpec, VolumeBackup};
 
 use crate::cli::backup_status;
@@ -13,17 +14,13 @@ pub(super) fn write(text: &mut String, service: &Service, spec: &ServiceSpec) ->
     }
     writeln!(text, "Backups:")?;
     for settings in &spec.volume_backups {
-        writeln!(
-            text,
-            " Volume {}: {}",
-            settings.volume,
-            format_settings(settings)
-        )?;
-        let its = service.volume_backups.iter().filter(|of| {
-            let planned = of.settings.as_ref();
+        let summary = format_settings(settings);
+        writeln!(text, " Volume {}: {summary}", settings.volume)?;
+        let its = service.volume_backups.iter().filter(|status| {
+            let planned = status.settings.as_ref();
             planned.is_some_and(|planned| planned.volume == settings.volume)
         });
-        for slot in its.flat_map(|of| &of.slots) {
+        for slot in its.flat_map(|status| &status.slots) {
             match slot.slot {
                 0 => writeln!(text, "  Node {}:", slot.node_id)?,
                 number => writeln!(text, "  Slot {number}:")?,
@@ -36,10 +33,7 @@ pub(super) fn write(text: &mut String, service: &Service, spec: &ServiceSpec) ->
 }
 
 fn format_settings(settings: &VolumeBackup) -> String {
-    let zone = match settings.timezone.as_str() {
-        "" => "UTC",
-        zone => zone,
-    };
+    let zone = zone_or_utc(&settings.timezone);
     let mut summary = format!("{} {zone}", settings.cron);
     if let Some(keep) = settings.keep {
         summary += &format!(", keeps {keep}");

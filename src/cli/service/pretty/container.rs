@@ -3,18 +3,17 @@
 use std::fmt::{Result, Write};
 
 use skep_compose::fields::FIELDS;
+use skep_docker::json::{app_armor_word, mount_type_word, seccomp_word};
 use skep_proto::names::Words;
-use skep_proto::v1::{
-    ContainerSpec, FileReference, Mount, MountType, VolumeKind, app_armor, seccomp,
-};
+use skep_proto::v1::{ContainerSpec, FileReference, Mount, VolumeKind};
+
+use super::{write_if_set, write_list};
 
 /// Writes the container spec, and the blocks for its capabilities, security and mounts.
 pub(super) fn write(text: &mut String, c: &ContainerSpec) -> Result {
     writeln!(text, "ContainerSpec:")?;
     writeln!(text, " Image:\t\t{}", c.image)?;
-    if !c.image_id.is_empty() {
-        writeln!(text, " Image ID:\t{}", c.image_id)?;
-    }
+    write_if_set(text, " Image ID:\t", &c.image_id)?;
     if !c.command.is_empty() {
         writeln!(text, " Command:\t{} ", c.command.join(" "))?;
     }
@@ -25,19 +24,11 @@ pub(super) fn write(text: &mut String, c: &ContainerSpec) -> Result {
         writeln!(text, " Env:\t\t{} ", c.env.join(" "))?;
     }
     write_plain_fields(text, c)?;
-    if !c.hosts.is_empty() {
-        writeln!(text, " Hosts:\t\t{}", c.hosts.join(", "))?;
-    }
+    write_list(text, " Hosts:\t\t", &c.hosts, ", ")?;
     if let Some(dns) = &c.dns {
-        for (name, words) in [
-            ("DNS", &dns.nameservers),
-            ("DNS Search", &dns.search),
-            ("DNS Options", &dns.options),
-        ] {
-            if !words.is_empty() {
-                writeln!(text, " {name}:\t{}", words.join(" "))?;
-            }
-        }
+        write_list(text, " DNS:\t", &dns.nameservers, " ")?;
+        write_list(text, " DNS Search:\t", &dns.search, " ")?;
+        write_list(text, " DNS Options:\t", &dns.options, " ")?;
     }
     write_host_access(text, c)?;
     write_security(text, c)?;
@@ -66,12 +57,8 @@ fn write_plain_fields(text: &mut String, c: &ContainerSpec) -> Result {
 fn write_host_access(text: &mut String, c: &ContainerSpec) -> Result {
     if !c.cap_add.is_empty() || !c.cap_drop.is_empty() {
         writeln!(text, "Capabilities:")?;
-        if !c.cap_add.is_empty() {
-            writeln!(text, " Add: {}", c.cap_add.join(", "))?;
-        }
-        if !c.cap_drop.is_empty() {
-            writeln!(text, " Drop: {}", c.cap_drop.join(", "))?;
-        }
+        write_list(text, " Add: ", &c.cap_add, ", ")?;
+        write_list(text, " Drop: ", &c.cap_drop, ", ")?;
     }
     if !c.sysctls.is_empty() {
         writeln!(text, "SysCtls:")?;
@@ -88,9 +75,8 @@ fn write_host_access(text: &mut String, c: &ContainerSpec) -> Result {
     if !c.devices.is_empty() {
         writeln!(text, "Devices:")?;
         for device in &c.devices {
-            let parts = [&device.source, &device.target, &device.permissions];
-            let parts: Vec<&str> = parts.iter().map(|p| p.as_str()).collect();
-            let parts: Vec<&str> = parts.into_iter().filter(|p| !p.is_empty()).collect();
+            let mut parts = vec![&*device.source, &*device.target, &*device.permissions];
+            parts.retain(|part| !part.is_empty());
             writeln!(text, " {}", parts.join(":"))?;
         }
     }
@@ -103,23 +89,12 @@ fn write_security(text: &mut String, c: &ContainerSpec) -> Result {
         return Ok(());
     };
     writeln!(text, "Security:")?;
-    if privileges.no_new_privileges {
-        writeln!(text, " No New Privileges: true")?;
-    }
+    write_if_set(text, " No New Privileges: ", &privileges.no_new_privileges)?;
     if let Some(seccomp) = &privileges.seccomp {
-        let mode = match seccomp.mode() {
-            seccomp::Mode::Default => "default",
-            seccomp::Mode::Unconfined => "unconfined",
-            seccomp::Mode::Custom => "custom",
-        };
-        writeln!(text, " Seccomp:\t{mode}")?;
+        writeln!(text, " Seccomp:\t{}", seccomp_word(seccomp.mode()))?;
     }
     if let Some(apparmor) = &privileges.apparmor {
-        let mode = match apparmor.mode() {
-            app_armor::Mode::Default => "default",
-            app_armor::Mode::Disabled => "disabled",
-        };
-        writeln!(text, " AppArmor:\t{mode}")?;
+        writeln!(text, " AppArmor:\t{}", app_armor_word(apparmor.mode()))?;
     }
     let Some(label) = &privileges.selinux else {
         return Ok(());
@@ -145,19 +120,13 @@ fn write_mounts(text: &mut String, c: &ContainerSpec) -> Result {
     if !c.mounts.is_empty() {
         writeln!(text, "Mounts:")?;
         for mount in &c.mounts {
-            let kind = match mount.r#type() {
-                MountType::Bind => "bind",
-                MountType::Volume => "volume",
-                MountType::Tmpfs => "tmpfs",
-            };
+            let kind = mount_type_word(mount.r#type());
             writeln!(text, " Target:\t{}", mount.target)?;
             writeln!(text, "  Source:\t{}", mount.source)?;
             writeln!(text, "  ReadOnly:\t{}", mount.read_only)?;
             writeln!(text, "  Type:\t\t{kind}")?;
             let options = mount_options(mount);
-            if !options.is_empty() {
-                writeln!(text, "  Options:\t{}", options.join(" "))?;
-            }
+            write_list(text, "  Options:\t", &options, " ")?;
         }
     }
     write_files(text, "Secrets", &c.secrets)?;
@@ -221,7 +190,10 @@ fn mount_options(mount: &Mount) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use skep_proto::v1::{AppArmor, Device, DnsConfig, Privileges, SeLinuxContext, Seccomp};
+    use skep_proto::v1::{
+        AppArmor, Device, DnsConfig, MountType, Privileges, SeLinuxContext, Seccomp, app_armor,
+        seccomp,
+    };
 
     use super::*;
 

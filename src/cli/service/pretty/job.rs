@@ -2,9 +2,12 @@
 
 use std::fmt::{Result, Write};
 
+use skep_docker::json::zone_or_utc;
 use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::v1::{JobRun, Service, ServiceSpec};
+
+use super::write_if_set;
 
 /// Writes a job's mode, schedule and runs.
 pub(super) fn write_mode(
@@ -24,19 +27,13 @@ pub(super) fn write_mode(
     if let Some(schedule) = &spec.schedule {
         writeln!(text, "Schedule:")?;
         writeln!(text, " Cron:\t\t{}", schedule.cron)?;
-        let zone = match schedule.timezone.as_str() {
-            "" => "UTC",
-            zone => zone,
-        };
-        writeln!(text, " Time zone:\t{zone}")?;
+        writeln!(text, " Time zone:\t{}", zone_or_utc(&schedule.timezone))?;
         writeln!(text, " Concurrency:\t{}", schedule.concurrency().word())?;
         writeln!(text, " Missed runs:\t{}", schedule.missed().word())?;
         if let Some(limit) = schedule.history_limit {
             writeln!(text, " History limit:\t{limit}")?;
         }
-        if schedule.suspended {
-            writeln!(text, " Suspended:\ttrue")?;
-        }
+        write_if_set(text, " Suspended:\t", &schedule.suspended)?;
         if status.next_at_ns != 0 {
             let span = human::duration(status.next_at_ns - now).to_lowercase();
             let at = human::utc(status.next_at_ns);
@@ -79,12 +76,8 @@ pub(super) fn write_dependencies(text: &mut String, spec: &ServiceSpec) -> Resul
     }
     writeln!(text, "Depends on:")?;
     for dependency in &spec.depends_on {
-        write!(
-            text,
-            " {}:\t{}",
-            dependency.service,
-            dependency.condition().word()
-        )?;
+        let condition = dependency.condition().word();
+        write!(text, " {}:\t{condition}", dependency.service)?;
         if dependency.timeout_ns > 0 {
             write!(text, " within {}", human::exact(dependency.timeout_ns))?;
         }
