@@ -174,15 +174,9 @@ pub fn plan(there: &DockerObjects, here: &ExistingNames) -> Plan {
             plan.present.push(who);
             continue;
         }
-        let made: Result<FileSpec> =
-            read::read_object::<File>(config, &who, UNSUPPORTED_KEYS, &mut plan.remarks).and_then(
-                |file| {
-                    file.spec
-                        .try_into()
-                        .map_err(|error| conversion_error(&who, &error))
-                },
-            );
-        match made {
+        let file = read::read_object::<File>(config, &who, UNSUPPORTED_KEYS, &mut plan.remarks);
+        let refused = |error: json::ConversionError| conversion_error(&who, &error);
+        match file.and_then(|file| FileSpec::try_from(file.spec).map_err(refused)) {
             Ok(spec) => plan.configs.push(spec),
             Err(error) => plan.refused.push(error),
         }
@@ -258,11 +252,8 @@ impl Plan {
         }
         let found = here.nodes.get(&hostname.to_lowercase());
         let Some(present) = found else {
-            let labels: Vec<String> = spec
-                .labels
-                .iter()
-                .map(|(k, v)| format!("{k}={v}"))
-                .collect();
+            let labels = spec.labels.iter().map(|(k, v)| format!("{k}={v}"));
+            let labels: Vec<String> = labels.collect();
             let text = format!(
                 "has not joined this swarm; import again after it joins to copy its labels {}",
                 labels.join(", ")
@@ -389,49 +380,35 @@ fn spec_name(object: &Value) -> &str {
 fn missing_secret(secret: &Value, services: &[Value]) -> Secret {
     let own = spec_name(secret);
     let labels = secret.pointer("/Spec/Labels").and_then(Value::as_object);
-    let labels: String = labels
-        .into_iter()
-        .flatten()
-        .filter_map(|(key, value)| {
-            Some(format!(
-                "--label {} ",
-                shell_quote(&format!("{key}={}", value.as_str()?))
-            ))
-        })
-        .collect();
+    let flag = |(key, value): (&String, &Value)| {
+        let pair = format!("{key}={}", value.as_str()?);
+        Some(format!("--label {} ", shell_quote(&pair)))
+    };
+    let labels: String = labels.into_iter().flatten().filter_map(flag).collect();
     let holder = services.iter().find_map(|service| {
         let files = service.pointer("/Spec/TaskTemplate/ContainerSpec/Secrets");
         let files = files.and_then(Value::as_array)?;
-        let file = files
-            .iter()
-            .find(|file| text_at(file, "/SecretName") == own)?;
+        let file = files.iter().find(|f| text_at(f, "/SecretName") == own)?;
         Some((spec_name(service), text_at(file, "/File/Name")))
     });
     let create = format!("skep secret create {labels}{}", shell_quote(own));
-    match holder {
+    let command = match holder {
         Some((service, target)) => {
-            let path = if target.starts_with('/') {
-                target.to_owned()
+            let folder = if target.starts_with('/') {
+                ""
             } else {
-                format!("/run/secrets/{target}")
+                "/run/secrets/"
             };
-            let container = format!(
-                "$(docker ps -q -f label=com.docker.swarm.service.name={service} | head -n 1)"
-            );
-            Secret {
-                name: own.to_owned(),
-                command: format!(
-                    "docker exec {container} cat {} | {create} -",
-                    shell_quote(&path)
-                ),
-                service: service.to_owned(),
-            }
+            let path = shell_quote(&format!("{folder}{target}"));
+            let filter = format!("label=com.docker.swarm.service.name={service}");
+            format!("docker exec $(docker ps -q -f {filter} | head -n 1) cat {path} | {create} -")
         }
-        None => Secret {
-            name: own.to_owned(),
-            command: format!("{create} FILE"),
-            service: String::new(),
-        },
+        None => format!("{create} FILE"),
+    };
+    Secret {
+        name: own.to_owned(),
+        command,
+        service: holder.map_or("", |(service, _)| service).to_owned(),
     }
 }
 

@@ -81,10 +81,8 @@ pub fn locate_volumes(
     });
     let current = records.iter().filter_map(|record| {
         let copy = record.current()?;
-        Some((
-            record.name.clone(),
-            (copy.node_id.as_str(), copy.hostname.as_str()),
-        ))
+        let host = (copy.node_id.as_str(), copy.hostname.as_str());
+        Some((record.name.clone(), host))
     });
     let mut current: BTreeMap<String, (&str, &str)> = current.collect();
     let mut found = Vec::new();
@@ -108,14 +106,10 @@ pub fn locate_volumes(
                 }
             },
         };
+        let stack = used.spec.labels.get(STACK_LABEL);
         found.push(UsedVolume {
             service: used.spec.name.clone(),
-            stack: used
-                .spec
-                .labels
-                .get(STACK_LABEL)
-                .cloned()
-                .unwrap_or_default(),
+            stack: stack.cloned().unwrap_or_default(),
             is_written: is_running(used.task) && !used.mount.read_only,
             name: used.name,
             step,

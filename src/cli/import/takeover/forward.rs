@@ -162,12 +162,9 @@ impl Takeover<'_> {
             let Some(late) = describe_first_unready(&statuses) else {
                 return Ok(tasks);
             };
-            if began.elapsed() >= self.args.prepare_timeout {
-                return Err(timeout_error(
-                    &late,
-                    self.args.prepare_timeout,
-                    "--prepare-timeout",
-                ));
+            let limit = self.args.prepare_timeout;
+            if began.elapsed() >= limit {
+                return Err(timeout_error(&late, limit, "--prepare-timeout"));
             }
             if !setup.kept_subnets.is_empty() {
                 self.retry_delayed_tasks(&statuses).await;
@@ -252,15 +249,11 @@ impl Takeover<'_> {
     }
 
     fn check_switch_timeout(&self, paused_at: Instant, what: &str) -> Result<()> {
-        if paused_at.elapsed() < self.args.switch_timeout {
-            Ok(())
-        } else {
-            Err(timeout_error(
-                what,
-                self.args.switch_timeout,
-                "--switch-timeout",
-            ))
+        let limit = self.args.switch_timeout;
+        if paused_at.elapsed() >= limit {
+            return Err(timeout_error(what, limit, "--switch-timeout"));
         }
+        Ok(())
     }
 
     /// Replaces tasks that wait for their restart delay. One that has started meanwhile may be refused.
@@ -390,11 +383,8 @@ impl Takeover<'_> {
                 let service = self.client.service(&member.old.name).await?;
                 self.update_service(&service, |spec| {
                     spec.labels.remove(LABEL);
-                    let placement = spec
-                        .task
-                        .get_or_insert_default()
-                        .placement
-                        .get_or_insert_default();
+                    let task = spec.task.get_or_insert_default();
+                    let placement = task.placement.get_or_insert_default();
                     placement.constraints.clone_from(&member.constraints);
                 })
                 .await

@@ -111,20 +111,13 @@ impl OldService {
         let mut claims: Vec<ExclusiveResource> = mounts.clone().filter_map(mount_claim).collect();
         let ports =
             items_at(spec, "/EndpointSpec/Ports").filter(|p| text_at(p, "/PublishMode") == "host");
-        claims.extend(ports.filter_map(|p| {
-            p.get("PublishedPort")?
-                .as_u64()
-                .map(ExclusiveResource::Port)
-        }));
+        let numbers = ports.filter_map(|port| port.get("PublishedPort")?.as_u64());
+        claims.extend(numbers.map(ExclusiveResource::Port));
         let is_host =
             |n: &Value| text_at(n, "/Name") == "host" && networks.contains(text_at(n, "/Id"));
-        claims.extend(
-            objects
-                .networks
-                .iter()
-                .any(is_host)
-                .then_some(ExclusiveResource::HostNetwork),
-        );
+        if objects.networks.iter().any(is_host) {
+            claims.push(ExclusiveResource::HostNetwork);
+        }
         let name = text_at(spec, "/Name");
         let stack = spec
             .get("Labels")

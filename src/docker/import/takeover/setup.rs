@@ -128,10 +128,8 @@ impl<'a> Setup<'a> {
         let mut plan = convert_services(old, &moving, &new.names);
         setup.kept_subnets = kept_subnets(&plan);
         setup.findings.refusals.append(&mut plan.refused);
-        setup
-            .findings
-            .warnings
-            .extend(std::mem::take(&mut plan.remarks).lines());
+        let remarks = std::mem::take(&mut plan.remarks);
+        setup.findings.warnings.extend(remarks.lines());
         let mut specs = Vec::new();
         let mut replaced = BTreeSet::new();
         for &service in &moving {
@@ -166,18 +164,14 @@ impl<'a> Setup<'a> {
         }
         setup.add_networks(old, new, plan.networks, &specs, &replaced)?;
         for config in plan.configs {
-            setup.add_step(
-                format!("config {}: create", config.name),
-                create_file(Kind::Config, config),
-            );
+            let text = format!("config {}: create", config.name);
+            setup.add_step(text, create_file(Kind::Config, config));
         }
         setup.add_volumes(old, new, &moving, &specs);
         for spec in specs {
             let text = format!("service {}: create", spec.name);
-            setup.add_step(
-                text,
-                Verb::CreateService(CreateService { spec: Some(spec) }),
-            );
+            let create = CreateService { spec: Some(spec) };
+            setup.add_step(text, Verb::CreateService(create));
         }
         setup.labels = plan.labels;
         setup.secrets = plan.secrets;
@@ -196,16 +190,11 @@ impl<'a> Setup<'a> {
 
     fn check_managers(&mut self, new: &NewSwarm) {
         for node in new.nodes.iter().filter(|_| new.level < STANDBY_LEVEL) {
-            if node
-                .manager
-                .as_ref()
-                .is_some_and(|m| m.level < STANDBY_LEVEL)
-            {
+            let level = node.manager.as_ref().map(|manager| manager.level);
+            if level.is_some_and(|level| level < STANDBY_LEVEL) {
+                let host = node.hostname();
                 self.refuse(
-                    format!(
-                        "manager {} is down or runs an older version",
-                        node.hostname()
-                    ),
+                    format!("manager {host} is down or runs an older version"),
                     "an older manager would start the new tasks too early: upgrade it first",
                 );
             }
@@ -267,11 +256,8 @@ impl<'a> Setup<'a> {
             self.keep_dormant(&mut spec);
         }
         let is_global = spec.is_global();
-        let placement = spec
-            .task
-            .get_or_insert_default()
-            .placement
-            .get_or_insert_default();
+        let task = spec.task.get_or_insert_default();
+        let placement = task.placement.get_or_insert_default();
         for constraint in &mut placement.constraints {
             let mut nodes = old.objects.nodes.iter();
             if constraint.trim_start().starts_with("node.id")
@@ -416,13 +402,9 @@ impl<'a> Setup<'a> {
                     }
                 },
             };
-            self.refuse(
-                format!(
-                    "service {} uses {claim} on {host}, which {problem}",
-                    service.name
-                ),
-                hint,
-            );
+            let name = &service.name;
+            let message = format!("service {name} uses {claim} on {host}, which {problem}");
+            self.refuse(message, hint);
         }
         hosts
     }
@@ -438,16 +420,13 @@ impl<'a> Setup<'a> {
     ) -> Result<()> {
         if specs.iter().any(uses_ingress) {
             let existing = new.networks.iter().find(|network| network.is_ingress());
-            wanted.push(
-                existing
-                    .and_then(|n| n.spec.clone())
-                    .unwrap_or_else(|| NetworkSpec {
-                        name: "ingress".into(),
-                        ingress: true,
-                        ipv6: true,
-                        ..NetworkSpec::default()
-                    }),
-            );
+            let spec = existing.and_then(|network| network.spec.clone());
+            wanted.push(spec.unwrap_or_else(|| NetworkSpec {
+                name: "ingress".into(),
+                ingress: true,
+                ipv6: true,
+                ..NetworkSpec::default()
+            }));
         }
         let mut subnets = SubnetAllocator::new(&old.objects.networks, new);
         for mut spec in wanted {
@@ -485,10 +464,8 @@ impl<'a> Setup<'a> {
             subnets.assign(&mut spec)?;
             let ranges: Vec<&str> = spec.subnets.iter().map(|s| s.subnet.as_str()).collect();
             let text = format!("network {name}: create with {}", ranges.join(" and "));
-            self.add_step(
-                text,
-                Verb::CreateNetwork(CreateNetwork { spec: Some(spec) }),
-            );
+            let create = CreateNetwork { spec: Some(spec) };
+            self.add_step(text, Verb::CreateNetwork(create));
         }
         if !self.kept_subnets.is_empty() {
             self.findings.warnings.push(format!(
