@@ -21,6 +21,7 @@ pub mod discovery;
 pub mod failure;
 pub mod gzip;
 pub mod import;
+mod json;
 pub mod kinds;
 pub mod list;
 pub mod openapi;

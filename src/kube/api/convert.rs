@@ -16,10 +16,10 @@ use skep_proto::{Error, Result};
 
 use super::names;
 use super::stored::collect_strings;
-use super::view::{Workload, selects};
-use crate::import;
+use super::view::selects;
+use super::workload::{Workload, template_of};
 use crate::selector::Labels;
-use crate::text;
+use crate::{import, text};
 
 /// A workload as Skep runs it.
 #[derive(Debug, Clone, Default)]
@@ -47,7 +47,7 @@ impl<'a> WorkloadMatcher<'a> {
     pub fn new(workload: &'a Value) -> Self {
         Self {
             workload,
-            template: super::view::template_of(workload),
+            template: template_of(workload),
             words: OnceCell::new(),
         }
     }
@@ -272,7 +272,7 @@ fn extend_update_monitor(spec: &mut ServiceSpec) {
 
 /// Marks a container whose input ends with its first client (`kubectl run -i`).
 fn mark_stdin_once(spec: &mut ServiceSpec, workload: &Value) {
-    let template = super::view::template_of(workload);
+    let template = template_of(workload);
     let is_once = template.pointer("/spec/containers/0/stdinOnce") == Some(&Value::Bool(true));
     let task = spec.task.as_mut();
     if let (true, Some(container)) = (is_once, task.and_then(|task| task.container.as_mut())) {

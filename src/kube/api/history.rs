@@ -11,7 +11,7 @@ use skep_proto::v1::update_status::State as Update;
 use skep_proto::v1::{Service, TaskSpec, UpdateStatus};
 
 use super::stored::Record;
-use super::view::{REVISION, Workload, template_of};
+use super::workload::{REVISION, Workload, template_of};
 use crate::patch;
 
 /// Revisions that are kept beside the present one unless the workload says otherwise, as in

@@ -1,9 +1,8 @@
 //! Kubernetes' API: stock `kubectl` on a swarm, through the listeners of Docker's API.
 //!
-//! `path` and `request` parse what clients send, `state` reads the swarm, `view` shows its services,
-//! tasks and nodes as Kubernetes' objects, and `write` turns objects into services. `kept` stores
-//! the objects as they were written: a workload in a label of its service, so that both change in
-//! one commit, and every other object in a config of its own.
+//! `path` and `request` parse what clients send, and `dispatch` calls the handlers. `state` reads the
+//! swarm, `workload` says what a service is in Kubernetes' terms, `view` shows services, tasks and nodes
+//! as its objects, and `write` turns objects into services. `stored` keeps objects as they were written.
 //!
 //! Invariant: a client of the managers like Docker's API, without a rule of the swarm. Holds nothing
 //! between requests but recent lists, for watches that continue them.
@@ -11,6 +10,7 @@
 mod claims;
 mod connection;
 mod convert;
+mod dispatch;
 mod exec;
 mod forward;
 mod history;
@@ -29,9 +29,11 @@ mod router;
 mod spdy;
 mod state;
 mod stored;
+mod template;
 mod upgrade;
 mod view;
 mod watch;
+mod workload;
 mod write;
 
 pub use connection::serve;

@@ -22,7 +22,7 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::history::History;
-use super::view::template_of;
+use super::workload::template_of;
 use crate::import::claim::Sources;
 
 /// Kinds of kept objects that change how workloads run.

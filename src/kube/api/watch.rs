@@ -27,7 +27,7 @@ use super::request::ApiRequest;
 use super::response::{self, ApiResult, general_failure};
 use super::router::Router;
 use super::state::source_kinds;
-use super::view::Workload;
+use super::workload::Workload;
 use crate::failure::Failure;
 use crate::text;
 use last_state::LastStates;

@@ -14,7 +14,7 @@ use skep_proto::{Error, Result};
 use super::names;
 use super::state::State;
 use super::stored::StoredObject;
-use super::view::Workload;
+use super::workload::Workload;
 use crate::import::claim::{self, Bindings, Owner};
 use crate::patch::merge;
 use crate::text;

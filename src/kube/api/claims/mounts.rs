@@ -6,7 +6,7 @@ use serde_json::Value;
 use skep_proto::Result;
 use skep_proto::v1::{Mount, MountType, Service, ServiceSpec, VolumeKind};
 
-use super::super::view::{Workload, template_of};
+use super::super::workload::{Workload, template_of};
 use super::Claims;
 use crate::import::claim::{self, Owner};
 use crate::text;

@@ -9,7 +9,7 @@ use skep_proto::v1::Node;
 use super::super::claims::{CLAIM, ClaimTemplate, Claims};
 use super::super::names;
 use super::super::state::State;
-use super::workload::Workload;
+use super::super::workload::Workload;
 use super::{ObjectFilter, condition, format_time, object_without_nulls, set_metadata, stored};
 use crate::import::claim::Owner;
 use crate::patch::merge;

@@ -6,7 +6,7 @@ use skep_proto::companions;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{CompanionStatus, ContainerStatus, Task, TaskState, TaskStatus};
 
-use super::workload::Workload;
+use super::super::workload::Workload;
 use super::{format_time, object_without_nulls};
 use crate::text;
 

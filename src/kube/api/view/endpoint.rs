@@ -6,9 +6,9 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState};
 
 use super::super::state::State;
+use super::super::workload::Workload;
 use super::selection::WorkloadIndex;
 use super::service::{self, resolve_target_port, selector};
-use super::workload::Workload;
 use super::{object_without_nulls, pod};
 use crate::patch::merge;
 use crate::text;

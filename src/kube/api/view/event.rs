@@ -8,7 +8,8 @@ use skep_proto::v1::update_status::State as Update;
 
 use super::super::names;
 use super::super::state::State;
-use super::workload::Workload;
+use super::super::workload::Workload;
+use super::tasks::SlotFailures;
 use super::{format_time, pod};
 use crate::text;
 
@@ -24,7 +25,7 @@ struct Occurrence<'a> {
 /// Returns the events of a workload and of its pods.
 pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
     let mut events = Vec::from_iter(update_event(workload));
-    let failures = pod::SlotFailures::from_tasks(workload.tasks(state));
+    let failures = SlotFailures::from_tasks(workload.tasks(state));
     for task in workload.tasks(state).iter().filter(|task| task.is_live()) {
         let about = json!({
             "apiVersion": "v1",

@@ -15,25 +15,23 @@ mod selection;
 mod service;
 mod status;
 mod stored;
-mod template;
+mod tasks;
 mod usage;
 mod workload;
 
 use std::ops::ControlFlow;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use skep_proto::human;
 
 use super::state::State;
+use super::workload::Workload;
+use crate::json::object_without_nulls;
 use crate::text;
 
 pub(super) use container::container_reference as container_of;
 pub(super) use pod::find_by_name as pod_named;
 pub(super) use service::selects;
-pub(super) use workload::{Workload, is_paused, template_of};
-
-/// Annotation with the number of a Deployment's template.
-pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 
 /// Kinds of which a part can be made without the others, and so lists in pages.
 pub(super) const PAGED: &[&str] = &["Pod", "Deployment", "StatefulSet", "DaemonSet", "CronJob"];
@@ -194,13 +192,6 @@ fn condition(kind: &str, is_true: bool, reason: &str, message: &str, since_ns: i
         "lastTransitionTime": since,
         "lastUpdateTime": since,
     })
-}
-
-/// Builds an object from some fields, without those that are null.
-fn object_without_nulls<const N: usize>(fields: [(&str, Value); N]) -> Value {
-    let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
-    let fields = fields.map(|(name, value)| (name.to_owned(), value));
-    Value::Object(fields.collect::<Map<_, _>>())
 }
 
 #[cfg(test)]

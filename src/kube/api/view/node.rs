@@ -4,8 +4,9 @@ use serde_json::{Map, Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, Node, NodeState, Role};
 
+use super::super::template;
 use super::pod::strip_port;
-use super::{condition, format_time, template};
+use super::{condition, format_time};
 
 /// Maximum pods of a node that Kubernetes' tools are told; Skep has no such limit.
 const PODS: &str = "1000";

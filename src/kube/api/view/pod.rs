@@ -1,19 +1,21 @@
 //! Pods: the tasks of a workload. A task that has ended is shown for jobs only; the task that
 //! replaced it counts as its restart.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Task, TaskState};
 
-use super::super::names;
 use super::super::state::State;
-use super::workload::{JOB, Workload};
+use super::super::workload::Workload;
+use super::super::{names, template};
+use super::tasks::SlotFailures;
+use super::workload::JOB;
 use super::{
     Detail, ObjectFilter, claim, condition, container, format_time, object_without_nulls,
-    replicaset, run, template,
+    replicaset, run,
 };
 
 /// Length of the part of a pod's name that identifies its task.
@@ -357,36 +359,5 @@ pub(super) fn strip_port(addr: &str) -> &str {
             .rsplit_once(':')
             .map_or(addr, |(ip, _)| ip.trim_matches(['[', ']'])),
         Err(_) => addr,
-    }
-}
-
-/// Last failures of a workload's slots.
-pub(super) struct SlotFailures<'a>(HashMap<(u64, &'a str), &'a Task>);
-
-impl<'a> SlotFailures<'a> {
-    /// Finds them in one pass over the workload's tasks.
-    pub fn from_tasks(tasks: &'a [Task]) -> Self {
-        let mut last: HashMap<(u64, &str), &Task> = HashMap::new();
-        for task in tasks.iter().filter(|task| task.is_terminal()) {
-            let known = last.entry(slot_key(task)).or_insert(task);
-            if task.meta().created_at_ns >= known.meta().created_at_ns {
-                *known = task;
-            }
-        }
-        Self(last)
-    }
-
-    /// Returns the error of the last task in the slot of `task`.
-    pub fn previous_error(&self, task: &Task) -> Option<&'a str> {
-        let error = &self.0.get(&slot_key(task))?.status.as_ref()?.error;
-        (!error.is_empty()).then_some(error)
-    }
-}
-
-/// Identifies a slot; a global service has one for each node.
-fn slot_key(task: &Task) -> (u64, &str) {
-    match task.slot {
-        0 => (0, &task.node_id),
-        slot => (slot, ""),
     }
 }

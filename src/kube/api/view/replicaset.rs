@@ -5,11 +5,11 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::Service;
 
 use super::super::history::{self, Revision};
-use super::super::names;
 use super::super::state::State;
-use super::status::TaskCounts;
-use super::workload::Workload;
-use super::{REVISION, format_time, rollout, template};
+use super::super::workload::{REVISION, Workload};
+use super::super::{names, template};
+use super::tasks::TaskCounts;
+use super::{format_time, rollout};
 use crate::patch;
 
 /// Label with the hash of a template.

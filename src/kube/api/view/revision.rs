@@ -5,8 +5,9 @@ use skep_proto::objects::Identified;
 
 use super::super::history::{self, Revision};
 use super::super::state::State;
-use super::workload::Workload;
-use super::{format_time, replicaset, template};
+use super::super::template;
+use super::super::workload::Workload;
+use super::{format_time, replicaset};
 use crate::patch::merge;
 
 /// Returns the revisions of a workload; none for a kind that has ReplicaSets, or no revisions.

@@ -9,9 +9,9 @@ use skep_proto::v1::{Service, TaskState, UpdateStatus};
 
 use super::super::history::rolled_back_update;
 use super::super::state::State;
-use super::status::TaskCounts;
-use super::workload::Workload;
-use super::{condition, pod};
+use super::super::workload::Workload;
+use super::condition;
+use super::tasks::{SlotFailures, TaskCounts};
 pub(super) use available::{count_monitored, count_stable, next_available_at};
 
 /// Returns the status of a workload's last update if that failed: it stands still, or was rolled back.
@@ -84,7 +84,7 @@ pub(super) fn progressing_condition(
 /// Returns why the first task that should run does not, as `skep explain` tells it.
 fn blocking_reason(workload: &Workload<'_>, state: &State) -> Option<String> {
     let tasks = workload.tasks(state);
-    let failures = pod::SlotFailures::from_tasks(tasks);
+    let failures = SlotFailures::from_tasks(tasks);
     let late = tasks.iter().filter(|task| task.is_live());
     let mut late = late.filter(|task| task.state() != TaskState::Running);
     late.find_map(|task| {

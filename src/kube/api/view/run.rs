@@ -5,7 +5,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::JobRun;
 
 use super::super::state::State;
-use super::workload::{JOB, Workload};
+use super::super::workload::Workload;
+use super::workload::JOB;
 use super::{format_time, status};
 use crate::patch::merge;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::workload::Workload;
+use super::super::workload::Workload;
 use crate::by_label::{ByLabel, pairs};
 use crate::selector::Labels;
 

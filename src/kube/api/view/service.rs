@@ -8,10 +8,10 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{PortConfig, PortMode, PortProtocol};
 
 use super::super::state::State;
+use super::super::workload::Workload;
 use super::format_time;
 use super::selection::WorkloadIndex;
 use super::stored::to_object;
-use super::workload::Workload;
 use crate::selector::Labels;
 use crate::text;
 

@@ -6,34 +6,9 @@ use skep_proto::v1::{JobRun, Task, TaskState};
 
 use super::super::history::rolled_back_update;
 use super::super::state::State;
-use super::workload::Workload;
+use super::super::workload::Workload;
+use super::tasks::TaskCounts;
 use super::{condition, format_time, object_without_nulls, rollout};
-
-/// Numbers of tasks that should run.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct TaskCounts {
-    /// Tasks that have not ended.
-    pub live: usize,
-    /// Live tasks with the newest template.
-    pub updated: usize,
-    /// Live tasks that run and are healthy.
-    pub ready: usize,
-    /// Ready tasks that are expected to stay so. [`TaskCounts::of`] takes all of them for such.
-    pub available: usize,
-}
-
-impl TaskCounts {
-    pub fn from_tasks<'a>(tasks: impl Iterator<Item = &'a Task>, template: u64) -> Self {
-        let mut counts = Self::default();
-        for task in tasks.filter(|task| task.is_live()) {
-            counts.live += 1;
-            counts.updated += usize::from(task.template_version == template);
-            counts.ready += usize::from(task.state() == TaskState::Running);
-        }
-        counts.available = counts.ready;
-        counts
-    }
-}
 
 /// Returns the status of a workload.
 pub(super) fn for_workload(workload: &Workload<'_>, state: &State) -> Value {

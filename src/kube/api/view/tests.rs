@@ -11,6 +11,7 @@ use skep_proto::v1::{
 };
 
 use super::super::stored::{OBJECT, Record, StoredObject};
+use super::super::workload::REVISION;
 use super::*;
 use crate::table::{Include, table};
 

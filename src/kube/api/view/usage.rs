@@ -7,7 +7,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Load, LoadPoint};
 
 use super::super::state::State;
-use super::workload::Workload;
+use super::super::workload::Workload;
 use super::{format_time, pod};
 use crate::text;
 

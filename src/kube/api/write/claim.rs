@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::super::claims::{self, CLAIM, Claims, mounts};
 use super::super::state::State;
 use super::super::stored::{self, Record};
-use super::super::view::Workload;
+use super::super::workload::Workload;
 use super::Draft;
 use crate::import::claim::Owner;
 use crate::text;

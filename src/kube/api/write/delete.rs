@@ -15,7 +15,7 @@ use super::super::convert::authored_object;
 use super::super::request::{ApiRequest, Target, check_supported};
 use super::super::response::{ApiResult, json_response as answered, object_failure};
 use super::super::router::Router;
-use super::super::view::Workload;
+use super::super::workload::Workload;
 use super::super::{names, quota, state, stored};
 use super::draft::is_outdated;
 use super::{BackingObject, ExistingObject, claim, derived_object_error, find, related, workload};

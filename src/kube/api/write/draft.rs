@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 
 use super::super::names;
 use super::super::request::{ApiRequest, Target};
-use super::super::{stored::Record, view};
+use super::super::stored::Record;
+use super::super::workload::REVISION;
 use super::ExistingObject;
 use crate::failure::Failure;
 use crate::{selector, strict, text};
@@ -121,7 +122,7 @@ impl Draft {
                 metadata.remove("namespace");
             }
             if let Some(Value::Object(notes)) = metadata.get_mut("annotations") {
-                notes.remove(view::REVISION);
+                notes.remove(REVISION);
             }
         }
         let applied = now

@@ -12,6 +12,7 @@ use super::super::request::{ApiRequest, Target};
 use super::super::state::State;
 use super::super::stored::StoredObject;
 use super::super::view;
+use super::super::workload::Workload;
 use super::{BackingObject, Draft, ExistingObject, patch_draft, workload};
 use crate::selector::{Fields, Labels, PARTS_MAX};
 use crate::table::{self, Include};
@@ -169,7 +170,7 @@ fn current_object(draft: &Draft, state: &State) -> Option<ExistingObject> {
     let record = state
         .services
         .first()
-        .map(|service| view::Workload::from_service(service).record);
+        .map(|service| Workload::from_service(service).record);
     Some(ExistingObject {
         shown,
         record: record.unwrap_or_else(|| draft.record.clone()),

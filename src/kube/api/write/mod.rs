@@ -25,6 +25,7 @@ use super::response::{self, ApiResult, json_response as answered, object_failure
 use super::router::Router;
 use super::state::State;
 use super::stored::{self, Record, StoredObject};
+use super::workload::Workload;
 use super::{names, ports, view};
 use crate::failure::Failure;
 use crate::{kinds, patch, text};
@@ -163,7 +164,7 @@ async fn find(router: &Router, about: &Target) -> Result<Option<ExistingObject>,
             })
         }
         "Pod" | "Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" => {
-            let workloads = state.services.iter().map(view::Workload::from_service);
+            let workloads = state.services.iter().map(Workload::from_service);
             let mut own = workloads.filter(|w| (w.kind, w.space) == (kind.kind, space.as_str()));
             own.find(|workload| workload.name == name).map(|workload| {
                 let service = workload.service.clone();

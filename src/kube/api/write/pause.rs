@@ -10,7 +10,7 @@ use skep_proto::v1::{Service, SteerUpdate, steer_update::Action};
 use skep_proto::{Code, Result};
 
 use super::super::stored::Record;
-use super::super::view::{Workload, is_paused};
+use super::super::workload::{Workload, is_paused};
 
 /// Has a changed template of a paused Deployment wait.
 pub(super) fn defer_template(

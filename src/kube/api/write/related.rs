@@ -18,7 +18,7 @@ use super::super::merge::merge_specs;
 use super::super::response::object_failure;
 use super::super::router::Router;
 use super::super::stored::{self, EFFECTIVE, StoredObject};
-use super::super::view::Workload;
+use super::super::workload::Workload;
 use super::super::{quota, state};
 use super::{Draft, WriteResult, claim, workload};
 use crate::failure::Failure;

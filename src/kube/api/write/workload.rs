@@ -24,7 +24,7 @@ use super::super::merge::merge_specs;
 use super::super::response::object_failure;
 use super::super::router::Router;
 use super::super::stored;
-use super::super::view::{Workload, is_paused, template_of};
+use super::super::workload::{Workload, is_paused, template_of};
 use super::related::collect_remarks;
 use super::{Draft, WriteResult, claim, pause, pull};
 use crate::failure::Failure;

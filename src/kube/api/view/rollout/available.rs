@@ -9,7 +9,7 @@ use skep_proto::v1::update_status::State as Update;
 use skep_proto::v1::{Service, Task, TaskState, UpdateStatus};
 
 use super::super::super::state::State;
-use super::super::workload::Workload;
+use super::super::super::workload::Workload;
 
 /// Kinds whose status tells how many pods are available.
 const KINDS: &[&str] = &["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet"];

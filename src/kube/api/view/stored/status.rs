@@ -9,10 +9,10 @@ use skep_proto::v1::{Load, LoadPoint, TaskSpec};
 
 use super::super::super::quota;
 use super::super::super::state::State;
+use super::super::super::workload::Workload;
 use super::super::object_without_nulls;
 use super::super::selection::WorkloadIndex;
-use super::super::status::TaskCounts;
-use super::super::workload::Workload;
+use super::super::tasks::TaskCounts;
 use crate::patch::merge;
 use crate::selector::Labels;
 use crate::text;

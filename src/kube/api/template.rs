@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use skep_proto::image::followed_tag;
 use skep_proto::v1::{CompanionKind, ContainerSpec, ResourceRequirements, Resources, TaskSpec};
 
-use super::object_without_nulls;
+use crate::json::object_without_nulls;
 use crate::text;
 
 /// Returns an image's name without its digest.

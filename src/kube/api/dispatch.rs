@@ -1,0 +1,140 @@
+//! Request dispatch: documents about the API, reads and writes.
+
+use std::sync::Arc;
+
+use hyper::body::Incoming;
+use hyper::header::UPGRADE;
+use hyper::{Method, Request};
+use serde_json::{Value, json};
+
+use super::path::{ResourcePath, Route};
+use super::request::{ApiRequest, Target};
+use super::response::{
+    self, ApiResult, HttpResponse, buffered_response, error_response, json_response as answered,
+    object_failure,
+};
+use super::router::Router;
+use super::state::State;
+use super::{exec, forward, list, logs, names, ports, review, view, watch, write};
+use crate::failure::Failure;
+use crate::{discovery, openapi};
+
+/// Version of Kubernetes whose API this is like. Clients compare it with their own.
+const VERSION: (&str, &str) = ("1", "35");
+
+impl Router {
+    /// Answers a request.
+    pub async fn handle(self: &Arc<Self>, request: Request<Incoming>) -> HttpResponse {
+        // Boxed, so that an idle connection's future does not reserve space for it.
+        let outcome = Box::pin(self.dispatch(request)).await;
+        outcome.unwrap_or_else(|failure| error_response(&failure))
+    }
+
+    async fn dispatch(self: &Arc<Self>, mut request: Request<Incoming>) -> ApiResult {
+        let upgrade = request
+            .headers()
+            .contains_key(UPGRADE)
+            .then(|| hyper::upgrade::on(&mut request));
+        let call = ApiRequest::read(request).await?;
+        let page = Route::parse(&call.path).ok_or_else(Failure::no_page)?;
+        if let Route::Object(place) = page {
+            return match (&call.method, place.part.as_str()) {
+                (&Method::POST, "") if place.kind.kind == review::KIND => {
+                    review::handle_review(self.client(), &call).await
+                }
+                (_, "exec" | "attach") => exec::open(self, &call, &place, upgrade).await,
+                (_, "portforward") => forward::open(self, &call, &place, upgrade).await,
+                (&Method::GET, "log") => logs::handle_pod_log(self, &call, &place).await,
+                (&Method::GET, "") => self.read(&call, &place).await,
+                _ => self.write(call, place).await,
+            };
+        }
+        if call.method != Method::GET {
+            return Err(Failure::no_method("API discovery documents are read-only"));
+        }
+        serve_document(page)
+    }
+
+    /// Writes in a task of its own, so that the steps of a write are completed even if the client
+    /// disconnects.
+    async fn write(self: &Arc<Self>, call: ApiRequest, place: ResourcePath) -> ApiResult {
+        let router = self.clone();
+        let work = tokio::spawn(async move { write::handle_write(&router, &call, place).await });
+        work.await.unwrap_or_else(|error| {
+            Err(Failure::new(
+                500,
+                "InternalError",
+                format!("the write was interrupted: {error}"),
+            ))
+        })
+    }
+
+    async fn read(self: &Arc<Self>, call: &ApiRequest, place: &ResourcePath) -> ApiResult {
+        if !place.kind.verbs.contains(&"get") {
+            return Err(Failure::no_method("this resource can only be created"));
+        }
+        if place.name.is_empty() && call.flag("watch") {
+            return watch::start(self, call, place).await;
+        }
+        let (kind, space) = (place.kind.kind, place.space.as_str());
+        let about = Target {
+            kind: place.kind,
+            space: space.to_owned(),
+            name: place.name.clone(),
+        };
+        if place.name.is_empty() {
+            return list::handle_list(self, call, place).await;
+        }
+        let state = State::read(self.client(), kind, space, &place.name).await;
+        let state = state.map_err(|e| object_failure(e, &about))?;
+        let found = view::find(kind, &state, space, &place.name);
+        let mut object = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
+        ports::add_image_ports(self, call, &mut object).await;
+        let object = if call.wants_table() {
+            list::to_table(call, kind, &[object], true)
+        } else {
+            object
+        };
+        Ok(answered(200, &object))
+    }
+}
+
+fn serve_document(page: Route) -> ApiResult {
+    let document = match page {
+        Route::Versions => Some(discovery::versions()),
+        Route::Groups => Some(discovery::groups()),
+        Route::Group(group) => discovery::one_group(&group),
+        Route::Resources(group, version) => discovery::resources(&group, &version),
+        Route::OpenApiIndex => Some(openapi::index(&documents_hash())),
+        Route::OpenApi(path) => openapi::document(&path),
+        Route::OpenApiV2 => return Ok(buffered_response(200, openapi::V2_TYPE, openapi::V2)),
+        Route::Health => return Ok(buffered_response(200, "text/plain", "ok")),
+        Route::Version => Some(version_info()),
+        Route::Object(_) => None,
+    };
+    let document = document.ok_or_else(Failure::no_page)?;
+    Ok(response::json_response(200, &document))
+}
+
+/// Identifies the documents' content, so that clients read them again after an update.
+fn documents_hash() -> String {
+    names::suffix_from_id(
+        &format!("{}{:?}", env!("CARGO_PKG_VERSION"), crate::kinds::KINDS),
+        10,
+    )
+}
+
+fn version_info() -> Value {
+    let (major, minor) = VERSION;
+    json!({
+        "major": major,
+        "minor": minor,
+        "gitVersion": format!("v{major}.{minor}.0+skep.{}", env!("CARGO_PKG_VERSION")),
+        "gitCommit": "",
+        "gitTreeState": "clean",
+        "buildDate": "1970-01-01T00:00:00Z",
+        "goVersion": "",
+        "compiler": "rustc",
+        "platform": format!("linux/{}", std::env::consts::ARCH),
+    })
+}

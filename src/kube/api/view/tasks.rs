@@ -1,0 +1,63 @@
+//! Summaries of a workload's tasks: their numbers, and their last failures.
+
+use std::collections::HashMap;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Task, TaskState};
+
+/// Numbers of tasks that should run.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct TaskCounts {
+    /// Tasks that have not ended.
+    pub live: usize,
+    /// Live tasks with the newest template.
+    pub updated: usize,
+    /// Live tasks that run and are healthy.
+    pub ready: usize,
+    /// Ready tasks that are expected to stay so. [`TaskCounts::from_tasks`] takes all of them for such.
+    pub available: usize,
+}
+
+impl TaskCounts {
+    pub fn from_tasks<'a>(tasks: impl Iterator<Item = &'a Task>, template: u64) -> Self {
+        let mut counts = Self::default();
+        for task in tasks.filter(|task| task.is_live()) {
+            counts.live += 1;
+            counts.updated += usize::from(task.template_version == template);
+            counts.ready += usize::from(task.state() == TaskState::Running);
+        }
+        counts.available = counts.ready;
+        counts
+    }
+}
+
+/// Last failures of a workload's slots.
+pub(super) struct SlotFailures<'a>(HashMap<(u64, &'a str), &'a Task>);
+
+impl<'a> SlotFailures<'a> {
+    /// Finds them in one pass over the workload's tasks.
+    pub fn from_tasks(tasks: &'a [Task]) -> Self {
+        let mut last: HashMap<(u64, &str), &Task> = HashMap::new();
+        for task in tasks.iter().filter(|task| task.is_terminal()) {
+            let known = last.entry(slot_key(task)).or_insert(task);
+            if task.meta().created_at_ns >= known.meta().created_at_ns {
+                *known = task;
+            }
+        }
+        Self(last)
+    }
+
+    /// Returns the error of the last task in the slot of `task`.
+    pub fn previous_error(&self, task: &Task) -> Option<&'a str> {
+        let error = &self.0.get(&slot_key(task))?.status.as_ref()?.error;
+        (!error.is_empty()).then_some(error)
+    }
+}
+
+/// Identifies a slot; a global service has one for each node.
+fn slot_key(task: &Task) -> (u64, &str) {
+    match task.slot {
+        0 => (0, &task.node_id),
+        slot => (slot, ""),
+    }
+}

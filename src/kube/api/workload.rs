@@ -1,0 +1,203 @@
+//! Workloads: what a service is in Kubernetes' API.
+
+use serde_json::{Value, json};
+use skep_proto::objects::Identified;
+use skep_proto::v1::service_spec::Mode;
+use skep_proto::v1::{Concurrency, Service, Task, TaskSpec};
+
+use super::state::State;
+use super::stored::Record;
+use super::{names, template};
+use crate::json::object_without_nulls;
+use crate::text;
+
+/// Annotation with the number of a Deployment's template.
+pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
+
+/// A service with its place in Kubernetes' API.
+#[derive(Debug)]
+pub(super) struct Workload<'a> {
+    pub service: &'a Service,
+    pub kind: &'static str,
+    pub space: &'a str,
+    pub name: &'a str,
+    /// The object as it was written, or derived from the service.
+    pub record: Record,
+}
+
+impl<'a> Workload<'a> {
+    /// Returns the workload that a service is.
+    pub fn from_service(service: &'a Service) -> Self {
+        let (space, name) = names::namespaced_name(service);
+        let record = Record::from_service(service).map(|mut record| {
+            // Scaled, or given another image, by other clients.
+            sync_from_service(&mut record.object, service);
+            record
+        });
+        let record = record.unwrap_or_else(|| Record {
+            object: derive_object(service, name),
+            ..Record::default()
+        });
+        let kinds = [
+            "Deployment",
+            "StatefulSet",
+            "DaemonSet",
+            "Job",
+            "CronJob",
+            "Pod",
+        ];
+        let kind = text(&record.object, "/kind");
+        let kind = kinds.into_iter().find(|known| *known == kind);
+        Self {
+            service,
+            kind: kind.unwrap_or(kind_of(service)),
+            space,
+            name,
+            record,
+        }
+    }
+
+    /// Whether its rollouts are paused.
+    pub fn is_paused(&self) -> bool {
+        is_paused(&self.record.object)
+    }
+
+    /// Returns the pod template.
+    pub fn template(&self) -> &Value {
+        template_of(&self.record.object)
+    }
+
+    /// Returns all task records of the service.
+    pub fn tasks<'s>(&self, state: &'s State) -> &'s [Task] {
+        let tasks = state.tasks.get(self.service.id());
+        tasks.map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the World version at which the service or one of its tasks last changed.
+    pub fn version(&self, state: &State) -> u64 {
+        let tasks = self
+            .tasks(state)
+            .iter()
+            .map(|task| task.meta().status_version);
+        let own = self.service.meta();
+        tasks
+            .chain([own.status_version, own.version])
+            .max()
+            .unwrap_or_default()
+    }
+}
+
+/// Whether a Deployment lets changes of its template wait (`kubectl rollout pause`).
+pub(super) fn is_paused(object: &Value) -> bool {
+    object.pointer("/spec/paused") == Some(&json!(true))
+}
+
+/// Returns the pod template of an object; a Pod is its own.
+pub(super) fn template_of(object: &Value) -> &Value {
+    static NONE: Value = Value::Null;
+    let pointer = template_pointer(text(object, "/kind"));
+    object.pointer(pointer).unwrap_or(&NONE)
+}
+
+/// Returns where objects of a kind have their pod template.
+fn template_pointer(kind: &str) -> &'static str {
+    match kind {
+        "Pod" => "",
+        "CronJob" => "/spec/jobTemplate/spec/template",
+        _ => "/spec/template",
+    }
+}
+
+/// Returns the kind that fits a service's mode.
+fn kind_of(service: &Service) -> &'static str {
+    let spec = service.spec.as_ref();
+    match spec.and_then(|spec| spec.mode.as_ref()) {
+        Some(Mode::Global(_)) => "DaemonSet",
+        Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)) => {
+            if spec.is_some_and(|spec| spec.schedule.is_some()) {
+                "CronJob"
+            } else {
+                "Job"
+            }
+        }
+        _ => "Deployment",
+    }
+}
+
+/// Takes over the number of replicas and the images from the service.
+fn sync_from_service(object: &mut Value, service: &Service) {
+    let has_replicas = matches!(text(object, "/kind"), "Deployment" | "StatefulSet");
+    if has_replicas && let Some(Value::Object(spec)) = object.get_mut("spec") {
+        spec.insert("replicas".to_owned(), json!(service.replicas()));
+    }
+    let pointer = template_pointer(text(object, "/kind"));
+    let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
+    if let (Some(template), Some(task)) = (object.pointer_mut(pointer), task) {
+        template::sync_images(template, task);
+    }
+}
+
+/// Builds the object of a service that was not made through Kubernetes' API.
+fn derive_object(service: &Service, name: &str) -> Value {
+    let spec = service.spec.clone().unwrap_or_default();
+    let task: TaskSpec = spec.task.clone().unwrap_or_default();
+    let kind = kind_of(service);
+    let is_job = matches!(kind, "Job" | "CronJob");
+    let template =
+        template::from_task_spec(name, &task, if is_job { "OnFailure" } else { "Always" });
+    let labels = spec
+        .labels
+        .iter()
+        .filter(|(key, _)| !key.starts_with("com.docker."));
+    let labels: serde_json::Map<_, _> = labels.map(|(k, v)| (k.clone(), json!(v))).collect();
+    let selector = json!({"matchLabels": {"app": name}});
+    let job = || {
+        object_without_nulls([
+            (
+                "completions",
+                json!(Some(spec.total_completions()).filter(|n| *n > 0)),
+            ),
+            (
+                "parallelism",
+                json!(Some(spec.max_concurrent()).filter(|n| *n > 0)),
+            ),
+            ("template", template.clone()),
+        ])
+    };
+    let (version, own) = match (kind, &spec.schedule) {
+        ("CronJob", Some(schedule)) => {
+            let zone = Some(&schedule.timezone).filter(|zone| !zone.is_empty());
+            let own = object_without_nulls([
+                ("schedule", json!(schedule.cron)),
+                ("timeZone", json!(zone)),
+                ("suspend", json!(schedule.suspended)),
+                (
+                    "concurrencyPolicy",
+                    json!(match schedule.concurrency() {
+                        Concurrency::Forbid => "Forbid",
+                        Concurrency::Replace => "Replace",
+                        Concurrency::Allow => "Allow",
+                    }),
+                ),
+                ("jobTemplate", json!({"spec": job()})),
+            ]);
+            ("batch/v1", own)
+        }
+        ("Job" | "CronJob", _) => ("batch/v1", job()),
+        ("DaemonSet", _) => (
+            "apps/v1",
+            json!({"selector": selector, "template": template}),
+        ),
+        _ => {
+            let replicas = service.replicas();
+            let own = json!({"replicas": replicas, "selector": selector, "template": template});
+            ("apps/v1", own)
+        }
+    };
+    json!({
+        "apiVersion": version,
+        "kind": kind,
+        "metadata": {"name": name, "labels": labels},
+        "spec": own,
+    })
+}
