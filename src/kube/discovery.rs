@@ -3,6 +3,7 @@
 
 use serde_json::{Value, json};
 
+use crate::json::set_field;
 use crate::kinds::{self, KINDS, Kind};
 
 /// Returns the document at `/api`.
@@ -12,12 +13,10 @@ pub fn versions() -> Value {
 
 /// Returns the document at `/apis`.
 pub fn groups() -> Value {
-    let named = kinds::groups()
-        .into_iter()
-        .filter(|(group, _)| !group.is_empty());
-    let groups: Vec<Value> = named
-        .map(|(name, version)| group_entry(name, version))
-        .collect();
+    let all = kinds::groups().into_iter();
+    let named = all.filter(|(group, _)| !group.is_empty());
+    let groups = named.map(|(name, version)| group_entry(name, version));
+    let groups: Vec<Value> = groups.collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 
@@ -32,9 +31,8 @@ pub fn one_group(name: &str) -> Option<Value> {
         .into_iter()
         .find(|(group, _)| *group == name)?;
     let mut document = group_entry(name, version);
-    let fields = document.as_object_mut()?;
-    fields.insert("kind".to_owned(), json!("APIGroup"));
-    fields.insert("apiVersion".to_owned(), json!("v1"));
+    set_field(&mut document, "kind", "APIGroup");
+    set_field(&mut document, "apiVersion", "v1");
     Some(document)
 }
 

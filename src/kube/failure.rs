@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
+use crate::json::set_field;
 use crate::kinds::Kind;
 
 /// Error response.
@@ -128,8 +129,8 @@ impl Failure {
             "reason": self.reason,
             "code": self.code,
         });
-        if let (Value::Object(fields), false) = (&mut status, self.details.is_null()) {
-            fields.insert("details".to_owned(), self.details.clone());
+        if !self.details.is_null() {
+            set_field(&mut status, "details", self.details.clone());
         }
         status
     }

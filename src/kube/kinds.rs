@@ -70,21 +70,16 @@ const fn subresource(
 }
 
 /// Defines a namespaced resource that can be written; the other ones differ in some fields.
-const fn namespaced_kind(
-    group: &'static str,
-    version: &'static str,
-    [plural, singular, kind]: [&'static str; 3],
-    short: &'static [&'static str],
-) -> Kind {
+const fn namespaced_kind(group: &'static str, [plural, singular, kind]: [&'static str; 3]) -> Kind {
     Kind {
         group,
-        version,
+        version: "v1",
         plural,
         singular,
         kind,
         is_namespaced: true,
         verbs: ALL,
-        short,
+        short: &[],
         is_in_all: false,
         parts: &[],
     }
@@ -94,7 +89,7 @@ const fn namespaced_kind(
 const fn cluster_kind(group: &'static str, names: [&'static str; 3]) -> Kind {
     Kind {
         is_namespaced: false,
-        ..namespaced_kind(group, "v1", names, &[])
+        ..namespaced_kind(group, names)
     }
 }
 
@@ -106,156 +101,140 @@ pub const KINDS: &[Kind] = &[
     Kind {
         is_in_all: true,
         parts: OF_PODS,
-        ..namespaced_kind("", "v1", ["pods", "pod", "Pod"], &["po"])
+        short: &["po"],
+        ..namespaced_kind("", ["pods", "pod", "Pod"])
     },
     Kind {
         is_in_all: true,
-        ..namespaced_kind("", "v1", ["services", "service", "Service"], &["svc"])
+        short: &["svc"],
+        ..namespaced_kind("", ["services", "service", "Service"])
     },
     Kind {
         verbs: READ,
-        ..namespaced_kind("", "v1", ["endpoints", "endpoints", "Endpoints"], &["ep"])
+        short: &["ep"],
+        ..namespaced_kind("", ["endpoints", "endpoints", "Endpoints"])
     },
-    namespaced_kind("", "v1", ["configmaps", "configmap", "ConfigMap"], &["cm"]),
-    namespaced_kind("", "v1", ["secrets", "secret", "Secret"], &[]),
-    namespaced_kind(
-        "",
-        "v1",
-        ["resourcequotas", "resourcequota", "ResourceQuota"],
-        &["quota"],
-    ),
-    namespaced_kind(
-        "",
-        "v1",
-        ["serviceaccounts", "serviceaccount", "ServiceAccount"],
-        &["sa"],
-    ),
-    namespaced_kind(
-        "",
-        "v1",
-        [
-            "persistentvolumeclaims",
-            "persistentvolumeclaim",
-            "PersistentVolumeClaim",
-        ],
-        &["pvc"],
-    ),
+    Kind {
+        short: &["cm"],
+        ..namespaced_kind("", ["configmaps", "configmap", "ConfigMap"])
+    },
+    namespaced_kind("", ["secrets", "secret", "Secret"]),
+    Kind {
+        short: &["quota"],
+        ..namespaced_kind("", ["resourcequotas", "resourcequota", "ResourceQuota"])
+    },
+    Kind {
+        short: &["sa"],
+        ..namespaced_kind("", ["serviceaccounts", "serviceaccount", "ServiceAccount"])
+    },
+    Kind {
+        short: &["pvc"],
+        ..namespaced_kind(
+            "",
+            [
+                "persistentvolumeclaims",
+                "persistentvolumeclaim",
+                "PersistentVolumeClaim",
+            ],
+        )
+    },
     Kind {
         verbs: READ,
-        ..namespaced_kind("", "v1", ["events", "event", "Event"], &["ev"])
+        short: &["ev"],
+        ..namespaced_kind("", ["events", "event", "Event"])
     },
     Kind {
-        is_namespaced: false,
-        ..namespaced_kind("", "v1", ["namespaces", "namespace", "Namespace"], &["ns"])
+        short: &["ns"],
+        ..cluster_kind("", ["namespaces", "namespace", "Namespace"])
     },
     Kind {
-        is_namespaced: false,
         verbs: &["get", "list", "patch", "update", "watch"],
-        ..namespaced_kind("", "v1", ["nodes", "node", "Node"], &["no"])
+        short: &["no"],
+        ..cluster_kind("", ["nodes", "node", "Node"])
     },
     Kind {
         is_in_all: true,
         parts: SCALE,
-        ..namespaced_kind(
-            "apps",
-            "v1",
-            ["deployments", "deployment", "Deployment"],
-            &["deploy"],
-        )
+        short: &["deploy"],
+        ..namespaced_kind("apps", ["deployments", "deployment", "Deployment"])
     },
     Kind {
         is_in_all: true,
         parts: SCALE,
-        ..namespaced_kind(
-            "apps",
-            "v1",
-            ["statefulsets", "statefulset", "StatefulSet"],
-            &["sts"],
-        )
+        short: &["sts"],
+        ..namespaced_kind("apps", ["statefulsets", "statefulset", "StatefulSet"])
     },
     Kind {
         is_in_all: true,
-        ..namespaced_kind(
-            "apps",
-            "v1",
-            ["daemonsets", "daemonset", "DaemonSet"],
-            &["ds"],
-        )
+        short: &["ds"],
+        ..namespaced_kind("apps", ["daemonsets", "daemonset", "DaemonSet"])
     },
     Kind {
         is_in_all: true,
         verbs: READ,
-        ..namespaced_kind(
-            "apps",
-            "v1",
-            ["replicasets", "replicaset", "ReplicaSet"],
-            &["rs"],
-        )
+        short: &["rs"],
+        ..namespaced_kind("apps", ["replicasets", "replicaset", "ReplicaSet"])
     },
     Kind {
         verbs: READ,
         ..namespaced_kind(
             "apps",
-            "v1",
             [
                 "controllerrevisions",
                 "controllerrevision",
                 "ControllerRevision",
             ],
-            &[],
         )
     },
     Kind {
         is_in_all: true,
-        ..namespaced_kind("batch", "v1", ["jobs", "job", "Job"], &[])
+        ..namespaced_kind("batch", ["jobs", "job", "Job"])
     },
     Kind {
         is_in_all: true,
-        ..namespaced_kind("batch", "v1", ["cronjobs", "cronjob", "CronJob"], &["cj"])
+        short: &["cj"],
+        ..namespaced_kind("batch", ["cronjobs", "cronjob", "CronJob"])
     },
-    namespaced_kind(
-        "autoscaling",
-        "v2",
-        [
-            "horizontalpodautoscalers",
-            "horizontalpodautoscaler",
-            "HorizontalPodAutoscaler",
-        ],
-        &["hpa"],
-    ),
-    namespaced_kind(
-        "policy",
-        "v1",
-        [
-            "poddisruptionbudgets",
-            "poddisruptionbudget",
-            "PodDisruptionBudget",
-        ],
-        &["pdb"],
-    ),
-    namespaced_kind(
-        "networking.k8s.io",
-        "v1",
-        ["ingresses", "ingress", "Ingress"],
-        &["ing"],
-    ),
-    namespaced_kind(
-        "networking.k8s.io",
-        "v1",
-        ["networkpolicies", "networkpolicy", "NetworkPolicy"],
-        &["netpol"],
-    ),
+    Kind {
+        version: "v2",
+        short: &["hpa"],
+        ..namespaced_kind(
+            "autoscaling",
+            [
+                "horizontalpodautoscalers",
+                "horizontalpodautoscaler",
+                "HorizontalPodAutoscaler",
+            ],
+        )
+    },
+    Kind {
+        short: &["pdb"],
+        ..namespaced_kind(
+            "policy",
+            [
+                "poddisruptionbudgets",
+                "poddisruptionbudget",
+                "PodDisruptionBudget",
+            ],
+        )
+    },
+    Kind {
+        short: &["ing"],
+        ..namespaced_kind("networking.k8s.io", ["ingresses", "ingress", "Ingress"])
+    },
+    Kind {
+        short: &["netpol"],
+        ..namespaced_kind(
+            "networking.k8s.io",
+            ["networkpolicies", "networkpolicy", "NetworkPolicy"],
+        )
+    },
     cluster_kind(
         "networking.k8s.io",
         ["ingressclasses", "ingressclass", "IngressClass"],
     ),
-    namespaced_kind(RBAC, "v1", ["roles", "role", "Role"], &[]),
-    namespaced_kind(
-        RBAC,
-        "v1",
-        ["rolebindings", "rolebinding", "RoleBinding"],
-        &[],
-    ),
+    namespaced_kind(RBAC, ["roles", "role", "Role"]),
+    namespaced_kind(RBAC, ["rolebindings", "rolebinding", "RoleBinding"]),
     cluster_kind(RBAC, ["clusterroles", "clusterrole", "ClusterRole"]),
     cluster_kind(
         RBAC,
@@ -269,38 +248,29 @@ pub const KINDS: &[Kind] = &[
         verbs: READ,
         ..namespaced_kind(
             "discovery.k8s.io",
-            "v1",
             ["endpointslices", "endpointslice", "EndpointSlice"],
-            &[],
         )
     },
     Kind {
-        is_namespaced: false,
         verbs: &["create"],
-        ..namespaced_kind(
+        ..cluster_kind(
             "authorization.k8s.io",
-            "v1",
             [
                 "selfsubjectaccessreviews",
                 "selfsubjectaccessreview",
                 "SelfSubjectAccessReview",
             ],
-            &[],
-        )
-    },
-    Kind {
-        is_namespaced: false,
-        verbs: &["get", "list"],
-        ..namespaced_kind(
-            "metrics.k8s.io",
-            "v1beta1",
-            ["nodes", "", "NodeMetrics"],
-            &[],
         )
     },
     Kind {
         verbs: &["get", "list"],
-        ..namespaced_kind("metrics.k8s.io", "v1beta1", ["pods", "", "PodMetrics"], &[])
+        version: "v1beta1",
+        ..cluster_kind("metrics.k8s.io", ["nodes", "", "NodeMetrics"])
+    },
+    Kind {
+        verbs: &["get", "list"],
+        version: "v1beta1",
+        ..namespaced_kind("metrics.k8s.io", ["pods", "", "PodMetrics"])
     },
 ];
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
+use crate::json::set_field;
 use crate::kinds::{self, KINDS, Kind};
 use crate::schema::{self, Field, Shape, Type};
 
@@ -63,10 +64,8 @@ pub fn document(wanted: &str) -> Option<Value> {
         let path = format!("/{wanted}{space}/{}/{{name}}", kind.plural);
         paths.insert(path, json!({ "patch": operation }));
         let mut fields = message_schema(kind.kind, &mut needed);
-        if let Value::Object(fields) = &mut fields {
-            let about = json!([about]);
-            fields.insert("x-kubernetes-group-version-kind".to_owned(), about);
-        }
+        let about = json!([about]);
+        set_field(&mut fields, "x-kubernetes-group-version-kind", about);
         schemas.insert(kind.kind.to_owned(), fields);
     }
     while let Some(name) = needed.pop_first() {

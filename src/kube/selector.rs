@@ -4,9 +4,9 @@ use std::fmt::{self, Write};
 
 use serde_json::Value;
 
-use crate::at;
+use crate::json::items_at;
 use crate::schema::{self, Shape, Type};
-use crate::text;
+use crate::{at, text};
 
 /// Maximum conditions of a selector, with the values of their sets: each object is compared with all of
 /// them. Clients send few, and scripts some hundred names at once.
@@ -106,11 +106,9 @@ impl Labels {
     /// Reads a `LabelSelector` of an object (`matchLabels` and `matchExpressions`).
     pub fn from_label_selector(selector: &Value) -> Self {
         let Self(equal) = Self::from_service_selector(selector.get("matchLabels"));
-        let sets = selector.get("matchExpressions").and_then(Value::as_array);
-        let sets = sets.into_iter().flatten().map(|set| {
+        let sets = items_at(selector, "/matchExpressions").map(|set| {
             let operator = text(set, "/operator");
-            let values = set.get("values").and_then(Value::as_array);
-            let values = values.into_iter().flatten().filter_map(Value::as_str);
+            let values = items_at(set, "/values").filter_map(Value::as_str);
             LabelRequirement {
                 key: text(set, "/key").to_owned(),
                 values: matches!(operator, "In" | "NotIn")
@@ -143,9 +141,7 @@ impl Labels {
     /// Whether an object's labels (`None` or null: it has none) fulfil the conditions.
     pub fn matches(&self, labels: Option<&Value>) -> bool {
         self.0.iter().all(|term| {
-            let value = labels
-                .and_then(|l| l.get(&term.key))
-                .and_then(Value::as_str);
+            let value = labels.and_then(|labels| labels.get(&term.key)?.as_str());
             let is_in = match (&term.values, value) {
                 (Some(values), Some(value)) => values.iter().any(|other| other == value),
                 (None, value) => value.is_some(),
@@ -157,15 +153,12 @@ impl Labels {
 }
 
 fn parse_requirement(text: &str) -> Result<LabelRequirement, String> {
-    let made = |key: &str, values: Option<Vec<&str>>, is_not| {
+    let requirement = |key: &str, values: Option<Vec<&str>>, is_not| {
         let key = key.trim();
         let is_key = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
-        if key.is_empty() || !key.chars().all(is_key) {
-            return Err(format!("unable to parse requirement: {text:?}"));
-        }
         // Parentheses are for sets, of which one would swallow the conditions after it.
         let has_set = |value: &&str| value.contains(['(', ')']);
-        if values.iter().flatten().any(has_set) {
+        if key.is_empty() || !key.chars().all(is_key) || values.iter().flatten().any(has_set) {
             return Err(format!("unable to parse requirement: {text:?}"));
         }
         let values = values.map(|all| all.into_iter().map(|v| v.trim().to_owned()).collect());
@@ -181,24 +174,21 @@ fn parse_requirement(text: &str) -> Result<LabelRequirement, String> {
             Some((key, operator, Some(values.split(',').collect())))
         });
         return match set {
-            Some((key, "in", values)) => made(key, values, false),
-            Some((key, "notin", values)) => made(key, values, true),
+            Some((key, "in", values)) => requirement(key, values, false),
+            Some((key, "notin", values)) => requirement(key, values, true),
             _ => Err(format!("unable to parse requirement: {text:?}")),
         };
     }
     if let Some((key, value)) = text.split_once("!=") {
-        return made(key, Some(vec![value]), true);
+        return requirement(key, Some(vec![value]), true);
     }
     if let Some((key, value)) = text.split_once('=') {
-        return made(
-            key,
-            Some(vec![value.strip_prefix('=').unwrap_or(value)]),
-            false,
-        );
+        let value = value.strip_prefix('=').unwrap_or(value);
+        return requirement(key, Some(vec![value]), false);
     }
     match text.strip_prefix('!') {
-        Some(key) => made(key, None, true),
-        None => made(text, None, false),
+        Some(key) => requirement(key, None, true),
+        None => requirement(text, None, false),
     }
 }
 

@@ -12,10 +12,8 @@ const REPORTED_MAX: usize = 20;
 pub fn check(message: &str, object: &Value) -> Result<Vec<String>, String> {
     let mut unknown = Vec::new();
     let Value::Object(fields) = object else {
-        return Err(format!(
-            "expected an object, got {}",
-            json_type_name(object)
-        ));
+        let found = json_type_name(object);
+        return Err(format!("expected an object, got {found}"));
     };
     for (name, value) in fields {
         if name != "apiVersion" && name != "kind" {

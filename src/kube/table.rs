@@ -14,8 +14,39 @@ pub(crate) struct Column {
     of: &'static str,
     /// Whether it is shown by `-o wide` only.
     is_wide: bool,
-    /// Returns an object's cell. The second argument is the present time in Unix seconds.
-    cell: fn(&Value, i64) -> Value,
+    cell: Cell,
+}
+
+/// Source of a column's cells. Texts are JSON pointers into the object.
+#[derive(Clone, Copy)]
+enum Cell {
+    Text(&'static str),
+    TextOrNone(&'static str),
+    Count(&'static str),
+    /// Labels, as `a=b,c=d`.
+    Pairs(&'static str),
+    /// A number or a percentage.
+    Amount(&'static str),
+    /// Time since a timestamp.
+    Age(&'static str),
+    Format(fn(&Value) -> String),
+    /// The second argument is the present time in Unix seconds.
+    Custom(fn(&Value, i64) -> Value),
+}
+
+impl Cell {
+    fn read(self, object: &Value, now: i64) -> Value {
+        match self {
+            Self::Text(pointer) => text(object, pointer).into(),
+            Self::TextOrNone(pointer) => text_or_none(object, pointer).into(),
+            Self::Count(pointer) => cells::number_at(object, pointer).into(),
+            Self::Pairs(pointer) => cells::format_pairs(object, pointer).into(),
+            Self::Amount(pointer) => cells::format_amount(object, pointer).into(),
+            Self::Age(pointer) => format_age(text(object, pointer), now).into(),
+            Self::Format(format) => format(object).into(),
+            Self::Custom(read) => read(object, now),
+        }
+    }
 }
 
 /// Part of an object that a row contains besides its cells.
@@ -55,7 +86,7 @@ pub(crate) fn column_definitions(kind: &str) -> Value {
 /// Returns an object's row.
 pub(crate) fn row(kind: &str, mut item: Value, include: Include, now: i64) -> Value {
     let columns = columns::for_kind(kind).iter();
-    let cells = columns.map(|column| (column.cell)(&item, now)).collect();
+    let cells = columns.map(|column| column.cell.read(&item, now)).collect();
     let mut row = Map::from_iter([("cells".to_owned(), Value::Array(cells))]);
     let object = match include {
         Include::None => return Value::Object(row),

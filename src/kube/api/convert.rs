@@ -18,6 +18,7 @@ use super::names;
 use super::stored::collect_strings;
 use super::view::selects;
 use super::workload::{Workload, template_of};
+use crate::json::{display_name, value_at};
 use crate::selector::Labels;
 use crate::{import, text};
 
@@ -66,14 +67,12 @@ impl<'a> WorkloadMatcher<'a> {
                 words.contains(text(object, "/metadata/name"))
             }
             "HorizontalPodAutoscaler" => {
-                let of = |pointer| text(object, pointer);
-                of("/spec/scaleTargetRef/kind") == text(workload, "/kind")
-                    && of("/spec/scaleTargetRef/name") == text(workload, "/metadata/name")
+                let get = |pointer| text(object, pointer);
+                get("/spec/scaleTargetRef/kind") == text(workload, "/kind")
+                    && get("/spec/scaleTargetRef/name") == text(workload, "/metadata/name")
             }
             "PodDisruptionBudget" => {
-                let selector = Labels::from_label_selector(
-                    object.pointer("/spec/selector").unwrap_or(&Value::Null),
-                );
+                let selector = Labels::from_label_selector(value_at(object, "/spec/selector"));
                 !selector.is_empty() && selector.matches(template.pointer("/metadata/labels"))
             }
             _ => false,
@@ -102,11 +101,8 @@ fn normalize_object(object: &Value) -> Value {
         // These concern the claims, which are objects of their own here.
         spec.remove("persistentVolumeClaimRetentionPolicy");
         let templates = spec.get_mut("volumeClaimTemplates");
-        for template in templates
-            .and_then(Value::as_array_mut)
-            .into_iter()
-            .flatten()
-        {
+        let templates = templates.and_then(Value::as_array_mut);
+        for template in templates.into_iter().flatten() {
             if let Some(Value::Object(metadata)) = template.get_mut("metadata") {
                 metadata.retain(|field, _| field == "name");
             }
@@ -137,7 +133,7 @@ pub(super) fn convert(
         .map(normalize_object);
     let (mut stack, remarks) = import::convert_to_specs(objects.collect())?;
     let Some((key, service)) = stack.services.pop_first() else {
-        let who = [text(workload, "/kind"), text(workload, "/metadata/name")].join(" ");
+        let who = display_name(workload);
         return Err(Error::invalid(who, "has no container to run on deploy"));
     };
     let mut labels = BTreeMap::new();
@@ -189,11 +185,7 @@ fn name_service(
     key: String,
     mut service: ImportedService,
 ) -> ServiceSpec {
-    let name = if space == names::DEFAULT {
-        key.clone()
-    } else {
-        format!("{space}_{key}")
-    };
+    let name = names::service_name(space, &key);
     service.aliases.push(key);
     service.normalize();
     let mut spec = service.spec;
@@ -227,10 +219,8 @@ fn name_service(
 fn resolve_keys(space: &str, stack: &ImportedStack, container: &mut ContainerSpec) {
     for mount in &mut container.mounts {
         let volume = stack.volumes.get(&mount.source);
-        let Some(volume) = volume
-            .filter(|_| mount.r#type() == MountType::Volume)
-            .cloned()
-        else {
+        let is_volume = mount.r#type() == MountType::Volume;
+        let Some(volume) = volume.filter(|_| is_volume).cloned() else {
             continue;
         };
         mount.source = match volume.source.as_str() {
@@ -284,12 +274,7 @@ fn mark_stdin_once(spec: &mut ServiceSpec, workload: &Value) {
 impl ConvertedWorkload {
     /// Returns the remarks on one object, each on a line.
     pub fn remarks_on(&self, object: &Value) -> Vec<String> {
-        let who = format!(
-            "{} {}",
-            text(object, "/kind"),
-            text(object, "/metadata/name")
-        );
-        self.remarks.for_object(&who)
+        self.remarks.for_object(&display_name(object))
     }
 }
 

@@ -8,13 +8,9 @@ use hyper::{Method, Request};
 use serde_json::{Value, json};
 
 use super::path::{ResourcePath, Route};
-use super::request::{ApiRequest, Target};
-use super::response::{
-    self, ApiResult, HttpResponse, buffered_response, error_response, json_response as answered,
-    object_failure,
-};
+use super::request::ApiRequest;
+use super::response::{ApiResult, HttpResponse, buffered_response, error_response, json_response};
 use super::router::Router;
-use super::state::State;
 use super::{exec, forward, list, logs, names, ports, review, view, watch, write};
 use crate::failure::Failure;
 use crate::{discovery, openapi};
@@ -61,11 +57,8 @@ impl Router {
         let router = self.clone();
         let work = tokio::spawn(async move { write::handle_write(&router, &call, place).await });
         work.await.unwrap_or_else(|error| {
-            Err(Failure::new(
-                500,
-                "InternalError",
-                format!("the write was interrupted: {error}"),
-            ))
+            let message = format!("the write was interrupted: {error}");
+            Err(Failure::new(500, "InternalError", message))
         })
     }
 
@@ -77,25 +70,17 @@ impl Router {
             return watch::start(self, call, place).await;
         }
         let (kind, space) = (place.kind.kind, place.space.as_str());
-        let about = Target {
-            kind: place.kind,
-            space: space.to_owned(),
-            name: place.name.clone(),
-        };
         if place.name.is_empty() {
             return list::handle_list(self, call, place).await;
         }
-        let state = State::read(self.client(), kind, space, &place.name).await;
-        let state = state.map_err(|e| object_failure(e, &about))?;
+        let state = self.read_state(&place.target()).await?;
         let found = view::find(kind, &state, space, &place.name);
         let mut object = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
         ports::add_image_ports(self, call, &mut object).await;
-        let object = if call.wants_table() {
-            list::to_table(call, kind, &[object], true)
-        } else {
-            object
-        };
-        Ok(answered(200, &object))
+        if call.wants_table() {
+            object = list::to_table(call, kind, &[object], true);
+        }
+        Ok(json_response(200, &object))
     }
 }
 
@@ -113,15 +98,13 @@ fn serve_document(page: Route) -> ApiResult {
         Route::Object(_) => None,
     };
     let document = document.ok_or_else(Failure::no_page)?;
-    Ok(response::json_response(200, &document))
+    Ok(json_response(200, &document))
 }
 
 /// Identifies the documents' content, so that clients read them again after an update.
 fn documents_hash() -> String {
-    names::suffix_from_id(
-        &format!("{}{:?}", env!("CARGO_PKG_VERSION"), crate::kinds::KINDS),
-        10,
-    )
+    let content = format!("{}{:?}", env!("CARGO_PKG_VERSION"), crate::kinds::KINDS);
+    names::suffix_from_id(&content, 10)
 }
 
 fn version_info() -> Value {

@@ -17,7 +17,7 @@ use super::path::ResourcePath;
 use super::request::ApiRequest;
 use super::response::{ApiResult, general_failure};
 use super::router::Router;
-use super::spdy::Session;
+use super::spdy::{Session, disconnect_error};
 use super::upgrade::{self, Protocol, StreamTransport};
 use super::view;
 use crate::failure::Failure;
@@ -53,7 +53,7 @@ pub(super) async fn open(
         let message = "exec and attach require WebSocket or SPDY/3.1, with v4.channel.k8s.io";
         return Err(Failure::bad_request(message));
     };
-    let state = router.read_pod_state(place).await?;
+    let state = router.read_state(&place.target()).await?;
     let found = view::pod_named(&state, &place.space, &place.name);
     let (workload, task) = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
     let container = call.get("container");
@@ -126,10 +126,9 @@ fn exit_status(code: Result<i32>) -> Value {
 }
 
 async fn send_frame(to: &Mutex<impl AsyncWrite + Unpin>, frame: &[u8]) -> Result<()> {
-    let broke = |e: std::io::Error| Error::unavailable(format!("the client disconnected: {e}"));
     let mut to = to.lock().await;
-    to.write_all(frame).await.map_err(broke)?;
-    to.flush().await.map_err(broke)
+    to.write_all(frame).await.map_err(disconnect_error)?;
+    to.flush().await.map_err(disconnect_error)
 }
 
 /// Carries both directions until the command or the client ends. Returns the exit code.
@@ -138,14 +137,9 @@ async fn relay_streams(
     from: &mut (impl AsyncReadExt + Unpin),
     to: &Mutex<impl AsyncWrite + Unpin>,
 ) -> Result<i32> {
-    let ContainerStream {
-        to: speaker,
-        from: listener,
-        ..
-    } = line;
     tokio::select! {
-        code = relay_output(listener, to) => code,
-        error = relay_input(&speaker, from, to) => Err(error),
+        code = relay_output(line.from, to) => code,
+        error = relay_input(&line.to, from, to) => Err(error),
     }
 }
 
@@ -176,7 +170,7 @@ async fn relay_input(
         let read = match from.read(&mut buffer).await {
             Ok(0) => return Error::unavailable("the client closed its connection"),
             Ok(read) => read,
-            Err(error) => return Error::unavailable(format!("the client disconnected: {error}")),
+            Err(error) => return disconnect_error(error),
         };
         reader.feed(buffer.get(..read).unwrap_or_default());
         loop {
@@ -216,8 +210,8 @@ async fn handle_message(speaker: &ContainerSender, message: &[u8]) -> Result<()>
 /// Parses a terminal's size; `None` if the client does not know it yet.
 fn parse_terminal_size(json: &[u8]) -> Option<TerminalSize> {
     let size: Value = serde_json::from_slice(json).ok()?;
-    let of = |name: &str| u32::try_from(size.get(name)?.as_u64()?).ok();
-    let (rows, columns) = (of("Height")?, of("Width")?);
+    let get = |name: &str| u32::try_from(size.get(name)?.as_u64()?).ok();
+    let (rows, columns) = (get("Height")?, get("Width")?);
     (rows > 0 && columns > 0).then_some(TerminalSize { rows, columns })
 }
 

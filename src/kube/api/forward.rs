@@ -42,7 +42,7 @@ pub(super) async fn open(
         let message = "port-forward requires SPDY/3.1, directly or over a WebSocket";
         return Err(Failure::bad_request(message));
     };
-    let state = router.read_pod_state(place).await?;
+    let state = router.read_state(&place.target()).await?;
     let found = view::pod_named(&state, &place.space, &place.name);
     let (_, task) = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
     let (client, task) = (router.client().clone(), task.id().to_owned());
@@ -82,12 +82,8 @@ async fn serve(mut session: Session, client: Arc<Client>, task: String) -> Resul
             "data" => (stream, other),
             _ => (other, stream),
         };
-        connections.spawn(forward_connection(
-            client.clone(),
-            task.clone(),
-            data,
-            errors,
-        ));
+        let forward = forward_connection(client.clone(), task.clone(), data, errors);
+        connections.spawn(forward);
     }
     Ok(())
 }
@@ -99,14 +95,14 @@ async fn forward_connection(client: Arc<Client>, task: String, mut data: Stream,
         done = relay_bytes(&client, &task, &mut data) => done,
         () = gone.cancelled() => Ok(()),
     };
-    let told = async {
+    let closed = async {
         if let Err(error) = done {
             errors.to.send(error.to_string().as_bytes()).await?;
         }
         errors.to.end().await?;
         data.to.end().await
     };
-    if let Err(error) = told.await {
+    if let Err(error) = closed.await {
         tracing::debug!(%error, "port-forward client disconnected");
     }
 }
@@ -121,11 +117,7 @@ async fn relay_bytes(client: &Client, task: &str, data: &mut Stream) -> Result<(
         number: port.into(),
     });
     let ContainerStream { to, mut from, .. } = client.reach(task, what).await?;
-    let Stream {
-        from: input,
-        to: output,
-        ..
-    } = data;
+    let (input, output) = (&mut data.from, &data.to);
     let up = async {
         while let Some(piece) = input.next().await {
             if to.send_data(piece).await.is_err() {

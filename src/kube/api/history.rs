@@ -12,6 +12,7 @@ use skep_proto::v1::{Service, TaskSpec, UpdateStatus};
 
 use super::stored::Record;
 use super::workload::{REVISION, Workload, template_of};
+use crate::json::{items_at, value_at};
 use crate::patch;
 
 /// Revisions that are kept beside the present one unless the workload says otherwise, as in
@@ -67,16 +68,11 @@ impl Revision {
     }
 
     pub fn template(&self) -> &Value {
-        self.part("template")
+        value_at(&self.state, "/template")
     }
 
     pub fn annotations(&self) -> &Value {
-        self.part("annotations")
-    }
-
-    fn part(&self, name: &str) -> &Value {
-        static NONE: Value = Value::Null;
-        self.state.get(name).unwrap_or(&NONE)
+        value_at(&self.state, "/annotations")
     }
 }
 
@@ -84,8 +80,7 @@ impl History {
     /// Parses the stored form, in which the list may be absent.
     pub fn parse(record: &Value) -> Self {
         let number = |value: &Value, name: &str| value.get(name).and_then(Value::as_u64);
-        let earlier = record.get("earlier").and_then(Value::as_array);
-        let earlier = earlier.into_iter().flatten().map(|step| HistoryEntry {
+        let earlier = items_at(record, "/earlier").map(|step| HistoryEntry {
             number: number(step, "revision").unwrap_or_default(),
             version: number(step, "version").unwrap_or_default(),
             back: step.get("back").cloned().unwrap_or_default(),
@@ -172,19 +167,12 @@ fn revision_state(object: &Value) -> Value {
 
 /// Returns a value without empty fields.
 fn strip_empty_fields(value: &Value) -> Value {
-    let is_empty = |value: &Value| match value {
-        Value::Null => true,
-        Value::Object(fields) => fields.is_empty(),
-        Value::Array(items) => items.is_empty(),
-        _ => false,
-    };
+    let is_empty = |value: &Value| value.is_null() || *value == json!({}) || *value == json!([]);
     match value {
         Value::Object(fields) => {
-            let fields = fields
-                .iter()
-                .map(|(name, value)| (name, strip_empty_fields(value)));
-            let fields = fields.filter(|(_, value)| !is_empty(value));
-            Value::Object(fields.map(|(name, value)| (name.clone(), value)).collect())
+            let fields = fields.iter();
+            let fields = fields.map(|(name, value)| (name.clone(), strip_empty_fields(value)));
+            Value::Object(fields.filter(|(_, value)| !is_empty(value)).collect())
         }
         Value::Array(items) => items.iter().map(strip_empty_fields).collect(),
         other => other.clone(),
@@ -223,11 +211,8 @@ fn previous_service(service: &Service) -> Option<Service> {
 pub(super) fn revisions(service: &Service) -> Vec<Revision> {
     let now = Workload::from_service(service);
     let object = &now.record.object;
-    let present = Revision::new(
-        current_revision(&now),
-        service.template_version,
-        revision_state(object),
-    );
+    let (number, version) = (current_revision(&now), service.template_version);
+    let present = Revision::new(number, version, revision_state(object));
     let mut known: BTreeMap<u64, Revision> = BTreeMap::new();
     let mut add = |revision: Revision| {
         // The same template may have an older number in the other spec.
@@ -243,11 +228,8 @@ pub(super) fn revisions(service: &Service) -> Vec<Revision> {
         let others = service.templates.iter().map(|template| template.version);
         let others = others.filter(|version| *version != service.template_version);
         let record = Workload::from_service(&before).record;
-        add(Revision::new(
-            record.history.number.max(1),
-            others.max().unwrap_or_default(),
-            revision_state(&record.object),
-        ));
+        let (number, state) = (record.history.number.max(1), revision_state(&record.object));
+        add(Revision::new(number, others.max().unwrap_or(0), state));
         earlier_revisions(&before).into_iter().for_each(&mut add);
     }
     while known.len() > history_limit(object) {
@@ -310,10 +292,8 @@ fn failed_revision(
     let others = others.filter(|template| template.version != service.template_version);
     let tried = others.max_by_key(|template| template.version);
     let mut state = revision_state(&now.record.object);
-    if let (Some(template), Some(task)) = (
-        state.get_mut("template"),
-        tried.and_then(|template| template.task.as_ref()),
-    ) {
+    let task = tried.and_then(|template| template.task.as_ref());
+    if let (Some(template), Some(task)) = (state.get_mut("template"), task) {
         follow(template, task);
     }
     let why = json!({ CAUSE: format!("rolled back: {}", update.first_failure) });

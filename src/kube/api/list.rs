@@ -14,17 +14,17 @@ use skep_client::Client;
 use skep_proto::Result;
 
 use super::path::ResourcePath;
-use super::request::{ApiRequest, Target};
+use super::request::ApiRequest;
 use super::response::{self, ApiResult, general_failure, object_failure};
 use super::router::Router;
 use super::state::State;
 use super::view::{self, Detail, ObjectFilter};
 use crate::failure::Failure;
+use crate::json::object_key;
 use crate::kinds::Kind;
 use crate::list::List;
 use crate::selector::{Fields, Labels};
 use crate::table::{Include, table};
-use crate::text;
 
 /// Maximum lists that are remembered, and maximum size of each and of all, bytes.
 const LISTS_MAX: usize = 64;
@@ -88,21 +88,14 @@ pub(super) async fn handle_list(
         && let Some(first) = recent.state(&selected.key, version)
     {
         // Refuses a client whose context was revoked since.
-        router
-            .client()
-            .mark()
-            .await
-            .map_err(|e| general_failure(&e))?;
+        let allowed = router.client().mark().await;
+        allowed.map_err(|e| general_failure(&e))?;
         let made = async { selected.encode_page(call, &first.1, &page) };
         let body = limits.run_list(made).await?;
         return response::list_response(call, body, router.new_reservation(&limits.unsent));
     }
     // Also for the next page of a list that is forgotten: what has been there all the time is in it.
-    let about = Target {
-        kind: place.kind,
-        space: place.space.clone(),
-        name: String::new(),
-    };
+    let about = place.target();
     // Before the turn, because it fails without a quorum.
     let version = router.client().mark().await;
     let version = version.map_err(|e| object_failure(e, &about))?.version;
@@ -273,12 +266,6 @@ pub(super) fn snapshot_bytes(known: &ListSnapshot) -> usize {
     known.iter().map(|one| SEEN_BYTES + texts(one)).sum()
 }
 
-/// Returns the namespace and the name of an object.
-pub(super) fn object_key(item: &Value) -> (String, String) {
-    let of = |pointer| text(item, pointer).to_owned();
-    (of("/metadata/namespace"), of("/metadata/name"))
-}
-
 /// Hashes an object without its version. Runs for every object of a watched list, so it copies
 /// nothing.
 fn digest(item: &Value) -> u64 {
@@ -390,10 +377,8 @@ impl RecentLists {
         let key = self.client_key(key);
         let mut lists = self.lists.lock();
         // The first one stays: a later one may have changes that the first client has not seen.
-        if lists
-            .iter()
-            .any(|other| other.key == key && other.version == version)
-        {
+        let is_same = |other: &CacheEntry| other.key == key && other.version == version;
+        if lists.iter().any(is_same) {
             return;
         }
         lists.push_back(CacheEntry {
@@ -408,28 +393,24 @@ impl RecentLists {
         }
     }
 
+    fn find(&self, key: &str, version: u64) -> Option<CachedList> {
+        let key = self.client_key(key);
+        let is_wanted = |list: &&CacheEntry| list.key == key && list.version == version;
+        let lists = self.lists.lock();
+        lists.iter().find(is_wanted).map(|list| list.held.clone())
+    }
+
     /// Returns the state that the first page of a list was made of.
     fn state(&self, key: &str, version: u64) -> Option<Arc<(ListQuery, State)>> {
-        let key = self.client_key(key);
-        let lists = self.lists.lock();
-        let mut lists = lists.iter();
-        let found = lists.find(|list| list.key == key && list.version == version);
-        match &found?.held {
-            CachedList::State(made_of) => Some(made_of.clone()),
+        match self.find(key, version)? {
+            CachedList::State(made_of) => Some(made_of),
             CachedList::Known(_) => None,
         }
     }
 
     /// Returns the list that a client knows by its version.
     pub fn get(&self, key: &str, version: u64) -> Option<Arc<ListSnapshot>> {
-        let key = self.client_key(key);
-        let held = {
-            let lists = self.lists.lock();
-            let mut lists = lists.iter();
-            let found = lists.find(|list| list.key == key && list.version == version);
-            found?.held.clone()
-        };
-        Some(match held {
+        Some(match self.find(key, version)? {
             CachedList::Known(known) => known,
             CachedList::State(made_of) => {
                 let (selected, state) = made_of.as_ref();
@@ -444,7 +425,7 @@ mod tests {
     use skep_proto::v1::{Meta, Service, ServiceSpec, Task, TaskState, TaskStatus};
 
     use super::*;
-    use crate::kinds;
+    use crate::{kinds, text};
 
     fn pod(name: &str, version: u64, phase: &str) -> Value {
         let metadata = json!({"name": name, "uid": name, "resourceVersion": version.to_string()});

@@ -8,10 +8,9 @@ use skep_proto::v1::logs_response::Item;
 use skep_proto::v1::{LogsRequest, LogsResponse, Task};
 
 use super::path::ResourcePath;
-use super::request::{ApiRequest, Target};
+use super::request::ApiRequest;
 use super::response::{self, ApiResult, object_failure};
 use super::router::Router;
-use super::state::State;
 use super::view;
 use crate::failure::Failure;
 
@@ -23,13 +22,8 @@ pub(super) async fn handle_pod_log(
     call: &ApiRequest,
     place: &ResourcePath,
 ) -> ApiResult {
-    let about = Target {
-        kind: place.kind,
-        space: place.space.clone(),
-        name: place.name.clone(),
-    };
-    let state = State::read(router.client(), "Pod", &place.space, &place.name).await;
-    let state = state.map_err(|e| object_failure(e, &about))?;
+    let about = place.target();
+    let state = router.read_state(&about).await?;
     let found = view::pod_named(&state, &place.space, &place.name);
     let (workload, task) = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
     let wanted = call.get("container");
@@ -44,10 +38,8 @@ pub(super) async fn handle_pod_log(
         task
     };
     let reference = view::container_of(&workload, task, wanted).ok_or_else(|| {
-        Failure::bad_request(format!(
-            "container {wanted} is not valid for pod {}",
-            place.name
-        ))
+        let pod = &place.name;
+        Failure::bad_request(format!("container {wanted} is not valid for pod {pod}"))
     })?;
     let request = LogsRequest {
         reference,
@@ -58,11 +50,8 @@ pub(super) async fn handle_pod_log(
         stderr: true,
         ..LogsRequest::default()
     };
-    let lines = router
-        .client()
-        .logs(request)
-        .await
-        .map_err(|e| object_failure(e, &about))?;
+    let lines = router.client().logs(request).await;
+    let lines = lines.map_err(|e| object_failure(e, &about))?;
     let printer = LogFormatter {
         has_times: call.flag("timestamps"),
         left: call.number("limitBytes")?,
@@ -78,10 +67,8 @@ pub(super) async fn handle_pod_log(
                 Ok(Some(response)) => printer.print(response),
                 Ok(None) => return None,
                 Err(status) => {
-                    let text = format!(
-                        "the log stream was interrupted: {}\n",
-                        skep_proto::Error::from(status)
-                    );
+                    let error = skep_proto::Error::from(status);
+                    let text = format!("the log stream was interrupted: {error}\n");
                     return Some((text.into(), None));
                 }
             };

@@ -52,11 +52,8 @@ fn keep_pinned_images(task: &mut TaskSpec, now: &TaskSpec, before: &TaskSpec, af
     for companion in &mut task.companions {
         let name = companion.name.as_str();
         let is_same = image(before, name) == image(after, name);
-        if let (Some(own), Some(now), true) = (
-            &mut companion.container,
-            now.companion(name).and_then(|now| now.container.as_ref()),
-            is_same,
-        ) {
+        let now = now.companion(name).and_then(|now| now.container.as_ref());
+        if is_same && let (Some(own), Some(now)) = (&mut companion.container, now) {
             own.image.clone_from(&now.image);
             own.image_id.clone_from(&now.image_id);
         }
@@ -66,11 +63,8 @@ fn keep_pinned_images(task: &mut TaskSpec, now: &TaskSpec, before: &TaskSpec, af
 /// Merges the top-level fields of a message, each as a whole. Works on the encoded form, so that no
 /// field is forgotten.
 fn merge_fields<M: Message + Default>(now: &M, before: &M, after: &M) -> Result<M> {
-    let (mut now, before, after) = (
-        split_fields(now)?,
-        split_fields(before)?,
-        split_fields(after)?,
-    );
+    let mut now = split_fields(now)?;
+    let (before, after) = (split_fields(before)?, split_fields(after)?);
     for number in before.keys().chain(after.keys()) {
         if before.get(number) != after.get(number) {
             match after.get(number) {

@@ -1,5 +1,6 @@
 //! Paths of Kubernetes' API.
 
+use super::request::Target;
 use crate::kinds::{self, Kind};
 
 /// First path segments that Docker's API does not have.
@@ -28,6 +29,17 @@ pub(super) struct ResourcePath {
     pub name: String,
     /// Subresource such as `scale`; empty: the object itself.
     pub part: String,
+}
+
+impl ResourcePath {
+    /// Returns the object or the collection, without the subresource.
+    pub fn target(&self) -> Target {
+        Target {
+            kind: self.kind,
+            space: self.space.clone(),
+            name: self.name.clone(),
+        }
+    }
 }
 
 /// Document or resource that a path names.

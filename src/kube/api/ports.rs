@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::request::ApiRequest;
 use super::router::Router;
+use crate::json::{fields_at, set_field};
 use crate::text;
 
 /// Command that needs the ports.
@@ -49,8 +50,8 @@ pub(super) async fn add_image_ports(router: &Router, call: &ApiRequest, object: 
         found => found,
     };
     let ports = found.unwrap_or_default();
-    if let (Value::Object(container), false) = (container, ports.is_empty()) {
-        container.insert("ports".to_owned(), Value::Array(ports));
+    if !ports.is_empty() {
+        set_field(container, "ports", ports);
     }
 }
 
@@ -58,19 +59,13 @@ pub(super) async fn add_image_ports(router: &Router, call: &ApiRequest, object: 
 async fn local_image_ports(router: &Router, image: &str) -> Option<Vec<Value>> {
     let image = utf8_percent_encode(image, IN_PATHS);
     let target = format!("/images/{image}/json");
-    let said = router
-        .engine()
-        .send_empty(Method::GET, &target)
-        .await
-        .ok()?;
-    if said.status() != StatusCode::OK {
+    let response = router.engine().send_empty(Method::GET, &target).await;
+    let response = response.ok()?;
+    if response.status() != StatusCode::OK {
         return None;
     }
-    let image: Value = serde_json::from_slice(said.body()).ok()?;
-    let ports = image
-        .pointer("/Config/ExposedPorts")
-        .and_then(Value::as_object);
-    let ports = ports.into_iter().flatten().map(|(port, _)| port.as_str());
+    let image: Value = serde_json::from_slice(response.body()).ok()?;
+    let ports = fields_at(&image, "/Config/ExposedPorts").map(|(port, _)| port.as_str());
     Some(parse_ports(ports))
 }
 
@@ -87,10 +82,8 @@ async fn task_image_ports(router: &Router, service: &str, may_wait: bool) -> Opt
 }
 
 async fn query_task_ports(router: &Router, service: &str) -> Result<String> {
-    let line = router
-        .client()
-        .reach(service, What::Ports(ListPorts {}))
-        .await?;
+    let ports = What::Ports(ListPorts {});
+    let line = router.client().reach(service, ports).await?;
     let whole = line.from.read_to_end().await?;
     Ok(String::from_utf8_lossy(&whole).into_owned())
 }

@@ -9,6 +9,7 @@ use skep_proto::v1::{SetGrant, StackGrant};
 use skep_proto::{Error, Result};
 
 use super::stored;
+use crate::json::fields_at;
 use crate::text;
 
 pub(super) const KIND: &str = "ResourceQuota";
@@ -30,8 +31,7 @@ pub(super) type Usage = (StackGrant, Vec<i64>);
 
 /// Iterates over the keys of an object's `spec.hard`, with their quotas and values.
 fn hard_limits(object: &Value) -> impl Iterator<Item = (&str, Option<Quota>, &Value)> {
-    let entries = object.pointer("/spec/hard").and_then(Value::as_object);
-    entries.into_iter().flatten().map(|(key, value)| {
+    fields_at(object, "/spec/hard").map(|(key, value)| {
         let known = KEYS.iter().find(|(known, _)| known == key);
         (key.as_str(), known.map(|(_, quota)| *quota), value)
     })
@@ -44,12 +44,8 @@ fn is_cpu(quota: Quota) -> bool {
 fn parse_limit(key: &str, quota: Quota, value: &Value) -> Result<i64> {
     let number = value.as_f64().or_else(|| parse_quantity(value.as_str()?));
     let number = number.filter(|number| *number >= 0.0);
-    let number = number.ok_or_else(|| {
-        Error::invalid(
-            format!("spec.hard[{key}]"),
-            "must be a non-negative quantity",
-        )
-    })?;
+    let why = "must be a non-negative quantity";
+    let number = number.ok_or_else(|| Error::invalid(format!("spec.hard[{key}]"), why))?;
     #[allow(clippy::cast_possible_truncation)] // saturates
     Ok((number * if is_cpu(quota) { 1e9 } else { 1.0 }).round() as i64)
 }
@@ -95,15 +91,11 @@ pub(super) async fn sync_grant(
         .map_or("", |object| text(object, "/metadata/name"));
     let mut scopes = ["/spec/scopes/0", "/spec/scopeSelector"].into_iter();
     if scopes.any(|pointer| new.is_some_and(|new| new.pointer(pointer).is_some())) {
-        return Err(Error::invalid(
-            "spec.scopes",
-            "are not supported: a quota applies to the whole namespace",
-        ));
+        let why = "are not supported: a quota applies to the whole namespace";
+        return Err(Error::invalid("spec.scopes", why));
     }
-    let others = stored::list(client, Some(KIND), Some(space))
-        .await?
-        .into_iter();
-    let others = others.map(|kept| kept.record.object);
+    let others = stored::list(client, Some(KIND), Some(space)).await?;
+    let others = others.into_iter().map(|kept| kept.record.object);
     let others: Vec<Value> = others
         .filter(|other| text(other, "/metadata/name") != name)
         .collect();
@@ -118,10 +110,8 @@ pub(super) async fn sync_grant(
     } else if let Some(refused) = client.refused_write(verb).await? {
         return Err(refused);
     }
-    let ignored = new
-        .into_iter()
-        .flat_map(hard_limits)
-        .filter(|(_, quota, _)| quota.is_none());
+    let limits = new.into_iter().flat_map(hard_limits);
+    let ignored = limits.filter(|(_, quota, _)| quota.is_none());
     let ignored: Vec<&str> = ignored.map(|(key, ..)| key).collect();
     if !ignored.is_empty() {
         warnings.push(format!(
@@ -141,10 +131,8 @@ pub(super) async fn sync_grant(
 pub(super) fn status(object: &Value, (grant, used): &Usage) -> Value {
     let (mut limits, mut amounts) = (Map::new(), Map::new());
     for (key, its, _) in hard_limits(object) {
-        let found = Quota::ALL
-            .into_iter()
-            .zip(used)
-            .find(|(quota, _)| Some(*quota) == its);
+        let mut quotas = Quota::ALL.into_iter().zip(used);
+        let found = quotas.find(|(quota, _)| Some(*quota) == its);
         if let Some((quota, used)) = found
             && let Some(limit) = quota.limit(grant)
         {

@@ -10,6 +10,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::failure::Failure;
+use crate::json::items_at;
 use crate::kinds::Kind;
 use crate::selector::{Fields, Labels};
 use crate::{DEPTH_MAX, is_within, wire};
@@ -31,6 +32,21 @@ pub(super) struct Target {
     pub kind: &'static Kind,
     pub space: String,
     pub name: String,
+}
+
+impl Target {
+    pub fn not_found(&self) -> Failure {
+        Failure::not_found(self.kind, &self.name)
+    }
+
+    pub fn conflict(&self) -> Failure {
+        Failure::conflict(self.kind, &self.name)
+    }
+
+    /// Returns the error about a field.
+    pub fn invalid(&self, field: &str, why: &str) -> Failure {
+        Failure::invalid(self.kind, &self.name, field, why)
+    }
 }
 
 /// A complete request.
@@ -148,8 +164,7 @@ impl ApiRequest {
 
     /// Whether the write is a dry run by its parameters or by the `DeleteOptions` in its body.
     pub fn is_dry_run_with(&self, options: &Value) -> Result<bool, Failure> {
-        let given = options.get("dryRun").and_then(Value::as_array);
-        let given = given.map_or(&[][..], Vec::as_slice);
+        let given = items_at(options, "/dryRun").as_slice();
         let texts = given.iter().map(|value| value.as_str().unwrap_or_default());
         check_supported("dryRun", texts, &["All"])?;
         Ok(self.is_dry_run() || !given.is_empty())
@@ -199,12 +214,10 @@ impl ApiRequest {
     pub fn body_object(&self) -> Result<Value, Failure> {
         let object = self.parse_body()?;
         if is_within(&object, DEPTH_MAX) {
-            Ok(object)
-        } else {
-            Err(Failure::bad_request(format!(
-                "the request body is nested deeper than {DEPTH_MAX} levels"
-            )))
+            return Ok(object);
         }
+        let message = format!("the request body is nested deeper than {DEPTH_MAX} levels");
+        Err(Failure::bad_request(message))
     }
 
     fn parse_body(&self) -> Result<Value, Failure> {

@@ -133,9 +133,8 @@ pub(super) fn streaming_response(
     media: &'static str,
     pieces: impl Stream<Item = Bytes> + Send + 'static,
 ) -> HttpResponse {
-    let mut answer = Response::new(response::streaming_body(pieces));
-    let headers = answer.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(media));
+    let mut answer = buffered_response(200, media, Bytes::new());
+    *answer.body_mut() = response::streaming_body(pieces);
     answer
 }
 
@@ -161,10 +160,7 @@ pub(super) fn add_warnings(mut answer: HttpResponse, warnings: &[String]) -> Htt
     let others = (others > 0)
         .then(|| format!("{others} more differences: run skep import kube FILE to see them all"));
     for warning in warnings.iter().take(WARNINGS_MAX).chain(&others) {
-        let mut end = warning.len().min(WARNING_BYTES_MAX);
-        while !warning.is_char_boundary(end) {
-            end -= 1;
-        }
+        let end = warning.floor_char_boundary(WARNING_BYTES_MAX);
         let text = warning.get(..end).unwrap_or_default();
         let text: String = text.chars().filter(|c| !c.is_control()).collect();
         let text = text.replace('\\', "\\\\").replace('"', "\\\"");

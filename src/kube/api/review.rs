@@ -14,7 +14,8 @@ use skep_proto::v1::{
 
 use super::names;
 use super::request::ApiRequest;
-use super::response::{ApiResult, general_failure, json_response as answered};
+use super::response::{ApiResult, general_failure, json_response};
+use crate::json::object_without_nulls;
 use crate::kinds::{KINDS, Kind};
 use crate::{patch, text};
 
@@ -40,12 +41,12 @@ pub(super) async fn handle_review(client: &Client, call: &ApiRequest) -> ApiResu
     let refused = denial_reason(client, deed)
         .await
         .map_err(|e| general_failure(&e))?;
-    let mut status = json!({"allowed": refused.is_none()});
-    if let Some(reason) = refused {
-        patch::merge(&mut status, &json!({ "reason": reason }));
-    }
+    let status = object_without_nulls([
+        ("allowed", json!(refused.is_none())),
+        ("reason", json!(refused)),
+    ]);
     patch::merge(&mut review, &json!({ "status": status }));
-    Ok(answered(201, &review))
+    Ok(json_response(201, &review))
 }
 
 /// Returns why the client may not do it; `None` if it may.
@@ -66,11 +67,11 @@ async fn denial_reason(client: &Client, deed: SwarmAction) -> Result<Option<Stri
 
 /// Returns what a request with these attributes does.
 fn action_for(asked: &Value) -> SwarmAction {
-    let of = |field: &str| text(asked, &format!("/{field}"));
-    let (space, name) = (of("namespace"), of("name"));
-    let is_read = ["get", "list", "watch"].contains(&of("verb"));
-    let resource = of("resource");
-    match of("subresource") {
+    let get = |field: &str| text(asked, &format!("/{field}"));
+    let (space, name) = (get("namespace"), get("name"));
+    let is_read = ["get", "list", "watch"].contains(&get("verb"));
+    let resource = get("resource");
+    match get("subresource") {
         "exec" | "attach" => return SwarmAction::Reach(What::Exec(ExecCommand::default())),
         "portforward" => return SwarmAction::Reach(What::Port(ReachPort::default())),
         _ => {}
@@ -78,12 +79,12 @@ fn action_for(asked: &Value) -> SwarmAction {
     if is_read && !["secrets", "*"].contains(&resource) {
         return SwarmAction::Read;
     }
-    let kind = KINDS
-        .iter()
-        .find(|kind| kind.plural == resource && (kind.group == of("group") || of("group") == "*"));
+    let kind = KINDS.iter().find(|kind| {
+        kind.plural == resource && (kind.group == get("group") || get("group") == "*")
+    });
     match kind.map_or("", |kind| kind.kind) {
         "Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" | "Pod"
-            if of("subresource") != "eviction" =>
+            if get("subresource") != "eviction" =>
         {
             SwarmAction::Write(workload_write(space, name))
         }

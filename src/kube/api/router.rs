@@ -9,7 +9,6 @@ use tonic::service::Routes;
 
 use super::limits::{CapacityPool, Limits, Reservation};
 use super::list::RecentLists;
-use super::path::ResourcePath;
 use super::request::Target;
 use super::response::object_failure;
 use super::state::State;
@@ -81,15 +80,10 @@ impl Router {
         &self.client
     }
 
-    /// Reads what a request for a way into a pod needs.
-    pub(super) async fn read_pod_state(&self, place: &ResourcePath) -> Result<State, Failure> {
-        let about = Target {
-            kind: place.kind,
-            space: place.space.clone(),
-            name: place.name.clone(),
-        };
-        let state = State::read(&self.client, "Pod", &place.space, &place.name).await;
-        state.map_err(|e| object_failure(e, &about))
+    /// Reads the part of the swarm that an object is made of.
+    pub(super) async fn read_state(&self, about: &Target) -> Result<State, Failure> {
+        let read = State::read(&self.client, about.kind.kind, &about.space, &about.name);
+        Box::pin(read).await.map_err(|e| object_failure(e, about))
     }
 
     pub(super) fn engine(&self) -> &Engine {

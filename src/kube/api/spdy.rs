@@ -48,7 +48,7 @@ impl FrameWriter {
     }
 }
 
-fn disconnect_error(error: std::io::Error) -> Error {
+pub(super) fn disconnect_error(error: std::io::Error) -> Error {
     Error::unavailable(format!("the client disconnected: {error}"))
 }
 
@@ -214,10 +214,9 @@ impl Session {
             push_chunk(queue, Some(piece), &self.outlet).await?;
         }
         if is_last {
-            push_chunk(queue, None, &self.outlet).await
-        } else {
-            Ok(())
+            push_chunk(queue, None, &self.outlet).await?;
         }
+        Ok(())
     }
 
     /// Reads what has come from the client.

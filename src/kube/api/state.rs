@@ -44,97 +44,45 @@ pub(super) struct State {
 }
 
 /// Objects that are needed for a kind of Kubernetes' API.
-#[derive(Debug, Clone, Copy, Default)]
-struct RequiredObjects {
-    services: bool,
-    tasks: bool,
-    nodes: bool,
-    networks: bool,
-    /// Also kept objects; without it, and without services, only those of the kind itself.
-    kept: bool,
-    load: bool,
-    volumes: bool,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Need {
+    Services,
+    Tasks,
+    Nodes,
+    Networks,
+    Stored,
+    Load,
+    Volumes,
 }
 
-impl RequiredObjects {
-    fn for_kind(kind: &str) -> Self {
-        let workload = Self {
-            services: true,
-            tasks: true,
-            ..Self::default()
-        };
-        match kind {
-            "Node" => Self {
-                nodes: true,
-                ..Self::default()
-            },
-            "Namespace" | "ServiceAccount" => Self {
-                services: true,
-                kept: true,
-                ..Self::default()
-            },
-            "HorizontalPodAutoscaler" => Self {
-                services: true,
-                kept: true,
-                load: true,
-                ..Self::default()
-            },
-            "PodDisruptionBudget" => Self {
-                kept: true,
-                ..workload
-            },
-            "Service" => Self {
-                services: true,
-                networks: true,
-                kept: true,
-                ..Self::default()
-            },
-            CLAIM => Self {
-                services: true,
-                nodes: true,
-                kept: true,
-                volumes: true,
-                ..Self::default()
-            },
-            "Pod" | "Event" => Self {
-                nodes: true,
-                ..workload
-            },
-            "EndpointSlice" | "Endpoints" => Self {
-                networks: true,
-                kept: true,
-                nodes: true,
-                ..workload
-            },
-            "NodeMetrics" => Self {
-                nodes: true,
-                load: true,
-                ..Self::default()
-            },
-            "PodMetrics" => Self {
-                nodes: true,
-                load: true,
-                ..workload
-            },
-            "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet" | "ControllerRevision"
-            | "Job" | "CronJob" => workload,
-            _ => Self {
-                kept: true,
-                ..Self::default()
-            },
-        }
+fn needs_of_kind(kind: &str) -> &'static [Need] {
+    use Need::{Load, Networks, Nodes, Services, Stored, Tasks, Volumes};
+    match kind {
+        "Node" => &[Nodes],
+        "Namespace" | "ServiceAccount" => &[Services, Stored],
+        "HorizontalPodAutoscaler" => &[Services, Stored, Load],
+        "PodDisruptionBudget" => &[Services, Tasks, Stored],
+        "Service" => &[Services, Networks, Stored],
+        CLAIM => &[Services, Nodes, Stored, Volumes],
+        "Pod" | "Event" => &[Services, Tasks, Nodes],
+        "EndpointSlice" | "Endpoints" => &[Services, Tasks, Nodes, Networks, Stored],
+        "NodeMetrics" => &[Nodes, Load],
+        "PodMetrics" => &[Services, Tasks, Nodes, Load],
+        "ReplicaSet" | "ControllerRevision" => &[Services, Tasks],
+        kind if WORKLOADS.contains(&kind) => &[Services, Tasks],
+        _ => &[Stored],
     }
 }
 
 /// Returns the kinds of the swarm's objects whose changes may change those of a kind of Kubernetes'
 /// API.
 pub(super) fn source_kinds(kind: &str) -> Vec<Kind> {
-    let needs = RequiredObjects::for_kind(kind);
+    let needs = |need: Need| needs_of_kind(kind).contains(&need);
     let sources = [
-        (needs.services, Kind::Service),
-        (needs.tasks, Kind::Task),
-        (needs.kept, Kind::Config),
-        (needs.volumes, Kind::Volume),
+        (needs(Need::Services), Kind::Service),
+        (needs(Need::Tasks), Kind::Task),
+        (needs(Need::Stored), Kind::Config),
+        (needs(Need::Volumes), Kind::Volume),
         // Others have only names of nodes.
         (kind == "Node", Kind::Node),
     ];
@@ -173,14 +121,14 @@ impl State {
         space: &str,
         name: &str,
     ) -> Result<Self> {
-        let needs = RequiredObjects::for_kind(kind);
+        let needs = |need: Need| needs_of_kind(kind).contains(&need);
         let read_at_ns = jiff::Timestamp::now().as_nanosecond();
         let mut state = Self {
             version,
             read_at_ns: i64::try_from(read_at_ns).unwrap_or(i64::MAX),
             ..Self::default()
         };
-        if needs.services {
+        if needs(Need::Services) {
             let is_named = !name.is_empty() && !space.is_empty();
             let is_one = is_named && WORKLOADS.contains(&kind);
             if is_one {
@@ -202,32 +150,32 @@ impl State {
                 });
             }
         }
-        if needs.tasks {
+        if needs(Need::Tasks) {
             for task in list_tasks(client, &state.services).await? {
                 let of_service = state.tasks.entry(task.service_id.clone()).or_default();
                 of_service.push(task);
             }
         }
-        if needs.nodes {
+        if needs(Need::Nodes) {
             let nodes = client.nodes(Vec::new()).await?.into_iter();
             state.nodes = nodes.map(|node| (node.id().to_owned(), node)).collect();
         }
-        if needs.volumes {
+        if needs(Need::Volumes) {
             state.volumes = Volumes::read(client, &state.nodes).await?;
         }
-        if needs.networks {
+        if needs(Need::Networks) {
             let networks = client.networks(Vec::new()).await?;
             let ingress = networks.iter().find(|network| network.is_ingress());
             state.ingress = ingress.map(Network::id).unwrap_or_default().to_owned();
         }
-        if needs.load {
+        if needs(Need::Load) {
             let request = LoadRequest {
-                without_tasks: !needs.tasks,
+                without_tasks: !needs(Need::Tasks),
                 ..LoadRequest::default()
             };
             state.load = client.load(request).await?;
         }
-        if needs.kept {
+        if needs(Need::Stored) {
             state.kept = state.read_stored(client, kind, space, name).await?;
         }
         if kind == quota::KIND && !state.kept.is_empty() {
@@ -255,20 +203,19 @@ impl State {
             "EndpointSlice" | "Endpoints" => "Service",
             kind => kind,
         };
+        let only = Some(space).filter(|space| !space.is_empty());
         if kind == "ServiceAccount" {
             // Each namespace has one from the beginning.
             let mut all = stored::list(client, Some("Namespace"), None).await?;
-            let space = Some(space).filter(|space| !space.is_empty());
-            all.extend(stored::list(client, Some(kind), space).await?);
+            all.extend(stored::list(client, Some(kind), only).await?);
             return Ok(all);
         }
         if kind == CLAIM {
-            let space = Some(space).filter(|space| !space.is_empty());
-            let mut all = match space.filter(|_| !name.is_empty()) {
+            let mut all = match only.filter(|_| !name.is_empty()) {
                 Some(space) => stored::list_outlines(client, kind, space, name).await?,
-                None => stored::list(client, Some(kind), space).await?,
+                None => stored::list(client, Some(kind), only).await?,
             };
-            all.extend(stored::list(client, Some(TEMPLATE), space).await?);
+            all.extend(stored::list(client, Some(TEMPLATE), only).await?);
             return Ok(all);
         }
         let is_namespaced = kinds::find_by_kind(kind).is_none_or(|kind| kind.is_namespaced);
@@ -282,8 +229,7 @@ impl State {
                 return Ok(found.into_iter().collect());
             }
         }
-        let space = Some(space).filter(|space| !space.is_empty());
-        stored::list(client, Some(wanted), space).await
+        stored::list(client, Some(wanted), only).await
     }
 }
 
@@ -303,24 +249,14 @@ async fn list_tasks(client: &Client, services: &[Service]) -> Result<Vec<Task>> 
     client.tasks(Vec::new()).await
 }
 
-/// Returns an empty list if what was asked for does not exist any more.
-fn empty_if_not_found<T>(found: Result<Vec<T>>) -> Result<Vec<T>> {
-    match found {
-        Err(error) if error.code() == Code::NotFound => Ok(Vec::new()),
-        found => found,
-    }
-}
-
 /// Returns the service with exactly this name.
 async fn find_service(client: &Client, name: &str) -> Result<Vec<Service>> {
-    let found = client.service(name).await.map(|service| vec![service]);
-    // A reference may also be an id or the beginning of one.
-    let mut found = match found {
-        Err(error) if error.code() == Code::Ambiguous => Vec::new(),
-        found => empty_if_not_found(found)?,
-    };
-    found.retain(|service| service.name() == name);
-    Ok(found)
+    match client.service(name).await {
+        Ok(service) if service.name() == name => Ok(vec![service]),
+        Err(error) if ![Code::NotFound, Code::Ambiguous].contains(&error.code()) => Err(error),
+        // A reference may also be an id or the beginning of one.
+        _ => Ok(Vec::new()),
+    }
 }
 
 /// Returns the conditions on the services of a namespace; those of `default` have no stack, which

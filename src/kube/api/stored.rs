@@ -24,6 +24,7 @@ use skep_proto::{Code, Error, Result};
 use super::history::History;
 use super::workload::template_of;
 use crate::import::claim::Sources;
+use crate::json::set_field;
 
 /// Kinds of kept objects that change how workloads run.
 pub(super) const EFFECTIVE: &[&str] = &[
@@ -89,11 +90,11 @@ impl Record {
     /// Returns the stored form.
     pub fn serialize(&self) -> String {
         let mut stored = json!({ "object": self.object });
-        if let (Value::Object(fields), false) = (&mut stored, self.applied.is_empty()) {
-            fields.insert("applied".to_owned(), Value::Object(self.applied.clone()));
+        if !self.applied.is_empty() {
+            set_field(&mut stored, "applied", self.applied.clone());
         }
-        if let (Value::Object(fields), false) = (&mut stored, self.waiting.is_null()) {
-            fields.insert("waiting".to_owned(), self.waiting.clone());
+        if !self.waiting.is_null() {
+            set_field(&mut stored, "waiting", self.waiting.clone());
         }
         self.history.write_to(&mut stored);
         stored.to_string()
@@ -111,16 +112,13 @@ pub(super) struct StoredObject {
 fn config_name(kind: &str, space: &str, name: &str) -> String {
     let whole = format!("{kind}/{space}/{name}");
     let hash = ring::digest::digest(&ring::digest::SHA256, whole.as_bytes());
-    let hash = hash
-        .as_ref()
-        .iter()
-        .take(20)
-        .map(|byte| format!("{byte:02x}"));
+    let bytes = hash.as_ref().iter().take(20);
+    let hash = bytes.map(|byte| format!("{byte:02x}"));
     format!("kubernetes.{}", hash.collect::<String>())
 }
 
 /// Returns the key that an object has according to its JSON.
-fn object_key(object: &Value) -> KubeKey<'_> {
+fn kube_key(object: &Value) -> KubeKey<'_> {
     KubeKey {
         kind: text(object, "/kind"),
         namespace: text(object, "/metadata/namespace"),
@@ -266,7 +264,7 @@ fn from_config(config: object::Object) -> Option<StoredObject> {
     let stored = to_typed(config)?;
     let mut record = Record::parse(&stored.record)?;
     record.volumes = volume_sources(&stored);
-    let key = object_key(&record.object);
+    let key = kube_key(&record.object);
     let is_consistent = stored.key().is_same_as(key)
         && stored_name(&stored) == config_name(key.kind, key.namespace, key.name);
     is_consistent.then(|| StoredObject {
@@ -281,7 +279,7 @@ pub(super) async fn save(
     record: &Record,
     before: Option<&StoredObject>,
 ) -> Result<Meta> {
-    let key = object_key(&record.object);
+    let key = kube_key(&record.object);
     let volumes = (!record.volumes.is_empty()).then(|| json!(record.volumes).to_string());
     let spec = FileSpec {
         name: config_name(key.kind, key.namespace, key.name),

@@ -1,11 +1,11 @@
 //! The pod template that corresponds to a service's task spec, for services that were not made
 //! through Kubernetes' API. It has the usual fields only.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use skep_proto::image::followed_tag;
 use skep_proto::v1::{CompanionKind, ContainerSpec, ResourceRequirements, Resources, TaskSpec};
 
-use crate::json::object_without_nulls;
+use crate::json::{non_empty, object_without_nulls, set_field};
 use crate::text;
 
 /// Returns an image's name without its digest.
@@ -27,8 +27,8 @@ pub(super) fn sync_images(template: &mut Value, task: &TaskSpec) {
             };
             let now = own.map_or("", |own| strip_digest(&own.image));
             let is_other = !now.is_empty() && strip_digest(text(container, "/image")) != now;
-            if let (Value::Object(fields), true) = (container, is_other) {
-                fields.insert("image".to_owned(), json!(now));
+            if is_other {
+                set_field(container, "image", now);
             }
         }
     }
@@ -49,10 +49,7 @@ pub(super) fn from_task_spec(name: &str, task: &TaskSpec, restart: &str) -> Valu
     }
     let spec = object_without_nulls([
         ("containers", json!(containers)),
-        (
-            "initContainers",
-            json!(Some(init).filter(|i| !i.is_empty())),
-        ),
+        ("initContainers", non_empty(init)),
         ("restartPolicy", json!(restart)),
     ]);
     json!({"metadata": {"labels": {"app": name}}, "spec": spec})
@@ -63,10 +60,6 @@ fn container_object(
     container: &ContainerSpec,
     resources: Option<ResourceRequirements>,
 ) -> Value {
-    let list = |items: &[String]| match items {
-        [] => Value::Null,
-        items => json!(items),
-    };
     let env = container.env.iter().map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         json!({"name": name, "value": value})
@@ -80,35 +73,19 @@ fn container_object(
     });
     let requests = resource_quantities(&resources.reservations.unwrap_or_default());
     let resources = object_without_nulls([("limits", limits), ("requests", requests)]);
+    // Without a tag beside it, the digest may be what its author chose.
+    let image = match followed_tag(container) {
+        Some(_) => strip_digest(&container.image),
+        None => container.image.as_str(),
+    };
     let is_set = |flag: bool| flag.then_some(true);
     object_without_nulls([
         ("name", json!(name)),
-        // Without a tag beside it, the digest may be what its author chose.
-        (
-            "image",
-            match followed_tag(container) {
-                Some(_) => json!(strip_digest(&container.image)),
-                None => json!(container.image),
-            },
-        ),
-        ("command", list(&container.command)),
-        ("args", list(&container.args)),
-        (
-            "env",
-            if env.is_empty() {
-                Value::Null
-            } else {
-                json!(env)
-            },
-        ),
-        (
-            "workingDir",
-            if container.dir.is_empty() {
-                Value::Null
-            } else {
-                json!(container.dir)
-            },
-        ),
+        ("image", json!(image)),
+        ("command", non_empty(container.command.clone())),
+        ("args", non_empty(container.args.clone())),
+        ("env", non_empty(env)),
+        ("workingDir", non_empty(container.dir.as_str())),
         ("resources", resources),
         ("stdin", json!(is_set(container.open_stdin))),
         ("tty", json!(is_set(container.tty))),
@@ -117,21 +94,11 @@ fn container_object(
 
 /// Returns amounts of CPU and memory; null if there are none.
 pub(super) fn resource_quantities(resources: &Resources) -> Value {
-    let mut amounts = Map::new();
-    if resources.nano_cpus > 0 {
-        amounts.insert("cpu".to_owned(), format_cpu(resources.nano_cpus));
-    }
-    if resources.memory_bytes > 0 {
-        amounts.insert(
-            "memory".to_owned(),
-            json!(resources.memory_bytes.to_string()),
-        );
-    }
-    if amounts.is_empty() {
-        Value::Null
-    } else {
-        Value::Object(amounts)
-    }
+    let (cpus, bytes) = (resources.nano_cpus, resources.memory_bytes);
+    non_empty(object_without_nulls([
+        ("cpu", json!((cpus > 0).then(|| format_cpu(cpus)))),
+        ("memory", json!((bytes > 0).then(|| bytes.to_string()))),
+    ]))
 }
 
 /// Formats CPUs as `2` or `500m`.

@@ -1,6 +1,5 @@
 //! Requests that turn their connection into streams: WebSockets, and SPDY for older clients.
 
-use hyper::StatusCode;
 use hyper::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue, UPGRADE};
 use tungstenite::handshake::derive_accept_key;
 
@@ -43,7 +42,6 @@ pub(super) fn switch_protocols(
 ) -> Option<(StreamTransport, HttpResponse)> {
     let (carrier, protocol) = negotiate_protocol(headers, known)?;
     let mut answer = buffered_response(101, "text/plain", "");
-    *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let fields = answer.headers_mut();
     fields.clear();
     fields.insert(CONNECTION, HeaderValue::from_static("Upgrade"));

@@ -20,7 +20,7 @@ use tonic::Streaming;
 
 use super::limits::{Reservation, too_many_requests};
 use super::list::{
-    ListQuery, ListSnapshot, ObjectFingerprint, object_key, snapshot_bytes, snapshot_of, to_table,
+    ListQuery, ListSnapshot, ObjectFingerprint, snapshot_bytes, snapshot_of, to_table,
 };
 use super::path::ResourcePath;
 use super::request::ApiRequest;
@@ -29,6 +29,7 @@ use super::router::Router;
 use super::state::source_kinds;
 use super::workload::Workload;
 use crate::failure::Failure;
+use crate::json::{object_key, set_field};
 use crate::text;
 use last_state::LastStates;
 
@@ -113,11 +114,8 @@ pub(super) async fn start(
         ..WatchRequest::default()
     };
     // Subscribes before the first read, so that no change is missed.
-    let events = router
-        .client()
-        .watch(request)
-        .await
-        .map_err(|e| general_failure(&e))?;
+    let events = router.client().watch(request).await;
+    let events = events.map_err(|e| general_failure(&e))?;
     let watch = Watch {
         router: router.clone(),
         call: call.clone(),
@@ -201,10 +199,8 @@ impl Watch {
     /// Reads the list of a World that had this version at least, and returns what has changed.
     async fn read_changes(&mut self, version: u64) -> Result<Bytes> {
         let began = Instant::now();
-        let state = self
-            .selected
-            .read_state(version, self.router.client())
-            .await?;
+        let client = self.router.client();
+        let state = self.selected.read_state(version, client).await?;
         self.next_change = Workload::next_change(self.selected.kind.kind, &state).map(|at_ns| {
             let left = u64::try_from(at_ns.saturating_sub(state.read_at_ns));
             Instant::now() + Duration::from_nanos(left.unwrap_or_default()).min(DURATION_MAX)
@@ -238,11 +234,8 @@ impl Watch {
         self.last.update(&items, &now);
         drop(items);
         for mut object in gone {
-            if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
-                metadata.insert(
-                    "resourceVersion".to_owned(),
-                    json!(state.version.to_string()),
-                );
+            if let Some(metadata) = object.get_mut("metadata") {
+                set_field(metadata, "resourceVersion", state.version.to_string());
             }
             self.write_event("DELETED", &object, &mut out);
         }
@@ -251,9 +244,9 @@ impl Watch {
         let is_end = std::mem::take(&mut self.is_first) && self.is_initial;
         if is_end || (has_changes && self.call.flag("allowWatchBookmarks")) {
             let mut metadata = json!({"resourceVersion": state.version.to_string()});
-            if let (Value::Object(fields), true) = (&mut metadata, is_end) {
+            if is_end {
                 let notes = json!({"k8s.io/initial-events-end": "true"});
-                fields.insert("annotations".to_owned(), notes);
+                set_field(&mut metadata, "annotations", notes);
             }
             let kind = self.selected.kind;
             let api = kind.api_version();
@@ -277,10 +270,8 @@ impl Watch {
         let event = if self.call.wants_table() {
             let is_first = !std::mem::replace(&mut self.has_columns, true);
             let items = std::slice::from_ref(object);
-            encode_event(
-                kind,
-                &to_table(&self.call, self.selected.kind.kind, items, is_first),
-            )
+            let table = to_table(&self.call, self.selected.kind.kind, items, is_first);
+            encode_event(kind, &table)
         } else {
             encode_event(kind, object)
         };

@@ -8,11 +8,21 @@ use skep_proto::v1::{Concurrency, Service, Task, TaskSpec};
 use super::state::State;
 use super::stored::Record;
 use super::{names, template};
-use crate::json::object_without_nulls;
+use crate::json::{non_empty, object_without_nulls, value_at};
 use crate::text;
 
 /// Annotation with the number of a Deployment's template.
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
+
+/// Kinds whose objects are services.
+pub(super) const KINDS: &[&str] = &[
+    "Deployment",
+    "StatefulSet",
+    "DaemonSet",
+    "Job",
+    "CronJob",
+    "Pod",
+];
 
 /// A service with its place in Kubernetes' API.
 #[derive(Debug)]
@@ -38,16 +48,8 @@ impl<'a> Workload<'a> {
             object: derive_object(service, name),
             ..Record::default()
         });
-        let kinds = [
-            "Deployment",
-            "StatefulSet",
-            "DaemonSet",
-            "Job",
-            "CronJob",
-            "Pod",
-        ];
         let kind = text(&record.object, "/kind");
-        let kind = kinds.into_iter().find(|known| *known == kind);
+        let kind = KINDS.iter().copied().find(|known| *known == kind);
         Self {
             service,
             kind: kind.unwrap_or(kind_of(service)),
@@ -75,15 +77,10 @@ impl<'a> Workload<'a> {
 
     /// Returns the World version at which the service or one of its tasks last changed.
     pub fn version(&self, state: &State) -> u64 {
-        let tasks = self
-            .tasks(state)
-            .iter()
-            .map(|task| task.meta().status_version);
+        let tasks = self.tasks(state).iter();
+        let versions = tasks.map(|task| task.meta().status_version);
         let own = self.service.meta();
-        tasks
-            .chain([own.status_version, own.version])
-            .max()
-            .unwrap_or_default()
+        versions.fold(own.status_version.max(own.version), u64::max)
     }
 }
 
@@ -94,9 +91,7 @@ pub(super) fn is_paused(object: &Value) -> bool {
 
 /// Returns the pod template of an object; a Pod is its own.
 pub(super) fn template_of(object: &Value) -> &Value {
-    static NONE: Value = Value::Null;
-    let pointer = template_pointer(text(object, "/kind"));
-    object.pointer(pointer).unwrap_or(&NONE)
+    value_at(object, template_pointer(text(object, "/kind")))
 }
 
 /// Returns where objects of a kind have their pod template.
@@ -111,15 +106,11 @@ fn template_pointer(kind: &str) -> &'static str {
 /// Returns the kind that fits a service's mode.
 fn kind_of(service: &Service) -> &'static str {
     let spec = service.spec.as_ref();
+    let is_scheduled = spec.is_some_and(|spec| spec.schedule.is_some());
     match spec.and_then(|spec| spec.mode.as_ref()) {
         Some(Mode::Global(_)) => "DaemonSet",
-        Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)) => {
-            if spec.is_some_and(|spec| spec.schedule.is_some()) {
-                "CronJob"
-            } else {
-                "Job"
-            }
-        }
+        Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)) if is_scheduled => "CronJob",
+        Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)) => "Job",
         _ => "Deployment",
     }
 }
@@ -145,57 +136,39 @@ fn derive_object(service: &Service, name: &str) -> Value {
     let is_job = matches!(kind, "Job" | "CronJob");
     let template =
         template::from_task_spec(name, &task, if is_job { "OnFailure" } else { "Always" });
-    let labels = spec
-        .labels
-        .iter()
-        .filter(|(key, _)| !key.starts_with("com.docker."));
+    let labels = spec.labels.iter();
+    let labels = labels.filter(|(key, _)| !key.starts_with("com.docker."));
     let labels: serde_json::Map<_, _> = labels.map(|(k, v)| (k.clone(), json!(v))).collect();
     let selector = json!({"matchLabels": {"app": name}});
+    let positive = |count: u64| json!((count > 0).then_some(count));
     let job = || {
         object_without_nulls([
-            (
-                "completions",
-                json!(Some(spec.total_completions()).filter(|n| *n > 0)),
-            ),
-            (
-                "parallelism",
-                json!(Some(spec.max_concurrent()).filter(|n| *n > 0)),
-            ),
+            ("completions", positive(spec.total_completions())),
+            ("parallelism", positive(spec.max_concurrent())),
             ("template", template.clone()),
         ])
     };
-    let (version, own) = match (kind, &spec.schedule) {
+    let own = match (kind, &spec.schedule) {
         ("CronJob", Some(schedule)) => {
-            let zone = Some(&schedule.timezone).filter(|zone| !zone.is_empty());
-            let own = object_without_nulls([
+            let concurrency = match schedule.concurrency() {
+                Concurrency::Forbid => "Forbid",
+                Concurrency::Replace => "Replace",
+                Concurrency::Allow => "Allow",
+            };
+            object_without_nulls([
                 ("schedule", json!(schedule.cron)),
-                ("timeZone", json!(zone)),
+                ("timeZone", non_empty(schedule.timezone.as_str())),
                 ("suspend", json!(schedule.suspended)),
-                (
-                    "concurrencyPolicy",
-                    json!(match schedule.concurrency() {
-                        Concurrency::Forbid => "Forbid",
-                        Concurrency::Replace => "Replace",
-                        Concurrency::Allow => "Allow",
-                    }),
-                ),
+                ("concurrencyPolicy", json!(concurrency)),
                 ("jobTemplate", json!({"spec": job()})),
-            ]);
-            ("batch/v1", own)
+            ])
         }
-        ("Job" | "CronJob", _) => ("batch/v1", job()),
-        ("DaemonSet", _) => (
-            "apps/v1",
-            json!({"selector": selector, "template": template}),
-        ),
-        _ => {
-            let replicas = service.replicas();
-            let own = json!({"replicas": replicas, "selector": selector, "template": template});
-            ("apps/v1", own)
-        }
+        ("Job" | "CronJob", _) => job(),
+        ("DaemonSet", _) => json!({"selector": selector, "template": template}),
+        _ => json!({"replicas": service.replicas(), "selector": selector, "template": template}),
     };
     json!({
-        "apiVersion": version,
+        "apiVersion": if is_job { "batch/v1" } else { "apps/v1" },
         "kind": kind,
         "metadata": {"name": name, "labels": labels},
         "spec": own,

@@ -59,12 +59,8 @@ impl Owner {
 
     /// Whether this or an earlier version may have given a folder this source.
     pub fn may_have_source(&self, space: &str, folder: &str, source: &str) -> bool {
-        source == self.legacy_source(space, folder)
-            || (folder.is_empty()
-                && self
-                    .candidate_sources(space)
-                    .iter()
-                    .any(|own| own == source))
+        let is_candidate = || self.candidate_sources(space).contains(&source.to_owned());
+        source == self.legacy_source(space, folder) || (folder.is_empty() && is_candidate())
     }
 
     /// Returns the sources that it can be bound to, the preferred one first.
@@ -273,15 +269,11 @@ impl Bindings {
         }
         let mut used = self.claims_named_after(owner);
         used.retain(|(_, name)| is_used(name));
-        let source = owner
-            .candidate_sources(&self.space)
-            .into_iter()
-            .find(|source| {
-                self.conflicting_owner(owner, source).is_none()
-                    && used
-                        .iter()
-                        .all(|(at, name)| volume_name(source, *at) == *name)
-            })?;
+        let mut candidates = owner.candidate_sources(&self.space).into_iter();
+        let source = candidates.find(|source| {
+            let fits = |(at, name): &(u32, &str)| volume_name(source, *at) == *name;
+            self.conflicting_owner(owner, source).is_none() && used.iter().all(fits)
+        })?;
         self.insert(owner, "", &source);
         Some(source)
     }

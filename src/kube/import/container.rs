@@ -24,10 +24,8 @@ impl Import {
         let meta = &common.pod.metadata;
         spec.image = container.image.to_string();
         if spec.image.trim().is_empty() {
-            self.reject(
-                who,
-                format!("container {}: image is missing", container.name),
-            );
+            let text = format!("container {}: image is missing", container.name);
+            self.reject(who, text);
         }
         let labels = meta.labels.iter();
         let length = labels.clone().map(|(k, v)| k.len() + v.len()).sum();
@@ -78,10 +76,8 @@ impl Import {
         for (amounts, words) in [(&mut limits, &of.limits), (&mut reservations, &asked)] {
             for (kind, word) in words {
                 let Some(amount) = units::parse_quantity(word) else {
-                    self.remarks.add(
-                        who,
-                        format!("{kind}: {word} is left out: it is not a valid quantity"),
-                    );
+                    let text = format!("{kind}: {word} is left out: it is not a valid quantity");
+                    self.remarks.add(who, text);
                     continue;
                 };
                 match kind.as_str() {
@@ -160,18 +156,11 @@ impl Import {
             self.remarks.add(common.who, text);
         }
         spec.read_only = *own.read_only_root_filesystem;
-        spec.cap_add = own
-            .capabilities
-            .add
-            .iter()
-            .map(ToString::to_string)
-            .collect();
-        spec.cap_drop = own
-            .capabilities
-            .drop
-            .iter()
-            .map(ToString::to_string)
-            .collect();
+        let texts = |words: &[ScalarString]| -> Vec<String> {
+            words.iter().map(ToString::to_string).collect()
+        };
+        spec.cap_add = texts(&own.capabilities.add);
+        spec.cap_drop = texts(&own.capabilities.drop);
         if *own.allow_privilege_escalation == Some(false) {
             spec.privileges.get_or_insert_default().no_new_privileges = true;
         }
@@ -223,10 +212,8 @@ impl Import {
         let is_other = ready.is_some_and(|ready| test_of(ready) != test);
         // The other probes are covered by a remark, or only define how long a start may take.
         for other in [&container.readiness_probe, &container.startup_probe] {
-            if other
-                .as_ref()
-                .is_some_and(|other| !std::ptr::eq(other, probe))
-            {
+            let is_unused = |other: &Probe| !std::ptr::eq(other, probe);
+            if other.as_ref().is_some_and(is_unused) {
                 other.mark_handled();
             }
         }

@@ -215,10 +215,8 @@ impl Import {
                 let length = from.prefix.len() + key.len() + value.len();
                 into.allowance.take(length)?;
                 let name = format!("{}{key}", from.prefix);
-                into.set(
-                    &name,
-                    Variable::from_literal(&String::from_utf8_lossy(value)),
-                );
+                let value = Variable::from_literal(&String::from_utf8_lossy(value));
+                into.set(&name, value);
             }
             self.note_secret(who, kind);
         }
@@ -294,14 +292,14 @@ impl Import {
 
 /// Resolves a field reference of the downward API.
 fn resolve_field_ref(pod: &Meta, path: &str) -> Option<Variable> {
-    let of =
+    let get =
         |words: &StringMap, key: &str| words.get(key).map(|value| Variable::from_literal(value));
     let keyed = |scope: &str| path.strip_prefix(scope)?.strip_suffix("']");
     if let Some(key) = keyed("metadata.labels['") {
-        return of(&pod.labels, key);
+        return get(&pod.labels, key);
     }
     if let Some(key) = keyed("metadata.annotations['") {
-        return of(&pod.annotations, key);
+        return get(&pod.annotations, key);
     }
     Some(match path {
         "metadata.name" => Variable::from_template("{{.Task.Name}}"),

@@ -18,16 +18,15 @@ mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::de::DeserializeOwned;
 use serde_json::Value;
-use skep_compose::import::Imported;
-use skep_compose::import::read;
 use skep_compose::import::remarks::Remarks;
 use skep_compose::import::specs::ImportedStack;
+use skep_compose::import::{Imported, read};
 use skep_proto::names::KUBE_DEFAULT_SPACE;
 use skep_proto::{Error, Result};
 
-use crate::selector;
+use crate::json::{display_name, value_at};
+use crate::{selector, text};
 use data::DataStore;
 use types::{ContainerPort, Meta, StringMap};
 pub use unsupported_keys::UNSUPPORTED_KEYS;
@@ -91,9 +90,9 @@ struct Import {
 }
 
 /// Converts a manifest to a stack.
-pub fn import(text: &str) -> Result<Imported> {
-    let documents = read::parse_documents(text).map_err(|error| {
-        if text.contains("{{") {
+pub fn import(manifest: &str) -> Result<Imported> {
+    let documents = read::parse_documents(manifest).map_err(|error| {
+        if manifest.contains("{{") {
             error.hint("render the templates first: helm template … | skep import kube -")
         } else {
             error
@@ -104,11 +103,9 @@ pub fn import(text: &str) -> Result<Imported> {
         flatten_lists(document, &mut objects, 0)?;
     }
     for object in &objects {
-        let selector = object.pointer("/spec/selector").unwrap_or(&Value::Null);
-        selector::check_size(selector).map_err(|why| {
-            let who = [text_at(object, "/kind"), text_at(object, "/metadata/name")].join(" ");
-            Error::invalid(who, format!("its selector {why}"))
-        })?;
+        let selector = value_at(object, "/spec/selector");
+        selector::check_size(selector)
+            .map_err(|why| Error::invalid(display_name(object), format!("its selector {why}")))?;
     }
     convert(false, objects).map(Import::into_imported)
 }
@@ -141,7 +138,7 @@ fn convert(is_partial: bool, mut objects: Vec<Value>) -> Result<Import> {
         kind if WORKLOADS.contains(&kind) => 1,
         _ => 2,
     };
-    objects.sort_by_key(|object| rank(text_at(object, "/kind")));
+    objects.sort_by_key(|object| rank(text(object, "/kind")));
     for object in &objects {
         import.convert_object(object)?;
     }
@@ -150,7 +147,7 @@ fn convert(is_partial: bool, mut objects: Vec<Value>) -> Result<Import> {
 }
 
 fn flatten_lists(document: Value, objects: &mut Vec<Value>, depth: usize) -> Result<()> {
-    let kind = text_at(&document, "/kind");
+    let kind = text(&document, "/kind");
     if kind.is_empty() {
         return Err(Error::invalid(
             "FILE",
@@ -172,11 +169,6 @@ fn flatten_lists(document: Value, objects: &mut Vec<Value>, depth: usize) -> Res
     Ok(())
 }
 
-fn text_at<'a>(value: &'a Value, pointer: &str) -> &'a str {
-    let found = value.pointer(pointer).and_then(Value::as_str);
-    found.unwrap_or_default()
-}
-
 impl Import {
     fn into_imported(self) -> Imported {
         Imported::new(&self.stack, self.remarks)
@@ -191,7 +183,7 @@ impl Import {
 
     /// Names the stack after the objects' namespace.
     fn set_stack_name(&mut self, objects: &[Value]) {
-        let spaces = objects.iter().map(|o| text_at(o, "/metadata/namespace"));
+        let spaces = objects.iter().map(|o| text(o, "/metadata/namespace"));
         let spaces: BTreeSet<&str> = spaces.filter(|s| !s.is_empty()).collect();
         let mut names = spaces.iter();
         match (names.next(), names.next()) {
@@ -211,21 +203,19 @@ impl Import {
     }
 
     fn convert_object(&mut self, object: &Value) -> Result<()> {
-        let kind = text_at(object, "/kind");
-        let name = text_at(object, "/metadata/name");
-        let who = format!("{kind} {name}");
+        let kind = text(object, "/kind");
+        let who = display_name(object);
         if WORKLOADS.contains(&kind) && self.is_skipped_hook(&who, object) {
             return Ok(());
         }
         match kind {
             "ConfigMap" | "Secret" => {
-                let data: types::Data = self.read_object(object, &who)?;
-                data.metadata.labels.mark_handled();
-                self.report_annotations(&who, &data.metadata);
-                self.shelf.insert(kind, &who, data)
+                let data: types::Data = self.objects.read(object, &who)?;
+                self.report_metadata(&who, &data.metadata);
+                self.shelf.insert(kind, &who, data)?;
             }
             "Pod" => {
-                let pod: types::Pod = self.read_object(object, &who)?;
+                let pod: types::Pod = self.objects.read(object, &who)?;
                 let workload = types::Workload {
                     metadata: pod.metadata.clone(),
                     spec: types::WorkloadSpec {
@@ -233,54 +223,43 @@ impl Import {
                         ..types::WorkloadSpec::default()
                     },
                 };
-                self.convert_workload(kind, &who, workload)
+                self.convert_workload(kind, &who, workload)?;
             }
             kind if WORKLOADS.contains(&kind) => {
-                let workload = self.read_object(object, &who)?;
-                self.convert_workload(kind, &who, workload)
+                let workload = self.objects.read(object, &who)?;
+                self.convert_workload(kind, &who, workload)?;
             }
             "Service" => {
-                let service: types::Service = self.read_object(object, &who)?;
-                service.metadata.labels.mark_handled();
-                self.report_annotations(&who, &service.metadata);
+                let service: types::Service = self.objects.read(object, &who)?;
+                self.report_metadata(&who, &service.metadata);
                 self.convert_service(&who, &service);
-                Ok(())
             }
             "HorizontalPodAutoscaler" => {
-                let autoscaler: types::Autoscaler = self.read_object(object, &who)?;
-                autoscaler.metadata.labels.mark_handled();
-                self.report_annotations(&who, &autoscaler.metadata);
+                let autoscaler: types::Autoscaler = self.objects.read(object, &who)?;
+                self.report_metadata(&who, &autoscaler.metadata);
                 self.convert_autoscaler(&who, &autoscaler);
-                Ok(())
             }
             "PodDisruptionBudget" => {
-                let budget: types::Budget = self.read_object(object, &who)?;
-                budget.metadata.labels.mark_handled();
-                self.report_annotations(&who, &budget.metadata);
+                let budget: types::Budget = self.objects.read(object, &who)?;
+                self.report_metadata(&who, &budget.metadata);
                 self.convert_disruption_budget(&who, &budget);
-                Ok(())
             }
             "PersistentVolumeClaim" => {
                 let text = "is a volume on the node of its first task: its size, class and access \
                             modes have no effect";
                 self.remarks.add(&who, text);
-                Ok(())
             }
             kind => {
                 self.remarks
                     .add(&who, format!("is left out: {}", advice_for_kind(kind)));
-                Ok(())
             }
         }
-    }
-
-    fn read_object<T: DeserializeOwned>(&mut self, object: &Value, who: &str) -> Result<T> {
-        self.objects.read(object, who)
+        Ok(())
     }
 
     /// Whether a Helm hook runs only at other times than an install or upgrade.
     fn is_skipped_hook(&mut self, who: &str, object: &Value) -> bool {
-        let when = text_at(object, "/metadata/annotations/helm.sh~1hook");
+        let when = text(object, "/metadata/annotations/helm.sh~1hook");
         if when.is_empty() {
             return false;
         }
@@ -296,6 +275,12 @@ impl Import {
         };
         self.remarks.add(who, text);
         is_elsewhen
+    }
+
+    /// Handles the metadata of an object that is no workload: its labels have no effect.
+    fn report_metadata(&mut self, who: &str, meta: &Meta) {
+        meta.labels.mark_handled();
+        self.report_annotations(who, meta);
     }
 
     /// Reports annotations that are left out, because some of them configure a controller.
@@ -321,10 +306,8 @@ impl Import {
             self.remarks.add(&who, "is left out: no container uses it");
         }
         if !self.stack.secrets.is_empty() {
-            self.remarks.add(
-                "secrets",
-                "are in the file in clear, as they were before: keep it as safe",
-            );
+            let text = "are in the file in clear, as they were before: keep it as safe";
+            self.remarks.add("secrets", text);
         }
     }
 }

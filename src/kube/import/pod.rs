@@ -1,5 +1,7 @@
 //! Pods: the first container becomes a service, and the others become containers of its tasks.
 
+use std::iter::repeat;
+
 use skep_compose::import::specs::ImportedService;
 use skep_compose::import::units;
 use skep_compose::parse;
@@ -64,10 +66,8 @@ impl Import {
             self.remarks.add(who, text);
         }
         let Some((first, beside)) = spec.containers.split_first() else {
-            self.reject(
-                who,
-                "containers is empty: a pod needs at least one".to_owned(),
-            );
+            let text = "containers is empty: a pod needs at least one";
+            self.reject(who, text.to_owned());
             return Ok(String::new());
         };
         let shared = ContainerSpec {
@@ -80,11 +80,8 @@ impl Import {
         let task = service.task();
         (task.container, task.resources, task.gpus) = (own.container, own.resources, own.gpus);
         let (mut companions, mut inits) = (Vec::new(), 0_usize);
-        let beside = beside.iter().map(|container| (container, false));
-        let before = spec
-            .init_containers
-            .iter()
-            .map(|container| (container, true));
+        let beside = beside.iter().zip(repeat(false));
+        let before = spec.init_containers.iter().zip(repeat(true));
         for (container, is_first) in before.chain(beside) {
             common.allowance.take(shared.groups.len())?;
             // An init container that always restarts is a sidecar.
@@ -132,19 +129,15 @@ impl Import {
     fn base_container(&mut self, who: &str, pod: &Pod) -> ContainerSpec {
         let spec = &pod.spec;
         let (dns, security) = (&spec.dns_config, &spec.security_context);
-        let grace = spec
-            .termination_grace_period_seconds
-            .unwrap_or(GRACE_PERIOD);
-        let groups = security
-            .supplemental_groups
-            .iter()
-            .chain(&*security.fs_group);
+        let grace = *spec.termination_grace_period_seconds;
+        let groups = security.supplemental_groups.iter();
+        let groups = groups.chain(&*security.fs_group);
         let options = dns.options.iter().map(|option| match &option.value {
             Some(value) => format!("{}:{value}", option.name),
             None => option.name.to_string(),
         });
         let mut base = ContainerSpec {
-            stop_grace_period_ns: Some(units::seconds_to_ns(grace)),
+            stop_grace_period_ns: Some(units::seconds_to_ns(grace.unwrap_or(GRACE_PERIOD))),
             hostname: spec.hostname.to_string(),
             groups: groups.map(ToString::to_string).collect(),
             dns: Some(DnsConfig {

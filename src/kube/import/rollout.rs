@@ -1,12 +1,11 @@
 //! Rollout strategies and the availability that they require.
 
-use skep_compose::import::read::ScalarString;
 use skep_compose::import::specs::update_in_batches;
 use skep_compose::import::units;
 use skep_proto::defaults::UPDATE_MONITOR_NS_DEFAULT;
 use skep_proto::v1::{UpdateConfig, UpdateOrder};
 
-use super::types::{Rolling, WorkloadSpec};
+use super::types::WorkloadSpec;
 
 /// Default progress deadline of a rollout, seconds; Skep's is the same.
 const PROGRESS_DEADLINE: i64 = 600;
@@ -40,24 +39,14 @@ fn deployment_rollout(spec: &WorkloadSpec) -> UpdateConfig {
         return update_in_batches(0);
     }
     let replicas = spec.replicas.unwrap_or(1);
-    let Rolling {
-        max_surge,
-        max_unavailable,
-    } = &spec.strategy.rolling_update;
-    let quarter = || ScalarString::from("25%".to_owned());
-    let more = resolve_int_or_percent(&max_surge.clone().unwrap_or_else(quarter), replicas, true);
-    let less = resolve_int_or_percent(
-        &max_unavailable.clone().unwrap_or_else(quarter),
-        replicas,
-        false,
-    );
+    let rolling = &spec.strategy.rolling_update;
+    let surge = rolling.max_surge.as_deref().unwrap_or("25%");
+    let unavailable = rolling.max_unavailable.as_deref().unwrap_or("25%");
+    let more = resolve_int_or_percent(surge, replicas, true);
+    let less = resolve_int_or_percent(unavailable, replicas, false);
     // With start-first, two tasks would use one volume at once, which corrupts a database.
-    let has_volumes = spec
-        .template
-        .spec
-        .volumes
-        .iter()
-        .any(|v| v.persistent_volume_claim.is_some());
+    let mut volumes = spec.template.spec.volumes.iter();
+    let has_volumes = volumes.any(|v| v.persistent_volume_claim.is_some());
     if more > 0 && !has_volumes {
         UpdateConfig {
             order: UpdateOrder::StartFirst.into(),

@@ -277,11 +277,8 @@ impl Import {
         let (down, up) = (&spec.behavior.scale_down, &spec.behavior.scale_up);
         scale.window_ns = down.stabilization_window_seconds.map(units::seconds_to_ns);
         let has_policies = !(down.policies.is_empty() && up.policies.is_empty());
-        if has_policies
-            || up
-                .stabilization_window_seconds
-                .is_some_and(|seconds| seconds > 0)
-        {
+        let delay = up.stabilization_window_seconds;
+        if has_policies || delay.is_some_and(|seconds| seconds > 0) {
             let text = "only the scale-down stabilisation window of its behavior is imported";
             self.remarks.add(who, text);
         }

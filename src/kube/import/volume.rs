@@ -9,11 +9,13 @@ use skep_proto::names::{ACCESS_LABEL, EPHEMERAL_LABEL, KUBE_DEFAULT_SPACE};
 use skep_proto::v1::{ContainerSpec, FileReference, Mount, MountType, VolumeKind};
 use skep_proto::{Error, Result};
 
+use super::Import;
 use super::claim::{self, Bindings, Owner};
 use super::data::{self, Kind};
 use super::pod::PodContext;
 use super::types::{Container, Item, PodSpec, Projection, Volume, VolumeMount};
-use super::{Import, text_at};
+use crate::json::items_at;
+use crate::text;
 
 /// Number of bytes of a mounted file that count as one byte of its workload. The service's spec has only
 /// the file's name, but the import may keep a copy of the file for each mount.
@@ -38,11 +40,9 @@ impl<'a> PodVolumes<'a> {
         let mut folders: BTreeMap<(&str, &str), usize> = BTreeMap::new();
         let mut times: BTreeMap<&str, usize> = BTreeMap::new();
         for container in spec.containers.iter().chain(&spec.init_containers) {
-            let mounts = &container.volume_mounts;
-            for mount in mounts {
-                *folders
-                    .entry((&*mount.name, mounted_folder(mount)))
-                    .or_default() += 1;
+            for mount in &container.volume_mounts {
+                let folder = (&*mount.name, mounted_folder(mount));
+                *folders.entry(folder).or_default() += 1;
                 *times.entry(&*mount.name).or_default() += 1;
             }
         }
@@ -129,16 +129,15 @@ impl Import {
     /// Chooses the volumes of all StatefulSets, which workloads before them in the file may mount.
     pub(super) fn bind_templates(&mut self, objects: &[Value]) {
         for object in objects {
-            let templates = object.pointer("/spec/volumeClaimTemplates");
-            for template in templates.and_then(Value::as_array).into_iter().flatten() {
+            for template in items_at(object, "/spec/volumeClaimTemplates") {
                 let owner = Owner::Template {
-                    set: text_at(object, "/metadata/name").to_owned(),
-                    name: text_at(template, "/metadata/name").to_owned(),
+                    set: text(object, "/metadata/name").to_owned(),
+                    name: text(template, "/metadata/name").to_owned(),
                 };
                 // A longer name is refused later, and would be copied for each template.
-                if units::check_name_length("", text_at(object, "/metadata/name")).is_ok() {
+                if units::check_name_length("", text(object, "/metadata/name")).is_ok() {
                     let (_, bindings) =
-                        self.namespace_bindings(text_at(object, "/metadata/namespace"));
+                        self.namespace_bindings(text(object, "/metadata/namespace"));
                     bindings.bind(&owner, |_| true);
                 }
             }
@@ -380,10 +379,9 @@ impl Import {
             }
             return Ok(());
         };
-        let count = if of.items.is_empty() {
-            contents.len()
-        } else {
-            of.items.len()
+        let count = match of.items.len() {
+            0 => contents.len(),
+            listed => listed,
         };
         common.allowance.take(count)?;
         let whole = |key: &String| Item {

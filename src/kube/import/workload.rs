@@ -55,16 +55,12 @@ impl Import {
             name => name.to_owned(),
         };
         units::check_name_length(kind, &name)?;
-        let claims: Vec<&str> = spec
-            .volume_claim_templates
-            .iter()
-            .map(|claim| &*claim.metadata.name)
-            .collect();
+        let claims = spec.volume_claim_templates.iter();
+        let claims: Vec<&str> = claims.map(|claim| &*claim.metadata.name).collect();
         let service = self.convert_pod(who, kind, &name, &template, service, &claims)?;
         let containers = template.spec.containers.iter();
-        let ports = containers
-            .clone()
-            .take(1)
+        let first = containers.clone().take(1);
+        let ports = first
             .chain(&template.spec.init_containers)
             .chain(containers.skip(1));
         self.made.push(ConvertedWorkload {

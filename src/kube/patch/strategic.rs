@@ -116,11 +116,8 @@ fn merge_items(
     }
     let mut known: BTreeMap<String, SameKeyItems> = BTreeMap::new();
     for (place, item) in old.iter().enumerate() {
-        known
-            .entry(merge_key_value(item, key))
-            .or_default()
-            .places
-            .push(place);
+        let same = known.entry(merge_key_value(item, key)).or_default();
+        same.places.push(place);
     }
     // A deleted item leaves a gap until the end, so that all others keep their places.
     let mut all: Vec<Option<Value>> = old.into_iter().map(Some).collect();

@@ -1,26 +1,18 @@
 //! Texts of cells that combine several fields.
 
+use std::borrow::Borrow;
+
 use serde_json::{Value, json};
 
 use super::{format_age, format_duration, text_or_none};
-use crate::at;
-use crate::text;
+use crate::json::{fields_at, items_at, value_at};
+use crate::{at, text};
 
 /// Maximum addresses or ports in a cell.
 const SHOWN_MAX: usize = 3;
 
-fn items_at<'a>(object: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
-    let found = at(object, pointer).and_then(Value::as_array);
-    found.into_iter().flatten()
-}
-
-fn number_at(object: &Value, pointer: &str) -> i64 {
-    let found = at(object, pointer).and_then(Value::as_i64);
-    found.unwrap_or_default()
-}
-
-pub(super) fn count_cell(object: &Value, pointer: &str) -> Value {
-    json!(number_at(object, pointer))
+pub(super) fn number_at(object: &Value, pointer: &str) -> i64 {
+    value_at(object, pointer).as_i64().unwrap_or_default()
 }
 
 pub(super) fn length_at(object: &Value, pointer: &str) -> usize {
@@ -52,26 +44,16 @@ pub(super) fn ready_replicas(object: &Value) -> String {
 
 /// Returns a map as `a=b,c=d`, or `<none>`.
 pub(super) fn format_pairs(object: &Value, pointer: &str) -> String {
-    let map = at(object, pointer).and_then(Value::as_object);
-    let pairs = map.into_iter().flatten();
-    let pairs: Vec<String> = pairs
-        .map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()))
-        .collect();
-    if pairs.is_empty() {
-        "<none>".to_owned()
-    } else {
-        pairs.join(",")
-    }
+    let pair = |(key, value): (&String, &Value)| format!("{key}={}", text(value, ""));
+    join_or_none(fields_at(object, pointer).map(pair), ",")
 }
 
 /// Returns a field of all containers of a workload's template.
 pub(super) fn join_container_field(object: &Value, field: &str) -> String {
     let of_job = items_at(object, "/spec/jobTemplate/spec/template/spec/containers");
     let all = items_at(object, "/spec/template/spec/containers").chain(of_job);
-    let all: Vec<&str> = all
-        .filter_map(|container| container.get(field)?.as_str())
-        .collect();
-    all.join(",")
+    let all = all.filter_map(|container| container.get(field)?.as_str());
+    all.collect::<Vec<_>>().join(",")
 }
 
 /// Returns the statuses of the containers that run on: the ordinary ones, and init containers that
@@ -96,11 +78,8 @@ pub(super) fn containers_ready(pod: &Value) -> String {
     let ready = long_running_statuses(pod).filter(|status| is_ready(status));
     let init = items_at(pod, "/spec/initContainers").filter(|container| is_sidecar(container));
     let wanted = length_at(pod, "/spec/containers") + init.count();
-    format!(
-        "{}/{}",
-        ready.count(),
-        long_running_statuses(pod).count().max(wanted)
-    )
+    let all = long_running_statuses(pod).count().max(wanted);
+    format!("{}/{all}", ready.count())
 }
 
 fn status_reason(status: &Value) -> &str {
@@ -157,12 +136,7 @@ pub(super) fn external_ip(service: &Value) -> String {
     }
     let ingress = items_at(service, "/status/loadBalancer/ingress").map(|i| text(i, "/ip"));
     let fixed = items_at(service, "/spec/externalIPs").filter_map(Value::as_str);
-    let all: Vec<&str> = ingress.chain(fixed).collect();
-    if all.is_empty() {
-        "<none>".to_owned()
-    } else {
-        all.join(",")
-    }
+    join_or_none(ingress.chain(fixed), ",")
 }
 
 /// Returns `80:31009/TCP` for a port with a node port, else `80/TCP`.
@@ -177,23 +151,12 @@ pub(super) fn service_ports(service: &Value) -> String {
             (port, node) => format!("{port}:{node}/{protocol}"),
         }
     });
-    let ports: Vec<String> = ports.collect();
-    if ports.is_empty() {
-        "<none>".to_owned()
-    } else {
-        ports.join(",")
-    }
+    join_or_none(ports, ",")
 }
 
 /// Returns the number of entries of a ConfigMap or Secret.
 pub(super) fn entry_count(object: &Value) -> usize {
-    let length = |name| {
-        object
-            .get(name)
-            .and_then(Value::as_object)
-            .map_or(0, |m| m.len())
-    };
-    length("data") + length("binaryData")
+    fields_at(object, "/data").count() + fields_at(object, "/binaryData").count()
 }
 
 /// Returns the status of a condition; empty if there is none.
@@ -216,16 +179,9 @@ pub(super) fn node_status(node: &Value) -> String {
 }
 
 pub(super) fn node_roles(node: &Value) -> String {
-    let labels = at(node, "/metadata/labels").and_then(Value::as_object);
-    let roles = labels.into_iter().flat_map(|labels| labels.keys());
-    let roles: Vec<&str> = roles
-        .filter_map(|label| label.strip_prefix("node-role.kubernetes.io/"))
-        .collect();
-    if roles.is_empty() {
-        "<none>".to_owned()
-    } else {
-        roles.join(",")
-    }
+    let labels = fields_at(node, "/metadata/labels");
+    let roles = labels.filter_map(|(label, _)| label.strip_prefix("node-role.kubernetes.io/"));
+    join_or_none(roles, ",")
 }
 
 pub(super) fn node_address(node: &Value, kind: &str) -> String {
@@ -235,10 +191,8 @@ pub(super) fn node_address(node: &Value, kind: &str) -> String {
 }
 
 pub(super) fn job_status(job: &Value) -> &'static str {
-    match (
-        condition_status(job, "Complete"),
-        condition_status(job, "Failed"),
-    ) {
+    let status = |condition| condition_status(job, condition);
+    match (status("Complete"), status("Failed")) {
         ("True", _) => "Complete",
         (_, "True") => "Failed",
         _ if format_bool(job, "/spec/suspend") == "True" => "Suspended",
@@ -248,11 +202,8 @@ pub(super) fn job_status(job: &Value) -> &'static str {
 
 pub(super) fn completions(job: &Value) -> String {
     let wanted = at(job, "/spec/completions").and_then(Value::as_i64);
-    format!(
-        "{}/{}",
-        number_at(job, "/status/succeeded"),
-        wanted.unwrap_or(1)
-    )
+    let succeeded = number_at(job, "/status/succeeded");
+    format!("{succeeded}/{}", wanted.unwrap_or(1))
 }
 
 pub(super) fn job_duration(job: &Value, now: i64) -> String {
@@ -334,47 +285,39 @@ fn or_unset(text: String) -> String {
 /// Returns the short forms of a claim's access modes, such as `RWO`.
 pub(super) fn access_modes(claim: &Value) -> String {
     let modes = items_at(claim, "/status/accessModes").filter_map(Value::as_str);
-    let modes: Vec<&str> = modes
-        .map(|mode| match mode {
-            "ReadWriteOnce" => "RWO",
-            "ReadOnlyMany" => "ROX",
-            "ReadWriteMany" => "RWX",
-            "ReadWriteOncePod" => "RWOP",
-            other => other,
-        })
-        .collect();
-    modes.join(",")
+    let modes = modes.map(|mode| match mode {
+        "ReadWriteOnce" => "RWO",
+        "ReadOnlyMany" => "ROX",
+        "ReadWriteMany" => "RWX",
+        "ReadWriteOncePod" => "RWOP",
+        other => other,
+    });
+    modes.collect::<Vec<_>>().join(",")
 }
 
 /// Returns the present and the wanted value of each metric of an autoscaler, such as `cpu: 5%/80%`.
 pub(super) fn autoscaler_targets(scaler: &Value) -> String {
-    let metrics = items_at(scaler, "/spec/metrics")
-        .enumerate()
-        .map(|(at, metric)| {
-            let name = text(metric, "/resource/name");
-            if name.is_empty() {
-                return "<unknown type>".to_owned();
-            }
-            let percent = |value: &Value, pointer: &str| match crate::at(value, pointer) {
-                Some(Value::Number(percent)) => Some(format!("{percent}%")),
-                _ => None,
-            };
-            let now = format!("/status/currentMetrics/{at}/resource/current/averageUtilization");
-            let now = percent(scaler, &now).unwrap_or_else(|| "<unknown>".to_owned());
-            let wanted = percent(metric, "/resource/target/averageUtilization");
-            let wanted = wanted.unwrap_or_else(|| {
-                let amount = text(metric, "/resource/target/averageValue");
-                let amount = Some(amount).filter(|amount| !amount.is_empty());
-                amount.unwrap_or("<auto>").to_owned()
-            });
-            format!("{name}: {now}/{wanted}")
+    let metrics = items_at(scaler, "/spec/metrics").enumerate();
+    let metrics = metrics.map(|(at, metric)| {
+        let name = text(metric, "/resource/name");
+        if name.is_empty() {
+            return "<unknown type>".to_owned();
+        }
+        let percent = |value: &Value, pointer: &str| match crate::at(value, pointer) {
+            Some(Value::Number(percent)) => Some(format!("{percent}%")),
+            _ => None,
+        };
+        let now = format!("/status/currentMetrics/{at}/resource/current/averageUtilization");
+        let now = percent(scaler, &now).unwrap_or_else(|| "<unknown>".to_owned());
+        let wanted = percent(metric, "/resource/target/averageUtilization");
+        let wanted = wanted.unwrap_or_else(|| {
+            let amount = text(metric, "/resource/target/averageValue");
+            let amount = Some(amount).filter(|amount| !amount.is_empty());
+            amount.unwrap_or("<auto>").to_owned()
         });
-    let metrics: Vec<String> = metrics.collect();
-    if metrics.is_empty() {
-        "<none>".to_owned()
-    } else {
-        metrics.join(", ")
-    }
+        format!("{name}: {now}/{wanted}")
+    });
+    join_or_none(metrics, ", ")
 }
 
 /// Returns the hosts of an Ingress; `*` stands for all.
@@ -397,20 +340,41 @@ pub(super) fn ingress_ports(ingress: &Value) -> &'static str {
 
 /// Lists what is used of the quotas on limits, or of all others: `pods: 2/10`.
 pub(super) fn quota_usage(object: &Value, of_limits: bool) -> String {
-    let hard = object.pointer("/status/hard").and_then(Value::as_object);
-    let selected = hard
-        .into_iter()
-        .flatten()
-        .filter(|(key, _)| key.starts_with("limits.") == of_limits);
+    let hard = fields_at(object, "/status/hard");
+    let selected = hard.filter(|(key, _)| key.starts_with("limits.") == of_limits);
     let cells = selected.map(|(key, limit)| {
-        let used = object
-            .pointer("/status/used")
-            .and_then(|used| used.get(key)?.as_str());
-        format!(
-            "{key}: {}/{}",
-            used.unwrap_or("0"),
-            limit.as_str().unwrap_or_default()
-        )
+        let used = value_at(object, "/status/used").get(key);
+        let used = used.and_then(Value::as_str).unwrap_or("0");
+        format!("{key}: {used}/{}", text(limit, ""))
     });
     cells.collect::<Vec<_>>().join(", ")
+}
+
+/// Returns `KIND/NAME` of the object that a field refers to.
+pub(super) fn reference(object: &Value, pointer: &str) -> String {
+    let target = value_at(object, pointer);
+    format!("{}/{}", text(target, "/kind"), text(target, "/name"))
+}
+
+pub(super) fn controller(object: &Value) -> String {
+    lowercase_reference(value_at(object, "/metadata/ownerReferences/0"))
+}
+
+pub(super) fn involved_object(event: &Value) -> String {
+    lowercase_reference(value_at(event, "/involvedObject"))
+}
+
+fn lowercase_reference(target: &Value) -> String {
+    let kind = text(target, "/kind").to_lowercase();
+    format!("{kind}/{}", text(target, "/name"))
+}
+
+/// Joins texts; `<none>` if there are none.
+fn join_or_none<T: Borrow<str>>(texts: impl Iterator<Item = T>, separator: &str) -> String {
+    let texts: Vec<T> = texts.collect();
+    if texts.is_empty() {
+        "<none>".to_owned()
+    } else {
+        texts.join(separator)
+    }
 }

@@ -1,12 +1,12 @@
 //! Columns of each kind, as Kubernetes' own.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::Cell::{self, Age, Amount, Count, Custom, Format, Pairs, Text, TextOrNone};
+use super::Column;
 use super::cells::*;
-use super::{Column, format_age, text_or_none};
-use crate::text;
 
-const fn column(name: &'static str, cell: fn(&Value, i64) -> Value) -> Column {
+const fn column(name: &'static str, cell: Cell) -> Column {
     Column {
         name,
         of: "string",
@@ -16,29 +16,25 @@ const fn column(name: &'static str, cell: fn(&Value, i64) -> Value) -> Column {
 }
 
 /// Column that `-o wide` adds.
-const fn wide_column(name: &'static str, cell: fn(&Value, i64) -> Value) -> Column {
+const fn wide_column(name: &'static str, cell: Cell) -> Column {
     Column {
         is_wide: true,
         ..column(name, cell)
     }
 }
 
-const fn number_column(name: &'static str, cell: fn(&Value, i64) -> Value) -> Column {
+const fn number_column(name: &'static str, cell: Cell) -> Column {
     Column {
         of: "integer",
         ..column(name, cell)
     }
 }
 
-const NAME: Column = column("Name", |o, _| json!(text(o, "/metadata/name")));
-const AGE: Column = column("Age", |o, now| {
-    json!(format_age(text(o, "/metadata/creationTimestamp"), now))
-});
-const CONTAINERS: Column = wide_column("Containers", |o, _| json!(join_container_field(o, "name")));
-const IMAGES: Column = wide_column("Images", |o, _| json!(join_container_field(o, "image")));
-const SELECTOR: Column = wide_column("Selector", |o, _| {
-    json!(format_pairs(o, "/spec/selector/matchLabels"))
-});
+const NAME: Column = column("Name", Text("/metadata/name"));
+const AGE: Column = column("Age", Age("/metadata/creationTimestamp"));
+const CONTAINERS: Column = wide_column("Containers", Format(|o| join_container_field(o, "name")));
+const IMAGES: Column = wide_column("Images", Format(|o| join_container_field(o, "image")));
+const SELECTOR: Column = wide_column("Selector", Pairs("/spec/selector/matchLabels"));
 
 /// Returns the columns of a kind; its name and age for one without columns of its own.
 pub(super) fn for_kind(kind: &str) -> &'static [Column] {
@@ -50,10 +46,7 @@ const OTHERS: &[Column] = &[NAME, AGE];
 /// Columns of objects that give a role to somebody.
 const BINDING: &[Column] = &[
     NAME,
-    column("Role", |o, _| {
-        let of = |name| text(o, name);
-        json!(format!("{}/{}", of("/roleRef/kind"), of("/roleRef/name")))
-    }),
+    column("Role", Format(|o| reference(o, "/roleRef"))),
     AGE,
 ];
 
@@ -62,13 +55,9 @@ const ALL: &[(&str, &[Column])] = &[
         "Deployment",
         &[
             NAME,
-            column("Ready", |o, _| json!(ready_replicas(o))),
-            number_column("Up-to-date", |o, _| {
-                count_cell(o, "/status/updatedReplicas")
-            }),
-            number_column("Available", |o, _| {
-                count_cell(o, "/status/availableReplicas")
-            }),
+            column("Ready", Format(ready_replicas)),
+            number_column("Up-to-date", Count("/status/updatedReplicas")),
+            number_column("Available", Count("/status/availableReplicas")),
             AGE,
             CONTAINERS,
             IMAGES,
@@ -79,11 +68,8 @@ const ALL: &[(&str, &[Column])] = &[
         "ControllerRevision",
         &[
             NAME,
-            column("Controller", |o, _| {
-                let of = |name: &str| text(o, &format!("/metadata/ownerReferences/0/{name}"));
-                json!(format!("{}/{}", of("kind").to_lowercase(), of("name")))
-            }),
-            number_column("Revision", |o, _| o["revision"].clone()),
+            column("Controller", Format(controller)),
+            number_column("Revision", Custom(|o, _| o["revision"].clone())),
             AGE,
         ],
     ),
@@ -91,9 +77,9 @@ const ALL: &[(&str, &[Column])] = &[
         "ReplicaSet",
         &[
             NAME,
-            number_column("Desired", |o, _| count_cell(o, "/spec/replicas")),
-            number_column("Current", |o, _| count_cell(o, "/status/replicas")),
-            number_column("Ready", |o, _| count_cell(o, "/status/readyReplicas")),
+            number_column("Desired", Count("/spec/replicas")),
+            number_column("Current", Count("/status/replicas")),
+            number_column("Ready", Count("/status/readyReplicas")),
             AGE,
             CONTAINERS,
             IMAGES,
@@ -104,7 +90,7 @@ const ALL: &[(&str, &[Column])] = &[
         "StatefulSet",
         &[
             NAME,
-            column("Ready", |o, _| json!(ready_replicas(o))),
+            column("Ready", Format(ready_replicas)),
             AGE,
             CONTAINERS,
             IMAGES,
@@ -114,20 +100,12 @@ const ALL: &[(&str, &[Column])] = &[
         "DaemonSet",
         &[
             NAME,
-            number_column("Desired", |o, _| {
-                count_cell(o, "/status/desiredNumberScheduled")
-            }),
-            number_column("Current", |o, _| {
-                count_cell(o, "/status/currentNumberScheduled")
-            }),
-            number_column("Ready", |o, _| count_cell(o, "/status/numberReady")),
-            number_column("Up-to-date", |o, _| {
-                count_cell(o, "/status/updatedNumberScheduled")
-            }),
-            number_column("Available", |o, _| count_cell(o, "/status/numberAvailable")),
-            column("Node Selector", |o, _| {
-                json!(format_pairs(o, "/spec/template/spec/nodeSelector"))
-            }),
+            number_column("Desired", Count("/status/desiredNumberScheduled")),
+            number_column("Current", Count("/status/currentNumberScheduled")),
+            number_column("Ready", Count("/status/numberReady")),
+            number_column("Up-to-date", Count("/status/updatedNumberScheduled")),
+            number_column("Available", Count("/status/numberAvailable")),
+            column("Node Selector", Pairs("/spec/template/spec/nodeSelector")),
             AGE,
             CONTAINERS,
             IMAGES,
@@ -138,35 +116,33 @@ const ALL: &[(&str, &[Column])] = &[
         "Pod",
         &[
             NAME,
-            column("Ready", |o, _| json!(containers_ready(o))),
-            column("Status", |o, _| json!(pod_status(o))),
-            column("Restarts", |o, _| json!(restart_count(o))),
+            column("Ready", Format(containers_ready)),
+            column("Status", Format(pod_status)),
+            column("Restarts", Format(restart_count)),
             AGE,
-            wide_column("IP", |o, _| json!(text_or_none(o, "/status/podIP"))),
-            wide_column("Node", |o, _| json!(text_or_none(o, "/spec/nodeName"))),
-            wide_column("Nominated Node", |_, _| json!("<none>")),
-            wide_column("Readiness Gates", |_, _| json!("<none>")),
+            wide_column("IP", TextOrNone("/status/podIP")),
+            wide_column("Node", TextOrNone("/spec/nodeName")),
+            wide_column("Nominated Node", Custom(|_, _| json!("<none>"))),
+            wide_column("Readiness Gates", Custom(|_, _| json!("<none>"))),
         ],
     ),
     (
         "Service",
         &[
             NAME,
-            column("Type", |o, _| json!(text(o, "/spec/type"))),
-            column("Cluster-IP", |o, _| {
-                json!(text_or_none(o, "/spec/clusterIP"))
-            }),
-            column("External-IP", |o, _| json!(external_ip(o))),
-            column("Port(s)", |o, _| json!(service_ports(o))),
+            column("Type", Text("/spec/type")),
+            column("Cluster-IP", TextOrNone("/spec/clusterIP")),
+            column("External-IP", Format(external_ip)),
+            column("Port(s)", Format(service_ports)),
             AGE,
-            wide_column("Selector", |o, _| json!(format_pairs(o, "/spec/selector"))),
+            wide_column("Selector", Pairs("/spec/selector")),
         ],
     ),
     (
         "ConfigMap",
         &[
             NAME,
-            number_column("Data", |o, _| json!(entry_count(o))),
+            number_column("Data", Custom(|o, _| json!(entry_count(o)))),
             AGE,
         ],
     ),
@@ -174,49 +150,43 @@ const ALL: &[(&str, &[Column])] = &[
         "Secret",
         &[
             NAME,
-            column("Type", |o, _| json!(text(o, "/type"))),
-            number_column("Data", |o, _| json!(entry_count(o))),
+            column("Type", Text("/type")),
+            number_column("Data", Custom(|o, _| json!(entry_count(o)))),
             AGE,
         ],
     ),
     (
         "Namespace",
-        &[
-            NAME,
-            column("Status", |o, _| json!(text(o, "/status/phase"))),
-            AGE,
-        ],
+        &[NAME, column("Status", Text("/status/phase")), AGE],
     ),
     (
         "Node",
         &[
             NAME,
-            column("Status", |o, _| json!(node_status(o))),
-            column("Roles", |o, _| json!(node_roles(o))),
+            column("Status", Format(node_status)),
+            column("Roles", Format(node_roles)),
             AGE,
-            column("Version", |o, _| {
-                json!(text(o, "/status/nodeInfo/kubeletVersion"))
-            }),
-            wide_column("Internal-IP", |o, _| json!(node_address(o, "InternalIP"))),
-            wide_column("External-IP", |o, _| json!(node_address(o, "ExternalIP"))),
-            wide_column("OS-Image", |o, _| {
-                json!(text_or_none(o, "/status/nodeInfo/osImage"))
-            }),
-            wide_column("Kernel-Version", |o, _| {
-                json!(text_or_none(o, "/status/nodeInfo/kernelVersion"))
-            }),
-            wide_column("Container-Runtime", |o, _| {
-                json!(text_or_none(o, "/status/nodeInfo/containerRuntimeVersion"))
-            }),
+            column("Version", Text("/status/nodeInfo/kubeletVersion")),
+            wide_column("Internal-IP", Format(|o| node_address(o, "InternalIP"))),
+            wide_column("External-IP", Format(|o| node_address(o, "ExternalIP"))),
+            wide_column("OS-Image", TextOrNone("/status/nodeInfo/osImage")),
+            wide_column(
+                "Kernel-Version",
+                TextOrNone("/status/nodeInfo/kernelVersion"),
+            ),
+            wide_column(
+                "Container-Runtime",
+                TextOrNone("/status/nodeInfo/containerRuntimeVersion"),
+            ),
         ],
     ),
     (
         "Job",
         &[
             NAME,
-            column("Status", |o, _| json!(job_status(o))),
-            column("Completions", |o, _| json!(completions(o))),
-            column("Duration", |o, now| json!(job_duration(o, now))),
+            column("Status", Custom(|o, _| json!(job_status(o)))),
+            column("Completions", Format(completions)),
+            column("Duration", Custom(|o, now| json!(job_duration(o, now)))),
             AGE,
             CONTAINERS,
             IMAGES,
@@ -227,11 +197,20 @@ const ALL: &[(&str, &[Column])] = &[
         "CronJob",
         &[
             NAME,
-            column("Schedule", |o, _| json!(text(o, "/spec/schedule"))),
-            column("Timezone", |o, _| json!(text_or_none(o, "/spec/timeZone"))),
-            column("Suspend", |o, _| json!(format_bool(o, "/spec/suspend"))),
-            number_column("Active", |o, _| json!(length_at(o, "/status/active"))),
-            column("Last Schedule", |o, now| json!(last_schedule(o, now))),
+            column("Schedule", Text("/spec/schedule")),
+            column("Timezone", TextOrNone("/spec/timeZone")),
+            column(
+                "Suspend",
+                Custom(|o, _| json!(format_bool(o, "/spec/suspend"))),
+            ),
+            number_column(
+                "Active",
+                Custom(|o, _| json!(length_at(o, "/status/active"))),
+            ),
+            column(
+                "Last Schedule",
+                Custom(|o, now| json!(last_schedule(o, now))),
+            ),
             AGE,
             CONTAINERS,
             IMAGES,
@@ -241,18 +220,14 @@ const ALL: &[(&str, &[Column])] = &[
         "HorizontalPodAutoscaler",
         &[
             NAME,
-            column("Reference", |o, _| {
-                let of = |name| text(o, name);
-                json!(format!(
-                    "{}/{}",
-                    of("/spec/scaleTargetRef/kind"),
-                    of("/spec/scaleTargetRef/name")
-                ))
-            }),
-            column("Targets", |o, _| json!(autoscaler_targets(o))),
-            number_column("MinPods", |o, _| count_cell(o, "/spec/minReplicas")),
-            number_column("MaxPods", |o, _| count_cell(o, "/spec/maxReplicas")),
-            number_column("Replicas", |o, _| count_cell(o, "/status/currentReplicas")),
+            column(
+                "Reference",
+                Format(|o| reference(o, "/spec/scaleTargetRef")),
+            ),
+            column("Targets", Format(autoscaler_targets)),
+            number_column("MinPods", Count("/spec/minReplicas")),
+            number_column("MaxPods", Count("/spec/maxReplicas")),
+            number_column("Replicas", Count("/status/currentReplicas")),
             AGE,
         ],
     ),
@@ -260,8 +235,8 @@ const ALL: &[(&str, &[Column])] = &[
         "ResourceQuota",
         &[
             NAME,
-            column("Request", |o, _| json!(quota_usage(o, false))),
-            column("Limit", |o, _| json!(quota_usage(o, true))),
+            column("Request", Format(|o| quota_usage(o, false))),
+            column("Limit", Format(|o| quota_usage(o, true))),
             AGE,
         ],
     ),
@@ -269,15 +244,9 @@ const ALL: &[(&str, &[Column])] = &[
         "PodDisruptionBudget",
         &[
             NAME,
-            column("Min Available", |o, _| {
-                json!(format_amount(o, "/spec/minAvailable"))
-            }),
-            column("Max Unavailable", |o, _| {
-                json!(format_amount(o, "/spec/maxUnavailable"))
-            }),
-            number_column("Allowed Disruptions", |o, _| {
-                count_cell(o, "/status/disruptionsAllowed")
-            }),
+            column("Min Available", Amount("/spec/minAvailable")),
+            column("Max Unavailable", Amount("/spec/maxUnavailable")),
+            number_column("Allowed Disruptions", Count("/status/disruptionsAllowed")),
             AGE,
         ],
     ),
@@ -285,32 +254,24 @@ const ALL: &[(&str, &[Column])] = &[
         "PersistentVolumeClaim",
         &[
             NAME,
-            column("Status", |o, _| json!(text(o, "/status/phase"))),
-            column("Volume", |o, _| json!(text(o, "/spec/volumeName"))),
-            column("Capacity", |o, _| {
-                json!(text(o, "/status/capacity/storage"))
-            }),
-            column("Access Modes", |o, _| json!(access_modes(o))),
-            column("StorageClass", |o, _| {
-                json!(text(o, "/spec/storageClassName"))
-            }),
-            column("VolumeAttributesClass", |_, _| json!("<unset>")),
+            column("Status", Text("/status/phase")),
+            column("Volume", Text("/spec/volumeName")),
+            column("Capacity", Text("/status/capacity/storage")),
+            column("Access Modes", Format(access_modes)),
+            column("StorageClass", Text("/spec/storageClassName")),
+            column("VolumeAttributesClass", Custom(|_, _| json!("<unset>"))),
             AGE,
-            wide_column("VolumeMode", |o, _| json!(text(o, "/spec/volumeMode"))),
+            wide_column("VolumeMode", Text("/spec/volumeMode")),
         ],
     ),
     (
         "Ingress",
         &[
             NAME,
-            column("Class", |o, _| {
-                json!(text_or_none(o, "/spec/ingressClassName"))
-            }),
-            column("Hosts", |o, _| json!(ingress_hosts(o))),
-            column("Address", |o, _| {
-                json!(text(o, "/status/loadBalancer/ingress/0/ip"))
-            }),
-            column("Ports", |o, _| json!(ingress_ports(o))),
+            column("Class", TextOrNone("/spec/ingressClassName")),
+            column("Hosts", Format(ingress_hosts)),
+            column("Address", Text("/status/loadBalancer/ingress/0/ip")),
+            column("Ports", Custom(|o, _| json!(ingress_ports(o)))),
             AGE,
         ],
     ),
@@ -318,10 +279,8 @@ const ALL: &[(&str, &[Column])] = &[
         "IngressClass",
         &[
             NAME,
-            column("Controller", |o, _| json!(text(o, "/spec/controller"))),
-            column("Parameters", |o, _| {
-                json!(text_or_none(o, "/spec/parameters/name"))
-            }),
+            column("Controller", Text("/spec/controller")),
+            column("Parameters", TextOrNone("/spec/parameters/name")),
             AGE,
         ],
     ),
@@ -329,9 +288,7 @@ const ALL: &[(&str, &[Column])] = &[
         "NetworkPolicy",
         &[
             NAME,
-            column("Pod-Selector", |o, _| {
-                json!(format_pairs(o, "/spec/podSelector/matchLabels"))
-            }),
+            column("Pod-Selector", Pairs("/spec/podSelector/matchLabels")),
             AGE,
         ],
     ),
@@ -339,40 +296,31 @@ const ALL: &[(&str, &[Column])] = &[
     ("ClusterRoleBinding", BINDING),
     (
         "Endpoints",
-        &[NAME, column("Endpoints", |o, _| json!(endpoints(o))), AGE],
+        &[NAME, column("Endpoints", Format(endpoints)), AGE],
     ),
     (
         "EndpointSlice",
         &[
             NAME,
-            column("AddressType", |o, _| json!(text(o, "/addressType"))),
-            column("Ports", |o, _| json!(slice_ports(o))),
-            column("Endpoints", |o, _| json!(slice_addresses(o))),
+            column("AddressType", Text("/addressType")),
+            column("Ports", Format(slice_ports)),
+            column("Endpoints", Format(slice_addresses)),
             AGE,
         ],
     ),
     (
         "Event",
         &[
-            column("Last Seen", |o, now| {
-                json!(format_age(text(o, "/lastTimestamp"), now))
-            }),
-            column("Type", |o, _| json!(text(o, "/type"))),
-            column("Reason", |o, _| json!(text(o, "/reason"))),
-            column("Object", |o, _| {
-                let kind = text(o, "/involvedObject/kind").to_lowercase();
-                json!(format!("{kind}/{}", text(o, "/involvedObject/name")))
-            }),
-            wide_column("Subobject", |o, _| {
-                json!(text(o, "/involvedObject/fieldPath"))
-            }),
-            wide_column("Source", |o, _| json!(text(o, "/source/component"))),
-            column("Message", |o, _| json!(text(o, "/message"))),
-            wide_column("First Seen", |o, now| {
-                json!(format_age(text(o, "/firstTimestamp"), now))
-            }),
-            wide_column("Count", |o, _| count_cell(o, "/count")),
-            wide_column("Name", |o, _| json!(text(o, "/metadata/name"))),
+            column("Last Seen", Age("/lastTimestamp")),
+            column("Type", Text("/type")),
+            column("Reason", Text("/reason")),
+            column("Object", Format(involved_object)),
+            wide_column("Subobject", Text("/involvedObject/fieldPath")),
+            wide_column("Source", Text("/source/component")),
+            column("Message", Text("/message")),
+            wide_column("First Seen", Age("/firstTimestamp")),
+            wide_column("Count", Count("/count")),
+            wide_column("Name", Text("/metadata/name")),
         ],
     ),
 ];

@@ -16,6 +16,7 @@ use super::state::State;
 use super::stored::StoredObject;
 use super::workload::Workload;
 use crate::import::claim::{self, Bindings, Owner};
+use crate::json::items_at;
 use crate::patch::merge;
 use crate::text;
 pub(super) use volumes::Volumes;
@@ -79,9 +80,8 @@ impl<'a> Claims<'a> {
         let owners: Vec<Owner> = owners.chain(claims.kept.keys()).cloned().collect();
         for owner in owners {
             if !claims.bindings.recorded_sources(&owner).contains_key("") {
-                claims
-                    .bindings
-                    .insert(&owner, "", &owner.legacy_source(space, ""));
+                let source = owner.legacy_source(space, "");
+                claims.bindings.insert(&owner, "", &source);
             }
         }
         claims
@@ -89,7 +89,7 @@ impl<'a> Claims<'a> {
 
     /// Takes over the volumes that a workload mounts.
     fn add_workload(&mut self, workload: &Workload<'a>) {
-        for (wanted, mount) in mounts::current_mounts(workload) {
+        for (wanted, mount) in mounts::mounts_by_point(workload).into_values() {
             let (owner, source) = (&wanted.owner, mount.source.as_str());
             self.mounted.insert(source, workload.name);
             let folder = if mount.volume_subpath.is_empty() {
@@ -237,17 +237,14 @@ impl<'a> Claims<'a> {
             return None;
         }
         let source = owner.legacy_source(self.space, folder);
-        let is_left = self
-            .volumes
-            .names_for_source(&source)
-            .into_iter()
-            .any(|name| {
-                // Earlier versions declared no kind.
-                let is_declared = self.volumes.record(name).is_some_and(|v| v.declared);
-                self.volumes.is_live(name)
-                    && self.volumes.belongs_to(name, self.space)
-                    && (stored.is_some() || !is_declared)
-            });
+        let mut names = self.volumes.names_for_source(&source).into_iter();
+        let is_left = names.any(|name| {
+            // Earlier versions declared no kind.
+            let is_declared = self.volumes.record(name).is_some_and(|v| v.declared);
+            self.volumes.is_live(name)
+                && self.volumes.belongs_to(name, self.space)
+                && (stored.is_some() || !is_declared)
+        });
         (is_left && self.bindings.conflicting_owner(owner, &source).is_none()).then_some(source)
     }
 }
@@ -262,24 +259,20 @@ pub(super) fn stored_template(space: &str, workload: &Value, owner: &Owner) -> O
     let Owner::Template { set, name } = owner else {
         return None;
     };
-    let templates = workload.pointer("/spec/volumeClaimTemplates")?.as_array()?;
-    let given = templates
-        .iter()
-        .find(|template| text(template, "/metadata/name") == name)?;
+    let mut templates = items_at(workload, "/spec/volumeClaimTemplates");
+    let given = templates.find(|template| text(template, "/metadata/name") == name)?;
+    let template = json!({
+        "kind": TEMPLATE,
+        "metadata": {
+            "name": format!("{set}/{name}"),
+            "namespace": space,
+            "labels": given.pointer("/metadata/labels"),
+            "annotations": given.pointer("/metadata/annotations"),
+        },
+        "spec": given.get("spec"),
+    });
     let mut object = json!({});
-    merge(
-        &mut object,
-        &json!({
-            "kind": TEMPLATE,
-            "metadata": {
-                "name": format!("{set}/{name}"),
-                "namespace": space,
-                "labels": given.pointer("/metadata/labels"),
-                "annotations": given.pointer("/metadata/annotations"),
-            },
-            "spec": given.get("spec"),
-        }),
-    );
+    merge(&mut object, &template);
     if let Some(labels) = workload.pointer("/spec/selector/matchLabels") {
         merge(&mut object, &json!({"metadata": {"labels": labels}}));
     }

@@ -9,6 +9,7 @@ use skep_proto::v1::{Mount, MountType, Service, ServiceSpec, VolumeKind};
 use super::super::workload::{Workload, template_of};
 use super::Claims;
 use crate::import::claim::{self, Owner};
+use crate::json::items_at;
 use crate::text;
 
 /// The name of a container, which is empty for the main one, and a path in it.
@@ -20,11 +21,6 @@ pub(in crate::api) struct ClaimMount {
     pub owner: Owner,
     /// Empty: the whole claim.
     pub folder: String,
-}
-
-fn items_at<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
-    let found = value.pointer(pointer).and_then(Value::as_array);
-    found.map_or(&[], Vec::as_slice)
 }
 
 /// Returns the mounts of claims in a workload's object.
@@ -45,7 +41,7 @@ pub(in crate::api) fn requested_mounts(object: &Value) -> BTreeMap<MountPoint, C
         };
         owners.insert(name, owner);
     }
-    let containers = items_at(pod, "/spec/containers").iter();
+    let containers = items_at(pod, "/spec/containers");
     let containers = containers.chain(items_at(pod, "/spec/initContainers"));
     let mut all = BTreeMap::new();
     for (index, container) in containers.enumerate() {
@@ -73,7 +69,9 @@ fn is_volume(mount: &Mount) -> bool {
 }
 
 /// Returns the mounts of claims that a workload's service has.
-fn mounts_by_point<'a>(workload: &Workload<'a>) -> BTreeMap<MountPoint, (ClaimMount, &'a Mount)> {
+pub(super) fn mounts_by_point<'a>(
+    workload: &Workload<'a>,
+) -> BTreeMap<MountPoint, (ClaimMount, &'a Mount)> {
     let mut wanted = requested_mounts(&workload.record.object);
     let mut all = BTreeMap::new();
     let spec = workload.service.spec.as_ref();
@@ -91,13 +89,6 @@ fn mounts_by_point<'a>(workload: &Workload<'a>) -> BTreeMap<MountPoint, (ClaimMo
         }
     }
     all
-}
-
-/// Iterates over the mounts of claims that a workload's service has.
-pub(super) fn current_mounts<'a>(
-    workload: &Workload<'a>,
-) -> impl Iterator<Item = (ClaimMount, &'a Mount)> + use<'a> {
-    mounts_by_point(workload).into_values()
 }
 
 /// Returns the mounts of claims in the spec of a workload's object.

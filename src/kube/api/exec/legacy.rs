@@ -51,10 +51,8 @@ pub(super) async fn serve_session(
     for stream in all.values() {
         stream.to.end().await?;
     }
-    status
-        .to
-        .send(exit_status(code).to_string().as_bytes())
-        .await?;
+    let exit = exit_status(code).to_string();
+    status.to.send(exit.as_bytes()).await?;
     status.to.end().await?;
     // Closing at once could discard what the client has not read yet.
     let _ = tokio::time::timeout(LINGER, session.serve_until_closed()).await;
@@ -75,11 +73,7 @@ async fn accept_streams(session: &mut Session, count: usize) -> Result<BTreeMap<
 
 /// Carries all directions until the command ends. Returns its exit code.
 async fn relay_streams(line: ContainerStream, all: &mut BTreeMap<String, Stream>) -> Result<i32> {
-    let ContainerStream {
-        to: speaker,
-        from: listener,
-        ..
-    } = line;
+    let (speaker, listener) = (line.to, line.from);
     let (mut outputs, mut inputs) = (BTreeMap::new(), BTreeMap::new());
     for (kind, Stream { from, to, .. }) in all {
         outputs.insert(kind.as_str(), &*to);

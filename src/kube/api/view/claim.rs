@@ -10,8 +10,9 @@ use super::super::claims::{CLAIM, ClaimTemplate, Claims};
 use super::super::names;
 use super::super::state::State;
 use super::super::workload::Workload;
-use super::{ObjectFilter, condition, format_time, object_without_nulls, set_metadata, stored};
+use super::{ObjectFilter, condition, format_time, set_metadata, stored};
 use crate::import::claim::Owner;
+use crate::json::object_without_nulls;
 use crate::patch::merge;
 use crate::text;
 
@@ -22,10 +23,8 @@ const NODE: &str = "volume.kubernetes.io/selected-node";
 pub(super) fn objects(state: &State, wanted: ObjectFilter<'_>) -> Vec<Value> {
     let stored = state.kept.iter();
     let stored = stored.map(|kept| text(&kept.record.object, "/metadata/namespace"));
-    let running = state
-        .services
-        .iter()
-        .map(|service| names::namespaced_name(service).0);
+    let services = state.services.iter();
+    let running = services.map(|service| names::namespaced_name(service).0);
     let mut spaces: BTreeSet<&str> = stored.chain(running).collect();
     spaces.retain(|space| ["", space].contains(&wanted.space));
     let mut all = Vec::new();
@@ -69,15 +68,13 @@ fn claim_from_template(claims: &Claims<'_>, template: &ClaimTemplate<'_>, name: 
     let mut claim = template.object.clone();
     merge(&mut claim, &json!({"apiVersion": "v1", "kind": CLAIM}));
     let code = names::suffix_from_id(&format!("{}/{name}", claims.space), 13);
-    set_metadata(
-        &mut claim,
-        &[
-            ("name", json!(name)),
-            ("uid", json!(format!("claim-{code}"))),
-            ("resourceVersion", json!(template.meta.version.to_string())),
-            ("creationTimestamp", format_time(meta.created_at_ns)),
-        ],
-    );
+    let metadata = [
+        ("name", json!(name)),
+        ("uid", json!(format!("claim-{code}"))),
+        ("resourceVersion", json!(template.meta.version.to_string())),
+        ("creationTimestamp", format_time(meta.created_at_ns)),
+    ];
+    set_metadata(&mut claim, metadata);
     claim
 }
 
@@ -92,10 +89,12 @@ fn fill_status(claim: &mut Value, claims: &Claims<'_>, state: &State) {
     let records = || names.iter().filter_map(|name| volumes.record(name));
     let lost = records().find_map(|volume| {
         let copy = volume.current()?;
-        let why = match state.nodes.contains_key(&copy.node_id) {
-            false => "was removed from the swarm",
-            true if copy.missing => "no longer has it",
-            true => return None,
+        let why = if !state.nodes.contains_key(copy.node_id.as_str()) {
+            "was removed from the swarm"
+        } else if copy.missing {
+            "no longer has it"
+        } else {
+            return None;
         };
         let (name, host) = (&volume.name, &copy.hostname);
         Some(format!(
@@ -113,15 +112,9 @@ fn fill_status(claim: &mut Value, claims: &Claims<'_>, state: &State) {
         None => ("Bound", None),
     };
     let since = records().map(|volume| volume.meta().updated_at_ns).max();
-    let conditions = problem.map(|(reason, why)| {
-        [condition(
-            "Available",
-            false,
-            reason,
-            &why,
-            since.unwrap_or_default(),
-        )]
-    });
+    let since = since.unwrap_or_default();
+    let conditions =
+        problem.map(|(reason, why)| [condition("Available", false, reason, &why, since)]);
     let copy = volumes.record(shown).and_then(|volume| volume.current());
     let node = match (copy, volumes.nodes_with_data(shown).as_slice()) {
         (Some(copy), _) => {

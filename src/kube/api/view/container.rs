@@ -7,7 +7,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{CompanionStatus, ContainerStatus, Task, TaskState, TaskStatus};
 
 use super::super::workload::Workload;
-use super::{format_time, object_without_nulls};
+use super::format_time;
+use crate::json::{items_at, object_without_nulls};
 use crate::text;
 
 /// Returns the reference to the container that is called `wanted` in the task's pod; empty: the
@@ -18,17 +19,12 @@ pub(in crate::api) fn container_reference(
     wanted: &str,
 ) -> Option<String> {
     let template = workload.template();
-    let named = |list: &str| containers(template, list).any(|c| text(c, "/name") == wanted);
+    let named = |list: &str| items_at(template, list).any(|c| text(c, "/name") == wanted);
     if ["", text(template, "/spec/containers/0/name")].contains(&wanted) {
         return Some(task.id().to_owned());
     }
-    let is_there = named("containers") || named("initContainers");
+    let is_there = named("/spec/containers") || named("/spec/initContainers");
     is_there.then(|| companions::reference(task.id(), wanted))
-}
-
-fn containers<'a>(template: &'a Value, list: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
-    let found = template.pointer("/spec").and_then(|spec| spec.get(list));
-    found.and_then(Value::as_array).into_iter().flatten()
 }
 
 /// Statuses of a pod's containers.
@@ -76,7 +72,7 @@ pub(super) fn statuses(task: &Task, template: &Value, main: Value) -> ContainerS
         let own = own.and_then(|own| own.container.as_ref());
         (is_ready, one(container, is_ready, state, own, restarts))
     };
-    let (init_ready, init): (Vec<bool>, Vec<Value>) = containers(template, "initContainers")
+    let (init_ready, init): (Vec<bool>, Vec<Value>) = items_at(template, "/spec/initContainers")
         .map(|container| companion(container, true))
         .unzip();
     let is_main_ready = match task.state() {
@@ -89,7 +85,7 @@ pub(super) fn statuses(task: &Task, template: &Value, main: Value) -> ContainerS
         }),
         _ => false,
     };
-    let mut all = containers(template, "containers");
+    let mut all = items_at(template, "/spec/containers");
     let first = all.next().map(|container| {
         let status = one(container, is_main_ready, main, own, restarts);
         (is_main_ready, status)
@@ -126,19 +122,26 @@ fn companion_state(own: Option<&CompanionStatus>, goes_on: bool) -> Value {
     if goes_on && !own.error.is_empty() {
         return json!({"waiting": {"reason": "CrashLoopBackOff", "message": own.error}});
     }
-    let container = own.container.clone().unwrap_or_default();
-    let is_fine = matches!(state, TaskState::Complete | TaskState::Shutdown);
-    let reason = match (is_fine, container.oom_killed) {
-        (true, _) => "Completed",
-        (_, true) => "OOMKilled",
-        _ => "Error",
-    };
+    let (code, reason) = termination(state, own.container.as_ref());
     json!({"terminated": {
-        "exitCode": container.exit_code.unwrap_or(i32::from(!is_fine)),
+        "exitCode": code,
         "reason": reason,
         "message": own.error,
         "finishedAt": since,
     }})
+}
+
+/// Returns the exit code of a container that has ended in this state, and the reason.
+pub(super) fn termination(
+    state: TaskState,
+    status: Option<&ContainerStatus>,
+) -> (i32, &'static str) {
+    let code = status.and_then(|status| status.exit_code);
+    match state {
+        TaskState::Complete | TaskState::Shutdown => (code.unwrap_or(0), "Completed"),
+        _ if status.is_some_and(|status| status.oom_killed) => (code.unwrap_or(1), "OOMKilled"),
+        _ => (code.unwrap_or(1), "Error"),
+    }
 }
 
 #[cfg(test)]

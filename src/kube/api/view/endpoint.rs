@@ -7,9 +7,10 @@ use skep_proto::v1::{Task, TaskState};
 
 use super::super::state::State;
 use super::super::workload::Workload;
+use super::pod;
 use super::selection::WorkloadIndex;
 use super::service::{self, resolve_target_port, selector};
-use super::{object_without_nulls, pod};
+use crate::json::{items_at, non_empty, object_without_nulls};
 use crate::patch::merge;
 use crate::text;
 
@@ -38,10 +39,8 @@ fn map_services(state: &State, space: &str, make: fn(&ServiceBackend<'_>) -> Val
     let selection = WorkloadIndex::new(&workloads);
     let services = service::objects(state, space);
     // Kubernetes leaves the addresses of a Service without a selector to its author.
-    let services = services.iter().filter(|service| {
-        let selector = service.pointer("/spec/selector").and_then(Value::as_object);
-        selector.is_some_and(|selector| !selector.is_empty())
-    });
+    let has_selector = |service: &&Value| !selector(service).is_empty();
+    let services = services.iter().filter(has_selector);
     let objects = services.map(|service| {
         let space = text(service, "/metadata/namespace");
         make(&ServiceBackend {
@@ -80,26 +79,15 @@ impl ServiceBackend<'_> {
 
     /// Returns the ports of the containers, by the names that the Service gives them.
     fn ports(&self) -> Vec<Value> {
-        let ports = self
-            .service
-            .pointer("/spec/ports")
-            .and_then(Value::as_array);
-        let ports = ports.into_iter().flatten().map(|port| {
-            let number = self
-                .workload
-                .and_then(|w| resolve_target_port(port, w.template()));
+        let template = self.workload.map(Workload::template);
+        let ports = items_at(self.service, "/spec/ports").map(|port| {
+            let number = template.and_then(|template| resolve_target_port(port, template));
             object_without_nulls([
                 // kubectl needs one, though it may be empty.
                 ("name", json!(text(port, "/name"))),
                 ("port", json!(number)),
-                (
-                    "protocol",
-                    port.get("protocol").cloned().unwrap_or_default(),
-                ),
-                (
-                    "appProtocol",
-                    port.get("appProtocol").cloned().unwrap_or_default(),
-                ),
+                ("protocol", json!(port.get("protocol"))),
+                ("appProtocol", json!(port.get("appProtocol"))),
             ])
         });
         ports.collect()
@@ -107,16 +95,16 @@ impl ServiceBackend<'_> {
 
     /// Returns the metadata of an object that belongs to the Service and has its labels.
     fn metadata(&self, name: &str, what: &str, more: &Value) -> Value {
-        let of = |pointer| text(self.service, pointer);
+        let get = |pointer| text(self.service, pointer);
         let labels = self.service.pointer("/metadata/labels");
         let mut labels = labels.cloned().unwrap_or_else(|| Map::new().into());
         merge(&mut labels, more);
         json!({
             "name": name,
-            "namespace": of("/metadata/namespace"),
-            "uid": format!("{}-{what}", of("/metadata/uid")),
+            "namespace": get("/metadata/namespace"),
+            "uid": format!("{}-{what}", get("/metadata/uid")),
             "resourceVersion": self.state.version.to_string(),
-            "creationTimestamp": of("/metadata/creationTimestamp"),
+            "creationTimestamp": get("/metadata/creationTimestamp"),
             "labels": labels,
         })
     }
@@ -124,12 +112,10 @@ impl ServiceBackend<'_> {
     fn to_slice(&self) -> Value {
         let endpoints = self.addressed_tasks().map(|(task, pod, addrs)| {
             let is_ready = is_ready(task);
+            let conditions = json!({"ready": is_ready, "serving": is_ready, "terminating": false});
             object_without_nulls([
                 ("addresses", json!(addrs)),
-                (
-                    "conditions",
-                    json!({"ready": is_ready, "serving": is_ready, "terminating": false}),
-                ),
+                ("conditions", conditions),
                 ("nodeName", self.node_name(task)),
                 ("targetRef", pod),
             ])
@@ -159,18 +145,11 @@ impl ServiceBackend<'_> {
                 others.push(address)
             }
         }
-        let some = |all: Vec<Value>| {
-            if all.is_empty() {
-                Value::Null
-            } else {
-                Value::Array(all)
-            }
-        };
         let subset = (ready.len() + others.len() > 0).then(|| {
             object_without_nulls([
-                ("addresses", some(ready)),
-                ("notReadyAddresses", some(others)),
-                ("ports", some(self.ports())),
+                ("addresses", non_empty(ready)),
+                ("notReadyAddresses", non_empty(others)),
+                ("ports", non_empty(self.ports())),
             ])
         });
         let name = text(self.service, "/metadata/name");
@@ -178,7 +157,7 @@ impl ServiceBackend<'_> {
             ("apiVersion", json!("v1")),
             ("kind", json!("Endpoints")),
             ("metadata", self.metadata(name, "endpoints", &json!({}))),
-            ("subsets", some(subset.into_iter().collect())),
+            ("subsets", non_empty(Vec::from_iter(subset))),
         ])
     }
 }

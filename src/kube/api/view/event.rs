@@ -51,12 +51,7 @@ pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
         } else if let Some(verdict) = &task.verdict {
             tell(true, "FailedScheduling", &verdict.summary, verdict.at_ns);
         }
-        if task
-            .restarts
-            .as_ref()
-            .is_some_and(|restarts| restarts.in_a_row > 0)
-            && let Some(error) = failures.previous_error(task)
-        {
+        if let Some(error) = failures.previous_error(task) {
             tell(true, "BackOff", error, created);
         }
         let status = task.status.clone().unwrap_or_default();
@@ -94,24 +89,21 @@ fn update_event(workload: &Workload<'_>) -> Option<Value> {
         message: &update.message,
         at_ns: update.state_since_ns.max(update.started_at_ns),
     };
-    Some(event_object(
-        &about,
-        service.meta().status_version,
-        &happened,
-    ))
+    let version = service.meta().status_version;
+    Some(event_object(&about, version, &happened))
 }
 
 /// Returns the event about an object at this version of the World.
 fn event_object(about: &Value, version: u64, happened: &Occurrence<'_>) -> Value {
-    let of = |pointer| text(about, pointer);
+    let get = |pointer| text(about, pointer);
     let at = format_time(happened.at_ns);
-    let code = names::suffix_from_id(&format!("{}{}", of("/uid"), happened.reason), 12);
+    let code = names::suffix_from_id(&format!("{}{}", get("/uid"), happened.reason), 12);
     json!({
         "apiVersion": "v1",
         "kind": "Event",
         "metadata": {
-            "name": format!("{}.{code}", of("/name")),
-            "namespace": of("/namespace"),
+            "name": format!("{}.{code}", get("/name")),
+            "namespace": get("/namespace"),
             "uid": code,
             "resourceVersion": version.to_string(),
             "creationTimestamp": at,

@@ -26,7 +26,7 @@ use skep_proto::human;
 
 use super::state::State;
 use super::workload::Workload;
-use crate::json::object_without_nulls;
+use crate::json::object_key;
 use crate::text;
 
 pub(super) use container::container_reference as container_of;
@@ -111,6 +111,9 @@ pub(super) fn visit_objects(
         let all = state.services.iter().map(Workload::from_service);
         all.filter(|workload| space.is_empty() || workload.space == space)
     };
+    let derive = |objects: fn(&Workload<'_>, &State) -> Vec<Value>| -> Vec<Value> {
+        workloads().flat_map(|w| objects(&w, state)).collect()
+    };
     let mut objects: Vec<Value> = match kind {
         "Pod" => {
             let workloads: Vec<Workload<'_>> = workloads().collect();
@@ -138,41 +141,26 @@ pub(super) fn visit_objects(
             let pods = workloads().flat_map(|w| usage::pod_metrics(&w, state, &loads));
             pods.collect()
         }
-        "Event" => workloads()
-            .flat_map(|w| event::objects(&w, state))
-            .collect(),
-        "ReplicaSet" => workloads()
-            .flat_map(|w| replicaset::objects(&w, state))
-            .collect(),
-        "ControllerRevision" => workloads()
-            .flat_map(|w| revision::objects(&w, state))
-            .collect(),
+        "Event" => derive(event::objects),
+        "ReplicaSet" => derive(replicaset::objects),
+        "ControllerRevision" => derive(revision::objects),
         "Job" => {
             let own = workloads().filter(|workload| workload.kind == kind);
             let own = own.map(|workload| workload.to_object(state));
-            let runs = workloads().flat_map(|workload| run::objects(&workload, state));
-            own.chain(runs).collect()
+            own.chain(derive(run::objects)).collect()
         }
         kind => stored::objects(kind, state, space),
     };
-    let key = |object: &Value, pointer: &str| text(object, pointer).to_owned();
-    objects.sort_by_cached_key(|object| {
-        (
-            key(object, "/metadata/namespace"),
-            key(object, "/metadata/name"),
-        )
-    });
+    objects.sort_by_cached_key(object_key);
     let _ = objects.into_iter().try_for_each(take);
 }
 
 /// Sets fields of an object's metadata.
-fn set_metadata(object: &mut Value, fields: &[(&str, Value)]) {
+fn set_metadata<const N: usize>(object: &mut Value, fields: [(&str, Value); N]) {
     let metadata = object.as_object_mut();
     let metadata = metadata.map(|o| o.entry("metadata").or_insert_with(|| json!({})));
     if let Some(Value::Object(metadata)) = metadata {
-        for (name, value) in fields {
-            metadata.insert((*name).to_owned(), value.clone());
-        }
+        metadata.extend(fields.map(|(name, value)| (name.to_owned(), value)));
     }
 }
 

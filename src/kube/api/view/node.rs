@@ -7,6 +7,7 @@ use skep_proto::v1::{Availability, Node, NodeState, Role};
 use super::super::template;
 use super::pod::strip_port;
 use super::{condition, format_time};
+use crate::json::set_field;
 
 /// Maximum pods of a node that Kubernetes' tools are told; Skep has no such limit.
 const PODS: &str = "1000";
@@ -30,10 +31,8 @@ pub(super) fn to_object(node: &Node) -> Value {
         labels.insert(key.to_owned(), json!(value));
     }
     if node.role() == Role::Manager {
-        labels.insert(
-            "node-role.kubernetes.io/control-plane".to_owned(),
-            json!(""),
-        );
+        let role = "node-role.kubernetes.io/control-plane";
+        labels.insert(role.to_owned(), json!(""));
     }
     let status = node.status.clone().unwrap_or_default();
     let is_ready = node.state() == NodeState::Ready;
@@ -43,13 +42,8 @@ pub(super) fn to_object(node: &Node) -> Value {
         "NodeStatusUnknown"
     };
     let mut ready = condition("Ready", is_ready, reason, &status.message, status.since_ns);
-    if let (Value::Object(fields), false) = (&mut ready, is_ready) {
-        let state = if node.state() == NodeState::Down {
-            "False"
-        } else {
-            "Unknown"
-        };
-        fields.insert("status".to_owned(), json!(state));
+    if !is_ready && node.state() != NodeState::Down {
+        set_field(&mut ready, "status", "Unknown");
     }
     let capacity = node.capacity();
     let capacity = json!({

@@ -13,10 +13,8 @@ use super::super::workload::Workload;
 use super::super::{names, template};
 use super::tasks::SlotFailures;
 use super::workload::JOB;
-use super::{
-    Detail, ObjectFilter, claim, condition, container, format_time, object_without_nulls,
-    replicaset, run,
-};
+use super::{Detail, ObjectFilter, claim, condition, container, format_time, replicaset, run};
+use crate::json::{non_empty, object_without_nulls, set_field};
 
 /// Length of the part of a pod's name that identifies its task.
 const CODE_LEN: usize = 7;
@@ -76,9 +74,8 @@ pub(in crate::api) fn find_by_name<'s>(
     workloads
         .filter(|workload| workload.space == space)
         .find_map(|workload| {
-            let task = visible_tasks(&workload, state)
-                .into_iter()
-                .find(|t| name(&workload, t) == wanted)?;
+            let mut tasks = visible_tasks(&workload, state).into_iter();
+            let task = tasks.find(|t| name(&workload, t) == wanted)?;
             Some((workload, task))
         })
 }
@@ -158,12 +155,8 @@ impl PodBuilder<'_> {
                 } else {
                     "apps/v1"
                 };
-                Some((
-                    version,
-                    kind,
-                    workload.name.to_owned(),
-                    service.id().to_owned(),
-                ))
+                let (name, uid) = (workload.name.to_owned(), service.id().to_owned());
+                Some((version, kind, name, uid))
             }
         };
         let owner = owner.map(|(version, kind, name, uid)| {
@@ -171,26 +164,22 @@ impl PodBuilder<'_> {
         });
         let node = self.state.nodes.get(&task.node_id);
         let status = self.status(task, node, &template);
-        let mut spec = template
-            .get_mut("spec")
-            .map(Value::take)
-            .unwrap_or_default();
-        if let (Value::Object(spec), Some(node)) = (&mut spec, node) {
-            spec.insert("nodeName".to_owned(), json!(node.hostname()));
+        let spec = template.get_mut("spec").map(Value::take);
+        let mut spec = spec.unwrap_or_default();
+        if let Some(node) = node {
+            set_field(&mut spec, "nodeName", node.hostname());
         }
         if self.detail == Detail::Whole {
             claim::add_to_pod(&mut spec, workload, &name);
         }
         let going = (!task.wants_to_run() && !task.is_terminal())
             .then(|| format_time(task.meta().updated_at_ns));
+        let version = task.meta().status_version.to_string();
         let metadata = object_without_nulls([
             ("name", Value::String(name)),
             ("namespace", json!(workload.space)),
             ("uid", json!(task.id())),
-            (
-                "resourceVersion",
-                json!(task.meta().status_version.to_string()),
-            ),
+            ("resourceVersion", Value::String(version)),
             ("creationTimestamp", format_time(task.meta().created_at_ns)),
             ("deletionTimestamp", json!(going)),
             ("labels", labels),
@@ -209,79 +198,42 @@ impl PodBuilder<'_> {
 
     fn status(&self, task: &Task, node: Option<&Node>, template: &Value) -> Value {
         let now = task.state();
-        let since = task
-            .status
-            .as_ref()
-            .map_or(task.meta().created_at_ns, |status| status.at_ns);
+        let created = task.meta().created_at_ns;
+        let since = task.status.as_ref().map_or(created, |status| status.at_ns);
         let main = self.main_container_state(task, since);
         let all = container::statuses(task, template, main);
         let phase = match now {
-            TaskState::Complete => "Succeeded",
-            TaskState::Shutdown => "Succeeded",
+            TaskState::Complete | TaskState::Shutdown => "Succeeded",
             _ if task.is_terminal() => "Failed",
             TaskState::Starting | TaskState::Running => "Running",
             _ => "Pending",
         };
         let is_placed = !task.node_id.is_empty();
-        let waits = task
-            .verdict
-            .as_ref()
-            .map_or("", |verdict| verdict.summary.as_str());
+        let verdict = task.verdict.as_ref();
+        let waits = verdict.map_or("", |verdict| verdict.summary.as_str());
+        let reason = if is_placed { "" } else { "Unschedulable" };
+        let is_initialized = is_placed && all.is_initialized;
         let conditions = match self.detail {
             Detail::Row => Value::Null,
             Detail::Whole => json!([
-                condition(
-                    "PodScheduled",
-                    is_placed,
-                    if is_placed { "" } else { "Unschedulable" },
-                    waits,
-                    since
-                ),
-                condition(
-                    "Initialized",
-                    is_placed && all.is_initialized,
-                    "",
-                    "",
-                    since
-                ),
+                condition("PodScheduled", is_placed, reason, waits, since),
+                condition("Initialized", is_initialized, "", "", since),
                 condition("ContainersReady", all.are_ready, "", "", since),
                 condition("Ready", all.are_ready, "", "", since),
             ]),
         };
-        let addr = task
-            .addresses
-            .iter()
-            .flat_map(|network| &network.addrs)
-            .next();
-        let host = node
-            .and_then(|node| node.status.as_ref())
-            .map(|status| status.addr.as_str());
+        let addr = task.addresses.iter().find_map(|own| own.addrs.first());
+        let host = node.and_then(|node| Some(node.status.as_ref()?.addr.as_str()));
+        let if_placed = |value: Value| if is_placed { value } else { Value::Null };
         object_without_nulls([
             ("phase", json!(phase)),
             ("conditions", conditions),
             ("podIP", json!(addr)),
             ("podIPs", json!(addr.map(|ip| json!([{ "ip": ip }])))),
             ("hostIP", json!(host.map(strip_port))),
-            (
-                "startTime",
-                if is_placed {
-                    format_time(task.meta().created_at_ns)
-                } else {
-                    Value::Null
-                },
-            ),
-            (
-                "containerStatuses",
-                if is_placed {
-                    Value::Array(all.containers)
-                } else {
-                    Value::Null
-                },
-            ),
-            (
-                "initContainerStatuses",
-                json!(Some(all.init).filter(|init| is_placed && !init.is_empty())),
-            ),
+            ("startTime", if_placed(format_time(created))),
+            ("containerStatuses", if_placed(Value::Array(all.containers))),
+            ("initContainerStatuses", if_placed(non_empty(all.init))),
         ])
     }
 
@@ -292,14 +244,7 @@ impl PodBuilder<'_> {
         }
         let status = task.status.clone().unwrap_or_default();
         if task.is_terminal() {
-            let container = status.container.unwrap_or_default();
-            let is_fine = matches!(task.state(), TaskState::Complete | TaskState::Shutdown);
-            let reason = match (is_fine, container.oom_killed) {
-                (true, _) => "Completed",
-                (_, true) => "OOMKilled",
-                _ => "Error",
-            };
-            let code = container.exit_code.unwrap_or(i32::from(!is_fine));
+            let (code, reason) = container::termination(task.state(), status.container.as_ref());
             return json!({"terminated": {
                 "exitCode": code,
                 "reason": reason,
@@ -309,9 +254,7 @@ impl PodBuilder<'_> {
             }});
         }
         // The task that this one replaces knows what went wrong.
-        let restarts = task.restarts.as_ref().filter(|r| r.in_a_row > 0);
-        let failed = restarts.and_then(|_| self.failures.previous_error(task));
-        let (reason, message) = match failed {
+        let (reason, message) = match self.failures.previous_error(task) {
             Some(error) if error.to_lowercase().contains("image") => ("ImagePullBackOff", error),
             Some(error) => ("CrashLoopBackOff", error),
             None => ("ContainerCreating", status.message.as_str()),

@@ -10,6 +10,7 @@ use super::super::workload::{REVISION, Workload};
 use super::super::{names, template};
 use super::tasks::TaskCounts;
 use super::{format_time, rollout};
+use crate::json::{set_field, value_at};
 use crate::patch;
 
 /// Label with the hash of a template.
@@ -25,9 +26,7 @@ pub(super) fn add_hash_label(labels: &mut Value, hash: &str) {
     if !labels.is_object() {
         *labels = json!({});
     }
-    if let Value::Object(labels) = labels {
-        labels.insert(HASH.to_owned(), json!(hash));
-    }
+    set_field(labels, HASH, hash);
 }
 
 /// Returns the ReplicaSets of a Deployment; none for another kind.
@@ -50,27 +49,19 @@ fn to_object(workload: &Workload<'_>, state: &State, revision: &Revision) -> Val
     let counts = TaskCounts::from_tasks(tasks.clone(), version);
     let proven = rollout::count_stable(workload, state, tasks);
     let (wanted, watched) = if version == service.template_version {
-        (
-            service.replicas(),
-            rollout::count_monitored(workload, state),
-        )
+        let watched = rollout::count_monitored(workload, state);
+        (service.replicas(), watched)
     } else {
         (u64::try_from(counts.live).unwrap_or_default(), 0)
     };
     let mut annotations = revision.annotations().clone();
-    patch::merge(
-        &mut annotations,
-        &json!({REVISION: revision.number.to_string()}),
-    );
-    let mut labels = template
-        .pointer("/metadata/labels")
-        .cloned()
-        .unwrap_or_default();
+    let number = json!({REVISION: revision.number.to_string()});
+    patch::merge(&mut annotations, &number);
+    let mut labels = value_at(template, "/metadata/labels").clone();
     add_hash_label(&mut labels, &hash);
     let mut template = template.clone();
     patch::merge(&mut template, &json!({"metadata": {"labels": labels}}));
-    let selector = workload.record.object.pointer("/spec/selector/matchLabels");
-    let mut selector = selector.cloned().unwrap_or_default();
+    let mut selector = value_at(&workload.record.object, "/spec/selector/matchLabels").clone();
     add_hash_label(&mut selector, &hash);
     json!({
         "apiVersion": "apps/v1",

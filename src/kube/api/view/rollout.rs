@@ -3,7 +3,7 @@
 
 mod available;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use skep_proto::v1::update_status::State as Update;
 use skep_proto::v1::{Service, TaskState, UpdateStatus};
 
@@ -12,6 +12,7 @@ use super::super::state::State;
 use super::super::workload::Workload;
 use super::condition;
 use super::tasks::{SlotFailures, TaskCounts};
+use crate::json::set_field;
 pub(super) use available::{count_monitored, count_stable, next_available_at};
 
 /// Returns the status of a workload's last update if that failed: it stands still, or was rolled back.
@@ -25,13 +26,9 @@ fn failed_update<'a>(workload: &Workload<'a>) -> Option<&'a UpdateStatus> {
 
 /// Returns the status of an update that waits for somebody to let it go on.
 fn paused_update(service: &Service) -> Option<&UpdateStatus> {
-    let update = service.update_status.as_ref();
-    update.filter(|update| {
-        matches!(
-            update.state(),
-            Update::Paused | Update::RollbackPaused | Update::Canary
-        )
-    })
+    let update = service.update_status.as_ref()?;
+    let waiting = [Update::Paused, Update::RollbackPaused, Update::Canary];
+    waiting.contains(&update.state()).then_some(update)
 }
 
 /// Returns the condition `Progressing`.
@@ -43,18 +40,16 @@ pub(super) fn progressing_condition(
     since: i64,
 ) -> Value {
     let service = workload.service;
-    let made = |is_true: bool, reason: &str, message: &str| {
+    let progressing = |is_true: bool, reason: &str, message: &str| {
         condition("Progressing", is_true, reason, message, since)
     };
     let paused = |message: &str| {
-        let mut paused = made(false, "DeploymentPaused", message);
-        if let Value::Object(fields) = &mut paused {
-            fields.insert("status".to_owned(), json!("Unknown"));
-        }
+        let mut paused = progressing(false, "DeploymentPaused", message);
+        set_field(&mut paused, "status", "Unknown");
         paused
     };
     if let Some(update) = failed_update(workload) {
-        return made(false, "ProgressDeadlineExceeded", &update.message);
+        return progressing(false, "ProgressDeadlineExceeded", &update.message);
     }
     if workload.is_paused() {
         return paused("Deployment is paused");
@@ -62,15 +57,10 @@ pub(super) fn progressing_condition(
     if let Some(update) = paused_update(service) {
         return paused(&update.message);
     }
-    let &TaskCounts {
-        updated,
-        ready,
-        available,
-        ..
-    } = counts;
+    let (updated, ready, available) = (counts.updated, counts.ready, counts.available);
     if updated >= wanted && available >= wanted {
         let message = "all tasks are up to date and ready";
-        return made(true, "NewReplicaSetAvailable", message);
+        return progressing(true, "NewReplicaSetAvailable", message);
     }
     let mut message = format!("{updated} of {wanted} tasks are updated, {ready} are ready");
     if let Some(why) = blocking_reason(workload, state) {
@@ -78,7 +68,7 @@ pub(super) fn progressing_condition(
     } else if updated >= wanted && ready >= wanted {
         message.push_str("; waiting to confirm that they stay ready");
     }
-    made(true, "ReplicaSetUpdated", &message)
+    progressing(true, "ReplicaSetUpdated", &message)
 }
 
 /// Returns why the first task that should run does not, as `skep explain` tells it.
@@ -88,15 +78,8 @@ fn blocking_reason(workload: &Workload<'_>, state: &State) -> Option<String> {
     let late = tasks.iter().filter(|task| task.is_live());
     let mut late = late.filter(|task| task.state() != TaskState::Running);
     late.find_map(|task| {
-        let verdict = task
-            .verdict
-            .as_ref()
-            .map(|verdict| verdict.summary.as_str());
-        let restarts = task
-            .restarts
-            .as_ref()
-            .filter(|restarts| restarts.in_a_row > 0);
-        let failure = restarts.and_then(|_| failures.previous_error(task));
+        let verdict = task.verdict.as_ref().map(|own| own.summary.as_str());
+        let failure = failures.previous_error(task);
         let status = task.status.as_ref().map(|status| status.message.as_str());
         let mut reasons = [verdict, failure, status].into_iter().flatten();
         let why = reasons.find(|why| !why.is_empty())?;

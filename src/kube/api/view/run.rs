@@ -8,6 +8,7 @@ use super::super::state::State;
 use super::super::workload::Workload;
 use super::workload::JOB;
 use super::{format_time, status};
+use crate::json::value_at;
 use crate::patch::merge;
 
 /// Returns the name of a run's Job.
@@ -30,18 +31,14 @@ pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
 
 fn to_object(workload: &Workload<'_>, state: &State, run: &JobRun) -> Value {
     let name = name(workload, run.iteration);
-    let mut labels = workload.template().pointer("/metadata/labels").cloned();
-    let labels = labels.get_or_insert_default();
-    merge(labels, &json!({JOB: name, "job-name": name}));
-    let spec = workload.record.object.pointer("/spec/jobTemplate/spec");
-    let mut spec = spec.cloned().unwrap_or_default();
-    merge(
-        &mut spec,
-        &json!({
-            "selector": {"matchLabels": {JOB: name}},
-            "template": {"metadata": {"labels": labels}},
-        }),
-    );
+    let mut labels = value_at(workload.template(), "/metadata/labels").clone();
+    merge(&mut labels, &json!({JOB: name, "job-name": name}));
+    let mut spec = value_at(&workload.record.object, "/spec/jobTemplate/spec").clone();
+    let own = json!({
+        "selector": {"matchLabels": {JOB: name}},
+        "template": {"metadata": {"labels": labels}},
+    });
+    merge(&mut spec, &own);
     json!({
         "apiVersion": "batch/v1",
         "kind": "Job",

@@ -12,6 +12,7 @@ use super::super::workload::Workload;
 use super::format_time;
 use super::selection::WorkloadIndex;
 use super::stored::to_object;
+use crate::json::items_at;
 use crate::selector::Labels;
 use crate::text;
 
@@ -37,10 +38,7 @@ pub(super) fn resolve_target_port(port: &Value, template: &Value) -> Option<u32>
         Some(name) => name,
     };
     let containers = template.pointer("/spec/containers")?.as_array()?;
-    let mut ports = containers
-        .iter()
-        .filter_map(|c| c.get("ports")?.as_array())
-        .flatten();
+    let mut ports = containers.iter().flat_map(|own| items_at(own, "/ports"));
     let found = ports.find(|port| text(port, "/name") == name);
     match found {
         Some(port) => u32::try_from(port.get("containerPort")?.as_u64()?).ok(),
@@ -97,10 +95,7 @@ pub(super) fn objects(state: &State, space: &str) -> Vec<Value> {
     let others = workloads
         .iter()
         .filter(|workload| (space.is_empty() || workload.space == space) && !is_served(workload));
-    let derived: Vec<Value> = others
-        .filter_map(|workload| derive_service(workload, state))
-        .collect();
-    all.extend(derived);
+    all.extend(others.filter_map(|workload| derive_service(workload, state)));
     all
 }
 
@@ -125,22 +120,15 @@ fn fill_assigned_fields(object: &mut Value, workload: Option<&Workload<'_>>, sta
         spec.get("type").and_then(Value::as_str),
         Some("NodePort" | "LoadBalancer")
     );
-    for port in spec
-        .get_mut("ports")
-        .and_then(Value::as_array_mut)
-        .into_iter()
-        .flatten()
-    {
+    let ports = spec.get_mut("ports").and_then(Value::as_array_mut);
+    for port in ports.into_iter().flatten() {
         let target = workload.and_then(|workload| resolve_target_port(port, workload.template()));
         let Value::Object(port) = port else {
             continue;
         };
         let number = port.get("port").cloned().unwrap_or_default();
         port.entry("targetPort").or_insert(number);
-        let protocol_of = port
-            .entry("protocol")
-            .or_insert_with(|| json!("TCP"))
-            .clone();
+        let protocol_of = port.entry("protocol").or_insert(json!("TCP")).clone();
         let published = workload.into_iter().flat_map(|w| w.service.published());
         let mut published = published.filter(|p| {
             Some(p.target_port) == target && protocol_of == protocol(p) && p.published_port > 0

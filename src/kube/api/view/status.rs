@@ -8,7 +8,8 @@ use super::super::history::rolled_back_update;
 use super::super::state::State;
 use super::super::workload::Workload;
 use super::tasks::TaskCounts;
-use super::{condition, format_time, object_without_nulls, rollout};
+use super::{condition, format_time, rollout};
+use crate::json::{object_without_nulls, set_field};
 
 /// Returns the status of a workload.
 pub(super) fn for_workload(workload: &Workload<'_>, state: &State) -> Value {
@@ -33,12 +34,8 @@ pub(super) fn for_workload(workload: &Workload<'_>, state: &State) -> Value {
     if has_failed || !workload.record.waiting.is_null() {
         counts.updated = 0;
     }
-    let TaskCounts {
-        live,
-        updated,
-        ready,
-        available,
-    } = counts;
+    let (live, updated) = (counts.live, counts.updated);
+    let (ready, available) = (counts.ready, counts.available);
     let generation = service.meta().version;
     if workload.kind == "DaemonSet" {
         return json!({
@@ -60,36 +57,20 @@ pub(super) fn for_workload(workload: &Workload<'_>, state: &State) -> Value {
         "readyReplicas": ready,
         "availableReplicas": available,
     });
-    let Value::Object(fields) = &mut status else {
+    if workload.kind == "StatefulSet" {
+        let revision = format!("{}-{}", workload.name, service.template_version);
+        let is_done = updated == live;
+        let current = if is_done { revision.as_str() } else { "" };
+        set_field(&mut status, "currentReplicas", updated);
+        set_field(&mut status, "updateRevision", revision.as_str());
+        set_field(&mut status, "currentRevision", current);
         return status;
-    };
-    let more = match workload.kind {
-        "StatefulSet" => {
-            let revision = format!("{}-{}", workload.name, service.template_version);
-            let is_done = updated == live;
-            object_without_nulls([
-                ("currentReplicas", json!(updated)),
-                ("updateRevision", json!(revision)),
-                (
-                    "currentRevision",
-                    json!(if is_done { revision.as_str() } else { "" }),
-                ),
-            ])
-        }
-        _ => object_without_nulls([
-            (
-                "unavailableReplicas",
-                match wanted.saturating_sub(available) {
-                    0 => Value::Null,
-                    missing => json!(missing),
-                },
-            ),
-            ("conditions", conditions(workload, state, wanted, &counts)),
-        ]),
-    };
-    if let Value::Object(more) = more {
-        fields.extend(more);
     }
+    if wanted > available {
+        set_field(&mut status, "unavailableReplicas", wanted - available);
+    }
+    let conditions = conditions(workload, state, wanted, &counts);
+    set_field(&mut status, "conditions", conditions);
     status
 }
 
@@ -101,15 +82,11 @@ fn conditions(workload: &Workload<'_>, state: &State, wanted: usize, counts: &Ta
     // old task stops as soon as the new one is ready, and not only when that is available.
     let is_available = counts.ready >= wanted - wanted / 4;
     let available = if is_available {
-        (
-            "MinimumReplicasAvailable",
-            "Deployment has minimum availability.",
-        )
+        let message = "Deployment has minimum availability.";
+        ("MinimumReplicasAvailable", message)
     } else {
-        (
-            "MinimumReplicasUnavailable",
-            "Deployment does not have minimum availability.",
-        )
+        let message = "Deployment does not have minimum availability.";
+        ("MinimumReplicasUnavailable", message)
     };
     json!([
         condition("Available", is_available, available.0, available.1, since),
@@ -134,11 +111,8 @@ fn job_status(workload: &Workload<'_>, tasks: &[Task]) -> Value {
 
 /// Returns the status of a run of a job.
 pub(super) fn run_status(workload: &Workload<'_>, tasks: &[Task], run: &JobRun) -> Value {
-    let current = || {
-        tasks
-            .iter()
-            .filter(|task| task.job_iteration == run.iteration)
-    };
+    let is_current = |task: &&Task| task.job_iteration == run.iteration;
+    let current = || tasks.iter().filter(is_current);
     let count = |fits: &dyn Fn(&Task) -> bool| current().filter(|task| fits(task)).count();
     let succeeded = count(&|task| task.state() == TaskState::Complete);
     let failed = count(&|task| task.state() > TaskState::Complete && task.wants_to_run());
@@ -156,6 +130,7 @@ pub(super) fn run_status(workload: &Workload<'_>, tasks: &[Task], run: &JobRun) 
         usize::try_from(wanted).is_ok_and(|wanted| succeeded >= wanted)
     };
     let ended = ended.unwrap_or(started);
+    let completed = is_complete.then(|| format_time(ended));
     let has_failed = is_over || (active == 0 && failed > 0);
     let conditions = match (is_complete, has_failed) {
         (true, _) => json!([condition("Complete", true, "CompletionsReached", "", ended)]),
@@ -167,14 +142,7 @@ pub(super) fn run_status(workload: &Workload<'_>, tasks: &[Task], run: &JobRun) 
         ("succeeded", json!(succeeded)),
         ("failed", json!(failed)),
         ("startTime", format_time(started)),
-        (
-            "completionTime",
-            if is_complete {
-                format_time(ended)
-            } else {
-                Value::Null
-            },
-        ),
+        ("completionTime", json!(completed)),
         ("conditions", conditions),
     ])
 }
@@ -186,17 +154,12 @@ fn cron_job_status(workload: &Workload<'_>) -> Value {
         json!({"apiVersion": "batch/v1", "kind": "Job", "namespace": workload.space,
             "name": format!("{}-{}", workload.name, run.iteration)})
     });
+    let scheduled = runs.last().map(|run| format_time(run.started_at_ns));
     let succeeded = runs.iter().rev().find(|run| run.succeeded);
+    let succeeded = succeeded.map(|run| format_time(run.ended_at_ns));
     object_without_nulls([
         ("active", json!(active.collect::<Vec<_>>())),
-        (
-            "lastScheduleTime",
-            runs.last()
-                .map_or(Value::Null, |run| format_time(run.started_at_ns)),
-        ),
-        (
-            "lastSuccessfulTime",
-            succeeded.map_or(Value::Null, |run| format_time(run.ended_at_ns)),
-        ),
+        ("lastScheduleTime", json!(scheduled)),
+        ("lastSuccessfulTime", json!(succeeded)),
     ])
 }

@@ -11,6 +11,7 @@ use super::super::names;
 use super::super::state::State;
 use super::super::stored::StoredObject;
 use super::{format_time, set_metadata};
+use crate::json::set_field;
 use crate::text;
 
 /// Account that each namespace has from the beginning.
@@ -20,13 +21,11 @@ const ACCOUNT: &str = "default";
 pub(super) fn to_object(kept: &StoredObject) -> Value {
     let mut object = kept.record.object.clone();
     let version = kept.meta.version.max(kept.meta.status_version);
-    set_metadata(
-        &mut object,
-        &[
-            ("resourceVersion", json!(version.to_string())),
-            ("generation", json!(kept.meta.version)),
-        ],
-    );
+    let metadata = [
+        ("resourceVersion", json!(version.to_string())),
+        ("generation", json!(kept.meta.version)),
+    ];
+    set_metadata(&mut object, metadata);
     object
 }
 
@@ -91,9 +90,7 @@ pub(super) fn namespaces(state: &State) -> Vec<Value> {
     }
     let mut all: Vec<Value> = all.into_values().collect();
     for one in &mut all {
-        if let Value::Object(fields) = one {
-            fields.insert("status".to_owned(), json!({"phase": "Active"}));
-        }
+        set_field(one, "status", json!({"phase": "Active"}));
     }
     all
 }

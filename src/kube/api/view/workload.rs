@@ -7,6 +7,7 @@ use super::super::history;
 use super::super::state::State;
 use super::super::workload::{REVISION, Workload};
 use super::{format_time, rollout, set_metadata, status};
+use crate::json::set_field;
 
 /// Label of a job's pods with its name.
 pub(super) const JOB: &str = "batch.kubernetes.io/job-name";
@@ -22,22 +23,18 @@ impl Workload<'_> {
     pub fn to_object(&self, state: &State) -> Value {
         let meta = self.service.meta();
         let mut object = self.record.desired_object();
-        set_metadata(
-            &mut object,
-            &[
-                ("namespace", json!(self.space)),
-                ("name", json!(self.name)),
-                ("uid", json!(meta.id)),
-                ("resourceVersion", json!(self.version(state).to_string())),
-                ("generation", json!(meta.version)),
-                ("creationTimestamp", format_time(meta.created_at_ns)),
-            ],
-        );
+        let metadata = [
+            ("namespace", json!(self.space)),
+            ("name", json!(self.name)),
+            ("uid", json!(meta.id)),
+            ("resourceVersion", json!(self.version(state).to_string())),
+            ("generation", json!(meta.version)),
+            ("creationTimestamp", format_time(meta.created_at_ns)),
+        ];
+        set_metadata(&mut object, metadata);
         if self.kind == "Deployment" {
             let revision = history::current_revision(self);
-            let metadata = object
-                .pointer_mut("/metadata")
-                .and_then(Value::as_object_mut);
+            let metadata = object.get_mut("metadata").and_then(Value::as_object_mut);
             let notes = metadata.map(|m| m.entry("annotations").or_insert_with(|| json!({})));
             if let Some(Value::Object(notes)) = notes {
                 notes.insert(REVISION.to_owned(), json!(revision.to_string()));
@@ -47,9 +44,7 @@ impl Workload<'_> {
             rollout::touch_last_applied(&mut object);
         }
         fill_defaults(&mut object, self.kind, self.name);
-        if let Value::Object(fields) = &mut object {
-            fields.insert("status".to_owned(), status::for_workload(self, state));
-        }
+        set_field(&mut object, "status", status::for_workload(self, state));
         object
     }
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::super::limits::Reservation;
-use super::super::list::{ListSnapshot, object_key};
+use super::super::list::ListSnapshot;
+use crate::json::object_key;
 
 /// Maximum size of all objects that a watch keeps, bytes. Of removed ones beyond it, only the metadata
 /// is told.

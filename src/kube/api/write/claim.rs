@@ -33,18 +33,8 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 async fn lock_bindings() -> Result<MutexGuard<'static, ()>> {
     static TURN: Mutex<()> = Mutex::const_new(());
     let turn = timeout(TURN_TIMEOUT, TURN.lock()).await;
-    turn.map_err(|_| {
-        Error::new(
-            Code::Exhausted,
-            "timed out waiting for other claims to be bound",
-        )
-        .hint("try again")
-    })
-}
-
-/// Reads what [`Claims`] needs. Of the claims themselves, only `name` is read whole.
-async fn read_state(client: &Client, space: &str, name: &str) -> Result<State> {
-    State::read(client, CLAIM, space, name).await
+    let why = "timed out waiting for other claims to be bound";
+    turn.map_err(|_| Error::new(Code::Exhausted, why).hint("try again"))
 }
 
 fn claim_owners(workload: &Value) -> BTreeSet<Owner> {
@@ -61,7 +51,7 @@ pub(super) async fn create(
 ) -> Result<()> {
     let (space, name) = (&draft.about.space, &draft.about.name);
     let _turn = lock_bindings().await?;
-    let state = read_state(client, space, name).await?;
+    let state = State::read(client, CLAIM, space, name).await?;
     let mut claims = Claims::from_state(&state, space);
     let owner = Owner::Claim(name.clone());
     let chosen = claims.bindings.bind_own_volume(&owner, |_| true);
@@ -96,7 +86,7 @@ pub(super) async fn bind_mounts(
     }
     let (space, name) = (&draft.about.space, &draft.about.name);
     let _turn = lock_bindings().await?;
-    let state = read_state(client, space, name).await?;
+    let state = State::read(client, CLAIM, space, name).await?;
     let mut claims = Claims::from_state(&state, space);
     let mut warnings = Vec::from_iter(claims.bind_mounts(spec, object, now)?);
     let shrinks = |object: &Value| text(object, &format!("{RETENTION}/whenScaled")) == "Delete";
@@ -108,13 +98,8 @@ pub(super) async fn bind_mounts(
     }
     if !draft.is_dry {
         for owner in &all {
-            store_bindings(
-                client,
-                &claims,
-                owner,
-                claims::stored_template(space, object, owner),
-            )
-            .await?;
+            let template = claims::stored_template(space, object, owner);
+            store_bindings(client, &claims, owner, template).await?;
         }
     }
     Ok(warnings)
@@ -179,7 +164,7 @@ pub(super) async fn remove_workload(
     if all.is_empty() {
         return remove.await;
     }
-    let state = read_state(client, workload.space, workload.name).await?;
+    let state = State::read(client, CLAIM, workload.space, workload.name).await?;
     let claims = Claims::from_state(&state, workload.space);
     for owner in &all {
         store_bindings(client, &claims, owner, None).await?;
@@ -206,7 +191,7 @@ pub(super) async fn delete(
     name: &str,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    let state = read_state(client, space, name).await?;
+    let state = State::read(client, CLAIM, space, name).await?;
     let claims = Claims::from_state(&state, space);
     let owner = Owner::Claim(name.to_owned());
     for volume in claims.volumes_of(name) {
@@ -234,7 +219,7 @@ pub(super) async fn delete_all(
     remove: impl Future<Output = Result<()>>,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    let state = read_state(client, space, space).await?;
+    let state = State::read(client, CLAIM, space, space).await?;
     let claims = Claims::from_state(&state, space);
     for (owner, _) in claims.bindings.iter() {
         store_bindings(client, &claims, owner, None).await?;
@@ -252,7 +237,7 @@ pub(super) async fn delete_all(
 
 /// Removes a stored template that has neither a StatefulSet nor claims any more.
 async fn remove_unused_template(client: &Client, space: &str, template: &Owner) -> Result<()> {
-    let state = read_state(client, space, &template.name()).await?;
+    let state = State::read(client, CLAIM, space, &template.name()).await?;
     let claims = Claims::from_state(&state, space);
     let found = claims.templates.get(template);
     let is_used =

@@ -13,7 +13,7 @@ use skep_proto::{Code, Error, Result};
 use super::super::claims::CLAIM;
 use super::super::convert::authored_object;
 use super::super::request::{ApiRequest, Target, check_supported};
-use super::super::response::{ApiResult, json_response as answered, object_failure};
+use super::super::response::{ApiResult, json_response, object_failure};
 use super::super::router::Router;
 use super::super::workload::Workload;
 use super::super::{names, quota, state, stored};
@@ -37,7 +37,7 @@ pub(super) async fn delete(
         })?;
     }
     let now = find(router, about).await?;
-    let now = now.ok_or_else(|| Failure::not_found(about.kind, &about.name))?;
+    let now = now.ok_or_else(|| about.not_found())?;
     check_preconditions(about, &options, &now)?;
     let mut uid = text(&now.shown, "/metadata/uid");
     let policies = [
@@ -46,12 +46,7 @@ pub(super) async fn delete(
     ];
     if policies.contains(&"Orphan") && matches!(now.source, BackingObject::Service(_)) {
         let why = "its tasks cannot be orphaned: they are deleted with it";
-        return Err(Failure::invalid(
-            about.kind,
-            &about.name,
-            "propagationPolicy",
-            why,
-        ));
+        return Err(about.invalid("propagationPolicy", why));
     }
     let given = policies.into_iter().filter(|policy| !policy.is_empty());
     let known = ["Foreground", "Background", "Orphan"];
@@ -97,21 +92,19 @@ pub(super) async fn delete(
         ("ServiceAccount", BackingObject::Derived) => uid = "",
         _ => return Err(derived_object_error(about)),
     }
-    Ok(answered(
-        200,
-        &json!({
-            "kind": "Status",
-            "apiVersion": "v1",
-            "metadata": {},
-            "status": "Success",
-            "details": {
-                "name": about.name,
-                "group": about.kind.group,
-                "kind": about.kind.plural,
-                "uid": uid,
-            },
-        }),
-    ))
+    let status = json!({
+        "kind": "Status",
+        "apiVersion": "v1",
+        "metadata": {},
+        "status": "Success",
+        "details": {
+            "name": about.name,
+            "group": about.kind.group,
+            "kind": about.kind.plural,
+            "uid": uid,
+        },
+    });
+    Ok(json_response(200, &status))
 }
 
 /// Refuses to delete an object that is not the one that the client has seen.
@@ -162,9 +155,8 @@ async fn remove_service(client: &Arc<Client>, service: &Service) -> Result<()> {
 
 /// Withdraws the published ports that are shown as a Service.
 async fn unpublish_ports(client: &Arc<Client>, about: &Target) -> Result<()> {
-    let service = client
-        .service(&names::service_name(&about.space, &about.name))
-        .await?;
+    let name = names::service_name(&about.space, &about.name);
+    let service = client.service(&name).await?;
     let mut spec = service.spec.clone().unwrap_or_default();
     if let Some(endpoint) = &mut spec.endpoint {
         endpoint
@@ -212,11 +204,8 @@ async fn delete_namespace(
         stored::remove(client, &object).await.map_err(fail)?;
     }
     let label = format!("{STACK_LABEL}={space}");
-    let networks = client
-        .networks(vec![term("label", &label)])
-        .await
-        .map_err(fail)?;
-    for network in networks {
+    let networks = client.networks(vec![term("label", &label)]).await;
+    for network in networks.map_err(fail)? {
         let verb = RemoveNetwork {
             network: network.id().to_owned(),
         };

@@ -8,6 +8,7 @@ use super::super::stored::Record;
 use super::super::workload::REVISION;
 use super::ExistingObject;
 use crate::failure::Failure;
+use crate::json::object_key;
 use crate::{selector, strict, text};
 
 /// Metadata that the server sets.
@@ -34,10 +35,8 @@ pub(super) struct Draft {
 
 /// Returns the name of a new object; generates one if only its beginning is given.
 pub(super) fn name_or_generate(object: &Value) -> String {
-    match (
-        text(object, "/metadata/name"),
-        text(object, "/metadata/generateName"),
-    ) {
+    let prefix = text(object, "/metadata/generateName");
+    match (text(object, "/metadata/name"), prefix) {
         ("", "") => String::new(),
         ("", start) => {
             let seed = rand::random::<u128>().to_string();
@@ -71,10 +70,8 @@ impl Draft {
         let kind = about.kind;
         strip_nulls(&mut object);
         let Value::Object(fields) = &mut object else {
-            return Err(Failure::bad_request(format!(
-                "the body is not a {}",
-                kind.kind
-            )));
+            let message = format!("the body is not a {}", kind.kind);
+            return Err(Failure::bad_request(message));
         };
         for (name, wanted) in [
             ("kind", kind.kind.to_owned()),
@@ -95,10 +92,8 @@ impl Draft {
             ))
         };
         let unknown = strict::check(kind.kind, &object).map_err(|why| unfit(&why))?;
-        let unknown: Vec<String> = unknown
-            .iter()
-            .map(|path| format!("unknown field \"{path}\""))
-            .collect();
+        let describe = |path: &String| format!("unknown field \"{path}\"");
+        let unknown: Vec<String> = unknown.iter().map(describe).collect();
         match call.get("fieldValidation") {
             "Ignore" => {}
             "Strict" if !unknown.is_empty() => {
@@ -125,31 +120,21 @@ impl Draft {
                 notes.remove(REVISION);
             }
         }
-        let applied = now
-            .map(|now| now.record.applied.clone())
-            .unwrap_or_default();
+        let applied = now.map(|now| now.record.applied.clone());
         Ok(Self {
             about: about.clone(),
             record: Record {
                 object,
-                applied,
+                applied: applied.unwrap_or_default(),
                 ..Record::default()
             },
             is_dry: call.is_dry_run(),
         })
     }
-
-    /// Returns the error about a field.
-    pub fn invalid(&self, field: &str, why: &str) -> Failure {
-        Failure::invalid(self.about.kind, &self.about.name, field, why)
-    }
 }
 
 fn check_identity(about: &Target, object: &Value) -> Result<(), Failure> {
-    let (name, space) = (
-        text(object, "/metadata/name"),
-        text(object, "/metadata/namespace"),
-    );
+    let (space, name) = object_key(object);
     if !space.is_empty() && !about.space.is_empty() && space != about.space {
         return Err(Failure::bad_request(format!(
             "the namespace of the provided object does not match the namespace sent on the \
@@ -157,14 +142,7 @@ fn check_identity(about: &Target, object: &Value) -> Result<(), Failure> {
             about.space
         )));
     }
-    let invalid = |why: &str| {
-        Err(Failure::invalid(
-            about.kind,
-            &about.name,
-            "metadata.name",
-            why,
-        ))
-    };
+    let invalid = |why: &str| Err(about.invalid("metadata.name", why));
     if about.name.is_empty() {
         return invalid("Required value: name or generateName is required");
     }
@@ -196,22 +174,21 @@ fn check_selector(
     let before = now.and_then(|now| now.record.object.pointer(FIELD));
     let given = object.pointer(FIELD).filter(|given| before != Some(*given));
     let checked = given.map_or(Ok(()), selector::check_size);
-    checked.map_err(|why| Failure::invalid(about.kind, &about.name, "spec.selector", &why))
+    checked.map_err(|why| about.invalid("spec.selector", &why))
 }
 
 /// Refuses an object that is based on an older version or that replaced another one.
 fn check_version(about: &Target, object: &Value, now: &ExistingObject) -> Result<(), Failure> {
     let uid = text(object, "/metadata/uid");
     if !uid.is_empty() && uid != text(&now.shown, "/metadata/uid") {
-        return Err(Failure::conflict(about.kind, &about.name));
+        return Err(about.conflict());
     }
     let version = text(object, "/metadata/resourceVersion");
     // A derived object has version 0: nobody's change can be lost.
     if is_outdated(about, version, now.version)? {
-        Err(Failure::conflict(about.kind, &about.name))
-    } else {
-        Ok(())
+        return Err(about.conflict());
     }
+    Ok(())
 }
 
 /// Whether an object, last changed at the version `newest`, was changed after the one that a client has.
@@ -223,7 +200,7 @@ pub(super) fn is_outdated(about: &Target, version: &str, newest: u64) -> Result<
     }
     let version: u64 = version.parse().map_err(|_| {
         let why = format!("Invalid value: {version:?}");
-        Failure::invalid(about.kind, &about.name, "metadata.resourceVersion", &why)
+        about.invalid("metadata.resourceVersion", &why)
     })?;
     Ok(version < newest)
 }

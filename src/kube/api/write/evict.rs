@@ -1,8 +1,6 @@
 //! Evictions, which `kubectl drain` asks for after it has cordoned a node: the node is drained, and
 //! the managers move its tasks within their disruption budgets.
 
-use std::sync::Arc;
-
 use serde_json::{Value, json};
 use skep_client::Client;
 use skep_proto::objects::Identified;
@@ -12,9 +10,8 @@ use skep_proto::v1::{Availability, Kind, Task, UpdateNode, object};
 use skep_proto::{Code, Error, Result};
 
 use super::super::request::{ApiRequest, Target};
-use super::super::response::{ApiResult, json_response as answered, object_failure};
+use super::super::response::{ApiResult, json_response, object_failure};
 use super::super::router::Router;
-use super::super::state::State;
 use super::super::view;
 use super::ATTEMPTS_MAX;
 use crate::failure::Failure;
@@ -22,7 +19,6 @@ use crate::strict;
 
 /// Answers `POST pods/NAME/eviction`.
 pub(super) async fn evict(router: &Router, call: &ApiRequest, about: &Target) -> ApiResult {
-    let client = router.client();
     let eviction = call.body_object()?;
     if !eviction.is_null() {
         strict::check("Eviction", &eviction).map_err(|why| {
@@ -33,22 +29,21 @@ pub(super) async fn evict(router: &Router, call: &ApiRequest, about: &Target) ->
     let is_dry = call.is_dry_run_with(options)?;
     let mut attempt = 1;
     loop {
-        match drain_node(client, about, is_dry).await {
+        match drain_node(router, about, is_dry).await {
             // `kubectl drain` evicts all pods at the same time, and the first one changes their node.
             Err(error) if error.reason == "Conflict" && attempt < ATTEMPTS_MAX => attempt += 1,
             done => break done?,
         }
     }
     let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"});
-    Ok(answered(201, &status))
+    Ok(json_response(201, &status))
 }
 
 /// Drains the cordoned node of a pod.
-async fn drain_node(client: &Arc<Client>, about: &Target, is_dry: bool) -> Result<(), Failure> {
-    let state = State::read(client, "Pod", &about.space, &about.name).await;
-    let state = state.map_err(|e| object_failure(e, about))?;
+async fn drain_node(router: &Router, about: &Target, is_dry: bool) -> Result<(), Failure> {
+    let (client, state) = (router.client(), router.read_state(about).await?);
     let found = view::pod_named(&state, &about.space, &about.name);
-    let (_, task) = found.ok_or_else(|| Failure::not_found(about.kind, &about.name))?;
+    let (_, task) = found.ok_or_else(|| about.not_found())?;
     if let Some(node) = state.nodes.get(&task.node_id) {
         match node.availability() {
             // With a dry run, the node has not been cordoned before.
@@ -57,7 +52,7 @@ async fn drain_node(client: &Arc<Client>, about: &Target, is_dry: bool) -> Resul
             Availability::Active => {
                 let why =
                     "only tasks on a cordoned node can be evicted: kubectl drain cordons the node";
-                return Err(Failure::invalid(about.kind, &about.name, "", why));
+                return Err(about.invalid("", why));
             }
             Availability::Pause => {
                 let mut spec = node.spec.clone().unwrap_or_default();
@@ -73,12 +68,10 @@ async fn drain_node(client: &Arc<Client>, about: &Target, is_dry: bool) -> Resul
         }
     }
     if is_dry {
-        Ok(())
-    } else {
-        check_volumes(client, task)
-            .await
-            .map_err(|e| object_failure(e, about))
+        return Ok(());
     }
+    let checked = check_volumes(client, task).await;
+    checked.map_err(|e| object_failure(e, about))
 }
 
 /// Fails if a task keeps running on its drained node because a volume cannot follow it: the client would

@@ -12,7 +12,7 @@ use super::super::request::{ApiRequest, Target};
 use super::super::state::State;
 use super::super::stored::StoredObject;
 use super::super::view;
-use super::super::workload::Workload;
+use super::super::workload::{KINDS, Workload};
 use super::{BackingObject, Draft, ExistingObject, patch_draft, workload};
 use crate::selector::{Fields, Labels, PARTS_MAX};
 use crate::table::{self, Include};
@@ -188,16 +188,7 @@ fn state_with(draft: &Draft) -> Option<State> {
         ..Meta::default()
     };
     let kind = draft.about.kind.kind;
-    if ![
-        "Deployment",
-        "StatefulSet",
-        "DaemonSet",
-        "Job",
-        "CronJob",
-        "Pod",
-    ]
-    .contains(&kind)
-    {
+    if !KINDS.contains(&kind) {
         state.kept.push(StoredObject {
             meta,
             record: draft.record.clone(),

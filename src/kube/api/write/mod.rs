@@ -21,13 +21,14 @@ use skep_proto::v1::{Node, Service};
 
 use super::path::ResourcePath;
 use super::request::{ApiRequest, Target};
-use super::response::{self, ApiResult, json_response as answered, object_failure};
+use super::response::{self, ApiResult, json_response, object_failure};
 use super::router::Router;
 use super::state::State;
 use super::stored::{self, Record, StoredObject};
 use super::workload::Workload;
 use super::{names, ports, view};
 use crate::failure::Failure;
+use crate::json::{object_key, set_field, value_at};
 use crate::{kinds, patch, text};
 use draft::Draft;
 
@@ -71,11 +72,7 @@ pub(super) async fn handle_write(
     call: &ApiRequest,
     place: ResourcePath,
 ) -> ApiResult {
-    let mut about = Target {
-        kind: place.kind,
-        space: place.space,
-        name: place.name,
-    };
+    let mut about = place.target();
     match (&call.method, place.part.as_str()) {
         (_, "scale") => return Box::pin(scale::handle_scale(router, call, &about)).await,
         (&Method::POST, "eviction") => return Box::pin(evict::evict(router, call, &about)).await,
@@ -103,20 +100,16 @@ pub(super) async fn handle_write(
             }
             check_namespace(router, &about).await?;
             let changed = store(router, &draft, None, &mut warnings).await?;
-            answered(
-                201,
-                &object_after_write(router, call, &about, changed).await?,
-            )
+            let object = object_after_write(router, call, &about, changed).await?;
+            json_response(201, &object)
         }
         "update" => {
             let now = find(router, &about).await?;
-            let now = now.ok_or_else(|| Failure::not_found(about.kind, &about.name))?;
+            let now = now.ok_or_else(|| about.not_found())?;
             let draft = Draft::new(call, &about, call.body_object()?, Some(&now), &mut warnings)?;
             let changed = store(router, &draft, Some(&now), &mut warnings).await?;
-            answered(
-                200,
-                &object_after_write(router, call, &about, changed).await?,
-            )
+            let object = object_after_write(router, call, &about, changed).await?;
+            json_response(200, &object)
         }
         "patch" => handle_patch(router, call, &about, &mut warnings).await?,
         _ => Box::pin(delete::delete(router, call, &about, &mut warnings)).await?,
@@ -146,8 +139,7 @@ async fn check_namespace(router: &Router, about: &Target) -> Result<(), Failure>
 /// Reads an object with its source.
 async fn find(router: &Router, about: &Target) -> Result<Option<ExistingObject>, Failure> {
     let Target { kind, space, name } = about;
-    let state = State::read(router.client(), kind.kind, space, name).await;
-    let state = state.map_err(|e| object_failure(e, about))?;
+    let state = router.read_state(about).await?;
     let Some(object) = view::find(kind.kind, &state, space, name) else {
         return Ok(None);
     };
@@ -156,11 +148,8 @@ async fn find(router: &Router, about: &Target) -> Result<Option<ExistingObject>,
             let mut nodes = state.nodes.into_values();
             let node = nodes.find(|node| node.hostname() == name);
             node.map(|node| {
-                (
-                    node.meta().version,
-                    node::to_record(&node),
-                    BackingObject::Node(node.into()),
-                )
+                let (version, record) = (node.meta().version, node::to_record(&node));
+                (version, record, BackingObject::Node(node.into()))
             })
         }
         "Pod" | "Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" => {
@@ -172,11 +161,8 @@ async fn find(router: &Router, about: &Target) -> Result<Option<ExistingObject>,
                     object: workload.record.desired_object(),
                     ..workload.record
                 };
-                (
-                    service.meta().version,
-                    record,
-                    BackingObject::Service(service.into()),
-                )
+                let version = service.meta().version;
+                (version, record, BackingObject::Service(service.into()))
             })
         }
         _ => {
@@ -186,11 +172,8 @@ async fn find(router: &Router, about: &Target) -> Result<Option<ExistingObject>,
                 text(own, "/metadata/name") == name && text(own, "/metadata/namespace") == space
             });
             kept.map(|kept| {
-                (
-                    kept.meta.version,
-                    kept.record.clone(),
-                    BackingObject::Kept(kept.into()),
-                )
+                let (version, record) = (kept.meta.version, kept.record.clone());
+                (version, record, BackingObject::Kept(kept.into()))
             })
         }
     };
@@ -241,7 +224,7 @@ async fn store(
 
 fn derived_object_error(about: &Target) -> Failure {
     let why = "it is managed by a workload: change the workload instead";
-    Failure::invalid(about.kind, &about.name, "", why)
+    about.invalid("", why)
 }
 
 /// Returns the object as it is after a write, or as it would be after a dry run.
@@ -252,25 +235,17 @@ async fn object_after_write(
     changed: WriteResult,
 ) -> Result<Value, Failure> {
     let Target { kind, space, name } = about;
-    let state = State::read(router.client(), kind.kind, space, name).await;
-    let mut state = state.map_err(|e| object_failure(e, about))?;
+    let mut state = router.read_state(about).await?;
     match changed {
         WriteResult::Written => {}
         WriteResult::Service(service) => {
-            state
-                .services
-                .retain(|other| other.name() != service.name());
+            let name = service.name();
+            state.services.retain(|other| other.name() != name);
             state.services.push(*service);
         }
         WriteResult::Kept(kept) => {
-            let id = |kept: &StoredObject| {
-                let own = &kept.record.object;
-                (
-                    text(own, "/metadata/namespace").to_owned(),
-                    text(own, "/metadata/name").to_owned(),
-                )
-            };
-            state.kept.retain(|other| id(other) != id(&kept));
+            let key = |kept: &StoredObject| object_key(&kept.record.object);
+            state.kept.retain(|other| key(other) != key(&kept));
             state.kept.push(*kept);
         }
     }
@@ -291,15 +266,15 @@ async fn handle_patch(
     let mut attempt = 1;
     loop {
         let now = find(router, about).await?;
-        if now.is_none() && !is_apply {
-            return Err(Failure::not_found(about.kind, &about.name));
-        }
         if now.is_none() {
+            if !is_apply {
+                return Err(about.not_found());
+            }
             check_namespace(router, about).await?;
         }
-        let mut told = Vec::new();
-        let draft = patch_draft(call, about, &change, now.as_ref(), &mut told)?;
-        match store(router, &draft, now.as_ref(), &mut told).await {
+        let mut pending = Vec::new();
+        let draft = patch_draft(call, about, &change, now.as_ref(), &mut pending)?;
+        match store(router, &draft, now.as_ref(), &mut pending).await {
             // Without a version of its own, the patch holds for the newer object as well.
             Err(error)
                 if error.reason == "Conflict"
@@ -310,12 +285,10 @@ async fn handle_patch(
             }
             Err(error) => return Err(error),
             Ok(changed) => {
-                warnings.append(&mut told);
+                warnings.append(&mut pending);
                 let status = if now.is_some() { 200 } else { 201 };
-                return Ok(answered(
-                    status,
-                    &object_after_write(router, call, about, changed).await?,
-                ));
+                let object = object_after_write(router, call, about, changed).await?;
+                return Ok(json_response(status, &object));
             }
         }
     }
@@ -332,42 +305,34 @@ fn patch_draft(
     let kind = about.kind.kind;
     // The object as it was written, with the metadata that clients see.
     let mut object = now.map_or_else(|| json!({}), |now| now.record.object.clone());
-    if let (Value::Object(fields), Some(now)) = (&mut object, now) {
-        let metadata = now.shown.get("metadata").cloned().unwrap_or_default();
-        fields.insert("metadata".to_owned(), metadata);
+    if let Some(now) = now {
+        let metadata = value_at(&now.shown, "/metadata").clone();
+        set_field(&mut object, "metadata", metadata);
     }
-    let mut applied = now
-        .map(|now| now.record.applied.clone())
-        .unwrap_or_default();
+    let applied = now.map(|now| now.record.applied.clone());
+    let mut applied = applied.unwrap_or_default();
     let done = match call.media_type() {
         "application/merge-patch+json" => {
             patch::merge(&mut object, change);
             Ok(())
         }
         "application/json-patch+json" => {
-            let refused = |refused: patch::Refused| {
-                Failure::invalid(about.kind, &about.name, "", &refused.to_string())
-            };
-            // Unlike the others, it may be sound and not fit the object.
-            if change.is_array() {
-                patch::json_patch(&mut object, change).map_err(refused)?
-            } else {
-                return Err(Failure::bad_request(
-                    "a JSON patch must be a list of operations",
-                ));
+            if !change.is_array() {
+                let message = "a JSON patch must be a list of operations";
+                return Err(Failure::bad_request(message));
             }
+            // Unlike the others, it may be sound and not fit the object.
+            let done = patch::json_patch(&mut object, change);
+            done.map_err(|refused| about.invalid("", &refused.to_string()))?;
             Ok(())
         }
         "application/strategic-merge-patch+json" => patch::strategic(kind, &mut object, change),
         "application/apply-patch+yaml" => {
-            let manager = match call.get("fieldManager") {
-                "" => {
-                    return Err(Failure::bad_request(
-                        "fieldManager is required for apply patch",
-                    ));
-                }
-                manager => manager.to_owned(),
-            };
+            let manager = call.get("fieldManager").to_owned();
+            if manager.is_empty() {
+                let message = "fieldManager is required for apply patch";
+                return Err(Failure::bad_request(message));
+            }
             let before = applied.get(&manager).cloned().unwrap_or_default();
             let done = patch::apply(kind, &mut object, &before, change);
             // A manager that is forgotten only merges with its next apply.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Availability, Node, UpdateNode};
@@ -12,14 +12,11 @@ use super::super::router::Router;
 use super::super::stored::Record;
 use super::{Draft, WriteResult};
 use crate::failure::Failure;
+use crate::json::fields_at;
 
 /// Returns what was written of a node, as opposed to what it reports.
 pub(super) fn to_record(node: &Node) -> Record {
-    let labels = node
-        .spec
-        .as_ref()
-        .map(|spec| spec.labels.clone())
-        .unwrap_or_default();
+    let labels = node.spec.clone().unwrap_or_default().labels;
     let spec = match node.availability() {
         Availability::Active => json!({}),
         _ => json!({"unschedulable": true}),
@@ -42,10 +39,7 @@ pub(super) async fn store(
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, Failure> {
     let object = &draft.record.object;
-    let labels = object
-        .pointer("/metadata/labels")
-        .and_then(Value::as_object);
-    let labels = labels.into_iter().flatten().filter_map(|(key, value)| {
+    let labels = fields_at(object, "/metadata/labels").filter_map(|(key, value)| {
         let derived =
             key.starts_with("kubernetes.io/") || key.starts_with("node-role.kubernetes.io/");
         (!derived).then(|| (key.clone(), value.as_str().unwrap_or_default().to_owned()))

@@ -3,18 +3,18 @@
 
 use serde_json::Value;
 
+use crate::json::items_at;
 use crate::text;
 
 /// Returns the containers whose images are looked up again, by name; the main one, without a name,
 /// first.
 pub(super) fn always_pulled_containers(template: &Value) -> Vec<String> {
-    let list = |pointer| template.pointer(pointer).and_then(Value::as_array);
-    let containers = list("/spec/containers").into_iter().flatten().enumerate();
+    let containers = items_at(template, "/spec/containers").enumerate();
     let containers = containers.map(|(index, container)| match index {
         0 => (String::new(), container),
         _ => (text(container, "/name").to_owned(), container),
     });
-    let init = list("/spec/initContainers").into_iter().flatten();
+    let init = items_at(template, "/spec/initContainers");
     let init = init.map(|container| (text(container, "/name").to_owned(), container));
     let all = containers.chain(init);
     all.filter(|(_, container)| has_pull_policy_always(container))
@@ -23,9 +23,9 @@ pub(super) fn always_pulled_containers(template: &Value) -> Vec<String> {
 }
 
 /// Returns the name to look up for a container; `None` if the digest that it has stays.
-pub(super) fn reference_to_resolve(image: &str, is_anew: bool) -> Option<&str> {
+pub(super) fn reference_to_resolve(image: &str, is_forced: bool) -> Option<&str> {
     match image.split_once('@') {
-        Some((name, _)) => is_anew.then_some(name),
+        Some((name, _)) => is_forced.then_some(name),
         None => Some(image),
     }
 }

@@ -22,6 +22,7 @@ use super::super::workload::Workload;
 use super::super::{quota, state};
 use super::{Draft, WriteResult, claim, workload};
 use crate::failure::Failure;
+use crate::json::items_at;
 use crate::text;
 
 /// Returns what an object does not do, although it does in Kubernetes. What concerns workloads is
@@ -91,40 +92,23 @@ pub(super) async fn store(
     if let Some(now) = now {
         check_immutable(draft, &now.record.object, &record.object)?;
     }
-    let identity = match now {
-        Some(now) => now.record.object.pointer("/metadata/uid").cloned(),
-        None => None,
-    };
-    let created = now.and_then(|now| now.record.object.pointer("/metadata/creationTimestamp"));
-    let created = created.cloned().unwrap_or_else(|| {
-        let now = jiff::Timestamp::now().as_second();
-        json!(
-            jiff::Timestamp::from_second(now)
-                .unwrap_or_default()
-                .to_string()
-        )
-    });
-    let uid = identity.unwrap_or_else(|| json!(format_uuid(rand::random())));
-    crate::patch::merge(
-        &mut record.object,
-        &json!({"metadata": {"uid": uid, "creationTimestamp": created}}),
-    );
     let old = now.map(|now| &now.record.object);
+    let kept = |pointer: &str| old.and_then(|old| old.pointer(pointer)).cloned();
+    let created = kept("/metadata/creationTimestamp").unwrap_or_else(|| {
+        let now = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second());
+        json!(now.unwrap_or_default().to_string())
+    });
+    let uid = kept("/metadata/uid").unwrap_or_else(|| json!(format_uuid(rand::random())));
+    let identity = json!({"metadata": {"uid": uid, "creationTimestamp": created}});
+    crate::patch::merge(&mut record.object, &identity);
     let known = old.and_then(no_effect_warning);
     if let Some(text) = no_effect_warning(&record.object).filter(|text| known != Some(*text)) {
         let kind = draft.about.kind.kind;
         warnings.push(format!("{kind} {} is kept, but {text}", draft.about.name));
     }
-    update_affected_services(
-        client,
-        &draft.about.space,
-        old,
-        Some(&record.object),
-        draft.is_dry,
-        warnings,
-    )
-    .await
-    .map_err(fail)?;
+    let (space, new) = (&draft.about.space, Some(&record.object));
+    let updated = update_affected_services(client, space, old, new, draft.is_dry, warnings).await;
+    updated.map_err(fail)?;
     let is_new_claim = draft.about.kind.kind == CLAIM && now.is_none();
     if is_new_claim {
         let created = claim::create(client, draft, &mut record, warnings).await;
@@ -146,15 +130,8 @@ pub(super) async fn store(
 fn format_uuid(random: u128) -> String {
     let random = random & !(0xf << 76) & !(0x3 << 62) | 0x4 << 76 | 0x2 << 62;
     let hex = format!("{random:032x}");
-    let part = |from: usize, to: usize| hex.get(from..to).unwrap_or_default();
-    [
-        part(0, 8),
-        part(8, 12),
-        part(12, 16),
-        part(16, 20),
-        part(20, 32),
-    ]
-    .join("-")
+    let parts = [0..8, 8..12, 12..16, 16..20, 20..32];
+    parts.map(|at| hex.get(at).unwrap_or_default()).join("-")
 }
 
 /// Checks an object, and brings it into its stored form.
@@ -175,29 +152,20 @@ fn validate_and_normalize(draft: &Draft, object: &mut Value) -> Result<(), Failu
             }
         }
         fields.entry("type").or_insert_with(|| json!("Opaque"));
-        for (key, value) in fields
-            .get("data")
-            .and_then(Value::as_object)
-            .into_iter()
-            .flatten()
-        {
-            if BASE64_STANDARD
-                .decode(value.as_str().unwrap_or_default())
-                .is_err()
-            {
-                return Err(draft.invalid(&format!("data[{key}]"), "is not valid base64"));
+        let data = fields.get("data").and_then(Value::as_object);
+        for (key, value) in data.into_iter().flatten() {
+            if BASE64_STANDARD.decode(text(value, "")).is_err() {
+                let field = format!("data[{key}]");
+                return Err(draft.about.invalid(&field, "is not valid base64"));
             }
         }
     }
     if kind == "Service" {
         let spec = fields.get("spec").cloned().unwrap_or_default();
-        let ports = spec
-            .get("ports")
-            .and_then(Value::as_array)
-            .map_or(0, Vec::len);
+        let ports = items_at(&spec, "/ports").len();
         let is_bare = text(&spec, "/type") == "ExternalName" || text(&spec, "/clusterIP") == "None";
         if ports == 0 && !is_bare {
-            return Err(draft.invalid("spec.ports", "Required value"));
+            return Err(draft.about.invalid("spec.ports", "Required value"));
         }
     }
     Ok(())
@@ -211,7 +179,7 @@ fn check_immutable(draft: &Draft, old: &Value, new: &Value) -> Result<(), Failur
         None => Ok(()),
         Some(field) => {
             let why = "Forbidden: field is immutable when `immutable` is set";
-            Err(draft.invalid(field, why))
+            Err(draft.about.invalid(field, why))
         }
     }
 }
@@ -256,7 +224,7 @@ pub(super) async fn update_affected_services(
     others.retain(|object| (text(object, "/kind"), text(object, "/metadata/name")) != (kind, name));
     let with = |one: Option<&Value>| -> Vec<Value> { others.iter().chain(one).cloned().collect() };
     let (before, after) = (with(old), with(new));
-    for (service, own) in services {
+    for (mut service, own) in services {
         // What cannot be converted was not made through this API, and is not changed by it.
         let (Ok(before), Ok(after)) = (convert(space, &own, &before), convert(space, &own, &after))
         else {
@@ -270,16 +238,11 @@ pub(super) async fn update_affected_services(
                 }
             }
         }
-        let has_same_files = before.files.len() == after.files.len()
-            && before
-                .files
-                .iter()
-                .zip(&after.files)
-                .all(|(a, b)| a.spec == b.spec);
+        let files = before.files.iter().map(|file| &file.spec);
+        let has_same_files = files.eq(after.files.iter().map(|file| &file.spec));
         if before.spec == after.spec && has_same_files {
             continue;
         }
-        let mut service = service;
         let mut present = service.spec.clone().unwrap_or_default();
         if !is_dry && workload::create_dependencies(client, &before, &after, &mut present).await? {
             // It follows its files, and so has a new version.

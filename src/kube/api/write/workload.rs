@@ -28,10 +28,11 @@ use super::super::workload::{Workload, is_paused, template_of};
 use super::related::collect_remarks;
 use super::{Draft, WriteResult, claim, pause, pull};
 use crate::failure::Failure;
+use crate::json::{items_at, value_at};
 use crate::selector::Labels;
 use crate::text;
 
-/// Kinds whose earlier templates are kept.
+/// Kinds that select their pods by labels, and whose earlier templates are kept.
 const HAVE_REVISIONS: &[&str] = &["Deployment", "StatefulSet", "DaemonSet"];
 
 /// Checks what Kubernetes requires of a workload, and that its service can hold it: a larger
@@ -47,37 +48,30 @@ pub(super) fn check(draft: &Draft) -> Result<(), Failure> {
 }
 
 fn check_fields(draft: &Draft) -> Result<(), Failure> {
-    let object = &draft.record.object;
+    let (about, object) = (&draft.about, &draft.record.object);
     let template = template_of(object);
-    let containers = template
-        .pointer("/spec/containers")
-        .and_then(Value::as_array);
-    let containers = containers.map_or(&[][..], Vec::as_slice);
-    if containers.is_empty() {
-        return Err(draft.invalid("spec.template.spec.containers", "Required value"));
+    let containers = items_at(template, "/spec/containers");
+    if containers.as_slice().is_empty() {
+        return Err(about.invalid("spec.template.spec.containers", "Required value"));
     }
-    for (index, container) in containers.iter().enumerate() {
+    for (index, container) in containers.enumerate() {
         for field in ["name", "image"] {
             if text(container, &format!("/{field}")).is_empty() {
                 let path = format!("spec.template.spec.containers[{index}].{field}");
-                return Err(draft.invalid(&path, "Required value"));
+                return Err(about.invalid(&path, "Required value"));
             }
         }
     }
-    if !matches!(
-        draft.about.kind.kind,
-        "Deployment" | "StatefulSet" | "DaemonSet"
-    ) {
+    if !HAVE_REVISIONS.contains(&draft.about.kind.kind) {
         return Ok(());
     }
-    let selector =
-        Labels::from_label_selector(object.pointer("/spec/selector").unwrap_or(&Value::Null));
+    let selector = Labels::from_label_selector(value_at(object, "/spec/selector"));
     if selector.is_empty() {
-        return Err(draft.invalid("spec.selector", "Required value"));
+        return Err(about.invalid("spec.selector", "Required value"));
     }
     if !selector.matches(template.pointer("/metadata/labels")) {
         let why = "`selector` does not match template `labels`";
-        return Err(draft.invalid("spec.template.metadata.labels", why));
+        return Err(about.invalid("spec.template.metadata.labels", why));
     }
     Ok(())
 }
@@ -103,10 +97,8 @@ pub(super) async fn store(
         .map_err(fail)?;
     let after = convert(space, object, &around).map_err(fail)?;
     // An object that cannot be converted any more is replaced as a whole.
-    let before = old
-        .as_ref()
-        .and_then(|old| convert(space, old, &around).ok());
-    let before = before.unwrap_or_default();
+    let before = old.as_ref().map(|old| convert(space, old, &around));
+    let before = before.and_then(Result::ok).unwrap_or_default();
     let known = old.map(|old| collect_remarks(&before, &old, &around));
     let known: BTreeSet<String> = known.into_iter().flatten().collect();
     let remarks = collect_remarks(&after, object, &around).into_iter();
@@ -127,11 +119,8 @@ pub(super) async fn store(
     let mut again = Vec::new();
     if let Some(now) = now {
         keep_autoscaled_replicas(&mut spec, &after, now);
-        let notes = |object: &Value| {
-            template_of(object)
-                .pointer("/metadata/annotations")
-                .cloned()
-        };
+        let pointer = "/metadata/annotations";
+        let notes = |object: &Value| template_of(object).pointer(pointer).cloned();
         if notes(object) != notes(&Workload::from_service(now).record.object) {
             // Annotations of a template have no effect here but to restart its tasks.
             spec.task.get_or_insert_default().force_update += 1;
@@ -144,9 +133,9 @@ pub(super) async fn store(
     label_form::set_workload(&mut spec, record.serialize());
     let renamed = containers_with_new_image(&before.spec, &after.spec);
     again.retain(|name| !renamed.contains(name));
-    for (names, is_anew) in [(renamed, false), (again, true)] {
+    for (names, is_forced) in [(renamed, false), (again, true)] {
         for name in names {
-            warnings.extend(pin_image(client, &mut spec, &name, now, is_anew).await);
+            warnings.extend(pin_image(client, &mut spec, &name, now, is_forced).await);
         }
     }
     let mut now = now.cloned();
@@ -156,10 +145,9 @@ pub(super) async fn store(
             .map_err(fail)?
     {
         // The service follows its files, and so has a new version.
-        now = match now {
-            Some(now) => Some(client.service(now.id()).await.map_err(fail)?),
-            None => None,
-        };
+        if let Some(now) = &mut now {
+            *now = client.service(now.id()).await.map_err(fail)?;
+        }
     }
     let done = apply(client, spec, now.as_ref(), draft.is_dry, warnings).await;
     let done = done.map_err(fail)?;
@@ -274,11 +262,9 @@ async fn write_service(
     let done: Result<_> = done
         .await
         .map_err(|e| Error::internal(format!("the write was interrupted: {e}")))?;
-    let (changed, told) = done?;
-    warnings.extend(
-        told.iter()
-            .map(|text| skep_client::terms::Terms::Kube.translate_warning("", text)),
-    );
+    let (changed, new) = done?;
+    let translate = |text: &String| skep_client::terms::Terms::Kube.translate_warning("", text);
+    warnings.extend(new.iter().map(translate));
     Ok(changed)
 }
 
@@ -295,19 +281,19 @@ fn containers_with_new_image(before: &ServiceSpec, after: &ServiceSpec) -> Vec<S
         .collect()
 }
 
-/// Resolves the image's name of a container, so that all nodes run the same image; with `is_anew`, also
+/// Resolves the image's name of a container, so that all nodes run the same image; with `is_forced`, also
 /// if it has been resolved before. Returns a warning if nobody knows it.
 async fn pin_image(
     client: &Arc<Client>,
     spec: &mut ServiceSpec,
     name: &str,
     now: Option<&Service>,
-    is_anew: bool,
+    is_forced: bool,
 ) -> Option<String> {
     make_tag_explicit(spec);
     let task = spec.task.as_mut()?;
     let container = task.container_named(name)?;
-    let reference = pull::reference_to_resolve(&container.image, is_anew)?;
+    let reference = pull::reference_to_resolve(&container.image, is_forced)?;
     let request = ResolveImageRequest {
         reference: reference.to_owned(),
         registry_auth: container.registry_auth.clone(),
@@ -320,7 +306,7 @@ async fn pin_image(
         .unwrap_or_default();
     // Without the registry's answer a digest stays: the engine's own image may be another one.
     let is_pinned = container.image.contains('@');
-    if is_anew && found.pinned.is_empty() && (is_pinned || !found.is_known()) {
+    if is_forced && found.pinned.is_empty() && (is_pinned || !found.is_known()) {
         return Some(format!(
             "cannot resolve image {reference} again: the tasks start with their previous image"
         ));
@@ -352,11 +338,7 @@ pub(super) async fn create_dependencies(
         let verb = CreateNetwork {
             spec: Some(network.clone()),
         };
-        if before
-            .networks
-            .iter()
-            .any(|other| other.name == network.name)
-        {
+        if before.networks.iter().any(|old| old.name == network.name) {
             continue;
         }
         match client.write(Verb::CreateNetwork(verb)).await {
@@ -377,11 +359,8 @@ pub(super) async fn create_dependencies(
 /// Refuses a namespace's network if another stack owns it, and so decides which names resolve there.
 async fn check_owner(client: &Client, wanted: &NetworkSpec) -> Result<()> {
     let found = client.network(&wanted.name).await?;
-    let (name, owner, stack) = (
-        found.name(),
-        found.owner_stack(),
-        labelled_stack(&wanted.labels),
-    );
+    let (name, owner) = (found.name(), found.owner_stack());
+    let stack = labelled_stack(&wanted.labels);
     if owner.is_empty() || grant_name(owner) == grant_name(stack) {
         return Ok(());
     }
@@ -396,11 +375,9 @@ async fn check_owner(client: &Client, wanted: &NetworkSpec) -> Result<()> {
 /// Replaces the ambiguous names that earlier versions gave to the files of keys by those in `wanted`,
 /// which end with a hash. Returns the new names.
 pub(super) fn rename_files(spec: &mut ServiceSpec, wanted: &ServiceSpec) -> BTreeSet<String> {
-    let files = wanted
-        .containers()
-        .flat_map(|c| c.secrets.iter().chain(&c.configs));
     let mut by_target: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for file in files {
+    let containers = wanted.containers();
+    for file in containers.flat_map(|c| c.secrets.iter().chain(&c.configs)) {
         by_target.entry(&file.target).or_default().push(&file.name);
     }
     let mut renamed = BTreeSet::new();
@@ -437,10 +414,7 @@ async fn upsert_file(client: &Arc<Client>, file: &DesiredFile) -> Result<bool> {
             Some(object::Object::Secret(secret)) => secret.name() == name,
             _ => false,
         };
-        found
-            .identified()
-            .filter(|_| own)
-            .map(|found| found.meta().clone())
+        Some(found.identified().filter(|_| own)?.meta().clone())
     });
     let kind = file.kind.into();
     let spec = Some(file.spec.clone());
@@ -461,13 +435,9 @@ async fn upsert_file(client: &Arc<Client>, file: &DesiredFile) -> Result<bool> {
 
 /// Removes the files of a workload that is gone. Those that others use stay.
 pub(super) async fn remove_unused_files(client: &Arc<Client>, space: &str, object: &Value) {
-    let around = stored::related_objects(client, space, &[object])
-        .await
-        .unwrap_or_default();
-    let files = convert(space, object, &around)
-        .map(|made| made.files)
-        .unwrap_or_default();
-    for file in files {
+    let around = stored::related_objects(client, space, &[object]).await;
+    let converted = convert(space, object, &around.unwrap_or_default());
+    for file in converted.unwrap_or_default().files {
         let verb = RemoveFile {
             kind: Kind::into(file.kind),
             reference: file.spec.name,

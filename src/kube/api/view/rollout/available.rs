@@ -54,13 +54,9 @@ pub(in super::super) fn count_monitored(workload: &Workload<'_>, state: &State) 
 
 /// Returns the service's update if it is not over.
 fn active_update(service: &Service) -> Option<&UpdateStatus> {
-    let is_over = |update: &UpdateStatus| {
-        matches!(
-            update.state(),
-            Update::Completed | Update::RollbackCompleted
-        )
-    };
-    service.update_status.as_ref().filter(|u| !is_over(u))
+    let update = service.update_status.as_ref()?;
+    let over = [Update::Completed, Update::RollbackCompleted];
+    (!over.contains(&update.state())).then_some(update)
 }
 
 /// Returns when the next pod will have been ready for long enough, Unix ns. No event tells of it.
@@ -77,12 +73,8 @@ pub(in super::super) fn next_available_at(kind: &str, state: &State) -> Option<i
             || active_update(service).is_some()
             || tasks.any(follows_failure)
     };
-    let waiting = state
-        .services
-        .iter()
-        .filter(may_wait)
-        .map(Workload::from_service);
-    let next = waiting.filter_map(|workload| {
+    let waiting = state.services.iter().filter(may_wait);
+    let next = waiting.map(Workload::from_service).filter_map(|workload| {
         let settle_ns = active_update(workload.service).map_or(0, |_| settle_ns(&workload));
         let tasks = workload.tasks(state).iter();
         let at = tasks.filter_map(|task| {

@@ -10,9 +10,9 @@ use skep_proto::v1::{Load, LoadPoint, TaskSpec};
 use super::super::super::quota;
 use super::super::super::state::State;
 use super::super::super::workload::Workload;
-use super::super::object_without_nulls;
 use super::super::selection::WorkloadIndex;
 use super::super::tasks::TaskCounts;
+use crate::json::{object_without_nulls, value_at};
 use crate::patch::merge;
 use crate::selector::Labels;
 use crate::text;
@@ -58,11 +58,11 @@ fn spec_field_or(object: &Value, name: &str, default: Value) -> Value {
 }
 
 fn autoscaler_status(scaler: &Value, around: &RelatedWorkloads<'_>) -> Value {
-    let of = |pointer| text(scaler, pointer);
+    let get = |pointer| text(scaler, pointer);
     let target = around.workloads.find_by_name(
-        of("/metadata/namespace"),
-        of("/spec/scaleTargetRef/kind"),
-        of("/spec/scaleTargetRef/name"),
+        get("/metadata/namespace"),
+        get("/spec/scaleTargetRef/kind"),
+        get("/spec/scaleTargetRef/name"),
     );
     let cpu = json!([{"type": "Resource", "resource": {
         "name": "cpu", "target": {"type": "Utilization", "averageUtilization": TARGET},
@@ -112,16 +112,13 @@ fn average_utilization(metric: &str, load: &LoadPoint, task: Option<&TaskSpec>) 
 
 /// A budget allows as many disruptions as its services still let Skep cause.
 fn budget_status(budget: &Value, around: &RelatedWorkloads<'_>) -> Value {
-    let selector =
-        Labels::from_label_selector(budget.pointer("/spec/selector").unwrap_or(&Value::Null));
+    let selector = Labels::from_label_selector(value_at(budget, "/spec/selector"));
     let space = text(budget, "/metadata/namespace");
     let (mut expected, mut healthy, mut desired, mut allowed) = (0, 0, 0, 0);
     for workload in around.workloads.select(space, &selector) {
         let service = workload.service;
-        let counts = TaskCounts::from_tasks(
-            workload.tasks(around.state).iter(),
-            service.template_version,
-        );
+        let tasks = workload.tasks(around.state).iter();
+        let counts = TaskCounts::from_tasks(tasks, service.template_version);
         let wanted = if service.is_global() {
             counts.live
         } else {
