@@ -488,7 +488,7 @@ mod tests {
             };
             state
                 .tasks
-                .insert(name.to_owned(), (1..=tasks).map(task).collect());
+                .insert(name.into(), (1..=tasks).map(task).collect());
         }
         state
     }

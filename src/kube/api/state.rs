@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 use skep_client::{Client, term};
+use skep_proto::id::{NodeId, ServiceId};
 use skep_proto::names::STACK_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Kind, LoadRequest, LoadResponse, Network, Node, Service, Task};
@@ -31,8 +32,8 @@ pub(super) struct State {
     /// When it was read, by the clock of this host, Unix ns.
     pub read_at_ns: i64,
     pub services: Vec<Service>,
-    pub tasks: BTreeMap<String, Vec<Task>>,
-    pub nodes: BTreeMap<String, Node>,
+    pub tasks: BTreeMap<ServiceId, Vec<Task>>,
+    pub nodes: BTreeMap<NodeId, Node>,
     pub kept: Vec<StoredObject>,
     pub volumes: Volumes,
     /// Id of the ingress network, whose addresses are no service's own.
@@ -152,13 +153,13 @@ impl State {
         }
         if needs(Need::Tasks) {
             for task in list_tasks(client, &state.services).await? {
-                let of_service = state.tasks.entry(task.service_id.clone()).or_default();
-                of_service.push(task);
+                let service = ServiceId::from(&task.service_id);
+                state.tasks.entry(service).or_default().push(task);
             }
         }
         if needs(Need::Nodes) {
             let nodes = client.nodes(Vec::new()).await?.into_iter();
-            state.nodes = nodes.map(|node| (node.id().to_owned(), node)).collect();
+            state.nodes = nodes.map(|node| (NodeId::from(node.id()), node)).collect();
         }
         if needs(Need::Volumes) {
             state.volumes = Volumes::read(client, &state.nodes).await?;

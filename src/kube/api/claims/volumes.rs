@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use skep_client::Client;
+use skep_proto::id::NodeId;
 use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::{Kind, Node, SwarmVolume, VolumeKind, object};
 use skep_proto::{Code, Result};
@@ -15,7 +16,7 @@ struct Volume {
     /// `None` if no task has mounted it since the swarm began to record volumes.
     record: Option<Box<SwarmVolume>>,
     /// Ids of the nodes that report it.
-    nodes: Vec<String>,
+    nodes: Vec<NodeId>,
 }
 
 /// Volumes by name.
@@ -24,7 +25,7 @@ pub(in crate::api) struct Volumes(BTreeMap<String, Volume>);
 
 impl Volumes {
     /// Reads the records, and adds what `nodes` report.
-    pub async fn read(client: &Client, nodes: &BTreeMap<String, Node>) -> Result<Self> {
+    pub async fn read(client: &Client, nodes: &BTreeMap<NodeId, Node>) -> Result<Self> {
         let listed = match client.list(Kind::Volume, Vec::new()).await {
             // Managers of an earlier version.
             Err(error) if error.code() == Code::Invalid => Vec::new(),
@@ -38,7 +39,7 @@ impl Volumes {
     }
 
     /// Combines records with what `nodes` report.
-    pub fn new(records: impl Iterator<Item = SwarmVolume>, nodes: &BTreeMap<String, Node>) -> Self {
+    pub fn new(records: impl Iterator<Item = SwarmVolume>, nodes: &BTreeMap<NodeId, Node>) -> Self {
         let mut all: BTreeMap<String, Volume> = BTreeMap::new();
         for record in records {
             let volume = all.entry(record.name.clone()).or_default();
@@ -71,7 +72,7 @@ impl Volumes {
         let holds = |id: &&str| {
             record.is_none_or(|own| own.kind() != VolumeKind::Single && own.copy_on(id).is_none())
         };
-        nodes.map(String::as_str).filter(holds).collect()
+        nodes.map(NodeId::as_str).filter(holds).collect()
     }
 
     /// Whether the swarm knows of a volume, which need not have data.

@@ -118,7 +118,7 @@ fn fill_status(claim: &mut Value, claims: &Claims<'_>, state: &State) {
     let copy = volumes.record(shown).and_then(|volume| volume.current());
     let node = match (copy, volumes.nodes_with_data(shown).as_slice()) {
         (Some(copy), _) => {
-            let node = state.nodes.get(&copy.node_id);
+            let node = state.nodes.get(copy.node_id.as_str());
             Some(node.map_or(copy.hostname.as_str(), Node::hostname))
         }
         (None, [id]) => state.nodes.get(*id).map(Node::hostname),

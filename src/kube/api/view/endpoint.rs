@@ -73,7 +73,7 @@ impl ServiceBackend<'_> {
     }
 
     fn node_name(&self, task: &Task) -> Value {
-        let node = self.state.nodes.get(&task.node_id);
+        let node = self.state.nodes.get(task.node_id.as_str());
         node.map_or(Value::Null, |node| json!(node.hostname()))
     }
 

@@ -45,7 +45,7 @@ pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
             events.push(event_object(&about, version, &happened));
         };
         let created = task.meta().created_at_ns;
-        if let Some(node) = state.nodes.get(&task.node_id) {
+        if let Some(node) = state.nodes.get(task.node_id.as_str()) {
             let message = format!("assigned to node {}", node.hostname());
             tell(false, "Scheduled", &message, created);
         } else if let Some(verdict) = &task.verdict {

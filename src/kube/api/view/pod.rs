@@ -162,7 +162,7 @@ impl PodBuilder<'_> {
         let owner = owner.map(|(version, kind, name, uid)| {
             json!([{"apiVersion": version, "kind": kind, "name": name, "uid": uid, "controller": true}])
         });
-        let node = self.state.nodes.get(&task.node_id);
+        let node = self.state.nodes.get(task.node_id.as_str());
         let status = self.status(task, node, &template);
         let spec = template.get_mut("spec").map(Value::take);
         let mut spec = spec.unwrap_or_default();

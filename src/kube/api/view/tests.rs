@@ -1,5 +1,6 @@
 //! Tests of what clients of Kubernetes read from an object: conditions, counts, reasons and columns.
 
+use skep_proto::id::{NodeId, ServiceId};
 use skep_proto::names::STACK_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::v1::service_spec::Mode;
@@ -107,8 +108,8 @@ fn node() -> Node {
 fn state(service: Service, tasks: Vec<Task>) -> State {
     State {
         version: 9,
-        tasks: [(service.meta().id.clone(), tasks)].into(),
-        nodes: [("n1".to_owned(), node())].into(),
+        tasks: [(ServiceId::from(service.id()), tasks)].into(),
+        nodes: [(NodeId::from("n1"), node())].into(),
         services: vec![service],
         ..State::default()
     }

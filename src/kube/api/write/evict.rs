@@ -44,7 +44,7 @@ async fn drain_node(router: &Router, about: &Target, is_dry: bool) -> Result<(),
     let (client, state) = (router.client(), router.read_state(about).await?);
     let found = view::pod_named(&state, &about.space, &about.name);
     let (_, task) = found.ok_or_else(|| about.not_found())?;
-    if let Some(node) = state.nodes.get(&task.node_id) {
+    if let Some(node) = state.nodes.get(task.node_id.as_str()) {
         match node.availability() {
             // With a dry run, the node has not been cordoned before.
             _ if is_dry => {}
