@@ -15,25 +15,23 @@ mod selection;
 mod service;
 mod status;
 mod stored;
-mod template;
+mod tasks;
 mod usage;
 mod workload;
 
 use std::ops::ControlFlow;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use skep_proto::human;
 
 use super::state::State;
+use super::workload::Workload;
+use crate::json::object_key;
 use crate::text;
 
 pub(super) use container::container_reference as container_of;
 pub(super) use pod::find_by_name as pod_named;
 pub(super) use service::selects;
-pub(super) use workload::{Workload, is_paused, template_of};
-
-/// Annotation with the number of a Deployment's template.
-pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 
 /// Kinds of which a part can be made without the others, and so lists in pages.
 pub(super) const PAGED: &[&str] = &["Pod", "Deployment", "StatefulSet", "DaemonSet", "CronJob"];
@@ -113,6 +111,9 @@ pub(super) fn visit_objects(
         let all = state.services.iter().map(Workload::from_service);
         all.filter(|workload| space.is_empty() || workload.space == space)
     };
+    let derive = |objects: fn(&Workload<'_>, &State) -> Vec<Value>| -> Vec<Value> {
+        workloads().flat_map(|w| objects(&w, state)).collect()
+    };
     let mut objects: Vec<Value> = match kind {
         "Pod" => {
             let workloads: Vec<Workload<'_>> = workloads().collect();
@@ -140,41 +141,26 @@ pub(super) fn visit_objects(
             let pods = workloads().flat_map(|w| usage::pod_metrics(&w, state, &loads));
             pods.collect()
         }
-        "Event" => workloads()
-            .flat_map(|w| event::objects(&w, state))
-            .collect(),
-        "ReplicaSet" => workloads()
-            .flat_map(|w| replicaset::objects(&w, state))
-            .collect(),
-        "ControllerRevision" => workloads()
-            .flat_map(|w| revision::objects(&w, state))
-            .collect(),
+        "Event" => derive(event::objects),
+        "ReplicaSet" => derive(replicaset::objects),
+        "ControllerRevision" => derive(revision::objects),
         "Job" => {
             let own = workloads().filter(|workload| workload.kind == kind);
             let own = own.map(|workload| workload.to_object(state));
-            let runs = workloads().flat_map(|workload| run::objects(&workload, state));
-            own.chain(runs).collect()
+            own.chain(derive(run::objects)).collect()
         }
         kind => stored::objects(kind, state, space),
     };
-    let key = |object: &Value, pointer: &str| text(object, pointer).to_owned();
-    objects.sort_by_cached_key(|object| {
-        (
-            key(object, "/metadata/namespace"),
-            key(object, "/metadata/name"),
-        )
-    });
+    objects.sort_by_cached_key(object_key);
     let _ = objects.into_iter().try_for_each(take);
 }
 
 /// Sets fields of an object's metadata.
-fn set_metadata(object: &mut Value, fields: &[(&str, Value)]) {
+fn set_metadata<const N: usize>(object: &mut Value, fields: [(&str, Value); N]) {
     let metadata = object.as_object_mut();
     let metadata = metadata.map(|o| o.entry("metadata").or_insert_with(|| json!({})));
     if let Some(Value::Object(metadata)) = metadata {
-        for (name, value) in fields {
-            metadata.insert((*name).to_owned(), value.clone());
-        }
+        metadata.extend(fields.map(|(name, value)| (name.to_owned(), value)));
     }
 }
 
@@ -194,13 +180,6 @@ fn condition(kind: &str, is_true: bool, reason: &str, message: &str, since_ns: i
         "lastTransitionTime": since,
         "lastUpdateTime": since,
     })
-}
-
-/// Builds an object from some fields, without those that are null.
-fn object_without_nulls<const N: usize>(fields: [(&str, Value); N]) -> Value {
-    let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
-    let fields = fields.map(|(name, value)| (name.to_owned(), value));
-    Value::Object(fields.collect::<Map<_, _>>())
 }
 
 #[cfg(test)]

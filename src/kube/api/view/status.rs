@@ -6,34 +6,10 @@ use skep_proto::v1::{JobRun, Task, TaskState};
 
 use super::super::history::rolled_back_update;
 use super::super::state::State;
-use super::workload::Workload;
-use super::{condition, format_time, object_without_nulls, rollout};
-
-/// Numbers of tasks that should run.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct TaskCounts {
-    /// Tasks that have not ended.
-    pub live: usize,
-    /// Live tasks with the newest template.
-    pub updated: usize,
-    /// Live tasks that run and are healthy.
-    pub ready: usize,
-    /// Ready tasks that are expected to stay so. [`TaskCounts::of`] takes all of them for such.
-    pub available: usize,
-}
-
-impl TaskCounts {
-    pub fn from_tasks<'a>(tasks: impl Iterator<Item = &'a Task>, template: u64) -> Self {
-        let mut counts = Self::default();
-        for task in tasks.filter(|task| task.is_live()) {
-            counts.live += 1;
-            counts.updated += usize::from(task.template_version == template);
-            counts.ready += usize::from(task.state() == TaskState::Running);
-        }
-        counts.available = counts.ready;
-        counts
-    }
-}
+use super::super::workload::Workload;
+use super::tasks::TaskCounts;
+use super::{condition, format_time, rollout};
+use crate::json::{object_without_nulls, set_field};
 
 /// Returns the status of a workload.
 pub(super) fn for_workload(workload: &Workload<'_>, state: &State) -> Value {
@@ -58,12 +34,8 @@ pub(super) fn for_workload(workload: &Workload<'_>, state: &State) -> Value {
     if has_failed || !workload.record.waiting.is_null() {
         counts.updated = 0;
     }
-    let TaskCounts {
-        live,
-        updated,
-        ready,
-        available,
-    } = counts;
+    let (live, updated) = (counts.live, counts.updated);
+    let (ready, available) = (counts.ready, counts.available);
     let generation = service.meta().version;
     if workload.kind == "DaemonSet" {
         return json!({
@@ -85,36 +57,20 @@ pub(super) fn for_workload(workload: &Workload<'_>, state: &State) -> Value {
         "readyReplicas": ready,
         "availableReplicas": available,
     });
-    let Value::Object(fields) = &mut status else {
+    if workload.kind == "StatefulSet" {
+        let revision = format!("{}-{}", workload.name, service.template_version);
+        let is_done = updated == live;
+        let current = if is_done { revision.as_str() } else { "" };
+        set_field(&mut status, "currentReplicas", updated);
+        set_field(&mut status, "updateRevision", revision.as_str());
+        set_field(&mut status, "currentRevision", current);
         return status;
-    };
-    let more = match workload.kind {
-        "StatefulSet" => {
-            let revision = format!("{}-{}", workload.name, service.template_version);
-            let is_done = updated == live;
-            object_without_nulls([
-                ("currentReplicas", json!(updated)),
-                ("updateRevision", json!(revision)),
-                (
-                    "currentRevision",
-                    json!(if is_done { revision.as_str() } else { "" }),
-                ),
-            ])
-        }
-        _ => object_without_nulls([
-            (
-                "unavailableReplicas",
-                match wanted.saturating_sub(available) {
-                    0 => Value::Null,
-                    missing => json!(missing),
-                },
-            ),
-            ("conditions", conditions(workload, state, wanted, &counts)),
-        ]),
-    };
-    if let Value::Object(more) = more {
-        fields.extend(more);
     }
+    if wanted > available {
+        set_field(&mut status, "unavailableReplicas", wanted - available);
+    }
+    let conditions = conditions(workload, state, wanted, &counts);
+    set_field(&mut status, "conditions", conditions);
     status
 }
 
@@ -126,15 +82,11 @@ fn conditions(workload: &Workload<'_>, state: &State, wanted: usize, counts: &Ta
     // old task stops as soon as the new one is ready, and not only when that is available.
     let is_available = counts.ready >= wanted - wanted / 4;
     let available = if is_available {
-        (
-            "MinimumReplicasAvailable",
-            "Deployment has minimum availability.",
-        )
+        let message = "Deployment has minimum availability.";
+        ("MinimumReplicasAvailable", message)
     } else {
-        (
-            "MinimumReplicasUnavailable",
-            "Deployment does not have minimum availability.",
-        )
+        let message = "Deployment does not have minimum availability.";
+        ("MinimumReplicasUnavailable", message)
     };
     json!([
         condition("Available", is_available, available.0, available.1, since),
@@ -159,11 +111,8 @@ fn job_status(workload: &Workload<'_>, tasks: &[Task]) -> Value {
 
 /// Returns the status of a run of a job.
 pub(super) fn run_status(workload: &Workload<'_>, tasks: &[Task], run: &JobRun) -> Value {
-    let current = || {
-        tasks
-            .iter()
-            .filter(|task| task.job_iteration == run.iteration)
-    };
+    let is_current = |task: &&Task| task.job_iteration == run.iteration;
+    let current = || tasks.iter().filter(is_current);
     let count = |fits: &dyn Fn(&Task) -> bool| current().filter(|task| fits(task)).count();
     let succeeded = count(&|task| task.state() == TaskState::Complete);
     let failed = count(&|task| task.state() > TaskState::Complete && task.wants_to_run());
@@ -181,6 +130,7 @@ pub(super) fn run_status(workload: &Workload<'_>, tasks: &[Task], run: &JobRun) 
         usize::try_from(wanted).is_ok_and(|wanted| succeeded >= wanted)
     };
     let ended = ended.unwrap_or(started);
+    let completed = is_complete.then(|| format_time(ended));
     let has_failed = is_over || (active == 0 && failed > 0);
     let conditions = match (is_complete, has_failed) {
         (true, _) => json!([condition("Complete", true, "CompletionsReached", "", ended)]),
@@ -192,14 +142,7 @@ pub(super) fn run_status(workload: &Workload<'_>, tasks: &[Task], run: &JobRun) 
         ("succeeded", json!(succeeded)),
         ("failed", json!(failed)),
         ("startTime", format_time(started)),
-        (
-            "completionTime",
-            if is_complete {
-                format_time(ended)
-            } else {
-                Value::Null
-            },
-        ),
+        ("completionTime", json!(completed)),
         ("conditions", conditions),
     ])
 }
@@ -211,17 +154,12 @@ fn cron_job_status(workload: &Workload<'_>) -> Value {
         json!({"apiVersion": "batch/v1", "kind": "Job", "namespace": workload.space,
             "name": format!("{}-{}", workload.name, run.iteration)})
     });
+    let scheduled = runs.last().map(|run| format_time(run.started_at_ns));
     let succeeded = runs.iter().rev().find(|run| run.succeeded);
+    let succeeded = succeeded.map(|run| format_time(run.ended_at_ns));
     object_without_nulls([
         ("active", json!(active.collect::<Vec<_>>())),
-        (
-            "lastScheduleTime",
-            runs.last()
-                .map_or(Value::Null, |run| format_time(run.started_at_ns)),
-        ),
-        (
-            "lastSuccessfulTime",
-            succeeded.map_or(Value::Null, |run| format_time(run.ended_at_ns)),
-        ),
+        ("lastScheduleTime", json!(scheduled)),
+        ("lastSuccessfulTime", json!(succeeded)),
     ])
 }
