@@ -38,7 +38,7 @@ struct Papers {
 }
 
 impl Papers {
-    fn of(member: &Member) -> Self {
+    fn from_member(member: &Member) -> Self {
         Self {
             node_id: member.node_id.clone(),
             cert: member.files.cert_pem.clone(),
@@ -94,7 +94,7 @@ impl Child {
         let orders = Orders {
             folder: folder.join(format!("m{at}")),
             first: at,
-            members: vec![Papers::of(member)],
+            members: vec![Papers::from_member(member)],
             managers: swarm.addrs(),
             founding: (at == 0).then(|| swarm.founding.encode_to_vec()),
             flood: (0, 0),
@@ -107,7 +107,7 @@ impl Child {
         let orders = Orders {
             folder: folder.join(format!("w{first}")),
             first,
-            members: members.iter().map(Papers::of).collect(),
+            members: members.iter().map(Papers::from_member).collect(),
             managers: swarm.addrs(),
             founding: None,
             flood: (0, 0),
@@ -120,7 +120,7 @@ impl Child {
         let orders = Orders {
             folder: folder.join("flood"),
             first: 0,
-            members: vec![Papers::of(member)],
+            members: vec![Papers::from_member(member)],
             managers: vec![manager.to_owned()],
             founding: None,
             flood: (clients, s),

@@ -312,6 +312,20 @@ pub fn format_ports(ports: &[PortConfig], mode: PortMode) -> String {
     texts.join(", ")
 }
 
+/// Returns the names of stacks with their number of services.
+pub fn count_services_by_stack(services: &[Service]) -> Vec<(&str, usize)> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for service in services {
+        let labels = service.spec.as_ref().map(|s| &s.labels);
+        if let Some(name) = labels.and_then(|l| l.get(NAMESPACE)) {
+            *counts.entry(name).or_default() += 1;
+        }
+    }
+    let mut stacks = Vec::from_iter(counts);
+    stacks.sort_by(|a, b| natural(a.0, b.0));
+    stacks
+}
+
 #[cfg(test)]
 pub(super) mod tests {
     use skep_proto::v1::*;
@@ -563,18 +577,4 @@ pub(super) mod tests {
         assert!(!image_has_name("web:1@sha256:d1", "web:1@sha256:d2"));
         assert!(!image_has_name("web:1@sha256:d1", "web"));
     }
-}
-
-/// Returns the names of stacks with their number of services.
-pub fn count_services_by_stack(services: &[Service]) -> Vec<(&str, usize)> {
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for service in services {
-        let labels = service.spec.as_ref().map(|s| &s.labels);
-        if let Some(name) = labels.and_then(|l| l.get(NAMESPACE)) {
-            *counts.entry(name).or_default() += 1;
-        }
-    }
-    let mut stacks = Vec::from_iter(counts);
-    stacks.sort_by(|a, b| natural(a.0, b.0));
-    stacks
 }

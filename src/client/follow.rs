@@ -109,7 +109,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Reads the changed objects. After an error, subscribe anew, because changes may be lost.
+    /// Reads the changed objects. After an error, subscribe again, because changes may be lost.
     pub async fn read(&mut self, client: &Client) -> Result<Changes> {
         let began = Instant::now();
         let changes = std::mem::take(&mut self.news).read(client).await?;

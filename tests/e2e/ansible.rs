@@ -42,7 +42,7 @@ fn collection(programs: &Path) -> PathBuf {
         install("PyPI", &[COLLECTIONS], pip);
         let mut unpack = bounded(INSTALL_SECONDS, &python);
         unpack.args(["-c", UNPACK]).current_dir(home);
-        Said::of(unpack).expect_ok("unpacking a collection of Ansible");
+        Said::run(unpack).expect_ok("unpacking a collection of Ansible");
     })
 }
 
@@ -75,7 +75,7 @@ fn play(lab: &Lab, programs: &Path, book: &str) -> Vec<usize> {
         // Uses one process per module instead of five.
         .env("ANSIBLE_PIPELINING", "true")
         .env("ANSIBLE_LOCALHOST_WARNING", "false");
-    let said = Said::of(command);
+    let said = Said::run(command);
     said.expect_ok(book);
     println!("{}", said.out);
     let is_changed = |line: &&str| line.starts_with("changed: ");

@@ -61,7 +61,7 @@ fn a_backup_that_cannot_be_finished_leaves_no_file(lab: &Lab) {
             let file = path(name);
             let args = ["swarm", "backup", &file, "--passphrase-file", &passphrase];
             let backup = lab.skep_command(host, &args);
-            scope.spawn(|| Said::of(backup))
+            scope.spawn(|| Said::run(backup))
         };
         let broken = back_up(leader, "broken.backup");
         eventually(CONVERGE, "a backup has begun", || {

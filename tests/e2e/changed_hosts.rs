@@ -30,7 +30,7 @@ fn copy(from: &Path, to: &Path) {
     }
     let mut command = Command::new("cp");
     command.arg("-a").args([from, to]);
-    Said::of(command).expect_ok("copy a data directory");
+    Said::run(command).expect_ok("copy a data directory");
 }
 
 fn a_manager_on_an_old_copy_gets_its_workers_back(lab: &Lab) {

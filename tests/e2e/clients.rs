@@ -49,7 +49,7 @@ pub fn installed(name: &str, from: &str, packages: &[&str], install: impl Fn(&Pa
 #[track_caller]
 pub fn install(from: &str, packages: &[&str], mut command: Command) {
     command.args(packages);
-    let said = Said::of(command);
+    let said = Said::run(command);
     assert!(
         said.code == 0,
         "{} cannot be had from {from}, which this test needs to answer: {said}",
@@ -63,7 +63,7 @@ pub fn python(name: &str, packages: &[&str]) -> PathBuf {
     let home = installed(name, "PyPI", packages, |home| {
         let mut venv = Command::new("python3");
         venv.args(["-m", "venv", "--clear"]).arg(home);
-        Said::of(venv).expect_ok("a Python of its own");
+        Said::run(venv).expect_ok("a Python of its own");
         let mut pip = bounded(INSTALL_SECONDS, &home.join("bin/python"));
         // Compiles only those modules that are used, and does so when they are.
         pip.args(["-m", "pip", "install", "--quiet", "--no-compile"]);
@@ -95,7 +95,7 @@ pub fn debian(package: &str) -> PathBuf {
         let mut unpack = Command::new("sh");
         unpack.args(["-c", "dpkg -x ./*.deb . && rm ./*.deb"]);
         unpack.current_dir(home);
-        Said::of(unpack).expect_ok("unpacking a Debian package");
+        Said::run(unpack).expect_ok("unpacking a Debian package");
     })
 }
 
@@ -106,5 +106,5 @@ pub fn dockerode_leads_a_service_through_its_life(lab: &Lab) {
     command.arg(script("life.js")).arg(IMAGE);
     command.env("NODE_PATH", home.join("node_modules"));
     command.env("DOCKER_HOST", format!("unix://{socket}"));
-    Said::of(command).expect_ok("dockerode");
+    Said::run(command).expect_ok("dockerode");
 }

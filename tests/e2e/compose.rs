@@ -73,7 +73,7 @@ impl Shell {
             command.args(["--file", file]);
         }
         command.arg("config");
-        Said::of(command)
+        Said::run(command)
     }
 
     /// Returns every object of the stack as text, by kind and name.
@@ -168,7 +168,7 @@ fn generated_projects_load_like_docker_compose() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut install = Command::new(root.join("deploy/dev/conda-forge"));
     install.arg("docker-compose");
-    let installed = Said::of(install);
+    let installed = Said::run(install);
     installed.expect_ok("installing Docker Compose");
     let program = PathBuf::from(installed.out.trim());
     let table = std::fs::read_to_string(root.join("tests/e2e/compose/values.txt")).unwrap();

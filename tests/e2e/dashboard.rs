@@ -75,7 +75,7 @@ fn at_a_desk(lab: Option<&Lab>, work: impl FnOnce() + Send) {
     let ip = |args: &str| {
         let mut command = Command::new("ip");
         command.args(args.split(' '));
-        Said::of(command).expect_ok(args);
+        Said::run(command).expect_ok(args);
     };
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -108,7 +108,7 @@ fn browse(story: &str, server: &Server, more: &[&str]) {
     command.arg(&server.address).args(more);
     command.env("NODE_PATH", home.join("node_modules"));
     command.env("CHROMIUM", CHROMIUM);
-    Said::of(command).expect_ok(story);
+    Said::run(command).expect_ok(story);
 }
 
 /// Creates a service that logs markup.

@@ -39,7 +39,7 @@ pub fn command(lab: &Lab, host: usize, args: &[&str]) -> Command {
 }
 
 pub fn docker(lab: &Lab, host: usize, args: &[&str]) -> Said {
-    Said::of(command(lab, host, args))
+    Said::run(command(lab, host, args))
 }
 
 /// Runs `docker` on the daemon's Docker socket; it has to succeed. Returns its output.
@@ -61,7 +61,7 @@ pub fn at(socket: &str, args: &[&str]) -> String {
         &format!("unix://{socket}"),
     ]);
     command.args(args);
-    let said = Said::of(command);
+    let said = Said::run(command);
     said.expect_ok(&format!("docker {}", args.join(" ")));
     said.out.trim_end().to_owned()
 }
@@ -145,7 +145,7 @@ fn the_stock_client_has_its_engine_through_the_daemon(lab: &Lab) {
         let socket = lab.run(&["engine", "1"]);
         let mut command = Command::new("docker");
         command.args(["-H", &format!("unix://{socket}"), "inspect", "nothing"]);
-        Said::of(command)
+        Said::run(command)
     };
     let said = docker(lab, 1, &["inspect", "nothing"]);
     assert_eq!((said.code, &said.err), (direct.code, &direct.err));

@@ -48,7 +48,7 @@ fn start_daemon(lab: &Lab, folder: &Path, flags: &str) {
     );
     std::fs::write(&wrapper, script).unwrap();
     std::fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).unwrap();
-    Said::of(lab.daemon_of(1, wrapper.to_str().unwrap())).expect_ok("starting the daemon");
+    Said::run(lab.daemon_of(1, wrapper.to_str().unwrap())).expect_ok("starting the daemon");
 }
 
 /// Creates a service on `host` with a bind mount, and returns its container.

@@ -98,7 +98,7 @@ fn tls_clients_manage_a_full_service_lifecycle() {
             .env_remove("REQUESTS_CA_BUNDLE")
             .env_remove("CURL_CA_BUNDLE")
             .env("DOCKER_CERT_PATH", path(who));
-        Said::of(command)
+        Said::run(command)
     };
     let docker = |who: &str, args: &[&str]| {
         let mut command = bounded("300", Path::new("docker"));
@@ -125,7 +125,7 @@ fn tls_clients_manage_a_full_service_lifecycle() {
     let mut bare = bounded("300", Path::new("docker"));
     bare.args(["--tls", "-H", &format!("tcp://{}:{PORT}", lab.ip(1)), "ps"]);
     bare.env("DOCKER_CERT_PATH", path("bare"));
-    let said = Said::of(bare);
+    let said = Said::run(bare);
     assert!(said.code != 0 && said.err.contains("certificate"), "{said}");
 
     let python = python("docker-py-7.2.0", &["docker==7.2.0"]).join("python");

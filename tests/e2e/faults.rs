@@ -44,7 +44,7 @@ fn daemon(lab: &Lab, flags: &[&str]) -> Said {
     command.args(flags);
     let engine = format!("unix://{}", lab.named("engine", 1));
     command.args(["--engine", &engine]);
-    Said::of(command)
+    Said::run(command)
 }
 
 fn a_second_daemon_on_one_data_directory_refuses(lab: &Lab) {
@@ -119,14 +119,14 @@ fn without_an_engine_a_node_says_so_and_takes_part_when_it_is_there(lab: &Lab) {
 /// Expects a service `web` with four tasks.
 fn an_engine_that_hangs_holds_up_nobody_else(lab: &Lab) {
     let engine = lab.run(&["pid", "2", "engine"]);
-    Said::of(signal("-STOP", &engine)).expect_ok("stop the engine's process");
+    Said::run(signal("-STOP", &engine)).expect_ok("stop the engine's process");
     let first = lab.name(1);
     let constraint = format!("node.hostname=={first}");
     lab.create("near", 2, &["--constraint", &constraint]);
     lab.until_containers(&[1], "near", 2);
     lab.skep(2, &["info"])
         .expect_ok("info beside a hanging engine");
-    Said::of(signal("-CONT", &engine)).expect_ok("go on");
+    Said::run(signal("-CONT", &engine)).expect_ok("go on");
     lab.until_containers(&[1, 2], "web", 4);
     lab.until_node(1, 2, "Status", "Ready");
 }

@@ -21,7 +21,7 @@ fn bad_input_is_refused_within_a_second_and_20_mib() {
     lab.ok(1, &["swarm", "update", "--dispatcher-heartbeat", "60s"]);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let manager = Manager::of(&lab);
+        let manager = Manager::new(&lab);
         let term = manager.term().await;
         strangers::large_messages_are_not_read(&manager).await;
         strangers::open_connections_keep_nobody_out(&manager).await;
@@ -35,7 +35,7 @@ fn bad_input_is_refused_within_a_second_and_20_mib() {
         sizes::a_status_has_a_size(&manager).await;
         texts::escape_sequences_stay_text(&manager).await;
         texts::copied_files_lose_their_setuid_bits(&manager).await;
-        assert_eq!(manager.term().await, term, "the leader has started anew");
+        assert_eq!(manager.term().await, term, "the leader has started again");
     });
 }
 

@@ -452,7 +452,7 @@ fn short_lived_certificates_are_renewed_repeatedly() {
         let last = u128::try_from(*first.iter().max().unwrap()).unwrap();
         (now.as_nanos() > last).then_some(()).ok_or(last)
     });
-    assert_eq!(processes(), running, "no daemon is started anew");
+    assert_eq!(processes(), running, "no daemon is started again");
     assert_eq!(lab.all_containers("web"), containers, "no task is touched");
     // The worker still receives assignments.
     lab.ok(2, &["service", "scale", "web=6"]);

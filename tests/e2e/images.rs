@@ -169,7 +169,7 @@ fn image_push_to_all_nodes_survives_a_node_failure() {
     lab.inside(1, &slow.split(' ').collect::<Vec<_>>());
     let mut push = lab.skep_command(1, &["image", "push", "team/large:1"]);
     push.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let push = std::thread::spawn(move || Said::of(push));
+    let push = std::thread::spawn(move || Said::run(push));
     // The last host is receiving the image through the host that will be killed.
     let spool = lab.data(4).join("worker/images");
     eventually(CONVERGE, "some of it has come to the last host", || {

@@ -27,9 +27,9 @@ static FREE: LazyLock<Mutex<Vec<usize>>> =
 static LET_GO: Condvar = Condvar::new();
 
 /// A lab's number, from which its names and addresses derive. Reserved until dropped.
-struct Place(usize);
+struct LabSlot(usize);
 
-impl Place {
+impl LabSlot {
     fn take() -> Self {
         let mut free = FREE.lock();
         loop {
@@ -51,7 +51,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for LabSlot {
     fn drop(&mut self) {
         let mut free = FREE.lock();
         free.push(self.0);
@@ -85,7 +85,7 @@ pub struct Lab {
     daemon_flags: String,
     /// Programs that take precedence in the engines' search path.
     tools: Option<tempfile::TempDir>,
-    place: Place,
+    place: LabSlot,
     /// Cached answers of [`Lab::named`], because a test asks for the same socket hundreds of times,
     /// and each time would start a shell.
     names: Mutex<BTreeMap<(&'static str, usize), String>>,
@@ -170,7 +170,7 @@ impl Lab {
             engine_flags: engine_flags.to_owned(),
             daemon_flags: daemon_flags.to_owned(),
             tools,
-            place: Place::take(),
+            place: LabSlot::take(),
             names: Mutex::default(),
         };
         lab.run(&[&["up", &hosts.to_string(), "--web"][..], up].concat());
@@ -236,7 +236,7 @@ impl Lab {
 
     /// Runs a command of `deploy/lab` that may fail.
     pub fn try_run(&self, args: &[&str]) -> Said {
-        Said::of(self.command(args))
+        Said::run(self.command(args))
     }
 
     /// Returns the command that starts a daemon of the version of `binary` on `host`, which has none.
@@ -255,7 +255,7 @@ impl Lab {
              FAKETIME_DONT_FAKE_MONOTONIC=1"
         );
         command.env("SKEP_LAB_DAEMON_ENV", clock);
-        Said::of(command).expect_ok("a daemon with another clock");
+        Said::run(command).expect_ok("a daemon with another clock");
     }
 
     /// Restarts the engine of `host` with other flags.
@@ -263,7 +263,7 @@ impl Lab {
         self.run(&["stop-engine", &host.to_string()]);
         let mut command = self.command(&["start-engine", &host.to_string()]);
         command.env("SKEP_LAB_ENGINE_FLAGS", flags);
-        Said::of(command).expect_ok("an engine with other flags");
+        Said::run(command).expect_ok("an engine with other flags");
     }
 
     fn command(&self, args: &[&str]) -> Command {
@@ -289,7 +289,7 @@ impl Lab {
             .arg("--socket")
             .arg(self.path("sock", host))
             .args(args);
-        Said::of(command)
+        Said::run(command)
     }
 
     /// Returns a `skep` command on `host`, for long-running ones such as `logs --follow`.
@@ -310,7 +310,7 @@ impl Lab {
             .args(["--timeout", "5s", "--host", address])
             .args(args);
         command.env("HOME", home.path());
-        Said::of(command)
+        Said::run(command)
     }
 
     /// Runs `skep` on `host`; it has to succeed. Returns what it printed.
@@ -333,7 +333,7 @@ impl Lab {
         let mut command = Command::new("docker");
         let engine = format!("unix://{}", self.path("engine", host).display());
         command.args(["-H", &engine]).args(args);
-        Said::of(command)
+        Said::run(command)
     }
 
     /// Runs a command in the namespaces of `host`; it has to succeed.
@@ -424,7 +424,7 @@ pub struct Said {
 
 impl Said {
     /// Runs `command` to its end, without stdin.
-    pub fn of(mut command: Command) -> Self {
+    pub fn run(mut command: Command) -> Self {
         command.stdin(Stdio::null());
         Self::of_with_stdin(command)
     }
@@ -435,7 +435,7 @@ impl Said {
         let mut script = Command::new("script");
         script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
         script.env("NO_COLOR", "1");
-        Self::of(script)
+        Self::run(script)
     }
 
     /// Runs `command` to its end, with its configured stdin.

@@ -15,7 +15,7 @@ use crate::view::CONVERGE;
 use crate::wait::eventually;
 use crate::zero_loss::{ANSWERED, PATIENCE, PAUSE};
 
-/// Client that connects anew for each request, or keeps the connection as long as the server
+/// Client that connects again for each request, or keeps the connection as long as the server
 /// does.
 struct Client {
     server: SocketAddr,

@@ -150,6 +150,6 @@ fn prometheus_rules_are_valid() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/monitoring");
     for (check, file) in [("rules", "alerts.yml"), ("config", "prometheus.yml")] {
         let path = format!("{folder}/{file}");
-        Said::of(promtool(&["check", check, &path])).expect_ok(file);
+        Said::run(promtool(&["check", check, &path])).expect_ok(file);
     }
 }

@@ -30,12 +30,12 @@ impl People<'_> {
         let create = [&["context", "create", name][..], rights].concat();
         let mut command = self.lab.skep_command(1, &create);
         command.env("SKEP_CONFIG_DIR", self.folder);
-        Said::of(command).expect_ok(name);
+        Said::run(command).expect_ok(name);
         let files = self.folder.join(name);
         let mut command = Command::new(skep_binary());
         command.args(["context", "export", name, "--docker"]);
         command.arg(&files).env("SKEP_CONFIG_DIR", self.folder);
-        Said::of(command).expect_ok("context export --docker");
+        Said::run(command).expect_ok("context export --docker");
         std::fs::copy(self.folder.join("server/ca.pem"), files.join("ca.pem")).unwrap();
     }
 
@@ -48,7 +48,7 @@ impl People<'_> {
 
     /// Runs `skep` with a context, from outside the swarm.
     fn skep(&self, who: &str, args: &[&str]) -> Said {
-        Said::of(self.command(who, args))
+        Said::run(self.command(who, args))
     }
 
     /// Runs Docker's client with the certificate of a context.
@@ -59,7 +59,7 @@ impl People<'_> {
             .env("DOCKER_HOST", format!("tcp://{}:{PORT}", self.lab.ip(1)))
             .env("DOCKER_TLS_VERIFY", "1")
             .env("DOCKER_CERT_PATH", self.folder.join(who));
-        Said::of(command)
+        Said::run(command)
     }
 
     /// Waits until the audit log tells of these calls of a person, as `via: action object result`.
@@ -173,7 +173,7 @@ fn roles_are_enforced_until_revoked() {
 
     let mut list = lab.skep_command(2, &["context", "ls", "--all"]);
     list.env("SKEP_CONFIG_DIR", folder.path().join("nobody"));
-    let list = Said::of(list).out;
+    let list = Said::run(list).out;
     assert!(
         list.contains("stack=shop") && !list.contains("ann"),
         "{list}"

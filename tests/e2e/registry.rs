@@ -32,7 +32,7 @@ fn service_uses_its_registry_credentials() {
         args.push(image);
         let mut command: Command = lab.skep_command(1, &args);
         command.env("DOCKER_CONFIG", home);
-        Said::of(command)
+        Said::run(command)
     };
     let home = |password: &str| {
         let home = tempfile::tempdir().unwrap();
@@ -74,6 +74,6 @@ fn service_uses_its_registry_credentials() {
     // Credentials that are added later unblock the waiting tasks.
     let mut command = lab.skep_command(1, &["service", "update", auth, "--force", "bare"]);
     command.env("DOCKER_CONFIG", right.path());
-    Said::of(command).expect_ok("update with credentials");
+    Said::run(command).expect_ok("update with credentials");
     lab.until_containers(&[1, 2], "bare", 2);
 }

@@ -23,7 +23,7 @@ const DEADLINE: Duration = Duration::from_secs(180);
 /// Time to wait for an event before the next attempt to cause one.
 const PROBE: Duration = Duration::from_millis(500);
 
-fn of<T: DeserializeOwned>(value: Value) -> T {
+fn from_json<T: DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
 }
 
@@ -62,7 +62,7 @@ async fn change(docker: &Docker, change: impl FnOnce(&mut ServiceSpec)) -> Servi
     docker.inspect_service("web", None).await.unwrap()
 }
 
-fn told(event: &EventMessage) -> String {
+fn describe_event(event: &EventMessage) -> String {
     let actor = event
         .actor
         .as_ref()
@@ -90,9 +90,9 @@ async fn life(socket: &str) {
     let start = Instant::now();
     for number in 0.. {
         let probe = file(&format!("probe{number}"), "x");
-        docker.create_secret(of(probe)).await.unwrap();
+        docker.create_secret(from_json(probe)).await.unwrap();
         if let Ok(event) = tokio::time::timeout(PROBE, events.next()).await {
-            let event = told(&event.unwrap().unwrap());
+            let event = describe_event(&event.unwrap().unwrap());
             assert!(event.starts_with("secret create probe"), "{event}");
             break;
         }
@@ -103,15 +103,15 @@ async fn life(socket: &str) {
     assert_eq!(info.swarm.unwrap().control_available, Some(true));
     assert_eq!(docker.list_nodes(None).await.unwrap().len(), 2);
     let secret = docker
-        .create_secret(of(file("token", "hunter2")))
+        .create_secret(from_json(file("token", "hunter2")))
         .await
         .unwrap();
     let config = docker
-        .create_config(of(file("motd", "hello")))
+        .create_config(from_json(file("motd", "hello")))
         .await
         .unwrap();
     let network = json!({ "Name": "back", "Driver": "overlay", "Attachable": true });
-    let network = docker.create_network(of(network)).await.unwrap();
+    let network = docker.create_network(from_json(network)).await.unwrap();
     let target = |name: &str| json!({ "Name": name, "UID": "0", "GID": "0", "Mode": 0o444 });
     let spec = json!({
         "Name": "web",
@@ -129,7 +129,7 @@ async fn life(socket: &str) {
         "Mode": { "Replicated": { "Replicas": 2 } },
         "UpdateConfig": { "Parallelism": 2, "Monitor": 1_000_000_000 },
     });
-    docker.create_service(of(spec), None).await.unwrap();
+    docker.create_service(from_json(spec), None).await.unwrap();
     let task = run(&docker, 2).await.remove(0);
     let task = docker
         .inspect_task(task.id.as_ref().unwrap())
@@ -193,7 +193,7 @@ async fn life(socket: &str) {
     {
         let event = tokio::time::timeout(DEADLINE, events.next()).await;
         let event = event.unwrap_or_else(|_| panic!("only {heard:?}"));
-        heard.push(told(&event.unwrap().unwrap()));
+        heard.push(describe_event(&event.unwrap().unwrap()));
     }
     for event in [
         "secret create token",

@@ -60,7 +60,7 @@ fn root_archive() -> PathBuf {
             rm -r root env";
         let mut shell = Command::new("sh");
         shell.args(["-c", pack]).current_dir(home);
-        Said::of(shell).expect_ok("packing Traefik");
+        Said::run(shell).expect_ok("packing Traefik");
     });
     home.join("root.tar")
 }

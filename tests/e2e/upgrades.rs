@@ -39,7 +39,7 @@ fn older() -> Option<String> {
 }
 
 fn start(lab: &Lab, host: usize, binary: &str) {
-    Said::of(lab.daemon_of(host, binary)).expect_ok("a daemon of another version");
+    Said::run(lab.daemon_of(host, binary)).expect_ok("a daemon of another version");
 }
 
 /// Kills the daemons of `hosts`, if there are any, and starts others, all at the same time.
@@ -377,7 +377,7 @@ fn deployers_keep_their_stacks_through_an_upgrade() {
     let folder = tempfile::tempdir().unwrap();
     let with_contexts = |mut command: Command| {
         command.env("SKEP_CONFIG_DIR", folder.path());
-        Said::of(command)
+        Said::run(command)
     };
     let deployer = |line: &str| {
         let mut command = Command::new(skep_binary());

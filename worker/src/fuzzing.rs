@@ -17,7 +17,7 @@ use crate::network::tables::Tables;
 use crate::volumes::unpack::{self, Folders};
 
 /// Two networks with a service on each; the second one is internal.
-static BOOK: LazyLock<NameIndex> = LazyLock::new(|| {
+static INDEX: LazyLock<NameIndex> = LazyLock::new(|| {
     let networks = ["back", "inner"].map(|name| HostNetwork {
         id: name.into(),
         name: name.into(),
@@ -54,9 +54,9 @@ static BOOK: LazyLock<NameIndex> = LazyLock::new(|| {
         ..NetworkTables::default()
     });
     assert_eq!(told, Ok(()));
-    let mut book = NameIndex::default();
-    book.update(tables);
-    book
+    let mut index = NameIndex::default();
+    index.update(tables);
+    index
 });
 
 /// Answers a DNS message. The answer has to fit the protocol's sizes, and gets no answer itself.
@@ -66,13 +66,13 @@ pub fn dns(data: &[u8]) {
             network,
             addr: [10, 0, 2, 3].into(),
         };
-        if let Reply::Answer(answer) = handle_query(&BOOK, asker, data, is_udp) {
+        if let Reply::Answer(answer) = handle_query(&INDEX, asker, data, is_udp) {
             let bytes_max = if is_udp { 4096 } else { 65_535 };
             assert!(answer.len() <= bytes_max, "{} bytes", answer.len());
             assert_eq!(answer.get(..2), data.get(..2), "the id is the query's");
             let parsed = Packet::parse(&answer);
             assert!(parsed.is_ok(), "{:?}", parsed.err());
-            assert_eq!(handle_query(&BOOK, asker, &answer, is_udp), Reply::Nothing);
+            assert_eq!(handle_query(&INDEX, asker, &answer, is_udp), Reply::Nothing);
         }
     }
 }

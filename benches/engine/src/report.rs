@@ -38,11 +38,11 @@ impl Row {
     }
 
     fn deciding(&self) -> Spread {
-        Spread::of(self.costs.iter().map(|c| c.deciding).collect())
+        Spread::from_times(self.costs.iter().map(|c| c.deciding).collect())
     }
 
     fn applying(&self) -> Spread {
-        Spread::of(self.costs.iter().map(|c| c.applying).collect())
+        Spread::from_times(self.costs.iter().map(|c| c.applying).collect())
     }
 
     /// Formats a row's cell: `310 µs (290 µs–1.2 ms), 100 tasks`.
@@ -90,7 +90,7 @@ impl Rate {
     }
 
     fn per_second(&self, times: &[Duration]) -> Spread {
-        Spread::of(times.to_vec())
+        Spread::from_times(times.to_vec())
     }
 
     /// Formats a rate's cell: `120,000/s (115,000–124,000); applied 900,000/s`.
@@ -126,7 +126,7 @@ struct Spread {
 }
 
 impl Spread {
-    fn of(mut times: Vec<Duration>) -> Self {
+    fn from_times(mut times: Vec<Duration>) -> Self {
         times.sort_unstable();
         Self {
             least: times.first().copied().unwrap_or_default(),

@@ -93,7 +93,7 @@ fn every_script_matches_its_transcript() {
         }
         assert!(
             rewrite || answered == script,
-            "{} is answered otherwise (SKEP_REWRITE=1 writes it anew):\n{answered}",
+            "{} is answered otherwise (SKEP_REWRITE=1 writes it again):\n{answered}",
             path.display()
         );
         count += 1;

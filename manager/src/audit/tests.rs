@@ -184,11 +184,7 @@ async fn logs_are_merged_by_time_and_a_missing_one_is_named() {
     let log = |times: &[i64]| {
         let batches: Vec<Result<AuditResponse>> = times
             .chunks(2)
-            .map(|two| {
-                part(Item::Batch(to_batch(
-                    two.iter().map(|ns| at(*ns)).collect(),
-                )))
-            })
+            .map(|two| part(to_batch(two.iter().map(|ns| at(*ns)).collect())))
             .collect();
         stream::iter(batches).boxed()
     };

@@ -84,14 +84,14 @@ mod tests {
 
     #[test]
     fn admission_is_limited_and_permits_are_released() {
-        let gate = HandshakeLimiter::with_capacity(2);
-        let first = gate.try_acquire(1).unwrap();
-        let _second = gate.try_acquire(2).unwrap();
-        assert!(gate.try_acquire(3).is_err());
+        let limiter = HandshakeLimiter::with_capacity(2);
+        let first = limiter.try_acquire(1).unwrap();
+        let _second = limiter.try_acquire(2).unwrap();
+        assert!(limiter.try_acquire(3).is_err());
         drop(first);
-        let _third = gate.try_acquire(4).unwrap();
-        assert!(gate.try_acquire(5).is_err());
-        assert_eq!(gate.within.load(Ordering::Relaxed), 2);
+        let _third = limiter.try_acquire(4).unwrap();
+        assert!(limiter.try_acquire(5).is_err());
+        assert_eq!(limiter.within.load(Ordering::Relaxed), 2);
     }
 
     #[test]

@@ -263,9 +263,9 @@ impl WorkerSession<'_> {
             match message {
                 Some(Message::Statuses(batch)) => {
                     // Stops reading while the queue is full, as backpressure on the worker.
-                    if batches.send(batch).await.is_err() {
+                    let Ok(()) = batches.send(batch).await else {
                         return CloseReason::Gone;
-                    }
+                    };
                 }
                 Some(Message::Description(description)) => {
                     pace.acquire().await;

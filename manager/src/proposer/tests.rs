@@ -28,7 +28,7 @@ use crate::seam::{Follow, Leader, Leadership, Write};
 struct Alone {
     memory: Arc<MemorySwarm>,
     /// Permits, each for one log entry.
-    gate: Semaphore,
+    permits: Semaphore,
     entries: Mutex<Vec<Transaction>>,
     /// Errors to return instead of applying, oldest first.
     failures: Mutex<VecDeque<Error>>,
@@ -58,7 +58,7 @@ impl Alone {
         });
         Arc::new(Self {
             memory,
-            gate: Semaphore::new(1_000_000),
+            permits: Semaphore::new(1_000_000),
             entries: Mutex::default(),
             failures: Mutex::default(),
         })
@@ -80,7 +80,7 @@ impl Deref for Alone {
 impl Propose for Alone {
     fn propose(&self, transaction: Transaction, _: u64) -> BoxFuture<'_, Result<Arc<Applied>>> {
         Box::pin(async move {
-            self.gate.acquire().await.unwrap().forget();
+            self.permits.acquire().await.unwrap().forget();
             if let Some(error) = self.failures.lock().pop_front() {
                 return Err(error);
             }
@@ -186,7 +186,7 @@ async fn new_feature_waits_until_older_managers_upgrade() {
 async fn batched_requests_share_an_entry_with_distinct_versions() {
     let alone = Alone::new(true);
     // Blocks every entry until permits are added below.
-    alone.gate.forget_permits(1_000_000);
+    alone.permits.forget_permits(1_000_000);
     let (proposer, _shutdown) = proposer(&alone);
     let writes: Vec<_> = (0..20)
         .map(|n| {
@@ -198,11 +198,11 @@ async fn batched_requests_share_an_entry_with_distinct_versions() {
         })
         .collect();
     let deadline = soon();
-    while alone.gate.available_permits() == 0 && Instant::now() < deadline {
+    while alone.permits.available_permits() == 0 && Instant::now() < deadline {
         // All writes are queued behind the first entry before it passes.
         tokio::task::yield_now().await;
         if writes.iter().all(|w| !w.is_finished()) {
-            alone.gate.add_permits(1_000);
+            alone.permits.add_permits(1_000);
         }
     }
     let mut versions = Vec::new();

@@ -50,7 +50,7 @@ pub struct Args {
     /// Revoke this host access: privileged, devices, gpus
     #[arg(long, value_name = "WORD", value_delimiter = ',', value_parser = parse_permission)]
     disallow: Vec<Permission>,
-    /// Address of a manager that has moved; a name is resolved anew for each connection
+    /// Address of a manager that has moved; a name is resolved again for each connection
     #[arg(long, value_name = "HOST[:PORT]")]
     addr: Option<String>,
     /// Id, hostname, unique prefix, or self

@@ -173,7 +173,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Field<T> {
 
 /// Value with its node; deserializing it builds the tree of nodes.
 ///
-/// Each deserializer that wraps it, or that it hands a visitor to, is compiled anew for every type of
+/// Each deserializer that wraps it, or that it hands a visitor to, is compiled again for every type of
 /// every manifest. It therefore records skipped keys and failures itself.
 #[derive(Debug, Clone)]
 pub struct TrackedValue<'a> {

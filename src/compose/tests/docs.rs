@@ -54,6 +54,6 @@ fn documented_key_table_is_accurate() {
     if std::env::var_os("SKEP_REWRITE").is_some() {
         std::fs::write(&path, format!("{before}{BEGIN}{table}{END}{after}")).unwrap();
     } else {
-        assert_eq!(written, table, "SKEP_REWRITE=1 writes it anew");
+        assert_eq!(written, table, "SKEP_REWRITE=1 writes it again");
     }
 }

@@ -7,7 +7,7 @@ use super::*;
 use crate::import::{kube, marathon, nomad};
 
 /// Imports documents and returns the file and the remarks.
-fn made(system: System, documents: &[Value]) -> Option<(String, Vec<String>)> {
+fn import_documents(system: System, documents: &[Value]) -> Option<(String, Vec<String>)> {
     let documents = documents.iter();
     let text: String = documents.map(|d| format!("---\n{d}\n")).collect();
     let imported = import(system, &text).ok()?;
@@ -92,7 +92,7 @@ fn is_told(remarks: &[String], path: &str) -> bool {
 /// Returns the keys that have neither an effect on the file nor a remark.
 fn lost(system: System, known: &[UnsupportedKey], text: &str) -> Vec<String> {
     let all = Value::Array(read::parse_documents(text).unwrap());
-    let import = |all: &Value| made(system, all.as_array().unwrap());
+    let import = |all: &Value| import_documents(system, all.as_array().unwrap());
     let whole = import(&all).unwrap();
     let mut pointers = Vec::new();
     leaves(&all, String::new(), &mut pointers);

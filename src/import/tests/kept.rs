@@ -4,7 +4,7 @@ use super::*;
 use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{PortConfig, RestartCondition};
 
-pub(super) fn made(system: System, text: &str) -> (Stack, Vec<String>) {
+pub(super) fn import_stack(system: System, text: &str) -> (Stack, Vec<String>) {
     let imported = import(system, text).unwrap();
     let file = imported.file.print().unwrap();
     let stack = deployed(&file).unwrap_or_else(|error| panic!("{error}\n{file}"));
@@ -18,7 +18,7 @@ fn pod(kind: &str, spec: &str) -> (Stack, Vec<String>) {
             format!("kind: {kind}\nmetadata: {{name: p}}\nspec: {{template: {{spec: {spec}}}}}\n")
         }
     };
-    made(System::Kube, &text)
+    import_stack(System::Kube, &text)
 }
 
 fn assert_said(said: &[String], words: &str) {
@@ -40,7 +40,7 @@ fn never_restart_policy_does_not_retry_forever() {
             "kind: Job\nmetadata: {{name: j}}\nspec: {{{more} template: {{spec: {{restartPolicy: \
              Never, containers: [{{name: c, image: x}}]}}}}}}\n"
         );
-        again(&made(System::Kube, &text).0)
+        again(&import_stack(System::Kube, &text).0)
     };
     assert_eq!(job("backoffLimit: 0,"), (true, RestartCondition::None, 0));
     assert_eq!(
@@ -53,7 +53,7 @@ fn never_restart_policy_does_not_retry_forever() {
             "Name": "g", "RestartPolicy": {"Attempts": attempts, "Mode": "fail"},
             "Tasks": [{"Name": "t", "Driver": "docker", "Config": {"image": "x"}}],
         }]}});
-        again(&made(System::Nomad, &text.to_string()).0)
+        again(&import_stack(System::Nomad, &text.to_string()).0)
     };
     assert_eq!(nomad(0), (true, RestartCondition::None, 0));
     assert_eq!(nomad(3), (true, RestartCondition::OnFailure, 3));
@@ -96,7 +96,7 @@ kind: Job
 metadata: {name: migrate, annotations: {helm.sh/hook: 'pre-upgrade, test'}}
 spec: {template: {spec: {containers: [{name: c, image: x}]}}}
 ";
-    let (stack, said) = made(System::Kube, text);
+    let (stack, said) = import_stack(System::Kube, text);
     let names: Vec<&str> = stack.services.iter().map(|s| &*s.spec.name).collect();
     assert_eq!(names, ["shop_migrate", "shop_shop"]);
     assert_said(&said, "Pod test: is left out: it is a Helm hook");
@@ -140,7 +140,7 @@ spec:
   volumeClaimTemplates: [{metadata: {name: data}}]
   template: {spec: {containers: [{name: c, image: x, volumeMounts: [{name: data, mountPath: /d, subPath: pg}]}]}}
 ";
-    let (stack, said) = made(System::Kube, text);
+    let (stack, said) = import_stack(System::Kube, text);
     let container = stack.services[0].spec.container().unwrap();
     assert_eq!(container.mounts[0].source, "db-data-{{.Task.Slot}}");
     assert_eq!(container.mounts[0].volume_subpath, "pg");
@@ -180,7 +180,7 @@ spec:
         (objects("shop"), 7),
         (objects("shop") + &objects("bank"), 14),
     ] {
-        let (stack, _) = made(System::Kube, &text);
+        let (stack, _) = import_stack(System::Kube, &text);
         let containers = stack.services.iter().map(|s| s.spec.container().unwrap());
         let mounts = containers.flat_map(|container| &container.mounts);
         let single = mounts.filter(|m| m.volume_kind() == skep_proto::v1::VolumeKind::Single);
@@ -217,7 +217,7 @@ spec:
   selector: {app: dns}
   ports: [{port: 53, protocol: UDP}, {port: 53}]
 ";
-    let (stack, _) = made(System::Kube, text);
+    let (stack, _) = import_stack(System::Kube, text);
     assert_eq!(ports(&stack), [":53:53/UDP", ":53:53/TCP"]);
     let (stack, _) = pod(
         "DaemonSet",
@@ -231,7 +231,7 @@ spec:
             "Env": {"IN": "${NOMAD_PORT_http}", "OUT": "${NOMAD_HOST_PORT_http}",
                 "INDEX": "${NOMAD_ALLOC_INDEX}"}}],
     }]}});
-    let (stack, said) = made(System::Nomad, &nomad.to_string());
+    let (stack, said) = import_stack(System::Nomad, &nomad.to_string());
     assert_eq!(ports(&stack), [":8080:80/TCP", ":8080:80/UDP"]);
     let env = &stack.services[0].spec.container().unwrap().env;
     assert_eq!(*env, ["IN=80", "INDEX={{.Task.Index}}", "OUT=8080"]);
@@ -247,7 +247,7 @@ fn host_network_app_publishes_its_required_ports() {
     ] {
         let app = |required: bool| {
             let text = format!(r#"{{"id": "/a", "cmd": "x", "requirePorts": {required}, {more}}}"#);
-            made(System::Marathon, &text)
+            import_stack(System::Marathon, &text)
         };
         let (stack, _) = app(true);
         assert_eq!(ports(&stack), [":8081:8081/TCP"]);

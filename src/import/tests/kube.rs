@@ -170,7 +170,7 @@ spec:
   - {port: 90}
   - {port: 90, targetPort: 90}
 ";
-    let (stack, said) = super::kept::made(System::Kube, text);
+    let (stack, said) = super::kept::import_stack(System::Kube, text);
     let web = stack.services.iter().find(|s| s.spec.name == "shop_web");
     let ports = web.unwrap().spec.endpoint.clone().unwrap().ports;
     let ports: Vec<_> = ports

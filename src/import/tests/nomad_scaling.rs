@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use skep_proto::v1::{Scaling, ServiceSpec};
 
 use super::System;
-use super::kept::made;
+use super::kept::import_stack;
 
 fn check(source: &str, query: &str, strategy: &str, target: Value) -> Value {
     json!([{
@@ -27,7 +27,7 @@ fn imported(scaling: &Value) -> (ServiceSpec, Vec<String>) {
             "Resources": {"MemoryMB": 128},
         }],
     }]}});
-    let (stack, said) = made(System::Nomad, &job.to_string());
+    let (stack, said) = import_stack(System::Nomad, &job.to_string());
     (stack.services[0].spec.clone(), said)
 }
 

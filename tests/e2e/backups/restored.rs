@@ -101,7 +101,7 @@ fn fill(lab: &Lab, folder: &Path, secret: &str) {
     let create = ["context", "create", "ann", "--role", "viewer"];
     let mut command = lab.skep_command(1, &create);
     command.env("SKEP_CONFIG_DIR", folder.join("contexts"));
-    Said::of(command).expect_ok("context create");
+    Said::run(command).expect_ok("context create");
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn restore_on_another_host_stops_no_container() {
     lab.ok(5, &["swarm", "rejoin", &address]);
     lab.until_node(new, 5, "Status", "Ready");
     lab.until_running(new, "web", 4);
-    // Nodes describe themselves anew, and tasks that are newer than the backup are adopted.
+    // Nodes describe themselves again, and tasks that are newer than the backup are adopted.
     expected.retain(|key, _| !key.starts_with("node ") && !key.starts_with("task "));
     further(&back_up(new, &again), &expected);
 

@@ -48,7 +48,7 @@ impl Beside {
             join.args(["-H", &format!("unix://{}", self.socket(side, 2))]);
             join.args(["swarm", "join", "--token", &token]);
             join.args(["--advertise-addr", &ip(2), &format!("{}:2377", ip(1))]);
-            let said = Said::of(join);
+            let said = Said::run(join);
             // A busy engine answers before it has joined.
             let goes_on = said.err.contains("will continue in the background");
             assert!(said.code == 0 || goes_on, "{side:?}: {said}");

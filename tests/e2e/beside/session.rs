@@ -139,7 +139,7 @@ impl<'a> Conversation<'a> {
             .env("DOCKER_HOST", format!("unix://{socket}"))
             .env("DOCKER_BUILDKIT", "0")
             .env("DOCKER_CLI_HINTS", "false");
-        let said = Said::of(command);
+        let said = Said::run(command);
         if let Some(name) = &step.keep {
             self.names.insert(name.clone(), said.out.trim().to_owned());
         }
@@ -186,7 +186,7 @@ fn clients() -> Vec<PathBuf> {
         if client.is_file() {
             let mut version = Command::new(&client);
             version.arg("--version");
-            found.entry(Said::of(version).out).or_insert(client);
+            found.entry(Said::run(version).out).or_insert(client);
         }
     }
     let all = std::env::var_os("SKEP_E2E_CLIENTS").is_some();

@@ -55,7 +55,7 @@ fn copy(root: &Path) {
     "#;
     let mut copy = Command::new("sh");
     copy.args(["-c", script, "sh"]).arg(root).args(&programs);
-    Said::of(copy).expect_ok("the server's files are copied");
+    Said::run(copy).expect_ok("the server's files are copied");
 }
 
 impl<'a> Postgres<'a> {

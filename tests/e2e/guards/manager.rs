@@ -51,7 +51,7 @@ pub fn host(name: &str) -> NodeDescription {
 }
 
 impl<'a> Manager<'a> {
-    pub fn of(lab: &'a Lab) -> Self {
+    pub fn new(lab: &'a Lab) -> Self {
         Self {
             lab,
             daemon: Daemon(lab.run(&["pid", "1", "daemon"]).parse().unwrap()),

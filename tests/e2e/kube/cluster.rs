@@ -42,7 +42,7 @@ fn programs() -> PathBuf {
                       open(os.path.join(sys.argv[2], 'ready'), 'w').close()\n";
         let mut unzip = Command::new("python3");
         unzip.args(["-c", script]).arg(&zip).arg(&unpacked);
-        Said::of(unzip).expect_ok("unpacking kubectl");
+        Said::run(unzip).expect_ok("unpacking kubectl");
     }
     unpacked
 }
@@ -111,7 +111,7 @@ impl Cluster {
     }
 
     pub fn kubectl(&self, args: &[&str]) -> Said {
-        Said::of(self.command(args))
+        Said::run(self.command(args))
     }
 
     /// Runs kubectl, which has to succeed. Returns what it printed.
@@ -127,7 +127,7 @@ impl Cluster {
     pub fn helm(&self, args: &[&str]) -> String {
         let mut command = bounded(CLIENT_SECONDS, &self.programs.join("helm/helm"));
         command.args(args);
-        let said = Said::of(self.configured(command));
+        let said = Said::run(self.configured(command));
         said.expect_ok(&format!("helm {}", args.join(" ")));
         said.out
     }

@@ -36,13 +36,13 @@ pub fn of_python(cluster: &Cluster) {
     let mut life = bounded("900", &programs.join("python"));
     life.arg(script("kube.py"));
     life.arg(cluster.home.path().join("config")).arg(IMAGE);
-    Said::of(cluster.configured(life)).expect_ok("Kubernetes' client for Python");
+    Said::run(cluster.configured(life)).expect_ok("Kubernetes' client for Python");
 }
 
 /// Debian's kubectl sends JSON and asks for older versions.
 pub fn of_debian(cluster: &Cluster) {
     let old = |args: &[&str]| {
-        let said = Said::of(cluster.old_command(args));
+        let said = Said::run(cluster.old_command(args));
         said.expect_ok(&format!("old kubectl {}", args.join(" ")));
         said.out
     };

@@ -120,7 +120,7 @@ fn changed_in_place(cluster: &Cluster) {
 
     let mut edit = cluster.command(&["edit", SITE]);
     edit.env("KUBE_EDITOR", "sed -i s/four/five/");
-    Said::of(edit).expect_ok("kubectl edit");
+    Said::run(edit).expect_ok("kubectl edit");
     let yaml = cluster.ok(&["get", SITE, "-o", "yaml"]);
     assert!(yaml.contains(" value: five\n"), "{yaml}");
 }

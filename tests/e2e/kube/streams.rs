@@ -64,7 +64,7 @@ fn old_streams(cluster: &Cluster) {
     let counted = through(inside(&["busybox", "wc", "-c"]), &many);
     assert_eq!(String::from_utf8_lossy(&counted).trim(), "3000000");
     let script = "echo out; echo no >&2; exit 3";
-    let said = Said::of(inside(&["sh", "-c", script]));
+    let said = Said::run(inside(&["sh", "-c", script]));
     assert_eq!((said.code, said.out.as_str()), (3, "out\n"), "{said}");
     assert!(said.err.starts_with("no\n"), "{said}");
 }

@@ -71,7 +71,7 @@ fn hosts_stay_out_of_reach(people: &People) {
 }
 
 fn grants_hold_for_every_api(people: &People) {
-    let [dan, eve] = ["dan", "eve"].map(|who| Kubectl::of(people, who));
+    let [dan, eve] = ["dan", "eve"].map(|who| Kubectl::for_user(people, who));
     let priority = words("service update --detach --priority 5 shop_web");
     people
         .skep("dan", &priority)
@@ -122,7 +122,7 @@ fn grants_hold_for_every_api(people: &People) {
 }
 
 fn secrets_stay_with_their_stack(people: &People) {
-    let eve = Kubectl::of(people, "eve");
+    let eve = Kubectl::for_user(people, "eve");
     let file = people.folder.join("placeholder");
     std::fs::write(&file, "placeholder").unwrap();
     let claim = format!(

@@ -14,7 +14,7 @@ pub struct Kubectl {
 }
 
 impl Kubectl {
-    pub fn of(people: &People, who: &str) -> Self {
+    pub fn for_user(people: &People, who: &str) -> Self {
         let home = people.folder.join(who);
         let (certs, config) = (path(&home), path(&home.join("config")));
         let server = format!("{}:{PORT}", people.lab.ip(1));
@@ -35,7 +35,7 @@ impl Kubectl {
         for proxy in ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"] {
             command.env_remove(proxy);
         }
-        Said::of(command)
+        Said::run(command)
     }
 
     #[track_caller]
@@ -75,7 +75,7 @@ fn path(path: &Path) -> String {
 /// A viewer `ann`, an administrator `eve`, and a deployer `dan` of the stack `shop`, which runs, and of
 /// names that begin with `tmp-`.
 pub fn roles_hold(people: &People) -> Kubectl {
-    let [ann, dan, eve] = ["ann", "dan", "eve"].map(|who| Kubectl::of(people, who));
+    let [ann, dan, eve] = ["ann", "dan", "eve"].map(|who| Kubectl::for_user(people, who));
     let secret = ["-n", "shop", "create", "secret", "generic", "key"];
     eve.ok(&[&secret[..], &["--from-literal=a=hunter2"]].concat());
 

@@ -14,7 +14,7 @@ use crate::engine::Client;
 use crate::runtime::{Result, Runtime, RuntimeError};
 use crate::volumes::engine;
 
-/// Volumes that have data, each with the label that it would have if the engine created it anew.
+/// Volumes that have data, each with the label that it would have if the engine created it again.
 #[derive(Debug, Default)]
 pub struct ExpectedVolumes(Vec<(String, String)>);
 

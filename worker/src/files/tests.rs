@@ -75,7 +75,7 @@ fn assignment() -> Assignment {
     }
 }
 
-fn told(full: bool, put: Vec<Assignment>) -> Assignments {
+fn assignments_message(full: bool, put: Vec<Assignment>) -> Assignments {
     Assignments {
         full,
         put,
@@ -96,7 +96,7 @@ fn task_files_match_the_spec_until_the_task_ends() {
         ),
     ]);
     host.files
-        .apply_assignments(&told(true, vec![assignment()]));
+        .apply_assignments(&assignments_message(true, vec![assignment()]));
     let mounts = host.files.write_task_files(&assignment()).unwrap();
     assert_eq!(mounts[0].target, "/run/secrets/key");
     assert_eq!(mounts[1].target, "/etc/site");
@@ -128,7 +128,7 @@ fn pending_files_are_awaited_and_removed_ones_rejected() {
     host.files
         .store_contents(vec![file("key", Kind::Secret, "x", "")]);
     host.files
-        .apply_assignments(&told(true, vec![assignment()]));
+        .apply_assignments(&assignments_message(true, vec![assignment()]));
     let Err(RuntimeError::Refused(why)) = host.files.write_task_files(&assignment()) else {
         panic!("placed without contents");
     };
@@ -146,10 +146,11 @@ fn contents_are_dropped_with_the_last_assignment() {
         file("site", Kind::Config, "y", ""),
     ]);
     host.files
-        .apply_assignments(&told(true, vec![assignment()]));
+        .apply_assignments(&assignments_message(true, vec![assignment()]));
     let mut ends = assignment();
     ends.set_desired(TaskState::Shutdown);
-    host.files.apply_assignments(&told(false, vec![ends]));
+    host.files
+        .apply_assignments(&assignments_message(false, vec![ends]));
     assert!(host.files.write_task_files(&assignment()).is_err());
 }
 

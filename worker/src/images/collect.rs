@@ -39,7 +39,7 @@ pub struct Collector {
     client: Arc<Client>,
     file: PathBuf,
     after: Duration,
-    book: Mutex<TrackedImages>,
+    tracked: Mutex<TrackedImages>,
 }
 
 impl Collector {
@@ -47,12 +47,12 @@ impl Collector {
     pub fn open(client: Arc<Client>, file: PathBuf, after: Duration) -> Self {
         let text = std::fs::read(&file).unwrap_or_default();
         // Losing the list only costs disk space, because these images are then never removed.
-        let book = serde_json::from_slice(&text).unwrap_or_default();
+        let tracked = serde_json::from_slice(&text).unwrap_or_default();
         Self {
             client,
             file,
             after,
-            book: Mutex::new(book),
+            tracked: Mutex::new(tracked),
         }
     }
 
@@ -66,8 +66,8 @@ impl Collector {
         let Some(id) = engine::id_of(&self.client, name).await? else {
             return Ok(());
         };
-        self.update_and_save(|book| {
-            let brought = book.entry(id.to_string()).or_default();
+        self.update_and_save(|tracked| {
+            let brought = tracked.entry(id.to_string()).or_default();
             brought.names.insert(name.to_owned());
             brought.needed_at_ns = now_ns();
         });
@@ -75,9 +75,9 @@ impl Collector {
     }
 
     fn update_and_save(&self, change: impl FnOnce(&mut TrackedImages)) {
-        let mut book = self.book.lock();
-        change(&mut book);
-        let text = serde_json::to_vec(&*book).unwrap_or_default();
+        let mut tracked = self.tracked.lock();
+        change(&mut tracked);
+        let text = serde_json::to_vec(&*tracked).unwrap_or_default();
         if let Err(error) = std::fs::write(&self.file, text) {
             tracing::warn!(
                 %error,
@@ -90,7 +90,7 @@ impl Collector {
     pub async fn remove_unused(&self, needed: &NeededImages) {
         let after_ns = i64::try_from(self.after.as_nanos()).unwrap_or(i64::MAX);
         let mut due = Vec::new();
-        self.update_and_save(|book| due = expired_images(book, needed, now_ns(), after_ns));
+        self.update_and_save(|tracked| due = expired_images(tracked, needed, now_ns(), after_ns));
         for (id, brought) in due {
             match self.remove(&id, &brought).await {
                 Ok(()) => {
@@ -99,7 +99,7 @@ impl Collector {
                         names = ?brought.names,
                         "removed an image that no service uses"
                     );
-                    self.update_and_save(|book| drop(book.remove(&id)));
+                    self.update_and_save(|tracked| drop(tracked.remove(&id)));
                 }
                 // A container uses the image, so the next garbage collection retries.
                 Err(error) => tracing::debug!(
@@ -143,13 +143,13 @@ impl Collector {
 
 /// Updates the last use of `needed` images; returns those unused for more than `after_ns`.
 fn expired_images(
-    book: &mut TrackedImages,
+    tracked: &mut TrackedImages,
     needed: &NeededImages,
     now_ns: i64,
     after_ns: i64,
 ) -> Vec<(String, TrackedImage)> {
     let mut due = Vec::new();
-    for (id, brought) in book.iter_mut() {
+    for (id, brought) in tracked.iter_mut() {
         let is_needed = needed.image_ids.contains(id)
             || needed.names.iter().any(|name| brought.names.contains(name));
         if is_needed {
@@ -171,7 +171,7 @@ mod tests {
             names: BTreeSet::from([name.to_owned()]),
             needed_at_ns: 100,
         };
-        let mut book = TrackedImages::from([
+        let mut tracked = TrackedImages::from([
             ("sha256:1".to_owned(), brought("web:1")),
             ("sha256:2".to_owned(), brought("web:2")),
             ("sha256:3".to_owned(), brought("old:1")),
@@ -180,11 +180,11 @@ mod tests {
             names: vec!["web:1".to_owned()],
             image_ids: vec!["sha256:2".to_owned()],
         };
-        assert!(expired_images(&mut book, &needed, 150, 50).is_empty());
-        let due = expired_images(&mut book, &needed, 151, 50);
+        assert!(expired_images(&mut tracked, &needed, 150, 50).is_empty());
+        let due = expired_images(&mut tracked, &needed, 151, 50);
         assert_eq!(due, [("sha256:3".to_owned(), brought("old:1"))]);
-        assert_eq!(book["sha256:1"].needed_at_ns, 151);
-        let due = expired_images(&mut book, &NeededImages::default(), 202, 50);
+        assert_eq!(tracked["sha256:1"].needed_at_ns, 151);
+        let due = expired_images(&mut tracked, &NeededImages::default(), 202, 50);
         assert_eq!(due.len(), 3);
     }
 }

@@ -39,17 +39,17 @@ type AliasTable = BTreeMap<String, Entry>;
 #[derive(Debug)]
 pub struct IdAliases {
     file: PathBuf,
-    book: Mutex<AliasTable>,
+    table: Mutex<AliasTable>,
 }
 
 impl IdAliases {
     /// Loads the cache from `file`; starts with an empty one if it cannot be read.
     pub fn open(file: PathBuf) -> Self {
         let text = std::fs::read(&file).unwrap_or_default();
-        let book = serde_json::from_slice(&text).unwrap_or_default();
+        let table = serde_json::from_slice(&text).unwrap_or_default();
         Self {
             file,
-            book: Mutex::new(book),
+            table: Mutex::new(table),
         }
     }
 
@@ -59,7 +59,7 @@ impl IdAliases {
             return Ok(Some(id));
         }
         let key = id.to_string();
-        let other = self.book.lock().get(&key).map(|e| e.engine_id.clone());
+        let other = self.table.lock().get(&key).map(|e| e.engine_id.clone());
         match other {
             Some(other) => engine::id_of(client, &other).await,
             None => Ok(None),
@@ -72,22 +72,26 @@ impl IdAliases {
         let in_registry = |digest: &String| digest.rsplit('@').next() == Some(id);
         own == id
             || image.repo_digests.iter().flatten().any(in_registry)
-            || self.book.lock().get(id).is_some_and(|e| e.engine_id == own)
+            || self
+                .table
+                .lock()
+                .get(id)
+                .is_some_and(|e| e.engine_id == own)
     }
 
     /// Returns the other ids of the image that the engine calls `engine_id`.
     pub fn other_ids(&self, engine_id: &str) -> Vec<String> {
-        let book = self.book.lock();
-        let same = book.iter().filter(|(_, e)| e.engine_id == engine_id);
+        let table = self.table.lock();
+        let same = table.iter().filter(|(_, e)| e.engine_id == engine_id);
         same.map(|(id, _)| id.clone()).collect()
     }
 
     /// Returns all known ids of the image `id`, itself included.
     pub fn all_ids(&self, id: &Digest) -> BTreeSet<Digest> {
-        let book = self.book.lock();
-        let named = book.get(&id.to_string()).map(|e| e.engine_id.clone());
+        let table = self.table.lock();
+        let named = table.get(&id.to_string()).map(|e| e.engine_id.clone());
         let engine_id = named.unwrap_or_else(|| id.to_string());
-        let same = book.iter().filter(|(_, e)| e.engine_id == engine_id);
+        let same = table.iter().filter(|(_, e)| e.engine_id == engine_id);
         let same = same.filter_map(|(id, _)| Digest::parse(id));
         same.chain(Digest::parse(&engine_id))
             .chain([id.clone()])
@@ -96,8 +100,8 @@ impl IdAliases {
 
     /// Returns the index or manifest with this digest.
     pub fn document(&self, digest: &Digest) -> Option<Bytes> {
-        let book = self.book.lock();
-        let entry = book.get(&digest.to_string())?;
+        let table = self.table.lock();
+        let entry = table.get(&digest.to_string())?;
         (!entry.document.is_empty()).then(|| Bytes::from(entry.document.clone()))
     }
 
@@ -110,7 +114,7 @@ impl IdAliases {
         if others.is_empty() {
             return;
         }
-        let mut book = self.book.lock();
+        let mut table = self.table.lock();
         for (digest, document) in others {
             let fits = |text: &&str| text.len() <= DOCUMENT_BYTES_MAX;
             let document = str::from_utf8(document).ok().filter(fits);
@@ -119,16 +123,16 @@ impl IdAliases {
                 document: document.unwrap_or_default().to_owned(),
                 noted_at_ns: now_ns(),
             };
-            book.insert(digest.to_string(), entry);
+            table.insert(digest.to_string(), entry);
         }
-        while book.len() > IDS_MAX {
-            let oldest = book.iter().min_by_key(|(_, entry)| entry.noted_at_ns);
+        while table.len() > IDS_MAX {
+            let oldest = table.iter().min_by_key(|(_, entry)| entry.noted_at_ns);
             let Some(oldest) = oldest.map(|(id, _)| id.clone()) else {
                 break;
             };
-            book.remove(&oldest);
+            table.remove(&oldest);
         }
-        let text = serde_json::to_vec(&*book).unwrap_or_default();
+        let text = serde_json::to_vec(&*table).unwrap_or_default();
         if let Err(error) = std::fs::write(&self.file, text) {
             tracing::warn!(%error, "cannot save the image id table");
         }

@@ -107,8 +107,9 @@ impl Images {
         hostname: String,
         remove_after: Option<Duration>,
     ) -> Arc<Self> {
-        let book = folder.with_extension("json");
-        let collector = remove_after.map(|after| Collector::open(client.clone(), book, after));
+        let state_file = folder.with_extension("json");
+        let collector =
+            remove_after.map(|after| Collector::open(client.clone(), state_file, after));
         Arc::new(Self {
             means: FetchContext {
                 client,

@@ -284,7 +284,7 @@ mod tests {
         assert_eq!(web.service.virtual_addrs, ["10.0.1.2"]);
         assert_eq!(tables.endpoints, 2 + 3 + 3);
         let kept = &before.backends[&("n1".into(), "web".into())].tasks["web1"];
-        assert!(Arc::ptr_eq(kept, &web.tasks["web1"]), "not made anew");
+        assert!(Arc::ptr_eq(kept, &web.tasks["web1"]), "not recreated");
         tables.apply_change(change(partial("db", 1))).unwrap();
         let new = &tables.backends[&("n1".into(), "db".into())];
         assert_eq!(new.tasks.len(), 1, "nobody of it was there before");

@@ -197,7 +197,7 @@ mod tests {
         let mut first = seek.initial_attempts();
         assert_eq!(first.pop(), Some(("name:1".to_owned(), UNLISTED_WAIT)));
         assert!(first.iter().all(|(_, wait)| *wait <= SPREAD));
-        // It is looked up anew each time, which need not be often.
+        // It is looked up again each time, which need not be often.
         let waits: Vec<Duration> = (0..20)
             .map(|_| seek.retry_delay("name:1", HOPEFUL, UNLISTED_WAIT).unwrap())
             .collect();

@@ -221,7 +221,7 @@ mod tests {
         }
     }
 
-    fn told(said: Vec<NetworkTables>) -> Tables {
+    fn apply_all(said: Vec<NetworkTables>) -> Tables {
         let mut tables = Tables::default();
         for word in said {
             tables.apply_change(word).unwrap();
@@ -257,7 +257,7 @@ mod tests {
         }
 
         fn reopened(&self) -> Tables {
-            told(Journal::open(self.0.path()).1)
+            apply_all(Journal::open(self.0.path()).1)
         }
     }
 
@@ -274,7 +274,7 @@ mod tests {
         // A new leader's full network tables start a new journal file.
         host.tell(full());
         host.flush();
-        assert_eq!(host.reopened(), told(vec![full()]));
+        assert_eq!(host.reopened(), apply_all(vec![full()]));
         destroy(host.0.path()).unwrap();
         assert_eq!(host.reopened(), Tables::default());
     }
@@ -310,7 +310,7 @@ mod tests {
         fs::write(&path, bytes).unwrap();
         let (journal, said) = Journal::open(host.0.path());
         assert_eq!(said, [full()]);
-        (host.1, host.2) = (journal, watch::Sender::new(told(said)));
+        (host.1, host.2) = (journal, watch::Sender::new(apply_all(said)));
         host.tell(change(8));
         host.flush();
         assert_eq!(host.reopened(), *host.2.borrow());

@@ -152,21 +152,22 @@ pub fn coordinate(
         }
         return None;
     }
-    if main.is_before_start() && !main.is_unwanted() {
-        if let Some((machine, role)) = members.iter().find(|(m, role)| blocks_main(m, role)) {
-            let status = machine.status().clone();
-            let title = role.display_name();
-            let error = match status.error.as_str() {
-                "" => String::new(),
-                error => format!("{title}: {}", strip_task_prefix(error)),
-            };
-            let message = match status.message.as_str() {
-                NOT_STARTED => NOT_STARTED.to_owned(),
-                _ => format!("{title} ended"),
-            };
-            main.end(status.state(), &message, error, now_ns);
-            return None;
-        }
+    if main.is_before_start()
+        && !main.is_unwanted()
+        && let Some((machine, role)) = members.iter().find(|(m, role)| blocks_main(m, role))
+    {
+        let status = machine.status().clone();
+        let title = role.display_name();
+        let error = match status.error.as_str() {
+            "" => String::new(),
+            error => format!("{title}: {}", strip_task_prefix(error)),
+        };
+        let message = match status.message.as_str() {
+            NOT_STARTED => NOT_STARTED.to_owned(),
+            _ => format!("{title} ended"),
+        };
+        main.end(status.state(), &message, error, now_ns);
+        return None;
     }
     let mut is_next = true;
     for (machine, _) in members.iter_mut().filter(|(_, role)| role.is_init()) {

@@ -2,7 +2,7 @@
 //!
 //! The kernel sets a file's change time on every change, and no process can set it back. Data that
 //! a process writes through memory is covered too: the file system is synchronised first, and after
-//! that the first such write sets the time anew.
+//! that the first such write sets the time again.
 
 use std::fmt;
 use std::fs::{self, File, Metadata};

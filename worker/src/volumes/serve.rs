@@ -21,7 +21,7 @@ use crate::runtime::reached::{Contact, Piece};
 
 /// Interval of keep-alives to a reader while files without changes are passed over.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Maximum time in which a reader takes nothing; then the volume is closed, and the copy begins anew. As
+/// Maximum time in which a reader takes nothing; then the volume is closed, and the copy begins again. As
 /// long as a manager waits for news of a copy: the reader's disk may be slow, or the reader may first have
 /// to delete what a crash left over.
 const PAUSE_MAX: Duration = Duration::from_secs(900);

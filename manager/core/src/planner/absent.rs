@@ -3,7 +3,7 @@
 //!
 //! Time counts only as far as leaders were there to see it. While a worker is down, the leader notes
 //! every few minutes that it watches. After a longer gap between two notes, as when the swarm was
-//! off, the time begins anew. So it does when half of all nodes are lost at once, because that is a
+//! off, the time begins again. So it does when half of all nodes are lost at once, because that is a
 //! fault of the network or of the power, and no departure.
 
 use std::collections::BTreeSet;

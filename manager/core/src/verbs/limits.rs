@@ -174,7 +174,7 @@ pub(super) fn slots_with_volumes(spec: &ServiceSpec) -> usize {
 }
 
 /// Fails on changes that give a service too much, or that fit into no log entry. If proposed, such a
-/// change would fail together with all others in its entry, and the leader would have to start anew.
+/// change would fail together with all others in its entry, and the leader would have to start again.
 pub(super) fn check(world: &World, changes: &[Change]) -> Result<()> {
     for change in changes {
         if let Some(service) = stored_service(change) {

@@ -35,7 +35,7 @@ impl Swarm {
     /// Returns three managers of which a follower is stopped and has lost the write `lost`, and the
     /// ids of the leader, that follower and the other one.
     async fn with_reverted_follower() -> (Self, [RaftId; 3]) {
-        let mut swarm = Self::of(3).await;
+        let mut swarm = Self::with_members(3).await;
         let (leader, _) = swarm.leader().await;
         let reverted = leader % 3 + 1;
         swarm.kill_and_close(reverted).await;

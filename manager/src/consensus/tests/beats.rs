@@ -26,7 +26,7 @@ fn beat(to: RaftId, vote: Vote) -> RaftAppend {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn heartbeat_stream_stays_open_while_acknowledged() {
-    let mut swarm = Swarm::of(3).await;
+    let mut swarm = Swarm::with_members(3).await;
     let (leader, _) = swarm.leader().await;
     let to = *swarm.alive.keys().find(|id| **id != leader).unwrap();
     let core = swarm.at(leader).core.clone();

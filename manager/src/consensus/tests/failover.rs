@@ -26,7 +26,7 @@ async fn kill_leader_under_writes(swarm: &mut Swarm, round: usize) -> (Duration,
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
-    let mut swarm = Swarm::of(3).await;
+    let mut swarm = Swarm::with_members(3).await;
     let (old, old_term) = swarm.leader().await;
     let (gap, acknowledged) = kill_leader_under_writes(&mut swarm, 0).await;
     let (new, new_term) = swarm.leader().await;
@@ -42,7 +42,7 @@ async fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_managers_survive_two_consecutive_leader_losses() {
-    let mut swarm = Swarm::of(5).await;
+    let mut swarm = Swarm::with_members(5).await;
     let mut acknowledged = Vec::new();
     for round in 0..2 {
         let (_, names) = kill_leader_under_writes(&mut swarm, round).await;
@@ -55,7 +55,7 @@ async fn five_managers_survive_two_consecutive_leader_losses() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn in_flight_write_applies_at_most_once_on_failover() {
-    let mut swarm = Swarm::of(3).await;
+    let mut swarm = Swarm::with_members(3).await;
     for round in 0..3 {
         let (leader, term) = swarm.leader().await;
         let before = swarm.at(leader).fresh_world(by()).await.unwrap().version();
@@ -88,7 +88,7 @@ async fn in_flight_write_applies_at_most_once_on_failover() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_reads_on_any_manager_see_prior_writes() {
-    let swarm = Swarm::of(3).await;
+    let swarm = Swarm::with_members(3).await;
     for n in 0..10 {
         let name = format!("n{n}");
         swarm.write(&name).await;
@@ -104,7 +104,7 @@ async fn concurrent_reads_on_any_manager_see_prior_writes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_hands_over_on_graceful_shutdown() {
-    let mut swarm = Swarm::of(3).await;
+    let mut swarm = Swarm::with_members(3).await;
     let (old, term) = swarm.leader().await;
     swarm.write("before").await;
     swarm.at(old).transfer_away(by()).await.unwrap();
@@ -123,7 +123,7 @@ async fn leader_hands_over_on_graceful_shutdown() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_hands_over_when_another_manager_asks() {
-    let swarm = Swarm::of(3).await;
+    let swarm = Swarm::with_members(3).await;
     let (old, _) = swarm.leader().await;
     let other = swarm.alive.keys().copied().find(|id| *id != old).unwrap();
     swarm.at(other).step_down_leader(by()).await.unwrap();
@@ -133,7 +133,7 @@ async fn the_leader_hands_over_when_another_manager_asks() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ended_term_commits_nothing() {
-    let swarm = Swarm::of(3).await;
+    let swarm = Swarm::with_members(3).await;
     let (old, term) = swarm.leader().await;
     swarm.at(old).transfer_away(by()).await.unwrap();
     let late = swarm.at(old).propose(&super::put_node("late"), term).await;
@@ -150,7 +150,7 @@ async fn ended_term_commits_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_are_served_by_the_majority_leader() {
-    let mut swarm = Swarm::of(3).await;
+    let mut swarm = Swarm::with_members(3).await;
     let (old, _) = swarm.leader().await;
     swarm.write("before").await;
     let index = |id, asker| swarm.at(id).core.confirmed_index(asker);
@@ -187,7 +187,7 @@ async fn reads_are_served_by_the_majority_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_without_a_quorum_ends_at_its_deadline() {
-    let mut swarm = Swarm::of(3).await;
+    let mut swarm = Swarm::with_members(3).await;
     let (leader, _) = swarm.leader().await;
     let dead: Vec<RaftId> = swarm
         .alive
@@ -206,7 +206,7 @@ async fn a_read_without_a_quorum_ends_at_its_deadline() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unresponsive_leader_is_replaced_and_rejoins() {
-    let swarm = Swarm::of(3).await;
+    let swarm = Swarm::with_members(3).await;
     swarm.write("before").await;
     let (old, old_term) = swarm.leader().await;
     // The leader's threads hang, but its connections stay open and its port refuses nothing.
@@ -241,7 +241,7 @@ async fn unresponsive_leader_is_replaced_and_rejoins() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn isolated_leader_does_not_claim_leadership() {
-    let mut swarm = Swarm::of(3).await;
+    let mut swarm = Swarm::with_members(3).await;
     let (leader, _) = swarm.leader().await;
     let others = swarm.alive.keys().copied().filter(|id| *id != leader);
     for id in others.collect::<Vec<_>>() {
@@ -258,7 +258,7 @@ async fn isolated_leader_does_not_claim_leadership() {
 #[ignore = "a measurement"]
 async fn takeover_times() {
     let (mut killed, mut handed_over) = (Vec::new(), Vec::new());
-    let mut swarm = Swarm::of(3).await;
+    let mut swarm = Swarm::with_members(3).await;
     for round in 0..30 {
         let (dead, _) = swarm.leader().await;
         let (gap, acknowledged) = kill_leader_under_writes(&mut swarm, round).await;

@@ -77,7 +77,7 @@ async fn unreachable_manager_cannot_join() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn voter_is_removed_by_the_current_leader() {
-    let swarm = Swarm::of(3).await;
+    let swarm = Swarm::with_members(3).await;
     let (leader, _) = swarm.leader().await;
     let asked = swarm
         .alive
@@ -93,7 +93,7 @@ async fn voter_is_removed_by_the_current_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn voter_removal_that_breaks_quorum_is_rejected() {
-    let mut swarm = Swarm::of(3).await;
+    let mut swarm = Swarm::with_members(3).await;
     let (leader, _) = swarm.leader().await;
     let others: Vec<u64> = swarm
         .alive
@@ -146,7 +146,7 @@ async fn only_current_managers_may_call_raft() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn false_handover_claim_does_not_depose_the_leader() {
-    let swarm = Swarm::of(3).await;
+    let swarm = Swarm::with_members(3).await;
     let (leader, term) = swarm.leader().await;
     let voter = swarm
         .alive
@@ -193,7 +193,7 @@ async fn a_change_that_is_too_large_is_refused_before_it_is_proposed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_finishes_a_change_that_was_interrupted() {
     for removes_leader in [false, true] {
-        let swarm = Swarm::of(3).await;
+        let swarm = Swarm::with_members(3).await;
         let (leader, _) = swarm.leader().await;
         let follower = leader % 3 + 1;
         let leaving = if removes_leader { leader } else { follower };

@@ -61,7 +61,7 @@ impl Swarm {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_with_a_closed_port_hands_over_and_stays_a_follower() {
-    let mut swarm = Swarm::of(2).await;
+    let mut swarm = Swarm::with_members(2).await;
     let port = swarm.join_behind_firewall(3).await;
     let deadline = by();
     loop {
@@ -89,7 +89,7 @@ async fn a_leader_with_a_closed_port_hands_over_and_stays_a_follower() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_store_is_reported_everywhere_and_does_not_count() {
-    let mut swarm = Swarm::of(3).await;
+    let mut swarm = Swarm::with_members(3).await;
     let (leader, _) = swarm.leader().await;
     let failed = leader % 3 + 1;
     let other = 6 - leader - failed;
@@ -111,7 +111,7 @@ async fn a_failed_store_is_reported_everywhere_and_does_not_count() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn probe_detects_idle_disk_failure_and_leader_hands_over() {
-    let swarm = Swarm::of(3).await;
+    let swarm = Swarm::with_members(3).await;
     swarm.until_unhealthy(&[], "").await;
     let (old, _) = swarm.leader().await;
     // No file can be created where a folder has its name.

@@ -125,7 +125,7 @@ impl Swarm {
     }
 
     /// Starts managers 1 to `count`, all voters.
-    async fn of(count: u64) -> Self {
+    async fn with_members(count: u64) -> Self {
         let mut swarm = Self::founded().await;
         for id in 2..=count {
             swarm.join(id).await;

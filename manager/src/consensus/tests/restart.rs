@@ -5,7 +5,7 @@ use crate::seam::Follow;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_survive_all_managers_crashing() {
-    let mut swarm = Swarm::of(3).await;
+    let mut swarm = Swarm::with_members(3).await;
     let names: Vec<String> = (0..30).map(|n| format!("n{n}")).collect();
     for name in &names {
         swarm.write(name).await;
@@ -40,7 +40,7 @@ async fn group_is_bootstrapped_only_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survivor_can_force_a_new_cluster_repeatedly() {
-    let mut swarm = Swarm::of(3).await;
+    let mut swarm = Swarm::with_members(3).await;
     swarm.write("kept").await;
     swarm.assert_all_know(&["kept".into()]).await;
     for id in 1..=3 {
@@ -63,7 +63,7 @@ async fn survivor_can_force_a_new_cluster_repeatedly() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn force_new_cluster_requires_existing_state() {
-    let swarm = Swarm::of(1).await;
+    let swarm = Swarm::with_members(1).await;
     let dir = tempfile::tempdir().unwrap();
     let mut config = crate::consensus::Config::new(
         dir.path().to_owned(),
@@ -81,7 +81,7 @@ async fn force_new_cluster_requires_existing_state() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_failure_is_reported_and_others_continue() {
-    let swarm = Swarm::of(3).await;
+    let swarm = Swarm::with_members(3).await;
     let (leader, _) = swarm.leader().await;
     let mut fatal = swarm.at(leader).fatal();
     assert!(fatal.borrow().is_none());
@@ -109,7 +109,7 @@ async fn disk_failure_is_reported_and_others_continue() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_group_starts_from_the_given_state() {
-    let mut swarm = Swarm::of(1).await;
+    let mut swarm = Swarm::with_members(1).await;
     swarm.write("kept").await;
     let world = swarm.at(1).fresh_world(by()).await.unwrap();
     swarm.kill(1);

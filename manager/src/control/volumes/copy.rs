@@ -51,10 +51,12 @@ impl<'a> Copier<'a> {
         for volume in volumes {
             let deadline = Instant::now() + RETRY_TIMEOUT;
             // Without the earlier pass, if this one does not fit it.
-            let mut anew = false;
-            while let Err((error, had_earlier)) = self.copy_volume(volume, still, anew).await {
-                let again = had_earlier && !anew;
-                anew |= had_earlier;
+            let mut from_scratch = false;
+            while let Err((error, had_earlier)) =
+                self.copy_volume(volume, still, from_scratch).await
+            {
+                let again = had_earlier && !from_scratch;
+                from_scratch |= had_earlier;
                 if !again && (!error.is_retryable() || Instant::now() > deadline) {
                     return Err(error);
                 }
@@ -69,7 +71,7 @@ impl<'a> Copier<'a> {
         &self,
         volume: &str,
         still: bool,
-        anew: bool,
+        from_scratch: bool,
     ) -> Result<(), (Error, bool)> {
         let write = WriteVolume {
             name: volume.to_owned(),
@@ -84,7 +86,8 @@ impl<'a> Copier<'a> {
         if !self.carries.load(Ordering::Relaxed) {
             let nodes = [&*self.from, &*self.to];
             let begun =
-                DirectTransfer::begin(self.parts, nodes, read.clone(), write.clone(), anew).await;
+                DirectTransfer::begin(self.parts, nodes, read.clone(), write.clone(), from_scratch)
+                    .await;
             if let Some(direct) = begun.map_err(|error| (error, false))? {
                 let had_earlier = direct.had_earlier;
                 let count = |bytes| {
@@ -94,7 +97,7 @@ impl<'a> Copier<'a> {
                 return copied.map_err(|error| (error, had_earlier));
             }
         }
-        self.copy_via_manager(read, write, anew).await?;
+        self.copy_via_manager(read, write, from_scratch).await?;
         self.carries.store(true, Ordering::Relaxed);
         Ok(())
     }
@@ -104,7 +107,7 @@ impl<'a> Copier<'a> {
         &self,
         read: ReadVolume,
         write: WriteVolume,
-        anew: bool,
+        from_scratch: bool,
     ) -> Result<(), (Error, bool)> {
         let first = async {
             let mut into =
@@ -114,7 +117,7 @@ impl<'a> Copier<'a> {
         };
         let (into, mark) = first.await.map_err(|error| (error, false))?;
         let VolumeStream { to, mut from } = into;
-        let since = if anew {
+        let since = if from_scratch {
             String::new()
         } else {
             String::from_utf8_lossy(&mark).into_owned()

@@ -381,7 +381,7 @@ mod tests {
         wanted.collect()
     }
 
-    fn book(follow: bool) -> RequestTracker {
+    fn tracker(follow: bool) -> RequestTracker {
         let request = LogsRequest {
             follow,
             tail: Some(5),
@@ -402,43 +402,43 @@ mod tests {
 
     #[test]
     fn each_node_is_queried_once_and_stream_ends_after_all() {
-        let mut book = book(false);
+        let mut tracker = tracker(false);
         let tasks = wanted(&[("t1", "n1"), ("t2", "n2"), ("t3", "n1")]);
-        let next = book.reconcile(&tasks, |_| Some(1), 0);
+        let next = tracker.reconcile(&tasks, |_| Some(1), 0);
         assert_eq!(next.ask.len(), 2);
         assert!(next.ask.iter().all(|(_, _, asked)| asked.details));
         assert!(!next.idle);
         let ids: Vec<String> = next.ask.iter().map(|(_, _, s)| s.id.clone()).collect();
-        assert!(!book.mark_streaming(&ids[0], "n2"));
-        assert!(book.mark_streaming(&ids[0], "n1") && book.mark_streaming(&ids[1], "n2"));
-        assert!(!book.mark_streaming(&ids[0], "n1"));
-        book.mark_ended(&ids[0], StreamOutcome::Complete, 1);
-        let next = book.reconcile(&tasks, |_| Some(1), 1);
+        assert!(!tracker.mark_streaming(&ids[0], "n2"));
+        assert!(tracker.mark_streaming(&ids[0], "n1") && tracker.mark_streaming(&ids[1], "n2"));
+        assert!(!tracker.mark_streaming(&ids[0], "n1"));
+        tracker.mark_ended(&ids[0], StreamOutcome::Complete, 1);
+        let next = tracker.reconcile(&tasks, |_| Some(1), 1);
         assert!(!next.idle && next.ask.is_empty());
-        book.mark_ended(&ids[1], StreamOutcome::Complete, 2);
-        let next = book.reconcile(&tasks, |_| Some(1), 2);
+        tracker.mark_ended(&ids[1], StreamOutcome::Complete, 2);
+        let next = tracker.reconcile(&tasks, |_| Some(1), 2);
         assert!(next.idle && next.gaps.is_empty());
     }
 
     #[test]
     fn a_node_without_a_session_is_one_gap() {
-        let mut book = book(false);
+        let mut tracker = tracker(false);
         let tasks = wanted(&[("t1", "n1"), ("t2", "n1")]);
-        let next = book.reconcile(&tasks, |_| None, 0);
+        let next = tracker.reconcile(&tasks, |_| None, 0);
         assert_eq!(next.gaps.len(), 1);
         assert!(next.idle);
-        assert!(book.reconcile(&tasks, |_| None, 1).gaps.is_empty());
+        assert!(tracker.reconcile(&tasks, |_| None, 1).gaps.is_empty());
     }
 
     #[test]
     fn unresponsive_node_is_a_gap() {
-        let mut book = book(true);
+        let mut tracker = tracker(true);
         let tasks = wanted(&[("t1", "n1")]);
         assert_eq!(
-            book.reconcile(&tasks, |_| Some(1), 7).at_ns,
+            tracker.reconcile(&tasks, |_| Some(1), 7).at_ns,
             Some(7 + ANSWER_TIMEOUT_NS)
         );
-        let next = book.reconcile(&tasks, |_| Some(1), 7 + ANSWER_TIMEOUT_NS);
+        let next = tracker.reconcile(&tasks, |_| Some(1), 7 + ANSWER_TIMEOUT_NS);
         assert_eq!(next.gaps.len(), 1);
         assert_eq!(next.stop.len(), 1);
         assert!(
@@ -446,7 +446,8 @@ mod tests {
             "it is asked again in its next session only"
         );
         assert_eq!(
-            book.reconcile(&tasks, |_| Some(2), 8 + ANSWER_TIMEOUT_NS)
+            tracker
+                .reconcile(&tasks, |_| Some(2), 8 + ANSWER_TIMEOUT_NS)
                 .ask
                 .len(),
             1
@@ -455,30 +456,35 @@ mod tests {
 
     #[test]
     fn returning_node_resumes_where_it_stopped() {
-        let mut book = book(true);
+        let mut tracker = tracker(true);
         let tasks = wanted(&[("t1", "n1"), ("t2", "n1")]);
-        let id = book.reconcile(&tasks, |_| Some(1), 0).ask[0].2.id.clone();
-        assert!(book.mark_streaming(&id, "n1"));
+        let id = tracker.reconcile(&tasks, |_| Some(1), 0).ask[0]
+            .2
+            .id
+            .clone();
+        assert!(tracker.mark_streaming(&id, "n1"));
         assert_eq!(
-            book.filter_new_lines(&id, vec![line("t1", 10), line("t9", 10)])
+            tracker
+                .filter_new_lines(&id, vec![line("t1", 10), line("t9", 10)])
                 .len(),
             1
         );
-        book.record_relayed([("t1".to_owned(), 10)].into());
-        let next = book.reconcile(&tasks, |_| None, 1);
+        tracker.record_relayed([("t1".to_owned(), 10)].into());
+        let next = tracker.reconcile(&tasks, |_| None, 1);
         assert_eq!(next.gaps.len(), 1);
-        let next = book.reconcile(&tasks, |_| Some(2), 2);
+        let next = tracker.reconcile(&tasks, |_| Some(2), 2);
         let resumed = next.ask.iter().find(|a| a.2.task_ids == ["t1"]).unwrap();
         assert_eq!((resumed.2.since_ns, resumed.2.tail), (10, None));
         let fresh = next.ask.iter().find(|a| a.2.task_ids == ["t2"]).unwrap();
         assert_eq!(fresh.2.tail, Some(5));
         assert_eq!(
-            book.filter_new_lines(&resumed.2.id, vec![line("t1", 10), line("t1", 11)])
+            tracker
+                .filter_new_lines(&resumed.2.id, vec![line("t1", 10), line("t1", 11)])
                 .len(),
             1
         );
         assert_eq!(
-            book.reconcile(&tasks, |_| None, 3).gaps.len(),
+            tracker.reconcile(&tasks, |_| None, 3).gaps.len(),
             1,
             "a second loss is said again"
         );
@@ -486,52 +492,61 @@ mod tests {
 
     #[test]
     fn new_tasks_are_subscribed_and_removed_ones_dropped() {
-        let mut book = book(true);
-        book.reconcile(&wanted(&[("t1", "n1")]), |_| Some(1), 0);
-        let next = book.reconcile(&wanted(&[("t1", "n1"), ("t2", "n1")]), |_| Some(1), 1);
+        let mut tracker = tracker(true);
+        tracker.reconcile(&wanted(&[("t1", "n1")]), |_| Some(1), 0);
+        let next = tracker.reconcile(&wanted(&[("t1", "n1"), ("t2", "n1")]), |_| Some(1), 1);
         assert_eq!(next.ask.len(), 1);
         assert_eq!(next.ask[0].2.task_ids, ["t2"]);
-        let next = book.reconcile(&wanted(&[("t2", "n1")]), |_| Some(1), 2);
+        let next = tracker.reconcile(&wanted(&[("t2", "n1")]), |_| Some(1), 2);
         assert_eq!(next.stop.len(), 1);
-        assert_eq!(book.active_requests().len(), 1);
+        assert_eq!(tracker.active_requests().len(), 1);
     }
 
     #[test]
     fn node_error_is_a_gap_and_lines_continue() {
-        let mut book = book(false);
+        let mut tracker = tracker(false);
         let tasks = wanted(&[("t1", "n1")]);
-        let id = book.reconcile(&tasks, |_| Some(1), 0).ask[0].2.id.clone();
-        assert!(book.mark_streaming(&id, "n1"));
-        book.record_problem(&id, "no such container");
-        book.record_problem(&id, "no such container");
-        assert_eq!(book.reconcile(&tasks, |_| Some(1), 1).gaps.len(), 1);
-        assert!(book.is_active(&id));
+        let id = tracker.reconcile(&tasks, |_| Some(1), 0).ask[0]
+            .2
+            .id
+            .clone();
+        assert!(tracker.mark_streaming(&id, "n1"));
+        tracker.record_problem(&id, "no such container");
+        tracker.record_problem(&id, "no such container");
+        assert_eq!(tracker.reconcile(&tasks, |_| Some(1), 1).gaps.len(), 1);
+        assert!(tracker.is_active(&id));
     }
 
     #[test]
     fn broken_stream_is_resumed() {
-        let mut book = book(true);
+        let mut tracker = tracker(true);
         let tasks = wanted(&[("t1", "n1")]);
-        let id = book.reconcile(&tasks, |_| Some(1), 0).ask[0].2.id.clone();
-        assert!(book.mark_streaming(&id, "n1"));
-        book.mark_ended(&id, StreamOutcome::Broken, 7);
-        let next = book.reconcile(&tasks, |_| Some(1), 8);
+        let id = tracker.reconcile(&tasks, |_| Some(1), 0).ask[0]
+            .2
+            .id
+            .clone();
+        assert!(tracker.mark_streaming(&id, "n1"));
+        tracker.mark_ended(&id, StreamOutcome::Broken, 7);
+        let next = tracker.reconcile(&tasks, |_| Some(1), 8);
         assert!(next.ask.is_empty() && next.gaps.is_empty() && !next.idle);
         assert_eq!(next.at_ns, Some(7 + AGAIN_NS));
-        let next = book.reconcile(&tasks, |_| Some(1), 7 + AGAIN_NS);
+        let next = tracker.reconcile(&tasks, |_| Some(1), 7 + AGAIN_NS);
         assert_eq!(next.ask.len(), 1);
-        book.mark_ended(&next.ask[0].2.id, StreamOutcome::Broken, 8 + AGAIN_NS);
-        assert_eq!(book.reconcile(&tasks, |_| None, 9 + AGAIN_NS).gaps.len(), 1);
+        tracker.mark_ended(&next.ask[0].2.id, StreamOutcome::Broken, 8 + AGAIN_NS);
+        assert_eq!(
+            tracker.reconcile(&tasks, |_| None, 9 + AGAIN_NS).gaps.len(),
+            1
+        );
     }
 
     #[test]
     fn flapping_node_is_not_retried_forever() {
-        let mut book = book(false);
+        let mut tracker = tracker(false);
         let tasks = wanted(&[("t1", "n1")]);
         for session in 1..=u64::from(ATTEMPTS_MAX) {
-            assert_eq!(book.reconcile(&tasks, |_| Some(session), 0).ask.len(), 1);
+            assert_eq!(tracker.reconcile(&tasks, |_| Some(session), 0).ask.len(), 1);
         }
-        let next = book.reconcile(&tasks, |_| Some(99), 0);
+        let next = tracker.reconcile(&tasks, |_| Some(99), 0);
         assert!(next.ask.is_empty() && next.idle);
         assert_eq!(next.gaps.len(), 1);
     }

@@ -126,7 +126,7 @@ fn ids(tables: &NetworkTables) -> Vec<&str> {
 }
 
 /// Formats each entry as `network/service: task…`; `-` marks a task that is not ready.
-fn told(tables: &NetworkTables) -> Vec<String> {
+fn describe_tables(tables: &NetworkTables) -> Vec<String> {
     let line = |backends: &Backends| {
         let key = backends.key.as_ref().unwrap();
         let tasks: Vec<String> = backends
@@ -154,7 +154,10 @@ async fn host_receives_its_networks_and_published_ports() {
     assert!(tables.full);
     assert_eq!(ids(tables), ["ingress", "other"]);
     assert_eq!(tables.data_path_port, 4789);
-    assert_eq!(told(tables), ["ingress/web: w1", "other/api: a1"]);
+    assert_eq!(
+        describe_tables(tables),
+        ["ingress/web: w1", "other/api: a1"]
+    );
     let web = &tables.backends[0];
     assert_eq!(web.ports[0].published_port, 8080);
     assert!(web.virtual_addrs.is_empty(), "nobody asks for it there");
@@ -184,18 +187,21 @@ async fn task_changes_are_sent_to_hosts_on_its_network() {
     let tables = one.next_tables().await;
     assert!(!tables.full);
     assert_eq!(tables.revision, version);
-    assert_eq!(told(&tables), ["back/web: w1-", "ingress/web: w1-"]);
+    assert_eq!(
+        describe_tables(&tables),
+        ["back/web: w1-", "ingress/web: w1-"]
+    );
     assert!(tables.backends.iter().all(|b| b.partial));
     let mut seen = Vec::new();
     while seen.len() < 2 {
-        seen.extend(told(&two.next_tables().await));
+        seen.extend(describe_tables(&two.next_tables().await));
     }
     seen.sort();
     assert_eq!(seen, ["ingress/web: w1-", "other/api: a2"]);
     swarm.change([report("w1", TaskState::Shutdown)]);
     let mut gone = Vec::new();
     while gone.is_empty() {
-        gone = told(&two.next_tables().await);
+        gone = describe_tables(&two.next_tables().await);
     }
     assert_eq!(gone, ["ingress/web: !w1"]);
 }
@@ -215,7 +221,10 @@ async fn task_with_exited_main_container_gets_no_connections() {
     task.status = Some(exited);
     manager.swarm.change([put(task)]);
     let tables = one.next_tables().await;
-    assert_eq!(told(&tables), ["back/web: w1-", "ingress/web: w1-"]);
+    assert_eq!(
+        describe_tables(&tables),
+        ["back/web: w1-", "ingress/web: w1-"]
+    );
 }
 
 #[tokio::test]
@@ -228,11 +237,14 @@ async fn host_receives_network_before_its_first_task() {
         .change([task("a2", "api", "n3", &[("other", "10.8.0.4")])]);
     let tables = three.next_tables().await;
     assert_eq!(ids(&tables), ["other"]);
-    assert_eq!(told(&tables), ["other/api: a1 a2"]);
+    assert_eq!(describe_tables(&tables), ["other/api: a1 a2"]);
     assert_eq!(three.assignments().await.put[0].task_id, "a2");
     // n3 gets changes of the other tasks from here on, until its own task is gone.
     manager.swarm.change([desire("a1", TaskState::Shutdown)]);
-    assert_eq!(told(&three.next_tables().await), ["other/api: a1-"]);
+    assert_eq!(
+        describe_tables(&three.next_tables().await),
+        ["other/api: a1-"]
+    );
     manager.swarm.change([report("a2", TaskState::Failed)]);
     assert_eq!(three.next_tables().await.remove_networks, ["other"]);
     manager.swarm.change([report("a1", TaskState::Shutdown)]);
@@ -247,10 +259,13 @@ async fn lost_node_tasks_are_unlisted_and_host_addresses_update() {
     let mut lost = (**manager.swarm.world().node("n1").unwrap()).clone();
     lost.status.get_or_insert_default().state = NodeState::Down.into();
     manager.swarm.change([put(lost)]);
-    assert_eq!(told(&two.next_tables().await), ["ingress/web: w1-"]);
+    assert_eq!(
+        describe_tables(&two.next_tables().await),
+        ["ingress/web: w1-"]
+    );
     manager.swarm.change([at("n1", "192.168.0.9")]);
     let tables = two.next_tables().await;
-    assert_eq!(told(&tables), ["ingress/web: w1"]);
+    assert_eq!(describe_tables(&tables), ["ingress/web: w1"]);
     assert_eq!(tables.backends[0].endpoints[0].node_addr, "192.168.0.9");
 }
 
@@ -313,16 +328,19 @@ async fn attachable_network_is_global_but_members_are_scoped() {
         );
     }
     swarm.change([task("a2", "api", "n3", &[("open", "10.7.0.3")])]);
-    assert_eq!(told(&three.next_tables().await), ["open/api: a2"]);
+    assert_eq!(
+        describe_tables(&three.next_tables().await),
+        ["open/api: a2"]
+    );
     assert_eq!(three.assignments().await.put[0].task_id, "a2");
 
     // A container joins on n2: its host is sent the other members, and they are sent the container.
     swarm.change([with_container("n2", "open", "10.7.0.129")]);
     let tables = two.next_tables().await;
     assert_eq!(tables.networks[0].containers, ["10.7.0.128/29"]);
-    assert_eq!(told(&tables), ["open/api: a2", "open/n2: c1"]);
+    assert_eq!(describe_tables(&tables), ["open/api: a2", "open/n2: c1"]);
     let tables = three.next_tables().await;
-    assert_eq!(told(&tables), ["open/n2: c1"]);
+    assert_eq!(describe_tables(&tables), ["open/n2: c1"]);
     let tool = &tables.backends[0].endpoints[0];
     assert_eq!(tool.aliases, ["tool", "hammer"]);
     assert_eq!((tool.node_addr.as_str(), tool.ready), ("192.168.0.2", true));
@@ -334,7 +352,7 @@ async fn attachable_network_is_global_but_members_are_scoped() {
     let gone = three.next_tables().await.remove_backends;
     assert_eq!(gone[0].service_id, "n2");
     swarm.change([with_container("n2", "open", "10.7.0.129")]);
-    assert_eq!(told(&three.next_tables().await), ["open/n2: c1"]);
+    assert_eq!(describe_tables(&three.next_tables().await), ["open/n2: c1"]);
     swarm.change([at("n2", "192.168.0.2")]);
     assert_eq!(three.next_tables().await.remove_backends.len(), 1);
     loop {

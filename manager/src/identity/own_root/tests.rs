@@ -35,7 +35,7 @@ fn asked(params: &CertificateParams, pair: &KeyPair, key: &str) -> RotateRootCa 
 }
 
 /// Request with a generated valid key and a certificate changed by `spoil`.
-fn made(spoil: impl FnOnce(&mut CertificateParams)) -> RotateRootCa {
+fn rotation_request(spoil: impl FnOnce(&mut CertificateParams)) -> RotateRootCa {
     let (mut params, pair) = (params(), KeyPair::generate().unwrap());
     spoil(&mut params);
     asked(&params, &pair, &pair.serialize_pem())
@@ -78,7 +78,7 @@ fn every_key_type_and_encoding_yields_a_usable_root() {
 
 #[test]
 fn certificate_and_key_are_given_together_or_generated() {
-    let good = made(|_| {});
+    let good = rotation_request(|_| {});
     assert!(
         parse_custom_root(&RotateRootCa::default(), now_ns())
             .unwrap()
@@ -105,7 +105,7 @@ fn invalid_root_error_names_field_and_remedy() {
         date_time_ymd(1970, 1, 1)
             + std::time::Duration::from_nanos(u64::try_from(now_ns() + ns).unwrap())
     };
-    let good = made(|_| {});
+    let good = rotation_request(|_| {});
     let other_key = KeyPair::generate().unwrap().serialize_pem();
     let with = |cert: &[u8], key: &str| RotateRootCa {
         ca_cert: cert.to_vec(),
@@ -131,35 +131,43 @@ fn invalid_root_error_names_field_and_remedy() {
         (with(&good.ca_cert, encrypted), "ca_key", "encrypted"),
         (with(&good.ca_cert, nonsense), "ca_key", "unsupported key"),
         (with(&good.ca_cert, &other_key), "ca_key", "does not match"),
-        (made(|p| p.is_ca = IsCa::ExplicitNoCa), "ca_cert", "CA:TRUE"),
-        (made(|p| p.is_ca = IsCa::NoCa), "ca_cert", "CA:TRUE"),
         (
-            made(|p| p.key_usages = vec![KeyUsagePurpose::DigitalSignature]),
+            rotation_request(|p| p.is_ca = IsCa::ExplicitNoCa),
+            "ca_cert",
+            "CA:TRUE",
+        ),
+        (
+            rotation_request(|p| p.is_ca = IsCa::NoCa),
+            "ca_cert",
+            "CA:TRUE",
+        ),
+        (
+            rotation_request(|p| p.key_usages = vec![KeyUsagePurpose::DigitalSignature]),
             "ca_cert",
             "keyCertSign",
         ),
         (
-            made(|p| p.distinguished_name = rcgen::DistinguishedName::new()),
+            rotation_request(|p| p.distinguished_name = rcgen::DistinguishedName::new()),
             "ca_cert",
             "subject",
         ),
         (
-            made(|p| p.not_before = at(YEAR_NS / 365)),
+            rotation_request(|p| p.not_before = at(YEAR_NS / 365)),
             "ca_cert",
             "not valid before",
         ),
         (
-            made(|p| p.not_after = at(-YEAR_NS / 365)),
+            rotation_request(|p| p.not_after = at(-YEAR_NS / 365)),
             "ca_cert",
             "expired on",
         ),
         (
-            made(|p| p.not_after = at(YEAR_NS / 2)),
+            rotation_request(|p| p.not_after = at(YEAR_NS / 2)),
             "ca_cert",
             "expires too soon",
         ),
         (
-            made(|p| {
+            rotation_request(|p| {
                 p.name_constraints = Some(rcgen::NameConstraints {
                     permitted_subtrees: vec![rcgen::GeneralSubtree::DnsName("acme.example".into())],
                     excluded_subtrees: Vec::new(),
@@ -178,7 +186,7 @@ fn invalid_root_error_names_field_and_remedy() {
 
 #[test]
 fn unencodable_subject_name_is_rejected_early() {
-    let good = made(|_| {});
+    let good = rotation_request(|_| {});
     let mut der = pem::parse(&good.ca_cert).unwrap().into_contents();
     let places: Vec<usize> = der
         .windows(4)
@@ -199,7 +207,7 @@ fn unencodable_subject_name_is_rejected_early() {
 
 #[test]
 fn subject_name_with_invalid_oid_is_rejected_early() {
-    let good = made(|_| {});
+    let good = rotation_request(|_| {});
     let mut der = pem::parse(&good.ca_cert).unwrap().into_contents();
     let common_name = [0x55, 4, 3];
     let places: Vec<usize> = der
@@ -221,7 +229,7 @@ fn subject_name_with_invalid_oid_is_rejected_early() {
 
 #[test]
 fn errors_contain_no_key_material() {
-    let good = made(|_| {});
+    let good = rotation_request(|_| {});
     let asked = RotateRootCa {
         ca_key: RSA_KEY.as_bytes().to_vec(),
         ..good
@@ -237,7 +245,7 @@ proptest::proptest! {
         at in 0usize..500,
         bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 1..32),
     ) {
-        let good = made(|_| {});
+        let good = rotation_request(|_| {});
         let spoil = |pem: &[u8], tag: &str| {
             let mut der = pem::parse(pem).unwrap().into_contents();
             for (place, byte) in der.iter_mut().skip(at).zip(&bytes) {

@@ -74,7 +74,7 @@ fn published() -> Backends {
     }
 }
 
-fn told() -> NetworkTables {
+fn network_tables() -> NetworkTables {
     let peer = |node_id: &str, addr: &str| Peer {
         node_id: node_id.into(),
         addr: addr.into(),
@@ -123,19 +123,19 @@ fn change(told_before: NetworkTables, word: NetworkTables) -> (String, String) {
 
 #[test]
 fn tasks_of_a_former_node_at_this_hosts_address_get_no_route() {
-    let mut reinstalled = told();
+    let mut reinstalled = network_tables();
     for backends in &mut reinstalled.backends {
         let mut former = endpoint("old", "10.0.1.9", "former");
         (former.node_addr, former.ready) = (HERE.into(), false);
         backends.endpoints.push(former);
     }
     let with = planner().full_state(&tables(reinstalled));
-    assert_eq!(with, planner().full_state(&tables(told())));
+    assert_eq!(with, planner().full_state(&tables(network_tables())));
 }
 
 #[test]
 fn service_routes_to_its_tasks_from_its_own_network() {
-    let all = planner().full_state(&tables(told()));
+    let all = planner().full_state(&tables(network_tables()));
     let script = all.rules.recreate_script();
     for rule in [
         "service_10.0.1.2 ip saddr != 10.0.1.0/24 return",
@@ -162,7 +162,7 @@ fn virtual_ip_port_may_map_to_another_port() {
         target_port: 8080,
         ..PortConfig::default()
     }];
-    let mut told = told();
+    let mut told = network_tables();
     told.backends = vec![translated];
     let script = planner()
         .full_state(&tables(told.clone()))
@@ -200,7 +200,7 @@ fn adding_a_task_changes_only_its_service() {
         }],
         ..NetworkTables::default()
     };
-    let (script, ip) = change(told(), word);
+    let (script, ip) = change(network_tables(), word);
     assert_eq!(
         ip,
         "route replace 10.0.1.7/32 via 10.78.0.11 dev skep0 onlink proto 94\n"
@@ -225,7 +225,7 @@ fn draining_task_keeps_route_but_gets_no_new_connections() {
         backends: vec![leaving],
         ..NetworkTables::default()
     };
-    let (script, ip) = change(told(), word);
+    let (script, ip) = change(network_tables(), word);
     assert!(script.contains("dnat to 10.0.1.5 comment"), "{script}");
     assert_eq!(ip, "");
 }
@@ -240,7 +240,7 @@ fn removed_service_closes_its_port() {
         }],
         ..NetworkTables::default()
     };
-    let (script, ip) = change(told(), word);
+    let (script, ip) = change(network_tables(), word);
     assert!(
         script.contains("delete element ip skep published { 6 . 8080 }"),
         "{script}"
@@ -254,7 +254,7 @@ fn removed_service_closes_its_port() {
 
 #[test]
 fn connections_are_held_while_scaled_to_zero() {
-    let mut idle = told();
+    let mut idle = network_tables();
     for service in &mut idle.backends {
         service.hold_ns = 1;
         for task in &mut service.endpoints {
@@ -290,7 +290,7 @@ fn connections_are_held_while_scaled_to_zero() {
 fn service_without_ready_tasks_keeps_vip_but_no_chain() {
     let mut none = web();
     none.endpoints.clear();
-    let mut told = told();
+    let mut told = network_tables();
     told.backends = vec![none];
     let script = planner().full_state(&tables(told)).rules.recreate_script();
     assert!(script.contains("virtual { 10.0.1.2 }") && !script.contains("service_"));
@@ -304,7 +304,7 @@ fn old_and_new_tasks_may_listen_on_different_ports() {
         published_port: 8080,
         ..PortConfig::default()
     }];
-    let mut told = told();
+    let mut told = network_tables();
     told.backends = vec![both];
     let script = planner().full_state(&tables(told)).rules.recreate_script();
     assert!(
@@ -322,7 +322,7 @@ fn port_can_be_limited_to_some_addresses() {
         ..port.clone()
     };
     bound.ports = vec![with("192.0.2.7"), with("198.51.100.0/24"), with("eth1")];
-    let mut told = told();
+    let mut told = network_tables();
     told.backends = vec![bound];
     let script = planner().full_state(&tables(told)).rules.recreate_script();
     for key in [
@@ -342,7 +342,7 @@ fn a_host_that_came_back_as_another_node_is_still_reached() {
         addr: addr.into(),
         ..Peer::default()
     };
-    let mut with_both = told();
+    let mut with_both = network_tables();
     with_both.peers.push(peer("there-again", THERE));
     let word = NetworkTables {
         revision: 2,
@@ -355,8 +355,8 @@ fn a_host_that_came_back_as_another_node_is_still_reached() {
 #[test]
 fn marks_stay_with_their_hosts() {
     let mut planner = planner();
-    let before = planner.full_state(&tables(told()));
-    let mut more = told();
+    let before = planner.full_state(&tables(network_tables()));
+    let mut more = network_tables();
     more.peers.push(Peer {
         node_id: "a-new-one".into(),
         addr: "10.78.0.1".into(),
@@ -381,7 +381,7 @@ fn marks_stay_with_their_hosts() {
 
 #[test]
 fn encrypted_traffic_uses_the_tunnel_or_is_dropped() {
-    let mut told = told();
+    let mut told = network_tables();
     for network in &mut told.networks {
         network.encrypted = network.id != "other";
     }
@@ -445,7 +445,7 @@ fn told_with_ipv6() -> NetworkTables {
         let parts: Vec<&str> = addr.split('.').collect();
         format!("fd00:{}::{}", parts[2], parts[3])
     };
-    let mut told = told();
+    let mut told = network_tables();
     for network in &mut told.networks {
         let subnet = twin(&network.subnets[0].subnet).replace("::0/24", "::/64");
         network.subnets.push(Subnet {
@@ -513,7 +513,7 @@ fn kernel_without_ipv6_gets_no_ipv6_rules() {
         ipv6: false,
         ..planner()
     };
-    let all = planner.full_state(&tables(told()));
+    let all = planner.full_state(&tables(network_tables()));
     assert!(!all.rules.recreate_script().contains("ip6"));
     let lines = crate::network::plan::routes::add_commands(&Entries::new(), &all.paths);
     assert_eq!(lines.ip6, "");
@@ -522,7 +522,7 @@ fn kernel_without_ipv6_gets_no_ipv6_rules() {
 #[test]
 fn hosts_can_be_reached_over_ipv6() {
     let (here, there) = ("2001:db8::10", "2001:db8::11");
-    let mut told = told();
+    let mut told = network_tables();
     for peer in &mut told.peers {
         peer.addr = if peer.node_id == "here" { here } else { there }.into();
     }

@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(
             machine.next_step(500),
             NextStep::At(1_010),
-            "looking starts nothing anew"
+            "looking starts nothing again"
         );
         assert_eq!(machine.next_step(1_010), NextStep::Run(Operation::Stop));
     }

@@ -1,6 +1,6 @@
 //! State machine of one task. From the desired state, the known state of the container and the
 //! last reported status it decides the next operation. It is level-triggered: after any doubt
-//! it inspects the container again and decides anew, so that a duplicate message, a lost
+//! it inspects the container again and decides again, so that a duplicate message, a lost
 //! response or a restart in the middle never creates a second container.
 //!
 //! Pure: no clock, no I/O.

@@ -52,10 +52,12 @@ impl Maker {
 
     fn attributes(&mut self, path: &Path) {
         let meta = fs::symlink_metadata(path).unwrap();
-        let namespace = match meta.is_file() || meta.is_dir() {
-            true => &b"user."[..],
-            false if nix::unistd::geteuid().is_root() => b"trusted.",
-            false => return,
+        let namespace = if meta.is_file() || meta.is_dir() {
+            &b"user."[..]
+        } else if nix::unistd::geteuid().is_root() {
+            b"trusted."
+        } else {
+            return;
         };
         for _ in 0..self.random.random_range(0..4) {
             let (name, value) = (

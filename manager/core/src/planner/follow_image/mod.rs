@@ -6,7 +6,7 @@
 //! the World, in a service's [`FollowedImage`].
 //!
 //! Invariant: pure. The leader keeps the times of the next look-ups in [`LookupSchedule`]; a new leader starts
-//! with none, and spreads them anew.
+//! with none, and spreads them again.
 
 #[cfg(test)]
 mod tests;

@@ -78,7 +78,7 @@ fn state(lab: &Lab) -> Option<State> {
     status.map(|status| status.state())
 }
 
-fn told(lab: &Lab) -> String {
+fn explanation_text(lab: &Lab) -> String {
     explain(&lab.world, "web", lab.now)
         .unwrap()
         .notes
@@ -158,7 +158,7 @@ fn new_digest_uses_the_service_update_config() {
     assert_eq!(answer(&mut lab, &found(3)), 0, "an update is under way");
     settle(&mut lab);
     assert_eq!(state(&lab), Some(State::Completed));
-    assert!(told(&lab).contains("r.io/web:1 moved to sha256:020202020202"));
+    assert!(explanation_text(&lab).contains("r.io/web:1 moved to sha256:020202020202"));
     assert_eq!(answer(&mut lab, &found(3)), 1);
 }
 
@@ -182,7 +182,7 @@ fn failing_image_is_rolled_back_and_not_retried() {
         settle(&mut lab);
         assert_eq!(state(&lab), Some(State::RollbackCompleted));
         assert_eq!(answer(&mut lab, &found(2)), 0, "it was tried");
-        let told = told(&lab);
+        let told = explanation_text(&lab);
         assert!(
             told.contains("will not be retried until the tag moves again"),
             "{told}"
@@ -307,7 +307,7 @@ fn manually_deployed_then_reverted_image_is_skipped() {
         assert_eq!(state(&lab), Some(State::RollbackCompleted));
         assert_eq!(image(&lab), digest_of(1));
         assert_eq!(answer(&mut lab, &found(2)), 0, "it was taken back");
-        let told = told(&lab);
+        let told = explanation_text(&lab);
         assert!(told.contains("an update to sha256:0202"), "{told}");
         assert_eq!(answer(&mut lab, &found(3)), 1);
     }
@@ -361,9 +361,9 @@ fn unresponsive_registry_is_recorded_once() {
     assert_eq!(answer(&mut lab, &lost(40_001)), 1);
     assert_eq!(answer(&mut lab, &lost(40_002)), 0, "the same error");
     assert!(
-        told(&lab).contains("refused; the current image is kept"),
+        explanation_text(&lab).contains("refused; the current image is kept"),
         "{}",
-        told(&lab)
+        explanation_text(&lab)
     );
     assert_eq!(image(&lab), digest_of(1));
     assert_eq!(answer(&mut lab, &found(1)), 1, "it answers again");

@@ -279,14 +279,14 @@ mod tests {
         let mut search = VictimSearch::default();
         let mut count = 0;
         loop {
-            let mut anew = VictimSearch {
+            let mut fresh = VictimSearch {
                 later: search.later.clone(),
                 ..VictimSearch::default()
             };
             let found = planner.find_capacity(&draft, &wants, &mut search, true);
             assert_eq!(
                 found,
-                planner.find_capacity(&draft, &wants, &mut anew, true)
+                planner.find_capacity(&draft, &wants, &mut fresh, true)
             );
             let Some((number, victims)) = found else {
                 return count;

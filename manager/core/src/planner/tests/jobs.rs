@@ -139,7 +139,7 @@ fn repeatedly_failing_job_task_backs_off() {
     lab.edit_service("mail", job::start);
     end(&mut lab, "mail", TaskState::Failed);
     let wait = lab.task("mail", 1).start_at_ns - lab.now;
-    assert_eq!(wait, 2 * SECOND, "another run begins anew");
+    assert_eq!(wait, 2 * SECOND, "another run begins again");
 }
 
 #[test]

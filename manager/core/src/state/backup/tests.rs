@@ -24,7 +24,7 @@ fn with(cluster: &mut Cluster, schedule: Option<BackupSchedule>, now: Nanos) {
     reschedule(cluster, before.as_ref(), now);
 }
 
-fn of(schedule: BackupSchedule) -> Cluster {
+fn cluster_with(schedule: BackupSchedule) -> Cluster {
     let mut cluster = Cluster::default();
     with(&mut cluster, Some(schedule), DAY);
     cluster
@@ -40,7 +40,7 @@ fn outcome(at_ns: Nanos, error: &str) -> BackupOutcome {
 
 #[test]
 fn one_backup_catches_up_all_missed_runs() {
-    let mut cluster = of(daily());
+    let mut cluster = cluster_with(daily());
     assert_eq!(begins_at(&cluster), Some(DAY + 3 * HOUR));
     let now = DAY + 75 * HOUR + HOUR / 2;
     record(&mut cluster, DAY + 3 * HOUR, outcome(now, ""), now);
@@ -50,7 +50,7 @@ fn one_backup_catches_up_all_missed_runs() {
 
 #[test]
 fn fast_host_clock_causes_no_duplicate_backup() {
-    let mut cluster = of(daily());
+    let mut cluster = cluster_with(daily());
     let due = DAY + 3 * HOUR;
     record(&mut cluster, due, outcome(due, ""), due - SECOND_NS);
     assert_eq!(begins_at(&cluster), Some(due + 24 * HOUR));
@@ -58,7 +58,7 @@ fn fast_host_clock_causes_no_duplicate_backup() {
 
 #[test]
 fn failed_backup_is_retried_with_backoff() {
-    let mut cluster = of(daily());
+    let mut cluster = cluster_with(daily());
     let due = DAY + 3 * HOUR;
     let (mut now, mut pauses) = (due, Vec::new());
     for _ in 0..12 {
@@ -83,7 +83,7 @@ fn failed_backup_is_retried_with_backoff() {
 
 #[test]
 fn new_settings_retry_an_overdue_backup_at_once() {
-    let mut cluster = of(daily());
+    let mut cluster = cluster_with(daily());
     let due = DAY + 3 * HOUR;
     record(&mut cluster, due, outcome(due, "no such directory"), due);
     let elsewhere = BackupSchedule {
@@ -106,7 +106,7 @@ fn new_settings_retry_an_overdue_backup_at_once() {
 
 #[test]
 fn late_outcome_does_not_change_the_schedule() {
-    let mut cluster = of(daily());
+    let mut cluster = cluster_with(daily());
     let due = DAY + 3 * HOUR;
     record(&mut cluster, due, outcome(due, ""), due);
     let after = cluster.clone();
@@ -127,11 +127,11 @@ fn late_outcome_does_not_change_the_schedule() {
 
 #[test]
 fn clock_correction_keeps_schedule_and_overdue_backup() {
-    let mut cluster = of(daily());
+    let mut cluster = cluster_with(daily());
     // The clock was 2 hours ahead: it is the evening before.
     shift_schedule(&mut cluster, -2 * HOUR, DAY - 2 * HOUR);
     assert_eq!(begins_at(&cluster), Some(DAY + 3 * HOUR));
-    let mut owed = of(daily());
+    let mut owed = cluster_with(daily());
     shift_schedule(&mut owed, -2 * HOUR, DAY + 4 * HOUR);
     assert_eq!(begins_at(&owed), Some(DAY + HOUR));
 }

@@ -15,7 +15,7 @@ use super::{CONFIG_MAPS, DEPLOYMENTS, config_map, deployment};
 struct Events(Lines<BufReader<UnixStream>>);
 
 impl Events {
-    async fn of(swarm: &Swarm, more: &str) -> Self {
+    async fn start(swarm: &Swarm, more: &str) -> Self {
         Self::at(swarm, CONFIG_MAPS, more).await
     }
 
@@ -60,7 +60,7 @@ impl Events {
 #[tokio::test]
 async fn expired_watch_must_relist() {
     let swarm = Swarm::start();
-    let mut events = Events::of(&swarm, "&resourceVersion=1").await;
+    let mut events = Events::start(&swarm, "&resourceVersion=1").await;
     let (kind, status) = events.next().await;
     assert_eq!(
         (kind.as_str(), &status["kind"]),
@@ -80,7 +80,7 @@ async fn expired_watch_must_relist() {
 #[tokio::test]
 async fn watch_reports_final_state_of_deleted_objects() {
     let swarm = Swarm::start();
-    let mut events = Events::of(&swarm, "").await;
+    let mut events = Events::start(&swarm, "").await;
     let create = format!("POST {CONFIG_MAPS}");
     swarm.ok(&create, &config_map("gone")).await;
     assert_eq!(events.next().await.0, "ADDED");
@@ -175,7 +175,7 @@ async fn stalled_client_is_dropped_without_affecting_others() {
         .await;
     silent.write_all(head.as_bytes()).await.unwrap();
 
-    let mut events = Events::of(&swarm, "").await;
+    let mut events = Events::start(&swarm, "").await;
     assert_eq!(events.next().await.1["metadata"]["name"], "first");
     for number in 0..4 {
         let name = format!("m{number}");

@@ -84,12 +84,12 @@ fn tables() -> NetworkTables {
 }
 
 fn book_of(told: &[NetworkTables]) -> NameIndex {
-    let (mut tables, mut book) = (Tables::default(), NameIndex::default());
+    let (mut tables, mut index) = (Tables::default(), NameIndex::default());
     for change in told {
         tables.apply_change(change.clone()).unwrap();
-        book.update(tables.clone());
+        index.update(tables.clone());
     }
-    book
+    index
 }
 
 fn from(network: &'static str, addr: &str) -> QuerySource<'static> {
@@ -100,8 +100,8 @@ fn from(network: &'static str, addr: &str) -> QuerySource<'static> {
 }
 
 /// Looks up a name; "-": no ready task; "?": unknown.
-fn ask(book: &NameIndex, asker: QuerySource<'_>, name: &str) -> String {
-    let Some(mut found) = book.find(asker, name) else {
+fn ask(index: &NameIndex, asker: QuerySource<'_>, name: &str) -> String {
+    let Some(mut found) = index.find(asker, name) else {
         return "?".into();
     };
     found.sort();
@@ -115,7 +115,7 @@ fn ask(book: &NameIndex, asker: QuerySource<'_>, name: &str) -> String {
 
 #[test]
 fn every_name_resolves_correctly() {
-    let book = book_of(&[tables()]);
+    let index = book_of(&[tables()]);
     let asker = from(BACK, "10.0.2.99");
     for (name, leads_to) in [
         ("web", "10.0.2.2"),
@@ -136,7 +136,7 @@ fn every_name_resolves_correctly() {
         ("example.com", "?"),
         ("", "?"),
     ] {
-        assert_eq!(ask(&book, asker, name), leads_to, "{name}");
+        assert_eq!(ask(&index, asker, name), leads_to, "{name}");
     }
 }
 
@@ -153,7 +153,7 @@ fn kubernetes_names_resolve_to_stack_services() {
             }
         }
     }
-    let book = book_of(&[tables]);
+    let index = book_of(&[tables]);
     let asker = from(BACK, "10.0.2.99");
     let all = "10.0.2.11 10.0.2.13";
     for (name, leads_to) in [
@@ -171,7 +171,7 @@ fn kubernetes_names_resolve_to_stack_services() {
         ("shop.svc.cluster.local", "?"),
         (".svc.cluster.local", "?"),
     ] {
-        assert_eq!(ask(&book, asker, name), leads_to, "{name}");
+        assert_eq!(ask(&index, asker, name), leads_to, "{name}");
     }
 }
 
@@ -180,7 +180,7 @@ fn alias_may_resolve_to_tasks_of_a_vip_service() {
     let mut tables = tables();
     let web = &mut tables.backends[0];
     web.endpoints[0].aliases = vec!["front".into(), "tasks.peers".into()];
-    let book = book_of(&[tables]);
+    let index = book_of(&[tables]);
     let asker = from(BACK, "10.0.2.99");
     for (name, leads_to) in [
         ("front", "10.0.2.2"),
@@ -189,33 +189,33 @@ fn alias_may_resolve_to_tasks_of_a_vip_service() {
         ("tasks.peers", "10.0.2.3"),
         ("tasks.", "?"),
     ] {
-        assert_eq!(ask(&book, asker, name), leads_to, "{name}");
+        assert_eq!(ask(&index, asker, name), leads_to, "{name}");
     }
 }
 
 #[test]
 fn a_task_finds_the_names_of_all_its_networks() {
-    let book = book_of(&[tables()]);
+    let index = book_of(&[tables()]);
     let both = from(FRONT, "10.0.1.3");
-    assert_eq!(ask(&book, both, "web"), "10.0.1.2", "where it asks");
-    assert_eq!(ask(&book, both, "web.back"), "10.0.2.2");
-    assert_eq!(ask(&book, both, "store"), "10.0.2.11");
+    assert_eq!(ask(&index, both, "web"), "10.0.1.2", "where it asks");
+    assert_eq!(ask(&index, both, "web.back"), "10.0.2.2");
+    assert_eq!(ask(&index, both, "store"), "10.0.2.11");
     let only_front = from(FRONT, "10.0.1.4");
-    assert_eq!(ask(&book, only_front, "web"), "10.0.1.2");
-    assert_eq!(ask(&book, only_front, "store"), "?");
+    assert_eq!(ask(&index, only_front, "web"), "10.0.1.2");
+    assert_eq!(ask(&index, only_front, "store"), "?");
 }
 
 #[test]
 fn reverse_lookups_are_limited_to_the_client_networks() {
-    let book = book_of(&[tables()]);
+    let index = book_of(&[tables()]);
     let asker = from(FRONT, "10.0.1.4");
-    let whose = |addr: &str| book.reverse_lookup(asker, addr.parse().unwrap());
+    let whose = |addr: &str| index.reverse_lookup(asker, addr.parse().unwrap());
     assert_eq!(whose("10.0.1.3"), Some(Some("web.1.webid1.front".into())));
     assert_eq!(whose("10.0.1.2"), Some(Some("web.front".into())));
     assert_eq!(whose("10.0.1.77"), Some(None), "nobody's");
     assert_eq!(whose("10.0.2.11"), None, "another network's");
     let name = whose("10.0.1.3").unwrap().unwrap();
-    assert_eq!(ask(&book, asker, &name), "10.0.1.3", "and back");
+    assert_eq!(ask(&index, asker, &name), "10.0.1.3", "and back");
 }
 
 #[test]
@@ -234,11 +234,11 @@ fn names_are_removed_with_their_owner() {
         )],
         ..NetworkTables::default()
     };
-    let book = book_of(&[tables(), gone]);
+    let index = book_of(&[tables(), gone]);
     let asker = from(BACK, "10.0.2.99");
-    assert_eq!(ask(&book, asker, "db"), "?");
-    assert_eq!(ask(&book, asker, "store"), "?");
-    let whose = book.reverse_lookup(asker, "10.0.2.11".parse().unwrap());
+    assert_eq!(ask(&index, asker, "db"), "?");
+    assert_eq!(ask(&index, asker, "store"), "?");
+    let whose = index.reverse_lookup(asker, "10.0.2.11".parse().unwrap());
     assert_eq!(whose, Some(Some("api.1.apiid1.back".into())));
 }
 
@@ -256,14 +256,14 @@ fn an_alias_lasts_as_long_as_one_task_has_it() {
     second.aliases = vec!["store".into()];
     let asker = from(BACK, "10.0.2.99");
     let joined = change(vec![second], "");
-    let book = book_of(&[tables(), joined.clone()]);
-    assert_eq!(ask(&book, asker, "store"), "10.0.2.11 10.0.2.12");
-    let book = book_of(&[tables(), joined.clone(), change(vec![], "dbid1")]);
-    assert_eq!(ask(&book, asker, "store"), "10.0.2.12");
+    let index = book_of(&[tables(), joined.clone()]);
+    assert_eq!(ask(&index, asker, "store"), "10.0.2.11 10.0.2.12");
+    let index = book_of(&[tables(), joined.clone(), change(vec![], "dbid1")]);
+    assert_eq!(ask(&index, asker, "store"), "10.0.2.12");
     let last = [change(vec![], "dbid1"), change(vec![], "dbid2")];
-    let book = book_of(&[&[tables(), joined], last.as_slice()].concat());
-    assert_eq!(ask(&book, asker, "store"), "?");
-    assert_eq!(ask(&book, asker, "db"), "10.0.2.13");
+    let index = book_of(&[&[tables(), joined], last.as_slice()].concat());
+    assert_eq!(ask(&index, asker, "store"), "?");
+    assert_eq!(ask(&index, asker, "db"), "10.0.2.13");
 }
 
 #[test]
@@ -299,12 +299,12 @@ fn standalone_container_has_its_own_names() {
         backends: vec![service(BACK, "", &[], vec![tool])],
         ..NetworkTables::default()
     };
-    let book = book_of(&[tables(), joined]);
+    let index = book_of(&[tables(), joined]);
     let asker = from(BACK, "10.0.2.11");
     for name in ["tool", "hammer", "tool.back"] {
-        assert_eq!(ask(&book, asker, name), "10.0.2.130", "{name}");
+        assert_eq!(ask(&index, asker, name), "10.0.2.130", "{name}");
     }
-    let whose = book.reverse_lookup(asker, "10.0.2.130".parse().unwrap());
+    let whose = index.reverse_lookup(asker, "10.0.2.130".parse().unwrap());
     assert_eq!(whose, Some(Some("tool.back".into())));
 }
 
@@ -317,11 +317,11 @@ fn a_task_gets_the_names_of_its_own_stack_first() {
         .iter_mut()
         .for_each(|own| own.owner = "pay".into());
     all.backends.push(service(FRONT, "guest", &[], vec![guest]));
-    let book = book_of(&[all]);
+    let index = book_of(&[all]);
     // web.1 is on both networks, and web.2 only on that of the guest.
     assert_eq!(
-        ask(&book, from(FRONT, "10.0.1.3"), "db"),
+        ask(&index, from(FRONT, "10.0.1.3"), "db"),
         "10.0.2.11 10.0.2.13"
     );
-    assert_eq!(ask(&book, from(FRONT, "10.0.1.4"), "db"), "10.0.1.9");
+    assert_eq!(ask(&index, from(FRONT, "10.0.1.4"), "db"), "10.0.1.9");
 }

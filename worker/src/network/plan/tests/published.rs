@@ -19,7 +19,7 @@ fn tcp(published_port: u32, target_port: u32) -> PortConfig {
 fn with(service: Backends) -> NetworkTables {
     NetworkTables {
         backends: vec![service],
-        ..told()
+        ..network_tables()
     }
 }
 
