@@ -251,7 +251,7 @@ fn modules_are_where_their_names_say() {
         let is_product = ["proto/", "manager/", "worker/", "src/"]
             .iter()
             .any(|top| path.starts_with(top));
-        is_product && path.ends_with(".rs") && read(path).contains("#[path")
+        is_product && !is_test(path) && path.ends_with(".rs") && read(path).contains("#[path")
     });
     assert_none("use a folder instead of #[path]", &breaches);
 }

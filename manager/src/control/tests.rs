@@ -520,7 +520,7 @@ async fn read_waits_for_a_leader_only_until_its_deadline() {
     let error = Error::from(client.get(request).await.unwrap_err());
     assert_eq!(
         (error.code(), error.message.as_str()),
-        (Code::Timeout, "nobody leads")
+        (Code::Timeout, "there is no leader")
     );
     assert!(began.elapsed() < WAIT);
 }

@@ -164,6 +164,8 @@ async fn new_feature_waits_until_older_managers_upgrade() {
     // A manager that follows refuses it, too, because an older leader would not notice.
     for leads in [true, false] {
         let alone = Alone::new(leads);
+        let leadership = &alone.leadership;
+        leadership.send_modify(|now| now.leader = Some(Leader::default()));
         let (proposer, _shutdown) = proposer(&alone);
         let raise = || WriteRequest {
             verb: Some(Verb::RaiseLevel(RaiseLevel { level: LEVEL })),

@@ -19,7 +19,9 @@ async fn unnamed_service_gets_an_unused_name() {
     assert!(first.contains('_'), "{first}");
     // Same request id, but its first name is taken in this manager's world.
     let made = client.write(nameless("r1")).await.unwrap().into_inner();
-    assert_ne!(named(made), first);
+    assert_eq!(named(made), first, "the leader replays its response");
+    let verbs = [0, 1].map(|index| lab.stubs.written.lock()[index].verb.clone());
+    assert_ne!(verbs[0], verbs[1], "another name was proposed");
     // The name is taken on the leader, whose World is newer than this manager's.
     *lab.stubs.taken.lock() = 2;
     let made = client.write(nameless("r2")).await.unwrap().into_inner();

@@ -19,6 +19,9 @@ const ANYTHING: &[&str] = &[
     "task.placement.max_replicas",
     // Only a change of this counter has an effect.
     "task.force_update",
+    // Plain fields: checked where they are parsed, and passed on to the engine.
+    "task.container.domainname",
+    "task.companions.container.domainname",
     // The swarm fills in the id if the secret or config is given by name.
     "task.container.secrets.id",
     "task.container.configs.id",
