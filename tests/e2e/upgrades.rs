@@ -528,3 +528,50 @@ fn objects_of_kubernetes_survive_an_upgrade_and_the_way_back() {
     restart(lab, &MANAGERS, new);
     expect_objects(&cluster, "typed");
 }
+
+#[test]
+fn backups_with_objects_of_kubernetes_open_in_both_versions() {
+    let Some(older) = older() else { return };
+    let form = |lab: &Lab| {
+        restart(lab, &[1], &older);
+        lab.form(1);
+    };
+    let Some(cluster) = Cluster::formed_by(1, form) else {
+        return;
+    };
+    let lab = &cluster.lab;
+    let path = |name| cluster.home.path().join(name).display().to_string();
+    let [passphrase, old_file, new_file] = ["passphrase", "old.backup", "new.backup"].map(path);
+    std::fs::write(&passphrase, "correct horse battery staple").unwrap();
+    let socket = lab.run(&["sock", "1"]).trim().to_owned();
+    let swarm = |binary: &str, args: &[&str]| {
+        let mut command = std::process::Command::new(binary);
+        command.args(["--socket", &socket, "swarm"]).args(args);
+        command.args(["--passphrase-file", &passphrase]);
+        Said::run(command).expect_ok("the backup is written or read");
+    };
+    let annotation = "jsonpath={.metadata.annotations.word}";
+    let workload = ["get", "deployment/web", "-o", annotation];
+    apply_objects(&cluster, "saved");
+    swarm(&older, &["backup", &old_file]);
+
+    let new = skep_binary();
+    restart(lab, &[1], new);
+    apply_objects(&cluster, "changed");
+    swarm(new, &["backup", &new_file]);
+    swarm(&older, &["backup", "inspect", &new_file]);
+
+    lab.ok(1, &["swarm", "upgrade", "--finish"]);
+    swarm(
+        new,
+        &["restore", &old_file, "--only", "service/web", "--apply"],
+    );
+    cluster.until(&workload, "saved");
+
+    lab.ok(1, &["swarm", "leave", "--force"]);
+    let addr = lab.ip(1);
+    swarm(new, &["restore", &old_file, "--advertise-addr", &addr]);
+    cluster.until(&workload, "saved");
+    let word = "go-template={{.data.word | base64decode}}";
+    cluster.until(&["get", "secret/key", "-o", word], "saved");
+}
