@@ -29,7 +29,7 @@ pub(crate) async fn follow_autolock(
     loop {
         let result = apply_autolock(&consensus, &keys).await;
         if let Err(error) = &result {
-            tracing::error!(%error, hint = error.hint, "cannot apply the swarm's autolock setting to this manager's keys yet");
+            tracing::error!(%error, hint = error.hint, "failed to apply the swarm's autolock setting to this manager's keys; will retry");
         }
         let changed = wait_for_change(&mut applied, |change| {
             matches!(change, Changed::Cluster(..))

@@ -125,7 +125,7 @@ impl BackupScheduler {
                 match done {
                     Ok(()) => continue,
                     Err(error) => {
-                        tracing::warn!(%error, "cannot start or record a scheduled backup yet");
+                        tracing::warn!(%error, "failed to start or record a scheduled backup; will retry");
                         pause = RETRY;
                     }
                 }

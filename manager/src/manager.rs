@@ -435,7 +435,7 @@ impl Manager {
             return;
         }
         if let Err(error) = self.consensus.transfer_away(deadline).await {
-            tracing::info!(%error, "stopping without transferring leadership");
+            tracing::info!(%error, "stopping this manager without transferring leadership");
         }
         // Stays a follower for a moment, because its disk counts towards the new leader's first
         // commits, which then need not wait for the slowest one, and callers are told who leads.
@@ -459,7 +459,7 @@ impl Manager {
             return Ok(());
         }
         if let Err(error) = self.demote_self(deadline).await {
-            tracing::warn!(%error, "leaving although the other managers have not removed this one");
+            tracing::warn!(%error, "leaving the swarm although the other managers have not removed this manager");
         }
         Ok(())
     }
@@ -504,7 +504,7 @@ impl Manager {
         let servers = std::mem::take(&mut *self.servers.lock().await);
         let closed = tokio::time::timeout(CLOSE_TIMEOUT, join_all(servers)).await;
         if closed.is_err() {
-            tracing::debug!("dropped unfinished calls");
+            tracing::debug!("timed out waiting for gRPC calls to finish during shutdown: dropping them");
         }
     }
 }

@@ -67,7 +67,7 @@ pub fn serve(
                 .serve_with_incoming_shutdown(incoming, shutdown.cancelled_owned())
                 .await;
             if let Err(error) = served {
-                tracing::error!(%error, "the cluster listener failed");
+                tracing::error!(%error, "the gRPC server on this manager's cluster port failed");
             }
         })
     })

@@ -88,7 +88,7 @@ impl Writer {
             self.handle_messages(messages);
         });
         if let Err(error) = started {
-            tracing::error!(%error, "audit logging is disabled");
+            tracing::error!(%error, "cannot start the audit log writer: audit logging is disabled");
         }
     }
 
@@ -109,7 +109,7 @@ impl Writer {
             let manager = records.first().map(|record| record.manager.clone());
             records.push(self.complete_record(AuditRecord {
                 action: "audit".to_owned(),
-                refused: format!("{lost} records were dropped: too many arrived at once"),
+                refused: format!("{lost} audit records were dropped: too many arrived at once"),
                 manager: manager.unwrap_or_default(),
                 ..AuditRecord::default()
             }));

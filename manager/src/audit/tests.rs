@@ -144,7 +144,7 @@ async fn slow_audit_log_does_not_block_calls() {
     }
     assert_eq!(all.len(), QUEUE_MAX + 1);
     let lost = all.iter().find(|record| record.action == "audit").unwrap();
-    let expected = "7 records were dropped: too many arrived at once";
+    let expected = "7 audit records were dropped: too many arrived at once";
     assert_eq!(lost.refused, expected);
 }
 

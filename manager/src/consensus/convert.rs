@@ -99,7 +99,7 @@ pub(super) fn entry_to_proto(entry: &Entry) -> RaftEntry {
 
 pub(super) fn entry_from_proto(entry: RaftEntry) -> io::Result<Entry> {
     let Some(log_id) = entry.log_id.as_ref().map(log_id_from_proto) else {
-        return Err(malformed_error("log entry has no log id"));
+        return Err(malformed_error("Raft log entry has no log id"));
     };
     let payload = match entry.payload {
         None => EntryPayload::Blank,
@@ -164,7 +164,7 @@ pub(super) fn append_result_from_proto(answer: &RaftAppended) -> io::Result<Appe
         Some(raft_appended::Result::HigherVote(vote)) => {
             Ok(Err(StreamAppendError::HigherVote(vote_from_proto(vote))))
         }
-        None => Err(malformed_error("append response has no result")),
+        None => Err(malformed_error("Raft append response has no result")),
     }
 }
 
@@ -187,7 +187,7 @@ pub(super) fn header_from_proto(header: RaftSnapshotHeader) -> io::Result<Snapsh
 
 pub(super) fn required_vote(vote: Option<&RaftVote>) -> io::Result<Vote> {
     vote.map(vote_from_proto)
-        .ok_or_else(|| malformed_error("message has no vote"))
+        .ok_or_else(|| malformed_error("Raft message has no vote"))
 }
 
 pub(super) fn malformed_error(what: impl Into<String>) -> io::Error {

@@ -157,7 +157,7 @@ impl Core {
                 self.check_quorum_without(&self.group().await?, *raft_id)?;
                 self.transfer_leadership(deadline).await?;
                 return Err(Error::unavailable(
-                    "only the leader can change the membership",
+                    "only the leader can change the Raft membership",
                 ));
             }
             MembershipChange::Remove(_) => {}
@@ -427,7 +427,7 @@ pub(super) async fn finish_interrupted_changes(core: Arc<Core>) {
             map_change_result(core.raft.change_membership(change, false).await)
         };
         if let Ok(Err(error)) = tokio::time::timeout(FINISH_TIMEOUT, finish).await {
-            tracing::debug!(%error, "membership change is not finished yet");
+            tracing::debug!(%error, "cannot finish the interrupted membership change yet");
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }

@@ -129,7 +129,7 @@ impl Core {
         log_id
             .as_ref()
             .map(log_id_from_proto)
-            .ok_or_else(|| Error::internal("the read index has no log position"))
+            .ok_or_else(|| Error::internal("the leader's read index response has no log position"))
     }
 
     /// Returns the read index as the leader. `asker`: another manager and the vote that it follows.

@@ -50,7 +50,7 @@ impl ConsensusRuntime {
             .thread_name("skep-raft")
             .enable_all()
             .build()
-            .map_err(|error| Error::internal(format!("cannot start threads: {error}")))?;
+            .map_err(|error| Error::internal(format!("cannot start the consensus threads: {error}")))?;
         Ok(Self {
             handle: runtime.handle().clone(),
             runtime: Some(runtime),
@@ -134,7 +134,7 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
     let raft = Raft::new(config.raft_id, raft_config, network, log, machine)
         .await
         .map_err(|fatal| {
-            Error::internal(format!("{} cannot be used: {fatal}", config.dir.display()))
+            Error::internal(format!("cannot start Raft from the store in {}: {fatal}", config.dir.display()))
         })?;
     Ok(Arc::new(Core {
         me: LocalMember {
@@ -192,7 +192,7 @@ pub(super) async fn stop(core: Arc<Core>) -> Result<()> {
     core.raft.shutdown().await.map_err(stopped_error)?;
     let closed = tokio::time::timeout(CLOSE_TIMEOUT, core.place.closed());
     if closed.await.is_err() {
-        tracing::warn!("stopped while the Raft store is still in use");
+        tracing::warn!("timed out waiting for the Raft store to close during shutdown");
     }
     Ok(())
 }

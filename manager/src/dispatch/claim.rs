@@ -111,7 +111,7 @@ fn record_duplicate(term: &LeadershipTerm, node_id: &str, member: &NodeEntry, ad
             tracing::warn!(
                 node_id,
                 addr,
-                "rejecting a second host with the same identity, probably a clone: run `skep \
+                "rejecting a second host with the same node identity, probably a clone: run `skep \
                  swarm leave` there, then join it as a new node"
             );
             let addr = addr.to_owned();

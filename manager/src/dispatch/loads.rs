@@ -38,7 +38,8 @@ impl LeadershipTerm {
             tracing::warn!(
                 node_id,
                 ports,
-                "too many published ports: connections to some are not measured"
+                "a node has too many published ports: connection metrics are not collected for \
+                 some of them"
             );
         }
     }

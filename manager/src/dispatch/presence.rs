@@ -177,7 +177,7 @@ impl StateChanges {
 }
 
 async fn mark_lost(term: &LeadershipTerm, node_ids: &[String], state: NodeState, message: &str) {
-    tracing::info!(?node_ids, ?state, message, "nodes lost");
+    tracing::info!(?node_ids, ?state, message, "lost contact with nodes");
     let verb = Verb::NodeLost(NodeLost {
         node_ids: node_ids.to_vec(),
         state: state.into(),

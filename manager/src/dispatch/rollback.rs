@@ -37,8 +37,9 @@ pub(super) async fn detect_rollback(
                 node_id,
                 seen = hello.term,
                 term = term.number,
-                "a node has seen a newer term: if this manager was restored from a disk or VM \
-                 snapshot, `skep swarm init --force-new-cluster` continues from its state"
+                "a node has seen a newer Raft term than this leader: if this manager was restored \
+                 from a disk or VM snapshot, run `skep swarm init --force-new-cluster` to \
+                 continue from its state"
             );
         }
         return Err(CloseReason::Denied(Error::precondition(format!(

@@ -71,7 +71,7 @@ impl RoutingBatch {
     fn record_lag(&mut self, missed: u64) {
         tracing::warn!(
             missed,
-            "dispatch fell behind the log: sending every worker its complete assignments"
+            "the dispatcher fell behind the Raft log: resending all assignments to every worker"
         );
         self.all = true;
     }

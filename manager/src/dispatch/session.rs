@@ -49,7 +49,7 @@ pub(super) async fn run(
         ending = serve(&term, &peer, addr, &mut inbound, &outbox) => ending,
     };
     if !matches!(ending, CloseReason::Denied(_)) {
-        tracing::info!(node_id = peer.node_id, ?ending, "session ended");
+        tracing::info!(node_id = peer.node_id, ?ending, "worker session ended");
     }
     let last_words = async {
         if ending == CloseReason::Removed {
@@ -84,12 +84,12 @@ async fn serve(
             message: Some(Message::Hello(hello)),
         }))) => hello,
         Ok(Ok(Some(_))) => {
-            let error = Error::invalid("message", "a session must begin with a hello");
+            let error = Error::invalid("message", "a worker session must begin with a hello message");
             return CloseReason::Refused(error);
         }
         Ok(Ok(None) | Err(_)) => return CloseReason::Gone,
         Err(_) => {
-            let error = Error::new(Code::Timeout, format!("no hello within {HELLO_TIMEOUT:?}"));
+            let error = Error::new(Code::Timeout, format!("the worker sent no hello message within {HELLO_TIMEOUT:?}"));
             return CloseReason::Refused(error);
         }
     };
@@ -184,7 +184,7 @@ impl WorkerSession<'_> {
             return ending;
         }
         let node_id = self.node_id;
-        tracing::info!(node_id, version = hello.version, "session started");
+        tracing::info!(node_id, version = hello.version, "worker session started");
         let version = match self.commit_hello(hello).await {
             Ok(version) => version,
             Err(error) => return CloseReason::Refused(error),
@@ -275,7 +275,7 @@ impl WorkerSession<'_> {
                 }
                 Some(Message::Goodbye(_)) => return CloseReason::Left,
                 Some(Message::Hello(_)) => {
-                    let error = Error::invalid("message", "unexpected second hello in a session");
+                    let error = Error::invalid("message", "unexpected second hello message in a worker session");
                     return CloseReason::Refused(error);
                 }
                 Some(Message::Network(report)) => {

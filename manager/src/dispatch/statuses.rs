@@ -107,7 +107,7 @@ pub(super) fn latest_own_reports(
         tracing::warn!(
             node_id,
             foreign,
-            "dropped status reports for tasks of other nodes"
+            "ignored a node's status reports for tasks that belong to other nodes"
         );
     }
     admitted
@@ -140,7 +140,7 @@ async fn write_reports(term: &LeadershipTerm, node_id: &str, reports: &[TaskRepo
         }
         Err(error) if error.is_retryable() || error.code() == Code::Timeout => return Err(error),
         Err(error) => {
-            tracing::warn!(%error, node_id, count = reports.len(), "cannot commit status reports");
+            tracing::warn!(%error, node_id, count = reports.len(), "cannot commit task status reports");
         }
     }
     Ok(())

@@ -94,7 +94,7 @@ impl LeadershipTerm {
             ..ScaleByLoad::default()
         });
         if let Err(error) = self.write(verb, WRITE_TIMEOUT).await {
-            tracing::debug!(service = service.name(), %error, "cannot record the wake-up wait time");
+            tracing::debug!(service = service.name(), %error, "cannot record how long a client waited for the service to wake up");
         }
     }
 }

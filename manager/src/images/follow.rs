@@ -83,18 +83,18 @@ impl ImagesService {
                 self.record_update(name, cause);
             }
             (Ok(_), None) if verb.error.is_empty() => {
-                tracing::info!(service = name, image, "tag lookup is working again");
+                tracing::info!(service = name, image, "image tag lookup is working again");
             }
             (Ok(_), None) => {
                 let error = &verb.error;
-                tracing::warn!(service = name, image, error, "cannot look up the tag");
+                tracing::warn!(service = name, image, error, "cannot look up the service's image tag");
             }
             // The service has changed, or this manager no longer leads. The next look-up decides again.
             (Err(error), _) if matches!(error.code(), Code::Precondition | Code::Unavailable) => {
-                tracing::debug!(service = name, image, %error, "image update not applied");
+                tracing::debug!(service = name, image, %error, "skipped updating the service to the latest image for its tag");
             }
             (Err(error), _) => {
-                tracing::warn!(service = name, image, %error, "cannot update to the latest image for the tag");
+                tracing::warn!(service = name, image, %error, "cannot update the service to the latest image for its tag");
             }
         }
     }

@@ -145,7 +145,7 @@ impl ImagesService {
             let mut news = peer.take(take).await?.into_inner();
             let first = news.message().await?;
             let first = first.ok_or_else(|| {
-                Status::unavailable("the transfer ended without an error message")
+                Status::unavailable("the image transfer ended unexpectedly, without an error message")
             })?;
             Ok(tonic::Response::new((first, news)))
         };
@@ -188,7 +188,7 @@ async fn forward_progress(news: ProgressSender, node: Arc<Node>, mut rest: Strea
         let taken = match taken {
             Ok(Some(taken)) => taken,
             Ok(None) => failed_transfer(Error::unavailable(
-                "the node ended the transfer without an error message",
+                "the node ended the image transfer unexpectedly, without an error message",
             )),
             Err(status) => failed_transfer(status.into()),
         };

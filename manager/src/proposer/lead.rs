@@ -177,7 +177,7 @@ impl LeaderLoop {
         match self.propose.propose(Transaction::default(), term).await {
             Ok(_) => true,
             Err(error) => {
-                tracing::warn!(%error, term, "cannot commit; waiting for a new leader or a quorum");
+                tracing::warn!(%error, term, "cannot commit to the Raft log; waiting for a new leader or a quorum");
                 let _ = tokio::time::timeout(SETTLE_PAUSE, self.leadership.changed()).await;
                 false
             }
@@ -194,8 +194,8 @@ impl LeaderLoop {
     ) -> Result<()> {
         tracing::warn!(
             seconds = by_ns / 1_000_000_000,
-            "this host's clock differs from the one that wrote the swarm's timestamps: shifting \
-             them"
+            "this host's clock differs from the one that wrote the swarm's timestamps: adjusting \
+             the timestamps to this clock"
         );
         let shift = Change {
             change: Some(change::Change::Shift(TimeShift { by_ns })),
@@ -218,7 +218,7 @@ impl LeaderLoop {
             let applied = self.propose.propose(part, term).await?;
             if applied.version != expected {
                 return Err(Error::internal(format!(
-                    "the state is at version {} instead of {expected}",
+                    "the state is at version {} after the commit, expected {expected}",
                     applied.version
                 )));
             }

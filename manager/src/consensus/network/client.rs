@@ -188,7 +188,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let mut answers = self.stream_append(once, option).await?;
         match answers.next().await {
             Some(answer) => answer.map(Into::into),
-            None => Err(status_to_rpc_error(Status::unavailable("the stream ended"))),
+            None => Err(status_to_rpc_error(Status::unavailable("the Raft append stream ended without a response"))),
         }
     }
 
@@ -313,7 +313,7 @@ fn snapshot_chunks(
             // An error ends the stream; the receiver notices that it got less than announced.
             let data = read
                 .ok()?
-                .inspect_err(|error| tracing::warn!(%error, "cannot read the outgoing snapshot"))
+                .inspect_err(|error| tracing::warn!(%error, "cannot read the Raft snapshot to send to another manager"))
                 .ok()?;
             let next = offset + data.len() as u64;
             let chunk = SnapshotChunk {

@@ -47,7 +47,7 @@ impl Flusher {
 }
 
 fn closed_error() -> io::Error {
-    io::Error::other("the store is closed")
+    io::Error::other("the Raft store is closed")
 }
 
 fn flush(store: &Store, waiting: Vec<IOFlushed<TypeConfig>>) {

@@ -249,7 +249,7 @@ impl Store {
         if let Some(watermark) = &self.database.watermark
             && let Err(error) = watermark.set(sequence)
         {
-            tracing::debug!(%error, "cannot advance the Raft store's watermark");
+            tracing::debug!(%error, "cannot record the last flushed sequence number of the Raft store");
         }
         Ok(())
     }

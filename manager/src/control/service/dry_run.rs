@@ -128,7 +128,7 @@ impl ControlService {
             place.map_err(|_| busy_error(&format!("already computing {PLANS_MAX} plans")))?;
         let mut write = request
             .write
-            .ok_or_else(|| Error::invalid("write", "there is nothing to plan"))?;
+            .ok_or_else(|| Error::invalid("write", "is missing: a dry run needs a write to plan"))?;
         prepare(&mut write, &call, &world, &self.parts.node_id)?;
         let foresee = self.parts.foresee;
         let plan = move || plan(&world, &write, now_ns(), Seed(rand::random()), foresee);
@@ -147,8 +147,8 @@ impl ControlService {
     ) -> Result<CheckResponse> {
         let count = asked.writes.len();
         if count > CHECKED_MAX {
-            let message = format!("at most {CHECKED_MAX} are allowed per check, got {count}");
-            return Err(Error::invalid("writes", message).hint("split it into several stacks"));
+            let message = format!("at most {CHECKED_MAX} writes are allowed per check, got {count}");
+            return Err(Error::invalid("writes", message).hint("split the stack into several smaller ones"));
         }
         for write in &mut asked.writes {
             admit(write, &call, &self.parts.node_id)?;
@@ -167,7 +167,7 @@ impl ControlService {
                 if Instant::now() < call.deadline {
                     Ok(write)
                 } else {
-                    Err(Error::new(Code::Timeout, "the check timed out")
+                    Err(Error::new(Code::Timeout, "the dry run timed out")
                         .hint("try another manager, or deploy in parts"))
                 }
             };
@@ -203,10 +203,10 @@ impl ControlService {
                 Some(verb) => call
                     .check_verb(verb)
                     .and_then(|()| call.rights.check_write(&world, verb)),
-                None => Err(Error::invalid("write.verb", "there is nothing to check")),
+                None => Err(Error::invalid("write.verb", "is missing: specify the operation to check")),
             },
             Some(Deed::Reach(reach)) => call.rights.check_container_access(reach.what.as_ref()),
-            None => Err(Error::invalid("deed", "there is nothing to check")),
+            None => Err(Error::invalid("deed", "is missing: specify the operation to check")),
         };
         let refused = match allowed {
             Ok(()) => return Ok(None),

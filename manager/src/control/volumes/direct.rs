@@ -27,14 +27,14 @@ pub struct DirectTransfer {
 
 impl DirectTransfer {
     /// Begins to copy a volume to the node `to`. `None`, with the reason in the log: the nodes do
-    /// not reach each other, or one of them is of an older version or refuses. `anew`: copies
-    /// everything.
+    /// not reach each other, or one of them is of an older version or refuses. `from_scratch`:
+    /// copies everything.
     pub async fn begin(
         parts: &Parts,
         [from, to]: [&Node; 2],
         read: ReadVolume,
         write: WriteVolume,
-        anew: bool,
+        from_scratch: bool,
     ) -> Result<Option<Self>> {
         let volume = write.name.clone();
         let begun = async {
@@ -53,7 +53,7 @@ impl DirectTransfer {
                 offer: String::from_utf8_lossy(&id).into_owned(),
                 node_id: from.id().to_owned(),
                 addr,
-                anew,
+                anew: from_scratch,
             };
             let mut fetched = VolumeStream::open(parts, to.id(), What::FetchVolume(fetch)).await?;
             let had_earlier =

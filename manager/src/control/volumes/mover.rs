@@ -140,8 +140,8 @@ async fn raise_level(parts: &Parts, world: &World) {
     };
     if level::outdated_managers(world, &parts.follow.levels(), level).is_empty() {
         match write(parts, Verb::RaiseLevel(RaiseLevel { level })).await {
-            Ok(()) => tracing::info!(level, "raised the state level to track volumes and owners"),
-            Err(error) => tracing::warn!(%error, level, "cannot raise the state level"),
+            Ok(()) => tracing::info!(level, "raised the state's schema level to track volumes and owners"),
+            Err(error) => tracing::warn!(%error, level, "cannot raise the state's schema level"),
         }
     }
 }
@@ -168,7 +168,7 @@ async fn delete_copy(parts: &Parts, permits: &Semaphore, name: &str, node_id: &s
     let mut pause = RETRY_PAUSE;
     while let Err(error) = attempt().await {
         if pause == RETRY_PAUSE_MAX {
-            tracing::warn!(%error, volume = name, node_id, "cannot delete a discarded copy");
+            tracing::warn!(%error, volume = name, node_id, "cannot delete a discarded copy of a volume");
         }
         sleep(pause).await;
         pause = (pause * 2).min(RETRY_PAUSE_MAX);
@@ -274,7 +274,7 @@ impl Mover<'_> {
         match copy.map(|copy| copy.state()) {
             Some(State::Incoming) => return Ok(()),
             Some(State::Discarded) => {
-                let text = format!("an earlier copy of {name} on {host} is still being deleted");
+                let text = format!("an earlier copy of volume {name} on node {host} is still being deleted");
                 return Err(Error::unavailable(text));
             }
             _ => {}

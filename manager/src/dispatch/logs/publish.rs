@@ -25,7 +25,7 @@ pub async fn publish(
     mut inbound: Streaming<LogsPublished>,
 ) -> Result<(), Status> {
     let first = tokio::time::timeout(FIRST_TIMEOUT, inbound.message()).await;
-    let late = format!("no initial message within {FIRST_TIMEOUT:?}");
+    let late = format!("the node's log stream sent no initial message within {FIRST_TIMEOUT:?}");
     let first = first.map_err(|_| Error::invalid("subscription_id", late))?;
     let Some(mut message) = first? else {
         return Ok(());
