@@ -109,13 +109,13 @@ impl Header {
             }
             (Opener::Passphrase(_), false) => {
                 return Err(Error::permission(
-                    "the backup is encrypted for a key, not with a passphrase",
+                    "the backup is encrypted with a public key, not a passphrase",
                 )
                 .hint("pass the private key with --identity FILE"));
             }
             (Opener::Identities(_), true) => {
                 return Err(Error::permission(
-                    "the backup is encrypted with a passphrase, not for a key",
+                    "the backup is encrypted with a passphrase, not a public key",
                 )
                 .hint("omit --identity"));
             }
@@ -126,7 +126,7 @@ impl Header {
             }
             (DecryptError::NoMatchingKeys, Opener::Identities(keys)) => {
                 let keys: Vec<_> = keys.iter().map(|key| key.recipient().to_string()).collect();
-                Error::permission(format!("the backup is not encrypted for {}", keys.join(" or ")))
+                Error::permission(format!("the backup is not encrypted for recipient {}", keys.join(" or ")))
                     .hint("use the private key of one of the backup's recipients")
             }
             (DecryptError::ExcessiveWork { required, .. }, _) => Error::new(
@@ -140,7 +140,7 @@ impl Header {
 
 fn damaged() -> Error {
     Error::precondition("the backup is damaged: its header was modified or truncated")
-        .hint("use another backup, or copy this one again from where it was written")
+        .hint("use another backup, or copy this one again from its original location")
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ impl FromStr for Recipient {
         let bytes = bech32::decode(PUBLIC, text.trim()).and_then(|b| b.try_into().ok());
         bytes.map(Self).ok_or_else(|| {
             let what = if text.to_ascii_lowercase().starts_with(PRIVATE) {
-                "expected a public key, got a private key; keep that one secret"
+                "expected a public key, got a private key; keep the private key secret"
             } else {
                 "invalid age public key: must start with age1 and be 62 characters long"
             };
@@ -73,7 +73,7 @@ impl Identity {
             .ok_or_else(|| {
                 Error::invalid(
                     "identity",
-                    "the file has a line that is not an AGE-SECRET-KEY-1 private key",
+                    "the key file has a line that is not an AGE-SECRET-KEY-1 private key",
                 )
                 .hint(
                     "for other key types, decrypt with their own tool: age --decrypt -i KEY FILE \

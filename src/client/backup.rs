@@ -51,7 +51,7 @@ impl Client {
             Ok(response) => Ok(response?.into_inner()),
             Err(_) => Err(
                 Error::new(Code::Timeout, "the daemon did not respond in time")
-                    .hint("skep info shows whether the swarm has started"),
+                    .hint("run skep info to see whether the swarm has started"),
             ),
         }
     }

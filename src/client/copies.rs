@@ -22,9 +22,9 @@ impl HeldVolume {
         is_current.then_some(()).ok_or_else(|| {
             let (name, node) = (&self.volume.name, &self.node);
             Error::precondition(format!(
-                "the copy of volume {name} on {node} is not the current one"
+                "the copy of volume {name} on node {node} is not the current one"
             ))
-            .hint("skep explain shows where its data is")
+            .hint("run skep explain to see where the volume's data is")
         })
     }
 }

@@ -257,7 +257,7 @@ impl Client {
             Code::Timeout,
             format!("no response within {:?}", self.timeout),
         )
-        .hint("the request may have taken effect; --timeout sets a longer limit")
+        .hint("the request may have taken effect; use --timeout to wait longer")
     }
 
     /// Applies one write to the swarm, exactly once even if it is retried.

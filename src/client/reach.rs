@@ -168,7 +168,7 @@ impl ContainerReceiver {
                     all.extend_from_slice(&data.data);
                 }
                 ContainerMessage::Data(_) => {
-                    return Err(Error::internal("the response is too large"));
+                    return Err(Error::internal("the node's response is too large"));
                 }
             }
         }

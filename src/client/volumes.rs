@@ -152,7 +152,7 @@ impl Client {
         loop {
             let next = tokio::time::timeout(limit, answers.message()).await;
             let next = next.map_err(|_| {
-                Error::new(Code::Timeout, "the manager stopped responding")
+                Error::new(Code::Timeout, "the manager stopped responding while listing volumes")
                     .hint("try again, or use another manager: --host HOST")
             })?;
             let Some(node) = next? else { break };
@@ -201,7 +201,7 @@ impl Client {
             )
             .on(format!("volume {name}"))
             .hint(format!(
-                "skep volume ls --filter name={name} lists its copies"
+                "list its copies with skep volume ls --filter name={name}"
             ))),
         }
     }

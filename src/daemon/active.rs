@@ -266,7 +266,7 @@ impl ActiveNode {
         info.description = Some(self.description.borrow().clone());
         if !status.session_error.is_empty() {
             info.warnings.push(format!(
-                "no session with the leader: {}",
+                "not connected to the leader: {}",
                 status.session_error
             ));
         }
@@ -311,7 +311,7 @@ impl ActiveNode {
             if let Some(worker) = self.take_worker()
                 && let Err(error) = worker.stop(STOP_TIMEOUT).await
             {
-                tracing::warn!(%error, "the worker did not stop in time");
+                tracing::warn!(%error, "timed out waiting for this node's worker to stop");
             }
         };
         tokio::join!(manager, worker);

@@ -136,7 +136,7 @@ fn split_host_port<'a>(text: &'a str, field: &str) -> Result<(&'a str, Option<u1
                 Some(parse_port(port).ok_or_else(|| bad("has an invalid port"))?),
             )),
             None if port.is_empty() => Ok((host, None)),
-            None => Err(bad("has unexpected characters after the ]")),
+            None => Err(bad("has unexpected characters after the closing bracket")),
         };
     }
     match text.rsplit_once(':') {

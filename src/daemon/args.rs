@@ -193,7 +193,8 @@ impl Settings {
                 format!("{engine_socket} is the Docker Engine's own socket"),
             )
             .hint(
-                "choose another path; to serve the swarm at this one, use skep docker-socket link",
+                "choose another path; to serve the swarm API on the engine's socket, use skep \
+                 docker-socket link",
             ));
         }
         let log_json = match args.log_format.or(file.log_format).as_deref() {
@@ -301,7 +302,7 @@ fn read_config_file(named: Option<&Path>) -> Result<Args> {
     };
     toml::from_str(&text).map_err(|error| {
         let error = error.to_string();
-        let keys = "keys are the names of the daemon's flags: see skep daemon --help";
+        let keys = "the file's keys must match the daemon's flag names: see skep daemon --help";
         let hint = match suggest::key(&error) {
             Some(meant) => format!("{meant} {keys}"),
             None => keys.to_owned(),

@@ -19,9 +19,9 @@ pub(super) fn has_expired(credentials: &Credentials) -> bool {
 fn describe_skew(from_ns: i64, now_ns: i64) -> Option<String> {
     (from_ns > now_ns).then(|| {
         format!(
-            "this node's certificate was issued at {}, but this host's clock reads {}: one of the \
-             two clocks was or is wrong. If it is this host's, correct it (timedatectl); a \
-             certificate dated in the future is renewed automatically",
+            "this node's certificate was issued at {}, but this host's clock reads {}: either \
+             this clock or the issuer's was wrong. Correct this host's clock if needed \
+             (timedatectl); a certificate dated in the future is renewed automatically",
             human::rfc3339(from_ns.saturating_add(CERT_BACKDATE_NS)),
             human::rfc3339(now_ns),
         )

@@ -93,7 +93,7 @@ async fn run_to_completion<T: Send + 'static>(
 ) -> skep_proto::Result<T> {
     tokio::spawn(change)
         .await
-        .map_err(|e| Error::internal(format!("failed to apply the change: {e}")))?
+        .map_err(|e| Error::internal(format!("the swarm operation on this node was aborted: {e}")))?
 }
 
 /// gRPC services of this host's current manager, to which requests are forwarded.

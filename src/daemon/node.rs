@@ -186,9 +186,9 @@ impl Host {
         self.resume().await;
         match self.current_state() {
             MembershipState::Error(why) => Err(Error::unavailable(format!(
-                "unlocked, but this node cannot start: {why}"
+                "this node was unlocked but cannot start: {why}"
             ))
-            .hint("the daemon retries automatically; skep info shows its state")),
+            .hint("the daemon retries automatically; check its state with skep info")),
             _ => Ok(()),
         }
     }

@@ -181,8 +181,8 @@ impl Host {
                     "this node is a manager and has its own copy of the swarm state",
                 )
                 .hint(
-                    "to continue from that state: skep swarm init --force-new-cluster; to join \
-                     the swarm at that address instead: skep swarm leave --force, then join it",
+                    "to keep that state, run skep swarm init --force-new-cluster; to discard it, \
+                     run skep swarm leave --force and join the swarm at the new address",
                 ));
             }
             let files = self
@@ -215,10 +215,11 @@ impl Host {
                 return Err(Error::new(
                     Code::Timeout,
                     format!(
-                        "this node saved the new address but has no session with it yet: {why}"
+                        "this node saved the new manager address but has not connected to it yet: \
+                         {why}"
                     ),
                 )
-                .hint("the daemon keeps retrying; skep info shows its state"));
+                .hint("the daemon keeps retrying; check its state with skep info"));
             }
             tokio::time::sleep(SESSION_PAUSE).await;
         }
@@ -244,11 +245,11 @@ async fn probe_managers(managers: &[String], credentials: &Credentials) -> Resul
         match tokio::time::timeout(ANSWER_TIMEOUT, asked).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => failures.push(format!("{addr}: {error}")),
-            Err(_) => failures.push(format!("{addr} is not responding")),
+            Err(_) => failures.push(format!("manager {addr} is not responding")),
         }
     }
     Err(Error::unavailable(format!(
-        "no manager of this node's swarm was found: {}",
+        "cannot find a manager of this node's swarm: {}",
         failures.join("; ")
     ))
     .hint("nothing was changed; run skep node ls on a manager to list the managers"))

@@ -52,7 +52,7 @@ pub async fn run(args: Args) -> Result<()> {
         None => None,
     };
     if let Err(error) = fault_injection::heal_partitions().await {
-        tracing::debug!(%error, "no packet filter to clean up");
+        tracing::debug!(%error, "cannot clean up firewall rules from earlier drills");
     }
     if let Some(listener) = metrics_listener {
         tokio::spawn(metrics::serve(listener, host.clone(), shutdown.clone()));
@@ -95,9 +95,9 @@ pub async fn run(args: Args) -> Result<()> {
     let result = tokio::select! {
         _ = terminate.recv() => { tracing::info!("SIGTERM: stopping"); Ok(()) }
         _ = interrupt.recv() => { tracing::info!("SIGINT: stopping"); Ok(()) }
-        _ = ended.recv() => { tracing::info!("stopping at a drill's request"); Ok(()) }
+        _ = ended.recv() => { tracing::info!("stopping: requested by a failure drill"); Ok(()) }
         served = &mut serving => Err(Error::internal(format!(
-            "the local socket server stopped: {served:?}"
+            "the gRPC server on the local socket stopped: {served:?}"
         ))),
     };
     stop(&host, &shutdown, &settings).await;
@@ -110,14 +110,14 @@ async fn stop(host: &Arc<Host>, shutdown: &CancellationToken, settings: &Setting
         .await
         .is_err()
     {
-        tracing::warn!("stopped with unfinished work after {STOP_TIMEOUT:?}");
+        tracing::warn!("graceful shutdown timed out after {STOP_TIMEOUT:?}");
     }
     shutdown.cancel();
     for path in [Some(&settings.socket), settings.docker_socket.as_ref()] {
         if let Some(path) = path
             && let Err(error) = std::fs::remove_file(path)
         {
-            tracing::debug!(%error, path = %path.display(), "cannot remove a socket");
+            tracing::debug!(%error, path = %path.display(), "cannot remove a socket file during shutdown");
         }
     }
     tracing::info!("skep daemon stopped");

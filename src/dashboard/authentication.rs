@@ -110,7 +110,7 @@ impl Authenticator {
         let host = text(&HOST)?.unwrap_or_default();
         if headers.get_all(HOST).iter().count() != 1 || !self.is_allowed_host(host) {
             return Err(Error::permission(format!(
-                "this dashboard is not served under the name '{host}'"
+                "host name '{host}' is not allowed for this dashboard"
             ))
             .hint("open the address that skep dashboard printed when it started"));
         }

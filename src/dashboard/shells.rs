@@ -85,7 +85,7 @@ impl Shells {
                 Code::Exhausted,
                 format!("too many open shells (limit {SHELLS_MAX})"),
             )
-            .hint("close some of them"));
+            .hint("close an open shell and try again"));
         }
         let exec = ExecCommand {
             command: ["/bin/sh", "-c", START].map(str::to_owned).to_vec(),

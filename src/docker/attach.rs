@@ -92,7 +92,7 @@ fn requested_networks(wanted: &Value) -> Result<Vec<String>, ApiError> {
     all.dedup();
     if all.len() > NETWORKS_MAX {
         return Err(ApiError::bad_request(format!(
-            "the container is on {} networks; at most {NETWORKS_MAX} are allowed",
+            "the container requests {} networks; at most {NETWORKS_MAX} are allowed",
             all.len()
         )));
     }

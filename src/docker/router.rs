@@ -236,7 +236,7 @@ impl Router {
         let turn = Box::pin(tokio::time::timeout(CALL_TIMEOUT, turn)).await;
         turn.ok().and_then(Result::ok).map(Some).ok_or_else(|| {
             let message = format!(
-                "{} already has {READS_MAX} requests whose responses are pending or unread",
+                "client {} has too many pending or unread responses (limit {READS_MAX})",
                 peer.node_id
             );
             Error::new(Code::Exhausted, message)

@@ -62,7 +62,7 @@ impl HostDrill {
         if tasks.is_empty() {
             let name = node.hostname();
             return Err(Error::precondition(format!(
-                "{name} has no running task that could be rescheduled"
+                "node {name} has no running task that could be rescheduled"
             ))
             .hint("choose another host: skep node ps NODE shows its tasks"));
         }
@@ -165,7 +165,7 @@ impl HostDrill {
         let response = self.leader.control().end_manager(request).await;
         match response.map_err(Error::from) {
             Err(error) if error.message.contains("a drill ends only the leader") => Err(
-                Error::precondition("the leader's version of skep cannot cut off a host")
+                Error::precondition("the leader's version of Skep does not support host drills")
                     .hint("upgrade the managers first"),
             ),
             answer => answer.map(drop),
@@ -191,7 +191,8 @@ fn check_safe_to_isolate<'a>(all: &'a [Node], node: &Node) -> Result<&'a str> {
     let quorum = managers().count() / 2 + 1;
     if left < quorum {
         return Err(Error::precondition(format!(
-            "without {name}, {left} managers would be reachable, but a quorum needs {quorum}"
+            "disconnecting node {name} would leave {left} managers reachable, but a quorum needs \
+             {quorum}"
         ))
         .hint("choose a worker, or add managers first"));
     }

@@ -63,7 +63,7 @@ pub(crate) async fn run_round(
         .collect();
     let witness = survivors
         .first()
-        .ok_or_else(|| Error::precondition("no other manager would be left without the leader"))?;
+        .ok_or_else(|| Error::precondition("no manager would remain after the leader is taken down"))?;
     let tasks_before = running_tasks(witness).await?;
     let prefix = format!("skep-drill-{:08x}-{round}", rand::random::<u32>());
 

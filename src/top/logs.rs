@@ -74,7 +74,7 @@ fn to_log_lines(names: &mut BTreeMap<String, String>, response: LogsResponse) ->
         }
         Some(Item::Gap(gap)) => {
             vec![note(format!(
-                "log lines from {} are missing: {}",
+                "log lines from node {} are missing: {}",
                 gap.hostname, gap.reason
             ))]
         }

@@ -122,7 +122,7 @@ impl<'a> VolumeCopyGuard<'a> {
                 if Instant::now() > deadline {
                     return Err(Error::new(
                         Code::Timeout,
-                        "timed out waiting for the tasks to stop",
+                        "timed out waiting for the tasks that use the volume to stop",
                     ));
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -210,7 +210,7 @@ impl<'a> VolumeCopyGuard<'a> {
             if Instant::now() > deadline {
                 return Err(Error::new(
                     Code::Timeout,
-                    "no task restarted in time, so the post-copy command was not run",
+                    "timed out waiting for a task to restart, so the post-copy command was not run",
                 ));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -243,7 +243,7 @@ async fn exec_in_task(
             ContainerMessage::End(0) => return Ok(()),
             ContainerMessage::End(code) => {
                 return Err(Error::precondition(format!(
-                    "the command in {} failed with exit status {code}: {command}",
+                    "the command in task {} failed with exit status {code}: {command}",
                     line.names.task_name
                 )));
             }

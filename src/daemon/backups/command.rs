@@ -78,7 +78,7 @@ pub(super) async fn run(
     let mut child = child.map_err(cannot)?;
     let (input, errors) = (child.stdin.take(), child.stderr.take());
     let (Some(input), Some(errors)) = (input, errors) else {
-        return Err(Error::internal("the command has no standard input"));
+        return Err(Error::internal("cannot open the backup command's standard input"));
     };
     let input = File::from(input.into_owned_fd().map_err(cannot)?);
     // Keeps the input open until the command is killed, if it is: it must not take a part of a
@@ -109,7 +109,7 @@ pub(super) async fn run(
     let status = group.0.wait().await.map_err(cannot)?;
     if status.success() {
         return written.map_err(|_| {
-            Error::precondition("the command exited before reading the whole backup")
+            Error::precondition("the backup command exited before reading the whole backup")
                 .hint("the command must read its standard input to the end")
         });
     }
@@ -120,14 +120,14 @@ pub(super) async fn run(
 
 fn exit_error(status: ExitStatus, said: &str) -> Error {
     let how = match status.code() {
-        Some(code) => format!("the command failed with exit status {code}"),
-        None => format!("the command was terminated: {status}"),
+        Some(code) => format!("the backup command failed with exit status {code}"),
+        None => format!("the backup command was terminated: {status}"),
     };
     let error = match said {
         "" => Error::precondition(how),
         said => Error::precondition(format!("{how}: {said}")),
     };
-    error.hint("run it manually on that host, with a file as its input")
+    error.hint("run the command manually on that host, with a file as its input")
 }
 
 /// Returns the end of the command's error output, in one line.

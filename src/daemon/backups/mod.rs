@@ -62,7 +62,7 @@ impl ScheduledBackupWriter {
     ) -> BoxFuture<'_, Result<u64>> {
         Box::pin(async move {
             let place = self.place.clone().try_acquire_owned().map_err(|_| {
-                Error::precondition("the previous backup is still waiting for the disk")
+                Error::precondition("the previous backup is still blocked on disk I/O")
                     .hint("check that the disk on that host is responding")
             })?;
             let stop = CancellationToken::new();

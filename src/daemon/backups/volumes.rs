@@ -142,7 +142,8 @@ async fn read_volume(
     held.require_current()?;
     let is_plain = held.volume.driver == "local" && held.volume.options.is_empty();
     if copy.settings.stop && !is_plain {
-        let text = "the volume is mounted only while a container uses it";
+        let text = "cannot back up the volume with its tasks stopped: it is mounted only while a \
+             container uses it";
         return Err(Error::precondition(text).hint("back it up without the stop option"));
     }
     let command = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
@@ -199,7 +200,7 @@ async fn forward_archive(
     let mut notes = Vec::new();
     loop {
         let next = tokio::time::timeout(SILENCE_MAX, line.from.next()).await;
-        let next = next.map_err(|_| Error::new(Code::Timeout, "the node stopped sending data"))?;
+        let next = next.map_err(|_| Error::new(Code::Timeout, "the node stopped sending the volume's data"))?;
         match next? {
             ContainerMessage::End(_) => return Ok(String::from_utf8_lossy(&notes).into_owned()),
             ContainerMessage::Data(data) if data.stderr => notes.extend_from_slice(&data.data),

@@ -130,7 +130,8 @@ impl SocketLink {
         let (path, configured) = (self.path.display(), self.engine.display());
         if self.engine.ends_with(DISPLACED_NAME) {
             return Err(Error::precondition(format!(
-                "the engine's socket {configured} has a name that is reserved for the link"
+                "the engine's socket {configured} has a file name that skep docker-socket link \
+                 reserves for its own use"
             ))
             .hint("rename the engine's socket"));
         }
@@ -142,9 +143,9 @@ impl SocketLink {
         };
         match socket_metadata(&direct_path(&self.path)) {
             Some(found) if !is_same_file(&found, &engine) => Err(Error::precondition(format!(
-                "{path} is not the socket of this node's engine, {configured}"
+                "{path} is not this node's Docker Engine socket ({configured})"
             ))
-            .hint("leave it as it is and set DOCKER_HOST, or remove it if it is not in use")),
+            .hint("keep that socket and set DOCKER_HOST instead, or remove it if it is not in use")),
             _ => Ok(()),
         }
     }
@@ -251,7 +252,7 @@ mod tests {
             link.create()
                 .unwrap_err()
                 .message
-                .contains("is not the socket of")
+                .contains("is not this node's Docker Engine socket")
         );
         assert_reaches(link.path(), &other);
     }

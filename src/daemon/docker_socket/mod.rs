@@ -182,7 +182,7 @@ impl ProxySockets {
             self.link.create()?;
             tracing::info!(
                 path = %self.link.path().display(),
-                "linked the Docker socket to the swarm"
+                "linked the default Docker socket to the Skep daemon"
             );
             self.changed.send_replace(());
         }
@@ -201,7 +201,7 @@ impl ProxySockets {
     fn log_result(&mut self, result: Result<()>) {
         let problem = result.err().map(|error| error.to_string());
         if let Some(error) = problem.as_ref().filter(|_| problem != self.problem) {
-            tracing::warn!(%error, "cannot update the link at the default Docker socket");
+            tracing::warn!(%error, "cannot update the symlink at the default Docker socket path");
         }
         self.problem = problem;
     }

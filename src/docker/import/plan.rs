@@ -255,7 +255,7 @@ impl Plan {
             let labels = spec.labels.iter().map(|(k, v)| format!("{k}={v}"));
             let labels: Vec<String> = labels.collect();
             let text = format!(
-                "has not joined this swarm; import again after it joins to copy its labels {}",
+                "has not joined this swarm; after it joins, import again to copy its labels {}",
                 labels.join(", ")
             );
             return self.remarks.add(&who, text);

@@ -337,7 +337,7 @@ impl Screen {
         };
         if service.mode != "replicated" {
             let text = format!(
-                "{} is {}: only replicated services can be scaled",
+                "service {} is in {} mode: only replicated services can be scaled",
                 service.name, service.mode
             );
             self.message = Some((WARNING, text));

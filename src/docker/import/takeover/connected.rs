@@ -70,7 +70,7 @@ pub fn check_left_behind(
             continue;
         };
         let message = format!(
-            "service {} would be left behind, but shares {link} with {}",
+            "service {} would stay in the Docker Swarm, but shares {link} with service {}",
             other.name, own.name
         );
         match (other.activity, writer) {

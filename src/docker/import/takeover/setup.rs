@@ -229,9 +229,10 @@ impl<'a> Setup<'a> {
         if let (Some(id), Some(claim)) = (lost, service.claims.first()) {
             let host = old.hostname(id);
             self.refuse(
-                format!("{host} is down in the Docker Swarm, and a task of {name} there may still use {claim}"),
-                format!("bring it back, or make sure it is powered off and run docker node rm --force \
-                     {host}"),
+                format!("node {host} is down in the Docker Swarm, and a task of service {name} on it \
+                     may still be using {claim}"),
+                format!("bring the node back up, or make sure it is powered off and run docker node \
+                     rm --force {host}"),
             );
         }
         if service.activity == Activity::Active && service.record.running_count() == 0 {
@@ -440,11 +441,11 @@ impl<'a> Setup<'a> {
                 if let Some(user) = staying.find(|service| uses_network(service, existing)) {
                     let message = format!(
                         "network {name} overlaps a Docker Swarm network, which may prevent the \
-                         Docker Swarm from starting tasks and taking services back"
+                         Docker Swarm from starting tasks or resuming services after a rollback"
                     );
                     let hint = format!(
-                        "the takeover replaces the network once it is unused; it is in use by \
-                         service {}",
+                        "the takeover can replace the network only when it is unused, and service \
+                         {} still uses it",
                         user.name()
                     );
                     self.findings
@@ -469,7 +470,8 @@ impl<'a> Setup<'a> {
         }
         if !self.kept_subnets.is_empty() {
             self.findings.warnings.push(format!(
-                "the subnet of network {} cannot be in both swarms at once, so the new containers are prepared only after the old ones have stopped, which takes longer",
+                "the subnet of network {} cannot exist in both swarms at once, so downtime will \
+                 be longer: new containers are prepared only after the old ones stop",
                 self.kept_subnets.join(", ")
             ));
         }

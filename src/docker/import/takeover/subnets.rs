@@ -85,7 +85,7 @@ impl SubnetAllocator {
         let best = free.clone().find(|net| !overlaps(net, &self.avoided));
         let Some(found) = best.or_else(|| free.next()) else {
             return Err(Error::precondition(format!(
-                "no subnet that is free in both swarms is left for network {}",
+                "cannot allocate a subnet for network {}: none is free in both swarms",
                 spec.name
             ))
             .hint(

@@ -139,7 +139,7 @@ fn connected_stacks_move_together() {
     assert_eq!(found.risks.len(), 1);
     assert_eq!(
         found.risks[0].message,
-        "service shop_web would be left behind, but shares network front with proxy_traefik"
+        "service shop_web would stay in the Docker Swarm, but shares network front with service proxy_traefik"
     );
     assert_eq!(
         found.risks[0].hint,
