@@ -29,14 +29,16 @@ pub async fn run_cleanup(client: Arc<Client>, owner: Owner) {
             Ok(count) => {
                 tracing::info!(
                     count,
-                    "removed stopped containers left by this host's previous node"
+                    "removed stopped containers left over from this host's previous swarm \
+                     membership"
                 );
                 INTERVAL
             }
             Err(error) => {
                 tracing::debug!(
                     %error,
-                    "cannot remove containers left by this host's previous node yet; retrying"
+                    "cannot remove containers left over from this host's previous swarm \
+                     membership yet; retrying"
                 );
                 RETRY
             }

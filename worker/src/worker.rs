@@ -356,7 +356,7 @@ impl Worker {
         self.conversation.shutdown().await;
         self.others.shutdown().await;
         if left != Ok(true) {
-            let mut why = format!("{tasks} containers remain after {deadline:?}");
+            let mut why = format!("{tasks} containers were not removed within {deadline:?}");
             if !engine_error.is_empty() {
                 why = format!("{why}: {engine_error}");
             }

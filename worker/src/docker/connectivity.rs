@@ -28,7 +28,7 @@ const ECHO_HEADERS: usize = 20 + 8;
 pub async fn check_paths(pid: i64, ways: Vec<Way>) -> Result<WaysTried> {
     if ways.len() > WAYS_MAX {
         return Err(RuntimeError::Refused(format!(
-            "cannot check {} paths at once: the limit is {WAYS_MAX}",
+            "cannot run {} connectivity checks at once: the limit is {WAYS_MAX}",
             ways.len()
         )));
     }
@@ -102,7 +102,7 @@ fn check_path(way: &Way, resolver: Option<IpAddr>) -> WayTried {
 
 /// Returns the IPv4 addresses of a name; none if it does not exist.
 fn resolve(name: &str, resolver: Option<IpAddr>) -> io::Result<Vec<String>> {
-    let resolver = resolver.ok_or_else(|| io::Error::other("the container has no resolver"))?;
+    let resolver = resolver.ok_or_else(|| io::Error::other("the container has no DNS resolver"))?;
     let unclear = |error: simple_dns::SimpleDnsError| io::Error::other(error.to_string());
     let question = build_query(name).map_err(unclear)?;
     let socket = UdpSocket::bind(match resolver {

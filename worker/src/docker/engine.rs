@@ -59,7 +59,7 @@ impl Engine<'_> {
     /// Returns the error message that `what` needs a newer Docker Engine.
     pub fn unsupported_message(self, since: MinVersion, what: &str) -> String {
         format!(
-            "{what} needs Docker Engine {} (API {}.{}); the one on {} speaks API {}.{}",
+            "{what} needs Docker Engine {} (API {}.{}); the engine on {} supports API {}.{}",
             since.release, since.api.0, since.api.1, self.hostname, self.api.0, self.api.1
         )
     }

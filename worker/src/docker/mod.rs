@@ -295,7 +295,7 @@ impl Runtime for DockerRuntime {
                 Ok(false) => {}
                 Err(error @ RuntimeError::Unavailable(_)) => return Err(error),
                 Err(error) => tracing::warn!(
-                    image, %error, "cannot fetch the image from other nodes: pulling it"
+                    image, %error, "cannot fetch the image from other nodes; pulling it from the registry"
                 ),
             }
         }

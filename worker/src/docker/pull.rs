@@ -67,7 +67,7 @@ impl Pulls {
             }
             if state.changed().await.is_err() {
                 return Err(RuntimeError::Unavailable(format!(
-                    "the pull of {image} was interrupted"
+                    "the pull of image {image} was interrupted"
                 )));
             }
         }

@@ -111,7 +111,7 @@ impl Settings {
             Err(error @ (RuntimeError::NoSuchImage(_) | RuntimeError::Unavailable(_))) => {
                 return Err(error);
             }
-            Err(error) => return Ok(Some(format!("its logs may not rotate: {error}"))),
+            Err(error) => return Ok(Some(format!("cannot set up log rotation for the container: {error}"))),
         }
         Ok(None)
     }
@@ -121,7 +121,7 @@ impl Settings {
 /// folder stays closed to all other users.
 fn remap_owner(file: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
     let found = fs::metadata(file)?;
-    let too_large = || io::Error::other("its uid or gid is too large");
+    let too_large = || io::Error::other("the remapped uid or gid is too large");
     let owner = uid.checked_add(found.uid()).ok_or_else(too_large)?;
     let group = gid.checked_add(found.gid()).ok_or_else(too_large)?;
     chown(file, Some(owner), Some(group))?;

@@ -177,7 +177,7 @@ fn restrict_permissions(path: &Path, mode: u32) -> Result<()> {
     tracing::warn!(
         path = %path.display(),
         mode = format!("{now:o}"),
-        "file was accessible to other users: fixed its permissions"
+        "restricted a key file or folder that other users could access"
     );
     fs::set_permissions(path, Permissions::from_mode(now & mode))
         .map_err(io_error("set permissions on", path))

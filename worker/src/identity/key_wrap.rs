@@ -36,11 +36,11 @@ pub fn unwrap(block: Vec<u8>, wraps: &[Key], path: &Path) -> Result<(Vec<u8>, Op
     };
     let sealed = STANDARD
         .decode(inside.trim())
-        .map_err(|_| unreadable("it is damaged"))?;
+        .map_err(|_| unreadable("the file is damaged"))?;
     wraps
         .iter()
         .find_map(|wrap| Some((wrap.open(PLACE, &sealed)?, Some(wrap.clone()))))
         .ok_or_else(|| {
-            unreadable("it is damaged, or locked with a key that this manager does not have")
+            unreadable("the file is damaged, or locked with a key that this manager does not have")
         })
 }

@@ -281,7 +281,7 @@ impl RenewalLoop {
     /// counts as valid, because this host's clock may be far ahead.
     async fn renew(&mut self, asked_for: Duration, is_new: bool) -> Result<RenewedCertificate> {
         let has_expired = !is_new && self.has_expired();
-        let mut failed = Error::unavailable("no known manager to request a certificate from");
+        let mut failed = Error::unavailable("cannot request a certificate: no manager address is known");
         for addr in self.managers.in_order(is_new || has_expired) {
             let key = KeyRequest::generate()?;
             match self.request_certificate(&addr, &key, has_expired).await {
@@ -305,8 +305,8 @@ impl RenewalLoop {
             if let Some(response) = (self.own)(&key.csr_pem, asked_for) {
                 let role = self.install_certificate(&key, &response?)?;
                 tracing::warn!(
-                    "this manager's certificate expired and no other manager responded: using a \
-                     self-issued one until the swarm has a leader"
+                    "this manager's certificate expired and no other manager responded; using a \
+                     self-issued certificate until the swarm has a leader"
                 );
                 return Ok(RenewedCertificate {
                     role,
@@ -326,7 +326,7 @@ impl RenewalLoop {
     ) -> Result<IssueResponse> {
         let options = DialOptions::default();
         let csr_pem = key.csr_pem.clone();
-        let late = |_| Error::new(Code::Timeout, "request timed out");
+        let late = |_| Error::new(Code::Timeout, "the certificate request timed out");
         let response = if has_expired {
             // The certificate opens no connection any more, so its key signs the request.
             let signature = self.credentials.sign_renewal(&csr_pem);

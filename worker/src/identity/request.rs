@@ -39,7 +39,7 @@ impl KeyRequest {
         let peer = files.credentials()?.peer();
         if peer.node_id != response.node_id || peer.cluster_id != response.cluster_id {
             return Err(Error::internal(
-                "the manager sent a certificate that does not match the node in its response",
+                "the certificate from the manager does not match the node identity in its response",
             ));
         }
         Ok(files)

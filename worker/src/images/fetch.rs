@@ -88,12 +88,12 @@ pub async fn fetch(
                     image = %id,
                     %who,
                     %why,
-                    "a node sent an image part with the wrong digest: fetching from other nodes"
+                    "a node sent an image blob with the wrong digest; fetching it from other nodes"
                 );
             }
             Err(FetchError::Wrong(who, why)) => {
                 return Err(RuntimeError::Refused(format!(
-                    "{who} sent an invalid image part: {why}"
+                    "{who} sent an invalid image blob: {why}"
                 )));
             }
             Err(FetchError::NotStored) => form = LayerDigestKind::Plain,
@@ -344,7 +344,7 @@ impl Sources {
         most: u64,
     ) -> Result<(), FetchError> {
         let broken = |error: io::Error| {
-            RuntimeError::Refused(format!("cannot store {digest} on this host: {error}"))
+            RuntimeError::Refused(format!("cannot store image blob {digest} on this host: {error}"))
         };
         let mut writer = claim.open().await.map_err(broken)?;
         let mut gave: Vec<&str> = Vec::new();
@@ -375,7 +375,7 @@ impl Sources {
                     part = %digest,
                     source = source.hostname,
                     %error,
-                    "fetching the image from other nodes instead"
+                    "image download from a node failed; trying the other nodes"
                 );
                 let is_late = matches!(error.code(), Code::Exhausted | Code::Timeout);
                 source.late.store(is_late, Ordering::Relaxed);
@@ -426,15 +426,15 @@ async fn download_from(
                 Some(size) if writer.bytes_written() == size => Ok(()),
                 // The source gave up on this host, which was slow to store it. After a timeout it is
                 // asked for the rest.
-                Some(_) => Err(Error::new(Code::Timeout, "transfer ended early")),
-                None => Err(Error::unavailable("transfer ended early")),
+                Some(_) => Err(Error::new(Code::Timeout, "the image transfer ended early")),
+                None => Err(Error::unavailable("the image transfer ended early")),
             };
         };
         let broken = |error: io::Error| Error::unavailable(error.to_string());
         if chunk.size > 0 && size.is_none() {
             if chunk.size > most {
                 let size = chunk.size;
-                let text = format!("the source reports {size} bytes, expected at most {most}");
+                let text = format!("the source node reports a blob of {size} bytes, expected at most {most}");
                 return Err(Error::precondition(text));
             }
             size = Some(chunk.size);
@@ -444,7 +444,7 @@ async fn download_from(
             patience = EXPORT_MAX;
         }
         if !chunk.data.is_empty() && size.is_none() {
-            return Err(Error::precondition("the source did not report a size"));
+            return Err(Error::precondition("the source node did not report the blob's size"));
         }
         if !chunk.data.is_empty() {
             writer.write(chunk.data).await.map_err(broken)?;

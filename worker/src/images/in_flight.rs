@@ -118,5 +118,5 @@ pub async fn wait_for_result(
 }
 
 fn interrupted_error() -> RuntimeError {
-    RuntimeError::Unavailable("the image operation was interrupted".to_owned())
+    RuntimeError::Unavailable("the image fetch or export was interrupted".to_owned())
 }

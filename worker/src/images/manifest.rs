@@ -83,16 +83,16 @@ impl Description {
         machine: &str,
     ) -> Result<Option<Digest>, String> {
         if self.manifests.len() >= DOCUMENTS_MAX {
-            return Err("its manifests form a cycle".to_owned());
+            return Err("the image's manifests form a cycle".to_owned());
         }
         let read: Document = serde_json::from_slice(&data)
             .map_err(|e| format!("cannot parse manifest or config {digest}: {e}"))?;
-        let unnamed = || format!("{digest} references a part without a sha256 digest");
+        let unnamed = || format!("manifest or config {digest} references a blob without a sha256 digest");
         if let Some(rootfs) = read.rootfs {
             let layers = rootfs.diff_ids.iter().map(|layer| Digest::parse(layer));
             self.layers = layers.collect::<Option<_>>().ok_or_else(unnamed)?;
             if !self.manifests.is_empty() && self.layers.len() != self.stored.len() {
-                return Err("its manifest and config list different layers".to_owned());
+                return Err("the image's manifest and config list different layers".to_owned());
             }
             self.config = Some((digest, data));
             self.architecture = read.architecture;
@@ -111,7 +111,7 @@ impl Description {
             }
             (None, None) => None,
         };
-        let next = next.ok_or_else(|| format!("it has no variant for {machine}"))?;
+        let next = next.ok_or_else(|| format!("the image has no variant for architecture {machine}"))?;
         let next = Digest::parse(&next).ok_or_else(unnamed)?;
         self.manifests.push((digest, data));
         Ok(Some(next))
@@ -278,7 +278,7 @@ mod tests {
             assert_eq!(image.layers, std::slice::from_ref(&layer));
         }
         let error = describe(&all, &index.0, "riscv64").unwrap_err();
-        assert_eq!(error, "it has no variant for riscv64");
+        assert_eq!(error, "the image has no variant for architecture riscv64");
         assert!(build_index(&index.0, &index.1).contains(INDEX));
         assert!(build_index(&by_amd.0, &by_amd.1).contains(MANIFEST));
     }

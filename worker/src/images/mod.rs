@@ -187,7 +187,7 @@ impl Images {
         if let Some(collector) = &self.collector
             && let Err(error) = collector.track_image(name).await
         {
-            tracing::debug!(image = name, %error, "cannot record an image for later removal");
+            tracing::debug!(image = name, %error, "cannot track an image for garbage collection");
         }
     }
 
@@ -383,8 +383,8 @@ pub fn bind(addr: SocketAddr) -> std::io::Result<TcpListener> {
         let free = listen(SocketAddr::new(addr.ip(), 0))?;
         tracing::warn!(
             %addr, %error, port = free.local_addr()?.port(),
-            "cannot listen for other nodes on this address; using another port, which firewalls \
-             must allow"
+            "cannot listen for image and volume transfers on this address; using another port, \
+             which must be open in the firewall"
         );
         Ok(free)
     })

@@ -43,7 +43,7 @@ impl Images {
         {
             spool
                 .put(digest, &document)
-                .map_err(|e| Error::unavailable(format!("cannot write {digest}: {e}")))?;
+                .map_err(|e| Error::unavailable(format!("cannot write image blob {digest}: {e}")))?;
         }
         let spooled = spool.find_in_image(&all, digest);
         if let Some(part) = spooled.filter(|part| part.is_complete()) {
@@ -66,7 +66,7 @@ impl Images {
     ) -> Result<Arc<SpooledBlob>> {
         let FetchContext { spool, ids, .. } = &self.means;
         let all = ids.all_ids(id);
-        let absent = || Error::new(Code::NotFound, format!("image {id} has no part {digest}"));
+        let absent = || Error::new(Code::NotFound, format!("image {id} has no blob {digest}"));
         let export = match offer {
             BlobSource::Ready(part) => return Ok(part),
             BlobSource::Export(export) => export,

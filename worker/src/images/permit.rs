@@ -73,7 +73,7 @@ impl Images {
         };
         if !has_manager {
             // The reading node retries after this error.
-            let text = "this node has not heard from a manager yet";
+            let text = "this node has not connected to a manager yet";
             return Err(Error::new(skep_proto::Code::Exhausted, text));
         }
         let permit = query_managers(heard, &self.means.credentials, ask).await;

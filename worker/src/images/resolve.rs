@@ -52,7 +52,7 @@ pub async fn resolve(
         return Ok(resolved);
     };
     let Some(digest) = found.descriptor.digest.clone() else {
-        "the response contained no digest".clone_into(&mut resolved.registry_error);
+        "the registry's response contained no digest".clone_into(&mut resolved.registry_error);
         return Ok(resolved);
     };
     let pinned = format!("{reference}@{digest}");
@@ -66,7 +66,7 @@ pub async fn resolve(
             tracing::info!(
                 image = reference,
                 %error,
-                "the registry has an unrelated image of that name: using the local one"
+                "the registry has an unrelated image with the same name; using the local image"
             );
             resolved.passed_over = pinned;
             return Ok(resolved);

@@ -66,7 +66,7 @@ pub async fn serve(images: Arc<Images>, peers: &VolumePeers, listener: TcpListen
         .serve_with_incoming(incoming)
         .await;
     if let Err(error) = served {
-        tracing::error!(%error, "the peer server failed");
+        tracing::error!(%error, "the server for image and volume transfers between nodes failed");
     }
 }
 
@@ -118,7 +118,7 @@ impl ImagePeer for Service {
         let id = parse_digest("image_id", &asked.image_id)?;
         let part = parse_digest("digest", &asked.digest)?;
         let place = self.reads.clone().try_acquire_owned().map_err(|_| {
-            let text = format!("this node is already sending {READS_MAX} image parts");
+            let text = format!("this node is already sending {READS_MAX} image blobs");
             Error::new(skep_proto::Code::Exhausted, text)
         })?;
         let (chunks, answer) = queue(WAITING_MAX, PAUSE_MAX);

@@ -108,7 +108,7 @@ impl SpooledBlob {
 }
 
 fn gone_error() -> io::Error {
-    io::Error::other("the image part no longer exists")
+    io::Error::other("the image blob no longer exists")
 }
 
 fn len(data: &[u8]) -> u64 {
@@ -315,7 +315,7 @@ impl Drop for WriteClaim {
         self.part.state.send_if_modified(|state| {
             let open = state.end.is_none();
             if open {
-                state.end = Some(Err("the transfer was aborted".to_owned()));
+                state.end = Some(Err("the image transfer was aborted".to_owned()));
             }
             open
         });
@@ -426,7 +426,7 @@ impl Writer {
         if known.is_some_and(|known| known != size) || self.written > size {
             // The next transfer of the blob starts from the beginning.
             self.claim.discard();
-            return Err(io::Error::other("size differs from the previous transfer"));
+            return Err(io::Error::other("the image blob's size differs from the previous transfer"));
         }
         let state = &self.claim.part.state;
         state.send_if_modified(|state| state.size.replace(size).is_none());
@@ -438,7 +438,7 @@ impl Writer {
         let size = self.claim.part.state.borrow().size.unwrap_or(u64::MAX);
         self.written += len(&data);
         if self.written > size {
-            return Err(io::Error::other("received more data than expected"));
+            return Err(io::Error::other("received more image data than expected"));
         }
         // An error means that the thread has ended; `finish` returns the reason.
         let _ = self.chunks.send(data).await;

@@ -254,7 +254,7 @@ impl TrafficMeter {
                     self.tally.count(&self.addresses, connections);
                     self.record_count(start, tables, is_applied);
                 }
-                Err(error) => tracing::debug!(%error, "cannot list tracked connections"),
+                Err(error) => tracing::debug!(%error, "cannot list conntrack entries"),
             }
             let rest = start.elapsed().saturating_mul(SHARE);
             self.rest_until = Some(Instant::now() + rest.min(Duration::from_secs(60)));

@@ -141,7 +141,7 @@ impl Networks {
     pub fn remember(&self, journal: Arc<Journal>, changes: Vec<NetworkTables>) {
         for change in changes {
             if let Err(why) = self.held.apply_change(change) {
-                tracing::warn!(%why, "ignored invalid network tables from the journal");
+                tracing::warn!(%why, "ignored invalid network tables saved on disk");
             }
         }
         let _ = self.journal.set(journal);

@@ -125,7 +125,7 @@ async fn listen(addr: IpAddr, shared: Arc<Shared>) {
                         proxy_connection(client, from, asked, &shared).await
                     };
                     if let Err(error) = ended.await {
-                        tracing::debug!(%error, %from, "proxied connection failed");
+                        tracing::debug!(%error, %from, "a PROXY protocol connection failed");
                     }
                 });
             }

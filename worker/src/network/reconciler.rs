@@ -38,7 +38,7 @@ const FORGET_DELAY: Duration = Duration::from_millis(500);
 /// Maximum containers with DNS faults in a report.
 const CONTAINER_FAULTS_MAX: usize = 16;
 /// Warning when stale connections remain.
-const UNFORGOTTEN: &str = "cannot delete stale tracked connections: clients that reuse their source port may not reach \
+const UNFORGOTTEN: &str = "cannot delete stale conntrack entries: clients that reuse their source port may not reach \
      services that have changed";
 
 /// Reconciles networks until the Tokio task is aborted. The kernel's state stays.
@@ -70,7 +70,7 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
     };
     let mut tables = networks.tables();
     let notices = ChangeMonitor::open().inspect_err(|error| {
-        tracing::warn!(%error, "kernel change notifications are unavailable; polling instead");
+        tracing::warn!(%error, "cannot subscribe to the kernel's network change notifications; polling instead");
     });
     let mut notices = notices.ok();
     let (mut looked_at, mut look_at) = (Instant::now(), Instant::now());
@@ -97,7 +97,7 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
             noticed = wait_for_external_change(notices.as_ref()) => {
                 if let Err(error) = noticed {
                     tracing::warn!(%error,
-                        "lost the kernel's change notifications; polling instead");
+                        "lost the kernel's network change notifications; polling instead");
                     notices = None;
                 }
                 look_at = look_at.min(next_check_time(looked_at));
@@ -339,7 +339,7 @@ impl Reconciler {
         let stale = std::mem::take(&mut self.stale);
         let forgotten = tokio::task::spawn_blocking(move || conntrack::delete_stale(&stale)).await;
         match forgotten {
-            Ok(Ok(count)) => tracing::debug!(count, "deleted stale tracked connections"),
+            Ok(Ok(count)) => tracing::debug!(count, "deleted stale conntrack entries"),
             Ok(Err(error)) => tracing::warn!(%error, "{UNFORGOTTEN}"),
             Err(error) => tracing::warn!(%error, "{UNFORGOTTEN}"),
         }

@@ -73,7 +73,8 @@ async fn connect_to_target<R: Runtime>(
         ));
     }
     let older =
-        || "its node runs an older version that does not support this: upgrade it".to_owned();
+        || "the target node runs an older version of Skep that does not support this request: \
+             upgrade it".to_owned();
     if let Some(reach) = order.reach.clone().filter(|reach| !reach.node.is_empty()) {
         let what = reach.what.ok_or_else(older)?;
         // Network checks may start from a standalone container, named by the engine's id.
@@ -92,11 +93,11 @@ async fn connect_to_target<R: Runtime>(
     }
     let (container, state) = board
         .container(&order.task_id)
-        .ok_or("its node no longer knows the task")?;
+        .ok_or("the task no longer exists on its node")?;
     if state != TaskState::Running {
         return Err(match companions::split(&order.task_id).1 {
             "" => "the task is no longer running".to_owned(),
-            companion => format!("its container {companion} is not running"),
+            companion => format!("the task's container {companion} is not running"),
         });
     }
     let what = order.reach.clone().and_then(|reach| reach.what);

@@ -41,7 +41,7 @@ pub async fn relay_connection(
     let Some((called, contact)) = open_both_ends(call, contact, &out).await else {
         tracing::debug!(
             id,
-            "the client disconnected before the container was reached"
+            "the client disconnected while connecting to the container"
         );
         return;
     };

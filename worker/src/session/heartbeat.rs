@@ -209,7 +209,7 @@ async fn send_heartbeats(
         if failures >= 2 {
             return error;
         }
-        tracing::debug!(%error, "heartbeats interrupted");
+        tracing::debug!(%error, "the heartbeat stream was interrupted");
     }
 }
 

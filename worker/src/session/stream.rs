@@ -119,7 +119,8 @@ impl Session {
                 }
                 Ok(opened) => Box::new(HandshakeError {
                     error: Error::unavailable(format!(
-                        "manager {addr} is the leader of stale term {}: term {} has already begun",
+                        "manager {addr} is a stale leader: its Raft term is {}, but term {} has \
+                         already begun",
                         opened.term, known.term
                     )),
                     hint: None,
@@ -214,7 +215,7 @@ impl Session {
             }
         };
         let silence =
-            || tonic::Status::unavailable("the manager closed the session without a reason");
+            || tonic::Status::unavailable("the manager closed the session without giving a reason");
         let (up, messages) = mpsc::channel(UP_MAX);
         let description = self.description.borrow().clone();
         let sent_ns = uptime_ns();
@@ -260,7 +261,7 @@ impl Session {
                 Err(refused(silence()))
             }
             _ => Err(refused(tonic::Status::internal(
-                "expected a welcome as the manager's first message",
+                "expected a welcome message from the manager at the start of the session",
             ))),
         }
     }
@@ -320,7 +321,7 @@ impl Session {
                     };
                     if message.term < known.term {
                         let term = message.term;
-                        return format!("manager {addr} sent a message from stale term {term}");
+                        return format!("manager {addr} sent a message from stale Raft term {term}");
                     }
                     if message.term > known.term {
                         known.term = message.term;

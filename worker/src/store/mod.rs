@@ -217,9 +217,8 @@ impl Store {
             && is_new
         {
             tracing::error!(%error, folder = %self.folder.display(),
-                "cannot save tasks to disk, retrying: they keep running, but after a daemon \
-                 restart they will wait for a leader; free some space, or make \
-                 the folder writable");
+                "cannot save tasks to disk; retrying. They keep running, but will wait for a \
+                 leader if the daemon restarts: free some space, or make the folder writable");
         }
         failed.is_none()
     }

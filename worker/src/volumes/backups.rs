@@ -69,7 +69,7 @@ pub async fn check_destination(asked: TryBackupDestination) -> Contact {
         tried.await.unwrap_or_default()
     } else {
         let tried = tokio::time::timeout(TRIAL_TIMEOUT, check_directory(asked.directory));
-        let late = |_| Some(format!("its disk did not respond within {TRIAL_TIMEOUT:?}"));
+        let late = |_| Some(format!("the destination disk did not respond within {TRIAL_TIMEOUT:?}"));
         tried.await.unwrap_or_else(late)
     };
     let output = reason.map(|text| Ok(Piece::stdout(text.into())));
@@ -96,7 +96,7 @@ async fn check_directory(directory: String) -> Option<String> {
 /// Checks a command's syntax, and that its first program exists. Runs nothing of it.
 async fn check_command(command: &str) -> Option<String> {
     if !sh_succeeds(&["-n", "-c", command]).await? {
-        return Some("sh reports a syntax error".to_owned());
+        return Some("the command has a shell syntax error".to_owned());
     }
     let program = command.split_whitespace().next()?;
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_./-".contains(c);

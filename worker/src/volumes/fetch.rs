@@ -99,7 +99,7 @@ async fn open_stream(
     };
     let opened = tokio::time::timeout(OPEN_TIMEOUT, peer.read(request)).await;
     let late = |_| {
-        let text = format!("the other node did not respond within {OPEN_TIMEOUT:?}");
+        let text = format!("the source node did not respond within {OPEN_TIMEOUT:?}");
         Error::new(Code::Timeout, text)
     };
     let chunks = opened.map_err(late)??.into_inner();
@@ -149,7 +149,7 @@ impl IncomingArchive {
                 }
             };
             let late =
-                |_| Error::unavailable(format!("the other node sent no data for {SILENCE_MAX:?}"));
+                |_| Error::unavailable(format!("the source node sent no data for {SILENCE_MAX:?}"));
             let Some(VolumeChunk { data }) = chunk.map_err(late)?? else {
                 return Ok(Bytes::new());
             };

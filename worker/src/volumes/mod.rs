@@ -226,8 +226,8 @@ async fn last_checkpoint(client: &Client, asked: &WriteVolume) -> Result<Option<
     copied.map(Some).ok_or_else(|| {
         let name = &asked.name;
         RuntimeError::Refused(format!(
-            "the new node already has a different volume named {name}: remove it if it is no \
-             longer needed"
+            "the destination node already has a different volume named {name}: remove it if it is \
+             no longer needed"
         ))
     })
 }

@@ -88,7 +88,7 @@ impl VolumePeer for Service {
         let offered = self.offers.take(&asked.offer, reader, Instant::now());
         let (read, withdrawn) = offered.ok_or_else(|| {
             Error::permission(format!(
-                "no manager has offered this volume to node {reader}"
+                "no manager has authorised node {reader} to read this volume"
             ))
         })?;
         tracing::info!(
@@ -111,7 +111,7 @@ impl VolumePeer for Service {
                 sent = send(contact.output, &chunks) => sent,
                 () = chunks.closed() => false,
                 () = withdrawn.cancelled() => {
-                    let error = Error::unavailable("the manager cancelled the move");
+                    let error = Error::unavailable("the manager cancelled the volume move");
                     chunks.send(Err(error.into())).await
                 }
             };

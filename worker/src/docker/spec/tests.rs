@@ -321,7 +321,7 @@ fn cdi_device_name_is_passed_to_the_engine() {
     let error = request(&task, (1, 41)).unwrap_err().to_string();
     assert!(
         error.contains("vendor.com/net=eth1 needs Docker Engine 25.0")
-            && error.contains("host-a speaks API 1.41"),
+            && error.contains("host-a supports API 1.41"),
         "{error}"
     );
     let host = body(&task).unwrap().host_config.unwrap();

@@ -145,7 +145,7 @@ impl Bridges {
         let fault = is_rootless.then(|| rootless_fault(&self.client));
         self.networks.engine_fault.send_replace(fault);
         if let Err(error) = self.recreate_outdated().await {
-            tracing::warn!(%error, "cannot update all of the engine's networks; retrying");
+            tracing::warn!(%error, "cannot update all outdated engine networks; retrying");
         }
         let actions = vec!["start", "die", "connect", "disconnect", "destroy"];
         let filters = HashMap::from([("type", vec!["container", "network"]), ("event", actions)]);
@@ -369,7 +369,7 @@ impl Bridges {
                 tracing::warn!(
                     %error,
                     network = network.name,
-                    "cannot prepare this network for containers yet; retrying"
+                    "cannot create an attachable network yet; retrying"
                 );
                 has_all = false;
             }

@@ -167,7 +167,7 @@ pub(crate) fn dump(
         while let Some((kind, body, next)) = split_message(rest) {
             match kind {
                 DONE => return Ok(netlink),
-                ERROR => return Err(io::Error::other("cannot list tracked connections")),
+                ERROR => return Err(io::Error::other("cannot list conntrack entries")),
                 _ => look(body),
             }
             rest = next;

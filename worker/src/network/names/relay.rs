@@ -88,7 +88,7 @@ impl Containers {
     /// Reports a container that may need a relay.
     pub fn announce(&self, arrival: RelayCandidate) {
         if let Err(error) = self.arrive.try_send(arrival) {
-            tracing::warn!(%error, "cannot check a container's DNS");
+            tracing::warn!(%error, "cannot check whether a container needs a DNS relay");
         }
     }
 
@@ -209,11 +209,11 @@ async fn ensure_relay(
     namespace.redirect_dns().await?;
     let why = match probe(namespace).await {
         Ok(ProbeResult::Answered) => return Ok(()),
-        Ok(_) => "another server responded".to_owned(),
+        Ok(_) => "another DNS server responded".to_owned(),
         Err(error) => error.to_string(),
     };
     Err(io::Error::other(format!(
-        "its queries to {} do not reach Skep ({why}); check the firewall inside it",
+        "DNS queries to {} do not reach Skep ({why}); check the firewall inside the container",
         ENGINE_RESOLVER.ip()
     )))
 }

@@ -161,7 +161,7 @@ pub async fn configure(
         found = DeviceState::read(addr).await?;
     }
     let Some(wireguard) = found.wireguard.as_ref().filter(|_| found.is_usable()) else {
-        return Err(format!("wg cannot query {WIREGUARD}"));
+        return Err(format!("cannot query device {WIREGUARD} with `wg`"));
     };
     let room = found.room.unwrap_or(MTU_DEFAULT);
     let mtu = room.saturating_sub(DEVICE_BYTES + Family::from_addr(&addr).header_bytes());

@@ -129,7 +129,7 @@ impl WgKeyPair {
         let private = run("wg", &["genkey"], "").await?;
         let public = run("wg", &["pubkey"], &private).await?;
         let line = format!("{} {} {certificate}", private.trim(), public.trim());
-        Self::parse(&line).ok_or_else(|| "wg did not generate a valid key".to_owned())
+        Self::parse(&line).ok_or_else(|| "`wg` did not generate a valid WireGuard key".to_owned())
     }
 
     fn to_line(&self) -> String {

@@ -368,7 +368,7 @@ impl<R: Runtime> TaskLoop<R> {
                 if !self.complete {
                     continue;
                 }
-                tracing::info!(task = %container.task_id, "removing a container without a task");
+                tracing::info!(task = %container.task_id, "removing an orphaned container that has no task");
                 let machine =
                     TaskMachine::for_orphan(container.task_id.clone(), container.id.clone());
                 self.insert(container.task_id.clone(), machine, None);
