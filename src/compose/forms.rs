@@ -253,7 +253,7 @@ pub fn mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         [target] => (None, *target, ""),
         [source, target] => (Some(*source), *target, ""),
         [source, target, words] => (Some(*source), *target, *words),
-        _ => return Err(place.error(at, format!("{text:?} has too many parts"))),
+        _ => return Err(place.error(at, format!("mount {text:?} has too many parts"))),
     };
     let is_path = |s: &str| s.starts_with(['/', '.', '~']);
     let is_bind = source.is_some_and(is_path);

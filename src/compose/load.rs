@@ -286,7 +286,7 @@ impl Loader<'_> {
             let mut part = self
                 .read_documents(&paths)
                 .and_then(|documents| self.merge_project(documents, &inner, &scope, chain))
-                .map_err(|e| hint_if_none(e, format!("it is included at {}", include.at)))?;
+                .map_err(|e| hint_if_none(e, format!("the file is included at {}", include.at)))?;
             self.included.borrow_mut().extend(scope);
             if let Some(sections) = part.as_map_mut() {
                 sections.retain(|name, _| SECTIONS.contains(&name.as_str()));
@@ -420,7 +420,7 @@ impl Loader<'_> {
                 other_path = PathBuf::from(file);
                 other = self
                     .load_base_file(&other_path, scope)
-                    .map_err(|e| hint_if_none(e, format!("it is extended at {}", extends.at)))?;
+                    .map_err(|e| hint_if_none(e, format!("the service is extended at {}", extends.at)))?;
                 (&other, other_path.as_path())
             }
         };

@@ -101,16 +101,16 @@ impl Reader {
                 Err(Error::Io(_) | Error::ConnectionClosed | Error::AlreadyClosed) => {
                     return Ok(None);
                 }
-                Err(Error::Capacity(_)) => "the message is too long",
+                Err(Error::Capacity(_)) => "the WebSocket message is too long",
                 Err(Error::Protocol(error)) => match error {
-                    ProtocolError::UnmaskedFrameFromClient => "the frame is not masked",
-                    ProtocolError::InvalidOpcode(_) => "unknown frame type",
+                    ProtocolError::UnmaskedFrameFromClient => "the WebSocket frame is not masked",
+                    ProtocolError::InvalidOpcode(_) => "unknown frame type in the WebSocket stream",
                     ExpectedFragment(_) | UnexpectedContinueFrame => {
-                        "unexpected or missing continuation frame"
+                        "unexpected or missing WebSocket continuation frame"
                     }
-                    _ => "the frame is invalid",
+                    _ => "invalid WebSocket frame",
                 },
-                Err(_) => "the text is not UTF-8",
+                Err(_) => "the WebSocket text message is not valid UTF-8",
             };
         };
         Err(Malformed(reason))

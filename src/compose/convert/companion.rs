@@ -119,7 +119,8 @@ fn warn_ignored_keys(project: &Project<'_>, name: &str, view: &View<'_>) {
     if !keys.is_empty() {
         let of = joined_service(view).unwrap_or_default();
         project.warnings.borrow_mut().push(format!(
-            "{} is ignored ({name}): it runs in the tasks of {of}, whose settings apply",
+            "{} is ignored ({name}): this container runs in the tasks of service {of}, whose \
+             settings apply",
             keys.join(", ")
         ));
     }

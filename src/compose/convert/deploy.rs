@@ -185,9 +185,9 @@ fn swap_limit(view: &View<'_>, memory: Option<i64>) -> Result<Option<i64>> {
         (0, _) => Ok(None),
         (both, Some(memory)) if both >= memory => Ok(Some(both - memory)),
         (_, Some(_)) => {
-            Err(view.error("must be at least the memory limit, because it is memory plus swap"))
+            Err(view.error("must be at least the memory limit, because it limits memory and swap combined"))
         }
-        (_, None) => Err(view.error("requires a memory limit, because it is memory plus swap")),
+        (_, None) => Err(view.error("requires a memory limit, because it limits memory and swap combined")),
     }
 }
 
@@ -199,7 +199,7 @@ fn check_is_gpu(view: &View<'_>, has_to_say: bool) -> Result<()> {
         return Ok(());
     }
     Err(view
-        .error("only GPUs can be reserved: capabilities: [gpu]")
+        .error("only GPUs can be reserved as devices; set capabilities: [gpu]")
         .hint("for other devices, use generic_resources or the service's devices key"))
 }
 

@@ -41,7 +41,7 @@ pub fn convert_file(
         let error = if given.is_empty() {
             view.error("has no content")
         } else {
-            view.error(format!("cannot have {} together", given.join(" and ")))
+            view.error(format!("{} cannot be combined", given.join(" and ")))
         };
         return Err(
             error.hint("set exactly one of file, content or environment, or external: true")

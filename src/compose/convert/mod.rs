@@ -226,7 +226,7 @@ impl Project<'_> {
             if build.is_none() {
                 return Err(view
                     .error("image is missing")
-                    .hint("set image, or set build to build one"));
+                    .hint("set image, or add a build section"));
             }
             image = format!("{}-{name}:latest", self.name);
         }

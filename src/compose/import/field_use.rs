@@ -303,7 +303,7 @@ impl<'de> MapAccess<'de> for TrackedMap<'_> {
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
         let Some((key, value)) = self.next.take() else {
             return Err(serde::de::Error::custom(
-                "a value was requested before its key",
+                "the deserializer requested a map value before its key",
             ));
         };
         let place = self.place.child(PathStep::Key(key.clone()));

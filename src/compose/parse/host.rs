@@ -170,7 +170,7 @@ pub fn swap(text: &str) -> Parsed<OptionalLimit> {
         "-1" => Ok(Some(-1)),
         text => size(text)
             .map(Some)
-            .map_err(|e| format!("{e}; or -1 for no limit")),
+            .map_err(|e| format!("{e}; use -1 for no limit")),
     }
 }
 

@@ -82,7 +82,7 @@ fn parse_short_form(text: &str) -> Parsed<PortSpec> {
     if let Some(published) = published
         && published.1 - published.0 != count
     {
-        return Err("the published and target ranges differ in length".into());
+        return Err("the published and target port ranges differ in length".into());
     }
     Ok((0..=count)
         .map(|offset| PortConfig {

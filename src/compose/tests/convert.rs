@@ -301,7 +301,10 @@ services:
     assert_eq!(waits(3), ["shop_web"]);
     assert_eq!(
         stack.warnings,
-        ["deploy.replicas is ignored (proxy): it runs in the tasks of web, whose settings apply"]
+        [
+            "deploy.replicas is ignored (proxy): this container runs in the tasks of service web, \
+             whose settings apply"
+        ]
     );
 }
 

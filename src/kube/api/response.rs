@@ -102,15 +102,15 @@ pub(super) fn list_response(
     }
     if body.len() > room.client_limit() {
         let message = format!(
-            "the list is {} bytes, but a client may have at most {} in flight: request it in \
-             pages (limit) or compressed (Accept-Encoding: gzip)",
+            "the list response is {} bytes, over the per-client limit of {}: request it in pages \
+             (limit) or compressed (Accept-Encoding: gzip)",
             body.len(),
             room.client_limit()
         );
         return Err(Failure::new(406, "NotAcceptable", message));
     }
     if !room.resize(body.len()) {
-        let why = "the response buffer is full of lists that clients have not read yet";
+        let why = "the response buffer is full because clients have not read earlier list responses";
         return Err(too_many_requests(why));
     }
     *answer.body_mut() = ChunkedBody(bytes_with_guard(body.into(), room)).boxed_unsync();

@@ -177,9 +177,8 @@ impl Import {
                 let text = value.text.as_str();
                 let own = format!(".{}.svc", pod.namespace);
                 if text.contains(".svc") && (pod.namespace.is_empty() || !text.contains(&own)) {
-                    let text = "variables refer to services as NAME.NAMESPACE.svc: such names resolve to \
-                         services in the stack NAMESPACE, and only for tasks on that stack's \
-                         network";
+                    let text = "environment variables use NAME.NAMESPACE.svc names: these only resolve \
+                         to services in the stack NAMESPACE, and only from that stack's network";
                     self.remarks.add(who, text);
                 }
                 environment.set(&variable.name, value);

@@ -269,8 +269,8 @@ impl Import {
             format!("is left out: it is a Helm hook that runs at {when}, not on deploy")
         } else {
             format!(
-                "is a Helm hook that runs at {when}: here it runs when the stack is deployed; \
-                 services that must wait for it need depends_on"
+                "is a Helm hook that runs at {when}, but will now run when the stack is deployed; \
+                 add depends_on to services that must wait for it"
             )
         };
         self.remarks.add(who, text);

@@ -59,8 +59,8 @@ impl Import {
                 }
             }
             _ => {
-                let text = "its node affinity is left out: it has alternatives, but constraints must all \
-                     match; give the nodes a common label instead";
+                let text = "its node affinity is left out: constraints cannot express alternatives (OR); \
+                     give the nodes a common label instead";
                 self.remarks.add(who, text);
             }
         }
@@ -91,8 +91,8 @@ impl Import {
                 placement.spread_over.push(format!("node.labels.{label}"));
             }
             if *spread.when_unsatisfiable == *"DoNotSchedule" {
-                let text = "is spread as evenly as possible, but still runs if an even spread is \
-                     impossible";
+                let text = "its tasks are spread as evenly as possible, but still run if an even spread \
+                     is impossible";
                 self.remarks.add(who, text);
             }
         }

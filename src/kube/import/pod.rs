@@ -88,7 +88,7 @@ impl Import {
             let is_init = is_first && *container.restart_policy != *"Always";
             if is_first && !is_init {
                 let text = format!(
-                    "{} starts after {} has started, not before it",
+                    "sidecar {} starts after container {} has started, not before it",
                     container.name, first.name
                 );
                 self.remarks.add(who, text);

@@ -98,7 +98,7 @@ impl Import {
             if others.len() > NAMED_MAX {
                 names.push_str(" and others");
             }
-            let text = format!("routes to only one service, not to {names}");
+            let text = format!("routes to only one of the workloads it selects, not to {names}");
             self.remarks.add(who, text);
         }
         let Some(made) = self.made.get_mut(index) else {
@@ -190,7 +190,8 @@ impl Import {
         }
         if self.stack.containers.contains_key(name) {
             let text =
-                format!("is named {target} here, because another service is already named {name}");
+                format!("is reachable only as {target}, because another service is already named \
+                     {name}");
             return self.remarks.add(who, text);
         }
         if let Some(service) = self.stack.services.get_mut(target) {
@@ -312,8 +313,8 @@ impl Import {
             (None, None) => return,
         };
         if most == 0 {
-            let text = "allows no disruptions, so a node drain would never finish: one is allowed \
-                        instead";
+            let text = "allows no disruptions, which would block node drains forever: one disruption is \
+                 allowed instead";
             self.remarks.add(who, text);
         }
         service.spec.max_unavailable = Some(most.max(1));

@@ -28,7 +28,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     UnsupportedKey {
         key: "revisionHistoryLimit",
         usual: "10",
-        why: "a service can roll back to its previous spec",
+        why: "a service can only roll back to its previous spec",
     },
     // That tasks start together has a remark of its own.
     ignore_silently("podManagementPolicy", "*"),
@@ -51,7 +51,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     ),
     with_remark(
         "startingDeadlineSeconds",
-        "a missed run is started late, once",
+        "a missed run is started once, however late",
     ),
     ignore_silently("failedJobsHistoryLimit", "*"),
     with_remark(
@@ -122,7 +122,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     ),
     with_remark(
         "runAsNonRoot",
-        "it is only a check: set user to choose the container's user",
+        "it is not enforced: set user to choose the container's user",
     ),
     ignore_silently("procMount", "Default"),
     ignore_silently("fsGroupChangePolicy", "*"),
@@ -167,7 +167,7 @@ pub fn advice_for_kind(kind: &str) -> &'static str {
             "volumes are created where a task needs them; configure them with driver and \
              driver_opts"
         }
-        "ResourceQuota" | "LimitRange" => "each service has its own limits",
+        "ResourceQuota" | "LimitRange" => "set resource limits on each service instead",
         "PriorityClass" => "set x-skep.priority on a service to schedule it first",
         _ => "a stack has nothing like it",
     }

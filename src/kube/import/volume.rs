@@ -452,7 +452,7 @@ impl Import {
             ),
         };
         let remark = match text {
-            Some("") => "contains a blank line, because it cannot be empty".to_owned(),
+            Some("") => "is empty, which is not allowed: a blank line is stored instead".to_owned(),
             Some(_) => return name,
             None => format!("is not text: create it with skep {word} create {name} FILE"),
         };

@@ -75,10 +75,10 @@ impl Inflater {
 }
 
 const UNKNOWN_DICTIONARY: Malformed =
-    Malformed("the headers use an unknown compression dictionary");
-const ENDED: Malformed = Malformed("the compressed header stream ended unexpectedly");
-const CORRUPT: Malformed = Malformed("failed to decompress the headers");
-const TOO_LONG: Malformed = Malformed("the headers are too long");
+    Malformed("the SPDY headers use an unknown compression dictionary");
+const ENDED: Malformed = Malformed("the compressed SPDY header stream ended unexpectedly");
+const CORRUPT: Malformed = Malformed("failed to decompress the SPDY headers");
+const TOO_LONG: Malformed = Malformed("the SPDY headers are too long");
 
 #[cfg(test)]
 mod tests {

@@ -158,7 +158,7 @@ impl Connection {
                 return Err(Malformed("not a SPDY/3 frame"));
             }
             if length > CONTROL_BYTES_MAX {
-                return Err(Malformed("the frame is too long"));
+                return Err(Malformed("the SPDY frame is too long"));
             }
             let end = HEAD_BYTES + length;
             let Some(frame) = self.unread().get(HEAD_BYTES..end).map(<[u8]>::to_vec) else {
@@ -208,7 +208,7 @@ impl Connection {
         Ok(Some(match kind {
             OPEN => {
                 if number % 2 == 0 || number <= self.latest {
-                    return Err(Malformed("invalid or reused stream id"));
+                    return Err(Malformed("invalid or reused stream id on the SPDY connection"));
                 }
                 self.latest = number;
                 // Related stream and priority.
@@ -232,7 +232,7 @@ impl Connection {
             RESET => Event::Reset(number),
             PING => Event::Ping(whole),
             GO_AWAY => Event::GoAway,
-            _ => return Err(Malformed("unknown frame type")),
+            _ => return Err(Malformed("unknown frame type on the SPDY connection")),
         }))
     }
 
@@ -248,7 +248,7 @@ impl Connection {
     }
 }
 
-const SHORT: Malformed = Malformed("the frame is too short");
+const SHORT: Malformed = Malformed("the SPDY frame is too short");
 
 /// Splits a number off the front.
 fn split_u32(bytes: &[u8]) -> Result<(u32, &[u8]), Malformed> {

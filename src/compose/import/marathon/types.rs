@@ -150,7 +150,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     ),
     with_remark(
         "readinessChecks",
-        "a single healthcheck decides whether a task receives connections",
+        "tasks have a single healthcheck, which also controls whether they receive connections",
     ),
     with_remark("pods", "define each of its containers as an app"),
     with_remark(

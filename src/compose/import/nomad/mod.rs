@@ -230,7 +230,7 @@ impl Import {
             None if spread.attribute.contains("unique") => {}
             None => {
                 let text = format!(
-                    "is not spread over {}: spread over a node label instead",
+                    "the spread over {} is left out: spread over a node label instead",
                     spread.attribute
                 );
                 self.remarks.add(who, text);

@@ -36,13 +36,14 @@ fn convert_cron(spec: &str, who: &str, remarks: &mut Remarks) -> String {
         && let Some(year) = fields.pop()
         && !["*", "?"].contains(&year)
     {
-        remarks.add(who, format!("{spec:?} runs every year, not only in {year}"));
+        remarks.add(who, format!("schedule {spec:?} will run every year, not only in {year}"));
     }
     if let [.., day, _, weekday] = fields.as_slice()
         && (day.contains(['L', 'l', 'W', 'w']) || weekday.contains(['L', 'l', '#']))
     {
         let text =
-            format!("{spec:?} uses L, W or #, which a deploy rejects: list the days instead");
+            format!("schedule {spec:?} uses L, W or #, which will be rejected on deploy: list the \
+                 days instead");
         remarks.add(who, text);
     }
     fields.join(" ")

@@ -28,12 +28,12 @@ impl Import {
         if scaling.enabled == Some(false) {
             return self
                 .remarks
-                .add(who, "its scaling is left out: it is disabled");
+                .add(who, "its scaling policy is left out: it is disabled");
         }
         if service.spec.mode_word().ends_with("-job") {
             return self
                 .remarks
-                .add(who, "its scaling is left out: jobs cannot be autoscaled");
+                .add(who, "its scaling policy is left out: jobs cannot be autoscaled");
         }
         let policy = &scaling.policy;
         let mut scale = Scaling {

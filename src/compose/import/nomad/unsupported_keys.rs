@@ -36,7 +36,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     ),
     with_remark(
         "Affinities",
-        "only constraints are imported: x-skep.affinity refers to services",
+        "only constraints are imported; x-skep.affinity selects services, not nodes",
     ),
     with_remark(
         "Meta",

@@ -196,7 +196,7 @@ impl Claims<'_> {
         all.extend(separate.map(|(folder, volume)| {
             format!(
                 "claim {name} lacks the folder {folder}, which an earlier version stored as the \
-                 separate volume {volume}: only a pod that mounts just that subPath can see it"
+                 separate volume {volume}: to access it, mount only that subPath"
             )
         }));
         if let Owner::Template { .. } = owner
@@ -206,8 +206,8 @@ impl Claims<'_> {
                 .filter(|(first, _)| *first != owner)
         {
             all.push(format!(
-                "the claims {name}-N belong to the StatefulSet {set}: this one uses other \
-                 volumes, which only skep volume ls shows"
+                "the claims {name}-N belong to the StatefulSet {set}: this StatefulSet gets \
+                 separate volumes, which only skep volume ls shows"
             ));
         }
         all

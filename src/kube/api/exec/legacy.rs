@@ -40,7 +40,7 @@ pub(super) async fn serve_session(
     })??;
     let status = all
         .remove("error")
-        .ok_or_else(|| Error::invalid("streamtype", "the error stream is missing"))?;
+        .ok_or_else(|| Error::invalid("streamtype", "the client did not open the error stream"))?;
     let code = match client.reach(&task, what).await {
         Ok(line) => tokio::select! {
             code = relay_streams(line, &mut all) => code,
@@ -87,7 +87,7 @@ async fn relay_streams(line: ContainerStream, all: &mut BTreeMap<String, Stream>
     };
     tokio::select! {
         code = relay_output(listener, outputs.get("stdout"), outputs.get("stderr")) => code,
-        () = input => Err(Error::internal("input forwarding ended unexpectedly")),
+        () = input => Err(Error::internal("forwarding input to the container ended unexpectedly")),
     }
 }
 

@@ -104,8 +104,8 @@ fn fill_status(claim: &mut Value, claims: &Claims<'_>, state: &State) {
     });
     let (phase, problem) = match lost {
         _ if is_removing(claims, name) => {
-            let why = "pods still use the data of a deleted claim with this name; it is removed once \
-                 they terminate";
+            let why = "pods still use the data of a deleted claim with this name; the data is removed \
+                 once they terminate";
             ("Pending", Some(("VolumeDeleted", why.to_owned())))
         }
         Some(why) => ("Lost", Some(("VolumeLost", why))),

@@ -60,8 +60,8 @@ pub(super) async fn create(
     let mut volumes = claims.volumes_of(name).into_iter();
     if volumes.any(|volume| state.volumes.is_removing(&volume)) {
         warnings.push(format!(
-            "claim {name} is pending until the pods that use the deleted claim with this name \
-             terminate; their data is then deleted"
+            "claim {name} is pending: pods still use a deleted claim with this name, whose data \
+             is deleted once they terminate"
         ));
     }
     if !draft.is_dry {

@@ -45,7 +45,7 @@ pub(super) async fn delete(
         call.get("propagationPolicy"),
     ];
     if policies.contains(&"Orphan") && matches!(now.source, BackingObject::Service(_)) {
-        let why = "its tasks cannot be orphaned: they are deleted with it";
+        let why = "a workload's tasks cannot be orphaned: they are always deleted with it";
         return Err(about.invalid("propagationPolicy", why));
     }
     let given = policies.into_iter().filter(|policy| !policy.is_empty());

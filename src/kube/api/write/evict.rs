@@ -89,7 +89,7 @@ async fn check_volumes(client: &Client, task: &Task) -> Result<()> {
             && matches!(stuck.stage(), Stage::Blocked | Stage::Failed)
         {
             let why = format!(
-                "it keeps running until volume {name} can move: {}",
+                "the pod keeps running until volume {name} can move: {}",
                 stuck.error
             );
             return Err(Error::new(Code::Precondition, why).hint(stuck.hint));

@@ -223,7 +223,7 @@ async fn store(
 }
 
 fn derived_object_error(about: &Target) -> Failure {
-    let why = "it is managed by a workload: change the workload instead";
+    let why = "this object is managed by a workload: change the workload instead";
     about.invalid("", why)
 }
 

@@ -22,7 +22,7 @@ pub(super) fn defer_template(
         return;
     }
     let Some(now) = now.map(Workload::from_service) else {
-        let text = "spec.paused: the pods start immediately; only later changes are paused";
+        let text = "spec.paused: the pods start immediately; pausing only defers later changes";
         return warnings.push(text.to_owned());
     };
     if let Some(template) = record.object.pointer_mut("/spec/template")

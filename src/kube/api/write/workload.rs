@@ -253,7 +253,7 @@ async fn write_service(
             let plan = client.plan(verb).await?;
             let after = plan
                 .after
-                .ok_or_else(|| Error::internal("the plan has no service"))?;
+                .ok_or_else(|| Error::internal("the dry-run plan contains no service"))?;
             return Ok((WriteResult::Service(after.into()), plan.warnings));
         }
         let done = client.write(verb).await?;
