@@ -107,10 +107,10 @@ fn only_node<'a>(name: &str, mut nodes: Vec<&'a Arc<Node>>) -> Result<&'a Arc<No
     };
     only_match("node", name, nodes, describe).map_err(|error| match down {
         Some(down) => error.hint(format!(
-            "use the id; skep node rm {} removes the one that is down",
+            "use the node id, or remove the node that is down: skep node rm {}",
             down.id()
         )),
-        None => error.hint("use the id"),
+        None => error.hint("use the node id instead of the name"),
     })
 }
 

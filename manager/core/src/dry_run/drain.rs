@@ -42,9 +42,9 @@ pub(super) fn plan(
                 "the node is not connected".clone_into(&mut planned.reason);
             }
             None if owner(&after, volume).is_some() => {
-                "it will be moved later, or when a task needs it".clone_into(&mut planned.reason);
+                "the volume will be moved later, or when a task needs it".clone_into(&mut planned.reason);
             }
-            None => "no service uses it".clone_into(&mut planned.reason),
+            None => "no service uses the volume".clone_into(&mut planned.reason),
         }
         if let Some(moving) = moving.filter(|moving| !moving.task.is_empty()) {
             planned.task.clone_from(&moving.task);

@@ -89,8 +89,8 @@ pub fn plan(
     add_verdicts(&forecast, &id, &mut response);
     if forecast.cut_short {
         response.warnings.push(
-            "the plan is incomplete because the change takes too many steps: tasks are shown as \
-             of the last simulated step"
+            "the plan is incomplete because the change takes too many steps to simulate; tasks \
+             are shown as of the last simulated step"
                 .to_owned(),
         );
     }

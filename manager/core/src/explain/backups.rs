@@ -10,7 +10,7 @@ pub(super) fn problem(world: &World, now: Nanos) -> Option<Problem> {
     let status = world.cluster()?.backup.as_ref()?;
     let late = || {
         let late = backup::overdue_ns(status, now)?;
-        let what = format!("the next one is overdue by {}", format_duration(late));
+        let what = format!("the next backup is overdue by {}", format_duration(late));
         Some((what, vec![newest_backup_note(status, now)]))
     };
     let (what, notes) = describe_failure(status, now).or_else(late)?;
@@ -25,8 +25,8 @@ pub(super) fn problem(world: &World, now: Nanos) -> Option<Problem> {
 pub(super) fn describe_failure(status: &BackupStatus, now: Nanos) -> Option<(String, Vec<String>)> {
     let failed = status.failed.as_ref()?;
     let times = match status.failures {
-        0 | 1 => "the last one failed".to_owned(),
-        times => format!("the last {times} in a row failed"),
+        0 | 1 => "the last backup failed".to_owned(),
+        times => format!("the last {times} backups failed"),
     };
     let ago = format_duration(now.saturating_sub(failed.at_ns));
     let what = format!("{times}, {ago} ago on {}: {}", failed.host, failed.error);
@@ -40,9 +40,9 @@ fn newest_backup_note(status: &BackupStatus, now: Nanos) -> String {
     match &status.last {
         Some(last) => {
             let age = format_duration(now.saturating_sub(last.at_ns));
-            format!("the newest is {age} old, on {}", last.host)
+            format!("the latest successful backup is {age} old, on {}", last.host)
         }
-        None => "none has completed since backups were enabled".to_owned(),
+        None => "no backup has completed since backups were enabled".to_owned(),
     }
 }
 
@@ -84,7 +84,7 @@ mod tests {
         };
         assert_eq!(problems(well.clone(), now), []);
         let late = &problems(well.clone(), now + 7_200 * SECOND)[0];
-        assert_eq!(late.what, "the next one is overdue by 2 h");
+        assert_eq!(late.what, "the next backup is overdue by 2 h");
 
         let fails = BackupStatus {
             failures: 3,
@@ -99,12 +99,12 @@ mod tests {
             ..well
         };
         let told = &problems(fails, now)[0];
-        let what = "the last 3 in a row failed, 20 s ago on beta: the disk is full";
+        let what = "the last 3 backups failed, 20 s ago on beta: the disk is full";
         assert_eq!(told.what, what);
         let notes = [
             "try: make room",
             "retrying in 20 s",
-            "the newest is 23 h old, on alpha",
+            "the latest successful backup is 23 h old, on alpha",
         ];
         assert_eq!(told.notes, notes);
     }

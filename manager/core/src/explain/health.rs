@@ -110,7 +110,7 @@ fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<
         let waits = live.iter().any(|t| t.verdict.is_some() || keeps_failing(t));
         let failed = failed.map(|run| {
             let (number, tasks) = (run.iteration, run.failed);
-            format!("run {number} failed, with {tasks} of its tasks failing")
+            format!("run {number} failed: {tasks} of its tasks failed")
         });
         (waits, failed)
     } else {

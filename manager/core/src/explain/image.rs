@@ -19,13 +19,13 @@ pub(super) fn notes(service: &Service, now: Nanos) -> Vec<String> {
     let Some(tag) = followed_tag(container) else {
         let (image, name) = (&container.image, service.name());
         return vec![format!(
-            "its image {image} came from a manager's engine, so it has no tag to follow; try: skep \
-             service update --image {image} {name} to resolve it from the registry"
+            "image {image} came from a manager's engine, so there is no tag to follow; to resolve \
+             it from the registry: skep service update --image {image} {name}"
         )];
     };
     let every = format_duration(spec.follow_image_ns);
     let mut notes = vec![format!(
-        "follows {tag}: its registry is polled every {every}"
+        "follows image {tag}: the registry is polled every {every}"
     )];
     let last = service.followed_image.clone().unwrap_or_default();
     if !last.error.is_empty() {
@@ -54,7 +54,7 @@ pub(super) fn notes(service: &Service, now: Nanos) -> Vec<String> {
     };
     let what = match last.template_version {
         0 => format!("an update to {digest} was rolled back {ago} ago{why}"),
-        _ => format!("{tag} moved to {digest} {ago} ago, which was rolled back{why}"),
+        _ => format!("{tag} moved to {digest} {ago} ago, but the update was rolled back{why}"),
     };
     let or = if has_failed(&last) {
         " or the tasks' settings change"
@@ -62,8 +62,8 @@ pub(super) fn notes(service: &Service, now: Nanos) -> Vec<String> {
         ""
     };
     notes.push(format!(
-        "{what}: that image will not be retried until the tag moves again{or}; skep service \
-         update --image {tag} {} installs it",
+        "{what}: that image will not be retried until the tag moves again{or}; to deploy it \
+         anyway: skep service update --image {tag} {}",
         service.name()
     ));
     notes

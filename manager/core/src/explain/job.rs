@@ -51,7 +51,7 @@ pub(super) fn notes(world: &World, service: &Service, now: Nanos) -> Vec<String>
     let (name, times) = (service.name(), format!("({} {zone})", schedule.cron));
     let wait = format_duration(status.next_at_ns.saturating_sub(now));
     notes.push(match status.next_at_ns {
-        _ if service.is_stopped() => "it runs again once it is started".to_owned(),
+        _ if service.is_stopped() => "the job will run again once it is started".to_owned(),
         _ if schedule.suspended => {
             format!("its schedule {times} is suspended: skep service run {name} runs it now")
         }

@@ -56,7 +56,7 @@ pub(super) fn fault_notes(node: &Node) -> Vec<String> {
     let name = display_name(node);
     if node.is_engine_unavailable() {
         notes.extend([
-            "it gets no new tasks; any that may still be running are left alone".to_owned(),
+            "the node gets no new tasks; any that may still be running are left alone".to_owned(),
             format!(
                 "try: {}, or move its tasks: skep node update --availability drain {name}",
                 restart_engine_hint(&name)
@@ -64,7 +64,7 @@ pub(super) fn fault_notes(node: &Node) -> Vec<String> {
         ]);
     } else if node.engine_error().is_some() {
         notes.extend([
-            "it gets no new tasks until disk space is freed".to_owned(),
+            "the node gets no new tasks until disk space is freed".to_owned(),
             format!("try: {}", free_disk_hint(&name)),
         ]);
     }
@@ -83,13 +83,14 @@ pub fn outdated_state_problem(world: &World) -> Option<Problem> {
     (ahead > 0).then(|| Problem {
         about: "managers".to_owned(),
         what: format!(
-            "the swarm's state is older than what {} last saw, e.g. after restoring a disk or VM \
-             snapshot: later changes are lost, and those nodes accept no tasks",
+            "the swarm's state is older than what {} saw before (was a disk or VM snapshot \
+             restored?); later changes are lost, and those nodes accept no tasks",
             pluralise(ahead, "node")
         ),
         notes: vec![
-            "try: skep swarm init --force-new-cluster on a manager continues from this state, \
-             unless a newer copy of its data or another manager has the lost changes"
+            "try: look for the lost changes on another manager or in a newer copy of the data; \
+             otherwise run skep swarm init --force-new-cluster on a manager to continue from this \
+             state"
                 .to_owned(),
         ],
     })
@@ -113,8 +114,8 @@ pub(super) fn node_note(node: &Node, now: Nanos) -> Option<String> {
     let ago = format_duration(now.saturating_sub(since));
     match node.state() {
         NodeState::Suspect if node.status.iter().any(|s| s.message == LEADER_IN_DOUBT) => Some(
-            "is not responding, but not marked down yet: most nodes went silent at once or the \
-             leader stalled, so the leader may be at fault"
+            "is not responding, but is not marked down yet: the leader may be at fault, because \
+             it stalled or most nodes went silent at once"
                 .to_owned(),
         ),
         NodeState::Unknown if newer_term(node).is_some() => {
@@ -209,7 +210,7 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
         .collect();
     let remove_hint = format!("try: skep node rm {name} if it is gone for good");
     let kept_for =
-        |what: String| format!("it is not removed automatically, because it has the only {what}");
+        |what: String| format!("the node is not removed automatically, because it has the only {what}");
     if !copies.is_empty() {
         let copies = format_volume_names(&copies);
         return vec![kept_for(format!("copy of {copies}")), remove_hint];
@@ -243,7 +244,7 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
     let seen = now.saturating_sub(down_since(node).max(from));
     let left = format_duration(limit.saturating_sub(seen));
     vec![format!(
-        "it will be removed from the swarm in {left} unless it reconnects"
+        "the node will be removed from the swarm in {left} unless it reconnects"
     )]
 }
 

@@ -133,7 +133,8 @@ pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos)
 }
 
 fn standby_note(service: &Service) -> Option<Note> {
-    let text = "it is on standby, so its tasks do not start: skep import takeover starts them";
+    let text = "the service is on standby, so its tasks do not start; start them with skep import \
+         takeover";
     service.is_on_standby().then(|| plain_note(text.into()))
 }
 
@@ -163,14 +164,14 @@ fn autoscaling_note(service: &Service, now: Nanos) -> Option<Note> {
     );
     if scaled.waited_ns > 0 {
         let waited = format_duration(scaled.waited_ns);
-        text.push_str(&format!(", and was held for {waited}"));
+        text.push_str(&format!(", and the connection was held for {waited}"));
     }
     is_current.then(|| plain_note(text))
 }
 
 /// Returns a note on what starts the first task of a service that has scaled to zero.
 fn idle_note(service: &Service) -> Option<Note> {
-    is_asleep(service).then(|| plain_note("the next connection to it starts a task".to_owned()))
+    is_asleep(service).then(|| plain_note("the next connection to the service starts a task".to_owned()))
 }
 
 fn waits_for_dependencies(task: &Task) -> bool {
@@ -275,7 +276,7 @@ pub(super) fn wake_failure_note(service: &Service, now: Nanos) -> Option<String>
     let failure = sleep::wake_failure(service)?;
     let ago = format_duration(now.saturating_sub(sleep::slept_at(service)));
     Some(format!(
-        "it had no ready task when it went idle {ago} ago, so connections may be refused: \
+        "no task was ready when the service went idle {ago} ago, so connections may be refused: \
          {failure}; see skep service logs {}",
         service.name()
     ))

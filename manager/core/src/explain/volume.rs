@@ -36,7 +36,7 @@ fn recovery_options(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<Stri
             format!("try: skep volume recover {name} restores that backup on another node"),
         ],
         None => vec![
-            format!("{name} has no known backup"),
+            format!("volume {name} has no known backup"),
             format!(
                 "try: skep volume recover {name} FILE restores your own backup on another node"
             ),
@@ -72,7 +72,7 @@ fn describe_move(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<(Str
         Stage::Copying => under_way(&format!("{mib} MiB copied while its tasks run")),
         Stage::Stopping => under_way("its tasks are stopping"),
         Stage::Finishing => under_way("the last changes are being copied"),
-        Stage::Starting if error.is_empty() => under_way("its tasks are starting there"),
+        Stage::Starting if error.is_empty() => under_way("its tasks are starting on the new node"),
         Stage::Starting => error.clone(),
         Stage::Returning => format!("it is moving back from {to} to {from}: {error}"),
         Stage::Failed

@@ -96,7 +96,8 @@ pub(super) fn problems(world: &World, now: Nanos) -> Vec<Problem> {
         return vec![Problem {
             about: "backups of volumes".to_owned(),
             what: format!(
-                "none are written, because the swarm has no backup destination: requested by {}",
+                "the swarm has no backup destination, so the backups requested by {} are not \
+                 written",
                 join_names(&services, NAMED_MAX)
             ),
             notes: vec![format!("try: {REMEDY}")],
@@ -134,7 +135,7 @@ pub(super) fn notes(world: &World, service: &Arc<Service>, now: Nanos) -> Vec<St
         let warning = of.status.last.as_ref().map(|last| last.hint.as_str());
         let text = match describe_failure(of.status, now) {
             Some((what, _)) => what,
-            None => format!("the newest: {}", warning.filter(|text| !text.is_empty())?),
+            None => format!("the latest backup has a warning: {}", warning.filter(|text| !text.is_empty())?),
         };
         Some(format!("backups of volume {}: {text}", of.volume))
     });

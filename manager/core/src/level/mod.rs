@@ -235,7 +235,8 @@ impl World {
             return Ok(());
         }
         Err(Error::precondition(format!(
-            "the swarm's state has level {}, but skep {} only supports levels up to {LEVEL}",
+            "the swarm's state has level {} (its schema version), but skep {} only supports \
+             levels up to {LEVEL}",
             self.level(),
             env!("CARGO_PKG_VERSION")
         ))

@@ -162,7 +162,7 @@ impl fmt::Display for Because {
             Self::RunOver => "its job run has ended",
             Self::Stopped => "its service was stopped",
             Self::Held => "its volumes are being copied",
-            Self::MakesRoom => "its replacement fits on no node while it runs",
+            Self::MakesRoom => "its replacement does not fit on any node until it stops",
             Self::Rebalanced => "its service is being rebalanced",
         })
     }

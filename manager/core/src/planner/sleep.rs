@@ -32,7 +32,7 @@ impl Planner {
             return;
         };
         let mut service = Service::clone(service);
-        let cause = format!("{} depends on it", dependent.name());
+        let cause = format!("service {} depends on it", dependent.name());
         sleep::rescale(&mut service, 0, 1, &cause, draft.now);
         let applied = draft.put_service(service);
         self.observe(&applied);

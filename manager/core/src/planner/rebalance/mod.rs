@@ -53,17 +53,17 @@ pub fn obstacle(world: &World, service: &Service) -> Option<String> {
         Some(own) => own,
     };
     let why = if spec.is_global() {
-        "it is global: each node has its own task"
+        "it is a global service: each node has its own task"
     } else if spec.is_job() {
         "it is a job: its tasks run to completion"
     } else if spec.stopped {
-        "it is stopped"
+        "the service is stopped"
     } else if strategy == PlacementStrategy::Binpack {
-        "it is packed onto few nodes on purpose (placement strategy binpack)"
+        "its tasks are deliberately packed onto few nodes (placement strategy binpack)"
     } else if spec.containers().any(has_local_data) {
         "its tasks have bind mounts or local volumes, whose data would not move with them"
     } else if update_phase::started_at(service).is_some() || update_phase::is_paused(service) {
-        "it has an update in progress or paused"
+        "the service has an update that is in progress or paused"
     } else {
         return None;
     };

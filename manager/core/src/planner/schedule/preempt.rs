@@ -168,7 +168,7 @@ impl Planner {
         let status = TaskStatus {
             message: "preempted by a higher-priority task".to_owned(),
             error: format!(
-                "preempted by {}, whose priority is {priority}; its own is {own}",
+                "preempted by task {} with priority {priority} (this task has priority {own})",
                 wanted.short_name()
             ),
             ..victim.status.clone().unwrap_or_default()

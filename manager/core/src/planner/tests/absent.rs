@@ -149,7 +149,7 @@ fn node_with_sole_volume_copy_is_not_removed() {
     let notes = explain(&lab.world, &home, lab.now).unwrap().notes;
     assert_eq!(
         notes[1],
-        "it is not removed automatically, because it has the only volumes of db.1"
+        "the node is not removed automatically, because it has the only volumes of db.1"
     );
     assert!(notes[2].contains("--reset-home 1 db"), "{notes:?}");
     lab.remove(Kind::Service, "db");
@@ -179,7 +179,7 @@ fn losing_half_the_nodes_suspends_removal() {
     assert!(is_there(&lab, "n3"));
     let notes = explain(&lab.world, "n3", lab.now).unwrap().notes;
     assert!(
-        notes[1].starts_with("it will be removed from the swarm in"),
+        notes[1].starts_with("the node will be removed from the swarm in"),
         "{notes:?}"
     );
     watch(&mut lab, 2 * HOUR);

@@ -471,7 +471,7 @@ fn preemption_evicts_fewest_lowest_priority_tasks() {
     let status = pushed[0].status.as_ref().unwrap();
     assert_eq!(
         status.error,
-        "preempted by high.1, whose priority is 10; its own is 0"
+        "preempted by task high.1 with priority 10 (this task has priority 0)"
     );
     lab.run_workers();
     assert_eq!(lab.task("high", 1).state(), TaskState::Running);

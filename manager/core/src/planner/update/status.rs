@@ -37,7 +37,7 @@ impl Planner {
         if failures > 0 {
             let (task, why) = self.last_failure(draft, &config(service), status, progress);
             message.push_str(&format!(
-                " with failures: {failures} of {} tasks, the last one {task}{why}",
+                " with failures: {failures} of {} tasks, most recently task {task}{why}",
                 status.slots
             ));
             failed_task = task;

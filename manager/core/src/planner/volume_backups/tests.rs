@@ -150,7 +150,7 @@ fn no_backup_is_due_if_stopped_or_without_destination() {
     assert!(warning(&lab.world, &asked).unwrap().contains("--backup-to"));
     let told = explain(&lab.world, "", lab.now).unwrap().problems;
     let about = told.iter().find(|p| p.about == "backups of volumes");
-    assert!(about.unwrap().what.ends_with("requested by db"));
+    assert!(about.unwrap().what.ends_with("by db are not written"));
     lab.advance_time(2 * HOUR);
     has_place(&mut lab, Some("/srv"));
     lab.decide();

@@ -185,7 +185,7 @@ impl<'a> MoveStep<'a> {
             && self.moving.volumes.iter().all(|volume| !volume.removing);
         let running = self.active_tasks_on(&state.from_node_id);
         let problem = if !is_intact || !self.moving.is_on(&state.from_node_id) {
-            format!("the copy on {from} was removed or abandoned")
+            format!("the copy on node {from} was removed or abandoned")
         } else if state.automatic && state.stage() == Stage::Copying && !is_needed() {
             "the move is no longer needed".to_owned()
         } else if self.is_lost(&state.from_node_id, COPY_DOWN_NS_MAX) {
@@ -327,8 +327,8 @@ impl<'a> MoveStep<'a> {
             "{subject} has moved to {to}, which is down now; the old copy is still on {from}"
         );
         let hint = format!(
-            "it is waiting for {to}; to continue with the old copy: skep volume recover --from \
-             {from} {first}, or skep node rm {to} if that node is gone for good"
+            "it is waiting for node {to}; to continue with the old copy: skep volume recover \
+             --from {from} {first}, or skep node rm {to} if that node is gone for good"
         );
         self.moving.set_reason(&error, hint);
     }
@@ -339,7 +339,7 @@ impl<'a> MoveStep<'a> {
         let source = self.world.node(&state.from_node_id);
         let Some(source) = source.filter(|node| self.moving.has_copies(node.id(), State::Previous))
         else {
-            return self.keep_both_copies(&format!("it cannot run there ({why}) or move back"));
+            return self.keep_both_copies(&format!("it can neither run there ({why}) nor move back"));
         };
         let (from, to) = self.host_names();
         // A node that is out of contact may have started a container unseen.
@@ -347,11 +347,11 @@ impl<'a> MoveStep<'a> {
         let is_ready = target.is_some_and(|n| n.state() == NodeState::Ready);
         let (kept, hint) = if state.started || !is_ready {
             let removal = self.removal_command(&to);
-            let hint = format!("{to} keeps the data written there; if it is not needed: {removal}");
+            let hint = format!("node {to} keeps the data written there; to delete that data: {removal}");
             (State::Outdated, hint)
         } else {
             let first = self.first_volume();
-            let hint = format!("once that is fixed: skep volume move {first} {to}");
+            let hint = format!("fix the cause, then retry: skep volume move {first} {to}");
             (State::Discarded, hint)
         };
         let error = format!(
@@ -369,8 +369,8 @@ impl<'a> MoveStep<'a> {
         let error =
             format!("{subject} has moved to {to}, but {but}; the old copy is still on {from}");
         let hint = format!(
-            "to move it back with its newest data: {}, then skep volume move {first} {from}; with \
-             the old copy: skep volume recover --from {from} {first}",
+            "to move back with the newest data: {}, then skep volume move {first} {from}; to go \
+             back to the old copy: skep volume recover --from {from} {first}",
             self.removal_command(&from)
         );
         self.moving.fail(&error, hint, self.now);

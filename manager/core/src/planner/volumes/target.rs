@@ -197,10 +197,10 @@ impl<'a> GroupDemand<'a> {
 
     fn obstacle(&self, group: &VolumeGroup, node: &Node) -> Option<Obstacle> {
         if node.availability() != Availability::Active {
-            return Some(Obstacle::Unsuitable("it is paused or drained".to_owned()));
+            return Some(Obstacle::Unsuitable("the node is paused or drained".to_owned()));
         }
         if node.state() == NodeState::Down {
-            return Some(Obstacle::Unsuitable("it is down".to_owned()));
+            return Some(Obstacle::Unsuitable("the node is down".to_owned()));
         }
         let refusal = |fit: &dyn Fn(&Requirements) -> Result<(), RefusalReason>| {
             let mut all = self.wants.iter();
@@ -213,7 +213,7 @@ impl<'a> GroupDemand<'a> {
             return Some(Obstacle::Unsuitable(why));
         }
         if node.state() != NodeState::Ready {
-            return Some(Obstacle::Busy("it is not connected".to_owned()));
+            return Some(Obstacle::Busy("the node is not connected".to_owned()));
         }
         if let Some(error) = node.engine_error() {
             return Some(Obstacle::Busy(format!(
@@ -282,8 +282,8 @@ impl Obstacle {
     pub fn explain(&self, node: &str) -> (String, String) {
         match self {
             Self::Copy(volume) => (
-                format!("{node} already has a different volume named {volume}"),
-                format!("if that one is not needed: skep volume rm {node}/{volume}"),
+                format!("node {node} already has a different volume named {volume}"),
+                format!("if that volume is not needed: skep volume rm {node}/{volume}"),
             ),
             Self::Busy(why) | Self::Unsuitable(why) => (
                 format!("its tasks cannot run on {node}: {why}"),
