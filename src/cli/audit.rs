@@ -83,13 +83,13 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                 continue;
             }
             Ok(None) if !args.follow => return Ok(()),
-            Ok(None) => Error::unavailable("the manager closed the stream"),
+            Ok(None) => Error::unavailable("the manager closed the audit log stream"),
             Err(status) => Error::from(status),
         };
         if !args.follow || error.code() != Code::Unavailable {
             return Err(error.into());
         }
-        ui.warning(&format!("{error}; some records may be missing"));
+        ui.warning(&format!("{error}; some audit records may be missing"));
         tokio::time::sleep(PAUSE).await;
         records = client.audit(request.clone()).await?;
     }
@@ -99,7 +99,7 @@ fn render_record(format: &Format, record: &AuditRecord) -> Result<String> {
     match format {
         Format::Default => Ok(format_record(record)),
         Format::Json => serde_json::to_string(&RecordView::from(record))
-            .map_err(|e| Error::internal(format!("failed to encode a record as JSON: {e}"))),
+            .map_err(|e| Error::internal(format!("failed to encode an audit record as JSON: {e}"))),
         Format::Template(template) => template.render(&RecordView::from(&sanitize_record(record))),
     }
 }

@@ -33,7 +33,7 @@ fn write_schedule(
         zone => zone,
     };
     let to = match schedule.directory.as_str() {
-        "" => "by a command".to_owned(),
+        "" => "via the backup command".to_owned(),
         directory => format!("to {directory}"),
     };
     writeln!(text, " Backups: {} {zone}, {to}", schedule.cron)?;

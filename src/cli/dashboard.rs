@@ -48,7 +48,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ui.flush()?;
     }
     tokio::select! {
-        () = dashboard.serve() => Err(Error::internal("the dashboard server has stopped").into()),
+        () = dashboard.serve() => Err(Error::internal("the dashboard's web server stopped unexpectedly").into()),
         stopped = tokio::signal::ctrl_c() => stopped.map_err(CommandError::from),
     }
 }

@@ -33,7 +33,7 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
         return Err(Error::precondition(
             "this command acts on the local host and cannot be used with a context",
         )
-        .hint("run it on that host, as root, with --context default")
+        .hint("run the command on the target host, as root, with --context default")
         .into());
     };
     let link = SocketLink::load(&local)?;

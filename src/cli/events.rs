@@ -77,7 +77,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                 continue;
             }
             Ok(None) if past => return Ok(()),
-            Ok(None) => skep_proto::Error::unavailable("the manager closed the stream"),
+            Ok(None) => skep_proto::Error::unavailable("the manager closed the event stream"),
             Err(status) => Error::from(status),
         };
         if !matches!(error.code(), Code::Unavailable | Code::Exhausted) {

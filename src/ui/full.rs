@@ -100,7 +100,7 @@ impl Full {
     pub fn draw(&mut self, ui: &mut Ui, lines: Vec<String>) -> io::Result<()> {
         if !IN_USE.load(Ordering::SeqCst) {
             return Err(io::Error::other(
-                "the terminal was restored after an internal error",
+                "the full-screen display was closed after an internal error",
             ));
         }
         let mut bytes = Vec::new();

@@ -53,6 +53,7 @@ fn check_credentials(cert: &str, key: &str, root: &str) -> Result<()> {
         .map(|_| ())
         .map_err(|e| {
             Error::invalid("context", e.to_string())
-                .hint("export it again on the host that created it: skep context export NAME")
+                .hint("export the context again on the host that created it: skep context export \
+                     NAME")
         })
 }

@@ -3,8 +3,8 @@
 /// Returns the hint for tasks that keep failing before they run.
 pub(super) fn for_failing_tasks(name: &str) -> String {
     format!(
-        "the swarm keeps trying: skep explain {name} shows the reason, skep service update {name} \
-         changes the service"
+        "the swarm keeps retrying: run skep explain {name} to see why the tasks fail, or skep \
+         service update {name} to change the service"
     )
 }
 

@@ -35,8 +35,8 @@ impl RemainingTasks {
             let (name, host) = (task.short_name(), node.hostname());
             if node.state() == NodeState::Down {
                 remaining.lost.push(format!(
-                    "{name} may still be running: its node {host} is down and will stop it on \
-                     reconnecting"
+                    "task {name} may still be running: node {host} is down and will stop the task \
+                     when it reconnects"
                 ));
             } else {
                 let line = format!("{name} is stopping on {host}");
@@ -107,6 +107,6 @@ mod tests {
         alpha.status.as_mut().unwrap().set_state(NodeState::Down);
         let down = RemainingTasks::from_tasks(&tasks, &[alpha]);
         assert!(down.stopping.is_empty());
-        assert!(down.lost[0].starts_with("web.1 may still be running: its node alpha is down"));
+        assert!(down.lost[0].starts_with("task web.1 may still be running: node alpha is down"));
     }
 }

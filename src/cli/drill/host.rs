@@ -41,7 +41,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let name = drill.node.hostname();
     let tasks: Vec<String> = drill.tasks.iter().map(|task| task.short_name()).collect();
     ui.status(&format!(
-        "This cuts {name} off from the leader, and replaces its tasks: {}",
+        "This disconnects node {name} from the leader and replaces its tasks: {}",
         tasks.join(", ")
     ));
     if !args.force {
@@ -56,7 +56,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let waiting = report.tasks.iter().filter(|t| t.running.is_none()).count();
     let why = match (waiting, report.back_after) {
         (0, Some(_)) => return Ok(()),
-        (0, None) => format!("{name} did not reconnect in time"),
+        (0, None) => format!("node {name} did not reconnect in time"),
         _ => format!(
             "{waiting} of {} tasks did not start on another node in time",
             tasks.len()

@@ -43,6 +43,6 @@ async fn connect_to_managers(client: &Client) -> Result<Vec<Manager>> {
 
 fn print_json(ui: &mut Ui, report: &serde_json::Value) -> CommandResult {
     let text = serde_json::to_string_pretty(report)
-        .map_err(|error| Error::internal(format!("failed to print the report: {error}")))?;
+        .map_err(|error| Error::internal(format!("failed to print the drill report: {error}")))?;
     Ok(ui.line(&text)?)
 }

@@ -34,7 +34,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ..Options::default()
     };
     let managers = connect_to_managers(&session.client().await?).await?;
-    ui.status("the majority is put under load, then the leader is cut off");
+    ui.status("putting the other managers under load, then cutting the leader off from them");
     let (mut minority, progress) = (MinorityReport::default(), Progress::default());
     let report = drill::run_round(&managers, &options, 1, &progress, Some(&mut minority)).await?;
     let MinorityReport {
@@ -70,17 +70,17 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let (why, hint) = if any(Reaction::Answered) {
         (
             "served requests while it was cut off",
-            "upgrade it if it runs an older version of skep",
+            "upgrade that manager if it runs an older version of Skep",
         )
     } else if !caught_up {
         (
             "did not catch up in time",
-            "skep node ls shows whether it is reachable",
+            "check whether that manager is reachable: skep node ls",
         )
     } else if any(Reaction::Silent) {
         (
             "did not respond during the partition, so the drill is inconclusive",
-            "run it again",
+            "run the drill again",
         )
     } else {
         return Ok(());

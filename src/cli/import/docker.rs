@@ -189,8 +189,8 @@ fn report(ui: &mut Ui, written: Result<Vec<String>>) -> bool {
 fn print_secret_instructions(ui: &mut Ui, plan: &Plan) {
     for secret in &plan.secrets {
         let place = match secret.service.as_str() {
-            "" => "if you need it (no service uses it), run:".to_owned(),
-            service => format!("run this on a host that runs {service}:"),
+            "" => "run the following (optional: no service uses it):".to_owned(),
+            service => format!("run the following on a host that runs service {service}:"),
         };
         ui.status(&format!(
             "Docker does not reveal the value of secret {}. To create it, {place}\n  {}",

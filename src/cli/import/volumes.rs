@@ -155,7 +155,7 @@ impl VolumeAdoptions {
         if !missing.is_empty() {
             let missing = missing.join(", ");
             ui.warning(&format!(
-                "service {service} stays stopped until it has {missing}"
+                "service {service} stays stopped until its volumes are available: {missing}"
             ));
             spec.labels.insert(MISSING_LABEL.into(), missing);
             spec.stopped = true;

@@ -83,8 +83,8 @@ fn reject_ipam_option(_: &str) -> std::result::Result<String, String> {
 
 fn reject_config_flag(_: &str) -> std::result::Result<String, String> {
     Err(
-        "only single-host networks can copy a configuration; a swarm network is the same on every \
-         host"
+        "copying a network configuration is only supported for single-host networks; a swarm \
+         network is the same on every host"
             .into(),
     )
 }

@@ -31,7 +31,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if !args.force {
         return Err(CommandError::usage(
             Error::invalid("--force", "is required: this removes every unused network")
-                .hint("skep network ls --filter dangling=true lists them"),
+                .hint("to list the unused networks: skep network ls --filter dangling=true"),
         ));
     }
     let client = session.client().await?;

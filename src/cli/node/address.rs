@@ -34,8 +34,8 @@ pub async fn change_manager_addr(
         }
         if Instant::now() >= deadline {
             ui.warning(&format!(
-                "{node} is not responding at {} yet; the other managers keep trying, and skep \
-                 node ls shows when it is reachable",
+                "manager {node} is not responding at {} yet; the other managers keep retrying \
+                 (check with skep node ls)",
                 manager.addr
             ));
             return Ok(());

@@ -44,8 +44,8 @@ pub async fn run(args: Args, role: Role, ui: &mut Ui, session: &Session) -> Comm
             ui.warnings(&warnings);
             if role == Role::Worker && !client.wait_for_demotion(node.id()).await.unwrap_or(false) {
                 ui.warning(&format!(
-                    "{reference} is still a member of the Raft group: its removal is retried \
-                     automatically, and skep node ls shows when it is done"
+                    "node {reference} is still a member of the Raft group; its removal is retried \
+                     automatically (check with skep node ls)"
                 ));
             }
             ui.line(&done)?;

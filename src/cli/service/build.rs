@@ -65,7 +65,7 @@ async fn forward_to_engine(client: &Client, node_id: &str, listener: UnixListene
                     let _ = relay_stream(stream, line).await;
                     Ok::<(), Error>(())
                 }),
-                Err(error) => return Error::internal(format!("cannot accept a connection: {error}")),
+                Err(error) => return Error::internal(format!("cannot accept a connection on the build socket: {error}")),
             },
             Some(ended) = open.next() => {
                 if let Err(error) = ended {

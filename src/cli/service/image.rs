@@ -116,7 +116,7 @@ impl PinningFlags {
                 ),
             )
             .at("--image-from-here")
-            .hint("docker build, pull or load it there first"));
+            .hint("run docker build, docker pull or docker load on that host first"));
         }
         if !found.is_known() && !container.image.contains('@') {
             ui.warning(&format!(
@@ -127,8 +127,8 @@ impl PinningFlags {
         }
         if !found.passed_over.is_empty() {
             ui.warning(&format!(
-                "using image {} from the engine on {}, but the registry has a different image \
-                 with that name; to use the registry's, run docker pull on that host first",
+                "using image {} from the engine on node {}, but the registry has a different \
+                 image with that name; to use that one, run docker pull on the node first",
                 container.image, found.hostname
             ));
         }

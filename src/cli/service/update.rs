@@ -84,7 +84,7 @@ pub struct PlanArgs {
 pub async fn plan(args: PlanArgs, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut update = args.update;
     if update.pinning.should_build() {
-        let error = Error::invalid("--build", "cannot be used with a plan");
+        let error = Error::invalid("--build", "cannot be used with skep service plan");
         return Err(CommandError::usage(error));
     }
     update.dry_run = DryRun::for_plan(args.format.or(update.dry_run.plan_format));

@@ -314,7 +314,7 @@ pub async fn show_plan(
     }
     if !hidden.is_empty() {
         ui.hint(&format!(
-            "secret values cannot be read back: only a deploy shows whether {} would change",
+            "secret values cannot be read back, so a dry run cannot tell whether {} would change",
             hidden.join(", ")
         ));
     }

@@ -34,7 +34,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let key = client.unlock_key().await?;
     if key.is_empty() {
         return Err(Error::precondition("no unlock key is set")
-            .hint("skep swarm update --autolock locks managers, and shows the key")
+            .hint("to enable autolock and get a key: skep swarm update --autolock")
             .into());
     }
     if args.quiet {

@@ -105,7 +105,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     ended?;
     if !args.quiet {
         ui.status(&format!(
-            "Backed up volume {} of {}{}: {}.",
+            "Backed up volume {} from {}{}: {}.",
             held.volume.name,
             held.node,
             if is_stdout {

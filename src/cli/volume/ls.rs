@@ -105,8 +105,8 @@ fn warn_of_unmeasured(ui: &mut Ui, volumes: &Volumes) {
         let volume = &held.volume;
         if volume.size_bytes.is_none() && volume.uses.iter().any(|used| used.running) {
             ui.warning(&format!(
-                "the size of {} on {} is unknown: its disk or file server is not responding, or \
-                 its driver stores it outside the host's filesystem",
+                "the size of volume {} on node {} is unknown: the disk or file server is not \
+                 responding, or the volume driver stores data outside the host's filesystem",
                 volume.name, held.node
             ));
         }

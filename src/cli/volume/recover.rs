@@ -98,7 +98,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let lost = lost_volumes(&client, &tasks).await?;
     for other in &lost {
         ui.warning(&format!(
-            "its task also needs volume {other}, which is lost"
+            "the volume's task also needs volume {other}, which is lost"
         ));
         ui.hint(&format!(
             "skep volume recover {other}, or skep volume abandon {other}"
@@ -107,7 +107,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if lost.is_empty() && !args.detach {
         let text = match wait_until_running(&client, &record, &tasks).await? {
             Some(task) => format!("{task} runs on {host}."),
-            None => "No task currently mounts it.".to_owned(),
+            None => "No task currently mounts the volume.".to_owned(),
         };
         args.print_status(ui, &text);
     }
@@ -147,14 +147,14 @@ async fn restore(
     let begun = client.change_volume(name, begin).await?;
     ui.warnings(&begun.warnings);
     let node_id = begun.related.into_iter().next();
-    let node_id = node_id.ok_or_else(|| Error::internal("the managers did not select a node"))?;
+    let node_id = node_id.ok_or_else(|| Error::internal("the managers did not select a node for the recovered volume"))?;
     let target = RestoreTarget {
         node: client.node(&node_id).await?.hostname().to_owned(),
         node_id,
         name: name.clone(),
         held: None,
     };
-    args.print_status(ui, &format!("Restoring it on {}.", target.node));
+    args.print_status(ui, &format!("Restoring the volume on {}.", target.node));
     let mut care = VolumeCopyGuard::new(client, CopyHooks::default(), None);
     let written = tokio::select! {
         written = upload_backup(client, &target, &mut care, content, ui, args.quiet) => written,
@@ -262,7 +262,7 @@ async fn open_latest_backup(
          {reason}"
     ))
     .hint(format!(
-        "obtain that file or an older backup, then run: skep volume recover {name} FILE"
+        "obtain that backup file or an older one, then run: skep volume recover {name} FILE"
     )))
 }
 
@@ -286,7 +286,7 @@ impl Read for RemoteFileReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() && !self.has_ended {
             let next = async { tokio::time::timeout(SILENCE_MAX, self.line.from.next()).await };
-            let silent = |_| io::Error::other("the manager stopped sending data");
+            let silent = |_| io::Error::other("the manager stopped sending the backup file");
             match self.runtime.block_on(next).map_err(silent)? {
                 Ok(ContainerMessage::Data(data)) => self.piece = data.data,
                 Ok(ContainerMessage::End(_)) => self.has_ended = true,

@@ -51,7 +51,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let moved = tokio::select! {
         moved = follow_with_failover(&client, request, &mut progress) => moved,
         _ = tokio::signal::ctrl_c() => Err(
-            Error::precondition("interrupted; the move continues in the background")
+            Error::precondition("interrupted; the volume move continues in the background")
                 .hint(watch_hint(&held.volume.name)),
         ),
     };
@@ -136,6 +136,6 @@ async fn follow_move(
     }
     Err(Error::new(
         Code::Unavailable,
-        "the manager closed the stream during the move",
+        "the manager closed the connection before the volume move completed",
     ))
 }

@@ -145,10 +145,10 @@ async fn adopt_restored_copy(ui: &mut Ui, client: &Client, target: &RestoreTarge
         (_, Ok(_)) => "it is not the current copy".to_owned(),
     };
     ui.warning(&format!(
-        "tasks will not use the copy of {name} on {node}: {reason}"
+        "tasks will not use the copy of volume {name} on node {node}: {reason}"
     ));
     ui.hint(&format!(
-        "to use it: skep volume recover --from {node} {name}"
+        "to use that copy: skep volume recover --from {node} {name}"
     ));
 }
 

@@ -84,12 +84,13 @@ async fn discard_copies(ui: &mut Ui, client: &Client, name: &str, node_id: &str)
     let node = &copy.hostname;
     ui.status(&match client.node(node_id).await {
         Err(error) if error.code() == Code::NotFound => format!(
-            "{node} is no longer in the swarm: the record of its copy of {name} was removed, but \
-             the files stay on that host until you run docker volume rm {name} there."
+            "Node {node} is no longer in the swarm. Its copy of volume {name} is no longer \
+             tracked, but the files remain until you run docker volume rm {name} on that host."
         ),
         _ => {
             format!(
-                "The copy of {name} on {node} will be deleted as soon as that node is reachable."
+                "The copy of volume {name} on node {node} will be deleted as soon as that node is \
+                 reachable."
             )
         }
     });

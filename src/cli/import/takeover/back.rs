@@ -23,7 +23,7 @@ use crate::cli::stack::apply::{remove_network, remove_service};
 use crate::cli::{CommandError, CommandResult, Exit};
 use crate::ui::Ui;
 
-const UNFINISHED: &str = "the switch back is incomplete: run the command again with --back";
+const UNFINISHED: &str = "the switch back to the Docker Swarm is incomplete: run the command again with --back";
 
 fn unfinished(error: Error) -> Error {
     error.hint(UNFINISHED)
@@ -171,11 +171,11 @@ impl Takeover<'_> {
             };
             let Some(node) = old.objects.nodes.iter().find(is_holder) else {
                 let message = format!(
-                    "volume {name} is on {}, which is not a ready node of the Docker Swarm",
+                    "volume {name} is on host {}, which is not a ready node in the Docker Swarm",
                     copy.hostname
                 );
                 return Err(Error::precondition(message)
-                    .hint(format!("move it to one: skep volume move {name} NODE")));
+                    .hint(format!("move the volume to a ready node: skep volume move {name} NODE")));
             };
             let is_alone = service.record.tasks.len() == 1;
             for task in &mut service.record.tasks {
@@ -233,8 +233,8 @@ impl Takeover<'_> {
                     task.short_name()
                 );
                 let hint = format!(
-                    "skep service ps {} shows its node; if that node is permanently down, remove \
-                     it: skep node rm --force",
+                    "find the task's node with skep service ps {}; if that node is permanently \
+                     down, remove it with skep node rm --force",
                     task.service_name
                 );
                 return Err(Error::new(Code::Timeout, message).hint(hint));
@@ -313,7 +313,7 @@ impl Takeover<'_> {
             let before = record.tasks.iter().find(|placed| placed.slot == slot);
             if let Some(before) = before.filter(|placed| placed.node != text_at(task, "/NodeID")) {
                 let message = format!(
-                    "Docker has placed {}.{slot} on {}, but its volume is on {}",
+                    "Docker scheduled task {}.{slot} on node {}, but its volume is on node {}",
                     service.name,
                     old.hostname(text_at(task, "/NodeID")),
                     old.hostname(&before.node)

@@ -130,11 +130,12 @@ impl Takeover<'_> {
                 && let Some(claim) = member.old.host_claim()
             {
                 return Err(Error::precondition(format!(
-                    "service {} uses {claim} on {}, but this swarm scheduled no task for it there",
+                    "service {} uses {claim} on node {}, but this swarm did not schedule any of \
+                     its tasks there",
                     service.name(),
                     node.hostname()
                 ))
-                .hint("compare its constraints with the node's labels and role"));
+                .hint("check the service's placement constraints against the node's labels and role"));
             }
         }
         self.await_networks(signals, &tasks).await?;
@@ -389,14 +390,16 @@ impl Takeover<'_> {
                 })
                 .await
             };
-            let hint = "the services are running in this swarm; run the command again to finish";
+            let hint = "the services are running in this swarm; run the command again to finish the \
+                 takeover";
             commit.await.map_err(|error| error.hint(hint))?;
         }
         for member in &setup.members {
             ui.line(&format!("service {}: taken over", member.old.name))?;
         }
         ui.status(
-            "The Docker Swarm keeps the services with no tasks, so that --back can restore them.",
+            "The services remain in the Docker Swarm with no tasks, so that --back can restore \
+             them.",
         );
         Ok(())
     }

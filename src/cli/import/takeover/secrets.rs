@@ -147,14 +147,16 @@ impl Takeover<'_> {
                     ));
                 } else if has_ended(task) || !error.is_empty() {
                     return Ok(Err(format!(
-                        "cannot start a container with `cat` on {}: {error}",
+                        "cannot start a helper container (running `cat`) to read the secrets on \
+                         host {}: {error}",
                         text_at(&info, "/Name")
                     )));
                 }
             }
             if began.elapsed() >= self.args.prepare_timeout {
                 return Ok(Err(format!(
-                    "a container from image {image} did not start in time"
+                    "the helper container that reads the secrets (image {image}) did not start in \
+                     time"
                 )));
             }
             signals.tick().await?;

@@ -89,5 +89,5 @@ async fn run_probes(client: &Client, source: &Task, ways: TryWays) -> Result<Way
     };
     let answer = line.from.read_to_end().await?;
     WaysTried::decode(answer.as_slice())
-        .map_err(|error| Error::internal(format!("invalid response from the node: {error}")))
+        .map_err(|error| Error::internal(format!("invalid probe response from the node: {error}")))
 }

@@ -346,7 +346,7 @@ impl Topology {
                     (text, 3, (!is_meant).then_some(found))
                 }
                 CheckKind::Service => {
-                    let what = format!("service address {addr} reaches no task from {here}");
+                    let what = format!("no task is reachable at service address {addr} from node {here}");
                     let remedy = "skep network check shows the state of the node's networks";
                     let found = (!is_open).then(|| path_fault(what, remedy));
                     (format!("service address {addr}"), 2, found)
@@ -379,9 +379,10 @@ impl Topology {
                 }
                 CheckKind::Node(_) => continue,
                 CheckKind::Outside => {
-                    let what = format!("{addr} does not respond to {}", source_name(source));
-                    let remedy = "the address is outside this swarm: try it from the node itself; tasks \
-                         attached only to internal networks cannot reach external addresses";
+                    let what = format!("{addr} does not respond to probes from {}", source_name(source));
+                    let remedy = "the address is outside this swarm: test it from the node itself, and \
+                         note that tasks attached only to internal networks cannot reach external \
+                         addresses";
                     (
                         format!("{addr}, outside"),
                         0,
@@ -393,9 +394,10 @@ impl Topology {
                     let remedy = self.reported_fault(&[&source.node_id]).map_or_else(
                         || {
                             format!(
-                                "skep service ps {service} shows whether it has a ready task; the \
-                                 firewall on {here} must allow forwarding between its bridges, \
-                                 and internal networks cannot reach published ports"
+                                "check that the service has a ready task (skep service ps \
+                                 {service}) and that the firewall on node {here} allows \
+                                 forwarding between bridges; internal networks cannot reach \
+                                 published ports"
                             )
                         },
                         |found| found.what,
@@ -409,8 +411,8 @@ impl Topology {
                 CheckKind::Port => {
                     let port = step.way.port;
                     let remedy = if tried.refused {
-                        "nothing is listening on that port, or only on the container's \
-                             localhost"
+                        "nothing is listening on that port, or the process listens only on the \
+                         container's localhost"
                     } else {
                         "something in the container is dropping connections to that port"
                     };
@@ -458,7 +460,7 @@ impl Topology {
         if tried.addrs.is_empty() {
             return path_fault(
                 format!("{name} does not resolve in the container"),
-                "only healthy tasks are resolved: check skep service ps",
+                "DNS only returns healthy tasks: check skep service ps",
             );
         }
         path_fault(
@@ -467,7 +469,7 @@ impl Topology {
                 tried.addrs.join(", "),
                 expected.join(", ")
             ),
-            "something else has the same name on one of its networks: use NAME.NETWORK",
+            "the name is ambiguous across the container's networks: use NAME.NETWORK",
         )
     }
 

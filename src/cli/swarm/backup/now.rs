@@ -71,7 +71,8 @@ impl Flags {
                         human::exact(self.wait_timeout.as_nanos().try_into().unwrap_or(i64::MAX));
                     let text = format!("the backup of {what} did not complete within {waited}");
                     return Err(Error::new(Code::Timeout, text).hint(
-                        "it continues in the background; skep explain reports it if it fails",
+                        "the backup continues in the background; if it fails, skep explain shows \
+                         the error",
                     ));
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -129,7 +130,7 @@ fn completed_backup(
             Err(Error::precondition(text).hint(failed.hint))
         }
         (None, None) if status.due_at_ns == 0 => Err(Error::precondition(
-            "the schedule was removed before the backup was complete",
+            "the backup schedule was removed before the backup completed",
         )),
         (None, None) => Ok(None),
     }

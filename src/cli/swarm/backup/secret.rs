@@ -92,9 +92,9 @@ impl DecryptionFlags {
             None if is_stdin => {
                 return Err(Error::invalid(
                     "passphrase",
-                    "cannot prompt for it while reading the backup from stdin",
+                    "cannot be entered interactively while the backup is read from stdin",
                 )
-                .hint("provide it with --passphrase-file"));
+                .hint("provide the passphrase with --passphrase-file"));
             }
             None => prompt_passphrase("Passphrase for the backup: ").await?,
         };

@@ -174,8 +174,8 @@ fn require_same_swarm(file: &str, head: &BackupHead, own: &str) -> Result<()> {
         human::rfc3339(head.at_ns),
     ))
     .hint(
-        "nothing was changed: specify a backup of this swarm, or copy from the other one with \
-         --from-other-swarm",
+        "nothing was changed: specify a backup of this swarm, or add --from-other-swarm to use \
+         this backup anyway",
     ))
 }
 
@@ -225,7 +225,7 @@ async fn plan_restore_step(client: &Client, object: &Object) -> Result<RestoreSt
         });
     }
     let file = StoredFile::from_object(object);
-    let StoredFile { spec, .. } = file.ok_or_else(|| Error::internal("the object has no spec"))?;
+    let StoredFile { spec, .. } = file.ok_or_else(|| Error::internal("an object in the backup has no spec"))?;
     let Some(now) = now.as_ref().and_then(StoredFile::from_object) else {
         return Ok(said("create", Some(create_file(kind, spec))));
     };

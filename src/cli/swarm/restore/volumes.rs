@@ -79,8 +79,8 @@ fn plan_volume_step(
     let node = node.or_else(|| holders().find(|node| node.hostname() == copy.hostname));
     let Some(node) = node else {
         let what = format!(
-            "is no longer on {}; unless another node has it, it starts empty (to fill it, first \
-             run skep volume restore NODE/{name} FILE)",
+            "is no longer on node {} and starts empty unless another node has a copy (to restore \
+             its data, first run skep volume restore NODE/{name} FILE)",
             copy.hostname
         );
         return said(what, None);

@@ -59,7 +59,7 @@ impl UnpackTarget {
             }),
             _ => Err(
                 Error::invalid("DEST", format!("no such directory: {}", folder.display()))
-                    .hint("create it first"),
+                    .hint("create the directory first"),
             ),
         }
     }
