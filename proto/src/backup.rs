@@ -115,7 +115,7 @@ impl Decoder {
             return if rest.is_empty() {
                 Ok(None)
             } else {
-                Err(damaged_error("unexpected data after the end"))
+                Err(damaged_error("unexpected data after the end marker"))
             };
         }
         let Some((start, end)) = message_bounds(rest)? else {
@@ -155,7 +155,7 @@ impl Decoder {
         if self.stage == DecodeStage::Ended && self.at == self.bytes.len() {
             return Ok(());
         }
-        Err(damaged_error("its end is missing"))
+        Err(damaged_error("its end marker is missing"))
     }
 
     /// Reads the backup's first line. Returns false if it is not complete yet.

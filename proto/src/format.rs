@@ -47,8 +47,8 @@ impl Format {
             Some((format, version)) if format > newest => {
                 let own = env!("CARGO_PKG_VERSION");
                 return Err(Error::precondition(format!(
-                    "{} has format {format}, written by skep {version}; skep {own} supports \
-                     formats up to {newest}",
+                    "directory {} has data format {format}, written by skep {version}; skep {own} \
+                     supports formats up to {newest}",
                     folder.display()
                 ))
                 .hint(format!(

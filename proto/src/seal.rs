@@ -138,7 +138,7 @@ fn fixed_nonce() -> Nonce {
 }
 
 fn invalid_key_error() -> Error {
-    Error::internal("invalid sealing key")
+    Error::internal("invalid encryption key")
 }
 
 impl PartialEq for Key {

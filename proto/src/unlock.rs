@@ -20,7 +20,7 @@ impl UnlockKey {
         let secret: [u8; KEY_BYTES] = bytes.try_into().map_err(|_| {
             Error::invalid(
                 "unlock_key",
-                format!("has {} bytes instead of {KEY_BYTES}", bytes.len()),
+                format!("must be {KEY_BYTES} bytes long, got {}", bytes.len()),
             )
         })?;
         Ok(Self(Key::from_secret(secret)?))
@@ -42,7 +42,7 @@ impl UnlockKey {
         };
         let bytes = STANDARD_NO_PAD
             .decode(rest.trim_end_matches('='))
-            .map_err(|_| wrong("is not base64 after SWMKEY-1-".to_owned()))?;
+            .map_err(|_| wrong("is malformed: the part after SWMKEY-1- is not valid base64".to_owned()))?;
         Self::from_bytes(&bytes).map_err(|_| {
             wrong(format!(
                 "has {} bytes instead of {KEY_BYTES}: check that it was copied exactly",
@@ -90,7 +90,7 @@ mod tests {
             ("hunter2", "must start with SWMKEY-1-"),
             ("SWMTKN-1-a-b", "join token"),
             ("SWMKEY-1-BwcHBw", "4 bytes"),
-            ("SWMKEY-1-§§§§", "not base64"),
+            ("SWMKEY-1-§§§§", "not valid base64"),
         ] {
             let error = UnlockKey::parse(text).unwrap_err();
             assert_eq!(error.field, "unlock key");

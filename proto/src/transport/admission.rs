@@ -78,7 +78,7 @@ impl Admission {
     pub async fn admit(&self, tcp: Stream, remote: SocketAddr) -> Option<TlsConnection> {
         if let Err(error) = tcp.tune(self.options.user_timeout) {
             // The client has already closed the connection.
-            tracing::debug!(%remote, %error, "cannot set up a connection");
+            tracing::debug!(%remote, %error, "cannot set socket options on an incoming connection");
             return None;
         }
         let source = rate_limit_addr(remote.ip());
@@ -117,7 +117,7 @@ impl Admission {
         if info.peer.as_ref().is_some_and(has_expired) {
             // A full handshake rejects an expired certificate, but a resumed session does not check
             // it.
-            tracing::debug!(%remote, "the certificate has expired");
+            tracing::debug!(%remote, "rejected a connection: the client certificate has expired");
             return None;
         }
         let (stranger, places) = match &info.peer {
@@ -125,7 +125,7 @@ impl Admission {
             None => {
                 let places = timeout(self.options.turn_timeout, self.admit_anonymous(source)).await;
                 let Ok(Some(places)) = places else {
-                    tracing::debug!(%remote, "too many clients without a certificate");
+                    tracing::debug!(%remote, "rejected a connection: too many clients without a certificate");
                     return None;
                 };
                 let timeouts = AnonymousTimeouts::new(self.options.stranger_timeout);
@@ -195,7 +195,7 @@ impl Admission {
         let Ok(place) = share.try_acquire_owned() else {
             tracing::info!(
                 name = peer.node_id,
-                "too many connections with one certificate"
+                "rejected a connection: too many connections use the same certificate"
             );
             return None;
         };

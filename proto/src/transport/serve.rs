@@ -194,7 +194,7 @@ fn accept_loop(
             match accepted {
                 Ok((tcp, remote)) => {
                     let Some(share) = door.acquire_address_permit(remote) else {
-                        tracing::debug!(%remote, "too many connections from this address");
+                        tracing::debug!(%remote, "rejected a connection: too many connections from this address");
                         continue;
                     };
                     let (door, ways) = (door.clone(), ways.clone());

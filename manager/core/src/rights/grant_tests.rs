@@ -183,7 +183,7 @@ fn labels_and_names_cannot_reach_another_stack() {
     refused(
         &swarm,
         &secret("pay_db-password", "shop"),
-        "is named after the stack pay",
+        "is reserved for the stack pay",
     );
     let by_prefix = rights(ContextRole::Deployer, &[], &["tmp-"]);
     let may = |spec| by_prefix.check_write(&swarm.world, &create(spec)).is_ok();
@@ -268,7 +268,7 @@ fn host_ports_and_subnets_are_denied() {
     for (port, why) in [
         (22, "SSH port"),
         (7946, "Skep uses it"),
-        (5432, "listens on it"),
+        (5432, "is listening on it"),
     ] {
         refused(&swarm, &publishing(port), why);
     }
@@ -405,7 +405,7 @@ fn quota_blocks_growth_but_stops_no_tasks() {
     refused(
         &swarm,
         &limited(2 << 30),
-        "limit-memory=1GiB of stack shop: it would use 2GiB",
+        "limit-memory=1GiB of stack shop: total usage would be 2GiB",
     );
     allowed(&mut swarm, limited(1 << 30));
 }

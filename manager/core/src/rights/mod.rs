@@ -113,7 +113,7 @@ impl Rights {
         if holder.role == ContextRole::Administrator {
             return Ok(Self::full());
         }
-        let message = format!("this manager does not know the context {name} yet");
+        let message = format!("this manager has no record of the context {name} yet");
         let hint = "try again in a moment; if the swarm was restored from an older backup, an \
              administrator must create the context again";
         Err(Error::unavailable(message)

@@ -173,7 +173,7 @@ impl WriteOutcome<'_> {
             let total = self.after.quota_used(owner, quota);
             if grows && total > limit {
                 let total = quota.format(total);
-                let message = format!("the change exceeds {rule}: it would use {total}");
+                let message = format!("the change exceeds {rule}: total usage would be {total}");
                 return Err(Error::permission(message).hint(format!(
                     "an administrator can raise it: skep stack grant {stack} --{name} {total}"
                 )));
@@ -255,7 +255,7 @@ fn check_same_object(old: &FileSpec, new: &FileSpec) -> Result<()> {
         (None, None) => Ok(()),
         (Some(old), Some(new)) if old.is_same_as(new) => Ok(()),
         _ => Err(Error::permission(format!(
-            "a deployer cannot change which Kubernetes object {} holds",
+            "a deployer cannot change which Kubernetes object is stored in {}",
             old.name
         ))
         .hint(NEEDS_OPERATOR)),

@@ -91,7 +91,7 @@ fn lowest_oom_score(spec: &ServiceSpec) -> i64 {
 }
 
 fn unknown_rule_error(rule: &str) -> Error {
-    Error::internal(format!("unknown rule {rule} in the field table"))
+    Error::internal(format!("unknown rule {rule} in the field access table"))
 }
 
 impl ProposedSpec<'_> {
@@ -361,7 +361,7 @@ fn host_port_conflict(world: &World, protocol: PortProtocol, number: u32) -> Opt
     let listener = world
         .nodes()
         .find(|node| is_listening_on(node, protocol, number));
-    listener.map(|node| format!("a program on {} listens on it", node_name(node)))
+    listener.map(|node| format!("a program on node {} is listening on it", node_name(node)))
 }
 
 /// Applies the rule of this name to a new network.
@@ -394,7 +394,7 @@ pub(super) fn apply_to_network(rule: &str, world: &World, spec: &NetworkSpec) ->
                 .flat_map(|used| &used.routes)
                 .filter_map(|route| parse(route));
             if let Some(route) = routes.find(|route| route.contains(&net) || net.contains(route)) {
-                return refused(format!("{} has a route to {route}", node_name(node)));
+                return refused(format!("node {} has a route to {route}", node_name(node)));
             }
         }
     }

@@ -122,8 +122,8 @@ impl Rights {
         self.check_scope(kind, name, stack)?;
         match self.foreign_stack_for_name(world, name, stack) {
             Some(other) => Err(Error::permission(format!(
-                "{kind} {name} is named after the stack {other}, which is not in the scope of this \
-                 context: {}",
+                "the name of {kind} {name} is reserved for the stack {other}, which is not in the \
+                 scope of this context: {}",
                 self.describe_scope()
             ))
             .on(format!("{kind} {name}"))
@@ -185,7 +185,8 @@ impl Rights {
         let error =
             self.out_of_scope_error(&format!("volume {source}"), foreign.unwrap_or_default());
         Err(error
-            .hint("name it after the stack, as `skep stack deploy` does, or use another context"))
+            .hint("prefix the volume name with the stack name, as `skep stack deploy` does, or use \
+                 another context"))
     }
 
     fn out_of_scope_error(&self, object: &str, owner: &str) -> Error {

@@ -37,8 +37,8 @@ const NAME_ID_LEN: usize = 12;
 pub fn validate(field: &str, schedule: &BackupSchedule) -> Result<()> {
     if schedule.cron.trim().is_empty() {
         let message = "is missing: backups need a schedule";
-        let hint = "for example --backup-schedule \"0 3 * * *\"; an empty value with no other \
-             backup flags disables backups";
+        let hint = "use, for example, --backup-schedule \"0 3 * * *\"; to disable backups, pass an empty \
+             value and no other backup flags";
         return Err(Error::invalid(format!("{field}.cron"), message).hint(hint));
     }
     parse_timetable(field, &schedule.cron, &schedule.timezone)?;
@@ -55,7 +55,7 @@ pub fn validate(field: &str, schedule: &BackupSchedule) -> Result<()> {
         ),
         ("", _) if schedule.keep.is_some() => Err(Error::invalid(
             format!("{field}.keep"),
-            "only applies to a directory: Skep cannot track the backups that a command stores",
+            "only applies to backups in a directory: Skep cannot track backups stored by a command",
         )
         .hint("have the command remove old backups, or set a directory with --backup-to")),
         ("", _) => Ok(()),
@@ -80,8 +80,8 @@ pub fn validate(field: &str, schedule: &BackupSchedule) -> Result<()> {
 }
 
 fn validate_recipients(field: &str, keys: &[String]) -> Result<()> {
-    let hint = "use --backup-recipient age1…; `skep swarm backup keygen > backup.key` generates a key, \
-         which must be stored outside the swarm";
+    let hint = "use --backup-recipient age1…; generate a key with `skep swarm backup keygen > \
+         backup.key` and store it outside the swarm";
     if keys.is_empty() {
         let message = "is empty: backups need a public key to encrypt to";
         return Err(Error::invalid(field, message).hint(hint));

@@ -23,8 +23,7 @@ pub(super) fn conflict(field: &str, other: &str, what: impl AsRef<str>) -> Error
         .hint("change or remove one of them")
 }
 
-/// Creates an error about two fields that contradict each
-/// other, because with `other` the field `field` has no effect.
+/// Creates an error about a `field` that cannot take effect together with `other`.
 pub(super) fn contradiction(field: &str, other: &str, what: &str) -> Error {
     Error::invalid(field, format!("{what}; conflicts with {other}"))
         .hint(format!("change or remove either {other} or {field}"))
@@ -47,7 +46,7 @@ pub(crate) fn count(field: &str, units: &str, has: usize, max: usize) -> Result<
 /// Checks a number against its maximum.
 pub(crate) fn at_most(field: &str, value: u64, max: u64) -> Result<()> {
     if value > max {
-        let message = format!("is {value}; at most {max} are allowed");
+        let message = format!("must be at most {max}, got {value}");
         return Err(Error::invalid(field, message));
     }
     Ok(())
@@ -102,7 +101,7 @@ pub(super) fn duration_at_least(field: &str, value: Nanos, least_ns: Nanos) -> R
     duration(field, value)?;
     if value != 0 && value < least_ns {
         let message = format!(
-            "is {value} ns; must be 0 or at least {} ms",
+            "must be 0 or at least {} ms, got {value} ns",
             least_ns / 1_000_000
         );
         return Err(Error::invalid(field, message));

@@ -60,15 +60,14 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
         && limit > TASK_HISTORY_LIMIT_MAX
     {
         let message = format!(
-            "is {limit}; must be at most {TASK_HISTORY_LIMIT_MAX}, or negative to keep all \
-             tasks"
+            "must be at most {TASK_HISTORY_LIMIT_MAX} (or negative to keep all tasks), got {limit}"
         );
         return Err(Error::invalid("task_history_limit", message));
     }
     if let Some(period) = spec.heartbeat_period_ns
         && !(HEARTBEAT_PERIOD_NS_MIN..=HEARTBEAT_PERIOD_NS_MAX).contains(&period)
     {
-        let message = format!("is {period} ns; must be between 50 ms and 60 s");
+        let message = format!("must be between 50 ms and 60 s, got {period} ns");
         return Err(Error::invalid("heartbeat_period_ns", message));
     }
     if let Some(driver) = &spec.log_driver {
@@ -89,7 +88,7 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
             "forget_nodes_after_ns",
             "must be at least an hour, or hosts would be removed during a reboot or repair",
         )
-        .hint("for example 24h; 0 disables removal"));
+        .hint("use a duration such as 24h, or 0 to never remove nodes"));
     }
     if let Some(rebalance) = &spec.rebalance {
         validate_rebalance(rebalance)?;
@@ -104,13 +103,13 @@ fn validate_rebalance(rebalance: &Rebalance) -> Result<()> {
     if let Some(cool_down) = rebalance.cool_down_ns {
         check::duration("rebalance.cool_down_ns", cool_down)?;
         if cool_down < REBALANCE_COOL_DOWN_NS_MIN {
-            let message = format!("is {cool_down} ns; must be at least 1 s");
+            let message = format!("must be at least 1 s, got {cool_down} ns");
             return Err(Error::invalid("rebalance.cool_down_ns", message));
         }
     }
     if rebalance.max_moves > REBALANCE_MOVES_MAX {
         let message = format!(
-            "is {}; at most {REBALANCE_MOVES_MAX} tasks can be moved per round",
+            "must be at most {REBALANCE_MOVES_MAX} task moves per round, got {}",
             rebalance.max_moves
         );
         return Err(Error::invalid("rebalance.max_moves", message));
@@ -190,7 +189,7 @@ pub fn update_unlock_key(cluster: &mut Cluster, rotate: bool, secret: &[u8]) -> 
     }
     if rotate || cluster.unlock_key.is_empty() {
         if secret.len() != KEY_BYTES {
-            let message = format!("has {} bytes instead of {KEY_BYTES}", secret.len());
+            let message = format!("must be {KEY_BYTES} bytes long, got {}", secret.len());
             return Err(Error::invalid("unlock_key_secret", message));
         }
         cluster.unlock_key = secret.to_vec();

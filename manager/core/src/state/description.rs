@@ -152,7 +152,7 @@ fn check_name(field: &str, value: &str, max: usize) -> Result<()> {
 
 fn check_amount(field: &str, value: i64) -> Result<()> {
     if !(0..=AMOUNT_MAX).contains(&value) {
-        let message = format!("{value} is not a valid amount");
+        let message = format!("{value} is not a valid resource quantity");
         return Err(Error::invalid(field, message));
     }
     Ok(())
@@ -165,7 +165,7 @@ fn check_host_addr(field: &str, value: &str) -> Result<()> {
         return Ok(());
     }
     let shown: String = value.chars().take(NAME_LEN_MAX).collect();
-    let message = format!("{shown:?} is not a host address");
+    let message = format!("{shown:?} is not a valid host IP address");
     Err(Error::invalid(field, message))
 }
 

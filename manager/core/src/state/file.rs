@@ -69,7 +69,7 @@ pub fn validate_labels(spec: &FileSpec) -> Result<()> {
     check::labels("spec.labels", &spec.labels)?;
     let bytes: usize = spec.labels.iter().map(|(k, v)| k.len() + v.len()).sum();
     if bytes > LABELS_BYTES_MAX {
-        let message = format!("total {bytes} bytes; at most {LABELS_BYTES_MAX} are allowed");
+        let message = format!("must total at most {LABELS_BYTES_MAX} bytes, got {bytes}");
         return Err(Error::invalid("spec.labels", message));
     }
     Ok(())

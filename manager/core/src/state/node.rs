@@ -59,7 +59,7 @@ pub fn manager_addr(text: &str, present: &str) -> Result<String> {
         match rest.strip_prefix(':') {
             Some(port) => (host, port),
             None if rest.is_empty() => (host, kept),
-            None => return Err(wrong("has unexpected text after the ]")),
+            None => return Err(wrong("has unexpected text after the closing bracket")),
         }
     } else {
         text.rsplit_once(':').unwrap_or((text, kept))

@@ -141,7 +141,7 @@ pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Resu
 pub(super) fn raise_level(context: &Context<'_>, verb: &RaiseLevel) -> Result<Execution> {
     let found = require_cluster(context)?;
     if verb.level > LEVEL {
-        let message = format!("is {}; this version supports up to {LEVEL}", verb.level);
+        let message = format!("this version supports schema levels up to {LEVEL}, got {}", verb.level);
         return Err(Error::invalid("level", message));
     }
     let mut next = Cluster::clone(found);
@@ -163,7 +163,7 @@ fn check_rotation_start(present: &RootCa, new: &RootCa) -> Result<()> {
     }
     if new.previous_pem != present.cert_pem || new.cross_pem.is_empty() {
         return Err(Error::precondition(
-            "the new root CA does not succeed the current one, which was rotated in the meantime",
+            "the new root CA is out of date: the current one was rotated in the meantime",
         )
         .on(OBJECT)
         .hint("run `skep swarm ca --rotate` again"));

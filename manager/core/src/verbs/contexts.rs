@@ -119,8 +119,8 @@ pub(super) fn revoke(context: &Context<'_>, verb: &RevokeContext) -> Result<Exec
     }
     let warnings = match revoked {
         0 => vec![format!(
-            "context {name} is not recorded; certificates with that name that predate context \
-             roles are refused from now on"
+            "no record of context {name}; any certificates issued under that name before context \
+             roles existed are now refused"
         )],
         _ => Vec::new(),
     };

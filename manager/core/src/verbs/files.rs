@@ -52,7 +52,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Executi
     check_version(&about, &inspect, found.meta().version, verb.version)?;
     if !found.superseded_by().is_empty() {
         return Err(Error::precondition(format!(
-            "{about} has a newer revision: {} is kept for services that use it",
+            "{about} has a newer revision: revision {} is only kept for services that still use it",
             found.id()
         ))
         .on(about)
@@ -215,7 +215,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
     if let Some(service) = fallen_back_on.first() {
         let names: Vec<&str> = fallen_back_on.iter().map(String::as_str).collect();
         return Err(Error::precondition(format!(
-            "{word} '{name}' is needed to roll back the update in progress if it fails, by: {}",
+            "{word} '{name}' is needed to roll back the update in progress of these services: {}",
             names.join(", ")
         ))
         .on(about)
@@ -276,7 +276,7 @@ fn resolve_file(context: &Context<'_>, kind: Kind, reference: &str) -> Result<Fi
 fn new_id(context: &Context<'_>, kind: Kind, name: &str) -> Result<String> {
     let id = context.seed.id(kind.word(), name);
     if file::by_id(context.world, &id).is_some() {
-        let message = "the id generated for the new file is already in use";
+        let message = "the id generated for the new secret or config is already in use";
         return Err(Error::internal(message).hint("try again"));
     }
     Ok(id)

@@ -112,7 +112,7 @@ struct HeldSlot {
 impl HeldSlot {
     fn check(&self, context: &Context<'_>, service: &Service, verb: &HoldSlot) -> Result<()> {
         if verb.holder.is_empty() || verb.for_ns < 0 {
-            let message = "a hold requires a holder and a duration";
+            let message = "a volume hold requires a holder and a duration";
             return Err(Error::invalid("holder", message));
         }
         if service.is_job() {
@@ -132,7 +132,7 @@ impl HeldSlot {
         let seconds = hold.until_ns.saturating_sub(now) / SECOND_NS + 1;
         let name = &self.name;
         Error::precondition(format!(
-            "the volumes of {name} are already being copied by another client"
+            "the volumes of task {name} are already being copied by another client"
         ))
         .hint(format!(
             "wait for that copy to finish; if it was abandoned, the hold expires in {seconds} s"
@@ -141,7 +141,7 @@ impl HeldSlot {
 
     fn hold_ended_error(&self) -> Error {
         Error::precondition(format!(
-            "{} is running again: its hold ended and the volume copy was aborted",
+            "task {} is running again: its hold ended and the volume copy was aborted",
             self.name
         ))
         .hint("no data was lost; try again")
@@ -159,16 +159,16 @@ impl HeldSlot {
             .node(home)
             .ok_or_else(|| Error::not_found("node", home))?;
         if !has_homes(service) {
-            let message = format!("{} has no volume of its own to move", self.name);
+            let message = format!("task {} has no volume of its own to move", self.name);
             return Err(Error::precondition(message));
         }
         if let Some(task) = world.tasks_in_slot(&self.key).find(|t| !t.is_terminal()) {
-            let message = format!("{} may still be running on its old node", task.short_name());
+            let message = format!("task {} may still be running on its old node", task.short_name());
             return Err(Error::precondition(message));
         }
         if let Some(why) = unfit_reason(world, service, self.key.slot, node.id(), context.now) {
             return Err(Error::precondition(format!(
-                "{} cannot run on {}: {why}",
+                "task {} cannot run on {}: {why}",
                 self.name,
                 resolve::node_name(node)
             )));

@@ -52,7 +52,7 @@ pub(super) fn reset(
                 "slot {slot} is not bound to a node: it has no volume of its own, or none yet"
             );
             return Err(Error::invalid(at, message).on(object).hint(format!(
-                "skep explain {} shows which tasks are waiting for one",
+                "skep explain {} shows which tasks are waiting for a node",
                 service.name()
             )));
         };
@@ -69,7 +69,7 @@ pub(super) fn reset(
         });
         if let Some(node) = node.filter(|_| runs) {
             let message = format!(
-                "{}.{slot} runs on {}, where its volume is",
+                "task {}.{slot} is running on {}, the node that holds its volume",
                 service.name(),
                 resolve::node_name(node)
             );
@@ -133,7 +133,7 @@ mod tests {
                 "slot 3 is not bound to a node",
             ),
             (&[4, 4], "reset_homes[1]", "slot 4 is not bound to a node"),
-            (&[5, 1], "reset_homes[1]", "web.1 runs on"),
+            (&[5, 1], "reset_homes[1]", "web.1 is running on"),
         ] {
             let error = swarm.err(reset(&swarm, slots));
             assert_eq!(error.field, field);

@@ -187,8 +187,8 @@ pub(super) fn check(world: &World, changes: &[Change]) -> Result<()> {
         let bytes = change.encoded_len();
         if bytes > CHANGE_BYTES_MAX {
             let text = format!(
-                "the change is too large: it needs {bytes} bytes, and a log entry holds at most \
-                 {CHANGE_BYTES_MAX}"
+                "the change is too large: it needs {bytes} bytes, and a Raft log entry holds at \
+                 most {CHANGE_BYTES_MAX}"
             );
             return Err(Error::new(Code::Exhausted, text).hint("use fewer or shorter values"));
         }
@@ -220,7 +220,7 @@ fn check_growth(before: Option<&Service>, service: &Service) -> Result<()> {
             let what = format!("has {asked} {unit}; at most {most} are allowed");
             return Err(Error::invalid(*field, what)
                 .on(format!("service {}", service.name()))
-                .hint("use fewer or shorter ones, or split the tasks across several services"));
+                .hint("use fewer or shorter values, or split the tasks across several services"));
         }
     }
     Ok(())

@@ -83,7 +83,7 @@ pub fn execute(world: &World, request: &WriteRequest, now: Nanos, seed: Seed) ->
     let verb = request.verb.as_ref().ok_or_else(|| {
         Error::invalid(
             "verb",
-            "the request's verb is missing or not supported by this version",
+            "the requested operation is missing or not supported by this version",
         )
     })?;
     if world.cluster().is_none() && !matches!(verb, Verb::InitCluster(_)) {

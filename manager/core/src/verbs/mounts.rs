@@ -177,9 +177,9 @@ fn multi_task_warning(
     };
     match kind {
         VolumeKind::Single => Some(format!(
-            "volume {name} has a single copy{}, so all tasks of {service} run there and share it; for a \
-             copy on each node set task.container.mounts.volume_kind to per-node, for one per replica \
-             name it {name}-{{{{.Task.Slot}}}}",
+            "volume {name} has a single copy{}, so all tasks of {service} run there and share it; \
+             for a copy on each node, set task.container.mounts.volume_kind to per-node; for a \
+             volume per replica, name it {name}-{{{{.Task.Slot}}}}",
             volume
                 .current()
                 .map_or(String::new(), |copy| format!(", on {}", copy.hostname))
@@ -240,8 +240,8 @@ fn location_warning(
     };
     wants_single.then(|| {
         format!(
-            "volume {name} stays {} while tasks mount it on several nodes, so {} may start on another \
-             copy; the kind single takes effect once they run on one node",
+            "volume {name} stays {} while tasks mount it on several nodes, so {} may start on \
+             another copy; it becomes a single-copy volume once they all run on one node",
             VolumeKind::PerNode.word(),
             spec.name
         )

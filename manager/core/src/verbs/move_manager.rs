@@ -22,7 +22,7 @@ pub(super) fn move_manager(context: &Context<'_>, verb: &MoveManager) -> Result<
         .at("addr")
         .on(object)
         .hint(format!(
-            "if all managers have new addresses: skep swarm rejoin ADDRESS, on {name}"
+            "if all managers have new addresses, run this on {name}: skep swarm rejoin ADDRESS"
         )));
     };
     let addr = manager_addr(&verb.addr, &manager.addr).map_err(|e| e.on(object.as_str()))?;

@@ -157,7 +157,7 @@ fn check_unused(found: &Network, users: &NetworkUsers) -> Result<()> {
     if let Some(first) = users.fallen_back_on.first() {
         let all = joined(&users.fallen_back_on);
         return Err(Error::precondition(format!(
-            "network {name} is needed to roll back the update in progress if it fails, by: {all}"
+            "network {name} is needed to roll back the update in progress of these services: {all}"
         ))
         .on(about)
         .hint(format!(

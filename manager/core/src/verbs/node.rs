@@ -149,7 +149,7 @@ pub(super) fn record_certificate(
     let object = format!("node {}", resolve::node_name(node));
     let again = "renew the certificate again";
     if verb.trust != node.cert_trust && cluster.is_some_and(|c| trust_digest(c) != verb.trust) {
-        let message = "the trusted roots changed while the certificate was being issued";
+        let message = "the trusted root CAs changed while the certificate was being issued";
         return Err(Error::precondition(message).on(object).hint(again));
     }
     if verb.role() == Role::Manager && wanted_role(node) != Role::Manager {

@@ -51,7 +51,7 @@ fn rebalance_service(
     }
     for one in moves {
         lines.push(format!(
-            "{name}: {} moves from {} to {}",
+            "{name}: moving task {} from {} to {}",
             one.name, one.from, one.to
         ));
         let patch = rebalance::mark(service, &one, context.now);

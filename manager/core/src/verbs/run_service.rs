@@ -31,7 +31,7 @@ pub(super) fn run(context: &Context<'_>, verb: &RunService) -> Result<Execution>
     match (goes_on, job::concurrency(found)) {
         (Some(run), Concurrency::Forbid) => {
             return Err(Error::precondition(format!(
-                "run {run} of {name} is still in progress, and its runs must not overlap"
+                "run {run} of job {name} is still in progress, and its runs must not overlap"
             ))
             .on(object)
             .hint(format!(
@@ -42,7 +42,7 @@ pub(super) fn run(context: &Context<'_>, verb: &RunService) -> Result<Execution>
         (Some(_), Concurrency::Replace) => job::abandon_runs(&mut service, context.now),
         _ if job::open_runs(found).count() >= job::OPEN_RUNS_MAX => {
             let message = format!(
-                "{} runs of {name} are already in progress",
+                "{} runs of job {name} are already in progress",
                 job::OPEN_RUNS_MAX
             );
             return Err(Error::new(skep_proto::Code::Exhausted, message)

@@ -200,7 +200,7 @@ fn status_patches(
     }
     if large > 0 {
         warnings.push(format!(
-            "ignored {large} statuses from node {node_id}: each is limited to {STATUS_BYTES_MAX} \
+            "ignored {large} task statuses from node {node_id} that exceed {STATUS_BYTES_MAX} \
              bytes"
         ));
     }

@@ -69,8 +69,8 @@ pub(super) fn check(world: &World, service: &Service) -> Result<()> {
     }
     let (name, bytes) = (service.name(), planned_size(service));
     let text = format!(
-        "service {name} is too large to update now: it needs {bytes} bytes, including the \
-         settings that its tasks still use or that its update may roll back to"
+        "service {name} is too large to update now: it needs {bytes} bytes, including older specs \
+         kept for running tasks and rollback"
     );
     Err(Error::new(Code::Exhausted, text)
         .on(format!("service {name}"))

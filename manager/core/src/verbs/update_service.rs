@@ -44,7 +44,7 @@ pub(super) fn update(
     let old = found.spec.clone().unwrap_or_default();
     if verb.rollback && !verb.reset_homes.is_empty() {
         let message = "cannot be combined with rollback, which only changes the spec";
-        let hint = "do them in separate updates";
+        let hint = "roll back and make the other changes in separate updates";
         return Err(Error::invalid("reset_homes", message).on(object).hint(hint));
     }
     if verb.rollback {
@@ -290,8 +290,8 @@ fn keep_container_auth(old: &ContainerSpec, new: &mut ContainerSpec, warnings: &
         new.registry_auth.clone_from(&old.registry_auth);
     } else {
         warnings.push(format!(
-            "the registry credentials were for {before} and are not kept for {after}: send new \
-             ones if needed (--with-registry-auth)"
+            "the registry credentials for {before} were dropped because the new image is from \
+             {after}: send new ones if needed (--with-registry-auth)"
         ));
     }
 }

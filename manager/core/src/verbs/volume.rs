@@ -103,7 +103,7 @@ fn check_idle(world: &World, volume: &SwarmVolume) -> Result<()> {
     let mut tasks = world.tasks_holding(name);
     match tasks.find(|task| is_up && task.node_id == copy.node_id && has_started(task)) {
         Some(task) => Err(Error::precondition(format!(
-            "{} runs on {}, where volume {name} is",
+            "task {} is running on {}, the node that holds volume {name}",
             task.short_name(),
             copy.hostname
         ))
@@ -186,7 +186,7 @@ fn begin_recovery(
     let earlier = found.copy_on(node.id());
     if earlier.is_some_and(|copy| copy.state() == State::Discarded) {
         return Err(Error::precondition(format!(
-            "an earlier copy on {} is still being deleted",
+            "an earlier copy of the volume on {} is still being deleted",
             node_name(node)
         ))
         .hint("try again in a moment"));
@@ -221,7 +221,7 @@ fn with_current_copy(world: &World, found: &SwarmVolume, reference: &str) -> Res
     };
     if !is_usable {
         let hint = format!("skep volume ls --filter name={name} lists the copies");
-        return Err(Error::precondition(format!("{host} has no copy of volume {name}")).hint(hint));
+        return Err(Error::precondition(format!("node {host} has no copy of volume {name}")).hint(hint));
     }
     if found.active_move().is_some() && copy.is_some_and(|copy| copy.state() == State::Incoming) {
         return Err(being_moved_error(name));
@@ -315,7 +315,7 @@ fn discard_copies(
     if let Some(service) = owner(world, found).filter(|service| is_current && service.is_stopped())
     {
         return Err(Error::precondition(format!(
-            "volume {name} belongs to {}, which is stopped",
+            "volume {name} belongs to the stopped service {}",
             service.name()
         ))
         .hint(format!(
@@ -376,7 +376,7 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
     if !is_single(&volume) {
         if let Some(task) = context.world.tasks_mounting(name).find(|t| t.is_live()) {
             return Err(Error::precondition(format!(
-                "volume {name} is not a single-copy volume, and {} mounts it",
+                "volume {name} is not a single-copy volume, and task {} mounts it",
                 task.short_name()
             ))
             .hint(format!(
@@ -397,7 +397,7 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
         return Err(Error::precondition(message).hint(hint));
     }
     if from.state() != NodeState::Ready {
-        let message = format!("{source}, which has volume {name}, is not connected");
+        let message = format!("node {source}, which holds volume {name}, is not connected");
         let hint = format!("skep explain {name} lists the options");
         return Err(Error::precondition(message).hint(hint));
     }

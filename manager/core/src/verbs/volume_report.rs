@@ -59,7 +59,7 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
     let state = volume
         .active_move()
         .filter(|m| m.id == verb.move_id && m.stage() < Stage::Starting);
-    let state = state.ok_or_else(|| Error::precondition("the move has already ended"))?;
+    let state = state.ok_or_else(|| Error::precondition("the volume move has already ended"))?;
     let source = resolve::node(world, &state.from_node_id)?;
     let target = resolve::node(world, &state.to_node_id)?;
     let mut moving = Move::load(world, state.clone());
@@ -72,7 +72,7 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
                 copy.is_some_and(|copy| copy.state() != State::Incoming)
             };
             if moving.volumes.iter().any(is_taken) {
-                let message = format!("{} already has another copy", node_name(target));
+                let message = format!("node {} already has another copy of the volume", node_name(target));
                 return Err(Error::precondition(message));
             }
             moving.begin_copies(target);
@@ -120,14 +120,14 @@ fn reason_to_wait(context: &Context<'_>, moving: &Move, group: &VolumeGroup) -> 
     let mut tasks = names.flat_map(|name| world.tasks_holding(name));
     if let Some(job) = tasks.find(|task: &&Arc<Task>| task.job_iteration != 0 && task.is_live()) {
         return Some(format!(
-            "the move is waiting for {} to finish",
+            "the move is waiting for job task {} to finish",
             job.short_name()
         ));
     }
     for service in group.services.values() {
         if service.holds.iter().any(|hold| hold.until_ns > context.now) {
             return Some(format!(
-                "the move is waiting for a backup or restore of {}",
+                "the move is waiting for a backup or restore of service {}",
                 service.name()
             ));
         }
@@ -144,7 +144,7 @@ fn reason_to_wait(context: &Context<'_>, moving: &Move, group: &VolumeGroup) -> 
         let down = world.busy_volumes().filter(is_down).count() as u64;
         if down >= budget.unwrap_or(1).max(1) {
             return Some(format!(
-                "the move is waiting for another task of {} to finish moving",
+                "the move is waiting for another task of service {} to finish moving",
                 service.name()
             ));
         }

@@ -45,16 +45,16 @@ pub(super) fn check(world: &World) -> Vec<String> {
             // support IPv6.
             if address.addrs.len() != subnets.len() && !who.starts_with("container") {
                 let has = address.addrs.join(", ");
-                wrong.push(format!("{who} has {has} for {} subnets", subnets.len()));
+                wrong.push(format!("{who} has the addresses [{has}], but its network has {} subnets", subnets.len()));
             }
             for (addr, subnet) in address.addrs.iter().zip(subnets) {
                 match addr.parse::<IpAddr>() {
                     Ok(addr) if subnet.contains(&addr) => {
                         if let Some(other) = owners.insert(addr, who.clone()) {
-                            wrong.push(format!("{other} and {who} both have {addr}"));
+                            wrong.push(format!("{other} and {who} both have the address {addr}"));
                         }
                     }
-                    _ => wrong.push(format!("{who} has {addr}, which is outside {subnet}")),
+                    _ => wrong.push(format!("{who} has the address {addr}, which is outside subnet {subnet}")),
                 }
             }
         }
@@ -99,7 +99,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
     for node in world.nodes().filter(|node| node.number != 0) {
         if let Some(other) = numbers.insert(node.number, node.id()) {
             let id = node.id();
-            wrong.push(format!("nodes {other} and {id} have the same number"));
+            wrong.push(format!("nodes {other} and {id} have the same node number"));
         }
     }
     for task in world.tasks().filter(|t| t.is_live() && t.is_placed()) {

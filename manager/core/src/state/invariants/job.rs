@@ -16,7 +16,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
         if !service.is_job() {
             if let Some(task) = tasks().find(|t| t.job_iteration != 0) {
                 wrong.push(format!(
-                    "{} belongs to a job run, but its service is not a job",
+                    "task {} belongs to a job run, but its service is not a job",
                     task.name()
                 ));
             }
@@ -24,7 +24,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
         }
         let runs = service.schedule_status.iter().flat_map(|s| &s.runs).count();
         if runs > job::RUNS_MAX {
-            wrong.push(format!("{} has {runs} recorded runs", service.name()));
+            wrong.push(format!("job {} has {runs} recorded runs", service.name()));
         }
         let active = job::active_runs(service);
         let kept = |t: &&std::sync::Arc<skep_proto::v1::Task>| t.desired() != TaskState::Remove;
@@ -35,11 +35,11 @@ pub(super) fn check(world: &World) -> Vec<String> {
             .collect();
         for task in tasks().filter(|t| t.is_live()) {
             if !active.contains(&task.job_iteration) {
-                wrong.push(format!("{} is live, but its run has ended", task.name()));
+                wrong.push(format!("task {} is live, but its job run has ended", task.name()));
             }
             if done.contains(&(SlotKey::for_task(task), task.job_iteration)) {
                 wrong.push(format!(
-                    "{} is live, but its slot has already completed this run",
+                    "task {} is live, but its slot has already completed this job run",
                     task.name()
                 ));
             }

@@ -31,7 +31,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
         for (node, (count, new)) in tasks {
             if new && count > most {
                 wrong.push(format!(
-                    "{} has {count} tasks on node {node}, at most {most} allowed",
+                    "service {} has {count} tasks on node {node}, at most {most} allowed",
                     service.name()
                 ));
             }

@@ -18,7 +18,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
                 && (mode == PortMode::Ingress || other_mode == PortMode::Ingress)
             {
                 wrong.push(format!(
-                    "port {} is published by {other} and {}",
+                    "port {} is published by both service {other} and service {}",
                     port.published_port,
                     service.name()
                 ));

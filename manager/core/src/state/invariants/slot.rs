@@ -22,12 +22,12 @@ pub(super) fn check(world: &World) -> Vec<String> {
         let moved = live.iter().any(|t| is_leaving(world, t));
         let overlap = templates.len() > 1 || moved || service.is_some_and(|s| may_overlap(s));
         if live.len() > if overlap { 2 } else { 1 } {
-            wrong.push(format!("{key:?} has {} live tasks", live.len()));
+            wrong.push(format!("slot {key:?} has {} live tasks", live.len()));
         }
         let running = live.iter().filter(|t| t.state() == TaskState::Running);
         let running = running.count();
         if running > 1 {
-            wrong.push(format!("{key:?} has {running} running tasks"));
+            wrong.push(format!("slot {key:?} has {running} running tasks"));
         }
     }
     wrong

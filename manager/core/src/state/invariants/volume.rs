@@ -26,12 +26,12 @@ pub(super) fn check(world: &World) -> Vec<String> {
             let is_here = current.iter().any(|copy| copy.node_id == task.node_id);
             if stage == Some(Stage::Finishing) && is_here {
                 wrong.push(format!(
-                    "task {id} may write to {name} during its final copy"
+                    "task {id} may write to volume {name} during the final copy of its move"
                 ));
             }
             let is_other = !current.is_empty() || volume.copy_on(&task.node_id).is_some();
             if task.is_live() && is_other && !is_here {
-                wrong.push(format!("task {id} is not on the current copy of {name}"));
+                wrong.push(format!("task {id} is not on the node that has the current copy of volume {name}"));
             }
         }
     }

@@ -42,7 +42,7 @@ pub(super) fn standalone_range(field: &str, subnet: &Subnet) -> Result<String> {
     let upper = upper.ok_or_else(|| {
         Error::invalid(
             format!("{field}.range"),
-            format!("{all} has too few addresses for an attachable network"),
+            format!("range {all} has too few addresses for an attachable network"),
         )
         .hint("use at least 8 addresses: half of them are reserved for standalone containers")
     })?;

@@ -88,7 +88,7 @@ pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
         let field = format!("spec.subnets[{i}]");
         let mut before = spec.subnets.iter().take(i);
         if before.any(|other| is_ipv6(other) == is_ipv6(wanted)) {
-            let message = "is one too many: a network has at most one IPv4 and one IPv6 subnet";
+            let message = "too many subnets: a network has at most one IPv4 and one IPv6 subnet";
             return Err(Error::invalid(field, message)
                 .hint("use one subnet that is large enough, or several networks"));
         }

@@ -104,7 +104,8 @@ impl<'a> UnassignableAddresses<'a> {
         }
         if self.beside.contains(&addr.into()) {
             return Some(format!(
-                "the IPv6 address paired with {addr} on network {name} is the gateway or reserved"
+                "the IPv6 counterpart of {addr} on network {name} is the gateway or a reserved \
+                 address"
             ));
         }
         let left = self.left.filter(|left| left.contains(&addr))?;

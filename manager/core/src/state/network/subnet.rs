@@ -24,7 +24,7 @@ pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
     let at = format!("{field}.subnet");
     let net = parse_ipv4_cidr(&at, &wanted.subnet)?;
     if !(BITS_MIN..=BITS_MAX).contains(&net.prefix_len()) {
-        let message = format!("{net} is not between /{BITS_MIN} and /{BITS_MAX}");
+        let message = format!("the prefix length of {net} is not between /{BITS_MIN} and /{BITS_MAX}");
         return Err(Error::invalid(at, message));
     }
     let first = net.network();
@@ -111,8 +111,8 @@ where
     })?;
     let (said, whole) = (net.into(), net.into().trunc());
     if said != whole {
-        let message = format!("{said} is a host address in {whole}");
-        return Err(Error::invalid(field, message).hint(format!("say {whole}")));
+        let message = format!("{said} is a host address in {whole}, not a subnet");
+        return Err(Error::invalid(field, message).hint(format!("use {whole}")));
     }
     Ok(net)
 }

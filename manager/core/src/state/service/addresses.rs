@@ -71,7 +71,8 @@ fn validate_virtual_addr(at: &str, spec: &ServiceSpec) -> Result<()> {
 fn validate_task_addrs(at: &str, attachment: &NetworkAttachment, spec: &ServiceSpec) -> Result<()> {
     let field = format!("{at}.addrs");
     if !matches!(spec.mode, None | Some(Mode::Replicated(_))) {
-        let message = "tasks of a global service or a job have no slots to assign addresses to";
+        let message = "global services and jobs cannot have static task addresses, which are assigned per \
+             replica";
         return Err(Error::invalid(field, message)
             .hint("set the service's virtual address instead (vip), or use replicated mode"));
     }
@@ -94,8 +95,8 @@ fn validate_task_addrs(at: &str, attachment: &NetworkAttachment, spec: &ServiceS
         if config.is_some_and(|c| c.order() == UpdateOrder::StartFirst) {
             return Err(Error::invalid(
                 order,
-                "start-first runs the new task alongside the old one, and both would need their \
-                 slot's static address",
+                "start-first runs the old and new task at the same time, and they cannot share a \
+                 static address",
             )
             .hint("use stop-first, or set the service's virtual address (vip) instead"));
         }
@@ -181,10 +182,10 @@ mod tests {
             (
                 start_first(spec(1, "", &two)),
                 "update.order",
-                "alongside the old one",
+                "cannot share a static address",
             ),
             (dnsrr, "task.networks[0].virtual_addr", "dnsrr"),
-            (global, "task.networks[0].addrs", "no slots"),
+            (global, "task.networks[0].addrs", "cannot have static task addresses"),
         ] {
             let error = validate(&wrong).unwrap_err();
             assert_eq!(error.field, field);

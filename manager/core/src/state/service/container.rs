@@ -83,7 +83,7 @@ fn validate_env(field: &str, env: &[String]) -> Result<()> {
         check::text(&at, variable)?;
         let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
         if name.is_empty() {
-            let message = format!("{variable:?} has no name");
+            let message = format!("environment variable {variable:?} has no name");
             return Err(Error::invalid(at, message).hint("use NAME=value"));
         }
         placeholder::validate(&at, value)?;

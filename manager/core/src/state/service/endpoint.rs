@@ -87,7 +87,7 @@ pub(super) fn validate(
         let protocol = protocol.word();
         let message = format!(
             "has {count} {protocol} ports without a published port; at most {most} can be \
-             assigned automatically, {first} to {last}"
+             assigned automatically (range {first}-{last})"
         );
         let hint = "specify the published ports";
         return Err(Error::invalid(format!("{field}.ports"), message).hint(hint));
@@ -145,7 +145,7 @@ fn validate_proxy_protocol(field: &str, port: &PortConfig) -> Result<()> {
         0 => Ok(()),
         1 | 2 if port.mode() == PortMode::Host => wrong(
             "requires mode ingress: ports in mode host are published by the engine",
-            "publish the port in mode ingress, or omit this option",
+            "publish the port in ingress mode, or omit this option",
         ),
         1 | 2 if port.protocol() != PortProtocol::Tcp => wrong(
             "only applies to TCP",
@@ -185,8 +185,8 @@ fn validate_bind(field: &str, bind: &str, mode: PortMode) -> Result<()> {
     if mode == PortMode::Host {
         return wrong(
             format!("{bind:?} is not an IP address"),
-            "in mode host the engine binds a single address; CIDRs and interfaces require mode \
-             ingress"
+            "in host mode the engine binds a single address; CIDRs and interfaces require ingress \
+             mode"
                 .to_owned(),
         );
     }
@@ -195,7 +195,7 @@ fn validate_bind(field: &str, bind: &str, mode: PortMode) -> Result<()> {
             Ok(())
         } else {
             wrong(
-                format!("{net} is a host address in {}", net.trunc()),
+                format!("{net} is a host address in {}, not a subnet", net.trunc()),
                 format!("use {} or {}", net.addr(), net.trunc()),
             )
         };

@@ -53,8 +53,8 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
         let after = (Bound::Included(folder.as_str()), Bound::Unbounded);
         let next = targets.range::<str, _>(after).next();
         if let Some((_, (target, ..))) = next.filter(|(inner, _)| inner.starts_with(&folder)) {
-            let what = format!("uses {path}, but one needs a directory there and the other a file");
-            return Err(check::conflict(target, other, what));
+            let what = format!("requires {path} to be a directory, not a file");
+            return Err(check::contradiction(target, other, &what));
         }
     }
     for (i, mount) in spec.mounts.iter().enumerate() {

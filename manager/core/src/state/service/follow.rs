@@ -19,11 +19,11 @@ pub(super) fn validate(spec: &ServiceSpec, warnings: &mut Vec<String>) -> Result
     if spec.follow_image_ns < INTERVAL_NS_MIN {
         let message = "must be at least 30 s, or registries may refuse the requests";
         return Err(Error::invalid(field, message)
-            .hint("10m checks every ten minutes; 0 disables checking"));
+            .hint("use, for example, 10m to check every ten minutes, or 0 to disable checking"));
     }
     if spec.is_job() && spec.schedule.is_none() {
         let message = "cannot be set for a job: every new image would run it again";
-        let hint = "with a schedule, the next run uses the new image";
+        let hint = "add a schedule instead: the next run then uses the new image";
         return Err(Error::invalid(field, message).hint(hint));
     }
     let Some(container) = spec.container() else {
@@ -39,8 +39,8 @@ pub(super) fn validate(spec: &ServiceSpec, warnings: &mut Vec<String>) -> Result
         return Err(Error::invalid(field, message).hint(hint));
     }
     warnings.push(format!(
-        "image {image} comes from a manager's engine, not from a registry: there is no tag to \
-         follow until an update finds the image in its registry"
+        "image {image} comes from a manager's engine, not from a registry: its tag cannot be \
+         followed until a service update finds it in the registry"
     ));
     Ok(())
 }

@@ -75,7 +75,7 @@ fn syntax_error(image: &str) -> Option<&'static str> {
         _ => name,
     };
     if path.len() == 64 && path.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return Some("64 hexadecimal digits are an id, not a name");
+        return Some("a name cannot be 64 hexadecimal digits, which is the format of an image id");
     }
     if !path.split('/').all(is_component) {
         return Some("its name is malformed");

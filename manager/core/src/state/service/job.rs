@@ -34,7 +34,7 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
         ];
         for (field, number, least) in numbers {
             if let Some(number) = number.filter(|n| !(least..=REPLICAS_MAX).contains(n)) {
-                let message = format!("is {number}; must be between {least} and {REPLICAS_MAX}");
+                let message = format!("must be between {least} and {REPLICAS_MAX}, got {number}");
                 return Err(Error::invalid(field, message));
             }
         }
@@ -63,7 +63,7 @@ fn validate_schedule(field: &str, schedule: &Schedule) -> Result<()> {
     check::parse_enum::<Concurrency>(&format!("{field}.concurrency"), schedule.concurrency)?;
     check::parse_enum::<MissedRuns>(&format!("{field}.missed"), schedule.missed)?;
     if let Some(limit) = schedule.history_limit.filter(|n| *n > HISTORY_LIMIT_MAX) {
-        let message = format!("is {limit}; at most {HISTORY_LIMIT_MAX} runs can be kept");
+        let message = format!("must be at most {HISTORY_LIMIT_MAX} runs, got {limit}");
         return Err(Error::invalid(format!("{field}.history_limit"), message));
     }
     parse_timetable(field, &schedule.cron, &schedule.timezone).map(drop)

@@ -204,7 +204,7 @@ fn validate_volume_options(at: &str, mount: &Mount) -> Result<()> {
         Ok(VolumeKind::Single | VolumeKind::Shared) if !is_tracked(mount) => {
             return Err(Error::invalid(
                 kind,
-                "requires a volume whose name is the same for every task in a slot, on every node",
+                "requires a volume whose name does not depend on the task or the node",
             )
             .hint("give the volume a name without {{.Task.ID}}, {{.Task.Name}} or {{.Node}}"));
         }
@@ -247,7 +247,7 @@ fn validate_volume_options(at: &str, mount: &Mount) -> Result<()> {
 fn validate_tmpfs_options(at: &str, mount: &Mount) -> Result<()> {
     if !(0..=TMPFS_BYTES_MAX).contains(&mount.tmpfs_size_bytes) {
         let message = format!(
-            "is {}; must be between 0 (half of the host's memory) and 1PiB",
+            "must be between 0 (half of the host's memory) and 1PiB, got {}",
             mount.tmpfs_size_bytes
         );
         return Err(Error::invalid(format!("{at}.tmpfs_size_bytes"), message));
@@ -269,7 +269,8 @@ fn validate_tmpfs_options(at: &str, mount: &Mount) -> Result<()> {
         if !known {
             return Err(
                 Error::invalid(field, format!("unknown tmpfs option {option:?}")).hint(format!(
-                    "valid values: {}, and with a number {}; size and mode are separate fields",
+                    "valid flags: {}; options that take a number: {}; size and mode are separate \
+                     fields",
                     TMPFS_FLAGS.join(", "),
                     TMPFS_NUMBERS.join(", ")
                 )),

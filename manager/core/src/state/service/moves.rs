@@ -33,10 +33,9 @@ fn validate_max_unavailable(spec: &ServiceSpec) -> Result<()> {
     }
     let order = spec.update.map_or(UpdateOrder::StopFirst, |u| u.order());
     if most == 0 && order == UpdateOrder::StopFirst {
-        let what =
-            "is 0, so no task may stop before its replacement runs; this sets the update order";
-        return Err(check::conflict(field, "update.order", what)
-            .hint("set update.order to start-first, or allow 1"));
+        let what = "is 0, so no task may stop before its replacement runs";
+        return Err(check::contradiction(field, "update.order", what)
+            .hint("set update.order to start-first, or allow 1 unavailable task"));
     }
     Ok(())
 }

@@ -47,7 +47,7 @@ pub(super) fn validate(
     }
     if !(-PRIORITY_MAX..=PRIORITY_MAX).contains(&wanted.priority) {
         let message = format!(
-            "is {}; must be between -{PRIORITY_MAX} and {PRIORITY_MAX}",
+            "must be between -{PRIORITY_MAX} and {PRIORITY_MAX}, got {}",
             wanted.priority
         );
         return Err(Error::invalid(format!("{field}.priority"), message));
@@ -122,12 +122,13 @@ fn validate_affinities(field: &str, rules: &[Affinity]) -> Result<()> {
         };
         let key = (rule.service.to_lowercase(), topology);
         if let Some((other, away)) = seen.insert(key, (i, rule.away)) {
-            let what = if away == rule.away {
-                format!("sets this rule for {}", rule.service)
+            let (other, service) = (format!("{field}[{other}]"), &rule.service);
+            return Err(if away == rule.away {
+                check::conflict(&at, &other, format!("sets this rule for service {service}"))
             } else {
-                format!("contradicts another rule: it refers to {}", rule.service)
-            };
-            return Err(check::conflict(&at, &format!("{field}[{other}]"), what));
+                let what = format!("sets the opposite rule for service {service}");
+                check::contradiction(&at, &other, &what)
+            });
         }
     }
     Ok(())
@@ -153,7 +154,7 @@ pub(super) fn validate_generic(task: &TaskSpec) -> Result<()> {
         }
         if !(1..=GENERIC_COUNT_MAX).contains(&wanted.count) {
             let message = format!(
-                "is {}; must be between 1 and {GENERIC_COUNT_MAX}",
+                "must be between 1 and {GENERIC_COUNT_MAX}, got {}",
                 wanted.count
             );
             return Err(Error::invalid(format!("{at}.count"), message));
@@ -190,7 +191,7 @@ fn validate_gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
             return Ok(());
         }
         let message = format!(
-            "is {}; must be between 1 and {GPUS_MAX}, or -1 for all",
+            "must be between 1 and {GPUS_MAX} (or -1 for all GPUs), got {}",
             wanted.count
         );
         return Err(Error::invalid(format!("{field}.count"), message).hint(hint));
@@ -252,11 +253,8 @@ fn check_contradictions(field: &str, constraints: &[String]) -> Result<()> {
         if let Some((other, wanted)) = equal.get(&key)
             && *wanted != value
         {
-            let what = format!(
-                "requires {key} to be {value:?}, so it cannot also be {wanted:?}: it constrains \
-                 that key"
-            );
-            return Err(check::conflict(&at, other, what));
+            let what = format!("requires {key} to be {value:?}, so it cannot also be {wanted:?}");
+            return Err(check::contradiction(&at, other, &what));
         }
         equal.insert(key, (at, value));
     }

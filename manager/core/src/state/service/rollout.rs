@@ -66,7 +66,7 @@ pub(super) fn validate_restart_delays(field: &str, policy: &RestartPolicy) -> Re
     let delay = policy.delay_ns.unwrap_or(RESTART_DELAY_NS_DEFAULT);
     if max < delay {
         let message = format!(
-            "is {}, which is below {field}.delay_ns, {}",
+            "is {}, which is below {field}.delay_ns ({})",
             format_duration(max),
             format_duration(delay)
         );
@@ -122,7 +122,7 @@ fn warn_about_health(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Ve
         warnings.push(format!(
             "update.monitor_ns is {}, but the health check takes {} to mark a container unhealthy \
              ({retries} probes, {} apart): an update may complete with tasks that are about to \
-             fail; {}s is enough",
+             fail; use at least {}s",
             format_duration(monitor),
             format_duration(needs),
             format_duration(interval),
@@ -137,7 +137,7 @@ fn warn_about_health(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Ve
         warnings.push(format!(
             "update.progress_deadline_ns is {}, but a container may take {} to pass or fail its \
              health check (start period and {retries} probes): slow containers count as failures; \
-             {}s is enough",
+             use at least {}s",
             format_duration(deadline),
             format_duration(start),
             start / SECOND_NS + 1,

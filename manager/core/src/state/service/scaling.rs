@@ -74,8 +74,8 @@ fn validate_scale_to_zero(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
     }
     Err(Error::invalid(
         "scaling.min",
-        "is 0, but no connection could start the first task: the service has neither a port \
-         published on every host nor a virtual address",
+        "is 0, but no connection could wake the service: it has no ingress port and no virtual \
+         address",
     )
     .hint("publish a port (endpoint.ports), attach a network, or set it to 1"))
 }
@@ -102,7 +102,7 @@ fn validate_bounds(scaling: &Scaling) -> Result<()> {
     check::at_most("scaling.max", scaling.max, REPLICAS_MAX)?;
     if scaling.max < scaling.min {
         let message = format!(
-            "is {}, which is below scaling.min, {}",
+            "is {}, which is below scaling.min ({})",
             scaling.max, scaling.min
         );
         return Err(Error::invalid("scaling.max", message));
@@ -116,7 +116,7 @@ fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
         ("scaling.memory_percent", scaling.memory_percent),
     ] {
         if percent > PERCENT_MAX {
-            let message = format!("is {percent}%; at most {PERCENT_MAX}% are allowed");
+            let message = format!("must be at most {PERCENT_MAX}%, got {percent}%");
             return Err(Error::invalid(field, message));
         }
     }
@@ -189,7 +189,7 @@ fn validate_peaks(scaling: &Scaling) -> Result<()> {
         // Without a maximum, a service that may scale to zero has a maximum of 1.
         if !(scaling.min..=scaling.max.max(1)).contains(&peak.min) {
             let message = format!(
-                "is {}, which is not between scaling.min, {}, and scaling.max, {}",
+                "is {}, which is not between scaling.min ({}) and scaling.max ({})",
                 peak.min, scaling.min, scaling.max
             );
             return Err(Error::invalid(format!("{field}.min"), message));

@@ -221,7 +221,7 @@ fn validate_ulimits(field: &str, ulimits: &[Ulimit]) -> Result<()> {
             }
         }
         if ulimit.hard != -1 && (ulimit.soft > ulimit.hard || ulimit.soft == -1) {
-            let message = format!("{} is above {at}.hard, {}", ulimit.soft, ulimit.hard);
+            let message = format!("{} is above {at}.hard ({})", ulimit.soft, ulimit.hard);
             return Err(Error::invalid(format!("{at}.soft"), message));
         }
         if let Some(other) = named.get(ulimit.name.as_str()) {
@@ -372,5 +372,5 @@ fn validate_seccomp_profile(field: &str, mode: seccomp::Mode, profile: &[u8]) ->
         return Ok(());
     }
     Err(Error::invalid(at, "is not a JSON object")
-        .hint("use the contents of a file for docker run --security-opt seccomp=FILE"))
+        .hint("use the contents of a seccomp profile, as for docker run --security-opt seccomp=FILE"))
 }

@@ -42,13 +42,13 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
         };
         if is_ephemeral(mount) || !has_stable_name(&mount.source) {
             let message = format!(
-                "{volume} is a different volume for each task, so there is nothing to back up"
+                "volume {volume} is created again for each task, so there is nothing to back up"
             );
-            let hint = "name it by slot, as in data-{{.Task.Slot}}";
+            let hint = "use one volume per replica, as in data-{{.Task.Slot}}";
             return Err(Error::invalid(at, message).hint(hint));
         }
         if !named.insert(volume) {
-            let message = format!("{volume} has two schedules");
+            let message = format!("volume {volume} has two backup schedules");
             return Err(Error::invalid(at, message).hint("keep one of them"));
         }
         parse_timetable(&field, &backup.cron, &backup.timezone)?;

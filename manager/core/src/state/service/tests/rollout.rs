@@ -98,7 +98,7 @@ fn monitor_shorter_than_health_check_warns() {
     };
     let warnings = warned(&with(29 * SECOND));
     assert!(warnings[0].contains("takes 30 s"), "{warnings:?}");
-    assert!(warnings[0].contains("31s is enough"), "{warnings:?}");
+    assert!(warnings[0].contains("use at least 31s"), "{warnings:?}");
     assert_eq!(warned(&with(30 * SECOND)), Vec::<String>::new());
     assert_eq!(
         warned(&health(&["NONE"], 10 * SECOND, 3)),
