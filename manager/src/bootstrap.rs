@@ -64,7 +64,9 @@ pub(crate) async fn fetch_node(
         };
         last = match tokio::time::timeout(timeout, asked).await {
             Ok(Ok(Some(object::Object::Node(node)))) => return Ok(node),
-            Ok(Ok(_)) => Error::internal(format!("the response from manager {addr} contains no node")),
+            Ok(Ok(_)) => {
+                Error::internal(format!("the response from manager {addr} contains no node"))
+            }
             Ok(Err(error)) => error,
             Err(_) => Error::unavailable(format!("request to manager {addr} timed out")),
         };

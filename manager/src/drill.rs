@@ -87,7 +87,12 @@ impl Drills {
         duration: Duration,
         caller: Option<SocketAddr>,
     ) -> Result<()> {
-        let unsupported = || Error::new(Code::Unsupported, "this manager cannot isolate a host: it has no packet filter");
+        let unsupported = || {
+            Error::new(
+                Code::Unsupported,
+                "this manager cannot isolate a host: it has no packet filter",
+            )
+        };
         let filter = self.filter.get().ok_or_else(unsupported)?;
         if duration.is_zero() {
             return filter.reconnect().await;

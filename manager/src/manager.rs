@@ -504,7 +504,9 @@ impl Manager {
         let servers = std::mem::take(&mut *self.servers.lock().await);
         let closed = tokio::time::timeout(CLOSE_TIMEOUT, join_all(servers)).await;
         if closed.is_err() {
-            tracing::debug!("timed out waiting for gRPC calls to finish during shutdown: dropping them");
+            tracing::debug!(
+                "timed out waiting for gRPC calls to finish during shutdown: dropping them"
+            );
         }
     }
 }

@@ -69,7 +69,9 @@ impl MemorySwarm {
     /// repeated id without executing it again.
     pub fn commit(&self, request: &WriteRequest) -> Result<WriteResponse> {
         if request.term != 0 && request.term != self.leadership.borrow().term {
-            return Err(Error::unavailable("the request is for another leader's term"));
+            return Err(Error::unavailable(
+                "the request is for another leader's term",
+            ));
         }
         let mut world = self.state.lock();
         if let Some(outcome) = world.outcome(&request.request_id) {

@@ -378,9 +378,9 @@ fn look_up(
         )));
     };
     match READING.with_borrow_mut(|state| get(state.as_mut()?, name)) {
-        Some(bytes) => String::from_utf8(bytes)
-            .map(Value::String)
-            .map_err(|_| FuncError::Generic(format!("{function} {name:?} is not valid UTF-8 text"))),
+        Some(bytes) => String::from_utf8(bytes).map(Value::String).map_err(|_| {
+            FuncError::Generic(format!("{function} {name:?} is not valid UTF-8 text"))
+        }),
         None => Err(FuncError::Generic(format!(
             "{function} {name:?}: the task has no {function} with this target name"
         ))),

@@ -42,7 +42,9 @@ impl UnlockKey {
         };
         let bytes = STANDARD_NO_PAD
             .decode(rest.trim_end_matches('='))
-            .map_err(|_| wrong("is malformed: the part after SWMKEY-1- is not valid base64".to_owned()))?;
+            .map_err(|_| {
+                wrong("is malformed: the part after SWMKEY-1- is not valid base64".to_owned())
+            })?;
         Self::from_bytes(&bytes).map_err(|_| {
             wrong(format!(
                 "has {} bytes instead of {KEY_BYTES}: check that it was copied exactly",

@@ -31,7 +31,8 @@ impl VolumeBackupOrigin {
         let refused = match content.peek(HEAD_BYTES_MAX, read_origin) {
             Ok(Some(origin)) if origin.version <= VERSION => return Ok(origin),
             Ok(Some(_)) => {
-                "the backup was created by a newer version of Skep; upgrade Skep to restore it".into()
+                "the backup was created by a newer version of Skep; upgrade Skep to restore it"
+                    .into()
             }
             Ok(None) => return Err(VOLUME.mismatch_error(content.name())),
             Err(error) => format!("the backup is damaged or incomplete: {error}"),

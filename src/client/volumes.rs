@@ -152,8 +152,11 @@ impl Client {
         loop {
             let next = tokio::time::timeout(limit, answers.message()).await;
             let next = next.map_err(|_| {
-                Error::new(Code::Timeout, "the manager stopped responding while listing volumes")
-                    .hint("try again, or use another manager: --host HOST")
+                Error::new(
+                    Code::Timeout,
+                    "the manager stopped responding while listing volumes",
+                )
+                .hint("try again, or use another manager: --host HOST")
             })?;
             let Some(node) = next? else { break };
             let NodeVolumes {

@@ -418,9 +418,9 @@ impl Loader<'_> {
             None => (tree, path),
             Some(file) => {
                 other_path = PathBuf::from(file);
-                other = self
-                    .load_base_file(&other_path, scope)
-                    .map_err(|e| hint_if_none(e, format!("the service is extended at {}", extends.at)))?;
+                other = self.load_base_file(&other_path, scope).map_err(|e| {
+                    hint_if_none(e, format!("the service is extended at {}", extends.at))
+                })?;
                 (&other, other_path.as_path())
             }
         };

@@ -253,7 +253,11 @@ fn parse_nomad_value(text: &str) -> Result<String, &'static str> {
                 made.push_str(&match json {
                     Ok(text) => text,
                     Err(_) if part.contains("{{") => part.to_owned(),
-                    Err(_) => return Err("a \\ inside double quotes must start a valid JSON escape sequence"),
+                    Err(_) => {
+                        return Err(
+                            "a \\ inside double quotes must start a valid JSON escape sequence",
+                        );
+                    }
                 });
                 after.get(1..).unwrap_or_default()
             }

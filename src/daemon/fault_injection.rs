@@ -89,7 +89,9 @@ async fn serve_drill_requests(
                 let _ = stop.send(()).await;
             }
             EndMode::Cut(cut) if cut.begun.is_closed() => {
-                tracing::info!("skipped a network partition drill because the requesting client disconnected");
+                tracing::info!(
+                    "skipped a network partition drill because the requesting client disconnected"
+                );
             }
             EndMode::Cut(cut) => {
                 tracing::warn!(

@@ -91,9 +91,9 @@ impl LocalApi for LocalService {
 async fn run_to_completion<T: Send + 'static>(
     change: impl Future<Output = skep_proto::Result<T>> + Send + 'static,
 ) -> skep_proto::Result<T> {
-    tokio::spawn(change)
-        .await
-        .map_err(|e| Error::internal(format!("the swarm operation on this node was aborted: {e}")))?
+    tokio::spawn(change).await.map_err(|e| {
+        Error::internal(format!("the swarm operation on this node was aborted: {e}"))
+    })?
 }
 
 /// gRPC services of this host's current manager, to which requests are forwarded.

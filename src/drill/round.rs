@@ -61,9 +61,9 @@ pub(crate) async fn run_round(
         .filter(|m| plan.others.contains(&m.node_id))
         .cloned()
         .collect();
-    let witness = survivors
-        .first()
-        .ok_or_else(|| Error::precondition("no manager would remain after the leader is taken down"))?;
+    let witness = survivors.first().ok_or_else(|| {
+        Error::precondition("no manager would remain after the leader is taken down")
+    })?;
     let tasks_before = running_tasks(witness).await?;
     let prefix = format!("skep-drill-{:08x}-{round}", rand::random::<u32>());
 

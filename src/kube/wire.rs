@@ -34,7 +34,9 @@ pub enum Malformed {
 impl fmt::Display for Malformed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoMagic => f.write_str("the request body does not begin with the protobuf prefix \"k8s\\0\""),
+            Self::NoMagic => {
+                f.write_str("the request body does not begin with the protobuf prefix \"k8s\\0\"")
+            }
             Self::Truncated => f.write_str("the protobuf message is truncated"),
             Self::WrongType(field) => write!(f, "protobuf field {field} has the wrong wire type"),
             Self::NoText(field) => write!(f, "protobuf field {field} is not valid UTF-8"),

@@ -111,7 +111,7 @@ fn unservable_connection_is_refused_at_the_timeout() {
     ];
     let said = lab.skep(1, &refused);
     assert!(
-        said.to_string().contains("no connection could start"),
+        said.to_string().contains("no connection could wake"),
         "{said}"
     );
 }

@@ -32,7 +32,11 @@ impl AuditLog {
         let others = others.map(|node| async move {
             let answer =
                 tokio::time::timeout(BEGIN_TIMEOUT, self.fetch_peer_records(node, request)).await;
-            let answer = answer.unwrap_or_else(|_| Err(Error::timeout("timed out requesting the manager's audit log")));
+            let answer = answer.unwrap_or_else(|_| {
+                Err(Error::timeout(
+                    "timed out requesting the manager's audit log",
+                ))
+            });
             let failed = |error| stream::iter([Err(error)]).boxed();
             (node_name(node).to_owned(), answer.unwrap_or_else(failed))
         });

@@ -135,8 +135,13 @@ impl Config {
             ..openraft::Config::default()
         };
         config.validate().map_err(|error| {
-            Error::invalid("timers", format!("the Raft heartbeat interval and election timeouts are inconsistent: {error}"))
-                .hint("heartbeat < election_min < election_max")
+            Error::invalid(
+                "timers",
+                format!(
+                    "the Raft heartbeat interval and election timeouts are inconsistent: {error}"
+                ),
+            )
+            .hint("heartbeat < election_min < election_max")
         })
     }
 }

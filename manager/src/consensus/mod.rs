@@ -116,7 +116,9 @@ impl Consensus {
             Err(RaftError::Fatal(fatal)) => return Err(stopped_error(fatal)),
         }
         let Some(led) = self.core.wait_for_leadership(deadline, |l| l.is_self).await else {
-            return Err(Error::timeout("timed out waiting for this manager to become the leader"));
+            return Err(Error::timeout(
+                "timed out waiting for this manager to become the leader",
+            ));
         };
         self.enqueue(proposal, led.term).await?.applied().await
     }

@@ -50,7 +50,9 @@ impl ConsensusRuntime {
             .thread_name("skep-raft")
             .enable_all()
             .build()
-            .map_err(|error| Error::internal(format!("cannot start the consensus threads: {error}")))?;
+            .map_err(|error| {
+                Error::internal(format!("cannot start the consensus threads: {error}"))
+            })?;
         Ok(Self {
             handle: runtime.handle().clone(),
             runtime: Some(runtime),
@@ -134,7 +136,10 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
     let raft = Raft::new(config.raft_id, raft_config, network, log, machine)
         .await
         .map_err(|fatal| {
-            Error::internal(format!("cannot start Raft from the store in {}: {fatal}", config.dir.display()))
+            Error::internal(format!(
+                "cannot start Raft from the store in {}: {fatal}",
+                config.dir.display()
+            ))
         })?;
     Ok(Arc::new(Core {
         me: LocalMember {

@@ -60,7 +60,9 @@ impl CloseReason {
             Self::Silent => Error::unavailable(
                 "this node sent no heartbeat for longer than its grace period: open a new session",
             ),
-            Self::Slow => Error::unavailable("this node stopped reading messages from its session with the leader"),
+            Self::Slow => Error::unavailable(
+                "this node stopped reading messages from its session with the leader",
+            ),
             Self::Refused(error) => error.clone(),
         };
         Some(error.into())

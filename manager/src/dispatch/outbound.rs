@@ -216,7 +216,11 @@ impl WorkerSession<'_> {
                 tokio::time::sleep(WORLD_PAUSE).await;
             }
         };
-        let behind = || Error::unavailable("timed out waiting for this manager to apply the latest Raft log entries");
+        let behind = || {
+            Error::unavailable(
+                "timed out waiting for this manager to apply the latest Raft log entries",
+            )
+        };
         let world = tokio::time::timeout(WORLD_TIMEOUT, caught_up).await;
         world.map_err(|_| CloseReason::Refused(behind()))
     }

@@ -111,7 +111,9 @@ impl Dispatcher {
         let open = ReachRequest {
             item: Some(reach_request::Item::Open(reach.clone())),
         };
-        let gone = |_| Error::internal("the connection to the leader was closed before the request was sent");
+        let gone = |_| {
+            Error::internal("the connection to the leader was closed before the request was sent")
+        };
         to.send(open).await.map_err(gone)?;
         let call = forwarded_request(ReceiverStream::new(requests));
         let responses = ControlClient::new(channel).reach(call).await;
@@ -146,7 +148,10 @@ async fn request_callback(
         let task = world
             .task(task_id)
             .ok_or_else(|| Error::not_found("task", task_id))?;
-        (&task.node_id, format!("task {} runs there", task.short_name()))
+        (
+            &task.node_id,
+            format!("task {} runs there", task.short_name()),
+        )
     } else {
         (&reach.node, "its volumes are there".to_owned())
     };

@@ -196,7 +196,9 @@ impl LeadershipTerm {
         let name = service.name();
         match self.write(verb, WRITE_TIMEOUT).await {
             Ok(_) => tracing::info!(service = name, ?step, %cause, "scaling to zero"),
-            Err(error) => tracing::debug!(service = name, ?step, %error, "failed to commit a scale-to-zero step"),
+            Err(error) => {
+                tracing::debug!(service = name, ?step, %error, "failed to commit a scale-to-zero step")
+            }
         }
     }
 
@@ -219,7 +221,9 @@ impl LeadershipTerm {
             }
             Ok(_) => tracing::info!(service = name, from, to, %cause, "autoscaled a service"),
             // The service has changed, or this manager no longer leads. The next pass decides again.
-            Err(error) => tracing::debug!(service = name, %error, "failed to commit the new replica count"),
+            Err(error) => {
+                tracing::debug!(service = name, %error, "failed to commit the new replica count")
+            }
         }
     }
 }

@@ -84,12 +84,18 @@ async fn serve(
             message: Some(Message::Hello(hello)),
         }))) => hello,
         Ok(Ok(Some(_))) => {
-            let error = Error::invalid("message", "a worker session must begin with a hello message");
+            let error = Error::invalid(
+                "message",
+                "a worker session must begin with a hello message",
+            );
             return CloseReason::Refused(error);
         }
         Ok(Ok(None) | Err(_)) => return CloseReason::Gone,
         Err(_) => {
-            let error = Error::new(Code::Timeout, format!("the worker sent no hello message within {HELLO_TIMEOUT:?}"));
+            let error = Error::new(
+                Code::Timeout,
+                format!("the worker sent no hello message within {HELLO_TIMEOUT:?}"),
+            );
             return CloseReason::Refused(error);
         }
     };
@@ -275,7 +281,10 @@ impl WorkerSession<'_> {
                 }
                 Some(Message::Goodbye(_)) => return CloseReason::Left,
                 Some(Message::Hello(_)) => {
-                    let error = Error::invalid("message", "unexpected second hello message in a worker session");
+                    let error = Error::invalid(
+                        "message",
+                        "unexpected second hello message in a worker session",
+                    );
                     return CloseReason::Refused(error);
                 }
                 Some(Message::Network(report)) => {

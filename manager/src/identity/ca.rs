@@ -232,7 +232,9 @@ impl RootAuthority {
         let signed = self.sign(&csr, &subject, now_ns, not_after_ns)?;
         let chain = parse_certificates(&signed)?;
         let Some((leaf, intermediates)) = chain.split_first() else {
-            return Err(Error::internal("the root CA produced no certificate when signing a test request"));
+            return Err(Error::internal(
+                "the root CA produced no certificate when signing a test request",
+            ));
         };
         let mut store = rustls::RootCertStore::empty();
         for root in parse_certificates(roots)? {

@@ -87,7 +87,12 @@ impl ImagesService {
             }
             (Ok(_), None) => {
                 let error = &verb.error;
-                tracing::warn!(service = name, image, error, "cannot look up the service's image tag");
+                tracing::warn!(
+                    service = name,
+                    image,
+                    error,
+                    "cannot look up the service's image tag"
+                );
             }
             // The service has changed, or this manager no longer leads. The next look-up decides again.
             (Err(error), _) if matches!(error.code(), Code::Precondition | Code::Unavailable) => {

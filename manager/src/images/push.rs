@@ -145,7 +145,9 @@ impl ImagesService {
             let mut news = peer.take(take).await?.into_inner();
             let first = news.message().await?;
             let first = first.ok_or_else(|| {
-                Status::unavailable("the image transfer ended unexpectedly, without an error message")
+                Status::unavailable(
+                    "the image transfer ended unexpectedly, without an error message",
+                )
             })?;
             Ok(tonic::Response::new((first, news)))
         };

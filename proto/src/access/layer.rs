@@ -48,8 +48,9 @@ impl AccessLayer {
     }
 
     fn admit(&self, request: &Request<Body>) -> Result<(&'static Method, Option<CallLimits>)> {
-        let method = method(request.uri().path())
-            .ok_or_else(|| Error::unsupported("this gRPC method is not supported by this version"))?;
+        let method = method(request.uri().path()).ok_or_else(|| {
+            Error::unsupported("this gRPC method is not supported by this version")
+        })?;
         let caller = caller_from_extensions(request.extensions())?;
         method.who.admit(&caller)?;
         if let Caller::Certified(peer, _) = &caller

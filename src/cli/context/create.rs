@@ -75,7 +75,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             "the local daemon is an older version that grants every context full access",
         )
         .at("role")
-        .hint("restart the daemon with this version of Skep; the context's certificate was not saved")
+        .hint(
+            "restart the daemon with this version of Skep; the context's certificate was not saved",
+        )
         .into());
     }
     contexts.save(&bundle)?;

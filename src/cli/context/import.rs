@@ -52,8 +52,9 @@ fn check_credentials(cert: &str, key: &str, root: &str) -> Result<()> {
     skep_proto::transport::Credentials::from_pem(cert.as_bytes(), key.as_bytes(), root.as_bytes())
         .map(|_| ())
         .map_err(|e| {
-            Error::invalid("context", e.to_string())
-                .hint("export the context again on the host that created it: skep context export \
-                     NAME")
+            Error::invalid("context", e.to_string()).hint(
+                "export the context again on the host that created it: skep context export \
+                     NAME",
+            )
         })
 }

@@ -20,7 +20,9 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     ui.status(&format!("Current context is now \"{}\".", args.name));
     for name in ["SKEP_SOCKET", "SKEP_HOST", "SKEP_CONTEXT"] {
         if std::env::var_os(name).is_some_and(|v| !v.is_empty()) {
-            ui.warning(&format!("environment variable {name} is set and overrides the current context"));
+            ui.warning(&format!(
+                "environment variable {name} is set and overrides the current context"
+            ));
         }
     }
     Ok(())

@@ -260,7 +260,9 @@ async fn fetch_service_state(client: &Client, id: &str) -> Result<(Service, Vec<
     let tasks = client.tasks(vec![term("service", id)]);
     let nodes = client.nodes(Vec::new());
     tokio::try_join!(service, tasks, nodes).map_err(|error| match error.code() {
-        Code::NotFound => error.hint("the service was removed while this command was waiting for its tasks"),
+        Code::NotFound => {
+            error.hint("the service was removed while this command was waiting for its tasks")
+        }
         _ => error,
     })
 }

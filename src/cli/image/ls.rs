@@ -37,7 +37,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let nodes = list_node_images(&client, &args.image).await?;
     ui.data(&render(&nodes, args.format.as_deref())?)?;
     for node in nodes.iter().filter(|node| !node.error.is_empty()) {
-        ui.warning(&format!("images on node {} are not included: {}", node.hostname, node.error));
+        ui.warning(&format!(
+            "images on node {} are not included: {}",
+            node.hostname, node.error
+        ));
     }
     Ok(())
 }

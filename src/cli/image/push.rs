@@ -54,7 +54,12 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             }
             Ok(Ok(None)) => break Ok(()),
             Ok(Err(status)) => break Err(Error::from(status)),
-            Err(_) => break Err(Error::new(Code::Timeout, "the nodes stopped responding during the image push")),
+            Err(_) => {
+                break Err(Error::new(
+                    Code::Timeout,
+                    "the nodes stopped responding during the image push",
+                ));
+            }
         }
     };
     progress.end();

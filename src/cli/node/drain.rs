@@ -219,7 +219,8 @@ fn explain_remaining_task(
         None => match moving {
             Some(record) => format!("keeps running until its volume {} is copied", record.name),
             None => {
-                "is waiting its turn: its service has reached the limit on unavailable replicas".to_owned()
+                "is waiting its turn: its service has reached the limit on unavailable replicas"
+                    .to_owned()
             }
         },
     };

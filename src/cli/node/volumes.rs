@@ -220,7 +220,9 @@ fn describe_move(moving: &VolumeMove, names: &NameResolver, with_bytes: bool) ->
 fn stuck_move_error(node: &Node, record: &SwarmVolume, text: &str, moving: &VolumeMove) -> Error {
     let (name, has_left) = (&record.name, !is_on_node(record, node.id()));
     let node = node.hostname();
-    let retry = format!("tasks that mount the volume keep running on node {node} while the swarm retries the move");
+    let retry = format!(
+        "tasks that mount the volume keep running on node {node} while the swarm retries the move"
+    );
     let hint = match moving.hint.as_str() {
         hint if has_left => hint.to_owned(),
         "" => retry,

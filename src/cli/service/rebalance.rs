@@ -90,7 +90,7 @@ mod tests {
         };
         let plan = PlanResponse {
             tasks: vec![task(Action::Keep, "n1"), task(Action::Move, "n2")],
-            warnings: vec!["web: web.1 moves from n1 to n2".into()],
+            warnings: vec!["web: moving task web.1 from n1 to n2".into()],
             ..PlanResponse::default()
         };
         assert_eq!(

@@ -147,7 +147,9 @@ async fn restore(
     let begun = client.change_volume(name, begin).await?;
     ui.warnings(&begun.warnings);
     let node_id = begun.related.into_iter().next();
-    let node_id = node_id.ok_or_else(|| Error::internal("the managers did not select a node for the recovered volume"))?;
+    let node_id = node_id.ok_or_else(|| {
+        Error::internal("the managers did not select a node for the recovered volume")
+    })?;
     let target = RestoreTarget {
         node: client.node(&node_id).await?.hostname().to_owned(),
         node_id,

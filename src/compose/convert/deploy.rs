@@ -184,10 +184,12 @@ fn swap_limit(view: &View<'_>, memory: Option<i64>) -> Result<Option<i64>> {
         // 0 counts as unset.
         (0, _) => Ok(None),
         (both, Some(memory)) if both >= memory => Ok(Some(both - memory)),
-        (_, Some(_)) => {
-            Err(view.error("must be at least the memory limit, because it limits memory and swap combined"))
+        (_, Some(_)) => Err(view.error(
+            "must be at least the memory limit, because it limits memory and swap combined",
+        )),
+        (_, None) => {
+            Err(view.error("requires a memory limit, because it limits memory and swap combined"))
         }
-        (_, None) => Err(view.error("requires a memory limit, because it limits memory and swap combined")),
     }
 }
 

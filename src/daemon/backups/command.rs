@@ -78,7 +78,9 @@ pub(super) async fn run(
     let mut child = child.map_err(cannot)?;
     let (input, errors) = (child.stdin.take(), child.stderr.take());
     let (Some(input), Some(errors)) = (input, errors) else {
-        return Err(Error::internal("cannot open the backup command's standard input"));
+        return Err(Error::internal(
+            "cannot open the backup command's standard input",
+        ));
     };
     let input = File::from(input.into_owned_fd().map_err(cannot)?);
     // Keeps the input open until the command is killed, if it is: it must not take a part of a

@@ -200,7 +200,8 @@ async fn forward_archive(
     let mut notes = Vec::new();
     loop {
         let next = tokio::time::timeout(SILENCE_MAX, line.from.next()).await;
-        let next = next.map_err(|_| Error::new(Code::Timeout, "the node stopped sending the volume's data"))?;
+        let next = next
+            .map_err(|_| Error::new(Code::Timeout, "the node stopped sending the volume's data"))?;
         match next? {
             ContainerMessage::End(_) => return Ok(String::from_utf8_lossy(&notes).into_owned()),
             ContainerMessage::Data(data) if data.stderr => notes.extend_from_slice(&data.data),

@@ -145,7 +145,9 @@ impl SocketLink {
             Some(found) if !is_same_file(&found, &engine) => Err(Error::precondition(format!(
                 "{path} is not this node's Docker Engine socket ({configured})"
             ))
-            .hint("keep that socket and set DOCKER_HOST instead, or remove it if it is not in use")),
+            .hint(
+                "keep that socket and set DOCKER_HOST instead, or remove it if it is not in use",
+            )),
             _ => Ok(()),
         }
     }

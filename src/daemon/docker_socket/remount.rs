@@ -93,7 +93,11 @@ impl Remounter {
                 let target = mount.target.display().to_string();
                 match self.remount(id, mount).await {
                     Ok(false) => {}
-                    Ok(true) => tracing::info!(container = id, path = target, "remounted a socket in a container"),
+                    Ok(true) => tracing::info!(
+                        container = id,
+                        path = target,
+                        "remounted a socket in a container"
+                    ),
                     Err(error) => tracing::warn!(
                         container = id,
                         path = target,

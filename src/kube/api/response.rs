@@ -110,7 +110,8 @@ pub(super) fn list_response(
         return Err(Failure::new(406, "NotAcceptable", message));
     }
     if !room.resize(body.len()) {
-        let why = "the response buffer is full because clients have not read earlier list responses";
+        let why =
+            "the response buffer is full because clients have not read earlier list responses";
         return Err(too_many_requests(why));
     }
     *answer.body_mut() = ChunkedBody(bytes_with_guard(body.into(), room)).boxed_unsync();

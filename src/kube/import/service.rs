@@ -189,9 +189,10 @@ impl Import {
             return;
         }
         if self.stack.containers.contains_key(name) {
-            let text =
-                format!("is reachable only as {target}, because another service is already named \
-                     {name}");
+            let text = format!(
+                "is reachable only as {target}, because another service is already named \
+                     {name}"
+            );
             return self.remarks.add(who, text);
         }
         if let Some(service) = self.stack.services.get_mut(target) {

@@ -208,7 +208,9 @@ impl Connection {
         Ok(Some(match kind {
             OPEN => {
                 if number % 2 == 0 || number <= self.latest {
-                    return Err(Malformed("invalid or reused stream id on the SPDY connection"));
+                    return Err(Malformed(
+                        "invalid or reused stream id on the SPDY connection",
+                    ));
                 }
                 self.latest = number;
                 // Related stream and priority.

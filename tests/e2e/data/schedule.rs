@@ -53,7 +53,10 @@ pub fn a_stacks_volume_is_backed_up_and_comes_back(lab: &Lab) {
     said.expect_ok("deploy");
     assert!(said.err.contains("--backup-to"), "{said}");
     let told = lab.skep(1, &["explain"]).out;
-    assert!(told.contains("backups of volumes: none"), "{told}");
+    assert!(
+        told.contains("backups of volumes: the swarm has no"),
+        "{told}"
+    );
     lab.until_running(1, "shop_db", 1);
     let exec = |line: &str| lab.ok(1, &["service", "exec", "shop_db", "sh", "-c", line]);
     exec("echo precious >/data/text");

@@ -23,7 +23,11 @@ pub async fn run_on_new_thread<T: Send + 'static>(
     let thread = std::thread::Builder::new().name(name.to_owned());
     let started = thread.spawn(move || drop(done.send(work())));
     started.map_err(|e| RuntimeError::Unavailable(format!("failed to spawn a thread: {e}")))?;
-    let exited = |_| Err(io::Error::other("the network namespace thread exited unexpectedly"));
+    let exited = |_| {
+        Err(io::Error::other(
+            "the network namespace thread exited unexpectedly",
+        ))
+    };
     Ok(result.await.unwrap_or_else(exited))
 }
 

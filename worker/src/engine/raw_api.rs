@@ -140,7 +140,9 @@ fn build_request(method: Method, target: &str, body: Body) -> Result<Request<Bod
         .header(HOST, "docker")
         .header(CONTENT_TYPE, "application/json")
         .body(body)
-        .map_err(|error| RuntimeError::Refused(format!("invalid engine API request for {target}: {error}")))
+        .map_err(|error| {
+            RuntimeError::Refused(format!("invalid engine API request for {target}: {error}"))
+        })
 }
 
 /// Reads a whole response body; returns nothing if it exceeds the limit.
@@ -154,7 +156,9 @@ pub fn stream_body(body: Incoming) -> BoxStream<'static, Result<Piece>> {
     stream::try_unfold(body.into_data_stream(), |mut chunks| async move {
         let next = chunks.next().await.transpose();
         next.map(|data| data.map(|data| (Piece::stdout(data), chunks)))
-            .map_err(|error| RuntimeError::Unavailable(format!("lost the connection to the engine: {error}")))
+            .map_err(|error| {
+                RuntimeError::Unavailable(format!("lost the connection to the engine: {error}"))
+            })
     })
     .boxed()
 }

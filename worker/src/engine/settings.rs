@@ -111,7 +111,11 @@ impl Settings {
             Err(error @ (RuntimeError::NoSuchImage(_) | RuntimeError::Unavailable(_))) => {
                 return Err(error);
             }
-            Err(error) => return Ok(Some(format!("cannot set up log rotation for the container: {error}"))),
+            Err(error) => {
+                return Ok(Some(format!(
+                    "cannot set up log rotation for the container: {error}"
+                )));
+            }
         }
         Ok(None)
     }

@@ -281,7 +281,8 @@ impl RenewalLoop {
     /// counts as valid, because this host's clock may be far ahead.
     async fn renew(&mut self, asked_for: Duration, is_new: bool) -> Result<RenewedCertificate> {
         let has_expired = !is_new && self.has_expired();
-        let mut failed = Error::unavailable("cannot request a certificate: no manager address is known");
+        let mut failed =
+            Error::unavailable("cannot request a certificate: no manager address is known");
         for addr in self.managers.in_order(is_new || has_expired) {
             let key = KeyRequest::generate()?;
             match self.request_certificate(&addr, &key, has_expired).await {

@@ -344,7 +344,9 @@ impl Sources {
         most: u64,
     ) -> Result<(), FetchError> {
         let broken = |error: io::Error| {
-            RuntimeError::Refused(format!("cannot store image blob {digest} on this host: {error}"))
+            RuntimeError::Refused(format!(
+                "cannot store image blob {digest} on this host: {error}"
+            ))
         };
         let mut writer = claim.open().await.map_err(broken)?;
         let mut gave: Vec<&str> = Vec::new();
@@ -434,7 +436,9 @@ async fn download_from(
         if chunk.size > 0 && size.is_none() {
             if chunk.size > most {
                 let size = chunk.size;
-                let text = format!("the source node reports a blob of {size} bytes, expected at most {most}");
+                let text = format!(
+                    "the source node reports a blob of {size} bytes, expected at most {most}"
+                );
                 return Err(Error::precondition(text));
             }
             size = Some(chunk.size);
@@ -444,7 +448,9 @@ async fn download_from(
             patience = EXPORT_MAX;
         }
         if !chunk.data.is_empty() && size.is_none() {
-            return Err(Error::precondition("the source node did not report the blob's size"));
+            return Err(Error::precondition(
+                "the source node did not report the blob's size",
+            ));
         }
         if !chunk.data.is_empty() {
             writer.write(chunk.data).await.map_err(broken)?;

@@ -87,7 +87,8 @@ impl Description {
         }
         let read: Document = serde_json::from_slice(&data)
             .map_err(|e| format!("cannot parse manifest or config {digest}: {e}"))?;
-        let unnamed = || format!("manifest or config {digest} references a blob without a sha256 digest");
+        let unnamed =
+            || format!("manifest or config {digest} references a blob without a sha256 digest");
         if let Some(rootfs) = read.rootfs {
             let layers = rootfs.diff_ids.iter().map(|layer| Digest::parse(layer));
             self.layers = layers.collect::<Option<_>>().ok_or_else(unnamed)?;
@@ -111,7 +112,8 @@ impl Description {
             }
             (None, None) => None,
         };
-        let next = next.ok_or_else(|| format!("the image has no variant for architecture {machine}"))?;
+        let next =
+            next.ok_or_else(|| format!("the image has no variant for architecture {machine}"))?;
         let next = Digest::parse(&next).ok_or_else(unnamed)?;
         self.manifests.push((digest, data));
         Ok(Some(next))

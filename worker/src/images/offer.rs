@@ -41,9 +41,9 @@ impl Images {
             && spool.get(digest).is_none()
             && let Some(document) = ids.document(digest)
         {
-            spool
-                .put(digest, &document)
-                .map_err(|e| Error::unavailable(format!("cannot write image blob {digest}: {e}")))?;
+            spool.put(digest, &document).map_err(|e| {
+                Error::unavailable(format!("cannot write image blob {digest}: {e}"))
+            })?;
         }
         let spooled = spool.find_in_image(&all, digest);
         if let Some(part) = spooled.filter(|part| part.is_complete()) {

@@ -426,7 +426,9 @@ impl Writer {
         if known.is_some_and(|known| known != size) || self.written > size {
             // The next transfer of the blob starts from the beginning.
             self.claim.discard();
-            return Err(io::Error::other("the image blob's size differs from the previous transfer"));
+            return Err(io::Error::other(
+                "the image blob's size differs from the previous transfer",
+            ));
         }
         let state = &self.claim.part.state;
         state.send_if_modified(|state| state.size.replace(size).is_none());

@@ -72,9 +72,11 @@ async fn connect_to_target<R: Runtime>(
             "this host already has {REACHED_MAX} container connections open; close some"
         ));
     }
-    let older =
-        || "the target node runs an older version of Skep that does not support this request: \
-             upgrade it".to_owned();
+    let older = || {
+        "the target node runs an older version of Skep that does not support this request: \
+             upgrade it"
+            .to_owned()
+    };
     if let Some(reach) = order.reach.clone().filter(|reach| !reach.node.is_empty()) {
         let what = reach.what.ok_or_else(older)?;
         // Network checks may start from a standalone container, named by the engine's id.

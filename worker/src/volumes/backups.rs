@@ -69,7 +69,11 @@ pub async fn check_destination(asked: TryBackupDestination) -> Contact {
         tried.await.unwrap_or_default()
     } else {
         let tried = tokio::time::timeout(TRIAL_TIMEOUT, check_directory(asked.directory));
-        let late = |_| Some(format!("the destination disk did not respond within {TRIAL_TIMEOUT:?}"));
+        let late = |_| {
+            Some(format!(
+                "the destination disk did not respond within {TRIAL_TIMEOUT:?}"
+            ))
+        };
         tried.await.unwrap_or_else(late)
     };
     let output = reason.map(|text| Ok(Piece::stdout(text.into())));

@@ -81,7 +81,8 @@ impl ArchiveHeader {
             .ok_or_else(other)?;
         let head: Self = serde_json::from_slice(comment.value_bytes()).map_err(|_| other())?;
         if head.version > VERSION {
-            let why = "the backup was created by a newer version of Skep; upgrade Skep on this node";
+            let why =
+                "the backup was created by a newer version of Skep; upgrade Skep on this node";
             return Err(why.into());
         }
         Ok(head)

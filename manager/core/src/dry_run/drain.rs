@@ -42,7 +42,8 @@ pub(super) fn plan(
                 "the node is not connected".clone_into(&mut planned.reason);
             }
             None if owner(&after, volume).is_some() => {
-                "the volume will be moved later, or when a task needs it".clone_into(&mut planned.reason);
+                "the volume will be moved later, or when a task needs it"
+                    .clone_into(&mut planned.reason);
             }
             None => "no service uses the volume".clone_into(&mut planned.reason),
         }

@@ -40,7 +40,10 @@ fn newest_backup_note(status: &BackupStatus, now: Nanos) -> String {
     match &status.last {
         Some(last) => {
             let age = format_duration(now.saturating_sub(last.at_ns));
-            format!("the latest successful backup is {age} old, on {}", last.host)
+            format!(
+                "the latest successful backup is {age} old, on {}",
+                last.host
+            )
         }
         None => "no backup has completed since backups were enabled".to_owned(),
     }

@@ -41,7 +41,8 @@ pub(super) fn move_note(
     };
     let when = match next {
         Some(next) if next.state() < TaskState::Assigned => {
-            "it keeps running until its replacement is running (currently waiting for a node)".to_owned()
+            "it keeps running until its replacement is running (currently waiting for a node)"
+                .to_owned()
         }
         Some(next) => format!(
             "it keeps running until its replacement on {} {} (currently {})",

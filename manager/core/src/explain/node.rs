@@ -209,8 +209,9 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
         .map(|v| v.name.as_str())
         .collect();
     let remove_hint = format!("try: skep node rm {name} if it is gone for good");
-    let kept_for =
-        |what: String| format!("the node is not removed automatically, because it has the only {what}");
+    let kept_for = |what: String| {
+        format!("the node is not removed automatically, because it has the only {what}")
+    };
     if !copies.is_empty() {
         let copies = format_volume_names(&copies);
         return vec![kept_for(format!("copy of {copies}")), remove_hint];

@@ -171,7 +171,8 @@ fn autoscaling_note(service: &Service, now: Nanos) -> Option<Note> {
 
 /// Returns a note on what starts the first task of a service that has scaled to zero.
 fn idle_note(service: &Service) -> Option<Note> {
-    is_asleep(service).then(|| plain_note("the next connection to the service starts a task".to_owned()))
+    is_asleep(service)
+        .then(|| plain_note("the next connection to the service starts a task".to_owned()))
 }
 
 fn waits_for_dependencies(task: &Task) -> bool {

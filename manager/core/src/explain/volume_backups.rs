@@ -135,7 +135,10 @@ pub(super) fn notes(world: &World, service: &Arc<Service>, now: Nanos) -> Vec<St
         let warning = of.status.last.as_ref().map(|last| last.hint.as_str());
         let text = match describe_failure(of.status, now) {
             Some((what, _)) => what,
-            None => format!("the latest backup has a warning: {}", warning.filter(|text| !text.is_empty())?),
+            None => format!(
+                "the latest backup has a warning: {}",
+                warning.filter(|text| !text.is_empty())?
+            ),
         };
         Some(format!("backups of volume {}: {text}", of.volume))
     });

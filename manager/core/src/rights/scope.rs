@@ -184,9 +184,10 @@ impl Rights {
         }
         let error =
             self.out_of_scope_error(&format!("volume {source}"), foreign.unwrap_or_default());
-        Err(error
-            .hint("prefix the volume name with the stack name, as `skep stack deploy` does, or use \
-                 another context"))
+        Err(error.hint(
+            "prefix the volume name with the stack name, as `skep stack deploy` does, or use \
+                 another context",
+        ))
     }
 
     fn out_of_scope_error(&self, object: &str, owner: &str) -> Error {

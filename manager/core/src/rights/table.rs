@@ -73,7 +73,9 @@ impl<'a> FieldTable<'a> {
         let descriptor = POOL.as_ref().and_then(|p| p.get_message_by_name(&name));
         let bytes = spec.encode_to_vec();
         let spec = descriptor.and_then(|d| DynamicMessage::decode(d, bytes.as_slice()).ok());
-        let spec = spec.ok_or_else(|| Error::internal(format!("cannot check access to the fields of {name}")))?;
+        let spec = spec.ok_or_else(|| {
+            Error::internal(format!("cannot check access to the fields of {name}"))
+        })?;
         let mut rules = BTreeSet::new();
         self.collect_rules(&spec, &mut rules)?;
         Ok(rules)

@@ -141,7 +141,10 @@ pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Resu
 pub(super) fn raise_level(context: &Context<'_>, verb: &RaiseLevel) -> Result<Execution> {
     let found = require_cluster(context)?;
     if verb.level > LEVEL {
-        let message = format!("this version supports schema levels up to {LEVEL}, got {}", verb.level);
+        let message = format!(
+            "this version supports schema levels up to {LEVEL}, got {}",
+            verb.level
+        );
         return Err(Error::invalid("level", message));
     }
     let mut next = Cluster::clone(found);

@@ -163,7 +163,10 @@ impl HeldSlot {
             return Err(Error::precondition(message));
         }
         if let Some(task) = world.tasks_in_slot(&self.key).find(|t| !t.is_terminal()) {
-            let message = format!("task {} may still be running on its old node", task.short_name());
+            let message = format!(
+                "task {} may still be running on its old node",
+                task.short_name()
+            );
             return Err(Error::precondition(message));
         }
         if let Some(why) = unfit_reason(world, service, self.key.slot, node.id(), context.now) {

@@ -97,7 +97,8 @@ pub(super) fn transfer(context: &Context<'_>, verb: &SetOwner) -> Result<Executi
         Kind::Config => {
             let mut config = Arc::unwrap_or_clone(resolve::any_config(world, &verb.reference)?);
             if world.kube_object(config.id()).is_some() {
-                let message = "a Kubernetes object cannot be transferred: it belongs to its namespace";
+                let message =
+                    "a Kubernetes object cannot be transferred: it belongs to its namespace";
                 return Err(Error::precondition(message).hint("create it in the other namespace"));
             }
             config.spec.iter_mut().for_each(relabel_file);

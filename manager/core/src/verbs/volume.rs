@@ -221,7 +221,9 @@ fn with_current_copy(world: &World, found: &SwarmVolume, reference: &str) -> Res
     };
     if !is_usable {
         let hint = format!("skep volume ls --filter name={name} lists the copies");
-        return Err(Error::precondition(format!("node {host} has no copy of volume {name}")).hint(hint));
+        return Err(
+            Error::precondition(format!("node {host} has no copy of volume {name}")).hint(hint),
+        );
     }
     if found.active_move().is_some() && copy.is_some_and(|copy| copy.state() == State::Incoming) {
         return Err(being_moved_error(name));

@@ -72,7 +72,10 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
                 copy.is_some_and(|copy| copy.state() != State::Incoming)
             };
             if moving.volumes.iter().any(is_taken) {
-                let message = format!("node {} already has another copy of the volume", node_name(target));
+                let message = format!(
+                    "node {} already has another copy of the volume",
+                    node_name(target)
+                );
                 return Err(Error::precondition(message));
             }
             moving.begin_copies(target);

@@ -188,7 +188,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let mut answers = self.stream_append(once, option).await?;
         match answers.next().await {
             Some(answer) => answer.map(Into::into),
-            None => Err(status_to_rpc_error(Status::unavailable("the Raft append stream ended without a response"))),
+            None => Err(status_to_rpc_error(Status::unavailable(
+                "the Raft append stream ended without a response",
+            ))),
         }
     }
 

@@ -107,7 +107,11 @@ impl LinkMonitor {
                     return false;
                 }
                 self.core.evidence.link_up(self.id, first.boot);
-                tracing::debug!(raft_id = self.id, addr = self.addr, "failure detection stream to a manager opened");
+                tracing::debug!(
+                    raft_id = self.id,
+                    addr = self.addr,
+                    "failure detection stream to a manager opened"
+                );
                 beats
             }
             Ok(Ok((_, first))) => {
@@ -123,7 +127,11 @@ impl LinkMonitor {
             }
             Ok(Err(error)) => {
                 let error = error.message();
-                tracing::debug!(addr = self.addr, error, "cannot open the failure detection stream to a manager");
+                tracing::debug!(
+                    addr = self.addr,
+                    error,
+                    "cannot open the failure detection stream to a manager"
+                );
                 return false;
             }
             Err(_) => return false,
@@ -134,7 +142,11 @@ impl LinkMonitor {
                     Ok(Some(beat)) if self.fetch_report(beat).await => {}
                     Ok(_) => break,
                     Err(error) => {
-                        tracing::debug!(addr = self.addr, error = error.message(), "failure detection stream to a manager lost");
+                        tracing::debug!(
+                            addr = self.addr,
+                            error = error.message(),
+                            "failure detection stream to a manager lost"
+                        );
                         break;
                     }
                 }
@@ -167,7 +179,11 @@ impl LinkMonitor {
         let hello = tokio::time::timeout(OPEN_TIMEOUT, client.hello(RaftHelloRequest {}));
         if let Ok(Err(error)) = hello.await {
             let error = error.message();
-            tracing::debug!(addr, error, "cannot open the replication connection to a manager in advance");
+            tracing::debug!(
+                addr,
+                error,
+                "cannot open the replication connection to a manager in advance"
+            );
         }
     }
 

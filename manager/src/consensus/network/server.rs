@@ -66,7 +66,10 @@ impl RaftService {
         if to == me {
             return Ok(());
         }
-        Err(Error::precondition(format!("the manager at this address has Raft id {me}, not {to}")).into())
+        Err(Error::precondition(format!(
+            "the manager at this address has Raft id {me}, not {to}"
+        ))
+        .into())
     }
 
     /// Whether an election may ignore the leader's valid lease, because this manager has evidence

@@ -126,9 +126,9 @@ impl ControlService {
         let place = self.plans.clone().try_acquire_owned();
         let place =
             place.map_err(|_| busy_error(&format!("already computing {PLANS_MAX} plans")))?;
-        let mut write = request
-            .write
-            .ok_or_else(|| Error::invalid("write", "is missing: a dry run needs a write to plan"))?;
+        let mut write = request.write.ok_or_else(|| {
+            Error::invalid("write", "is missing: a dry run needs a write to plan")
+        })?;
         prepare(&mut write, &call, &world, &self.parts.node_id)?;
         let foresee = self.parts.foresee;
         let plan = move || plan(&world, &write, now_ns(), Seed(rand::random()), foresee);
@@ -147,8 +147,11 @@ impl ControlService {
     ) -> Result<CheckResponse> {
         let count = asked.writes.len();
         if count > CHECKED_MAX {
-            let message = format!("at most {CHECKED_MAX} writes are allowed per check, got {count}");
-            return Err(Error::invalid("writes", message).hint("split the stack into several smaller ones"));
+            let message =
+                format!("at most {CHECKED_MAX} writes are allowed per check, got {count}");
+            return Err(
+                Error::invalid("writes", message).hint("split the stack into several smaller ones")
+            );
         }
         for write in &mut asked.writes {
             admit(write, &call, &self.parts.node_id)?;
@@ -203,10 +206,16 @@ impl ControlService {
                 Some(verb) => call
                     .check_verb(verb)
                     .and_then(|()| call.rights.check_write(&world, verb)),
-                None => Err(Error::invalid("write.verb", "is missing: specify the operation to check")),
+                None => Err(Error::invalid(
+                    "write.verb",
+                    "is missing: specify the operation to check",
+                )),
             },
             Some(Deed::Reach(reach)) => call.rights.check_container_access(reach.what.as_ref()),
-            None => Err(Error::invalid("deed", "is missing: specify the operation to check")),
+            None => Err(Error::invalid(
+                "deed",
+                "is missing: specify the operation to check",
+            )),
         };
         let refused = match allowed {
             Ok(()) => return Ok(None),

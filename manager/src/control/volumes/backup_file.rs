@@ -22,7 +22,8 @@ pub(super) async fn open(parts: &Parts, world: &World, volume: &str) -> Result<R
     let file = world.volume(volume).and_then(|v| v.backup.as_ref());
     let file = file.filter(|file| !file.node_id.is_empty() && file.path.starts_with('/'));
     let file = file.ok_or_else(|| {
-        let text = format!("no manager has written the latest backup of volume {volume} to a directory");
+        let text =
+            format!("no manager has written the latest backup of volume {volume} to a directory");
         Error::new(Code::NotFound, text)
     })?;
     let asked = ReadBackup {

@@ -162,7 +162,10 @@ async fn list_on_node(parts: &Parts, node: &Node, ask: ListVolumes) -> Result<Ve
         while let Some(piece) = line.from.next(limit).await? {
             data.extend_from_slice(&piece.data);
             if data.len() > LIST_BYTES_MAX {
-                return Err(Error::new(Code::Exhausted, "the node has too many volumes to list"));
+                return Err(Error::new(
+                    Code::Exhausted,
+                    "the node has too many volumes to list",
+                ));
             }
         }
         let list = VolumeList::decode(data.as_slice());

@@ -140,7 +140,10 @@ async fn raise_level(parts: &Parts, world: &World) {
     };
     if level::outdated_managers(world, &parts.follow.levels(), level).is_empty() {
         match write(parts, Verb::RaiseLevel(RaiseLevel { level })).await {
-            Ok(()) => tracing::info!(level, "raised the state's schema level to track volumes and owners"),
+            Ok(()) => tracing::info!(
+                level,
+                "raised the state's schema level to track volumes and owners"
+            ),
             Err(error) => tracing::warn!(%error, level, "cannot raise the state's schema level"),
         }
     }
@@ -274,7 +277,9 @@ impl Mover<'_> {
         match copy.map(|copy| copy.state()) {
             Some(State::Incoming) => return Ok(()),
             Some(State::Discarded) => {
-                let text = format!("an earlier copy of volume {name} on node {host} is still being deleted");
+                let text = format!(
+                    "an earlier copy of volume {name} on node {host} is still being deleted"
+                );
                 return Err(Error::unavailable(text));
             }
             _ => {}

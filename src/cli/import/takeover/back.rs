@@ -23,7 +23,8 @@ use crate::cli::stack::apply::{remove_network, remove_service};
 use crate::cli::{CommandError, CommandResult, Exit};
 use crate::ui::Ui;
 
-const UNFINISHED: &str = "the switch back to the Docker Swarm is incomplete: run the command again with --back";
+const UNFINISHED: &str =
+    "the switch back to the Docker Swarm is incomplete: run the command again with --back";
 
 fn unfinished(error: Error) -> Error {
     error.hint(UNFINISHED)
@@ -174,8 +175,9 @@ impl Takeover<'_> {
                     "volume {name} is on host {}, which is not a ready node in the Docker Swarm",
                     copy.hostname
                 );
-                return Err(Error::precondition(message)
-                    .hint(format!("move the volume to a ready node: skep volume move {name} NODE")));
+                return Err(Error::precondition(message).hint(format!(
+                    "move the volume to a ready node: skep volume move {name} NODE"
+                )));
             };
             let is_alone = service.record.tasks.len() == 1;
             for task in &mut service.record.tasks {

@@ -135,7 +135,9 @@ impl Takeover<'_> {
                     service.name(),
                     node.hostname()
                 ))
-                .hint("check the service's placement constraints against the node's labels and role"));
+                .hint(
+                    "check the service's placement constraints against the node's labels and role",
+                ));
             }
         }
         self.await_networks(signals, &tasks).await?;

@@ -346,7 +346,8 @@ impl Topology {
                     (text, 3, (!is_meant).then_some(found))
                 }
                 CheckKind::Service => {
-                    let what = format!("no task is reachable at service address {addr} from node {here}");
+                    let what =
+                        format!("no task is reachable at service address {addr} from node {here}");
                     let remedy = "skep network check shows the state of the node's networks";
                     let found = (!is_open).then(|| path_fault(what, remedy));
                     (format!("service address {addr}"), 2, found)
@@ -379,7 +380,10 @@ impl Topology {
                 }
                 CheckKind::Node(_) => continue,
                 CheckKind::Outside => {
-                    let what = format!("{addr} does not respond to probes from {}", source_name(source));
+                    let what = format!(
+                        "{addr} does not respond to probes from {}",
+                        source_name(source)
+                    );
                     let remedy = "the address is outside this swarm: test it from the node itself, and \
                          note that tasks attached only to internal networks cannot reach external \
                          addresses";

@@ -134,8 +134,11 @@ async fn stream_stats(
         }
         while let Some(end) = read.iter().position(|byte| *byte == b'\n') {
             let rest = read.split_off(end + 1);
-            let usage: Usage = serde_json::from_slice(&read)
-                .map_err(|e| Error::internal(format!("invalid stats response from the Docker Engine: {e}")))?;
+            let usage: Usage = serde_json::from_slice(&read).map_err(|e| {
+                Error::internal(format!(
+                    "invalid stats response from the Docker Engine: {e}"
+                ))
+            })?;
             read = rest;
             let row = usage.to_row(&task.short_name(), &names.hostname);
             if out.send((task.id().to_owned(), Ok(row))).await.is_err() {
@@ -143,7 +146,9 @@ async fn stream_stats(
             }
         }
         if read.len() > LINE_BYTES_MAX {
-            return Err(Error::internal("the Docker Engine's stats response is too large"));
+            return Err(Error::internal(
+                "the Docker Engine's stats response is too large",
+            ));
         }
     }
 }

@@ -71,8 +71,9 @@ async fn fetch_processes(
     });
     let line = client.reach(task.id(), what).await?;
     let said = line.from.read_to_end().await?;
-    let found = serde_json::from_slice(&said)
-        .map_err(|e| Error::internal(format!("invalid process list from the Docker Engine: {e}")))?;
+    let found = serde_json::from_slice(&said).map_err(|e| {
+        Error::internal(format!("invalid process list from the Docker Engine: {e}"))
+    })?;
     Ok((line.names.hostname, found))
 }
 

@@ -225,7 +225,8 @@ async fn plan_restore_step(client: &Client, object: &Object) -> Result<RestoreSt
         });
     }
     let file = StoredFile::from_object(object);
-    let StoredFile { spec, .. } = file.ok_or_else(|| Error::internal("an object in the backup has no spec"))?;
+    let StoredFile { spec, .. } =
+        file.ok_or_else(|| Error::internal("an object in the backup has no spec"))?;
     let Some(now) = now.as_ref().and_then(StoredFile::from_object) else {
         return Ok(said("create", Some(create_file(kind, spec))));
     };

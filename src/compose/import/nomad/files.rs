@@ -171,7 +171,8 @@ impl Import {
     fn template_content(&mut self, who: &str, template: &Template) -> Option<String> {
         let path = &template.dest_path;
         if template.embedded_tmpl.is_empty() {
-            let text = format!("the template {path} is left out: its content is not embedded in the job");
+            let text =
+                format!("the template {path} is left out: its content is not embedded in the job");
             self.remarks.add(who, text);
             return None;
         }

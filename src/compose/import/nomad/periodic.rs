@@ -36,14 +36,18 @@ fn convert_cron(spec: &str, who: &str, remarks: &mut Remarks) -> String {
         && let Some(year) = fields.pop()
         && !["*", "?"].contains(&year)
     {
-        remarks.add(who, format!("schedule {spec:?} will run every year, not only in {year}"));
+        remarks.add(
+            who,
+            format!("schedule {spec:?} will run every year, not only in {year}"),
+        );
     }
     if let [.., day, _, weekday] = fields.as_slice()
         && (day.contains(['L', 'l', 'W', 'w']) || weekday.contains(['L', 'l', '#']))
     {
-        let text =
-            format!("schedule {spec:?} uses L, W or #, which will be rejected on deploy: list the \
-                 days instead");
+        let text = format!(
+            "schedule {spec:?} uses L, W or #, which will be rejected on deploy: list the \
+                 days instead"
+        );
         remarks.add(who, text);
     }
     fields.join(" ")

@@ -31,9 +31,10 @@ impl Import {
                 .add(who, "its scaling policy is left out: it is disabled");
         }
         if service.spec.mode_word().ends_with("-job") {
-            return self
-                .remarks
-                .add(who, "its scaling policy is left out: jobs cannot be autoscaled");
+            return self.remarks.add(
+                who,
+                "its scaling policy is left out: jobs cannot be autoscaled",
+            );
         }
         let policy = &scaling.policy;
         let mut scale = Scaling {

@@ -229,10 +229,14 @@ impl<'a> Setup<'a> {
         if let (Some(id), Some(claim)) = (lost, service.claims.first()) {
             let host = old.hostname(id);
             self.refuse(
-                format!("node {host} is down in the Docker Swarm, and a task of service {name} on it \
-                     may still be using {claim}"),
-                format!("bring the node back up, or make sure it is powered off and run docker node \
-                     rm --force {host}"),
+                format!(
+                    "node {host} is down in the Docker Swarm, and a task of service {name} on it \
+                     may still be using {claim}"
+                ),
+                format!(
+                    "bring the node back up, or make sure it is powered off and run docker node \
+                     rm --force {host}"
+                ),
             );
         }
         if service.activity == Activity::Active && service.record.running_count() == 0 {

@@ -50,7 +50,9 @@ impl Namespace {
         let file = File::open(format!("/proc/{}/ns/net", process.pid))?;
         // Checked after opening, because process ids are reused.
         if !process.is_alive() {
-            return Err(io::Error::other("the container's process is not visible to the daemon"));
+            return Err(io::Error::other(
+                "the container's process is not visible to the daemon",
+            ));
         }
         if file.metadata()?.ino() == fs::metadata("/proc/self/ns/net")?.ino() {
             return Err(io::Error::other("the container uses the host's network"));

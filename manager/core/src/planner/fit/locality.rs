@@ -79,7 +79,9 @@ pub(crate) fn allowed_nodes(world: &World, task: &Task) -> AllowedNodes {
             (Some(needed), Some(node)) if needed != node => {
                 let (needed, node) = (host(needed), host(node));
                 return AllowedNodes::Nowhere {
-                    reason: format!("must run on node {needed}, but volume {name} is on node {node}"),
+                    reason: format!(
+                        "must run on node {needed}, but volume {name} is on node {node}"
+                    ),
                     remedy: format!("skep volume move {name} {needed}"),
                 };
             }

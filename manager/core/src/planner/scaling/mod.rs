@@ -98,7 +98,10 @@ impl Scaler {
         if !(min..=max).contains(&current) {
             let cause = match peak.filter(|_| current < min && min > rule.min) {
                 Some(peak) => format!("schedule {} requires at least {min} replicas", peak.cron),
-                None => format!("the replica count must be between {} and {}", rule.min, rule.max),
+                None => format!(
+                    "the replica count must be between {} and {}",
+                    rule.min, rule.max
+                ),
             };
             return Some(Change {
                 replicas: current.clamp(min, max),

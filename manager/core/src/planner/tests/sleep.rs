@@ -107,7 +107,10 @@ fn dependencies_that_sleep_are_woken_in_one_decision() {
     }
     wake(&mut lab, "web");
     let db = lab.world.service("db").unwrap().clone();
-    assert_eq!(db.scaled.as_ref().unwrap().cause, "service api depends on it");
+    assert_eq!(
+        db.scaled.as_ref().unwrap().cause,
+        "service api depends on it"
+    );
     assert!(is_awaited(&lab.world, &db));
     assert!(!lab.task("web", 1).is_placed());
     lab.run_workers();

@@ -339,7 +339,8 @@ impl<'a> MoveStep<'a> {
         let source = self.world.node(&state.from_node_id);
         let Some(source) = source.filter(|node| self.moving.has_copies(node.id(), State::Previous))
         else {
-            return self.keep_both_copies(&format!("it can neither run there ({why}) nor move back"));
+            return self
+                .keep_both_copies(&format!("it can neither run there ({why}) nor move back"));
         };
         let (from, to) = self.host_names();
         // A node that is out of contact may have started a container unseen.
@@ -347,7 +348,8 @@ impl<'a> MoveStep<'a> {
         let is_ready = target.is_some_and(|n| n.state() == NodeState::Ready);
         let (kept, hint) = if state.started || !is_ready {
             let removal = self.removal_command(&to);
-            let hint = format!("node {to} keeps the data written there; to delete that data: {removal}");
+            let hint =
+                format!("node {to} keeps the data written there; to delete that data: {removal}");
             (State::Outdated, hint)
         } else {
             let first = self.first_volume();

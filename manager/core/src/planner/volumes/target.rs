@@ -197,7 +197,9 @@ impl<'a> GroupDemand<'a> {
 
     fn obstacle(&self, group: &VolumeGroup, node: &Node) -> Option<Obstacle> {
         if node.availability() != Availability::Active {
-            return Some(Obstacle::Unsuitable("the node is paused or drained".to_owned()));
+            return Some(Obstacle::Unsuitable(
+                "the node is paused or drained".to_owned(),
+            ));
         }
         if node.state() == NodeState::Down {
             return Some(Obstacle::Unsuitable("the node is down".to_owned()));

@@ -45,7 +45,10 @@ pub(super) fn check(world: &World) -> Vec<String> {
             // support IPv6.
             if address.addrs.len() != subnets.len() && !who.starts_with("container") {
                 let has = address.addrs.join(", ");
-                wrong.push(format!("{who} has the addresses [{has}], but its network has {} subnets", subnets.len()));
+                wrong.push(format!(
+                    "{who} has the addresses [{has}], but its network has {} subnets",
+                    subnets.len()
+                ));
             }
             for (addr, subnet) in address.addrs.iter().zip(subnets) {
                 match addr.parse::<IpAddr>() {
@@ -54,7 +57,9 @@ pub(super) fn check(world: &World) -> Vec<String> {
                             wrong.push(format!("{other} and {who} both have the address {addr}"));
                         }
                     }
-                    _ => wrong.push(format!("{who} has the address {addr}, which is outside subnet {subnet}")),
+                    _ => wrong.push(format!(
+                        "{who} has the address {addr}, which is outside subnet {subnet}"
+                    )),
                 }
             }
         }

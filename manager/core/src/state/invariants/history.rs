@@ -32,8 +32,10 @@ pub(super) fn check(world: &World) -> Vec<String> {
         let most = limit.max(1).saturating_add(usize::from(is_held(&key)));
         let more = all > most && over > 0;
         more.then(|| {
-            format!("slot {key:?} has {all} task records, {over} of them finished; the history limit \
-                 is {limit}")
+            format!(
+                "slot {key:?} has {all} task records, {over} of them finished; the history limit \
+                 is {limit}"
+            )
         })
     };
     slots.into_iter().filter_map(bad).collect()

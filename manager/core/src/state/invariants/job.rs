@@ -35,7 +35,10 @@ pub(super) fn check(world: &World) -> Vec<String> {
             .collect();
         for task in tasks().filter(|t| t.is_live()) {
             if !active.contains(&task.job_iteration) {
-                wrong.push(format!("task {} is live, but its job run has ended", task.name()));
+                wrong.push(format!(
+                    "task {} is live, but its job run has ended",
+                    task.name()
+                ));
             }
             if done.contains(&(SlotKey::for_task(task), task.job_iteration)) {
                 wrong.push(format!(

@@ -45,7 +45,11 @@ pub(super) fn check(world: &World) -> Vec<String> {
             ));
         }
         if service.is_global() != (task.slot == 0) {
-            wrong.push(format!("task {} has the invalid slot number {}", task.id(), task.slot));
+            wrong.push(format!(
+                "task {} has the invalid slot number {}",
+                task.id(),
+                task.slot
+            ));
         }
     }
     wrong

@@ -31,7 +31,9 @@ pub(super) fn check(world: &World) -> Vec<String> {
             }
             let is_other = !current.is_empty() || volume.copy_on(&task.node_id).is_some();
             if task.is_live() && is_other && !is_here {
-                wrong.push(format!("task {id} is not on the node that has the current copy of volume {name}"));
+                wrong.push(format!(
+                    "task {id} is not on the node that has the current copy of volume {name}"
+                ));
             }
         }
     }

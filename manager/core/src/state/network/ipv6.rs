@@ -38,7 +38,8 @@ pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
     let at = format!("{field}.subnet");
     let net: Ipv6Net = parse_cidr(&at, &wanted.subnet, EXAMPLE)?;
     if !(BITS_MIN..=BITS_MAX).contains(&net.prefix_len()) {
-        let message = format!("the prefix length of {net} is not between /{BITS_MIN} and /{BITS_MAX}");
+        let message =
+            format!("the prefix length of {net} is not between /{BITS_MIN} and /{BITS_MAX}");
         return Err(Error::invalid(at, message));
     }
     let first = net.network();
@@ -64,7 +65,9 @@ pub(super) fn check_size(field: &str, ipv6: &Subnet, ipv4: &Subnet) -> Result<()
     }
     Err(Error::invalid(
         field,
-        format!("subnet {given} has fewer addresses than {beside}, and each task needs one from both"),
+        format!(
+            "subnet {given} has fewer addresses than {beside}, and each task needs one from both"
+        ),
     )
     .hint("use a larger subnet, such as a /64, or a smaller IPv4 subnet"))
 }

@@ -24,7 +24,8 @@ pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
     let at = format!("{field}.subnet");
     let net = parse_ipv4_cidr(&at, &wanted.subnet)?;
     if !(BITS_MIN..=BITS_MAX).contains(&net.prefix_len()) {
-        let message = format!("the prefix length of {net} is not between /{BITS_MIN} and /{BITS_MAX}");
+        let message =
+            format!("the prefix length of {net} is not between /{BITS_MIN} and /{BITS_MAX}");
         return Err(Error::invalid(at, message));
     }
     let first = net.network();

@@ -185,7 +185,11 @@ mod tests {
                 "cannot share a static address",
             ),
             (dnsrr, "task.networks[0].virtual_addr", "dnsrr"),
-            (global, "task.networks[0].addrs", "cannot have static task addresses"),
+            (
+                global,
+                "task.networks[0].addrs",
+                "cannot have static task addresses",
+            ),
         ] {
             let error = validate(&wrong).unwrap_err();
             assert_eq!(error.field, field);

@@ -371,6 +371,7 @@ fn validate_seccomp_profile(field: &str, mode: seccomp::Mode, profile: &[u8]) ->
     if is_object {
         return Ok(());
     }
-    Err(Error::invalid(at, "is not a JSON object")
-        .hint("use the contents of a seccomp profile, as for docker run --security-opt seccomp=FILE"))
+    Err(Error::invalid(at, "is not a JSON object").hint(
+        "use the contents of a seccomp profile, as for docker run --security-opt seccomp=FILE",
+    ))
 }

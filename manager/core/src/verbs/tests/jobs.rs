@@ -143,7 +143,9 @@ fn manual_runs_honour_the_concurrency_policy() {
     let error = swarm.err(run("mail"));
     assert_eq!(error.code(), Code::Precondition);
     assert!(
-        error.message.contains("run 1 of job mail is still in progress"),
+        error
+            .message
+            .contains("run 1 of job mail is still in progress"),
         "{error}"
     );
     end_runs(&mut swarm, "mail");
