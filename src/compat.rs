@@ -39,7 +39,10 @@ pub mod root {
 
         impl Router {
             pub fn new(engine_socket: &Path, daemon: Routes) -> Arc<Self> {
-                Arc::new(Self(crate::daemon::apis::router(engine_socket, daemon)))
+                Arc::new(Self(crate::daemon::apis::build_api_router(
+                    engine_socket,
+                    daemon,
+                )))
             }
         }
 

@@ -42,7 +42,7 @@ pub const DECODERS: &[Decoder] = &[
     ("compose", compose),
     ("cron", cron),
     ("dns", dns),
-    ("docker", docker::fuzzing::request),
+    ("docker", docker::fuzzing::fuzz_request),
     ("flags", flags),
     ("format", format),
     ("image", image),
@@ -160,7 +160,11 @@ fn cron(data: &[u8]) {
 /// Parses the input as values of command-line flags.
 fn flags(data: &[u8]) {
     let text = utf8(data);
-    let _ = (parse::file(text), parse::device(text), parse::mount(text));
+    let _ = (
+        parse::file_reference(text),
+        parse::device(text),
+        parse::mount(text),
+    );
     let _ = (parse::security_option(text), parse::swappiness(text));
     let _ = (parse::swap(text), parse::size(text), parse::cpus(text));
     let _ = (parse::point_in_time(text, 0), parse::until_filter(text));
@@ -173,8 +177,11 @@ fn flags(data: &[u8]) {
         parse::port(text),
         parse::shell_words(text),
     );
-    let _ = (parse::percent(text), parse::peak(text));
-    let _ = (parse::prometheus(text), parse::strategy(text));
+    let _ = (parse::percent(text), parse::scheduled_peak(text));
+    let _ = (
+        parse::prometheus_query(text),
+        parse::placement_strategy(text),
+    );
 }
 
 /// Columns of the rows that [`format()`] renders.

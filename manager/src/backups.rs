@@ -120,7 +120,7 @@ impl BackupScheduler {
                         Ok(_) => continue,
                         Err(_) => return,
                     },
-                    done = self.back_up(now.term) => done,
+                    done = self.run_due_backup(now.term) => done,
                 };
                 match done {
                     Ok(()) => continue,
@@ -140,7 +140,7 @@ impl BackupScheduler {
     }
 
     /// Writes the backup that is due, and records its outcome.
-    async fn back_up(&self, term: u64) -> Result<()> {
+    async fn run_due_backup(&self, term: u64) -> Result<()> {
         let deadline = Instant::now() + WRITE_TIMEOUT;
         let world = self.follow.fresh_world(deadline).await?;
         let now = now_ns();
@@ -224,7 +224,9 @@ impl BackupScheduler {
                 ..RecordBackup::default()
             },
             written: Box::pin(async move {
-                let bytes = written.await.unwrap_or_else(|_| Err(timeout_error()))?;
+                let bytes = written
+                    .await
+                    .unwrap_or_else(|_| Err(backup_timeout_error()))?;
                 let warning = String::new();
                 Ok(Written { bytes, warning })
             }),
@@ -251,7 +253,7 @@ fn truncate_text(text: &str) -> String {
     text.chars().take(TEXT_CHARS_MAX).collect()
 }
 
-fn timeout_error() -> Error {
+fn backup_timeout_error() -> Error {
     let minutes = TIMEOUT.as_secs() / 60;
     let message = format!("backup aborted: not complete after {minutes} minutes");
     Error::new(Code::Timeout, message)

@@ -12,7 +12,7 @@ const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
 /// Commits `request` through any of `managers` (`host:port`), trying each in turn until `deadline`.
 /// The error lists how each one failed.
-pub(crate) async fn write_via_any(
+pub(crate) async fn write_via_any_manager(
     managers: &[String],
     credentials: &Credentials,
     request: &WriteRequest,
@@ -25,7 +25,7 @@ pub(crate) async fn write_via_any(
     loop {
         let mut failures = Vec::new();
         for addr in managers {
-            match write_via(addr, credentials, request, deadline).await {
+            match write_via_manager(addr, credentials, request, deadline).await {
                 Ok(()) => return Ok(()),
                 Err(error) if error.is_retryable() => failures.push(format!("{addr}: {error}")),
                 Err(error) => return Err(error),
@@ -74,7 +74,7 @@ pub(crate) async fn fetch_node(
     Err(last)
 }
 
-async fn write_via(
+async fn write_via_manager(
     addr: &str,
     credentials: &Credentials,
     request: &WriteRequest,

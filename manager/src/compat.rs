@@ -58,7 +58,7 @@ pub mod consensus_store {
 
 pub mod control {
     #[deprecated = "use `skep_core::verbs`"]
-    pub use skep_core::verbs::{Execution, execute, replayed_object as shown_again};
+    pub use skep_core::verbs::{Execution, execute, object_for_replayed_request as shown_again};
     #[deprecated = "use the modules of `skep_core`"]
     pub use skep_core::{dry_run as plan, read, redact, resolve, verbs};
 }

@@ -42,7 +42,7 @@ impl control::EndManager for Drills {
             let duration = Duration::from_nanos(u64::try_from(request.cut_for_ns).unwrap_or(0));
             if request.isolate_node_number != 0 {
                 return self
-                    .isolate(request.isolate_node_number, duration, caller)
+                    .isolate_node(request.isolate_node_number, duration, caller)
                     .await;
             }
             self.require_leader(request.term)?;
@@ -81,7 +81,7 @@ impl Drills {
         )
     }
 
-    async fn isolate(
+    async fn isolate_node(
         &self,
         number: u32,
         duration: Duration,
@@ -133,7 +133,7 @@ fn address_to_isolate(
             "choose another host, or test leader failure: skep drill failover",
         );
     }
-    let Some(host) = address(node) else {
+    let Some(host) = node_ip(node) else {
         let why = format!("the address of {name} is unknown");
         return refuse(why, "choose another host");
     };
@@ -146,7 +146,7 @@ fn address_to_isolate(
     let mut others = world
         .nodes()
         .filter(|n| n.id() != node_id && n.state() != NodeState::Down);
-    if let Some(other) = others.find(|other| address(other) == Some(host)) {
+    if let Some(other) = others.find(|other| node_ip(other) == Some(host)) {
         let other = other.hostname();
         let why = format!("{other} shares the address {host} and would be cut off as well");
         return refuse(why, "choose a host with its own address");
@@ -164,7 +164,7 @@ fn address_to_isolate(
 }
 
 /// Returns the address from which a node connects.
-fn address(node: &Node) -> Option<IpAddr> {
+fn node_ip(node: &Node) -> Option<IpAddr> {
     let addr: IpAddr = node.status.as_ref()?.addr.parse().ok()?;
     Some(addr.to_canonical())
 }

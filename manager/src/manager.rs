@@ -242,7 +242,8 @@ impl Manager {
                 ..ManagerStatus::default()
             }),
         }));
-        bootstrap::write_via_any(managers, &self.config.credentials, &request, deadline).await?;
+        bootstrap::write_via_any_manager(managers, &self.config.credentials, &request, deadline)
+            .await?;
         let me = self.config.raft_id;
         let is_own_vote = |member: &consensus::MemberStatus| member.raft_id == me && member.voter;
         while !self.consensus.members().iter().any(is_own_vote) {
@@ -278,7 +279,7 @@ impl Manager {
             .collect();
         let node = bootstrap::fetch_node(&others, credentials, own, LOOK_UP_TIMEOUT).await?;
         let shown = node.manager.as_ref().map(|m| m.raft_id);
-        Ok(roles::should_be_member(&node) && shown != Some(self.config.raft_id))
+        Ok(roles::should_be_raft_member(&node) && shown != Some(self.config.raft_id))
     }
 
     /// Lets drills cut other hosts off from this manager with `filter`. Only the first call counts.
@@ -362,7 +363,7 @@ impl Manager {
     /// Whether the disk of a manager's folder is full or read-only, so that a start that failed may
     /// succeed later. Blocks.
     pub fn lacks_space(dir: &Path) -> bool {
-        consensus::space_problem(dir).is_some()
+        consensus::check_free_space(dir).is_some()
     }
 
     /// Returns a state that includes all acknowledged writes (linearizable read).
@@ -450,7 +451,7 @@ impl Manager {
     pub async fn leave(&self, force: bool, deadline: Instant) -> Result<()> {
         let voters = self.consensus.members().iter().filter(|m| m.voter).count();
         if !force {
-            return Err(Error::precondition(leave_warning(voters)).hint(
+            return Err(Error::precondition(manager_leave_warning(voters)).hint(
                 "demote this node first (skep node demote), or use --force: the swarm's state on \
                  this node is then lost",
             ));
@@ -469,7 +470,9 @@ impl Manager {
         let node = world
             .node(&self.config.node_id)
             .ok_or_else(|| Error::not_found("node", &self.config.node_id))?;
-        self.proposer.write(demotion(node), deadline).await?;
+        self.proposer
+            .write(demotion_request(node), deadline)
+            .await?;
         // The leader's answer confirms the removal, because removed managers get no log entry about
         // it.
         self.consensus
@@ -485,7 +488,9 @@ impl Manager {
             if node.id() == self.config.node_id || node.manager.is_none() {
                 continue;
             }
-            self.proposer.write(demotion(node), deadline).await?;
+            self.proposer
+                .write(demotion_request(node), deadline)
+                .await?;
             let hide = Verb::SetManager(SetManager {
                 node_id: node.id().to_owned(),
                 manager: None,
@@ -520,7 +525,7 @@ impl std::fmt::Debug for Manager {
 }
 
 /// Returns the request that makes a node a worker.
-fn demotion(node: &Node) -> WriteRequest {
+fn demotion_request(node: &Node) -> WriteRequest {
     let mut spec = node.spec.clone().unwrap_or_default();
     spec.set_role(Role::Worker);
     request_for(Verb::UpdateNode(UpdateNode {
@@ -530,7 +535,7 @@ fn demotion(node: &Node) -> WriteRequest {
     }))
 }
 
-fn leave_warning(voters: usize) -> String {
+fn manager_leave_warning(voters: usize) -> String {
     let left = voters.saturating_sub(1);
     let consequence = match voters {
         0 | 1 => "Removing the last manager erases all current state of the swarm.".to_owned(),

@@ -53,7 +53,7 @@ impl MemorySwarm {
 
     /// Applies and announces a transaction.
     pub fn apply(&self, transaction: &Transaction) -> Arc<Applied> {
-        self.apply_to(&mut self.state.lock(), transaction)
+        self.apply_locked(&mut self.state.lock(), transaction)
     }
 
     /// Applies and announces changes, at the current time.
@@ -92,12 +92,12 @@ impl MemorySwarm {
             changes: execution.changes,
             outcomes: outcome.into_iter().collect(),
         };
-        self.apply_to(&mut world, &transaction);
+        self.apply_locked(&mut world, &transaction);
         Ok(response)
     }
 
     /// Runs under the state's lock, so that transactions are announced in order.
-    fn apply_to(&self, world: &mut Arc<World>, transaction: &Transaction) -> Arc<Applied> {
+    fn apply_locked(&self, world: &mut Arc<World>, transaction: &Transaction) -> Arc<Applied> {
         let applied = Arc::new(Arc::make_mut(world).apply(transaction));
         let _ = self.feed.send(applied.clone());
         applied

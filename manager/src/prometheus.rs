@@ -67,7 +67,7 @@ impl Server {
         };
         let authorization = match secret {
             None => None,
-            Some(secret) => Some(authorization(&measure.user, secret)?),
+            Some(secret) => Some(authorization_header(&measure.user, secret)?),
         };
         Ok(Self {
             url: measure.url.clone(),
@@ -105,10 +105,10 @@ impl Server {
         let host = host.trim_matches(['[', ']']);
         let stream = stream.map_err(|error| unreachable_message(&error))?;
         if is_https {
-            let stream = https::handshake(stream, host, self.authorities.as_deref()).await?;
-            exchange(stream, request).await
+            let stream = https::tls_handshake(stream, host, self.authorities.as_deref()).await?;
+            send_http_request(stream, request).await
         } else {
-            exchange(stream, request).await
+            send_http_request(stream, request).await
         }
     }
 }
@@ -118,7 +118,7 @@ fn unreachable_message(error: &dyn std::fmt::Display) -> String {
 }
 
 /// Builds the `Authorization` header: a password if there is a user, else a bearer token.
-fn authorization(user: &str, secret: &[u8]) -> Result<HeaderValue, String> {
+fn authorization_header(user: &str, secret: &[u8]) -> Result<HeaderValue, String> {
     let secret = secret.trim_ascii_end();
     let text = match user {
         "" => [b"Bearer ", secret].concat(),
@@ -133,7 +133,7 @@ fn authorization(user: &str, secret: &[u8]) -> Result<HeaderValue, String> {
     Ok(value)
 }
 
-async fn exchange(
+async fn send_http_request(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     request: Request<Empty<Bytes>>,
 ) -> Result<f64, String> {
@@ -263,14 +263,14 @@ mod tests {
             let (addr, asked) = server(NUMBER, Some(tls)).await;
             let server = Server {
                 authorities: Some(authority),
-                authorization: Some(authorization(user, b"s3cret\n").unwrap()),
+                authorization: Some(authorization_header(user, b"s3cret\n").unwrap()),
                 ..open(&format!("https://{addr}"))
             };
             assert_eq!(server.query("up").await, Ok(42.5));
             let asked = asked.await.unwrap();
             assert!(asked.contains(header), "{asked}");
         }
-        assert!(authorization("", b"two\nlines").is_err());
+        assert!(authorization_header("", b"two\nlines").is_err());
     }
 
     #[tokio::test]

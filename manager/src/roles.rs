@@ -24,7 +24,7 @@ const REPAIR_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Difference between the Raft group and the replicated state, and how to repair it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Repair {
+enum MembershipRepair {
     /// Transfer the leadership, because the leader itself is to be removed.
     HandOver,
     /// Add a manager to the Raft group, or change its address there.
@@ -44,7 +44,7 @@ pub(crate) async fn reconcile_membership(
     let mut applied = consensus.applied();
     let mut leadership = consensus.leadership();
     // Repairs that have failed, so that each is logged once.
-    let mut failed: Vec<Repair> = Vec::new();
+    let mut failed: Vec<MembershipRepair> = Vec::new();
     loop {
         if leadership.borrow_and_update().is_self {
             let group = consensus.members();
@@ -78,14 +78,20 @@ pub(crate) async fn reconcile_membership(
 }
 
 /// Compares the desired members, the actual members and the displayed status.
-fn plan_repairs(world: &World, group: &[MemberStatus], own_raft_id: RaftId) -> Vec<Repair> {
+fn plan_repairs(
+    world: &World,
+    group: &[MemberStatus],
+    own_raft_id: RaftId,
+) -> Vec<MembershipRepair> {
     if world.cluster().is_none() {
         return Vec::new();
     }
     let mut repairs = Vec::new();
     let (mut moves, mut hand_over) = (Vec::new(), false);
     for member in group {
-        let node = world.node(&member.node_id).filter(|n| should_be_member(n));
+        let node = world
+            .node(&member.node_id)
+            .filter(|n| should_be_raft_member(n));
         match node.map(|n| n.manager.as_ref()) {
             Some(Some(shown)) if shown.raft_id == member.raft_id => {
                 if member.voter && shown.addr != member.addr {
@@ -93,10 +99,10 @@ fn plan_repairs(world: &World, group: &[MemberStatus], own_raft_id: RaftId) -> V
                         node_id: member.node_id.clone(),
                         addr: shown.addr.clone(),
                     };
-                    moves.push(Repair::Add(member.raft_id, moved));
+                    moves.push(MembershipRepair::Add(member.raft_id, moved));
                 }
             }
-            Some(None) => repairs.push(Repair::Show(
+            Some(None) => repairs.push(MembershipRepair::Show(
                 member.node_id.clone(),
                 Some(ManagerStatus {
                     raft_id: member.raft_id,
@@ -107,31 +113,31 @@ fn plan_repairs(world: &World, group: &[MemberStatus], own_raft_id: RaftId) -> V
             // The member's node was removed or demoted, or it is in the group under an outdated
             // Raft id.
             None | Some(Some(_)) if member.raft_id == own_raft_id => hand_over = true,
-            None | Some(Some(_)) => repairs.push(Repair::Remove(member.raft_id)),
+            None | Some(Some(_)) => repairs.push(MembershipRepair::Remove(member.raft_id)),
         }
     }
     for node in world.managers() {
         let Some(shown) = &node.manager else { continue };
         let entered = |m: &MemberStatus| m.raft_id == shown.raft_id && m.voter;
-        if should_be_member(node) && node.role() == Role::Manager {
+        if should_be_raft_member(node) && node.role() == Role::Manager {
             if !group.iter().any(entered) {
                 let member = Member {
                     node_id: node.id().to_owned(),
                     addr: shown.addr.clone(),
                 };
-                repairs.push(Repair::Add(shown.raft_id, member));
+                repairs.push(MembershipRepair::Add(shown.raft_id, member));
             }
-        } else if !should_be_member(node) && !group.iter().any(|m| m.node_id == node.id()) {
+        } else if !should_be_raft_member(node) && !group.iter().any(|m| m.node_id == node.id()) {
             // Shown as a manager until the group has removed it, because only then does its
             // certificate become a worker's.
-            repairs.push(Repair::Show(node.id().to_owned(), None));
+            repairs.push(MembershipRepair::Show(node.id().to_owned(), None));
         }
     }
     // A manager that does not answer at its new address yet delays no other repair.
     repairs.extend(moves);
     // The leadership transfer comes last, because repairs after it are up to the next leader.
     if hand_over {
-        repairs.push(Repair::HandOver);
+        repairs.push(MembershipRepair::HandOver);
     }
     repairs
 }
@@ -162,21 +168,25 @@ pub(crate) fn describe_stale_members(world: &World, group: &[MemberStatus]) -> V
 }
 
 /// Whether the node's spec asks for a manager.
-pub(crate) fn should_be_member(node: &Node) -> bool {
+pub(crate) fn should_be_raft_member(node: &Node) -> bool {
     matches!(&node.spec, Some(spec) if spec.role() == Role::Manager)
 }
 
-async fn apply_repair(consensus: &Consensus, write: &dyn Write, repair: &Repair) -> Result<()> {
+async fn apply_repair(
+    consensus: &Consensus,
+    write: &dyn Write,
+    repair: &MembershipRepair,
+) -> Result<()> {
     let deadline = Instant::now() + REPAIR_TIMEOUT;
     match repair {
-        Repair::HandOver => consensus.transfer_away(deadline).await,
-        Repair::Add(raft_id, member) => {
+        MembershipRepair::HandOver => consensus.transfer_away(deadline).await,
+        MembershipRepair::Add(raft_id, member) => {
             consensus
                 .add_member(*raft_id, member.clone(), deadline)
                 .await
         }
-        Repair::Remove(raft_id) => consensus.remove_member(*raft_id, deadline).await,
-        Repair::Show(node_id, manager) => {
+        MembershipRepair::Remove(raft_id) => consensus.remove_member(*raft_id, deadline).await,
+        MembershipRepair::Show(node_id, manager) => {
             let request = request_for(Verb::SetManager(SetManager {
                 node_id: node_id.clone(),
                 manager: manager.clone(),
@@ -264,11 +274,14 @@ mod tests {
             node("b", Role::Worker, Some(2)),
         ]);
         let both = [member("a", 1), member("b", 2)];
-        assert_eq!(plan_repairs(&world, &both, 1), [Repair::Remove(2)]);
-        assert_eq!(plan_repairs(&world, &both, 2), [Repair::HandOver]);
+        assert_eq!(
+            plan_repairs(&world, &both, 1),
+            [MembershipRepair::Remove(2)]
+        );
+        assert_eq!(plan_repairs(&world, &both, 2), [MembershipRepair::HandOver]);
         assert_eq!(
             plan_repairs(&world, &[member("a", 1)], 1),
-            [Repair::Show("b".into(), None)]
+            [MembershipRepair::Show("b".into(), None)]
         );
     }
 
@@ -276,7 +289,10 @@ mod tests {
     fn a_removed_node_leaves_the_group() {
         let world = world(vec![node("a", Role::Manager, Some(1))]);
         let both = [member("a", 1), member("gone", 2)];
-        assert_eq!(plan_repairs(&world, &both, 1), [Repair::Remove(2)]);
+        assert_eq!(
+            plan_repairs(&world, &both, 1),
+            [MembershipRepair::Remove(2)]
+        );
     }
 
     #[test]
@@ -292,7 +308,7 @@ mod tests {
         };
         assert_eq!(
             plan_repairs(&world, &[member("a", 1)], 1),
-            [Repair::Add(2, there)]
+            [MembershipRepair::Add(2, there)]
         );
     }
 
@@ -306,7 +322,10 @@ mod tests {
             addr: "b.example:1".into(),
         };
         let both = [member("a", 1), member("b", 2)];
-        assert_eq!(plan_repairs(&world, &both, 1), [Repair::Add(2, there)]);
+        assert_eq!(
+            plan_repairs(&world, &both, 1),
+            [MembershipRepair::Add(2, there)]
+        );
     }
 
     #[test]
@@ -346,7 +365,7 @@ mod tests {
             node("b", Role::Manager, Some(3)),
         ]);
         let repairs = plan_repairs(&world, &[member("a", 1), member("b", 2)], 1);
-        assert_eq!(repairs.first(), Some(&Repair::Remove(2)));
-        assert!(matches!(repairs.get(1), Some(Repair::Add(3, _))));
+        assert_eq!(repairs.first(), Some(&MembershipRepair::Remove(2)));
+        assert!(matches!(repairs.get(1), Some(MembershipRepair::Add(3, _))));
     }
 }

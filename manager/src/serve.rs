@@ -15,7 +15,7 @@ use crate::seam::Follow;
 
 /// Limits on one HTTP/2 connection.
 #[derive(Debug, Clone, Copy)]
-struct Limits {
+struct ConnectionLimits {
     /// Maximum concurrent calls; a client holds back more.
     streams: Option<u32>,
     /// Maximum unread bytes of one call, and of all calls together.
@@ -23,16 +23,16 @@ struct Limits {
 }
 
 /// No limits for managers, because they forward the calls of any number of clients.
-const MANAGERS: Limits = Limits {
+const MANAGERS: ConnectionLimits = ConnectionLimits {
     streams: None,
     windows: None,
 };
-const MEMBERS: Limits = Limits {
+const MEMBERS: ConnectionLimits = ConnectionLimits {
     streams: Some(4_096),
     windows: None,
 };
 /// Limits for callers without a certificate; a joining host makes two calls.
-const STRANGERS: Limits = Limits {
+const STRANGERS: ConnectionLimits = ConnectionLimits {
     streams: Some(8),
     windows: Some((64 << 10, 128 << 10)),
 };

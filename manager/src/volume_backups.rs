@@ -70,11 +70,11 @@ pub(crate) fn next_due_backup(
     };
     let mut settings = of.settings.clone();
     // There is no task to run the commands, and none that writes.
-    if of.is_at_rest(world) {
+    if of.is_slot_stopped(world) {
         (settings.before, settings.after) = Default::default();
     }
     let name = |owner: &String| volume_file_name(cluster.id(), owner, &of.volume, now);
-    let (owner, earlier) = of.series_owners(world);
+    let (owner, earlier) = of.backup_file_owners(world);
     let copy = VolumeCopy {
         schedule,
         name: name(&owner),

@@ -28,15 +28,15 @@ fn sidecar_amounts(
 
 fn container_cpus(resources: Option<&ResourceRequirements>) -> Option<i64> {
     let reserved = resources?.reservations.map(|r| r.nano_cpus);
-    first_set([reserved, resources?.limits.map(|l| l.nano_cpus)])
+    first_configured_amount([reserved, resources?.limits.map(|l| l.nano_cpus)])
 }
 
 fn container_memory(resources: Option<&ResourceRequirements>) -> Option<i64> {
     let reserved = resources?.reservations.map(|r| r.memory_bytes);
-    first_set([reserved, resources?.limits.map(|l| l.memory_bytes)])
+    first_configured_amount([reserved, resources?.limits.map(|l| l.memory_bytes)])
 }
 
-fn first_set(amounts: [Option<i64>; 2]) -> Option<i64> {
+fn first_configured_amount(amounts: [Option<i64>; 2]) -> Option<i64> {
     amounts.into_iter().flatten().find(|amount| *amount > 0)
 }
 

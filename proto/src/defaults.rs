@@ -23,7 +23,7 @@ const HEALTH_RETRIES_DEFAULT: i64 = 3;
 impl HealthCheck {
     /// Returns the interval and the number of failed probes that make a container unhealthy; `None`
     /// if there is no check. Settings without a test apply to the image's test.
-    pub fn probes(&self) -> Option<(i64, i64)> {
+    pub fn interval_and_retries(&self) -> Option<(i64, i64)> {
         if *self == Self::default() || self.test.first().is_some_and(|kind| kind == "NONE") {
             return None;
         }
@@ -41,7 +41,9 @@ impl ServiceSpec {
     pub fn monitor_ns(&self, config: Option<&UpdateConfig>) -> i64 {
         let set = config.and_then(|config| config.monitor_ns);
         set.filter(|ns| *ns > 0).unwrap_or_else(|| {
-            let probes = self.container().and_then(|c| c.health.as_ref()?.probes());
+            let probes = self
+                .container()
+                .and_then(|c| c.health.as_ref()?.interval_and_retries());
             let (interval_ns, retries) = probes.unwrap_or_default();
             interval_ns
                 .saturating_mul(retries)

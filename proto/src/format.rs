@@ -43,7 +43,7 @@ impl Format {
                 .hint("the directory must be on a writable disk with free space; no data was lost")
         };
         let newest = self.newest();
-        let mut format = match self.read(folder)? {
+        let mut format = match self.read_marker(folder)? {
             Some((format, version)) if format > newest => {
                 let own = env!("CARGO_PKG_VERSION");
                 return Err(Error::precondition(format!(
@@ -58,18 +58,18 @@ impl Format {
             Some((format, _)) if format == newest => return Ok(()),
             Some((format, _)) => format,
             // A new folder has nothing to migrate.
-            None if is_new(folder).map_err(failed)? => newest,
+            None if is_new_folder(folder).map_err(failed)? => newest,
             None => 1,
         };
         for step in self.steps.iter().skip(format - 1) {
             step(folder).map_err(failed)?;
             format += 1;
-            self.write(folder, format).map_err(failed)?;
+            self.write_marker(folder, format).map_err(failed)?;
         }
-        self.write(folder, newest).map_err(failed)
+        self.write_marker(folder, newest).map_err(failed)
     }
 
-    fn read(&self, folder: &Path) -> Result<Option<(usize, String)>> {
+    fn read_marker(&self, folder: &Path) -> Result<Option<(usize, String)>> {
         let path = folder.join(FILE);
         let unreadable = |why: &str| {
             Error::precondition(format!("cannot read {}: {why}", path.display())).hint(
@@ -93,7 +93,7 @@ impl Format {
         }
     }
 
-    fn write(&self, folder: &Path, format: usize) -> io::Result<()> {
+    fn write_marker(&self, folder: &Path, format: usize) -> io::Result<()> {
         let mut folders = DirBuilder::new();
         folders.recursive(true).mode(0o700).create(folder)?;
         let new = folder.join("format.new");
@@ -114,7 +114,7 @@ pub fn remove_marker(folder: &Path) -> io::Result<()> {
     }
 }
 
-fn is_new(folder: &Path) -> io::Result<bool> {
+fn is_new_folder(folder: &Path) -> io::Result<bool> {
     match fs::read_dir(folder) {
         // A crash may have left the unfinished name of the format.
         Ok(mut entries) => {

@@ -24,37 +24,42 @@ pub trait Owned: Identified {
 }
 
 /// Returns the stack that labels name.
-pub fn labelled_stack(labels: &BTreeMap<String, String>) -> &str {
+pub fn stack_from_labels(labels: &BTreeMap<String, String>) -> &str {
     labels.get(STACK_LABEL).map_or("", String::as_str)
 }
 
 /// Returns the stack that the labels of a config name. One that holds an object of Kubernetes' API
 /// belongs to the object's namespace.
-pub fn config_stack(labels: &BTreeMap<String, String>) -> &str {
-    label_form::key(labels).map_or_else(|| labelled_stack(labels), KubeKey::stack)
+pub fn stack_from_config_labels(labels: &BTreeMap<String, String>) -> &str {
+    label_form::kube_key_from_labels(labels)
+        .map_or_else(|| stack_from_labels(labels), KubeKey::stack)
 }
 
 impl Owned for Service {
     fn claimed_owner(&self) -> &str {
-        self.spec.as_ref().map_or("", |s| labelled_stack(&s.labels))
+        self.spec
+            .as_ref()
+            .map_or("", |s| stack_from_labels(&s.labels))
     }
 }
 
 impl Owned for Network {
     fn claimed_owner(&self) -> &str {
-        self.spec.as_ref().map_or("", |s| labelled_stack(&s.labels))
+        self.spec
+            .as_ref()
+            .map_or("", |s| stack_from_labels(&s.labels))
     }
 }
 
 impl Owned for Secret {
     fn claimed_owner(&self) -> &str {
-        labelled_stack(&self.file().labels)
+        stack_from_labels(&self.file().labels)
     }
 }
 
 impl Owned for Config {
     fn claimed_owner(&self) -> &str {
-        config_stack(&self.file().labels)
+        stack_from_config_labels(&self.file().labels)
     }
 }
 
@@ -143,7 +148,7 @@ impl Quota {
     }
 
     /// Sets or lifts the limit of a grant.
-    pub fn set(self, grant: &mut StackGrant, limit: Option<i64>) {
+    pub fn set_limit(self, grant: &mut StackGrant, limit: Option<i64>) {
         *match self {
             Self::Replicas => &mut grant.replicas,
             Self::ReservedCpu => &mut grant.reserved_nano_cpus,
@@ -173,7 +178,7 @@ impl Quota {
     }
 
     /// Iterates over the amounts of a task's containers; 0 for one that does not set it.
-    pub fn per_container(self, spec: &ServiceSpec) -> impl Iterator<Item = i64> {
+    pub fn container_amounts(self, spec: &ServiceSpec) -> impl Iterator<Item = i64> {
         let tasks = spec.task.iter();
         let all = tasks.flat_map(|task| {
             let others = task.companions.iter().map(|c| c.resources.as_ref());
@@ -204,7 +209,7 @@ impl Quota {
         let used = service.spec.iter().chain(previous).map(|spec| {
             let per_task = match self {
                 Self::Replicas => 1,
-                _ => self.per_container(spec).fold(0, i64::saturating_add),
+                _ => self.container_amounts(spec).fold(0, i64::saturating_add),
             };
             per_task.saturating_mul(max_task_count(spec, nodes))
         });

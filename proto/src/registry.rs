@@ -51,7 +51,7 @@ struct HelperResponse {
 /// Returns the credentials for the registry of `image` from the configuration at `path`, as the
 /// value of an `X-Registry-Auth` header. `None` if there are none.
 pub async fn credentials_for(path: &Path, image: &str) -> Result<Option<String>> {
-    credentials(&read_config(path)?, &registry(image)).await
+    registry_credentials(&read_config(path)?, &registry(image)).await
 }
 
 /// Returns the key of the image's registry in the Docker client's configuration.
@@ -91,7 +91,7 @@ fn read_config(path: &Path) -> Result<DockerConfig> {
 }
 
 /// Returns the credentials for a registry as the value of an `X-Registry-Auth` header.
-async fn credentials(config: &DockerConfig, registry: &str) -> Result<Option<String>> {
+async fn registry_credentials(config: &DockerConfig, registry: &str) -> Result<Option<String>> {
     let helper = config.helpers.get(registry).unwrap_or(&config.store);
     let auth = if helper.is_empty() {
         config
@@ -100,7 +100,7 @@ async fn credentials(config: &DockerConfig, registry: &str) -> Result<Option<Str
             .find(|(key, _)| key.as_str() == registry || url_host(key) == url_host(registry))
             .map(|(_, auth)| auth.clone())
     } else {
-        run_helper(helper, registry).await?
+        run_credential_helper(helper, registry).await?
     };
     let header = auth.map(|auth| encode_auth_header(auth, registry));
     header.transpose()
@@ -137,7 +137,7 @@ fn encode_auth_header(mut auth: RegistryAuth, registry: &str) -> Result<String> 
 }
 
 /// Runs a credential helper; `None` if it has no credentials for this registry.
-async fn run_helper(helper: &str, registry: &str) -> Result<Option<RegistryAuth>> {
+async fn run_credential_helper(helper: &str, registry: &str) -> Result<Option<RegistryAuth>> {
     let program = format!("docker-credential-{helper}");
     let failed = |why: String| auth_error(format!("{program}: {why}"));
     let answer = async {
@@ -207,12 +207,27 @@ mod tests {
         let decode = |text: String| -> serde_json::Value {
             serde_json::from_slice(&URL_SAFE.decode(text).unwrap()).unwrap()
         };
-        let header = credentials(&config, "ghcr.io").await.unwrap().unwrap();
+        let header = registry_credentials(&config, "ghcr.io")
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!(decode(header)["password"], "pa:ss");
-        let header = credentials(&config, "r.example").await.unwrap().unwrap();
+        let header = registry_credentials(&config, "r.example")
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!(decode(header)["identitytoken"], "tok");
-        assert_eq!(credentials(&config, "other.example").await.unwrap(), None);
-        assert!(credentials(&config, "broken.example").await.is_err());
+        assert_eq!(
+            registry_credentials(&config, "other.example")
+                .await
+                .unwrap(),
+            None
+        );
+        assert!(
+            registry_credentials(&config, "broken.example")
+                .await
+                .is_err()
+        );
     }
 
     #[tokio::test]
@@ -221,7 +236,7 @@ mod tests {
             store: "surely-not-installed".into(),
             ..DockerConfig::default()
         };
-        let error = credentials(&config, "ghcr.io").await.unwrap_err();
+        let error = registry_credentials(&config, "ghcr.io").await.unwrap_err();
         assert!(
             error
                 .message

@@ -37,10 +37,10 @@ const NAME_ROUNDS_MAX: usize = 100;
 
 /// Functions for secrets' and configs' contents, in addition to Go's own.
 const FILE_FUNCTIONS: &[(&str, Func)] = &[
-    ("join", join),
-    ("secret", secret),
-    ("config", config),
-    ("env", env),
+    ("join", join_func),
+    ("secret", secret_func),
+    ("config", config_func),
+    ("env", env_func),
 ];
 
 /// Values for the placeholders in Go templates.
@@ -112,7 +112,12 @@ pub fn expand(text: &str, facts: &TemplateContext) -> Result<String, TemplateErr
     if !has_placeholder(text) {
         return Ok(text.to_owned());
     }
-    render_strict(text, facts, &[("join", join)], limits(FIELD_BYTES_MAX))
+    render_strict(
+        text,
+        facts,
+        &[("join", join_func)],
+        expansion_limits(FIELD_BYTES_MAX),
+    )
 }
 
 /// Expands the Go template of a name. Managers do this for each task that they place, and have to get
@@ -125,10 +130,10 @@ pub fn expand_name(text: &str, facts: &TemplateContext) -> Result<String, Templa
         let message = format!("it is longer than {NAME_TEMPLATE_BYTES_MAX} bytes");
         return Err(TemplateError::new(1, 1, message));
     }
-    let mut limits = limits(NAME_BYTES_MAX);
+    let mut limits = expansion_limits(NAME_BYTES_MAX);
     limits.total_iterations = Some(NAME_ROUNDS_MAX);
     limits.deadline = None;
-    render_strict(text, facts, &[("join", join)], limits)
+    render_strict(text, facts, &[("join", join_func)], limits)
 }
 
 /// Expands the Go template in a secret's or a config's content.
@@ -139,7 +144,12 @@ pub fn expand_file(
 ) -> Result<Vec<u8>, TemplateError> {
     let text = std::str::from_utf8(data).map_err(|error| utf8_error(data, &error))?;
     let reading = LookupGuard::begin(contents);
-    match render_strict(text, facts, FILE_FUNCTIONS, limits(EXPANDED_BYTES_MAX)) {
+    match render_strict(
+        text,
+        facts,
+        FILE_FUNCTIONS,
+        expansion_limits(EXPANDED_BYTES_MAX),
+    ) {
         Ok(text) => Ok(text.into_bytes()),
         // The error message may quote a secret that a function received.
         Err(fault) if reading.saw_secret() => Err(TemplateError {
@@ -158,7 +168,7 @@ pub fn check(text: &str) -> Result<(), TemplateError> {
     if !has_placeholder(text) {
         return Ok(());
     }
-    validate(text, &[("join", join)], FIELD_BYTES_MAX)
+    validate(text, &[("join", join_func)], FIELD_BYTES_MAX)
 }
 
 /// Validates the template of a secret's or a config's content. Labels, targets and variables are
@@ -196,7 +206,7 @@ impl Drop for TimeBudget {
 fn validate(text: &str, functions: &[(&str, Func)], bytes_max: usize) -> Result<(), TemplateError> {
     let now = Instant::now();
     let until = ALLOWED_UNTIL.get().unwrap_or(now + TIME_MAX);
-    let mut limits = limits(bytes_max);
+    let mut limits = expansion_limits(bytes_max);
     limits.total_iterations = Some(CHECKED_ROUNDS_MAX);
     limits.function_output = Some(CHECKED_RESULT_BYTES_MAX);
     limits.deadline = Some(until.saturating_duration_since(now));
@@ -269,7 +279,7 @@ impl TemplateContext {
 }
 
 /// Returns the limits for an expansion to at most `bytes_max` bytes.
-fn limits(bytes_max: usize) -> Limits {
+fn expansion_limits(bytes_max: usize) -> Limits {
     let mut limits = Limits::default();
     limits.output_bytes = Some(bytes_max);
     limits.function_output = Some(bytes_max);
@@ -286,7 +296,7 @@ fn render(
 ) -> Result<String, TemplateError> {
     let text = prepare(text)?;
     let mut template = Template::with_limits(limits);
-    template.add_func("index", index);
+    template.add_func("index", index_func);
     for (name, function) in functions {
         template.add_func(name, *function);
     }
@@ -317,7 +327,7 @@ fn render_strict(
 
 const NO_VALUE: &str = "<no value>";
 
-fn join(arguments: &[Value]) -> Result<Value, FuncError> {
+fn join_func(arguments: &[Value]) -> Result<Value, FuncError> {
     let texts: Vec<String> = arguments.iter().map(ToString::to_string).collect();
     match texts.split_first() {
         Some((separator, parts)) => Ok(Value::String(parts.join(separator))),
@@ -326,7 +336,7 @@ fn join(arguments: &[Value]) -> Result<Value, FuncError> {
 }
 
 /// Go's `index`, except that a missing label gives an empty text.
-fn index(arguments: &[Value]) -> Result<Value, FuncError> {
+fn index_func(arguments: &[Value]) -> Result<Value, FuncError> {
     match gtmpl_ng::funcs::index(arguments)? {
         Value::NoValue => Ok(Value::String(String::new())),
         value => Ok(value),
@@ -367,7 +377,7 @@ impl Drop for LookupGuard {
     }
 }
 
-fn look_up(
+fn look_up_content(
     function: &str,
     arguments: &[Value],
     get: impl Fn(&mut LookupState, &str) -> Option<Vec<u8>>,
@@ -387,21 +397,21 @@ fn look_up(
     }
 }
 
-fn secret(arguments: &[Value]) -> Result<Value, FuncError> {
-    look_up("secret", arguments, |state, name| {
+fn secret_func(arguments: &[Value]) -> Result<Value, FuncError> {
+    look_up_content("secret", arguments, |state, name| {
         state.saw_secret = true;
         state.contents.secret(name)
     })
 }
 
-fn config(arguments: &[Value]) -> Result<Value, FuncError> {
-    look_up("config", arguments, |state, name| {
+fn config_func(arguments: &[Value]) -> Result<Value, FuncError> {
+    look_up_content("config", arguments, |state, name| {
         state.contents.config(name)
     })
 }
 
-fn env(arguments: &[Value]) -> Result<Value, FuncError> {
-    look_up("env", arguments, |state, name| {
+fn env_func(arguments: &[Value]) -> Result<Value, FuncError> {
+    look_up_content("env", arguments, |state, name| {
         let value = state.contents.env(name);
         Some(value.unwrap_or_default().into_bytes())
     })

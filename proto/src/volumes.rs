@@ -35,17 +35,17 @@ pub fn is_shared(driver: &str, options: &BTreeMap<String, String>) -> bool {
 
 impl SwarmVolume {
     /// Returns the copy that has the data, if one is known.
-    pub fn current(&self) -> Option<&VolumeCopy> {
-        self.copy_in(State::Current)
+    pub fn current_copy(&self) -> Option<&VolumeCopy> {
+        self.copy_in_state(State::Current)
     }
 
     /// Returns the first copy in this state.
-    pub fn copy_in(&self, state: State) -> Option<&VolumeCopy> {
+    pub fn copy_in_state(&self, state: State) -> Option<&VolumeCopy> {
         self.copies.iter().find(|copy| copy.state() == state)
     }
 
     /// Returns the node's copy, in whatever state.
-    pub fn copy_on(&self, node_id: &str) -> Option<&VolumeCopy> {
+    pub fn copy_on_node(&self, node_id: &str) -> Option<&VolumeCopy> {
         self.copies.iter().find(|copy| copy.node_id == node_id)
     }
 

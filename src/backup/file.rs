@@ -201,7 +201,7 @@ impl Input {
         let mut reader = io::Cursor::new(first).chain(reader);
         let header = is_sealed.then(|| Header::read(&mut reader)).transpose();
         Ok(Self {
-            header: header.map_err(|error| with_file_name(&name, error))?,
+            header: header.map_err(|error| add_file_name_to_error(&name, error))?,
             reader: Box::new(reader),
             name,
             subject,
@@ -221,14 +221,15 @@ impl Input {
             (None, _) => Box::new(self.reader),
             (Some(header), Some(opener)) => {
                 let opened = header.open(self.reader, opener);
-                Box::new(opened.map_err(|error| with_file_name(&name, error))?)
+                Box::new(opened.map_err(|error| add_file_name_to_error(&name, error))?)
             }
             (Some(_), None) => {
                 return Err(Error::internal("missing decryption key for the backup"));
             }
         };
-        let first = read_magic(&mut reader)
-            .map_err(|error| with_file_name(&name, Error::precondition(error.to_string())))?;
+        let first = read_magic(&mut reader).map_err(|error| {
+            add_file_name_to_error(&name, Error::precondition(error.to_string()))
+        })?;
         self.subject.require_match(&name, &first)?;
         let reader = Box::new(io::Cursor::new(first).chain(reader));
         Ok(Content { reader, name })
@@ -249,7 +250,7 @@ impl Content {
         match reader.read_to_end(&mut piece) {
             Ok(0) => Ok(None),
             Ok(_) => Ok(Some(piece)),
-            Err(error) => Err(with_file_name(
+            Err(error) => Err(add_file_name_to_error(
                 &self.name,
                 Error::precondition(error.to_string()),
             )),
@@ -274,15 +275,17 @@ impl Content {
             decoder.push(&piece);
             while let Some(mut item) = decoder
                 .next_item()
-                .map_err(|e| with_file_name(&self.name, e))?
+                .map_err(|e| add_file_name_to_error(&self.name, e))?
             {
                 if let backup::Item::Object(object) = &mut item {
-                    label_form::to_labels(object);
+                    label_form::to_label_form(object);
                 }
                 each(item);
             }
         }
-        decoder.finish().map_err(|e| with_file_name(&self.name, e))
+        decoder
+            .finish()
+            .map_err(|e| add_file_name_to_error(&self.name, e))
     }
 
     /// Returns the file's name, as errors have it.
@@ -292,7 +295,7 @@ impl Content {
 
     /// Adds the file's name to an error about its content.
     pub fn named(&self, error: Error) -> Error {
-        with_file_name(&self.name, error)
+        add_file_name_to_error(&self.name, error)
     }
 }
 
@@ -310,7 +313,7 @@ impl Read for RecordingReader {
     }
 }
 
-fn with_file_name(name: &str, error: Error) -> Error {
+fn add_file_name_to_error(name: &str, error: Error) -> Error {
     Error {
         message: format!("{name}: {}", error.message),
         ..error

@@ -36,10 +36,10 @@ pub enum Opener {
 impl Lock {
     /// Writes the header of a new file to `inner`. Returns a writer that encrypts the content.
     pub fn seal<W: Write>(&self, inner: W) -> Result<Sealing<W>> {
-        self.seal_with(inner, WORK)
+        self.seal_with_work_factor(inner, WORK)
     }
 
-    fn seal_with<W: Write>(&self, inner: W, work: u8) -> Result<Sealing<W>> {
+    fn seal_with_work_factor<W: Write>(&self, inner: W, work: u8) -> Result<Sealing<W>> {
         let encryptor = match self {
             Self::Passphrase(passphrase) => {
                 let mut recipient = age::scrypt::Recipient::new(passphrase.as_str().into());
@@ -71,7 +71,7 @@ impl Header {
                 .read_until(b'\n', &mut text)
                 .map_err(|error| Error::precondition(format!("cannot read the backup: {error}")))?;
             if length == 0 {
-                return Err(damaged());
+                return Err(damaged_header_error());
             }
             if text
                 .get(start..)
@@ -81,7 +81,7 @@ impl Header {
             }
         }
         let parsed = Decryptor::new_buffered(text.as_slice().chain(&[0; NONCE_BYTES][..]));
-        let wants_passphrase = parsed.map_err(|_| damaged())?.is_scrypt();
+        let wants_passphrase = parsed.map_err(|_| damaged_header_error())?.is_scrypt();
         Ok(Self {
             text,
             wants_passphrase,
@@ -96,7 +96,7 @@ impl Header {
     /// Returns a reader that decrypts the content, which follows the header in `reader`.
     pub fn open<R: BufRead>(&self, reader: R, opener: &Opener) -> Result<Opening<R>> {
         let file = Cursor::new(self.text.clone()).chain(reader);
-        let decryptor = Decryptor::new_buffered(file).map_err(|_| damaged())?;
+        let decryptor = Decryptor::new_buffered(file).map_err(|_| damaged_header_error())?;
         let opened = match (opener, self.wants_passphrase) {
             (Opener::Passphrase(passphrase), true) => {
                 let mut identity = age::scrypt::Identity::new(passphrase.as_str().into());
@@ -133,12 +133,12 @@ impl Header {
                 Code::Unsupported,
                 format!("the backup's scrypt work factor of 2^{required} exceeds the limit of 2^{WORK_MAX}"),
             ),
-            _ => damaged(),
+            _ => damaged_header_error(),
         })
     }
 }
 
-fn damaged() -> Error {
+fn damaged_header_error() -> Error {
     Error::precondition("the backup is damaged: its header was modified or truncated")
         .hint("use another backup, or copy this one again from its original location")
 }
@@ -151,7 +151,7 @@ mod tests {
     const LITTLE: u8 = 4;
 
     fn sealed(lock: &Lock, content: &[u8]) -> Vec<u8> {
-        let mut sealing = lock.seal_with(Vec::new(), LITTLE).unwrap();
+        let mut sealing = lock.seal_with_work_factor(Vec::new(), LITTLE).unwrap();
         sealing.write_all(content).unwrap();
         sealing.finish().unwrap()
     }

@@ -98,16 +98,18 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 fn render_record(format: &Format, record: &AuditRecord) -> Result<String> {
     match format {
         Format::Default => Ok(format_record(record)),
-        Format::Json => serde_json::to_string(&RecordView::from(record))
+        Format::Json => serde_json::to_string(&AuditRecordOutput::from(record))
             .map_err(|e| Error::internal(format!("failed to encode an audit record as JSON: {e}"))),
-        Format::Template(template) => template.render(&RecordView::from(&sanitize_record(record))),
+        Format::Template(template) => {
+            template.render(&AuditRecordOutput::from(&sanitize_record(record)))
+        }
     }
 }
 
 /// A record as JSON and templates show it.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct RecordView<'a> {
+struct AuditRecordOutput<'a> {
     time: String,
     user: &'a str,
     role: &'a str,
@@ -121,7 +123,7 @@ struct RecordView<'a> {
     manager: &'a str,
 }
 
-impl<'a> From<&'a AuditRecord> for RecordView<'a> {
+impl<'a> From<&'a AuditRecord> for AuditRecordOutput<'a> {
     fn from(record: &'a AuditRecord) -> Self {
         Self {
             time: human::rfc3339_fixed(record.at_ns),
@@ -162,7 +164,7 @@ fn sanitize_record(record: &AuditRecord) -> AuditRecord {
 /// Formats a record: `2026-… ann service update web (via=skep, from=10.0.0.9:5120, manager=alpha)`
 fn format_record(record: &AuditRecord) -> String {
     let record = sanitize_record(record);
-    let shown = RecordView::from(&record);
+    let shown = AuditRecordOutput::from(&record);
     let mut text = format!("{} {} {}", shown.time, shown.user, shown.action);
     if !shown.object.is_empty() {
         text.push_str(&format!(" {}", shown.object));

@@ -37,11 +37,15 @@ fn write_schedule(
         directory => format!("to {directory}"),
     };
     writeln!(text, " Backups: {} {zone}, {to}", schedule.cron)?;
-    write_outcomes(text, "  ", status)
+    write_backup_results(text, "  ", status)
 }
 
 /// Writes lines on the newest backup, the last failure and the next one, each after `indent`.
-pub fn write_outcomes(text: &mut String, indent: &str, status: &BackupStatus) -> std::fmt::Result {
+pub fn write_backup_results(
+    text: &mut String,
+    indent: &str,
+    status: &BackupStatus,
+) -> std::fmt::Result {
     match &status.last {
         Some(last) => {
             let size = format_bytes(last.bytes);

@@ -12,7 +12,7 @@ use skep_proto::v1::{Kind, VolumesRequest};
 use skep_proto::{Error, Result};
 
 use super::rows::count_services_by_stack;
-use super::stored_file::StoredFile;
+use super::stored_file::StoredSecretOrConfig;
 use super::{CommandError, CommandResult, Connection, Session};
 use crate::ui::Ui;
 
@@ -45,32 +45,32 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
 }
 
 /// Returns the names of services, for shell completion.
-pub fn services() -> Vec<CompletionCandidate> {
-    collect_candidates(object_names(Kind::Service))
+pub fn complete_service_names() -> Vec<CompletionCandidate> {
+    collect_candidates(fetch_object_names(Kind::Service))
 }
 
 /// Returns the hostnames of nodes, for shell completion.
-pub fn nodes() -> Vec<CompletionCandidate> {
-    collect_candidates(object_names(Kind::Node))
+pub fn complete_node_names() -> Vec<CompletionCandidate> {
+    collect_candidates(fetch_object_names(Kind::Node))
 }
 
 /// Returns the names of secrets, for shell completion.
-pub fn secrets() -> Vec<CompletionCandidate> {
-    collect_candidates(object_names(Kind::Secret))
+pub fn complete_secret_names() -> Vec<CompletionCandidate> {
+    collect_candidates(fetch_object_names(Kind::Secret))
 }
 
 /// Returns the names of configs, for shell completion.
-pub fn configs() -> Vec<CompletionCandidate> {
-    collect_candidates(object_names(Kind::Config))
+pub fn complete_config_names() -> Vec<CompletionCandidate> {
+    collect_candidates(fetch_object_names(Kind::Config))
 }
 
 /// Returns the names of networks, for shell completion.
-pub fn networks() -> Vec<CompletionCandidate> {
-    collect_candidates(object_names(Kind::Network))
+pub fn complete_network_names() -> Vec<CompletionCandidate> {
+    collect_candidates(fetch_object_names(Kind::Network))
 }
 
 /// Returns the names of volumes, with their node where several have one.
-pub fn volumes() -> Vec<CompletionCandidate> {
+pub fn complete_volume_names() -> Vec<CompletionCandidate> {
     collect_candidates(async {
         let client = connect_client().await?;
         Ok(client
@@ -81,12 +81,12 @@ pub fn volumes() -> Vec<CompletionCandidate> {
 }
 
 /// Returns the ids of tasks, for shell completion.
-pub fn tasks() -> Vec<CompletionCandidate> {
-    collect_candidates(object_names(Kind::Task))
+pub fn complete_task_ids() -> Vec<CompletionCandidate> {
+    collect_candidates(fetch_object_names(Kind::Task))
 }
 
 /// Returns the names of stacks, for shell completion.
-pub fn stacks() -> Vec<CompletionCandidate> {
+pub fn complete_stack_names() -> Vec<CompletionCandidate> {
     collect_candidates(async {
         let labelled = vec![term("label", NAMESPACE)];
         let services = connect_client().await?.services_in_brief(labelled).await?;
@@ -96,7 +96,7 @@ pub fn stacks() -> Vec<CompletionCandidate> {
 }
 
 /// Returns the names of contexts, for shell completion.
-pub fn contexts() -> Vec<CompletionCandidate> {
+pub fn complete_context_names() -> Vec<CompletionCandidate> {
     Contexts::for_user()
         .and_then(|c| c.names())
         .unwrap_or_default()
@@ -134,7 +134,7 @@ async fn connect_client() -> Result<Client> {
     session.client().await
 }
 
-async fn object_names(kind: Kind) -> Result<Vec<String>> {
+async fn fetch_object_names(kind: Kind) -> Result<Vec<String>> {
     let client = connect_client().await?;
     Ok(match kind {
         Kind::Node => {
@@ -150,7 +150,7 @@ async fn object_names(kind: Kind) -> Result<Vec<String>> {
             networks.iter().map(|n| n.name().to_owned()).collect()
         }
         Kind::Secret | Kind::Config => {
-            let files = StoredFile::list(&client, kind, Vec::new()).await?;
+            let files = StoredSecretOrConfig::list(&client, kind, Vec::new()).await?;
             files.into_iter().map(|file| file.spec.name).collect()
         }
         _ => {

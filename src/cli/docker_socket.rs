@@ -8,7 +8,7 @@ use skep_proto::{Error, Result};
 use tokio::net::UnixStream;
 
 use super::{CommandResult, Session};
-use crate::daemon::docker_socket::{SocketLink, task_socket};
+use crate::daemon::docker_socket::{SocketLink, task_socket_path};
 use crate::ui::Ui;
 
 /// Interval of checks whether the daemon has acted.
@@ -38,7 +38,7 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
     };
     let link = SocketLink::load(&local)?;
     let path = link.path().display();
-    let daemon_runs = accepts_connections(&task_socket(&local)).await;
+    let daemon_runs = accepts_connections(&task_socket_path(&local)).await;
     match command {
         Command::Link if !daemon_runs => {
             return Err(Error::unavailable("the local daemon is not running")
@@ -46,11 +46,11 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
                 .into());
         }
         Command::Link => {
-            link.check()?;
-            let was_wanted = link.is_wanted();
-            link.set_wanted(true)?;
-            if let Err(error) = wait_for_link(&link, true, session.timeout()).await {
-                link.set_wanted(was_wanted)?;
+            link.check_safe_to_link()?;
+            let was_wanted = link.is_enabled();
+            link.set_enabled(true)?;
+            if let Err(error) = wait_for_socket_link(&link, true, session.timeout()).await {
+                link.set_enabled(was_wanted)?;
                 return Err(error.into());
             }
             ui.status(&format!(
@@ -59,14 +59,14 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
             ));
         }
         Command::Unlink => {
-            link.set_wanted(false)?;
+            link.set_enabled(false)?;
             if !daemon_runs {
-                link.restore()?;
+                link.restore_engine_socket()?;
             }
-            wait_for_link(&link, false, session.timeout()).await?;
+            wait_for_socket_link(&link, false, session.timeout()).await?;
             ui.status(&format!("{path} no longer serves the swarm"));
         }
-        Command::Status if !link.is_wanted() => ui.line("unlinked")?,
+        Command::Status if !link.is_enabled() => ui.line("unlinked")?,
         Command::Status if link.exists() && daemon_runs => ui.line("linked")?,
         Command::Status => ui.line("pending")?,
     }
@@ -78,7 +78,7 @@ async fn accepts_connections(socket: &Path) -> bool {
 }
 
 /// Waits until the daemon has created or removed the link.
-async fn wait_for_link(link: &SocketLink, exists: bool, timeout: Duration) -> Result<()> {
+async fn wait_for_socket_link(link: &SocketLink, exists: bool, timeout: Duration) -> Result<()> {
     let start = Instant::now();
     while link.exists() != exists {
         if start.elapsed() > timeout {

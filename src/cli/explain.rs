@@ -25,7 +25,7 @@ pub struct Args {
     format: inspect::FormatFlag,
     /// Service, task or node: id, name or unique prefix; or a stack
     #[arg(value_name = "SERVICE|TASK|NODE|STACK",
-          add = ArgValueCandidates::new(completion::services))]
+          add = ArgValueCandidates::new(completion::complete_service_names))]
     reference: Option<String>,
 }
 
@@ -62,7 +62,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let explanation = session.client().await?.explain(reference).await?;
     let text = format_explanation(&explanation, ui.now_ns());
     args.format
-        .print_or_text(ui, ExplanationOutput::from(&explanation), &text)?;
+        .print_formatted_or_text(ui, ExplanationOutput::from(&explanation), &text)?;
     fail_if(reference.is_empty() && !explanation.problems.is_empty())
 }
 
@@ -114,7 +114,7 @@ fn format_explanation(explanation: &Explanation, now_ns: i64) -> String {
             names.join(", "),
             verdict.summary
         ));
-        write_refusals(&mut text, &verdict.refusals);
+        write_node_rejections(&mut text, &verdict.refusals);
     }
     text
 }
@@ -154,7 +154,7 @@ fn write_placed_tasks(text: &mut String, explanation: &Explanation, tasks: &[&Ta
     }
 }
 
-fn write_refusals(text: &mut String, refusals: &[Refusal]) {
+fn write_node_rejections(text: &mut String, refusals: &[Refusal]) {
     if refusals.is_empty() {
         return;
     }

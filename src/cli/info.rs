@@ -126,18 +126,19 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if !client.is_local() {
         return print_remote_info(&client, args, ui).await;
     }
-    let info = convert_info(client.info().await?);
-    ui.warnings(&info.warnings);
+    let info = info_from_response(client.info().await?);
+    ui.print_warnings(&info.warnings);
     if !info.engine_error.is_empty() {
         ui.warning(&format!(
             "the Docker Engine is unavailable: {}",
             info.engine_error
         ));
     }
-    args.format.print_or_text(ui, &info, &format_info(&info))
+    args.format
+        .print_formatted_or_text(ui, &info, &format_info(&info))
 }
 
-fn convert_info(info: InfoResponse) -> Info {
+fn info_from_response(info: InfoResponse) -> Info {
     let local_node_state = state_name(info.state());
     let description = info.description.unwrap_or_default();
     let resources = description.resources.unwrap_or_default();
@@ -273,7 +274,8 @@ async fn print_remote_info(client: &Client, args: Args, ui: &mut Ui) -> CommandR
         client.tasks(Vec::new()),
     )?;
     let remote = RemoteSwarmInfo::from_cluster(&cluster, &nodes, services.len(), tasks.len());
-    args.format.print_or_text(ui, &remote, &remote.to_text())
+    args.format
+        .print_formatted_or_text(ui, &remote, &remote.to_text())
 }
 
 #[derive(Debug, Serialize)]
@@ -358,7 +360,7 @@ mod tests {
             data_dir: "/var/lib/skep".into(),
             ..InfoResponse::default()
         };
-        insta::assert_snapshot!(format_info(&convert_info(alone.clone())), @r#"
+        insta::assert_snapshot!(format_info(&info_from_response(alone.clone())), @r#"
         Name: alpha
         Skep Version: 0.1.0
         Docker Engine: 
@@ -386,7 +388,7 @@ mod tests {
             }],
             ..alone
         };
-        insta::assert_snapshot!(format_info(&convert_info(manager)), @r#"
+        insta::assert_snapshot!(format_info(&info_from_response(manager)), @r#"
         Name: alpha
         Skep Version: 0.1.0
         Docker Engine: 

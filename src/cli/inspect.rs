@@ -27,7 +27,12 @@ impl FormatFlag {
     }
 
     /// Prints `object` in the requested format, or `text` if there is none.
-    pub fn print_or_text(&self, ui: &mut Ui, object: impl Serialize, text: &str) -> CommandResult {
+    pub fn print_formatted_or_text(
+        &self,
+        ui: &mut Ui,
+        object: impl Serialize,
+        text: &str,
+    ) -> CommandResult {
         match self.format.as_deref().map(str::trim) {
             None | Some("") => Ok(ui.data(text)?),
             format => print(ui, format, &[object]),

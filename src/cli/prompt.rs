@@ -42,7 +42,7 @@ pub async fn confirm(ui: &mut Ui, refusal: String) -> Result<()> {
 }
 
 /// Fails if `what`, which is about to be written to stdout, would go to a terminal.
-pub fn refuse_terminal(ui: &Ui, what: &str) -> Result<()> {
+pub fn ensure_stdout_not_terminal(ui: &Ui, what: &str) -> Result<()> {
     if !ui.is_out_terminal() {
         return Ok(());
     }

@@ -16,7 +16,7 @@ pub fn describe_restart_delay(task: &Task, before: Option<&Task>, now_ns: i64) -
         .restarts
         .as_ref()
         .map_or(0, RestartHistory::consecutive_failures);
-    let mut text = format!("restarts in {}", format_span(wait));
+    let mut text = format!("restarts in {}", format_rounded_duration(wait));
     if times > 1 {
         text.push_str(&format!(": failed {times} times in a row"));
     }
@@ -29,7 +29,7 @@ pub fn describe_restart_delay(task: &Task, before: Option<&Task>, now_ns: i64) -
 }
 
 /// Formats a duration, rounded up: `20 s`, `3 min`.
-fn format_span(span: Duration) -> String {
+fn format_rounded_duration(span: Duration) -> String {
     match span.as_nanos().div_ceil(Duration::from_secs(1).as_nanos()) {
         seconds @ 0..=119 => format!("{seconds} s"),
         seconds => format!("{} min", seconds.div_ceil(60)),

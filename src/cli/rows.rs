@@ -172,8 +172,8 @@ impl TaskListFormat {
                     names.node_name(&task.node_id)
                 },
                 capitalize(task.desired().word()),
-                current_state(task, now_ns),
-                error_cell(task, before, names, now_ns),
+                format_current_state(task, now_ns),
+                format_error_cell(task, before, names, now_ns),
                 task.status
                     .as_ref()
                     .map(|s| format_ports(&s.ports, PortMode::Host))
@@ -217,7 +217,7 @@ fn truncate_errors(rows: &mut [Vec<String>], columns: usize) {
 }
 
 /// Formats a task's state and its age: `Running 5 minutes ago`.
-fn current_state(task: &Task, now_ns: i64) -> String {
+fn format_current_state(task: &Task, now_ns: i64) -> String {
     let since = task.status.as_ref().map_or(0, |s| s.at_ns);
     let since = if since == 0 {
         task.meta().created_at_ns
@@ -232,7 +232,12 @@ fn current_state(task: &Task, now_ns: i64) -> String {
 }
 
 /// Returns the task's error or wait reason in quotes; empty if it has neither.
-fn error_cell(task: &Task, before: Option<&Task>, names: &NameResolver, now_ns: i64) -> String {
+fn format_error_cell(
+    task: &Task,
+    before: Option<&Task>,
+    names: &NameResolver,
+    now_ns: i64,
+) -> String {
     let waits = names.waits.get(task.id()).cloned();
     let waits = waits.or_else(|| restart_delay::describe_restart_delay(task, before, now_ns));
     match (status_reason(task), waits) {

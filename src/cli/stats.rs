@@ -36,7 +36,7 @@ pub struct Args {
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
     /// Services to show, with their tasks: id, name or unique prefix [default: all]
-    #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::services))]
+    #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::complete_service_names))]
     services: Vec<String>,
 }
 
@@ -81,7 +81,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             GroupBy::Task => load.tasks,
             GroupBy::Node => load.nodes,
         };
-        let text = render(rows, args.by, args.format.as_deref())?;
+        let text = render_stats_table(rows, args.by, args.format.as_deref())?;
         if !args.no_stream && ui.is_out_terminal() {
             ui.bytes(AGAIN.as_bytes())?;
         }
@@ -97,16 +97,16 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
 }
 
-fn render(mut rows: Vec<Load>, by: GroupBy, format: Option<&str>) -> Result<String> {
+fn render_stats_table(mut rows: Vec<Load>, by: GroupBy, format: Option<&str>) -> Result<String> {
     rows.sort_by(|a, b| natural(&a.name, &b.name));
     let mut listing = Listing::new(COLUMNS);
     for load in &rows {
-        listing.push(load_row(load, by));
+        listing.push(format_load_row(load, by));
     }
     listing.render(format)
 }
 
-fn load_row(load: &Load, by: GroupBy) -> Vec<String> {
+fn format_load_row(load: &Load, by: GroupBy) -> Vec<String> {
     let Some(point) = load.points.last() else {
         let mut row = vec![load.name.clone(), format_task_count(load, by, 0)];
         row.resize(COLUMNS.len() - 1, UNKNOWN.to_owned());
@@ -130,8 +130,8 @@ fn load_row(load: &Load, by: GroupBy) -> Vec<String> {
         format_percent(point.nano_cpus, cpus),
         format!("{} / {limit}", human::bytes(point.memory_bytes)),
         memory_share,
-        format_pair(point.received_bytes, point.sent_bytes),
-        format_pair(point.read_bytes, point.written_bytes),
+        format_byte_rates(point.received_bytes, point.sent_bytes),
+        format_byte_rates(point.read_bytes, point.written_bytes),
         point.pids.to_string(),
         format_connections(point, by),
         load.id.clone(),
@@ -159,7 +159,7 @@ fn format_percent(part: i64, whole: i64) -> String {
     format!("{:.2}%", part as f64 / whole as f64 * 100.0)
 }
 
-fn format_pair(a: f64, b: f64) -> String {
+fn format_byte_rates(a: f64, b: f64) -> String {
     let per_second = |bytes: f64| format!("{}/s", human::bytes(bytes.round() as i64));
     format!("{} / {}", per_second(a), per_second(b))
 }
@@ -195,7 +195,7 @@ mod tests {
         let mut limited = load("web10", vec![point()]);
         limited.memory_bytes = 4 << 20;
         let rows = vec![limited, load("web2", vec![])];
-        let text = render(rows, GroupBy::Service, None).unwrap();
+        let text = render_stats_table(rows, GroupBy::Service, None).unwrap();
         let lines: Vec<Vec<&str>> = text.lines().map(|l| l.split("   ").collect()).collect();
         let cells = |line: usize| -> Vec<&str> {
             let cells = lines[line].iter().map(|cell| cell.trim());
@@ -222,7 +222,7 @@ mod tests {
         let mut node = load("alpha", vec![point()]);
         node.nano_cpus = 4_000_000_000;
         let format = Some("{{.Name}} {{.Running}} {{.CPUPerc}} {{.ID}}");
-        let text = render(vec![node], GroupBy::Node, format).unwrap();
+        let text = render_stats_table(vec![node], GroupBy::Node, format).unwrap();
         assert_eq!(text, "alpha 3 37.50% alpha-id\n");
     }
 }

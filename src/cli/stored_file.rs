@@ -6,14 +6,14 @@ use skep_proto::v1::{FileSpec, FilterTerm, Kind, Meta, Object, object};
 
 /// A secret or config, as returned by a manager.
 #[derive(Debug, Clone, Default)]
-pub struct StoredFile {
+pub struct StoredSecretOrConfig {
     /// Id, version and timestamps.
     pub meta: Meta,
     /// Spec as given; without data for a secret.
     pub spec: FileSpec,
 }
 
-impl StoredFile {
+impl StoredSecretOrConfig {
     /// Lists the secrets or configs that match `filters`.
     pub async fn list(client: &Client, kind: Kind, filters: Vec<FilterTerm>) -> Result<Vec<Self>> {
         let objects = client.list(kind, filters).await?;

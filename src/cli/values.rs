@@ -15,7 +15,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses one of the words of an enum, such as `drain`.
-pub fn parse_word<T: Words>(word: &str) -> Result<T, String> {
+pub fn parse_enum_value<T: Words>(word: &str) -> Result<T, String> {
     T::from_word(word).ok_or_else(|| format!("expected one of {}", T::all_words()))
 }
 

@@ -44,7 +44,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }),
     };
     args.format
-        .print_or_text(ui, &versions, &format_versions(&versions))?;
+        .print_formatted_or_text(ui, &versions, &format_versions(&versions))?;
     server.map(|_| ()).map_err(Into::into)
 }
 

@@ -90,7 +90,7 @@ impl Contexts {
         };
         let mut names: Vec<String> = entries
             .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
-            .filter(|name| check_name(name).is_ok())
+            .filter(|name| check_context_name(name).is_ok())
             .collect();
         names.sort();
         Ok(names)
@@ -117,7 +117,7 @@ impl Contexts {
 
     /// Loads a context.
     pub fn load(&self, name: &str) -> Result<Bundle> {
-        check_name(name)?;
+        check_context_name(name)?;
         let path = self.context_dir(name).join("context.json");
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
@@ -138,7 +138,7 @@ impl Contexts {
 
     /// Checks that a new context may have this name: valid, and not taken.
     pub fn check_free(&self, name: &str) -> Result<()> {
-        check_name(name)?;
+        check_context_name(name)?;
         if name == DEFAULT_CONTEXT {
             return Err(Error::invalid(
                 "name",
@@ -204,13 +204,13 @@ pub fn write_private(path: &Path, bundle: &Bundle) -> Result<()> {
     let mut text = serde_json::to_string_pretty(bundle)
         .map_err(|e| Error::internal(format!("cannot serialise the context as JSON: {e}")))?;
     text.push('\n');
-    write_new(path, text.as_bytes())
+    write_new_private_file(path, text.as_bytes())
 }
 
 /// Writes a new file that only its owner may read to `dir`, which is made if it is absent.
 pub fn write_secret(dir: &Path, name: &str, data: &[u8]) -> Result<()> {
     create_dir(dir)?;
-    write_new(&dir.join(name), data)
+    write_new_private_file(&dir.join(name), data)
 }
 
 fn create_dir(dir: &Path) -> Result<()> {
@@ -221,7 +221,7 @@ fn create_dir(dir: &Path) -> Result<()> {
         .map_err(|e| io_error("make", dir, &e))
 }
 
-fn write_new(path: &Path, data: &[u8]) -> Result<()> {
+fn write_new_private_file(path: &Path, data: &[u8]) -> Result<()> {
     let mut file = fs::OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -234,7 +234,7 @@ fn write_new(path: &Path, data: &[u8]) -> Result<()> {
 }
 
 /// Checks that a context's name is safe as a folder name.
-fn check_name(name: &str) -> Result<()> {
+fn check_context_name(name: &str) -> Result<()> {
     let sound = !name.is_empty()
         && name.len() <= NAME_MAX
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -327,9 +327,9 @@ mod tests {
     #[test]
     fn context_name_cannot_escape_its_directory() {
         for name in ["", "..", "a/b", ".hidden", "a b"] {
-            assert!(check_name(name).is_err(), "{name:?}");
+            assert!(check_context_name(name).is_err(), "{name:?}");
         }
-        assert!(check_name("eu-1.prod_x").is_ok());
+        assert!(check_context_name("eu-1.prod_x").is_ok());
     }
 
     #[test]

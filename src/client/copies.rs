@@ -15,7 +15,7 @@ impl HeldVolume {
         };
         // The node may not have reported yet that its volume was replaced.
         let label = self.volume.labels.get(COPY_LABEL);
-        let is_current = record.current().is_some_and(|copy| {
+        let is_current = record.current_copy().is_some_and(|copy| {
             let is_same = copy.id.is_empty() || label.is_none_or(|id| *id == copy.id);
             copy.node_id == self.node_id && !copy.missing && is_same
         });

@@ -32,7 +32,7 @@ pub fn current(all: &[Task]) -> Vec<Current<'_>> {
         let mut is_empty = true;
         for task in slot.iter().filter(|t| !t.is_terminal()) {
             is_empty = false;
-            shown.push(to_current(task, last_error));
+            shown.push(to_current_task(task, last_error));
         }
         let newest = slot.first().copied();
         if is_empty
@@ -40,7 +40,7 @@ pub fn current(all: &[Task]) -> Vec<Current<'_>> {
             && has_failed(task)
             && task.desired() <= TaskState::Complete
         {
-            shown.push(to_current(task, last_error));
+            shown.push(to_current_task(task, last_error));
         }
     }
     shown
@@ -58,7 +58,7 @@ fn task_error(task: &Task) -> &str {
     status.map_or("", |s| s.error.as_str())
 }
 
-fn to_current<'a>(task: &'a Task, last_error: &'a str) -> Current<'a> {
+fn to_current_task<'a>(task: &'a Task, last_error: &'a str) -> Current<'a> {
     let failures = task
         .restarts
         .as_ref()

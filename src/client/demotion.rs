@@ -18,7 +18,7 @@ impl Client {
         let deadline = Instant::now() + self.timeout();
         loop {
             match self.node(reference).await {
-                Ok(node) if !is_leaving(&node) => return Ok(true),
+                Ok(node) if !is_being_demoted(&node) => return Ok(true),
                 Ok(_) if Instant::now() >= deadline => return Ok(false),
                 Ok(_) => tokio::time::sleep(LOOK_PAUSE).await,
                 // The demoted node itself serves this client, and no longer runs a manager.
@@ -29,7 +29,7 @@ impl Client {
     }
 }
 
-fn is_leaving(node: &Node) -> bool {
+fn is_being_demoted(node: &Node) -> bool {
     let wanted = node.spec.as_ref().map_or(Role::Worker, |spec| spec.role());
     wanted == Role::Worker && node.manager.is_some()
 }
@@ -49,8 +49,8 @@ mod tests {
             manager: in_group.then(ManagerStatus::default),
             ..Node::default()
         };
-        assert!(is_leaving(&node(Role::Worker, true)));
-        assert!(!is_leaving(&node(Role::Worker, false)));
-        assert!(!is_leaving(&node(Role::Manager, true)));
+        assert!(is_being_demoted(&node(Role::Worker, true)));
+        assert!(!is_being_demoted(&node(Role::Worker, false)));
+        assert!(!is_being_demoted(&node(Role::Manager, true)));
     }
 }

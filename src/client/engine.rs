@@ -6,7 +6,7 @@ use std::time::Duration;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response};
-use skep_proto::engine_socket::direct_path;
+use skep_proto::engine_socket::real_engine_socket;
 use skep_proto::http1::send_request;
 use skep_proto::{Error, Result};
 use tokio::net::UnixStream;
@@ -50,7 +50,7 @@ impl Engine {
     }
 
     async fn open_connection(&self) -> Result<UnixStream> {
-        UnixStream::connect(direct_path(&self.socket))
+        UnixStream::connect(real_engine_socket(&self.socket))
             .await
             .map_err(|error| {
                 Error::unavailable(format!(
@@ -65,7 +65,7 @@ impl Engine {
     }
 
     /// Sends a request without a body.
-    pub async fn send_empty(&self, method: Method, target: &str) -> Result<Response<Bytes>> {
+    pub async fn send_without_body(&self, method: Method, target: &str) -> Result<Response<Bytes>> {
         self.send_json(method, target, Bytes::new()).await
     }
 
@@ -80,7 +80,7 @@ impl Engine {
     }
 
     /// Sends a request that may take long, such as creating a container.
-    pub async fn send_slow(
+    pub async fn send_long_running(
         &self,
         method: Method,
         target: &str,
@@ -116,7 +116,7 @@ impl Engine {
         target: &str,
         body: Bytes,
     ) -> Result<Response<Incoming>> {
-        if self.is_guarded && !is_harmless(&method, target) {
+        if self.is_guarded && !is_unprivileged_request(&method, target) {
             return Err(admin_only_error());
         }
         let stream = self.open_connection().await?;
@@ -142,9 +142,9 @@ fn admin_only_error() -> Error {
 }
 
 /// Whether the request only reads the engine's version, settings, events or networks.
-fn is_harmless(method: &Method, target: &str) -> bool {
+fn is_unprivileged_request(method: &Method, target: &str) -> bool {
     let path = target.split('?').next().unwrap_or(target);
-    let (_, path) = split_version(path);
+    let (_, path) = split_api_version(path);
     let first = path.split('/').next().unwrap_or(path);
     [Method::GET, Method::HEAD].contains(method)
         && !path.contains("..")
@@ -167,7 +167,7 @@ fn connection_error(error: &dyn std::fmt::Display) -> Error {
 }
 
 /// Splits the API version off a path; the rest has no leading slash.
-pub fn split_version(path: &str) -> (Option<&str>, &str) {
+pub fn split_api_version(path: &str) -> (Option<&str>, &str) {
     let path = path.strip_prefix('/').unwrap_or(path);
     let (first, rest) = path.split_once('/').unwrap_or((path, ""));
     match first.strip_prefix('v') {
@@ -190,7 +190,11 @@ mod tests {
     async fn guarded_engine_allows_only_public_reads() {
         let engine = Engine::from_socket(Path::new("/nowhere.sock")).restrict_access();
         let code = async |method: Method, target: &str| {
-            engine.send_empty(method, target).await.unwrap_err().code()
+            engine
+                .send_without_body(method, target)
+                .await
+                .unwrap_err()
+                .code()
         };
         for target in ["/_ping", "/v1.44/info?x=1", "/networks/host", "/events"] {
             assert_eq!(
@@ -223,7 +227,7 @@ mod tests {
     async fn missing_engine_is_reported() {
         let engine = Engine::from_socket(Path::new("/nonexistent/docker.sock"));
         let error = engine
-            .send_empty(Method::GET, "/version")
+            .send_without_body(Method::GET, "/version")
             .await
             .unwrap_err();
         assert!(

@@ -112,7 +112,9 @@ impl<'a> Follower<'a> {
     /// Reads the changed objects. After an error, subscribe again, because changes may be lost.
     pub async fn read(&mut self, client: &Client) -> Result<Changes> {
         let began = Instant::now();
-        let changes = std::mem::take(&mut self.news).read(client).await?;
+        let changes = std::mem::take(&mut self.news)
+            .fetch_changed_objects(client)
+            .await?;
         self.next_read = Instant::now() + READ_PAUSE.max(began.elapsed() * READ_PAUSES);
         Ok(changes)
     }
@@ -148,7 +150,7 @@ impl PendingChanges {
     }
 
     /// Returns the objects of a kind to read, given the ids of those that changed.
-    fn scope(&self, changed: &BTreeSet<String>) -> Option<Scope> {
+    fn read_scope(&self, changed: &BTreeSet<String>) -> Option<Scope> {
         match changed.len() {
             _ if self.everything => Some(Scope::All),
             0 => None,
@@ -178,15 +180,15 @@ impl PendingChanges {
         self.events.push(event);
     }
 
-    async fn read(self, client: &Client) -> Result<Changes> {
-        let nodes = match self.scope(&self.nodes) {
+    async fn fetch_changed_objects(self, client: &Client) -> Result<Changes> {
+        let nodes = match self.read_scope(&self.nodes) {
             None => None,
             Some(scope) => {
                 let found = client.nodes(scope.filter_terms()).await?;
                 Some(Part { scope, found })
             }
         };
-        let services = match self.scope(&self.services) {
+        let services = match self.read_scope(&self.services) {
             None => None,
             Some(scope) => {
                 let found = client.services(scope.filter_terms()).await?;
@@ -271,15 +273,15 @@ mod tests {
         news.record_event(event(Kind::Task, "t1", Some("s1")));
         news.record_event(event(Kind::Node, "n1", None));
         assert_eq!(
-            news.scope(&news.nodes),
+            news.read_scope(&news.nodes),
             Some(Scope::Ids(vec!["n1".to_owned()]))
         );
-        assert_eq!(news.scope(&news.services), None);
+        assert_eq!(news.read_scope(&news.services), None);
         assert!(news.tasks_of.contains("s1") && !news.is_empty());
         for at in 0..=IDS_MAX {
             news.record_event(event(Kind::Service, &at.to_string(), None));
         }
-        assert_eq!(news.scope(&news.services), Some(Scope::All));
+        assert_eq!(news.read_scope(&news.services), Some(Scope::All));
     }
 
     #[test]
@@ -290,7 +292,7 @@ mod tests {
             ..Event::default()
         });
         assert!(!news.is_empty());
-        assert_eq!(news.scope(&news.nodes), Some(Scope::All));
+        assert_eq!(news.read_scope(&news.nodes), Some(Scope::All));
     }
 
     #[test]

@@ -87,7 +87,7 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(25);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(400);
 
 /// Returns the name of the service that was written; empty if it was another object.
-pub fn service_name_in(response: &WriteResponse) -> &str {
+pub fn written_service_name(response: &WriteResponse) -> &str {
     match response.object.as_ref().and_then(|o| o.object.as_ref()) {
         Some(object::Object::Service(service)) => service.name(),
         _ => "",
@@ -150,7 +150,7 @@ impl Client {
     #[must_use]
     pub fn with_via(mut self, via: &'static str) -> Self {
         for endpoint in &mut self.endpoints {
-            endpoint.transport = transport::with_via(endpoint.transport.clone(), via);
+            endpoint.transport = transport::with_audit_interface(endpoint.transport.clone(), via);
         }
         self
     }
@@ -282,12 +282,12 @@ impl Client {
 
     /// Returns an object by id, name or unique prefix.
     pub async fn get(&self, kind: Kind, reference: &str) -> Result<Object> {
-        self.get_at(kind, reference, 0).await
+        self.get_for_update(kind, reference, 0).await
     }
 
     /// Returns an object in order to update it from `version`: if the manager has that version, it
     /// skips the quorum check, because an update from an outdated version is refused anyway.
-    async fn get_at(&self, kind: Kind, reference: &str, version: u64) -> Result<Object> {
+    async fn get_for_update(&self, kind: Kind, reference: &str, version: u64) -> Result<Object> {
         let get = GetRequest {
             kind: kind.into(),
             reference: reference.to_owned(),
@@ -393,9 +393,13 @@ impl Client {
 
     /// Returns a service in order to update it from `version`.
     pub async fn service_at(&self, reference: &str, version: u64) -> Result<Service> {
-        match self.get_at(Kind::Service, reference, version).await?.object {
+        match self
+            .get_for_update(Kind::Service, reference, version)
+            .await?
+            .object
+        {
             Some(object::Object::Service(service)) => Ok(service),
-            other => Err(unexpected_object("a service", other.as_ref())),
+            other => Err(unexpected_object_error("a service", other.as_ref())),
         }
     }
 
@@ -403,7 +407,7 @@ impl Client {
     pub async fn node(&self, reference: &str) -> Result<Node> {
         match self.get(Kind::Node, reference).await?.object {
             Some(object::Object::Node(node)) => Ok(node),
-            other => Err(unexpected_object("a node", other.as_ref())),
+            other => Err(unexpected_object_error("a node", other.as_ref())),
         }
     }
 
@@ -411,7 +415,7 @@ impl Client {
     pub async fn task(&self, reference: &str) -> Result<Task> {
         match self.get(Kind::Task, reference).await?.object {
             Some(object::Object::Task(task)) => Ok(task),
-            other => Err(unexpected_object("a task", other.as_ref())),
+            other => Err(unexpected_object_error("a task", other.as_ref())),
         }
     }
 
@@ -419,7 +423,7 @@ impl Client {
     pub async fn network(&self, reference: &str) -> Result<Network> {
         match self.get(Kind::Network, reference).await?.object {
             Some(object::Object::Network(network)) => Ok(network),
-            other => Err(unexpected_object("a network", other.as_ref())),
+            other => Err(unexpected_object_error("a network", other.as_ref())),
         }
     }
 
@@ -427,7 +431,7 @@ impl Client {
     pub async fn cluster(&self) -> Result<Cluster> {
         match self.get(Kind::Cluster, "default").await?.object {
             Some(object::Object::Cluster(cluster)) => Ok(cluster),
-            other => Err(unexpected_object("the swarm", other.as_ref())),
+            other => Err(unexpected_object_error("the swarm", other.as_ref())),
         }
     }
 }
@@ -440,7 +444,7 @@ pub fn term(key: &str, value: &str) -> FilterTerm {
     }
 }
 
-fn unexpected_object(wanted: &str, got: Option<&object::Object>) -> Error {
+fn unexpected_object_error(wanted: &str, got: Option<&object::Object>) -> Error {
     let got = match got {
         Some(object::Object::Cluster(_)) => "the swarm",
         Some(object::Object::Node(_)) => "a node",

@@ -59,7 +59,7 @@ impl Client {
     }
 
     /// Opens a stream into a standalone container of a node, for network checks.
-    pub async fn reach_standalone(
+    pub async fn open_standalone_stream(
         &self,
         node: &str,
         container: &str,
@@ -119,7 +119,7 @@ impl ContainerSender {
     }
 
     /// Sends `input`, and then its end. Returns `false` if the container is gone before.
-    pub async fn forward(self, mut input: impl AsyncRead + Unpin) -> bool {
+    pub async fn forward_input(self, mut input: impl AsyncRead + Unpin) -> bool {
         let mut piece = vec![0; PIECE_BYTES];
         while let Ok(read @ 1..) = input.read(&mut piece).await {
             let data = piece.get(..read).unwrap_or_default().to_vec();

@@ -42,7 +42,7 @@ impl Client {
     }
 
     /// Returns how much a stack uses of each quota, in the order of [`Quota::ALL`].
-    pub async fn quotas_used(&self, stack: &str) -> Result<Vec<i64>> {
+    pub async fn quota_usage(&self, stack: &str) -> Result<Vec<i64>> {
         let filter =
             (stack != KUBE_DEFAULT_SPACE).then(|| term("label", &format!("{STACK_LABEL}={stack}")));
         let mut services = self.services(filter.into_iter().collect()).await?;

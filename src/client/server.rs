@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::body::Body;
 
 /// Returns the settings of a server that waits this long for the head of each request.
-pub fn settings(head_timeout: Duration) -> Builder {
+pub fn http1_builder(head_timeout: Duration) -> Builder {
     let mut settings = Builder::new();
     settings
         .timer(TokioTimer::new())

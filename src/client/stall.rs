@@ -12,9 +12,9 @@ use tokio::time::{Sleep, sleep};
 
 /// Whether the client may take its time with the present answer. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct StallExemption(Arc<AtomicBool>);
+pub struct WriteTimeoutExemption(Arc<AtomicBool>);
 
-impl StallExemption {
+impl WriteTimeoutExemption {
     pub fn set(&self, is_patient: bool) {
         self.0.store(is_patient, Ordering::Relaxed);
     }
@@ -27,7 +27,7 @@ impl StallExemption {
 /// Stream whose writes fail when the client has taken nothing for too long.
 pub struct WriteTimeoutStream<S> {
     stream: S,
-    patience: StallExemption,
+    patience: WriteTimeoutExemption,
     /// Maximum time in which the client takes nothing.
     limit: Duration,
     /// Runs while a write waits.
@@ -35,7 +35,7 @@ pub struct WriteTimeoutStream<S> {
 }
 
 impl<S> WriteTimeoutStream<S> {
-    pub fn new(stream: S, patience: StallExemption, limit: Duration) -> Self {
+    pub fn new(stream: S, patience: WriteTimeoutExemption, limit: Duration) -> Self {
         Self {
             stream,
             patience,
@@ -116,7 +116,7 @@ mod tests {
     #[tokio::test]
     async fn a_write_waits_for_a_client_but_not_forever() {
         let (mut client, server) = duplex(8);
-        let (patience, limit) = (StallExemption::default(), Duration::from_secs(10));
+        let (patience, limit) = (WriteTimeoutExemption::default(), Duration::from_secs(10));
         let mut server = WriteTimeoutStream::new(server, patience.clone(), limit);
         let mut bytes = [0; 32];
         let (written, read) =

@@ -21,7 +21,7 @@ pub(super) fn from_channel(channel: Channel) -> Transport {
 }
 
 /// Adds the name of the interface that the user works with to every request, for the audit log.
-pub(super) fn with_via(transport: Transport, via: &'static str) -> Transport {
+pub(super) fn with_audit_interface(transport: Transport, via: &'static str) -> Transport {
     Transport::new(transport.map_request(move |mut request: Request<Body>| {
         let via = HeaderValue::from_static(via);
         request.headers_mut().insert(VIA_METADATA, via);

@@ -33,8 +33,8 @@ pub struct HeldVolume {
 
 impl HeldVolume {
     /// Returns the swarm's record of this copy, if it has one.
-    pub fn copy(&self) -> Option<&VolumeCopy> {
-        self.volume.record.as_ref()?.copy_on(&self.node_id)
+    pub fn copy_record(&self) -> Option<&VolumeCopy> {
+        self.volume.record.as_ref()?.copy_on_node(&self.node_id)
     }
 }
 
@@ -104,7 +104,7 @@ impl Inventory {
         let record = held.iter().find_map(|held| held.volume.record.as_ref());
         let current = record
             .filter(|record| record.kind() == VolumeKind::Single && split(reference).0.is_none())
-            .and_then(SwarmVolume::current);
+            .and_then(SwarmVolume::current_copy);
         let Some(current) = current else {
             return self.volumes.clone().into_single(reference);
         };
@@ -136,11 +136,11 @@ pub fn split(reference: &str) -> (Option<&str>, &str) {
 impl Client {
     /// Lists the volumes of all nodes.
     pub async fn volumes(&self, request: VolumesRequest) -> Result<Volumes> {
-        Ok(self.inventory(request).await?.volumes)
+        Ok(self.volume_inventory(request).await?.volumes)
     }
 
     /// Lists the volumes of all nodes, and which of them cannot be reached.
-    pub async fn inventory(&self, request: VolumesRequest) -> Result<Inventory> {
+    pub async fn volume_inventory(&self, request: VolumesRequest) -> Result<Inventory> {
         let limit = if request.sizes {
             SIZES_TIMEOUT
         } else {
@@ -191,7 +191,7 @@ impl Client {
         let copies = self.volume_copies(reference, sizes).await?;
         let held = match copies.select_copy(reference) {
             Err(error) if copies.volumes.held.is_empty() => {
-                return Err(self.with_similar_volumes(error, reference).await);
+                return Err(self.suggest_similar_volumes(error, reference).await);
             }
             chosen => chosen?,
         };
@@ -225,13 +225,15 @@ impl Client {
             sizes,
             filters: Vec::new(),
         };
-        let (node, unknown) = match (node, self.inventory(request.clone()).await) {
+        let (node, unknown) = match (node, self.volume_inventory(request.clone()).await) {
             (Some(node), Err(error)) if error.code() == Code::NotFound => (node, error),
             (_, found) => return found,
         };
         // Copies on removed nodes are listed only together with those of all nodes.
         let nodes = Vec::new();
-        let mut all = self.inventory(VolumesRequest { nodes, ..request }).await?;
+        let mut all = self
+            .volume_inventory(VolumesRequest { nodes, ..request })
+            .await?;
         let held = &mut all.volumes.held;
         held.retain(|held| held.node_id == node || held.node.eq_ignore_ascii_case(node));
         if held.is_empty() {
@@ -242,7 +244,7 @@ impl Client {
     }
 
     /// Adds the names of similar volumes of services to the error about an unknown one.
-    pub async fn with_similar_volumes(&self, error: Error, reference: &str) -> Error {
+    pub async fn suggest_similar_volumes(&self, error: Error, reference: &str) -> Error {
         let (_, name) = split(reference);
         let records = self.volume_records().await.unwrap_or_default();
         error.suggest(name, records.iter().map(|record| record.name.as_str()))

@@ -24,7 +24,7 @@ pub struct ValuePosition<'a> {
 
 impl ValuePosition<'_> {
     /// Returns the position of a mapping's entry.
-    pub fn key(&self, key: &str) -> Self {
+    pub fn at_key(&self, key: &str) -> Self {
         Self {
             path: join_path(&self.path, key),
             ..self.clone()
@@ -32,7 +32,7 @@ impl ValuePosition<'_> {
     }
 
     /// Returns the position of a list's item.
-    pub fn item(&self, index: usize) -> Self {
+    pub fn at_index(&self, index: usize) -> Self {
         Self {
             path: format!("{}[{index}]", self.path),
             ..self.clone()
@@ -41,7 +41,7 @@ impl ValuePosition<'_> {
 
     /// Returns the absolute form of a path. URLs, `-` for standard input and paths that begin with
     /// an uninterpolated variable stay as they are.
-    pub fn absolute(&self, text: &str) -> String {
+    pub fn absolute_path(&self, text: &str) -> String {
         let is_whole = text == "-" || text.starts_with('/') || is_remote_context(text);
         if is_whole || (self.unfilled && text.starts_with('$')) {
             return text.to_owned();
@@ -83,14 +83,14 @@ pub fn canonicalize(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Re
         }
         Shape::Whole(shape) => canonicalize(node, shape, place)?,
         Shape::Either(a, b) => {
-            let shape = if accepts(a, node) { a } else { b };
+            let shape = if shape_accepts(a, node) { a } else { b };
             canonicalize(node, shape, place)?
         }
         _ if node.is_null() => node.clone(),
         Shape::Keys(_) => Node::new(Value::Map(normalize_keys(node, shape, place)?), &node.at),
-        Shape::Names(shape) => normalize_names(node, shape, place)?,
+        Shape::Names(shape) => normalize_named_entries(node, shape, place)?,
         Shape::NamesOrList(shape) => match node.as_seq() {
-            None => normalize_names(node, shape, place)?,
+            None => normalize_named_entries(node, shape, place)?,
             Some(items) => {
                 let entries = items.iter().map(|item| match item.scalar() {
                     Some(name) => Ok((name.to_owned(), Node::new(Value::Null, &item.at))),
@@ -117,7 +117,7 @@ pub fn canonicalize(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Re
     Ok(long)
 }
 
-fn accepts(shape: &Shape, node: &Node) -> bool {
+fn shape_accepts(shape: &Shape, node: &Node) -> bool {
     match (&node.value, shape) {
         (Value::Map(_), shape) => matches!(
             shape,
@@ -139,7 +139,7 @@ fn normalize_keys(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Resu
         .ok_or_else(|| type_mismatch(node, "a mapping", place))?;
     let mut long = Map::new();
     for (key, entry) in entries {
-        let inner = place.key(key);
+        let inner = place.at_key(key);
         let value = match shape.value_shape(key) {
             Some(shape) => canonicalize(entry, shape, &inner)?,
             None if key.starts_with("x-") => entry.clone(),
@@ -157,13 +157,16 @@ fn normalize_keys(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Resu
     Ok(long)
 }
 
-fn normalize_names(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node> {
+fn normalize_named_entries(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node> {
     let entries = node
         .as_map()
         .ok_or_else(|| type_mismatch(node, "a mapping of names", place))?;
-    let entries = entries
-        .iter()
-        .map(|(name, entry)| Ok((name.clone(), canonicalize(entry, shape, &place.key(name))?)));
+    let entries = entries.iter().map(|(name, entry)| {
+        Ok((
+            name.clone(),
+            canonicalize(entry, shape, &place.at_key(name))?,
+        ))
+    });
     let entries = entries.collect::<Result<_>>()?;
     Ok(Node::new(Value::Map(entries), &node.at))
 }
@@ -171,14 +174,14 @@ fn normalize_names(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Res
 fn normalize_list(
     node: &Node,
     shape: &Shape,
-    identity: Option<super::schema::Identity>,
+    identity: Option<super::schema::MergeKeyFn>,
     place: &ValuePosition<'_>,
 ) -> Result<Node> {
     let items = node
         .as_seq()
         .ok_or_else(|| type_mismatch(node, "a list", place))?;
     let items = items.iter().enumerate().map(|(i, item)| {
-        let place = place.item(i);
+        let place = place.at_index(i);
         if item.is_null() {
             return Err(place.error(&item.at, "is empty"));
         }
@@ -197,7 +200,13 @@ fn normalize_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                 let value = match (&entry.value, entry.scalar()) {
                     (Value::Null, _) => Value::Null,
                     (_, Some(text)) => Value::Text(text.to_owned()),
-                    _ => return Err(type_mismatch(entry, "a string or number", &place.key(key))),
+                    _ => {
+                        return Err(type_mismatch(
+                            entry,
+                            "a string or number",
+                            &place.at_key(key),
+                        ));
+                    }
                 };
                 let value = Node {
                     value,
@@ -210,7 +219,7 @@ fn normalize_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
             for (i, item) in items.iter().enumerate() {
                 let text = item
                     .scalar()
-                    .ok_or_else(|| type_mismatch(item, "KEY=value", &place.item(i)))?;
+                    .ok_or_else(|| type_mismatch(item, "KEY=value", &place.at_index(i)))?;
                 // An item such as `${TLS:+secure=true}` may interpolate to nothing.
                 if text.is_empty() {
                     continue;
@@ -220,7 +229,7 @@ fn normalize_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                     None => (text, Value::Null),
                 };
                 if key.trim().is_empty() {
-                    return Err(place.item(i).error(&item.at, "expected KEY=value"));
+                    return Err(place.at_index(i).error(&item.at, "expected KEY=value"));
                 }
                 long.insert(key.to_owned(), Node::new(value, &item.at));
             }
@@ -255,7 +264,7 @@ fn normalize_scalar(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Re
     let wrong = || place.error(&node.at, format!("expected {wanted}, got {text:?}"));
     let value = match shape {
         _ if place.unfilled && text.contains('$') => Value::Text(text.to_owned()),
-        Shape::Path => Value::Text(place.absolute(text)),
+        Shape::Path => Value::Text(place.absolute_path(text)),
         Shape::Bool => match text.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" | "y" | "1" => Value::Plain("true".into()),
             "false" | "no" | "off" | "n" | "0" => Value::Plain("false".into()),

@@ -34,7 +34,7 @@ mod import_file {
             data: Option<&str>,
         ) -> String {
             let (content, external) = (data.unwrap_or_default().into(), data.is_none());
-            units::insert_once(contents, name, Content { content, external })
+            units::insert_with_unique_name(contents, name, Content { content, external })
         }
     }
 

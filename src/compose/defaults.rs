@@ -9,7 +9,7 @@ pub fn fill_defaults(tree: &mut Node, root: &ValuePosition<'_>) {
     for service in tree.values_mut("services") {
         let at = service.at.clone();
         if let Some(build) = service.map_mut("build") {
-            set_default(build, "context", Node::text(root.absolute("."), &at));
+            set_default(build, "context", Node::text(root.absolute_path("."), &at));
         }
         for dependency in service.values_mut("depends_on") {
             let at = dependency.at.clone();
@@ -30,7 +30,7 @@ pub fn fill_defaults(tree: &mut Node, root: &ValuePosition<'_>) {
             && let Some(device) = options.get_mut("device")
             && let Some(path) = device.scalar()
         {
-            device.value = Value::Text(root.absolute(path));
+            device.value = Value::Text(root.absolute_path(path));
         }
     }
 }

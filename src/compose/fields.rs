@@ -27,10 +27,10 @@ macro_rules! fields {
             short: concat!($($short)?),
             value_name: $value_name,
             help: concat!($($help),+).trim_ascii_start(),
-            section: Section::$section,
+            section: HelpSection::$section,
             key: $key,
             json: $json,
-            origin: Origin::$origin,
+            origin: FieldOrigin::$origin,
             label: concat!($($label)?),
             kube: concat!($($kube)?),
             get: |spec| value_if_set(&spec.$name),
@@ -127,11 +127,11 @@ pub struct Field {
     pub short: &'static str,
     pub value_name: &'static str,
     pub help: &'static str,
-    pub section: Section,
+    pub section: HelpSection,
     /// Key of a service in a compose file, or `x-skep.KEY`.
     pub key: &'static str,
     pub json: &'static str,
-    pub origin: Origin,
+    pub origin: FieldOrigin,
     /// Name in `inspect --pretty`.
     pub label: &'static str,
     /// Name in errors of Kubernetes' API.
@@ -158,7 +158,7 @@ pub enum Kind {
 
 /// Position of a flag in the help. The first two are under "Container", the others under "Host".
 #[derive(Debug, Clone, Copy)]
-pub enum Section {
+pub enum HelpSection {
     Container,
     Draining,
     Privileges,
@@ -167,7 +167,7 @@ pub enum Section {
 
 /// Whether Docker's API has a field, or only Skep's `inspect`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
+pub enum FieldOrigin {
     Docker,
     Skep,
 }
@@ -196,15 +196,21 @@ impl Field {
 }
 
 /// Returns the fields whose keys are directly under `prefix`, with the rest of each key.
-pub(crate) fn keys_under(prefix: &str) -> impl Iterator<Item = (&'static str, &'static Field)> {
+pub(crate) fn fields_under_prefix(
+    prefix: &str,
+) -> impl Iterator<Item = (&'static str, &'static Field)> {
     let keys = FIELDS.iter();
     keys.filter_map(move |field| Some((field.key.strip_prefix(prefix)?, field)))
         .filter(|(key, _)| !key.contains('.'))
 }
 
 /// Sets the fields that `view`, the mapping at `prefix` of a service, has keys for.
-pub(crate) fn read_keys(spec: &mut ContainerSpec, view: &View<'_>, prefix: &str) -> Result<()> {
-    for (key, field) in keys_under(prefix) {
+pub(crate) fn read_fields_into_spec(
+    spec: &mut ContainerSpec,
+    view: &View<'_>,
+    prefix: &str,
+) -> Result<()> {
+    for (key, field) in fields_under_prefix(prefix) {
         if let Some(value) = view.get(key).parse_with(|text| field.parse(text))? {
             (field.set)(spec, value);
         }

@@ -30,7 +30,7 @@ fn expect_scalar<'a>(node: &'a Node, wanted: &str, place: &ValuePosition<'_>) ->
 }
 
 /// Expands a scalar to a mapping with this one key, such as `./web` to `context: ./web`.
-pub fn wrap_in_key(node: &Node, key: &str) -> Result<Node> {
+pub fn wrap_in_mapping(node: &Node, key: &str) -> Result<Node> {
     Ok(match node.scalar() {
         Some(text) => Node::map([(key, Some(Node::text(text, &node.at)))], &node.at),
         None => node.clone(),
@@ -45,7 +45,7 @@ pub fn drop_empty_strings(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
 }
 
 /// Parses permission bits. `0440` and `"0440"` are octal; `288` is decimal, as YAML reads it.
-pub fn mode(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+pub fn normalize_file_mode(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let text = expect_scalar(node, "an octal mode such as 0440", place)?;
     if place.unfilled && text.contains('$') {
         return Ok(node.clone());
@@ -67,7 +67,7 @@ pub fn mode(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
 }
 
 /// Expands the list `[db]` to a mapping in which `db` has the condition `service_started`.
-pub fn depends_on(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+pub fn expand_depends_on(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let mut long = Map::new();
     match &node.value {
         Value::Seq(items) => {
@@ -88,7 +88,7 @@ pub fn depends_on(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
 }
 
 /// Normalizes a mapping, or items with `=` or `:` as separator, to `host=ip` items.
-pub fn extra_hosts(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+pub fn normalize_extra_hosts(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let mut long = Vec::new();
     match &node.value {
         Value::Map(entries) => {
@@ -103,18 +103,19 @@ pub fn extra_hosts(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                     continue;
                 }
                 for ip in entry.as_seq().unwrap_or(std::slice::from_ref(entry)) {
-                    let ip_text = expect_scalar(ip, "an address", &place.key(host))?;
-                    long.push(host_entry(host, ip_text, ip));
+                    let ip_text = expect_scalar(ip, "an address", &place.at_key(host))?;
+                    long.push(extra_host_node(host, ip_text, ip));
                 }
             }
         }
         Value::Seq(items) => {
             for (i, item) in items.iter().enumerate() {
-                let text = expect_scalar(item, "host=ip", &place.item(i))?;
+                let text = expect_scalar(item, "host=ip", &place.at_index(i))?;
                 let parts = text.split_once('=').or_else(|| text.split_once(':'));
-                long.push(
-                    parts.map_or_else(|| item.clone(), |(host, ip)| host_entry(host, ip, item)),
-                );
+                long.push(parts.map_or_else(
+                    || item.clone(),
+                    |(host, ip)| extra_host_node(host, ip, item),
+                ));
             }
         }
         _ => return Err(place.error(&node.at, "expected a mapping, or a list of host=ip")),
@@ -122,13 +123,13 @@ pub fn extra_hosts(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     Ok(Node::new(Value::Seq(long), &node.at))
 }
 
-fn host_entry(host: &str, ip: &str, written: &Node) -> Node {
+fn extra_host_node(host: &str, ip: &str, written: &Node) -> Node {
     let ip = ip.trim_start_matches('[').trim_end_matches(']');
     Node::text(format!("{host}={ip}"), &written.at)
 }
 
 /// Expands `all` to a reservation of all GPUs of the node.
-pub fn gpus(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
+pub fn expand_gpus(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
     let Some(count) = node.scalar() else {
         return Ok(node.clone());
     };
@@ -137,11 +138,11 @@ pub fn gpus(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
 }
 
 /// Makes the path of a seccomp profile absolute.
-pub fn security_opt(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+pub fn normalize_security_opt(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let text = expect_scalar(node, "an option such as no-new-privileges", place)?;
     let text = match text.split_once(['=', ':']) {
         Some(("seccomp", file)) if !["", "default", "builtin", "unconfined"].contains(&file) => {
-            format!("seccomp={}", place.absolute(file))
+            format!("seccomp={}", place.absolute_path(file))
         }
         _ => text.to_owned(),
     };
@@ -149,13 +150,13 @@ pub fn security_opt(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
 }
 
 /// Expands a range such as `8080-8081:80-81/udp` to one entry per port.
-pub fn ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+pub fn expand_ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let Some(items) = node.as_seq() else {
         return Ok(node.clone());
     };
     let mut long = Vec::new();
     for (i, item) in items.iter().enumerate() {
-        let place = place.item(i);
+        let place = place.at_index(i);
         let text = match (&item.value, item.scalar()) {
             (Value::Map(entries), _) => {
                 let mut entries = entries.clone();
@@ -189,7 +190,7 @@ pub fn ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
             ));
         }
         let written = parse::host_address(text);
-        for port in short_port(text).map_err(|e| place.error(&item.at, e))? {
+        for port in parse_short_port(text).map_err(|e| place.error(&item.at, e))? {
             let address = [written, &port.bind].into_iter().find(|ip| !ip.is_empty());
             let published = (port.published_port > 0)
                 .then(|| Node::text(port.published_port.to_string(), &item.at));
@@ -209,7 +210,7 @@ pub fn ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
 
 /// Parses a port as `--publish` does, and also `0:80`, `80:80/` and `8000-8002:80`, which publishes
 /// every port of the range, as Docker Swarm does.
-fn short_port(text: &str) -> parse::Parsed<Vec<PortConfig>> {
+fn parse_short_port(text: &str) -> parse::Parsed<Vec<PortConfig>> {
     let text = text.strip_suffix('/').unwrap_or(text);
     let Some((front, target)) = text.rsplit_once(':').filter(|_| !text.contains('=')) else {
         return parse::port(text);
@@ -230,7 +231,7 @@ fn short_port(text: &str) -> parse::Parsed<Vec<PortConfig>> {
 }
 
 /// Parses a mount such as `data:/data:ro`, `./conf:/etc/app` or `/cache`.
-pub fn mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+pub fn expand_mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let at = &node.at;
     let Some(text) = node.scalar() else {
         let mut node = node.clone();
@@ -244,7 +245,7 @@ pub fn mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
             && let Some(source) = entries.get_mut("source")
             && let Some(text) = source.scalar()
         {
-            source.value = Value::Text(place.absolute(text));
+            source.value = Value::Text(place.absolute_path(text));
         }
         return Ok(node);
     };
@@ -259,7 +260,7 @@ pub fn mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let is_bind = source.is_some_and(is_path);
     let source = source.map(|s| {
         if is_bind {
-            place.absolute(s)
+            place.absolute_path(s)
         } else {
             s.to_owned()
         }
@@ -305,7 +306,7 @@ pub fn mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
 }
 
 /// Parses a device such as `/dev/a:/dev/b:rw`, or a CDI name.
-pub fn device(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+pub fn expand_device(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let Some(text) = node.scalar() else {
         return Ok(node.clone());
     };

@@ -6,42 +6,42 @@ use std::net::IpAddr;
 use super::tree::Node;
 
 /// Identifies a scalar by its text.
-pub fn text(item: &Node) -> Option<String> {
+pub fn scalar_merge_key(item: &Node) -> Option<String> {
     item.scalar().map(str::to_owned)
 }
 
 /// Identifies a mount or device by its path in the container.
-pub fn mount(item: &Node) -> Option<String> {
+pub fn mount_merge_key(item: &Node) -> Option<String> {
     target_path(item, "")
 }
 
 /// Identifies a tmpfs mount such as `/run:size=1m` by its path.
-pub fn tmpfs(item: &Node) -> Option<String> {
+pub fn tmpfs_merge_key(item: &Node) -> Option<String> {
     item.scalar()?.split(':').next().map(clean_path)
 }
 
 /// Identifies a secret by its path in the container.
-pub fn secret(item: &Node) -> Option<String> {
+pub fn secret_merge_key(item: &Node) -> Option<String> {
     target_path(item, "/run/secrets/")
 }
 
 /// Identifies a config by its path in the container.
-pub fn config(item: &Node) -> Option<String> {
+pub fn config_merge_key(item: &Node) -> Option<String> {
     target_path(item, "/")
 }
 
 /// Identifies an environment file by its path.
-pub fn env_file(item: &Node) -> Option<String> {
+pub fn env_file_merge_key(item: &Node) -> Option<String> {
     item.get_text("path").map(clean_path)
 }
 
 /// Identifies an address pool by its subnet.
-pub fn subnet(item: &Node) -> Option<String> {
+pub fn subnet_merge_key(item: &Node) -> Option<String> {
     item.get_text("subnet").map(str::to_ascii_lowercase)
 }
 
 /// Identifies a port by host address, published port, target and protocol.
-pub fn port(item: &Node) -> Option<String> {
+pub fn port_merge_key(item: &Node) -> Option<String> {
     let part = |key| item.get_text(key).unwrap_or_default();
     let address = canonical_address(part("host_ip"));
     Some(format!(

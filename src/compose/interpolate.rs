@@ -39,7 +39,7 @@ impl Variables<'_> {
     }
 
     /// Returns what stands for a variable without a value.
-    fn unset_value(&mut self, name: &str) -> String {
+    fn value_for_unset_variable(&mut self, name: &str) -> String {
         self.unset.insert(name.to_owned());
         String::new()
     }
@@ -93,12 +93,12 @@ fn expand_at_depth(
             out.push_str(&expand_expression(inside, variables, depth)?);
             rest = after;
         } else {
-            let (name, after) = split_name(after);
+            let (name, after) = split_variable_name(after);
             if name.is_empty() {
                 out.push('$');
             } else {
                 let found = variables.lookup(name)?;
-                out.push_str(&found.unwrap_or_else(|| variables.unset_value(name)));
+                out.push_str(&found.unwrap_or_else(|| variables.value_for_unset_variable(name)));
             }
             rest = after;
         }
@@ -125,7 +125,7 @@ fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
     Some((text.get(..end)?, text.get(end + 1..)?))
 }
 
-fn split_name(text: &str) -> (&str, &str) {
+fn split_variable_name(text: &str) -> (&str, &str) {
     let is_part = |(at, c): (usize, char)| {
         c == '_' || c.is_ascii_alphabetic() || (at > 0 && c.is_ascii_digit())
     };
@@ -143,7 +143,9 @@ fn is_password_hash(text: &str) -> bool {
     let is_field = |field: &&str| !field.is_empty() && field.chars().all(is_part);
     fields.len() > 1
         && fields.iter().all(is_field)
-        && fields.iter().any(|field| split_name(field).0.is_empty())
+        && fields
+            .iter()
+            .any(|field| split_variable_name(field).0.is_empty())
 }
 
 fn expand_expression(
@@ -151,7 +153,7 @@ fn expand_expression(
     variables: &mut Variables<'_>,
     depth: usize,
 ) -> Result<String, String> {
-    let (name, rest) = split_name(inside);
+    let (name, rest) = split_variable_name(inside);
     if name.is_empty() {
         return Err(format!("${{{inside}}}: the variable name is missing"));
     }
@@ -163,7 +165,9 @@ fn expand_expression(
     let found = found.filter(|v| !(empty_too && v.is_empty()));
     let mut chars = operator.chars();
     match (chars.next(), found) {
-        (None, found) if !empty_too => Ok(found.unwrap_or_else(|| variables.unset_value(name))),
+        (None, found) if !empty_too => {
+            Ok(found.unwrap_or_else(|| variables.value_for_unset_variable(name)))
+        }
         (Some('-'), Some(found)) | (Some('?'), Some(found)) => Ok(found),
         // Docker Swarm takes defaults literally, and its stacks have password hashes there.
         (Some('-'), None) if is_password_hash(chars.as_str()) => Ok(chars.as_str().to_owned()),

@@ -23,24 +23,24 @@ static PLACES: LazyLock<[(&Shape, &str); 4]> = LazyLock::new(|| {
 });
 
 /// Returns the warnings about a merged tree, and removes `environment` items that set nothing.
-pub fn check(tree: &mut Node, unfilled: bool) -> Vec<String> {
-    let mut lint = Lint {
+pub fn lint_tree(tree: &mut Node, unfilled: bool) -> Vec<String> {
+    let mut lint = Linter {
         unfilled,
-        ..Lint::default()
+        ..Linter::default()
     };
     lint.walk(tree, &FILE, "");
     lint.warnings
 }
 
 #[derive(Default)]
-struct Lint {
+struct Linter {
     unfilled: bool,
     /// Keys of every `x-skep` that is in its place.
     used: BTreeSet<String>,
     warnings: Vec<String>,
 }
 
-impl Lint {
+impl Linter {
     fn walk(&mut self, node: &mut Node, shape: &Shape, path: &str) {
         match (shape, &mut node.value) {
             (Shape::Short(_, inner) | Shape::Whole(inner) | Shape::Either(_, inner), _) => {
@@ -52,7 +52,7 @@ impl Lint {
                         continue;
                     };
                     if key == EXTENSION {
-                        self.used.extend(keys(entry).map(str::to_owned));
+                        self.used.extend(mapping_keys(entry).map(str::to_owned));
                     }
                     self.walk(entry, shape, &join_path(path, key));
                 }
@@ -73,14 +73,17 @@ impl Lint {
                     self.walk(item, inner, &format!("{path}[{i}]"));
                 }
             }
-            (Shape::Pairs | Shape::Options, Value::Map(entries)) => self.check_pairs(entries, path),
+            (Shape::Pairs | Shape::Options, Value::Map(entries)) => {
+                self.check_entry_names(entries, path)
+            }
             _ => {}
         }
     }
 
     /// Warns if an `x-` key of the mapping at `path` is meant to be `x-skep`.
     fn check_extension(&mut self, key: &str, value: &Node, parent: &Shape, path: &str) {
-        let is_read_in = |shape: &Shape| keys(value).any(|key| shape.value_shape(key).is_some());
+        let is_read_in =
+            |shape: &Shape| mapping_keys(value).any(|key| shape.value_shape(key).is_some());
         let place = PLACES.iter().find(|(shape, _)| is_read_in(shape));
         let name = key.to_ascii_lowercase();
         let is_top_level = path.is_empty();
@@ -92,7 +95,7 @@ impl Lint {
             2 => place.is_some(),
             _ => false,
         };
-        let is_anchor = is_top_level && keys(value).all(|key| self.used.contains(key));
+        let is_anchor = is_top_level && mapping_keys(value).all(|key| self.used.contains(key));
         if !is_meant || is_anchor {
             return;
         }
@@ -109,7 +112,7 @@ impl Lint {
     }
 
     /// Warns about names that have swallowed their separator or value.
-    fn check_pairs(&mut self, entries: &mut Map, path: &str) {
+    fn check_entry_names(&mut self, entries: &mut Map, path: &str) {
         entries.retain(|name, value| {
             let has_separator = value.is_null() && name.contains([':', '=']);
             let is_mistake = has_separator || name.contains(char::is_whitespace);
@@ -129,7 +132,7 @@ impl Lint {
     }
 }
 
-fn keys(node: &Node) -> impl Iterator<Item = &str> {
+fn mapping_keys(node: &Node) -> impl Iterator<Item = &str> {
     node.as_map()
         .into_iter()
         .flat_map(Map::keys)

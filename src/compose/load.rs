@@ -81,7 +81,7 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<ComposeProject> {
         Error::invalid("--compose-file", "no compose file was given").hint("-c compose.yaml")
     })?;
     let here = files.folder();
-    let folder = folder_of(&here, first);
+    let folder = parent_folder(&here, first);
     let loader = Loader {
         files,
         unfilled: options.unfilled,
@@ -103,7 +103,7 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<ComposeProject> {
     if let Some(entries) = tree.as_map_mut() {
         entries.remove("include");
     }
-    let mistakes = lint::check(&mut tree, options.unfilled);
+    let mistakes = lint::lint_tree(&mut tree, options.unfilled);
     let mut active: BTreeSet<String> = options.profiles.iter().cloned().collect();
     let more = loader.variable(&scope, "COMPOSE_PROFILES");
     let more = more.unwrap_or_default();
@@ -128,7 +128,7 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<ComposeProject> {
 }
 
 /// Returns a file's folder; for the standard input, the working directory.
-fn folder_of(here: &Path, file: &Path) -> PathBuf {
+fn parent_folder(here: &Path, file: &Path) -> PathBuf {
     if file.as_os_str() == "-" {
         return here.to_owned();
     }
@@ -253,8 +253,8 @@ impl Loader<'_> {
         for (path, node) in documents {
             push_include(&path, chain)?;
             let mut next = self.normalize(node, folder, scope)?;
-            self.include_all(&mut next, folder, scope, chain)?;
-            self.extend_all(&mut next, &path, scope)?;
+            self.resolve_includes(&mut next, folder, scope, chain)?;
+            self.resolve_all_extends(&mut next, &path, scope)?;
             chain.pop();
             whole = merge(whole, next, &schema::FILE);
         }
@@ -263,7 +263,7 @@ impl Loader<'_> {
         Ok(whole)
     }
 
-    fn include_all(
+    fn resolve_includes(
         &self,
         tree: &mut Node,
         folder: &Path,
@@ -272,7 +272,7 @@ impl Loader<'_> {
     ) -> Result<()> {
         let includes = tree.get("include").and_then(Node::as_seq);
         for include in includes.map(<[Node]>::to_vec).unwrap_or_default() {
-            let paths: Vec<PathBuf> = include.get_texts("path").map(PathBuf::from).collect();
+            let paths: Vec<PathBuf> = include.get_string_list("path").map(PathBuf::from).collect();
             let Some(first) = paths.first() else {
                 return Err(error_at(&include.at, "include", "path is missing"));
             };
@@ -280,13 +280,17 @@ impl Loader<'_> {
                 Some(folder) => PathBuf::from(folder),
                 None => first.parent().unwrap_or(folder).to_owned(),
             };
-            let env_files: Vec<PathBuf> =
-                include.get_texts("env_file").map(PathBuf::from).collect();
+            let env_files: Vec<PathBuf> = include
+                .get_string_list("env_file")
+                .map(PathBuf::from)
+                .collect();
             let scope = self.load_variables(scope, &env_files, &inner)?;
             let mut part = self
                 .read_documents(&paths)
                 .and_then(|documents| self.merge_project(documents, &inner, &scope, chain))
-                .map_err(|e| hint_if_none(e, format!("the file is included at {}", include.at)))?;
+                .map_err(|e| {
+                    with_default_hint(e, format!("the file is included at {}", include.at))
+                })?;
             self.included.borrow_mut().extend(scope);
             if let Some(sections) = part.as_map_mut() {
                 sections.retain(|name, _| SECTIONS.contains(&name.as_str()));
@@ -365,7 +369,7 @@ impl Loader<'_> {
         }
     }
 
-    fn extend_all(
+    fn resolve_all_extends(
         &self,
         tree: &mut Node,
         path: &Path,
@@ -419,7 +423,7 @@ impl Loader<'_> {
             Some(file) => {
                 other_path = PathBuf::from(file);
                 other = self.load_base_file(&other_path, scope).map_err(|e| {
-                    hint_if_none(e, format!("the service is extended at {}", extends.at))
+                    with_default_hint(e, format!("the service is extended at {}", extends.at))
                 })?;
                 (&other, other_path.as_path())
             }
@@ -481,7 +485,7 @@ fn escape_dollars(node: &Node) -> Node {
 }
 
 /// Sets a hint on an error that has none.
-fn hint_if_none(error: Error, hint: String) -> Error {
+fn with_default_hint(error: Error, hint: String) -> Error {
     if error.hint.is_empty() {
         error.hint(hint)
     } else {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::schema::{Identity, Shape};
+use super::schema::{MergeKeyFn, Shape};
 use super::tree::{Map, MergeMode, Node, Value};
 
 /// Shape of a value in `KEY=value` pairs, which an override replaces even if its own is null.
@@ -68,7 +68,7 @@ fn merge_values(base: Node, over: Node, shape: &Shape) -> Node {
             };
             // Only `KEY=value` items that were written as a mapping have tags.
             for tagged in new.iter().filter(|item| item.over != MergeMode::Merge) {
-                items.retain(|item| key_of(item) != key_of(tagged));
+                items.retain(|item| key_before_equals(item) != key_before_equals(tagged));
             }
             for item in new {
                 if identity.is_some() || !items.contains(&item) {
@@ -81,12 +81,12 @@ fn merge_values(base: Node, over: Node, shape: &Shape) -> Node {
     }
 }
 
-fn key_of(item: &Node) -> Option<&str> {
+fn key_before_equals(item: &Node) -> Option<&str> {
     item.scalar()?.split('=').next()
 }
 
 /// Returns the override's list, with each item merged into the base's item of the same identity.
-fn replace_list(base: Node, over: Node, shape: &Shape, identity: Identity) -> Node {
+fn replace_list(base: Node, over: Node, shape: &Shape, identity: MergeKeyFn) -> Node {
     let Value::Seq(new) = over.value else {
         return base;
     };
@@ -102,7 +102,7 @@ fn replace_list(base: Node, over: Node, shape: &Shape, identity: Identity) -> No
 }
 
 /// Deduplicates items by identity; the last one wins, in the first one's position.
-pub fn deduplicate<T>(items: Vec<T>, identity: Option<Identity<T>>) -> Vec<T> {
+pub fn deduplicate<T>(items: Vec<T>, identity: Option<MergeKeyFn<T>>) -> Vec<T> {
     let Some(identity) = identity else {
         return items;
     };

@@ -13,7 +13,7 @@ pub fn select_services(tree: &mut Node, profiles: &BTreeSet<String>) -> Result<(
     let mut gone: Vec<Node> = Vec::new();
     if let Some(services) = tree.map_mut("services") {
         let is_active = |service: &Node| {
-            let wanted: Vec<&str> = service.get_texts("profiles").collect();
+            let wanted: Vec<&str> = service.get_string_list("profiles").collect();
             all || wanted.is_empty() || wanted.iter().any(|p| profiles.contains(*p))
         };
         let inactive = services.extract_if(.., |_, service| !is_active(service));

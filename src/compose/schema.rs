@@ -22,9 +22,9 @@ pub struct Key {
 }
 
 /// Returns an item's identity in a list; when merging, an item replaces one of the same identity.
-pub type Identity<T = Node> = fn(&T) -> Option<String>;
+pub type MergeKeyFn<T = Node> = fn(&T) -> Option<String>;
 /// Expands a short form to the long one.
-pub type Rewrite = fn(&Node, &ValuePosition<'_>) -> Result<Node>;
+pub type ShortFormExpander = fn(&Node, &ValuePosition<'_>) -> Result<Node>;
 
 /// Shape of a value in a compose file.
 #[derive(Debug)]
@@ -48,9 +48,9 @@ pub enum Shape {
     /// Mapping with user-defined keys, or a list of keys alone.
     NamesOrList(&'static Shape),
     /// List; merging replaces items of the same identity, or else appends those that are new.
-    List(&'static Shape, Option<Identity>),
+    List(&'static Shape, Option<MergeKeyFn>),
     /// Single item, or a list.
-    OneOrList(&'static Shape, Option<Identity>),
+    OneOrList(&'static Shape, Option<MergeKeyFn>),
     /// `KEY=value` items, or a mapping. When merging, a key without a value overrides one with a
     /// value.
     Pairs,
@@ -64,7 +64,7 @@ pub enum Shape {
     /// Scalar of the first shape, or a list or mapping of the second.
     Either(&'static Shape, &'static Shape),
     /// Long form of this shape, or a short form that is expanded to it first.
-    Short(Rewrite, &'static Shape),
+    Short(ShortFormExpander, &'static Shape),
 }
 
 pub const fn supported_key(name: &'static str, shape: &'static Shape) -> Key {
@@ -87,8 +87,8 @@ use Shape::{
     Bool, Command, Integer, Keys, List, Number, OneOrList, Options, Pairs, Path, Short, Text,
 };
 
-const WORDS: Shape = OneOrList(&Text, Some(identity::text));
-const LIST: Shape = List(&Text, Some(identity::text));
+const WORDS: Shape = OneOrList(&Text, Some(identity::scalar_merge_key));
+const LIST: Shape = List(&Text, Some(identity::scalar_merge_key));
 
 const NO_MODELS: &str = "Docker's model runner is not available in a swarm";
 
@@ -110,7 +110,7 @@ pub static FILE: LazyLock<Shape> = LazyLock::new(|| {
 });
 
 const INCLUDE: Shape = Short(
-    |node, _| forms::wrap_in_key(node, "path"),
+    |node, _| forms::wrap_in_mapping(node, "path"),
     &Keys(&[
         supported_key("path", &OneOrList(&Path, None)),
         supported_key("env_file", &OneOrList(&Path, None)),
@@ -136,7 +136,7 @@ const SUBNETS: Shape = List(
         supported_key("gateway", &Text),
         supported_key("aux_addresses", &Options),
     ]),
-    Some(identity::subnet),
+    Some(identity::subnet_merge_key),
 );
 
 const NETWORK: Shape = Keys(&[
@@ -204,13 +204,13 @@ const CONFIG: Shape = Keys(&[
 ]);
 
 const FILE_REFERENCE: Shape = Short(
-    |node, _| forms::wrap_in_key(node, "source"),
+    |node, _| forms::wrap_in_mapping(node, "source"),
     &Keys(&[
         supported_key("source", &Text),
         supported_key("target", &Text),
         supported_key("uid", &Text),
         supported_key("gid", &Text),
-        supported_key("mode", &Short(forms::mode, &Text)),
+        supported_key("mode", &Short(forms::normalize_file_mode, &Text)),
     ]),
 );
 
@@ -226,7 +226,7 @@ const PORT: Shape = Keys(&[
 ]);
 
 const MOUNT: Shape = Short(
-    forms::mount,
+    forms::expand_mount,
     &Keys(&[
         supported_key("type", &Text),
         supported_key("source", &Text),
@@ -254,7 +254,7 @@ const MOUNT: Shape = Short(
             "tmpfs",
             &Keys(&[
                 supported_key("size", &Text),
-                supported_key("mode", &Short(forms::mode, &Text)),
+                supported_key("mode", &Short(forms::normalize_file_mode, &Text)),
                 supported_key("options", &WORDS),
             ]),
         ),
@@ -263,7 +263,7 @@ const MOUNT: Shape = Short(
 );
 
 const DEVICE: Shape = Short(
-    forms::device,
+    forms::expand_device,
     &Keys(&[
         supported_key("source", &Text),
         supported_key("target", &Text),
@@ -272,7 +272,7 @@ const DEVICE: Shape = Short(
 );
 
 const ENV_FILE: Shape = Short(
-    |node, _| forms::wrap_in_key(node, "path"),
+    |node, _| forms::wrap_in_mapping(node, "path"),
     &Keys(&[
         supported_key("path", &Path),
         supported_key("required", &Bool),
@@ -393,7 +393,7 @@ const LOGGING: Shape = Keys(&[
 ]);
 
 const EXTENDS: Shape = Shape::Whole(&Short(
-    |node, _| forms::wrap_in_key(node, "service"),
+    |node, _| forms::wrap_in_mapping(node, "service"),
     &Keys(&[
         supported_key("service", &Text),
         supported_key("file", &Path),
@@ -403,7 +403,7 @@ const EXTENDS: Shape = Shape::Whole(&Short(
 const BY_HAND: &str = "build the image with docker build, which supports it, and set image";
 
 const BUILD: Shape = Short(
-    |node, _| forms::wrap_in_key(node, "context"),
+    |node, _| forms::wrap_in_mapping(node, "context"),
     &Keys(&[
         ignored_key("additional_contexts", BY_HAND),
         supported_key("args", &Pairs),
@@ -441,7 +441,7 @@ const PULLING: &str = "the engine pulls images that are missing";
 pub static SERVICE: LazyLock<Shape> = LazyLock::new(|| {
     let mut keys = SERVICE_KEYS.to_vec();
     let ignored = fields::IGNORED_KEYS.iter();
-    for key in plain_keys("").chain(ignored.map(|(name, why)| ignored_key(name, why))) {
+    for key in plain_field_keys("").chain(ignored.map(|(name, why)| ignored_key(name, why))) {
         let position = keys.iter().take_while(|k| k.name < key.name).count();
         keys.insert(position, key);
     }
@@ -450,8 +450,8 @@ pub static SERVICE: LazyLock<Shape> = LazyLock::new(|| {
 });
 
 /// Returns the keys of the plain fields under `prefix`.
-pub fn plain_keys(prefix: &str) -> impl Iterator<Item = Key> {
-    fields::keys_under(prefix).map(|(name, field)| match field.kind {
+pub fn plain_field_keys(prefix: &str) -> impl Iterator<Item = Key> {
+    fields::fields_under_prefix(prefix).map(|(name, field)| match field.kind {
         Kind::Bool => supported_key(name, &Bool),
         Kind::Integer(..) => supported_key(name, &Integer),
         Kind::Text(_) | Kind::Size | Kind::Duration => supported_key(name, &Text),
@@ -469,7 +469,10 @@ const SERVICE_KEYS: &[Key] = &[
     supported_key("cap_add", &LIST),
     supported_key("cap_drop", &LIST),
     supported_key("command", &Command),
-    supported_key("configs", &List(&FILE_REFERENCE, Some(identity::config))),
+    supported_key(
+        "configs",
+        &List(&FILE_REFERENCE, Some(identity::config_merge_key)),
+    ),
     ignored_key("container_name", "tasks are named STACK_SERVICE.SLOT.ID"),
     supported_key("cpus", &Text),
     ignored_key(
@@ -478,17 +481,20 @@ const SERVICE_KEYS: &[Key] = &[
     ),
     supported_key(
         "depends_on",
-        &Short(forms::depends_on, &Shape::Names(&DEPENDENCY)),
+        &Short(forms::expand_depends_on, &Shape::Names(&DEPENDENCY)),
     ),
     supported_key("deploy", &DEPLOY),
     ignored_key("develop", "it only applies to local development"),
     ignored_key("device_cgroup_rules", "nodes allow devices by path"),
-    supported_key("devices", &List(&DEVICE, Some(identity::mount))),
+    supported_key("devices", &List(&DEVICE, Some(identity::mount_merge_key))),
     supported_key("dns", &Short(forms::drop_empty_strings, &WORDS)),
     supported_key("dns_opt", &WORDS),
     supported_key("dns_search", &WORDS),
     supported_key("entrypoint", &Command),
-    supported_key("env_file", &OneOrList(&ENV_FILE, Some(identity::env_file))),
+    supported_key(
+        "env_file",
+        &OneOrList(&ENV_FILE, Some(identity::env_file_merge_key)),
+    ),
     supported_key("environment", &Pairs),
     ignored_key(
         "expose",
@@ -496,12 +502,15 @@ const SERVICE_KEYS: &[Key] = &[
     ),
     supported_key("extends", &EXTENDS),
     ignored_key("external_links", BY_NAME),
-    supported_key("extra_hosts", &Short(forms::extra_hosts, &LIST)),
-    supported_key("gpus", &Short(forms::gpus, &List(&GPU, None))),
+    supported_key("extra_hosts", &Short(forms::normalize_extra_hosts, &LIST)),
+    supported_key("gpus", &Short(forms::expand_gpus, &List(&GPU, None))),
     supported_key("group_add", &LIST),
     supported_key("healthcheck", &HEALTHCHECK),
     supported_key("image", &Text),
-    supported_key("label_file", &OneOrList(&Path, Some(identity::text))),
+    supported_key(
+        "label_file",
+        &OneOrList(&Path, Some(identity::scalar_merge_key)),
+    ),
     supported_key("labels", &Pairs),
     ignored_key("links", BY_NAME),
     supported_key("logging", &LOGGING),
@@ -517,7 +526,10 @@ const SERVICE_KEYS: &[Key] = &[
     supported_key("platform", &Text),
     supported_key(
         "ports",
-        &Short(forms::ports, &List(&PORT, Some(identity::port))),
+        &Short(
+            forms::expand_ports,
+            &List(&PORT, Some(identity::port_merge_key)),
+        ),
     ),
     ignored_key("post_start", NO_HOOKS),
     ignored_key("pre_start", NO_HOOKS),
@@ -528,20 +540,26 @@ const SERVICE_KEYS: &[Key] = &[
     ignored_key("pull_refresh_after", PULLING),
     supported_key("restart", &Text),
     supported_key("scale", &Integer),
-    supported_key("secrets", &List(&FILE_REFERENCE, Some(identity::secret))),
+    supported_key(
+        "secrets",
+        &List(&FILE_REFERENCE, Some(identity::secret_merge_key)),
+    ),
     supported_key(
         "security_opt",
-        &List(&Short(forms::security_opt, &Text), Some(identity::text)),
+        &List(
+            &Short(forms::normalize_security_opt, &Text),
+            Some(identity::scalar_merge_key),
+        ),
     ),
     ignored_key("storage_opt", "each engine chooses its storage options"),
     supported_key("sysctls", &Pairs),
-    supported_key("tmpfs", &OneOrList(&Text, Some(identity::tmpfs))),
+    supported_key("tmpfs", &OneOrList(&Text, Some(identity::tmpfs_merge_key))),
     supported_key("ulimits", &Shape::Names(&ULIMIT)),
     ignored_key(
         "use_api_socket",
         "mount the engine's socket explicitly if a task needs it",
     ),
-    supported_key("volumes", &List(&MOUNT, Some(identity::mount))),
+    supported_key("volumes", &List(&MOUNT, Some(identity::mount_merge_key))),
     ignored_key("volumes_from", "tasks share volumes by name"),
 ];
 

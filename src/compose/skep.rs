@@ -10,14 +10,14 @@ use skep_proto::v1::{
     Affinity, Scaling, Schedule, ServiceSpec, TaskSpec, UpdateConfig, VolumeBackup,
 };
 
-use super::schema::{Shape, plain_keys, supported_key};
+use super::schema::{Shape, plain_field_keys, supported_key};
 use super::view::View;
 use super::{fields, forms};
 use crate::parse::{self, parse_affinity};
 use Shape::{Bool, Integer, Text};
 
 const SCHEDULE: Shape = Shape::Short(
-    |node, _| forms::wrap_in_key(node, "cron"),
+    |node, _| forms::wrap_in_mapping(node, "cron"),
     &Shape::Keys(&[
         supported_key("cron", &Text),
         supported_key("timezone", &Text),
@@ -54,7 +54,7 @@ pub const VOLUME: Shape = Shape::Keys(&[
 ]);
 
 const BACKUP: Shape = Shape::Short(
-    |node, _| forms::wrap_in_key(node, "schedule"),
+    |node, _| forms::wrap_in_mapping(node, "schedule"),
     &Shape::Keys(&[
         supported_key("schedule", &Text),
         supported_key("timezone", &Text),
@@ -78,7 +78,7 @@ pub static SHAPE: LazyLock<Shape> = LazyLock::new(|| {
         supported_key("replace_after", &Text),
         supported_key("when_back", &Text),
     ];
-    keys.extend(plain_keys("x-skep."));
+    keys.extend(plain_field_keys("x-skep."));
     keys.extend([
         supported_key("progress_deadline", &Text),
         supported_key("canary", &Integer),
@@ -99,7 +99,7 @@ pub static SHAPE: LazyLock<Shape> = LazyLock::new(|| {
 });
 
 /// Applies the `x-skep` settings to `spec`; `full_name` returns a service's name in the swarm.
-pub fn apply(
+pub fn apply_skep_extension(
     spec: &mut ServiceSpec,
     view: &View<'_>,
     full_name: &dyn Fn(&str) -> String,
@@ -113,7 +113,7 @@ pub fn apply(
             }
         }
     }
-    view.refuse_keys(
+    view.reject_keys(
         &["role", "container"],
         "requires network_mode: service:NAME",
     )?;
@@ -129,11 +129,11 @@ pub fn apply(
     spec.scaling = read_scaling(&view.get("scale"))?;
     spec.follow_image_ns = view.get("follow_image").parse_or_default(parse::duration)?;
     make_tag_explicit(spec);
-    apply_disconnect(spec, view)?;
+    apply_disconnect_policy(spec, view)?;
     apply_rollout(spec, view)?;
     let task = spec.task.get_or_insert_default();
     if let Some(container) = &mut task.container {
-        fields::read_keys(container, view, "x-skep.")?;
+        fields::read_fields_into_spec(container, view, "x-skep.")?;
     }
     apply_placement(task, view, full_name)
 }
@@ -188,14 +188,14 @@ fn read_scaling(view: &View<'_>) -> Result<Option<Scaling>> {
         return Ok(None);
     }
     let peaks = view.get("peak").items();
-    let peaks = peaks.filter_map(|peak| peak.parse_with(parse::peak).transpose());
+    let peaks = peaks.filter_map(|peak| peak.parse_with(parse::scheduled_peak).transpose());
     Ok(Some(Scaling {
         min: view.get("min").parse_number()?.unwrap_or(1),
         max: view.get("max").parse_number()?.unwrap_or_default(),
         cpu_percent: view.get("cpu").parse_or_default(parse::percent)?,
         memory_percent: view.get("memory").parse_or_default(parse::percent)?,
         connections: view.get("connections").parse_number()?.unwrap_or_default(),
-        prometheus: view.get("prometheus").parse_with(parse::prometheus)?,
+        prometheus: view.get("prometheus").parse_with(parse::prometheus_query)?,
         peaks: peaks.collect::<Result<_>>()?,
         window_ns: view.get("window").parse_with(parse::duration)?,
         idle_ns: view.get("idle").parse_with(parse::duration)?,
@@ -203,7 +203,7 @@ fn read_scaling(view: &View<'_>) -> Result<Option<Scaling>> {
     }))
 }
 
-fn apply_disconnect(spec: &mut ServiceSpec, view: &View<'_>) -> Result<()> {
+fn apply_disconnect_policy(spec: &mut ServiceSpec, view: &View<'_>) -> Result<()> {
     let never = view.get("on_disconnect").parse_with(|word| match word {
         "replace" => Ok(false),
         "keep" => Ok(true),

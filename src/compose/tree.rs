@@ -148,7 +148,7 @@ impl Node {
     }
 
     /// Returns the scalars of a key's list.
-    pub fn get_texts(&self, key: &str) -> impl Iterator<Item = &str> {
+    pub fn get_string_list(&self, key: &str) -> impl Iterator<Item = &str> {
         let items = self.get(key).and_then(Self::as_seq).unwrap_or_default();
         items.iter().filter_map(Self::scalar)
     }

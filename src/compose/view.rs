@@ -105,13 +105,13 @@ impl<'a> View<'a> {
     }
 
     /// Refuses the first of these keys that is present.
-    pub fn refuse_keys(&self, keys: &[&str], message: &str) -> Result<()> {
+    pub fn reject_keys(&self, keys: &[&str], message: &str) -> Result<()> {
         let given = keys.iter().map(|key| self.get(key)).find(View::is_present);
         given.map_or(Ok(()), |view| Err(view.error(message)))
     }
 
     /// Returns the items of a list as text.
-    pub fn texts(&self) -> Vec<String> {
+    pub fn string_list(&self) -> Vec<String> {
         self.items().map(|item| item.text()).collect()
     }
 

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::role::{open_manager, reconcile_role};
 use super::data_dir::NodeFile;
-use super::local::not_a_manager;
+use super::local::not_a_manager_error;
 use super::node::{Host, new_raft_id};
 use super::{addr, clock, docker_socket, renewal};
 
@@ -137,7 +137,7 @@ impl ActiveNode {
         config.data_addr.clone_from(&node.data_addr);
         config.generic.clone_from(&host.settings.generic);
         let given = config.managers.clone();
-        let task_socket = docker_socket::served_task_socket(&host.settings);
+        let task_socket = docker_socket::active_task_socket_path(&host.settings);
         let worker = match Worker::start_with_socket(config, task_socket).await {
             Ok(worker) => worker,
             Err(error) => {
@@ -176,7 +176,7 @@ impl ActiveNode {
         active.watch_node_key()?;
         tokio::spawn(reconcile_role(active.clone()));
         if let Some(notices) = notices {
-            tokio::spawn(handle_notices(active.clone(), notices));
+            tokio::spawn(handle_leader_notices(active.clone(), notices));
         }
         Ok(active)
     }
@@ -188,12 +188,14 @@ impl ActiveNode {
 
     /// Returns this node's manager, or an error with the reason why it has none.
     pub fn require_manager(&self) -> Result<Arc<Manager>> {
-        self.manager()
-            .ok_or_else(|| self.failure().unwrap_or_else(|| not_a_manager(true)))
+        self.manager().ok_or_else(|| {
+            self.manager_failure()
+                .unwrap_or_else(|| not_a_manager_error(true))
+        })
     }
 
     /// Returns why this node's manager is stopped, if it has failed.
-    pub fn failure(&self) -> Option<Error> {
+    pub fn manager_failure(&self) -> Option<Error> {
         let failure = self.failure.lock();
         let error = failure.as_ref()?;
         Some(
@@ -204,17 +206,17 @@ impl ActiveNode {
         )
     }
 
-    fn set_failure(&self, error: Option<Error>) {
+    fn set_manager_failure(&self, error: Option<Error>) {
         *self.failure.lock() = error;
     }
 
     /// Whether this node has a manager, running or failed.
     fn is_manager(&self) -> bool {
-        self.manager().is_some() || self.failure().is_some()
+        self.manager().is_some() || self.manager_failure().is_some()
     }
 
     /// Returns the load of this host and its tasks; `None` unless the worker runs.
-    pub fn loads(&self) -> Option<Arc<Loads>> {
+    pub fn resource_usage(&self) -> Option<Arc<Loads>> {
         let worker = self.worker.lock();
         worker.as_ref().map(Worker::loads)
     }
@@ -233,7 +235,7 @@ impl ActiveNode {
     }
 
     /// Returns the swarm's root certificates, PEM.
-    pub fn root_pem(&self) -> Vec<u8> {
+    pub fn root_ca_pem(&self) -> Vec<u8> {
         self.credentials.root_pem()
     }
 
@@ -282,7 +284,7 @@ impl ActiveNode {
             .extend(renewal::expiry_warning(&self.credentials, &self.renewal));
         if let Some(manager) = self.manager() {
             manager.describe(info);
-        } else if let Some(error) = self.failure() {
+        } else if let Some(error) = self.manager_failure() {
             info.warnings.push(format!("{error} ({})", error.hint));
         }
     }
@@ -321,7 +323,7 @@ impl ActiveNode {
     pub async fn leave(&self, force: bool) -> Result<()> {
         if let Some(manager) = self.manager() {
             manager.leave(force, Instant::now() + JOIN_TIMEOUT).await?;
-        } else if let Some(error) = self.failure().filter(|_| !force) {
+        } else if let Some(error) = self.manager_failure().filter(|_| !force) {
             return Err(Error::precondition(error.message).hint(
                 "demote this node first (skep node demote), or use --force, which discards this \
                  node's copy of the swarm state",
@@ -384,8 +386,8 @@ impl ActiveNode {
     /// Keeps this node's private key encrypted on disk while autolock is enabled.
     fn watch_node_key(self: &Arc<Self>) -> Result<()> {
         if self.is_manager() {
-            let keys = self.host.keys.open(&self.host.data)?;
-            tokio::spawn(wrap_node_key(
+            let keys = self.host.keys.load_or_create(&self.host.data)?;
+            tokio::spawn(sync_node_key_encryption(
                 self.clone(),
                 Arc::downgrade(&keys),
                 keys.node_key(),
@@ -397,7 +399,7 @@ impl ActiveNode {
 
 /// Rewrites the manager's private key on disk whenever its wrapping key changes: encrypted with
 /// autolock, plain without.
-async fn wrap_node_key(
+async fn sync_node_key_encryption(
     active: Arc<ActiveNode>,
     keys: Weak<ManagerKeys>,
     mut wanted: watch::Receiver<Option<Key>>,
@@ -436,7 +438,7 @@ async fn wrap_node_key(
 }
 
 /// Handles the leader's notices to this node.
-async fn handle_notices(active: Arc<ActiveNode>, mut notices: mpsc::Receiver<Notice>) {
+async fn handle_leader_notices(active: Arc<ActiveNode>, mut notices: mpsc::Receiver<Notice>) {
     let mut trouble = active.renewal.trouble();
     let node_id = active.node_file().node_id;
     loop {

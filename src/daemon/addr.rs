@@ -61,7 +61,7 @@ pub fn advertise(
         if !listen.ip().is_unspecified() {
             return Ok(listen.to_string());
         }
-        return Ok(SocketAddr::new(sole_address(interfaces)?, listen.port()).to_string());
+        return Ok(SocketAddr::new(detect_sole_address(interfaces)?, listen.port()).to_string());
     };
     let (host, port) = split_host_port(text, "advertise-addr")?;
     let port = port.unwrap_or(listen.port());
@@ -183,7 +183,7 @@ fn resolve_host(host: &str, field: &str, interfaces: &[Interface]) -> Result<IpA
         })
 }
 
-fn sole_address(interfaces: &[Interface]) -> Result<IpAddr> {
+fn detect_sole_address(interfaces: &[Interface]) -> Result<IpAddr> {
     let candidates: Vec<&Interface> = interfaces
         .iter()
         .filter(|i| !i.ip.is_loopback() && !is_link_local(&i.ip) && !is_of_engine(&i.name))

@@ -17,7 +17,7 @@ use tonic::service::Routes;
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the router of both APIs, on top of the daemon's own services.
-pub(crate) fn router(engine_socket: &Path, daemon: Routes) -> Arc<Router> {
+pub(crate) fn build_api_router(engine_socket: &Path, daemon: Routes) -> Arc<Router> {
     let client = Arc::new(Client::in_process(daemon.clone(), CALL_TIMEOUT));
     let kube = KubeApi {
         router: kube::Router::new(client, Engine::from_socket(engine_socket)),

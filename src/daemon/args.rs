@@ -238,7 +238,7 @@ impl Settings {
             advertise_addr: args.advertise_addr.or(file.advertise_addr),
             peer_port: parse_peer_port(args.peer_port.or(file.peer_port))?,
             remove_images_after: match args.remove_images_after.or(file.remove_images_after) {
-                Some(after) => Some(parse_remove_after(&after)?),
+                Some(after) => Some(parse_image_retention(&after)?),
                 None => None,
             },
             generic: skep_worker::declared_resources(&if args.generic_resource.is_empty() {
@@ -266,7 +266,7 @@ fn parse_metrics_addr(text: Option<String>) -> Result<Option<SocketAddr>> {
     })
 }
 
-fn parse_remove_after(text: &str) -> Result<Duration> {
+fn parse_image_retention(text: &str) -> Result<Duration> {
     let ns = parse::duration(text).map_err(|e| Error::invalid("remove-images-after", e))?;
     match u64::try_from(ns) {
         Ok(ns) if ns > 0 => Ok(Duration::from_nanos(ns)),

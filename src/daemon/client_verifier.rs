@@ -14,7 +14,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureS
 use skep_proto::transport::Peer;
 
 /// Returns the root certificates of this host's swarm, PEM; `None` while it is in none.
-pub type SwarmRoots = Arc<dyn Fn() -> Option<Vec<u8>> + Send + Sync>;
+pub type SwarmRootCaProvider = Arc<dyn Fn() -> Option<Vec<u8>> + Send + Sync>;
 
 type Verifier = Arc<dyn ClientCertVerifier>;
 
@@ -22,7 +22,7 @@ type Verifier = Arc<dyn ClientCertVerifier>;
 pub(super) struct ClientVerifier {
     own: Verifier,
     provider: Arc<CryptoProvider>,
-    roots: SwarmRoots,
+    roots: SwarmRootCaProvider,
     /// Verifier for the swarm's roots, and these roots: they change with another swarm or a rotation.
     swarm: Mutex<Option<(Vec<u8>, Verifier)>>,
 }
@@ -37,7 +37,7 @@ impl std::fmt::Debug for ClientVerifier {
 
 impl ClientVerifier {
     /// Accepts what `own` accepts, and the contexts of the swarm with these `roots`.
-    pub fn new(own: Verifier, provider: Arc<CryptoProvider>, roots: SwarmRoots) -> Self {
+    pub fn new(own: Verifier, provider: Arc<CryptoProvider>, roots: SwarmRootCaProvider) -> Self {
         Self {
             own,
             provider,

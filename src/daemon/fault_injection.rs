@@ -28,7 +28,12 @@ const TABLE: &str = "skep_drill";
 const HOST_TABLE: &str = "skep_drill_host";
 
 /// Carries out the drills of a manager that listens on `port`.
-pub fn serve(manager: &Manager, ends: mpsc::Receiver<EndMode>, stop: mpsc::Sender<()>, port: u16) {
+pub fn register_drill_handlers(
+    manager: &Manager,
+    ends: mpsc::Receiver<EndMode>,
+    stop: mpsc::Sender<()>,
+    port: u16,
+) {
     manager.isolate_with(Arc::new(PacketFilter { port }));
     tokio::spawn(serve_drill_requests(ends, stop, port));
 }
@@ -40,23 +45,29 @@ struct PacketFilter {
 impl Isolate for PacketFilter {
     fn isolate(&self, host: IpAddr, duration: Duration) -> BoxFuture<'_, Result<()>> {
         tracing::warn!(%host, ?duration, "a drill is disconnecting a host from this manager");
-        Box::pin(async move { run_nft(&host_rules(self.port, host, duration)).await })
+        Box::pin(async move { run_nft(&host_isolation_script(self.port, host, duration)).await })
     }
 
     fn reconnect(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async { run_nft(&removal_script(HOST_TABLE)).await })
+        Box::pin(async { run_nft(&delete_table_script(HOST_TABLE)).await })
     }
 }
 
-fn host_rules(port: u16, host: IpAddr, duration: Duration) -> String {
+fn host_isolation_script(port: u16, host: IpAddr, duration: Duration) -> String {
     let family = if host.is_ipv4() { "ip" } else { "ip6" };
     let input = format!("{family} saddr {host} tcp dport @cut drop;");
     let output = format!("{family} daddr {host} tcp sport @cut drop;");
-    table_script(HOST_TABLE, port, duration, &input, &output)
+    replace_table_script(HOST_TABLE, port, duration, &input, &output)
 }
 
 /// Returns the script that replaces a table. Its set `cut` holds `port` until `duration` is over.
-fn table_script(name: &str, port: u16, duration: Duration, input: &str, output: &str) -> String {
+fn replace_table_script(
+    name: &str,
+    port: u16,
+    duration: Duration,
+    input: &str,
+    output: &str,
+) -> String {
     // A timeout of 0 would mean none.
     let ms = duration.min(CUT_MAX).as_millis().max(10);
     format!(
@@ -64,12 +75,12 @@ fn table_script(name: &str, port: u16, duration: Duration, input: &str, output: 
          set cut {{ type inet_service; flags timeout; elements = {{ {port} timeout {ms}ms }}; }}\n\
          chain in {{ type filter hook input priority -300; {input} }}\n\
          chain out {{ type filter hook output priority -300; {output} }}\n}}\n",
-        removal_script(name)
+        delete_table_script(name)
     )
 }
 
 /// Returns the script that removes a table. Adding it first makes that succeed if there is none.
-fn removal_script(name: &str) -> String {
+fn delete_table_script(name: &str) -> String {
     format!("add table inet {name}\ndelete table inet {name}\n")
 }
 
@@ -98,13 +109,13 @@ async fn serve_drill_requests(
                     duration = ?cut.duration,
                     "a drill is partitioning this manager from the network"
                 );
-                let begun = run_nft(&partition_rules(port, cut.spared, cut.duration)).await;
+                let begun = run_nft(&partition_script(port, cut.spared, cut.duration)).await;
                 let failed = begun.is_err();
                 let _ = cut.begun.send(begun);
                 if !failed {
                     tokio::time::sleep(cut.duration.min(CUT_MAX)).await;
                 }
-                if let Err(error) = run_nft(&removal_script(TABLE)).await {
+                if let Err(error) = run_nft(&delete_table_script(TABLE)).await {
                     tracing::warn!(%error, "cannot remove a drill's expired firewall rules");
                 }
             }
@@ -114,7 +125,7 @@ async fn serve_drill_requests(
 
 /// Returns the script that drops all traffic to and from `port` on this host. Spares the connection
 /// from `spared`, over which the requester hears that the cut has begun.
-fn partition_rules(port: u16, spared: Option<SocketAddr>, duration: Duration) -> String {
+fn partition_script(port: u16, spared: Option<SocketAddr>, duration: Duration) -> String {
     let pass = spared.map_or_else(String::new, |peer| {
         let ip = peer.ip().to_canonical();
         let family = if ip.is_ipv4() { "ip" } else { "ip6" };
@@ -125,12 +136,12 @@ fn partition_rules(port: u16, spared: Option<SocketAddr>, duration: Duration) ->
         )
     });
     let both = format!("{pass}tcp dport @cut drop; tcp sport @cut drop;");
-    table_script(TABLE, port, duration, &both, &both)
+    replace_table_script(TABLE, port, duration, &both, &both)
 }
 
 /// Ends all cuts. Idempotent; run at the daemon's start, after a crash.
 pub async fn heal_partitions() -> Result<()> {
-    run_nft(&[TABLE, HOST_TABLE].map(removal_script).concat()).await
+    run_nft(&[TABLE, HOST_TABLE].map(delete_table_script).concat()).await
 }
 
 async fn run_nft(rules: &str) -> Result<()> {
@@ -172,11 +183,11 @@ mod tests {
 
     #[test]
     fn all_traffic_is_dropped_except_the_requester() {
-        let all = partition_rules(2377, None, CUT_MAX * 2);
+        let all = partition_script(2377, None, CUT_MAX * 2);
         assert!(!all.contains("accept"), "{all}");
         assert_eq!(all.matches("tcp dport @cut drop").count(), 2);
         assert!(all.contains("{ 2377 timeout 60000ms }"), "{all}");
-        let mapped = partition_rules(
+        let mapped = partition_script(
             2377,
             Some("[::ffff:10.0.0.9]:40000".parse().unwrap()),
             CUT_MAX,
@@ -187,7 +198,7 @@ mod tests {
             mapped.matches("ip daddr 10.0.0.9 tcp dport 40000").count(),
             2
         );
-        let six = partition_rules(2377, Some("[fd00::9]:40000".parse().unwrap()), CUT_MAX);
+        let six = partition_script(2377, Some("[fd00::9]:40000".parse().unwrap()), CUT_MAX);
         assert!(six.contains("ip6 saddr fd00::9 tcp sport 40000"), "{six}");
     }
 }

@@ -18,7 +18,7 @@ pub struct KeyCache(Mutex<Option<Arc<ManagerKeys>>>);
 impl KeyCache {
     /// Returns the keys; loads or creates them on first use. A store without keys was written by a
     /// version without encryption.
-    pub fn open(&self, data: &DataDir) -> Result<Arc<ManagerKeys>> {
+    pub fn load_or_create(&self, data: &DataDir) -> Result<Arc<ManagerKeys>> {
         let mut held = self.0.lock();
         if let Some(keys) = &*held {
             return Ok(keys.clone());
@@ -57,7 +57,7 @@ impl KeyCache {
         if !data.manager_keys_path().exists() {
             return Ok(Vec::new());
         }
-        Ok(self.open(data)?.node_keys_on_disk())
+        Ok(self.load_or_create(data)?.node_keys_on_disk())
     }
 
     /// Drops the keys from memory.
@@ -66,7 +66,7 @@ impl KeyCache {
     }
 
     /// Drops the keys from memory and deletes them from disk.
-    pub fn remove(&self, data: &DataDir) -> Result<()> {
+    pub fn delete_keys(&self, data: &DataDir) -> Result<()> {
         let mut held = self.0.lock();
         remove_path(&data.manager_keys_path())?;
         *held = None;

@@ -52,7 +52,7 @@ impl LocalApi for LocalService {
         &self,
         request: Request<Streaming<RestoreRequest>>,
     ) -> RpcResult<RestoreResponse> {
-        self.0.require_inactive()?;
+        self.0.require_not_in_swarm()?;
         let received = ReceivedBackup::from_stream(request.into_inner()).await?;
         let host = self.0.clone();
         let response = run_to_completion(async move { host.restore(received).await }).await?;
@@ -82,7 +82,9 @@ impl LocalApi for LocalService {
         request: Request<IssueOperatorRequest>,
     ) -> RpcResult<IssueOperatorResponse> {
         let origin = Origin::from_request(&request);
-        let issued = self.0.issue_operator(request.get_ref(), &origin);
+        let issued = self
+            .0
+            .issue_operator_certificate(request.get_ref(), &origin);
         Ok(Response::new(issued.await?))
     }
 }
@@ -107,7 +109,7 @@ pub(crate) fn control_server<T: Control>(service: T) -> ControlServer<T> {
 }
 
 /// Returns the error of a host that is not a manager, with Docker Swarm's message.
-pub(super) fn not_a_manager(in_a_swarm: bool) -> Error {
+pub(super) fn not_a_manager_error(in_a_swarm: bool) -> Error {
     if in_a_swarm {
         Error::new(
             Code::NotManager,
@@ -152,7 +154,7 @@ macro_rules! forward {
 }
 
 forward! {
-    Control to control;
+    Control to control_service;
     calls {
         write(v1::WriteRequest) -> v1::WriteResponse;
         get(v1::GetRequest) -> v1::Object;
@@ -179,7 +181,7 @@ forward! {
 }
 
 forward! {
-    Images to images;
+    Images to images_service;
     calls {
         resolve(v1::ResolveImageRequest) -> v1::ResolvedImage;
         locate(v1::LocateImageRequest) -> v1::ImageSources;

@@ -11,7 +11,7 @@ use skep_worker::identity::{CertificateFiles, join};
 use super::active::ActiveNode;
 use super::addr;
 use super::data_dir::NodeFile;
-use super::local::not_a_manager;
+use super::local::not_a_manager_error;
 use super::node::{Host, JOIN_TIMEOUT, MembershipState, new_raft_id};
 
 impl Host {
@@ -21,7 +21,7 @@ impl Host {
         if request.force_new_cluster {
             return self.force_new_cluster().await;
         }
-        self.require_inactive()?;
+        self.require_not_in_swarm()?;
         let addresses = self.resolve_addresses(
             &request.listen_addr,
             &request.advertise_addr,
@@ -40,7 +40,8 @@ impl Host {
             key_pem: founding.key_pem,
             root_pem: founding.root_pem,
         };
-        let node = addresses.founder_file(founding.node_id, founding.cluster_id, raft_id);
+        let node =
+            addresses.into_first_manager_file(founding.node_id, founding.cluster_id, raft_id);
         self.set_state(MembershipState::Pending);
         let started = async {
             let mut start = self.start_params(node.clone(), files.credentials()?);
@@ -52,7 +53,7 @@ impl Host {
             self.data.write_node(&node)?;
             Ok(active)
         };
-        let active = self.finish_change(started.await)?;
+        let active = self.finish_membership_change(started.await)?;
         Ok(init_response(node, &active))
     }
 
@@ -62,8 +63,8 @@ impl Host {
             .data
             .read_node()?
             .filter(|node| node.raft_member)
-            .ok_or_else(|| not_a_manager(true))?;
-        if let Some(active) = self.active() {
+            .ok_or_else(|| not_a_manager_error(true))?;
+        if let Some(active) = self.active_node() {
             active.stop().await;
         }
         self.set_state(MembershipState::Pending);
@@ -71,7 +72,8 @@ impl Host {
             let files = self
                 .load_certificates()?
                 .ok_or_else(|| Error::precondition("this node's certificates are missing"))?;
-            let mut start = self.start_params(self.with_current_addr(&node)?, files.credentials()?);
+            let mut start =
+                self.start_params(self.refresh_listen_addr(&node)?, files.credentials()?);
             start.force_new_cluster = true;
             ActiveNode::start(start).await
         };
@@ -82,7 +84,7 @@ impl Host {
     /// Joins the swarm that the token belongs to.
     pub async fn join(self: &Arc<Self>, request: JoinRequest) -> Result<JoinResponse> {
         let _changing = self.changing.lock().await;
-        self.require_inactive()?;
+        self.require_not_in_swarm()?;
         let deadline = Instant::now() + JOIN_TIMEOUT;
         // Resolves addresses before the swarm gets a request, so that errors leave no trace there.
         let addresses = self.resolve_addresses(
@@ -91,19 +93,23 @@ impl Host {
             &request.data_path_addr,
         )?;
         self.set_state(MembershipState::Pending);
-        let joined = self.join_as(&request, addresses, deadline).await;
-        self.finish_change(joined)?;
-        let active = self.active().ok_or_else(|| not_a_manager(false))?;
+        let joined = self
+            .join_with_addresses(&request, addresses, deadline)
+            .await;
+        self.finish_membership_change(joined)?;
+        let active = self
+            .active_node()
+            .ok_or_else(|| not_a_manager_error(false))?;
         Ok(JoinResponse {
             node_id: active.node_file().node_id,
             role: active.role().into(),
         })
     }
 
-    async fn join_as(
+    async fn join_with_addresses(
         self: &Arc<Self>,
         request: &JoinRequest,
-        addresses: Addresses,
+        addresses: NodeAddresses,
         deadline: Instant,
     ) -> Result<Arc<ActiveNode>> {
         let joined = join(
@@ -134,7 +140,7 @@ impl Host {
     /// Leaves the swarm: stops its tasks and removes all its data from this host.
     pub async fn leave(self: &Arc<Self>, force: bool) -> Result<()> {
         let _changing = self.changing.lock().await;
-        if let Some(active) = self.active() {
+        if let Some(active) = self.active_node() {
             active.leave(force).await?;
         } else if self.data.read_node()?.is_none() {
             return Err(Error::precondition("This node is not part of a swarm"));
@@ -161,7 +167,7 @@ impl Host {
         listen: &str,
         advertise: &str,
         data: &str,
-    ) -> Result<Addresses> {
+    ) -> Result<NodeAddresses> {
         let listen = if listen.is_empty() {
             &self.settings.listen_addr
         } else {
@@ -173,7 +179,7 @@ impl Host {
         let interfaces = addr::interfaces()?;
         let listen = addr::listen(listen, &interfaces)?;
         let advertise = addr::advertise(said, listen, &interfaces)?;
-        Ok(Addresses {
+        Ok(NodeAddresses {
             listen: listen.to_string(),
             advertise,
             data: addr::data_path(data, &interfaces)?,
@@ -182,14 +188,14 @@ impl Host {
 }
 
 /// Addresses of this node.
-pub struct Addresses {
+pub struct NodeAddresses {
     listen: String,
     advertise: String,
     /// Address for overlay traffic; if empty, the one from which managers see this node connect.
     data: String,
 }
 
-impl Addresses {
+impl NodeAddresses {
     /// Returns the status of a manager at the advertised address.
     pub fn manager_status(&self, raft_id: u64) -> ManagerStatus {
         ManagerStatus {
@@ -200,7 +206,12 @@ impl Addresses {
     }
 
     /// Returns the node file of a swarm's first manager.
-    pub fn founder_file(self, node_id: String, cluster_id: String, raft_id: u64) -> NodeFile {
+    pub fn into_first_manager_file(
+        self,
+        node_id: String,
+        cluster_id: String,
+        raft_id: u64,
+    ) -> NodeFile {
         NodeFile {
             node_id,
             cluster_id,

@@ -22,7 +22,7 @@ use super::active::{ActiveNode, StartParams};
 use super::data_dir::{DataDir, NodeFile};
 use super::host_description;
 use super::keys::{self, KeyCache};
-use super::local::not_a_manager;
+use super::local::not_a_manager_error;
 use super::{Settings, addr};
 
 /// Timeout for joining a swarm. Shorter than the command line's, so that the client receives the
@@ -116,7 +116,7 @@ impl Host {
     }
 
     /// Returns the saved node with the address to listen on now, because the host may have moved.
-    pub(super) fn with_current_addr(&self, node: &NodeFile) -> Result<NodeFile> {
+    pub(super) fn refresh_listen_addr(&self, node: &NodeFile) -> Result<NodeFile> {
         let setting = self.settings.listen_setting.as_deref();
         let listen = addr::current_listen_addr(&node.listen_addr, setting, &addr::interfaces()?)?;
         Ok(NodeFile {
@@ -137,7 +137,7 @@ impl Host {
     async fn try_resume(self: &Arc<Self>, node: &NodeFile) -> Result<()> {
         let _changing = self.changing.lock().await;
         // In the meantime the host may have left, joined another swarm or forced a new cluster.
-        if self.active().is_some()
+        if self.active_node().is_some()
             || !matches!(self.data.read_node(), Ok(Some(now)) if now == *node)
         {
             return Ok(());
@@ -149,7 +149,7 @@ impl Host {
                      with --force and join again",
                 )
             })?;
-            let node = self.with_current_addr(node)?;
+            let node = self.refresh_listen_addr(node)?;
             ActiveNode::start(self.start_params(node, files.credentials()?)).await
         };
         self.finish_start(started.await).map(drop)
@@ -195,18 +195,18 @@ impl Host {
 
     /// Transfers leadership and stops the node; containers keep running.
     pub async fn stop(&self) {
-        if let Some(active) = self.active() {
+        if let Some(active) = self.active_node() {
             active.stop().await;
         }
     }
 
     /// Returns the gRPC control service of this host's manager.
-    pub fn control(&self) -> Result<ControlService> {
+    pub fn control_service(&self) -> Result<ControlService> {
         self.require_manager().map(|manager| manager.control())
     }
 
     /// Returns the gRPC images service of this host's manager.
-    pub fn images(&self) -> Result<ImagesService> {
+    pub fn images_service(&self) -> Result<ImagesService> {
         self.require_manager().map(|manager| manager.images())
     }
 
@@ -222,24 +222,24 @@ impl Host {
                  connecting to the cluster.",
             )),
             MembershipState::Locked(keys) => Err(keys::locked_error(&keys)),
-            MembershipState::Inactive => Err(not_a_manager(false)),
+            MembershipState::Inactive => Err(not_a_manager_error(false)),
         }
     }
 
     /// Issues a client certificate for a context, on behalf of `origin`.
-    pub async fn issue_operator(
+    pub async fn issue_operator_certificate(
         &self,
         request: &IssueOperatorRequest,
         origin: &Origin,
     ) -> Result<IssueOperatorResponse> {
-        let control = self.control()?;
+        let control = self.control_service()?;
         let deadline = Instant::now() + JOIN_TIMEOUT;
         control.issue_context(request, origin, deadline).await
     }
 
     /// Returns the root certificates of this host's swarm, PEM; `None` while it is in none.
     pub fn trusted_roots(&self) -> Option<Vec<u8>> {
-        self.active().map(|active| active.root_pem())
+        self.active_node().map(|active| active.root_ca_pem())
     }
 
     /// Returns this host's status.
@@ -295,7 +295,7 @@ impl Host {
     }
 
     /// Completes a change: sets the new state, or after a failure removes all data of the swarm.
-    pub(super) fn finish_change(
+    pub(super) fn finish_membership_change(
         &self,
         outcome: Result<Arc<ActiveNode>>,
     ) -> Result<Arc<ActiveNode>> {
@@ -336,7 +336,7 @@ impl Host {
         }
     }
 
-    pub(super) fn require_inactive(&self) -> Result<()> {
+    pub(super) fn require_not_in_swarm(&self) -> Result<()> {
         self.require_unlocked()?;
         if matches!(self.current_state(), MembershipState::Inactive)
             && self.data.read_node()?.is_none()
@@ -353,7 +353,7 @@ impl Host {
         skep_worker::without_engine(&skep_worker::hostname(&self.settings.hostname), "")
     }
 
-    pub(super) fn active(&self) -> Option<Arc<ActiveNode>> {
+    pub(super) fn active_node(&self) -> Option<Arc<ActiveNode>> {
         match self.current_state() {
             MembershipState::Active(active) => Some(active),
             _ => None,

@@ -83,7 +83,7 @@ impl Host {
     /// Starts the swarm of a backup with this host as its only manager.
     pub async fn restore(self: &Arc<Self>, received: ReceivedBackup) -> Result<RestoreResponse> {
         let _changing = self.changing.lock().await;
-        self.require_inactive()?;
+        self.require_not_in_swarm()?;
         let ReceivedBackup {
             options,
             head,
@@ -105,8 +105,11 @@ impl Host {
                 cert_expiry_ns: self.settings.cert_expiry_ns,
             },
         )?;
-        let node =
-            addresses.founder_file(restored.node_id.clone(), head.cluster_id.clone(), raft_id);
+        let node = addresses.into_first_manager_file(
+            restored.node_id.clone(),
+            head.cluster_id.clone(),
+            raft_id,
+        );
         let response = RestoreResponse {
             node_id: restored.node_id.clone(),
             addr: node.advertise_addr.clone(),
@@ -118,7 +121,7 @@ impl Host {
         };
         self.set_state(MembershipState::Pending);
         let started = self.start_restored(&node, restored).await;
-        self.finish_change(started)?;
+        self.finish_membership_change(started)?;
         tracing::warn!(
             version = head.version,
             "the swarm was restored from a backup"
@@ -141,7 +144,7 @@ impl Host {
         let credentials = files.credentials()?;
         let config = Config::new(
             self.data.raft_path(),
-            self.keys.open(&self.data)?,
+            self.keys.load_or_create(&self.data)?,
             node.raft_id.unwrap_or_default(),
             node.node_id.clone(),
             node.advertise_addr.clone(),
@@ -189,7 +192,7 @@ impl Host {
                 .load_certificates()?
                 .ok_or_else(|| Error::precondition("this node's certificates are missing"))?;
             probe_managers(&managers, &files.credentials()?).await?;
-            if let Some(active) = self.active() {
+            if let Some(active) = self.active_node() {
                 active.stop().await;
             }
             self.data.write_node(&NodeFile { managers, ..node })?;
@@ -202,7 +205,7 @@ impl Host {
     async fn wait_for_session(&self) -> Result<()> {
         let deadline = Instant::now() + SESSION_TIMEOUT;
         loop {
-            let why = self.active().map(|active| active.session_error());
+            let why = self.active_node().map(|active| active.session_error());
             if why == Some(None) {
                 return Ok(());
             }

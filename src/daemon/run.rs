@@ -69,7 +69,7 @@ pub async fn run(args: Args) -> Result<()> {
             shutdown.clone().cancelled_owned(),
         );
     let mut serving = tokio::spawn(serve);
-    let router = super::apis::router(&settings.engine_socket, services);
+    let router = super::apis::build_api_router(&settings.engine_socket, services);
     let stand_ins = docker_socket::start(&settings, router.clone(), shutdown.clone()).await;
     if let Some(listener) = docker_listener {
         let listener = Listener::Socket(listener);

@@ -11,7 +11,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use skep_proto::{Error, Result};
 
-use super::client_verifier::{ClientVerifier, SwarmRoots};
+use super::client_verifier::{ClientVerifier, SwarmRootCaProvider};
 
 /// Address and certificate files of the listener for Docker's API.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl DockerTcp {
 
     /// Builds the TLS configuration from the current files. Contexts of the swarm with these `roots`
     /// are accepted, too.
-    pub fn server_config(&self, roots: SwarmRoots) -> Result<Arc<ServerConfig>> {
+    pub fn server_config(&self, roots: SwarmRootCaProvider) -> Result<Arc<ServerConfig>> {
         let unusable = |setting: &str, path: &Path, why: &dyn std::fmt::Display| {
             Error::invalid(setting, format!("{}: {why}", path.display()))
                 .hint("the file must be in PEM format, as written by openssl")

@@ -40,7 +40,7 @@ pub async fn release_unused_code(shutdown: CancellationToken) {
         let maps = tokio::fs::read_to_string("/proc/self/maps").await;
         let code = release_unused_code as fn(_) -> _ as usize;
         for range in maps.iter().flat_map(|maps| read_only_mappings(maps, code)) {
-            if let Err(error) = unmap(&range) {
+            if let Err(error) = release_pages(&range) {
                 tracing::debug!(%error, "cannot release unused code pages");
                 return;
             }
@@ -94,7 +94,7 @@ impl<'a> Mapping<'a> {
 }
 
 #[allow(unsafe_code)]
-fn unmap(code: &Range<usize>) -> nix::Result<()> {
+fn release_pages(code: &Range<usize>) -> nix::Result<()> {
     let Some(from) = NonNull::new(std::ptr::with_exposed_provenance_mut(code.start)) else {
         return Ok(());
     };
@@ -126,7 +126,7 @@ mod tests {
         assert!(constants.end <= code.start, "{found:?}");
         assert!(read_only_mappings(&maps, 1).is_empty());
         for range in &found {
-            unmap(range).unwrap();
+            release_pages(range).unwrap();
         }
         assert_eq!(read_only_mappings(&maps, addr), found);
     }

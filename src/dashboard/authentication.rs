@@ -157,7 +157,7 @@ impl Authenticator {
 }
 
 /// Checks that a request's body is JSON: no form of another site can send that.
-pub(super) fn check_json(headers: &HeaderMap) -> Result<()> {
+pub(super) fn require_json_content_type(headers: &HeaderMap) -> Result<()> {
     let kind = headers
         .get(CONTENT_TYPE)
         .and_then(|kind| kind.to_str().ok());
@@ -275,10 +275,10 @@ mod tests {
 
     #[test]
     fn form_content_type_is_not_accepted_as_json() {
-        let check = |kind| check_json(&headers(&[("content-type", kind)]));
+        let check = |kind| require_json_content_type(&headers(&[("content-type", kind)]));
         assert!(check("application/json").is_ok());
         assert!(check("application/json; charset=utf-8").is_ok());
         assert!(check("text/plain").is_err());
-        assert!(check_json(&headers(&[])).is_err());
+        assert!(require_json_content_type(&headers(&[])).is_err());
     }
 }

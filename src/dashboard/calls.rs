@@ -17,7 +17,7 @@ use crate::ui::table::natural;
 /// A change that the page offers.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "verb", rename_all = "lowercase")]
-pub(super) enum Change {
+pub(super) enum RequestedChange {
     Scale {
         service: String,
         replicas: u64,
@@ -48,7 +48,7 @@ pub(super) enum Change {
     },
 }
 
-async fn to_verb(client: &Client, change: Change) -> Result<Verb> {
+async fn to_write_verb(client: &Client, change: RequestedChange) -> Result<Verb> {
     use steer_update::Action;
     let steer = |service, action: Action| {
         Verb::SteerUpdate(SteerUpdate {
@@ -57,11 +57,11 @@ async fn to_verb(client: &Client, change: Change) -> Result<Verb> {
         })
     };
     Ok(match change {
-        Change::Scale { service, replicas } => {
+        RequestedChange::Scale { service, replicas } => {
             Verb::ScaleService(ScaleService { service, replicas })
         }
-        Change::Restart { service } => Verb::RestartService(RestartService { service }),
-        Change::Rollback { service, version } => {
+        RequestedChange::Restart { service } => Verb::RestartService(RestartService { service }),
+        RequestedChange::Rollback { service, version } => {
             let version = match version {
                 Some(version) => version,
                 None => client.service(&service).await?.meta().version,
@@ -73,11 +73,11 @@ async fn to_verb(client: &Client, change: Change) -> Result<Verb> {
                 ..UpdateService::default()
             })
         }
-        Change::Pause { service } => steer(service, Action::Pause),
-        Change::Resume { service } => steer(service, Action::Resume),
-        Change::Promote { service } => steer(service, Action::Promote),
-        Change::Abort { service } => steer(service, Action::Abort),
-        Change::Availability { node, availability } => {
+        RequestedChange::Pause { service } => steer(service, Action::Pause),
+        RequestedChange::Resume { service } => steer(service, Action::Resume),
+        RequestedChange::Promote { service } => steer(service, Action::Promote),
+        RequestedChange::Abort { service } => steer(service, Action::Abort),
+        RequestedChange::Availability { node, availability } => {
             let word = Availability::from_word(&availability).ok_or_else(|| {
                 let words = Availability::all_words();
                 Error::invalid("availability", format!("must be one of {words}"))
@@ -104,15 +104,15 @@ fn translate_warnings(warnings: &[String]) -> Vec<String> {
 }
 
 /// Applies a change.
-pub(super) async fn apply_change(client: &Client, change: Change) -> Result<Value> {
-    let verb = to_verb(client, change).await?;
+pub(super) async fn apply_change(client: &Client, change: RequestedChange) -> Result<Value> {
+    let verb = to_write_verb(client, change).await?;
     let response = client.write(verb).await?;
     Ok(json!({ "warnings": translate_warnings(&response.warnings) }))
 }
 
 /// Returns the dry run of a change.
-pub(super) async fn plan(client: &Client, change: Change) -> Result<Value> {
-    let verb = to_verb(client, change).await?;
+pub(super) async fn plan_change(client: &Client, change: RequestedChange) -> Result<Value> {
+    let verb = to_write_verb(client, change).await?;
     Ok(plan_json(&client.plan(verb).await?))
 }
 
@@ -238,9 +238,12 @@ mod tests {
 
     #[test]
     fn change_request_is_parsed_by_its_verb() {
-        let read = |text| serde_json::from_str::<Change>(text);
+        let read = |text| serde_json::from_str::<RequestedChange>(text);
         let scale = read(r#"{"verb":"scale","service":"web","replicas":5,"version":7}"#);
-        assert!(matches!(scale, Ok(Change::Scale { replicas: 5, .. })));
+        assert!(matches!(
+            scale,
+            Ok(RequestedChange::Scale { replicas: 5, .. })
+        ));
         assert!(read(r#"{"verb":"scale","service":"web","replicas":-1}"#).is_err());
         assert!(read(r#"{"verb":"remove","service":"web"}"#).is_err());
         assert!(read("[]").is_err());

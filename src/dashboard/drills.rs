@@ -79,16 +79,18 @@ impl DrillRunner {
             let is_over = teller.round.is_finished();
             let mut message = teller.next_update();
             if !is_over {
-                return Some((response::json_line(&message), Some(teller)));
+                return Some((response::encode_json_line(&message), Some(teller)));
             }
-            let (name, value) = result_message(teller.round.await);
+            let (name, value) = drill_result_message(teller.round.await);
             message.insert(name.to_owned(), value);
-            Some((response::json_line(&message), None))
+            Some((response::encode_json_line(&message), None))
         }))
     }
 }
 
-fn result_message(round: Result<Result<Report>, tokio::task::JoinError>) -> (&'static str, Value) {
+fn drill_result_message(
+    round: Result<Result<Report>, tokio::task::JoinError>,
+) -> (&'static str, Value) {
     match round {
         Ok(Ok(report)) => {
             let all = drill::json(&[report]);

@@ -25,7 +25,7 @@ pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
     let mut seen_ns = i64::try_from(since.as_nanosecond()).unwrap_or(0);
     loop {
         board.wait_for_viewer().await;
-        match follow(&client, &board, &mut seen_ns).await {
+        match follow_swarm(&client, &board, &mut seen_ns).await {
             Ok(()) => board.mark_stale(),
             Err(error) => {
                 tracing::debug!(%error, "cannot watch the swarm; retrying");
@@ -37,7 +37,7 @@ pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
 }
 
 /// Follows the swarm until an error, or until there are no viewers.
-async fn follow(client: &Client, board: &ViewerHub, seen_ns: &mut i64) -> Result<()> {
+async fn follow_swarm(client: &Client, board: &ViewerHub, seen_ns: &mut i64) -> Result<()> {
     let mut follower = Follower::start(client, seen_ns).await?;
     let cluster = client.cluster().await?;
     publish_changes(board, &follower.read(client).await?);
@@ -83,7 +83,7 @@ fn publish_changes(board: &ViewerHub, changes: &Changes) {
             snapshot.put(delta, snapshot::Kind::Network, &networks.scope, each);
         }
         if let Some(tasks) = &changes.tasks {
-            put_tasks(snapshot, delta, tasks);
+            update_snapshot_tasks(snapshot, delta, tasks);
         }
         for event in &changes.events {
             snapshot.put_event(delta, &view::Event::from(event));
@@ -91,7 +91,7 @@ fn publish_changes(board: &ViewerHub, changes: &Changes) {
     });
 }
 
-fn put_tasks(snapshot: &mut Snapshot, delta: &mut Delta, tasks: &Tasks) {
+fn update_snapshot_tasks(snapshot: &mut Snapshot, delta: &mut Delta, tasks: &Tasks) {
     if tasks.all {
         let gone = snapshot.services_with_tasks();
         for service in gone.iter().filter(|s| !tasks.by_service.contains_key(*s)) {

@@ -91,12 +91,13 @@ fn round_for_display(value: f64) -> f64 {
     (value * 1000.0).round() / 1000.0
 }
 
-fn all_loads(load: &LoadResponse) -> impl Iterator<Item = &Load> {
+fn all_object_loads(load: &LoadResponse) -> impl Iterator<Item = &Load> {
     load.services.iter().chain(&load.nodes)
 }
 
 fn current_loads(load: &LoadResponse) -> BTreeMap<&str, CurrentLoad> {
-    let newest = all_loads(load).filter_map(|l| Some((l.id.as_str(), l.points.last()?.into())));
+    let newest =
+        all_object_loads(load).filter_map(|l| Some((l.id.as_str(), l.points.last()?.into())));
     newest.collect()
 }
 
@@ -110,9 +111,9 @@ struct LoadHistory {
 
 fn load_histories(load: &LoadResponse) -> BTreeMap<&str, LoadHistory> {
     // Intervals end at the same times for all objects.
-    let ends = all_loads(load).filter_map(|l| Some(l.points.last()?.at_ns));
+    let ends = all_object_loads(load).filter_map(|l| Some(l.points.last()?.at_ns));
     let end_ns = ends.max().unwrap_or_default();
-    let hours = all_loads(load).filter(|l| !l.points.is_empty());
+    let hours = all_object_loads(load).filter(|l| !l.points.is_empty());
     hours
         .map(|l| (l.id.as_str(), load_history(&l.points, end_ns)))
         .collect()
@@ -144,7 +145,7 @@ pub(super) struct TaskLoadRequest {
 }
 
 /// Returns the current load of a service's tasks by their ids.
-pub(super) async fn task_loads(client: &Client, of: TaskLoadRequest) -> Result<Value> {
+pub(super) async fn fetch_task_loads(client: &Client, of: TaskLoadRequest) -> Result<Value> {
     let request = LoadRequest {
         services: vec![of.of],
         ..LoadRequest::default()

@@ -57,7 +57,7 @@ pub(super) async fn follow(
                 Ok(None) => return None,
                 Err(status) => {
                     let error = skep_proto::Error::from(status).to_string();
-                    return Some((gap_line("", &error), None));
+                    return Some((missing_logs_line("", &error), None));
                 }
             };
             if !text.is_empty() {
@@ -67,8 +67,8 @@ pub(super) async fn follow(
     }))
 }
 
-fn gap_line(host: &str, text: &str) -> Bytes {
-    response::json_line(&LogEntry {
+fn missing_logs_line(host: &str, text: &str) -> Bytes {
+    response::encode_json_line(&LogEntry {
         at: 0,
         task: host,
         text,
@@ -88,7 +88,7 @@ impl TaskNames {
                 let mut all = Vec::new();
                 for line in &batch.lines {
                     let text = String::from_utf8_lossy(&line.data);
-                    all.extend_from_slice(&response::json_line(&LogEntry {
+                    all.extend_from_slice(&response::encode_json_line(&LogEntry {
                         at: line.at_ns / 1_000_000,
                         task: self.0.get(&line.task_id).unwrap_or(&line.task_id),
                         text: text.trim_end_matches(['\n', '\r']),
@@ -102,7 +102,7 @@ impl TaskNames {
                 self.0.insert(source.task_id.clone(), source_name(&source));
                 Bytes::new()
             }
-            Some(Item::Gap(missing)) => gap_line(&missing.hostname, &missing.reason),
+            Some(Item::Gap(missing)) => missing_logs_line(&missing.hostname, &missing.reason),
             None => Bytes::new(),
         }
     }

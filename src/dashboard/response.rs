@@ -47,7 +47,7 @@ pub(super) fn from_bytes(kind: &'static str, body: impl Into<Bytes>) -> HttpResp
 }
 
 /// Returns a streamed response with backpressure: the browser's reading sets the pace.
-pub(super) fn stream(
+pub(super) fn streaming_response(
     kind: &'static str,
     pieces: impl Stream<Item = Bytes> + Send + 'static,
 ) -> HttpResponse {
@@ -55,18 +55,20 @@ pub(super) fn stream(
 }
 
 /// Returns a response of JSON values, one a line.
-pub(super) fn json_lines(pieces: impl Stream<Item = Bytes> + Send + 'static) -> HttpResponse {
-    stream("application/x-ndjson", pieces)
+pub(super) fn json_lines_response(
+    pieces: impl Stream<Item = Bytes> + Send + 'static,
+) -> HttpResponse {
+    streaming_response("application/x-ndjson", pieces)
 }
 
 /// Writes a JSON value and the end of its line.
-pub(super) fn json_line(value: &impl Serialize) -> Bytes {
+pub(super) fn encode_json_line(value: &impl Serialize) -> Bytes {
     let mut text = snapshot::to_json(value);
     text.push('\n');
     text.into()
 }
 
-pub(super) fn json(value: &impl Serialize) -> HttpResponse {
+pub(super) fn json_response(value: &impl Serialize) -> HttpResponse {
     from_bytes("application/json", snapshot::to_json(value))
 }
 
@@ -81,7 +83,7 @@ pub(super) fn from_error(error: &Error) -> HttpResponse {
         Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         Code::Invalid | Code::Ambiguous | Code::Unsupported => StatusCode::BAD_REQUEST,
     };
-    let mut answer = json(&error_json(error));
+    let mut answer = json_response(&error_json(error));
     *answer.status_mut() = status;
     answer
 }

@@ -14,15 +14,15 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use skep_client::Client;
 use skep_client::server;
-use skep_client::stall::{StallExemption, WriteTimeoutStream};
+use skep_client::stall::{WriteTimeoutExemption, WriteTimeoutStream};
 use skep_proto::{Code, Error, Result};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-use super::authentication::{Authenticator, check_json};
+use super::authentication::{Authenticator, require_json_content_type};
 use super::drills::DrillRunner;
 use super::response::{self, HttpResponse, from_error};
-use super::shells::Shells;
+use super::shells::ShellRegistry;
 use super::viewer::ViewerHub;
 use super::{calls, feed, loads, logs, page};
 
@@ -64,7 +64,7 @@ struct ServerState {
     client: Arc<Client>,
     door: Authenticator,
     board: Arc<ViewerHub>,
-    shells: Shells,
+    shells: ShellRegistry,
     drills: DrillRunner,
     writable: bool,
 }
@@ -96,7 +96,7 @@ impl Dashboard {
                 client: Arc::new(client),
                 door: Authenticator::new(addr.port(), names),
                 board: Arc::new(ViewerHub::new(writable)),
-                shells: Shells::default(),
+                shells: ShellRegistry::default(),
                 drills: DrillRunner::default(),
                 writable,
             }),
@@ -105,15 +105,15 @@ impl Dashboard {
 
     /// Returns the dashboard's URL with the token.
     pub fn url(&self) -> String {
-        self.url_with(self.room.door.token())
+        self.url_with_token(self.room.door.token())
     }
 
     /// Returns a URL that admits one browser, once.
     pub fn url_once(&self) -> String {
-        self.url_with(&self.room.door.one_time_token())
+        self.url_with_token(&self.room.door.one_time_token())
     }
 
-    fn url_with(&self, token: &str) -> String {
+    fn url_with_token(&self, token: &str) -> String {
         format!("http://{}/#token={token}", self.host)
     }
 
@@ -145,16 +145,16 @@ impl Dashboard {
 
 async fn serve_connection(stream: TcpStream, room: Arc<ServerState>) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let stream = WriteTimeoutStream::new(stream, StallExemption::default(), STALL_TIMEOUT);
+    let stream = WriteTimeoutStream::new(stream, WriteTimeoutExemption::default(), STALL_TIMEOUT);
     let respond = |request| async {
         let response = room.handle_request(request).await;
         response.unwrap_or_else(|error| from_error(&error))
     };
-    server::serve(&server::settings(REQUEST_TIMEOUT), stream, respond).await
+    server::serve(&server::http1_builder(REQUEST_TIMEOUT), stream, respond).await
 }
 
 #[derive(Debug, Deserialize)]
-struct Token {
+struct SignInRequest {
     token: String,
 }
 
@@ -165,7 +165,9 @@ impl ServerState {
         let Some(call) = path.strip_prefix("/api/") else {
             // The page's files need no cookie, because they have no secrets.
             return match head.method {
-                Method::GET => page::file(&path).ok_or_else(|| not_found_error(&path)),
+                Method::GET => {
+                    page::static_file_response(&path).ok_or_else(|| not_found_error(&path))
+                }
                 _ => Err(Error::invalid("method", "must be GET")),
             };
         };
@@ -173,16 +175,16 @@ impl ServerState {
         if call == "stream" && head.method == Method::GET {
             self.door.check_session(&head.headers)?;
             let messages = self.board.clone().viewer_stream();
-            return Ok(response::stream("text/event-stream", messages));
+            return Ok(response::streaming_response("text/event-stream", messages));
         }
         if head.method != Method::POST {
             return Err(Error::invalid("method", "must be POST"));
         }
-        check_json(&head.headers)?;
+        require_json_content_type(&head.headers)?;
         if call == "enter" {
-            let Token { token } = read_json(body).await?;
+            let SignInRequest { token } = read_json(body).await?;
             let cookie = self.door.sign_in(&token)?;
-            let mut answer = response::json(&json!({}));
+            let mut answer = response::json_response(&json!({}));
             let cookie = HeaderValue::from_str(&cookie)
                 .map_err(|e| Error::internal(format!("cannot set the cookie: {e}")))?;
             answer.headers_mut().insert(SET_COOKIE, cookie);
@@ -193,13 +195,17 @@ impl ServerState {
         match call {
             "explain" => {
                 let value = calls::explain(client, &read_json(body).await?).await?;
-                return Ok(response::json(&value));
+                return Ok(response::json_response(&value));
             }
             "load" => {
-                let value = loads::task_loads(client, read_json(body).await?).await?;
-                return Ok(response::json(&value));
+                let value = loads::fetch_task_loads(client, read_json(body).await?).await?;
+                return Ok(response::json_response(&value));
             }
-            "networks" => return Ok(response::json(&calls::check_networks(client).await?)),
+            "networks" => {
+                return Ok(response::json_response(
+                    &calls::check_networks(client).await?,
+                ));
+            }
             _ if !self.writable => {
                 return Err(Error::permission("this page is read-only")
                     .hint("to make changes, run skep dashboard without --listen"));
@@ -207,16 +213,24 @@ impl ServerState {
             _ => {}
         }
         Ok(match call {
-            "plan" => response::json(&calls::plan(client, read_json(body).await?).await?),
-            "do" => response::json(&calls::apply_change(client, read_json(body).await?).await?),
-            "logs" => response::json_lines(logs::follow(client, read_json(body).await?).await?),
-            "shell" => {
-                response::json_lines(self.shells.open(client, read_json(body).await?).await?)
+            "plan" => {
+                response::json_response(&calls::plan_change(client, read_json(body).await?).await?)
             }
-            "type" => response::json(&self.shells.send_input(read_json(body).await?).await?),
-            "drill" => {
-                response::json_lines(self.drills.run(client, &read_json(body).await?).await?)
+            "do" => {
+                response::json_response(&calls::apply_change(client, read_json(body).await?).await?)
             }
+            "logs" => {
+                response::json_lines_response(logs::follow(client, read_json(body).await?).await?)
+            }
+            "shell" => response::json_lines_response(
+                self.shells.open(client, read_json(body).await?).await?,
+            ),
+            "type" => {
+                response::json_response(&self.shells.send_input(read_json(body).await?).await?)
+            }
+            "drill" => response::json_lines_response(
+                self.drills.run(client, &read_json(body).await?).await?,
+            ),
             _ => return Err(not_found_error(&path)),
         })
     }

@@ -26,14 +26,14 @@ const START: &str = "command -v bash >/dev/null 2>&1 && exec bash; exec sh";
 
 /// The open shells, by their ids.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Shells(Arc<Mutex<BTreeMap<String, ContainerSender>>>);
+pub(super) struct ShellRegistry(Arc<Mutex<BTreeMap<String, ContainerSender>>>);
 
 /// A request for a shell.
 #[derive(Debug, Deserialize)]
 pub(super) struct ShellRequest {
     task: String,
     #[serde(flatten)]
-    size: Size,
+    size: ShellWindowSize,
 }
 
 /// Input of a shell: keys, a new size, or both.
@@ -42,17 +42,17 @@ pub(super) struct ShellInput {
     id: String,
     #[serde(default)]
     input: String,
-    size: Option<Size>,
+    size: Option<ShellWindowSize>,
 }
 
 #[derive(Debug, Clone, Copy, Deserialize)]
-struct Size {
+struct ShellWindowSize {
     columns: u32,
     rows: u32,
 }
 
-impl From<Size> for TerminalSize {
-    fn from(size: Size) -> Self {
+impl From<ShellWindowSize> for TerminalSize {
+    fn from(size: ShellWindowSize) -> Self {
         Self {
             rows: size.rows.clamp(1, SIZE_MAX),
             columns: size.columns.clamp(1, SIZE_MAX),
@@ -63,7 +63,7 @@ impl From<Size> for TerminalSize {
 /// An open shell. Dropping it ends its connection.
 struct Shell {
     id: String,
-    all: Shells,
+    all: ShellRegistry,
     from: ContainerReceiver,
 }
 
@@ -73,7 +73,7 @@ impl Drop for Shell {
     }
 }
 
-impl Shells {
+impl ShellRegistry {
     /// Starts a shell and streams its output until it ends or the viewer leaves.
     pub async fn open(
         &self,
@@ -107,12 +107,12 @@ impl Shells {
         let state = (Some(first), Some(shell));
         Ok(stream::unfold(state, |(first, shell)| async move {
             if let Some(first) = first {
-                return Some((response::json_line(&first), (None, shell)));
+                return Some((response::encode_json_line(&first), (None, shell)));
             }
             let mut shell = shell?;
             let (part, is_over) = to_page_message(shell.from.next().await);
             let rest = if is_over { None } else { Some(shell) };
-            Some((response::json_line(&part), (None, rest)))
+            Some((response::encode_json_line(&part), (None, rest)))
         }))
     }
 
@@ -166,7 +166,10 @@ mod tests {
     #[tokio::test]
     async fn input_for_an_unknown_shell_is_refused() {
         let typed = serde_json::from_str(r#"{"id":"x","input":"ls\r"}"#).unwrap();
-        let error = Shells::default().send_input(typed).await.unwrap_err();
+        let error = ShellRegistry::default()
+            .send_input(typed)
+            .await
+            .unwrap_err();
         assert!(error.message.contains("exited"), "{error}");
     }
 }

@@ -96,7 +96,7 @@ impl ViewerHub {
         if state.name.as_deref() != Some(name) {
             state.name = Some(name.to_owned());
             state.whole = None;
-            let first = self.snapshot(&mut state);
+            let first = self.snapshot_message(&mut state);
             for message in first.into_iter().chain(state.past.clone()) {
                 let _ = self.messages.send(message);
             }
@@ -134,7 +134,7 @@ impl ViewerHub {
         let _ = self.messages.send(format_event("trouble", &text));
     }
 
-    fn snapshot(&self, state: &mut HubState) -> Option<Bytes> {
+    fn snapshot_message(&self, state: &mut HubState) -> Option<Bytes> {
         let name = state.name.as_ref()?;
         if state.whole.is_none() {
             let more = [
@@ -151,7 +151,7 @@ impl ViewerHub {
     fn subscribe(&self) -> (Vec<Bytes>, broadcast::Receiver<Bytes>) {
         let mut state = self.state.lock();
         let messages = self.messages.subscribe();
-        let snapshot = self.snapshot(&mut state);
+        let snapshot = self.snapshot_message(&mut state);
         let past = state.past.clone().filter(|_| snapshot.is_some());
         drop(state);
         self.joined.notify_waiters();

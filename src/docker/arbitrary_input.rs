@@ -151,31 +151,31 @@ fn arbitrary_service() -> impl Strategy<Value = Value> {
 proptest! {
     #[test]
     fn any_json_is_read_or_refused(value in arbitrary_json()) {
-        fuzzing::request(value.to_string().as_bytes());
+        fuzzing::fuzz_request(value.to_string().as_bytes());
     }
 
     #[test]
     fn a_service_that_is_shown_can_be_written_back(value in arbitrary_service(), minor in 24_u32..52) {
         let mut value = value;
         field_versions::strip_newer_fields(&mut value, Version(1, minor));
-        fuzzing::service(&value);
+        fuzzing::fuzz_service_spec(&value);
     }
 
     #[test]
     fn any_query_is_read_or_refused(text in ".{0,64}", filters in arbitrary_json()) {
         let query = Query::parse(Some(&text));
-        let _ = (query.filters(), query.time("since"), query.version("node"));
+        let _ = (query.parse_filters(), query.parse_time_ns("since"), query.parse_object_version("node"));
         let encoded: String = form_urlencoded::Serializer::new(String::new())
             .append_pair("filters", &filters.to_string())
             .append_pair("since", &text)
             .finish();
         let query = Query::parse(Some(&encoded));
-        let _ = (query.filters(), query.time("since"));
+        let _ = (query.parse_filters(), query.parse_time_ns("since"));
     }
 
     #[test]
     fn any_head_is_read_or_refused(bytes in vec(any::<u8>(), 0..256), path in "/.{0,32}") {
-        fuzzing::request(&bytes);
-        fuzzing::request(format!("GET {path} HTTP/1.1\r\nHost: d\r\n\r\n").as_bytes());
+        fuzzing::fuzz_request(&bytes);
+        fuzzing::fuzz_request(format!("GET {path} HTTP/1.1\r\nHost: d\r\n\r\n").as_bytes());
     }
 }

@@ -7,7 +7,7 @@ use hyper::body::Bytes;
 use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 
-use super::body::{self, Incoming};
+use super::body::{self, RequestBody};
 use super::error::ApiError;
 use super::local_network::LocalNetwork;
 use super::networks::percent_encode;
@@ -22,7 +22,7 @@ const OF_THE_ENGINE: [&str; 5] = ["", "default", "bridge", "host", "none"];
 const NETWORKS_MAX: usize = 256;
 
 /// Answers `POST /containers/create`.
-pub(super) async fn create(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+pub(super) async fn create_container(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let mut bytes = body::read_to_end(sent).await?;
     // The engine refuses a body that is not a valid container.
     if let Ok(mut wanted) = serde_json::from_slice::<Value>(&bytes) {
@@ -33,7 +33,7 @@ pub(super) async fn create(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
                 is_changed |= local.name != name && rename_network(&mut wanted, &name, &local.name);
                 let endpoints = wanted.pointer_mut("/NetworkingConfig/EndpointsConfig");
                 if let Some(endpoint) = endpoints.and_then(|all| all.get_mut(&local.name)) {
-                    is_changed |= use_engine_id(endpoint, &local);
+                    is_changed |= substitute_engine_network_id(endpoint, &local);
                 }
             }
         }
@@ -45,7 +45,7 @@ pub(super) async fn create(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
 }
 
 /// Answers `POST /networks/{network}/connect`.
-pub(super) async fn connect(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+pub(super) async fn connect_container(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let mut bytes = body::read_to_end(sent).await?;
     let Some(local) = LocalNetwork::find(call.router.engine(), call.path_param()).await? else {
         return forward_to_engine(call, &call.target, bytes).await;
@@ -53,7 +53,7 @@ pub(super) async fn connect(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
     local.check_attachable(call.path_param())?;
     if let Ok(mut wanted) = serde_json::from_slice::<Value>(&bytes)
         && let Some(endpoint) = wanted.get_mut("EndpointConfig")
-        && use_engine_id(endpoint, &local)
+        && substitute_engine_network_id(endpoint, &local)
     {
         bytes = wanted.to_string().into_bytes();
     }
@@ -62,7 +62,7 @@ pub(super) async fn connect(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
 }
 
 /// Answers `POST /networks/{network}/disconnect`.
-pub(super) async fn disconnect(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+pub(super) async fn disconnect_container(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let bytes = body::read_to_end(sent).await?;
     let Some(local) = LocalNetwork::find(call.router.engine(), call.path_param()).await? else {
         return forward_to_engine(call, &call.target, bytes).await;
@@ -74,7 +74,7 @@ pub(super) async fn disconnect(call: &ApiCall<'_>, sent: Incoming) -> ApiResult 
 async fn forward_to_engine(call: &ApiCall<'_>, target: &str, bytes: Vec<u8>) -> ApiResult {
     let engine = call.router.engine();
     let response = engine
-        .send_slow(Method::POST, target, Bytes::from(bytes))
+        .send_long_running(Method::POST, target, Bytes::from(bytes))
         .await?;
     Ok(forward_response(response))
 }
@@ -116,7 +116,7 @@ fn rename_network(wanted: &mut Value, from: &str, to: &str) -> bool {
 
 /// Replaces the swarm's id of a network by the engine's in the settings of an endpoint, which
 /// clients copy from a container that they recreate. Returns whether there was one.
-fn use_engine_id(endpoint: &mut Value, local: &LocalNetwork) -> bool {
+fn substitute_engine_network_id(endpoint: &mut Value, local: &LocalNetwork) -> bool {
     let id = endpoint.get_mut("NetworkID");
     let id = id.filter(|id| id.as_str() == Some(local.swarm.id()));
     id.map(|id| *id = json!(local.id)).is_some()

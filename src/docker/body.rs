@@ -26,25 +26,25 @@ const DROPPED_BYTES_MAX: usize = 64 << 20;
 const PIECE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Body of a request, buffered or still arriving.
-pub(super) type Incoming = UnsyncBoxBody<Bytes, hyper::Error>;
+pub(super) type RequestBody = UnsyncBoxBody<Bytes, hyper::Error>;
 
 /// Parses a request's body.
-pub(super) async fn read_json<T: DeserializeOwned>(body: Incoming) -> Result<T, ApiError> {
+pub(super) async fn read_json<T: DeserializeOwned>(body: RequestBody) -> Result<T, ApiError> {
     parse(&read_to_end(body).await?)
 }
 
 /// Parses a service spec, without the fields that API `version` does not have.
 pub(super) async fn read_service_spec(
-    body: Incoming,
+    body: RequestBody,
     version: Version,
 ) -> Result<ServiceSpec, ApiError> {
     let mut value = parse_object(&read_to_end(body).await?)?;
     field_versions::strip_newer_fields(&mut value, version);
-    ServiceSpec::deserialize(CaseInsensitive(value)).map_err(|e| invalid_json(&e))
+    ServiceSpec::deserialize(CaseInsensitive(value)).map_err(|e| invalid_json_error(&e))
 }
 
 /// Reads the complete body.
-pub(super) async fn read_to_end(mut body: Incoming) -> Result<Vec<u8>, ApiError> {
+pub(super) async fn read_to_end(mut body: RequestBody) -> Result<Vec<u8>, ApiError> {
     let mut bytes = Vec::new();
     let mut length = 0_usize;
     loop {
@@ -80,10 +80,10 @@ pub(super) async fn read_to_end(mut body: Incoming) -> Result<Vec<u8>, ApiError>
 /// Parses a JSON object as Go does, and so Docker: null means absent, and field names are
 /// case-insensitive.
 pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
-    T::deserialize(CaseInsensitive(parse_object(bytes)?)).map_err(|e| invalid_json(&e))
+    T::deserialize(CaseInsensitive(parse_object(bytes)?)).map_err(|e| invalid_json_error(&e))
 }
 
-fn invalid_json(error: &serde_json::Error) -> ApiError {
+fn invalid_json_error(error: &serde_json::Error) -> ApiError {
     ApiError::bad_request(format!("invalid JSON: {error}"))
 }
 
@@ -91,7 +91,7 @@ fn parse_object(bytes: &[u8]) -> Result<Value, ApiError> {
     if bytes.iter().all(u8::is_ascii_whitespace) {
         return Err(ApiError::bad_request("got EOF while reading request body"));
     }
-    let mut value: Value = serde_json::from_slice(bytes).map_err(|e| invalid_json(&e))?;
+    let mut value: Value = serde_json::from_slice(bytes).map_err(|e| invalid_json_error(&e))?;
     if !value.is_object() {
         return Err(ApiError::bad_request(
             "invalid JSON: the body is not an object",

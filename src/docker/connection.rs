@@ -11,17 +11,17 @@ use hyper::Request;
 use hyper::body::{Bytes, Incoming};
 use skep_client::engine::Engine;
 use skep_client::server;
-use skep_client::stall::{StallExemption, WriteTimeoutStream};
+use skep_client::stall::{WriteTimeoutExemption, WriteTimeoutStream};
 use skep_proto::Error;
 use skep_proto::transport::OnBehalfOf;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, join, split};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::head::{MalformedRequest, PartialHead, RequestHead};
+use super::head::{MalformedRequest, RequestHead, RequestHeadParser};
 use super::listener::{ClientStream, Listener};
 use super::relay::relay;
-use super::response::finish;
+use super::response::finalise_response;
 use super::router::{MatchedRoute, Router};
 use super::routes::ReplyMode;
 use super::wire::{PIECE_TIMEOUT, WireResponse, with_timeout};
@@ -102,17 +102,17 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
     let head = loop {
         let first = tokio::time::timeout(HEAD_TIMEOUT, read_head(&mut stream, &mut bytes)).await;
         let head = match first {
-            Err(_) | Ok(Ok(HeadOutcome::Nothing)) => return Ok(()),
-            Ok(Ok(HeadOutcome::Head(head))) => head,
-            Ok(Ok(HeadOutcome::Malformed)) => return stream.write_all(BAD_REQUEST).await,
+            Err(_) | Ok(Ok(ReadHeadOutcome::Nothing)) => return Ok(()),
+            Ok(Ok(ReadHeadOutcome::Head(head))) => head,
+            Ok(Ok(ReadHeadOutcome::Malformed)) => return stream.write_all(BAD_REQUEST).await,
             Ok(Err(error)) => return Err(error),
         };
-        if let Some(api) = router.other_api(head.path(), head.user_agent()) {
+        if let Some(api) = router.other_api_for_request(head.path(), head.user_agent()) {
             let stream = Box::new(prepend_buffered(stream, bytes));
-            let served = api.serve(stream, router.behalf(), router.engine().clone());
+            let served = api.serve(stream, router.caller_identity(), router.engine().clone());
             return tokio::select! {
                 served = served => served,
-                () = router.wait_until_denied() => Ok(()),
+                () = router.wait_until_access_revoked() => Ok(()),
             };
         }
         let Some(matched) = MatchedRoute::find(head.method(), head.path()) else {
@@ -127,7 +127,11 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
                 let response = match &turn {
                     Ok(_) => router.respond_buffered(&matched, &head, body).await,
                     Err(error) => {
-                        WireResponse::new(finish(Err(error.clone().into())), head.method()).await
+                        WireResponse::new(
+                            finalise_response(Err(error.clone().into())),
+                            head.method(),
+                        )
+                        .await
                     }
                 };
                 response.write(&mut stream).await?;
@@ -150,7 +154,7 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
         .await?;
     tokio::select! {
         relayed = relay(stream, engine) => relayed,
-        () = router.wait_until_denied() => Ok(()),
+        () = router.wait_until_access_revoked() => Ok(()),
     }
 }
 
@@ -173,7 +177,7 @@ async fn serve_last_request(
         Err(_) => Ok(None),
     };
     // People read streams at their own pace.
-    let patience = StallExemption::default();
+    let patience = WriteTimeoutExemption::default();
     patience.set(matches!(&matched, Ok(matched) if matched.reply_mode() == ReplyMode::Streamed));
     let matched = matched.and_then(|matched| match &turn {
         Ok(_) => Ok(matched),
@@ -187,16 +191,16 @@ async fn serve_last_request(
                     .respond(matched, request.map(BodyExt::boxed_unsync))
                     .await
             }
-            Err(error) => finish(Err(error.clone().into())),
+            Err(error) => finalise_response(Err(error.clone().into())),
         }
     };
-    let mut settings = server::settings(HEAD_TIMEOUT);
+    let mut settings = server::http1_builder(HEAD_TIMEOUT);
     // No keepalive, because the next request may be for the engine.
     settings.keep_alive(false).title_case_headers(true);
     tokio::select! {
         served = server::serve(&settings, io, respond) => served,
         // Also ends a stream that the engine has a part in, such as events.
-        () = router.wait_until_denied() => Ok(()),
+        () = router.wait_until_access_revoked() => Ok(()),
     }
 }
 
@@ -221,7 +225,7 @@ async fn take_body(
 }
 
 /// Result of reading a request's head.
-enum HeadOutcome {
+enum ReadHeadOutcome {
     /// The connection was closed before the head was complete.
     Nothing,
     Malformed,
@@ -233,17 +237,17 @@ const BAD_REQUEST: &[u8] =
     Connection: close\r\n\r\n400 Bad Request";
 
 /// Reads until `bytes` begin with a complete head.
-async fn read_head(stream: &mut ClientStream, bytes: &mut Vec<u8>) -> io::Result<HeadOutcome> {
-    let mut partial = PartialHead::default();
+async fn read_head(stream: &mut ClientStream, bytes: &mut Vec<u8>) -> io::Result<ReadHeadOutcome> {
+    let mut partial = RequestHeadParser::default();
     loop {
         match partial.parse(bytes) {
-            Ok(Some(head)) => return Ok(HeadOutcome::Head(head)),
+            Ok(Some(head)) => return Ok(ReadHeadOutcome::Head(head)),
             Ok(None) if bytes.len() < HEAD_BYTES_MAX => {}
-            Ok(None) | Err(MalformedRequest) => return Ok(HeadOutcome::Malformed),
+            Ok(None) | Err(MalformedRequest) => return Ok(ReadHeadOutcome::Malformed),
         }
         bytes.reserve(HEAD_BYTES);
         if stream.read_buf(bytes).await? == 0 {
-            return Ok(HeadOutcome::Nothing);
+            return Ok(ReadHeadOutcome::Nothing);
         }
     }
 }

@@ -12,7 +12,7 @@ use skep_proto::v1::FilterTerm;
 use super::error::ApiError;
 use super::local_network::LocalNetwork;
 use super::networks::parse_list;
-use super::query::filters_json;
+use super::query::encode_filters;
 use super::response::ApiResult;
 use super::router::ApiCall;
 use super::system::forward_response;
@@ -25,11 +25,11 @@ const NETWORK_ID: &str = r#""NetworkID":""#;
 /// Answers `GET /containers/json`.
 pub(super) async fn list(call: &ApiCall<'_>) -> ApiResult {
     let networks = LocalNetwork::list(call.router.engine()).await?;
-    let Ok(mut filters) = call.query.filters() else {
+    let Ok(mut filters) = call.query.parse_filters() else {
         // The engine says what is wrong.
         return Ok(forward_response(get_from_engine(call, &call.target).await?));
     };
-    let is_task = take_is_task(&mut filters);
+    let is_task = take_is_task_filter(&mut filters);
     if is_task == Some(true) {
         filters.push(term("label", TASK_LABEL));
     }
@@ -47,7 +47,7 @@ pub(super) async fn list(call: &ApiCall<'_>) -> ApiResult {
         query.set("limit", "0");
         query.set("all", "1");
     }
-    let query = query.encode_with("filters", &filters_json(&filters));
+    let query = query.encode_with_param("filters", &encode_filters(&filters));
     let mut response = get_from_engine(call, &format!("{}?{query}", call.path())).await?;
     if is_task == Some(false) && response.status() == StatusCode::OK {
         let mut all = parse_list(response.body())?;
@@ -73,12 +73,14 @@ pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
 /// Sends a request to the engine, which may take long to add up the sizes of containers.
 async fn get_from_engine(call: &ApiCall<'_>, target: &str) -> Result<Response<Bytes>, ApiError> {
     let engine = call.router.engine();
-    Ok(engine.send_slow(Method::GET, target, Bytes::new()).await?)
+    Ok(engine
+        .send_long_running(Method::GET, target, Bytes::new())
+        .await?)
 }
 
 /// Removes the filter `is-task` and returns its value. An invalid one stays, for the engine to
 /// refuse.
-fn take_is_task(filters: &mut Vec<FilterTerm>) -> Option<bool> {
+fn take_is_task_filter(filters: &mut Vec<FilterTerm>) -> Option<bool> {
     let has = |words: [&str; 2]| {
         let mut terms = filters.iter();
         terms.any(|term| term.key == "is-task" && words.contains(&term.value.as_str()))
@@ -144,7 +146,7 @@ mod tests {
     fn an_invalid_is_task_filter_is_left_to_the_engine() {
         let take = |values: &[&str]| {
             let mut filters: Vec<_> = values.iter().map(|value| term("is-task", value)).collect();
-            (take_is_task(&mut filters), filters.len())
+            (take_is_task_filter(&mut filters), filters.len())
         };
         assert_eq!(take(&["1"]), (Some(true), 0));
         assert_eq!(take(&["false"]), (Some(false), 0));

@@ -31,8 +31,8 @@ pub(super) struct EventHistory {
 impl EventHistory {
     /// Reads the past events that a request asks for.
     pub async fn read(call: &ApiCall<'_>, filters: &EventFilters) -> Result<Self, ApiError> {
-        let since = call.query.time("since")?;
-        let until = call.query.time("until")?;
+        let since = call.query.parse_time_ns("since")?;
+        let until = call.query.parse_time_ns("until")?;
         let now = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or(i64::MAX);
         let whole = Self {
             rest: call.target.clone(),
@@ -44,8 +44,10 @@ impl EventHistory {
         let end = until.map_or(now, |until| until.min(now));
         let ask = |query: String| format!("{}?{query}", call.path());
         let mut events = Vec::new();
-        let target = ask(call.query.encode_with("until", &format_timestamp(end)));
-        match call.ask_engine(Method::GET, &target).await {
+        let target = ask(call
+            .query
+            .encode_with_param("until", &format_timestamp(end)));
+        match call.send_to_engine(Method::GET, &target).await {
             Ok(response) if response.status() == StatusCode::OK => {
                 let lines = response.body().split_inclusive(|byte| *byte == b'\n');
                 events.extend(
@@ -58,7 +60,7 @@ impl EventHistory {
             Err(_) => {}
         }
         let mut sent = SentEvents::new();
-        for event in swarm_events(call, filters, since.unwrap_or_default()).await {
+        for event in fetch_past_swarm_events(call, filters, since.unwrap_or_default()).await {
             if event.at_ns <= end
                 && let Some(line) = filters.format_event(&event)
             {
@@ -72,14 +74,18 @@ impl EventHistory {
             is_all: until.is_some_and(|until| until <= now),
             rest: ask(call
                 .query
-                .encode_with("since", &format_timestamp(now.saturating_add(1)))),
+                .encode_with_param("since", &format_timestamp(now.saturating_add(1)))),
             sent,
         })
     }
 }
 
 /// Returns the managers' event history; empty on a host that is not a manager.
-async fn swarm_events(call: &ApiCall<'_>, filters: &EventFilters, since_ns: i64) -> Vec<Event> {
+async fn fetch_past_swarm_events(
+    call: &ApiCall<'_>,
+    filters: &EventFilters,
+    since_ns: i64,
+) -> Vec<Event> {
     let request = WatchRequest {
         since_ns: since_ns.max(1),
         past: true,
@@ -122,9 +128,9 @@ mod tests {
     fn timestamp_round_trips() {
         for at_ns in [1, 999_999_999, 1_767_323_045_600_000_001] {
             let query = Query::parse(Some("since=5&x=a%20b"))
-                .encode_with("since", &format_timestamp(at_ns));
+                .encode_with_param("since", &format_timestamp(at_ns));
             let query = Query::parse(Some(&query));
-            assert_eq!(query.time("since"), Ok(Some(at_ns)));
+            assert_eq!(query.parse_time_ns("since"), Ok(Some(at_ns)));
             assert_eq!(query.get("x"), "a b");
         }
         assert_eq!(event_time_ns(br#"{"Type":"container","timeNano":7}"#), 7);

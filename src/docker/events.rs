@@ -39,7 +39,7 @@ const REFUSAL_BYTES_MAX: usize = 64 << 10;
 /// Answers `GET /events`: streams the events since a given time, then new ones, forever or until a
 /// given time.
 pub(super) async fn stream_events(call: &ApiCall<'_>) -> ApiResult {
-    let filters = EventFilters::new(call.query.filters()?)?;
+    let filters = EventFilters::new(call.query.parse_filters()?)?;
     let client = call.router.client().clone();
     // Subscribes before the response begins, so that no effect of the client's next request is
     // missed.
@@ -168,7 +168,7 @@ impl EventFilters {
     /// Returns the event as a line in Docker's format, or `None` if the filters exclude it.
     pub fn format_event(&self, event: &Event) -> Option<Bytes> {
         // Docker has no events for the swarm object itself.
-        if event.missed != 0 || event.kind() == Kind::Cluster || !self.match_all(event) {
+        if event.missed != 0 || event.kind() == Kind::Cluster || !self.matches_event(event) {
             return None;
         }
         let mut line = serde_json::to_vec(&json::Event::from(event)).ok()?;
@@ -177,13 +177,17 @@ impl EventFilters {
     }
 
     /// Whether the event passes all filters: keys are AND-ed, the values of one key OR-ed.
-    fn match_all(&self, event: &Event) -> bool {
+    fn matches_event(&self, event: &Event) -> bool {
         let mut keys = self.0.iter();
-        keys.all(|(key, values)| values.iter().any(|value| matches(event, key, value)))
+        keys.all(|(key, values)| {
+            values
+                .iter()
+                .any(|value| event_matches_filter(event, key, value))
+        })
     }
 }
 
-fn matches(event: &Event, key: &str, value: &str) -> bool {
+fn event_matches_filter(event: &Event, key: &str, value: &str) -> bool {
     let kind = event.kind().word();
     match key {
         "label" => true,

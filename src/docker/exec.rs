@@ -15,9 +15,9 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{AttachStreams, ExecCommand, TerminalSize};
 
-use super::body::{self, Incoming};
+use super::body::{self, RequestBody};
 use super::error::ApiError;
-use super::response::{ApiResult, empty, json};
+use super::response::{ApiResult, empty_response, json_response};
 use super::router::ApiCall;
 use super::stream::{AttachedStream, into_response};
 
@@ -29,7 +29,7 @@ const COMMANDS_MAX: usize = 1_024;
 const ID_PREFIX: &str = "skep";
 
 /// Generates an exec id, as long as an engine's.
-fn new_id() -> String {
+fn generate_exec_id() -> String {
     let (a, b) = (rand::random::<u128>(), rand::random::<u128>() >> 16);
     format!("{ID_PREFIX}{a:032x}{b:028x}")
 }
@@ -111,7 +111,7 @@ impl ExecRegistry {
             };
             instances.by_id.remove(&oldest);
         }
-        let id = new_id();
+        let id = generate_exec_id();
         instances.created += 1;
         let command = ExecInstance {
             serial: instances.created,
@@ -152,18 +152,18 @@ pub(super) async fn resize(call: &ApiCall<'_>) -> ApiResult {
     };
     let size = TerminalSize { rows, columns };
     speaker.size(size).await?;
-    Ok(empty(StatusCode::OK))
+    Ok(empty_response(StatusCode::OK))
 }
 
 /// Answers `GET /exec/{id}/json`.
 pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
     let id = call.path_param();
     let command = call.router.exec_registry().find(id)?;
-    json(StatusCode::OK, &inspect_json(id, &command))
+    json_response(StatusCode::OK, &inspect_json(id, &command))
 }
 
 /// Answers `POST /tasks/{task}/exec`: creates an exec instance, without starting it.
-pub(super) async fn create(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+pub(super) async fn create(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted: CreateExecBody = body::read_json(sent).await?;
     if wanted.cmd.is_empty() {
         return Err(ApiError::bad_request("No exec command specified"));
@@ -180,7 +180,7 @@ pub(super) async fn create(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
         size: wanted.console_size.map(terminal_size),
     };
     let id = call.router.exec_registry().add(task.id(), exec)?;
-    json(StatusCode::CREATED, &json!({ "Id": id }))
+    json_response(StatusCode::CREATED, &json!({ "Id": id }))
 }
 
 fn terminal_size((rows, columns): (u32, u32)) -> TerminalSize {
@@ -190,7 +190,7 @@ fn terminal_size((rows, columns): (u32, u32)) -> TerminalSize {
 /// Answers `POST /exec/{id}/start`.
 pub(super) async fn start(
     call: &ApiCall<'_>,
-    sent: Incoming,
+    sent: RequestBody,
     upgrade: Option<OnUpgrade>,
 ) -> ApiResult {
     let id = call.path_param();
@@ -223,7 +223,7 @@ pub(super) async fn start(
     let stream = AttachedStream::new(line, ended);
     if wanted.detach {
         stream.discard_output();
-        return Ok(empty(StatusCode::OK));
+        return Ok(empty_response(StatusCode::OK));
     }
     Ok(into_response(stream, call.version, upgrade))
 }
@@ -231,7 +231,7 @@ pub(super) async fn start(
 /// Answers `POST /tasks/{task}/attach`: attaches to the task's main process.
 pub(super) async fn attach(call: &ApiCall<'_>, upgrade: Option<OnUpgrade>) -> ApiResult {
     let task = call.client().task(call.path_param()).await?;
-    let stdin = call.query.flag("stdin");
+    let stdin = call.query.is_flag_set("stdin");
     let attach = What::Attach(AttachStreams { stdin });
     let line = open_task_stream(call, task.id(), attach).await?;
     let stream = AttachedStream::new(line, |_| {}).stop_on_disconnect();
@@ -313,9 +313,9 @@ mod tests {
 
     #[test]
     fn exec_ids_are_unique_and_match_engine_length() {
-        let id = new_id();
+        let id = generate_exec_id();
         assert_eq!(id.len(), 64);
-        assert_ne!(id, new_id());
+        assert_ne!(id, generate_exec_id());
         assert!(MatchedRoute::find("POST", &format!("/v1.41/exec/{id}/start")).is_some());
     }
 

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use skep_proto::v1;
 
-use super::head::{FIELDS_MAX, PartialHead, RequestHead};
+use super::head::{FIELDS_MAX, RequestHead, RequestHeadParser};
 use super::query::Query;
 use super::router::MatchedRoute;
 use super::swarm::InitBody;
@@ -17,8 +17,8 @@ use crate::json::{ServiceSpec, View};
 
 /// Decodes an HTTP request with its body, and asserts that it does not depend on the pieces in which
 /// its header arrives; input without an HTTP header is decoded as a body.
-pub fn request(data: &[u8]) {
-    let mut partial = PartialHead::default();
+pub fn fuzz_request(data: &[u8]) {
+    let mut partial = RequestHeadParser::default();
     let mut pieces = (1..=data.len()).filter_map(|end| data.get(..end));
     let head = pieces.find_map(|bytes| partial.parse(bytes).ok()?);
     assert_eq!(head, RequestHead::parse(data).ok().flatten());
@@ -37,7 +37,11 @@ pub fn request(data: &[u8]) {
         );
         let (_, query) = head.target().split_once('?').unwrap_or_default();
         let query = Query::parse(Some(query));
-        let _ = (query.filters(), query.time("since"), query.version("node"));
+        let _ = (
+            query.parse_filters(),
+            query.parse_time_ns("since"),
+            query.parse_object_version("node"),
+        );
         sent = data.get(head.length()..).unwrap_or_default();
     }
     let _ = body::parse::<NodeSpec>(sent).map(|spec| spec.merge_onto(v1::NodeSpec::default()));
@@ -48,12 +52,12 @@ pub fn request(data: &[u8]) {
     let _ = body::parse::<InitBody>(sent).map(|init| init.into_request(NEWEST));
     if let Ok(mut value) = body::parse::<Value>(sent) {
         field_versions::strip_newer_fields(&mut value, Version(1, 41));
-        service(&value);
+        fuzz_service_spec(&value);
     }
 }
 
 /// Decodes a service spec, and asserts that a client can write back the JSON that it reads.
-pub(super) fn service(value: &Value) {
+pub(super) fn fuzz_service_spec(value: &Value) {
     let read = |value: &Value| {
         let spec = body::parse::<ServiceSpec>(value.to_string().as_bytes()).ok()?;
         spec.merge_onto(v1::ServiceSpec::default()).ok()

@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use hyper::body::Bytes;
 
-use super::body::Incoming;
+use super::body::RequestBody;
 use super::error::ApiError;
 
 /// Maximum header fields of one request.
@@ -31,17 +31,17 @@ pub(super) struct RequestHead {
 /// Parser of a head that arrives in pieces. However small these are, it reads no byte more than a
 /// few times.
 #[derive(Debug, Default)]
-pub(super) struct PartialHead {
+pub(super) struct RequestHeadParser {
     /// Number of bytes that were searched for the end of the head.
     searched: usize,
     /// Number of bytes that were last parsed.
     parsed: usize,
-    line: HeadPosition,
+    line: HeadScanState,
 }
 
 /// Line in which the searched bytes end.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum HeadPosition {
+enum HeadScanState {
     /// Before the request line, where empty lines are skipped.
     #[default]
     Leading,
@@ -55,7 +55,7 @@ enum HeadPosition {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct MalformedRequest;
 
-impl PartialHead {
+impl RequestHeadParser {
     /// Parses the head at the start of `bytes`, to which more may have been added since the last
     /// call; `None` while it is incomplete.
     pub fn parse(&mut self, bytes: &[u8]) -> Result<Option<RequestHead>, MalformedRequest> {
@@ -72,10 +72,10 @@ impl PartialHead {
         let mut new = bytes.get(self.searched..).unwrap_or_default().iter();
         let is_complete = new.any(|byte| {
             let (line, is_end) = match (self.line, byte) {
-                (HeadPosition::New, b'\n') => (HeadPosition::New, true),
-                (HeadPosition::Begun, b'\n') => (HeadPosition::New, false),
+                (HeadScanState::New, b'\n') => (HeadScanState::New, true),
+                (HeadScanState::Begun, b'\n') => (HeadScanState::New, false),
                 (line, b'\r' | b'\n') => (line, false),
-                _ => (HeadPosition::Begun, false),
+                _ => (HeadScanState::Begun, false),
             };
             self.line = line;
             is_end
@@ -136,7 +136,7 @@ impl RequestHead {
     }
 
     /// Returns the request with this head and a complete body.
-    pub fn to_request(&self, body: Bytes) -> Result<Request<Incoming>, ApiError> {
+    pub fn to_request(&self, body: Bytes) -> Result<Request<RequestBody>, ApiError> {
         let mut request = Request::builder().method(self.method()).uri(self.target());
         for (name, value) in &self.fields {
             request = request.header(name.as_str(), value.as_slice());
@@ -317,7 +317,7 @@ mod tests {
     fn fragmented_head_is_parsed_only_a_few_times() {
         let long = format!("GET / HTTP/1.1\r\nA: {}\r\n\r\n", "x".repeat(1_000));
         for text in [long, "\r\n".repeat(500), "a: b\r\n".repeat(150)] {
-            let mut partial = PartialHead::default();
+            let mut partial = RequestHeadParser::default();
             let ends = 1..=text.len();
             let parsed = ends.filter(|end| partial.should_parse(&text.as_bytes()[..*end]));
             assert!(parsed.count() <= 12, "{text:?}");
@@ -334,7 +334,7 @@ mod tests {
             let whole = RequestHead::parse(text.as_bytes()).unwrap().unwrap();
             let next = format!("{text}GET / HTTP/1.1\r\n\r\n");
             for size in 1..next.len() {
-                let mut partial = PartialHead::default();
+                let mut partial = RequestHeadParser::default();
                 let mut ends = (size..next.len() + size).step_by(size);
                 let found = ends.find_map(|end| {
                     let bytes = &next.as_bytes()[..end.min(next.len())];
@@ -343,7 +343,7 @@ mod tests {
                 assert_eq!(found.as_ref(), Some(&whole), "{size}: {text:?}");
             }
         }
-        let malformed = PartialHead::default().parse(b"\x16\x03\x01");
+        let malformed = RequestHeadParser::default().parse(b"\x16\x03\x01");
         assert_eq!(
             malformed,
             Err(MalformedRequest),

@@ -33,7 +33,7 @@ impl LocalNetwork {
     pub async fn list(engine: &Engine) -> Result<Vec<Self>, ApiError> {
         let filters = json!({ "label": [LABEL] }).to_string();
         let target = format!("/networks?filters={}", percent_encode(&filters));
-        let response = engine.send_empty(Method::GET, &target).await?;
+        let response = engine.send_without_body(Method::GET, &target).await?;
         let all = parse_list(response.body())?;
         Ok(all.iter().filter_map(Self::from_json).collect())
     }
@@ -42,7 +42,7 @@ impl LocalNetwork {
     /// the engine's own or unknown.
     pub async fn find(engine: &Engine, reference: &str) -> Result<Option<Self>, ApiError> {
         let target = format!("/networks/{}", percent_encode(reference));
-        let response = engine.send_empty(Method::GET, &target).await?;
+        let response = engine.send_without_body(Method::GET, &target).await?;
         if response.status() == StatusCode::OK {
             let found = serde_json::from_slice(response.body()).unwrap_or_default();
             return Ok(Self::from_json(&found));
@@ -106,7 +106,7 @@ impl LocalNetwork {
 
     /// Whether the swarm's network passes the filters of a list: keys are AND-ed, the values of one
     /// key OR-ed.
-    pub fn matches(&self, filters: &[FilterTerm]) -> bool {
+    pub fn matches_filters(&self, filters: &[FilterTerm]) -> bool {
         let passes = |term: &FilterTerm| match term.key.as_str() {
             "driver" => term.value == OVERLAY,
             "scope" => term.value == "swarm",
@@ -227,9 +227,9 @@ mod tests {
     #[test]
     fn filters_see_the_swarms_network() {
         let back = local("back", &json!({LABEL: "n1"}), "").unwrap();
-        assert!(back.matches(&[term("driver", "bridge"), term("driver", "overlay")]));
-        assert!(back.matches(&[term("name", "ac"), term("id", "n1")]));
-        assert!(!back.matches(&[term("name", "ac"), term("scope", "local")]));
-        assert!(!back.matches(&[term("id", "e1")]));
+        assert!(back.matches_filters(&[term("driver", "bridge"), term("driver", "overlay")]));
+        assert!(back.matches_filters(&[term("name", "ac"), term("id", "n1")]));
+        assert!(!back.matches_filters(&[term("name", "ac"), term("scope", "local")]));
+        assert!(!back.matches_filters(&[term("id", "e1")]));
     }
 }

@@ -89,7 +89,7 @@ struct LogOptions {
 
 impl LogOptions {
     fn from_query(query: &Query) -> Result<Self, ApiError> {
-        let (stdout, stderr) = (query.flag("stdout"), query.flag("stderr"));
+        let (stdout, stderr) = (query.is_flag_set("stdout"), query.is_flag_set("stderr"));
         if !stdout && !stderr {
             return Err(ApiError::bad_request(
                 "Bad parameters: you must choose at least one stream",
@@ -110,13 +110,13 @@ impl LogOptions {
             },
         };
         Ok(Self {
-            follow: query.flag("follow"),
+            follow: query.is_flag_set("follow"),
             tail,
-            since_ns: query.time("since")?.unwrap_or_default(),
+            since_ns: query.parse_time_ns("since")?.unwrap_or_default(),
             stdout,
             stderr,
-            timestamps: query.flag("timestamps"),
-            details: query.flag("details"),
+            timestamps: query.is_flag_set("timestamps"),
+            details: query.is_flag_set("details"),
         })
     }
 

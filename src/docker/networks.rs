@@ -17,11 +17,11 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error};
 
-use super::body::{self, Incoming};
+use super::body::{self, RequestBody};
 use super::error::ApiError;
 use super::local_network::{LABEL, LocalNetwork};
-use super::query::filters_json;
-use super::response::{ApiResult, empty, json};
+use super::query::encode_filters;
+use super::response::{ApiResult, empty_response, json_response};
 use super::router::ApiCall;
 use super::system::forward_response;
 use crate::json::network;
@@ -30,7 +30,7 @@ use crate::json::network;
 const ENGINE_ID_LEN: usize = 64;
 
 /// Returns the swarm's networks that match the filters. A worker knows only those on its host.
-async fn swarm_networks(
+async fn list_swarm_networks(
     call: &ApiCall<'_>,
     filters: Vec<FilterTerm>,
 ) -> Result<Vec<Network>, ApiError> {
@@ -39,17 +39,17 @@ async fn swarm_networks(
         return Ok(call.client().networks(filters).await?);
     }
     let here = LocalNetwork::list(call.router.engine()).await?.into_iter();
-    let here = here.filter(|local| local.matches(&filters));
+    let here = here.filter(|local| local.matches_filters(&filters));
     Ok(here.map(|local| local.swarm).collect())
 }
 
 /// Answers `GET /networks`.
 pub(super) async fn list(call: &ApiCall<'_>) -> ApiResult {
-    let response = call.ask_engine(Method::GET, &call.target).await?;
+    let response = call.send_to_engine(Method::GET, &call.target).await?;
     if response.status() != StatusCode::OK {
         return Ok(forward_response(response));
     }
-    let networks = swarm_networks(call, call.query.filters()?).await?;
+    let networks = list_swarm_networks(call, call.query.parse_filters()?).await?;
     let mut shown: Vec<Value> = parse_list(response.body())?;
     shown.retain(|network| {
         let labels = network.get("Labels");
@@ -58,7 +58,7 @@ pub(super) async fn list(call: &ApiCall<'_>) -> ApiResult {
     for network in &networks {
         shown.push(to_json(&network::Network::from(network))?);
     }
-    json(StatusCode::OK, &shown)
+    json_response(StatusCode::OK, &shown)
 }
 
 fn to_json(network: &network::Network) -> Result<Value, ApiError> {
@@ -77,7 +77,10 @@ pub(super) fn parse_list(body: &[u8]) -> Result<Vec<Value>, ApiError> {
 
 /// Resolves `reference` to a network of the swarm; `None` if the engine has to answer. An id prefix
 /// counts only if the engine has no network that matches it.
-async fn resolve(call: &ApiCall<'_>, reference: &str) -> Result<Option<Network>, ApiError> {
+async fn resolve_swarm_network(
+    call: &ApiCall<'_>,
+    reference: &str,
+) -> Result<Option<Network>, ApiError> {
     let info = call.router.info().await?;
     if !info.manager || call.query.get("scope") == "local" {
         return Ok(None);
@@ -94,7 +97,7 @@ async fn resolve(call: &ApiCall<'_>, reference: &str) -> Result<Option<Network>,
         return Ok(Some(found));
     }
     let target = format!("/networks/{}", percent_encode(reference));
-    let response = call.ask_engine(Method::GET, &target).await?;
+    let response = call.send_to_engine(Method::GET, &target).await?;
     Ok((response.status() == StatusCode::NOT_FOUND).then_some(found))
 }
 
@@ -109,12 +112,12 @@ pub(super) async fn name_predefined_networks(
     engine: &Engine,
     spec: &mut ServiceSpec,
 ) -> Result<(), ApiError> {
-    if !attachments(spec).any(|attachment| is_engine_id(&attachment.network)) {
+    if !network_attachments(spec).any(|attachment| is_engine_id(&attachment.network)) {
         return Ok(());
     }
     let filters = json!({ "type": ["builtin"] }).to_string();
     let target = format!("/networks?filters={}", percent_encode(&filters));
-    let response = engine.send_empty(Method::GET, &target).await?;
+    let response = engine.send_without_body(Method::GET, &target).await?;
     let known = parse_list(response.body()).unwrap_or_default();
     let names = known.iter().filter_map(|network| {
         let name = network.get("Name")?.as_str()?;
@@ -130,7 +133,7 @@ pub(super) async fn name_predefined_networks(
     Ok(())
 }
 
-fn attachments(spec: &ServiceSpec) -> impl Iterator<Item = &NetworkAttachment> {
+fn network_attachments(spec: &ServiceSpec) -> impl Iterator<Item = &NetworkAttachment> {
     spec.task.iter().flat_map(|task| &task.networks)
 }
 
@@ -144,26 +147,26 @@ pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
     // Swarm has its own ids for the engine's predefined networks, and clients use them in services.
     if call.query.get("scope") == "swarm" && OF_THE_ENGINE.contains(&reference) {
         let own = network::Network::predefined(reference);
-        return json(StatusCode::OK, &own);
+        return json_response(StatusCode::OK, &own);
     }
     let is_manager = call.router.info().await?.manager;
-    let mut found = resolve(call, reference).await?;
+    let mut found = resolve_swarm_network(call, reference).await?;
     if found.is_none()
         && call.query.get("scope") != "local"
         && let Some(local) = LocalNetwork::find(call.router.engine(), reference).await?
     {
         found = if is_manager {
-            resolve(call, local.swarm.id()).await?
+            resolve_swarm_network(call, local.swarm.id()).await?
         } else {
             Some(local.swarm)
         };
     }
     let Some(network) = found else {
-        let response = call.ask_engine(Method::GET, &call.target).await?;
+        let response = call.send_to_engine(Method::GET, &call.target).await?;
         return Ok(forward_response(response));
     };
     let mut shown = network::Network::from(&network);
-    if is_manager && call.query.flag("verbose") {
+    if is_manager && call.query.is_flag_set("verbose") {
         let services = call.client().services(Vec::new()).await?;
         let tasks = call.client().tasks(Vec::new()).await?;
         let nodes = call.client().nodes(Vec::new()).await?;
@@ -179,7 +182,7 @@ pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
             fields.insert("Labels".to_owned(), json!({}));
         }
     }
-    json(StatusCode::OK, &shown)
+    json_response(StatusCode::OK, &shown)
 }
 
 /// Returns the containers of this host on a network of the swarm.
@@ -187,7 +190,7 @@ async fn local_containers(call: &ApiCall<'_>, id: &str) -> Result<Option<Value>,
     let engine = call.router.engine();
     let filters = json!({ "label": [format!("{LABEL}={id}")] }).to_string();
     let target = format!("/networks?filters={}", percent_encode(&filters));
-    let response = engine.send_empty(Method::GET, &target).await?;
+    let response = engine.send_without_body(Method::GET, &target).await?;
     let found = parse_list(response.body()).unwrap_or_default();
     let Some(here) = found
         .first()
@@ -196,14 +199,14 @@ async fn local_containers(call: &ApiCall<'_>, id: &str) -> Result<Option<Value>,
         return Ok(None);
     };
     let target = format!("/networks/{}", percent_encode(here));
-    let response = engine.send_empty(Method::GET, &target).await?;
+    let response = engine.send_without_body(Method::GET, &target).await?;
     let local: Value = serde_json::from_slice(response.body()).unwrap_or_default();
     let containers = local.get("Containers").cloned();
     Ok(containers.filter(|all| all.as_object().is_some_and(|all| !all.is_empty())))
 }
 
 /// Answers `POST /networks/create`.
-pub(super) async fn create(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+pub(super) async fn create(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let bytes = body::read_to_end(sent).await?;
     let wanted: network::NetworkSpec = body::parse(&bytes)?;
     if !wanted.is_swarm_scoped() {
@@ -217,30 +220,30 @@ pub(super) async fn create(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
     let verb = CreateNetwork { spec: Some(spec) };
     let done = call.client().write(Verb::CreateNetwork(verb)).await?;
     let answer = json!({ "Id": done.id, "Warning": done.warnings.join("; ") });
-    json(StatusCode::CREATED, &answer)
+    json_response(StatusCode::CREATED, &answer)
 }
 
 /// Answers `DELETE /networks/{network}`.
 pub(super) async fn remove(call: &ApiCall<'_>) -> ApiResult {
-    let Some(network) = resolve(call, call.path_param()).await? else {
-        let response = call.ask_engine(Method::DELETE, &call.target).await?;
+    let Some(network) = resolve_swarm_network(call, call.path_param()).await? else {
+        let response = call.send_to_engine(Method::DELETE, &call.target).await?;
         return Ok(forward_response(response));
     };
     let verb = RemoveNetwork {
         network: network.id().to_owned(),
     };
     call.client().write(Verb::RemoveNetwork(verb)).await?;
-    Ok(empty(StatusCode::NO_CONTENT))
+    Ok(empty_response(StatusCode::NO_CONTENT))
 }
 
 /// Answers `POST /networks/prune`.
 pub(super) async fn prune(call: &ApiCall<'_>) -> ApiResult {
-    let filters = call.query.filters()?;
+    let filters = call.query.parse_filters()?;
     // Excludes the local networks behind the swarm's networks, so that no client prunes them.
     let engines = [filters.clone(), vec![term("label!", LABEL)]].concat();
-    let engines = percent_encode(&filters_json(&engines));
+    let engines = percent_encode(&encode_filters(&engines));
     let target = format!("/networks/prune?filters={engines}");
-    let response = call.ask_engine(Method::POST, &target).await?;
+    let response = call.send_to_engine(Method::POST, &target).await?;
     if response.status() != StatusCode::OK {
         return Ok(forward_response(response));
     }
@@ -260,7 +263,7 @@ pub(super) async fn prune(call: &ApiCall<'_>) -> ApiResult {
     }
     // Docker sends null for an empty list.
     let deleted = (!deleted.is_empty()).then_some(deleted);
-    json(StatusCode::OK, &json!({ "NetworksDeleted": deleted }))
+    json_response(StatusCode::OK, &json!({ "NetworksDeleted": deleted }))
 }
 
 /// Converts Docker's time formats in `until` filters to the managers' format.
@@ -316,7 +319,9 @@ mod tests {
         name_predefined_networks(&Engine::from_socket(&socket), &mut spec)
             .await
             .unwrap();
-        let names: Vec<&str> = attachments(&spec).map(|on| on.network.as_str()).collect();
+        let names: Vec<&str> = network_attachments(&spec)
+            .map(|on| on.network.as_str())
+            .collect();
         assert_eq!(names, ["back", "host", &id("b"), &id("c"), "host"]);
     }
 }

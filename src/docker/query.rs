@@ -24,7 +24,7 @@ impl Query {
     }
 
     /// Returns the query string with `name` set to `value`.
-    pub fn encode_with(&self, name: &str, value: &str) -> String {
+    pub fn encode_with_param(&self, name: &str, value: &str) -> String {
         let others = self.0.iter().filter(|(key, _)| key != name);
         form_urlencoded::Serializer::new(String::new())
             .extend_pairs(others)
@@ -47,7 +47,7 @@ impl Query {
     }
 
     /// Parses a flag by Go's words for true and false; fails for any other.
-    pub fn strict_flag(&self, name: &str) -> Result<bool, ApiError> {
+    pub fn parse_strict_bool(&self, name: &str) -> Result<bool, ApiError> {
         match self.get(name) {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
             "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
@@ -59,13 +59,13 @@ impl Query {
     }
 
     /// Parses a flag: any value but Docker's words for false sets it.
-    pub fn flag(&self, name: &str) -> bool {
+    pub fn is_flag_set(&self, name: &str) -> bool {
         let word = self.get(name).trim().to_ascii_lowercase();
         !["", "0", "no", "false", "none"].contains(&word.as_str())
     }
 
     /// Parses the object version that an update is based on.
-    pub fn version(&self, of: &str) -> Result<u64, ApiError> {
+    pub fn parse_object_version(&self, of: &str) -> Result<u64, ApiError> {
         let text = self.get("version");
         text.parse().map_err(|_| {
             ApiError::bad_request(format!(
@@ -76,7 +76,7 @@ impl Query {
 
     /// Parses a time to Unix nanoseconds. Docker's clients send seconds, with or without decimals.
     /// `None` if it is absent.
-    pub fn time(&self, name: &str) -> Result<Option<i64>, ApiError> {
+    pub fn parse_time_ns(&self, name: &str) -> Result<Option<i64>, ApiError> {
         let text = self.get(name);
         if text.is_empty() {
             return Ok(None);
@@ -99,7 +99,7 @@ impl Query {
     }
 
     /// Parses `filters`: each key's values are a list, or the keys of an object.
-    pub fn filters(&self) -> Result<Vec<FilterTerm>, ApiError> {
+    pub fn parse_filters(&self) -> Result<Vec<FilterTerm>, ApiError> {
         let text = self.get("filters");
         if text.is_empty() {
             return Ok(Vec::new());
@@ -132,7 +132,7 @@ impl Query {
 }
 
 /// Returns the value of the parameter `filters` for these terms.
-pub(super) fn filters_json(terms: &[FilterTerm]) -> String {
+pub(super) fn encode_filters(terms: &[FilterTerm]) -> String {
     let mut keys: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for term in terms {
         keys.entry(&term.key).or_default().push(&term.value);
@@ -148,7 +148,7 @@ mod tests {
         let encoded: String = form_urlencoded::Serializer::new(String::new())
             .append_pair("filters", text)
             .finish();
-        let terms = Query::parse(Some(&encoded)).filters()?;
+        let terms = Query::parse(Some(&encoded)).parse_filters()?;
         Ok(terms.into_iter().map(|t| (t.key, t.value)).collect())
     }
 
@@ -157,7 +157,7 @@ mod tests {
         let wanted = vec![("label".to_owned(), "a=b c".to_owned())];
         assert_eq!(filters(r#"{"label":["a=b c"]}"#), Ok(wanted.clone()));
         assert_eq!(filters(r#"{"label":{"a=b c":true}}"#), Ok(wanted));
-        assert_eq!(Query::parse(None).filters().unwrap().len(), 0);
+        assert_eq!(Query::parse(None).parse_filters().unwrap().len(), 0);
         for bad in ["{", "[]", r#"{"a":1}"#, r#"{"a":[1]}"#] {
             assert_eq!(filters(bad).unwrap_err().status.as_u16(), 400, "{bad}");
         }
@@ -165,21 +165,26 @@ mod tests {
 
     #[test]
     fn version_must_be_a_number() {
-        assert_eq!(Query::parse(Some("version=12")).version("node"), Ok(12));
+        assert_eq!(
+            Query::parse(Some("version=12")).parse_object_version("node"),
+            Ok(12)
+        );
         for text in ["", "version=", "version=-1", "version=x"] {
-            let fault = Query::parse(Some(text)).version("node").unwrap_err();
+            let fault = Query::parse(Some(text))
+                .parse_object_version("node")
+                .unwrap_err();
             assert!(
                 fault.message.starts_with("invalid node version '"),
                 "{text}"
             );
         }
-        assert!(Query::parse(Some("force=yes")).flag("force"));
-        assert!(!Query::parse(Some("force=False")).flag("force"));
+        assert!(Query::parse(Some("force=yes")).is_flag_set("force"));
+        assert!(!Query::parse(Some("force=False")).is_flag_set("force"));
     }
 
     #[test]
     fn timestamps_are_parsed_to_the_nanosecond() {
-        let time = |text: &str| Query::parse(Some(&format!("since={text}"))).time("since");
+        let time = |text: &str| Query::parse(Some(&format!("since={text}"))).parse_time_ns("since");
         assert_eq!(time(""), Ok(None));
         assert_eq!(time("5"), Ok(Some(5_000_000_000)));
         assert_eq!(time("5.000000001"), Ok(Some(5_000_000_001)));
@@ -192,9 +197,9 @@ mod tests {
     #[test]
     fn invalid_boolean_parameter_is_reported() {
         let query = Query::parse(Some("status=true&insertDefaults=maybe&x=1"));
-        assert_eq!(query.strict_flag("status"), Ok(true));
-        assert_eq!(query.strict_flag("absent"), Ok(false));
-        let fault = query.strict_flag("insertDefaults").unwrap_err();
+        assert_eq!(query.parse_strict_bool("status"), Ok(true));
+        assert_eq!(query.parse_strict_bool("absent"), Ok(false));
+        let fault = query.parse_strict_bool("insertDefaults").unwrap_err();
         assert_eq!(
             fault.message,
             "invalid value for insertDefaults: maybe: strconv.ParseBool: parsing \"maybe\": \

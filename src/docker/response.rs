@@ -16,7 +16,7 @@ pub(super) type ApiResponse = Response<Body>;
 pub(super) type ApiResult = Result<ApiResponse, ApiError>;
 
 /// Returns a JSON response that ends with a newline, as Go's encoder writes it.
-pub(super) fn json<T: Serialize>(status: StatusCode, value: &T) -> ApiResult {
+pub(super) fn json_response<T: Serialize>(status: StatusCode, value: &T) -> ApiResult {
     let mut body = serde_json::to_vec(value).map_err(|e| {
         ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
@@ -33,7 +33,7 @@ pub(super) fn json<T: Serialize>(status: StatusCode, value: &T) -> ApiResult {
 }
 
 /// Returns a response without a body.
-pub(super) fn empty(status: StatusCode) -> ApiResponse {
+pub(super) fn empty_response(status: StatusCode) -> ApiResponse {
     let mut response = Response::new(full_body(Bytes::new()));
     *response.status_mut() = status;
     response
@@ -42,11 +42,11 @@ pub(super) fn empty(status: StatusCode) -> ApiResponse {
 /// Returns the error response `{"message": …}`.
 pub(super) fn error_response(error: &ApiError) -> ApiResponse {
     let body = serde_json::json!({ "message": error.message });
-    json(error.status, &body).unwrap_or_else(|_| empty(error.status))
+    json_response(error.status, &body).unwrap_or_else(|_| empty_response(error.status))
 }
 
 /// Returns the response to send, with the headers that Docker adds to every one.
-pub(super) fn finish(result: ApiResult) -> ApiResponse {
+pub(super) fn finalise_response(result: ApiResult) -> ApiResponse {
     let mut response = result.unwrap_or_else(|error| error_response(&error));
     let headers = response.headers_mut();
     let mut add = |name: &'static str, value: &str| {

@@ -25,13 +25,13 @@ const ASKING_MAX: usize = 4_096;
 const GATHER: Duration = Duration::from_millis(1);
 
 /// Channel on which a read receives the marker of the newest state.
-type MarkSender = oneshot::Sender<Result<StateMark>>;
+type StateMarkSender = oneshot::Sender<Result<StateMark>>;
 
 /// Cache of responses by request target.
 #[derive(Debug)]
 pub(super) struct ResponseCache {
     shared: Arc<CacheState>,
-    requests: mpsc::Sender<MarkSender>,
+    requests: mpsc::Sender<StateMarkSender>,
 }
 
 #[derive(Debug, Default)]
@@ -83,7 +83,7 @@ impl ResponseCache {
             (entries.by_target.get(target).cloned(), entries.newest)
         };
         if let Some((from, response)) = cached {
-            mark = Some(self.latest_mark().await?);
+            mark = Some(self.latest_state_mark().await?);
             if mark == from {
                 return Ok(response);
             }
@@ -99,7 +99,7 @@ impl ResponseCache {
         Ok(response)
     }
 
-    async fn latest_mark(&self) -> Result<StateMark> {
+    async fn latest_state_mark(&self) -> Result<StateMark> {
         let stopped = || Error::unavailable("this daemon is stopping");
         let (sender, receiver) = oneshot::channel();
         self.requests.send(sender).await.map_err(|_| stopped())?;
@@ -138,7 +138,7 @@ async fn run_quorum_checks<F, M>(
     shared: Arc<CacheState>,
     idle: Duration,
     mut newest: M,
-    mut received: mpsc::Receiver<MarkSender>,
+    mut received: mpsc::Receiver<StateMarkSender>,
 ) where
     F: Future<Output = Result<StateMark>>,
     M: FnMut() -> F,
@@ -172,8 +172,8 @@ async fn run_quorum_checks<F, M>(
 /// again together; without the wait, the first of them would get a quorum check alone, and the
 /// others would wait for it to end.
 async fn fill_batch(
-    received: &mut mpsc::Receiver<MarkSender>,
-    round: &mut Vec<MarkSender>,
+    received: &mut mpsc::Receiver<StateMarkSender>,
+    round: &mut Vec<StateMarkSender>,
     expected: usize,
 ) {
     let others = async {
@@ -190,7 +190,7 @@ async fn fill_batch(
 mod tests {
     use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-    use super::super::response::{finish, json};
+    use super::super::response::{finalise_response, json_response};
     use super::*;
 
     /// Fake swarm whose state is a number.
@@ -219,8 +219,8 @@ mod tests {
             let made = async {
                 self.made.fetch_add(1, Ordering::SeqCst);
                 let version = self.version.load(Ordering::SeqCst);
-                let answer = json(StatusCode::OK, &format!("{target}{version}"));
-                WireResponse::new(finish(answer), "GET").await
+                let answer = json_response(StatusCode::OK, &format!("{target}{version}"));
+                WireResponse::new(finalise_response(answer), "GET").await
             };
             let said = cache.get_or_compute(target, made).await.unwrap();
             (self.made.load(Ordering::SeqCst) - before, said)

@@ -10,7 +10,7 @@ use hyper::header::{HeaderMap, UPGRADE};
 use hyper::upgrade::OnUpgrade;
 use hyper::{Method, Request, Response};
 use skep_client::Client;
-use skep_client::engine::{Engine, split_version};
+use skep_client::engine::{Engine, split_api_version};
 use skep_proto::shares::Shares;
 use skep_proto::transport::{Caller, OnBehalfOf, PeerRole};
 use skep_proto::v1::InfoResponse;
@@ -18,13 +18,13 @@ use skep_proto::{Code, Error};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::service::Routes;
 
-use super::body::Incoming;
+use super::body::RequestBody;
 use super::connection::OtherApi;
 use super::error::ApiError;
 use super::exec::ExecRegistry;
 use super::head::RequestHead;
 use super::query::Query;
-use super::response::{ApiResponse, ApiResult, finish};
+use super::response::{ApiResponse, ApiResult, finalise_response};
 use super::response_cache::ResponseCache;
 use super::routes::{ANY, ROUTES, ReplyMode, Route};
 use super::version::{NEWEST, Version};
@@ -79,7 +79,7 @@ pub(super) struct MatchedRoute {
 impl MatchedRoute {
     /// Finds the route of a request; `None` if it is for the engine.
     pub fn find(method: &str, path: &str) -> Option<Self> {
-        let (version, path) = split_version(path);
+        let (version, path) = split_api_version(path);
         // The first segment decides whether the request is Skep's. Like the engine, Skep does not
         // decode it.
         let (first, rest) = path
@@ -203,7 +203,7 @@ impl Router {
     }
 
     /// Waits until the client may no longer use an open connection.
-    pub(super) async fn wait_until_denied(&self) {
+    pub(super) async fn wait_until_access_revoked(&self) {
         if !self.is_context {
             std::future::pending::<()>().await;
         }
@@ -260,13 +260,17 @@ impl Router {
     }
 
     /// Returns the other API on these listeners, if the request is for it.
-    pub(super) fn other_api(&self, path: &str, user_agent: &[u8]) -> Option<&dyn OtherApi> {
+    pub(super) fn other_api_for_request(
+        &self,
+        path: &str,
+        user_agent: &[u8],
+    ) -> Option<&dyn OtherApi> {
         let api = self.shared.other_api.as_deref();
         api.filter(|api| api.handles(path, user_agent))
     }
 
     /// Returns the API's client; `None` for the daemon itself.
-    pub(super) fn behalf(&self) -> Option<OnBehalfOf> {
+    pub(super) fn caller_identity(&self) -> Option<OnBehalfOf> {
         self.behalf.clone()
     }
 
@@ -289,7 +293,7 @@ impl Router {
                 Ok(request) => self.handle(matched, request).await,
                 Err(error) => Err(error),
             };
-            WireResponse::new(self.finish(result).await, head.method()).await
+            WireResponse::new(self.finalise_response(result).await, head.method()).await
         });
         if self.is_context || matched.reply_mode() != ReplyMode::Cached {
             return new.await;
@@ -298,7 +302,7 @@ impl Router {
         match self.shared.cache.get_or_compute(&key, new).await {
             Ok(response) => response,
             Err(error) => {
-                let response = self.finish(Err(error.into())).await;
+                let response = self.finalise_response(Err(error.into())).await;
                 WireResponse::new(response, head.method()).await
             }
         }
@@ -318,12 +322,13 @@ impl Router {
     pub(super) async fn respond(
         &self,
         matched: &MatchedRoute,
-        request: Request<Incoming>,
+        request: Request<RequestBody>,
     ) -> ApiResponse {
-        self.finish(self.handle(matched, request).await).await
+        self.finalise_response(self.handle(matched, request).await)
+            .await
     }
 
-    async fn handle(&self, matched: &MatchedRoute, mut request: Request<Incoming>) -> ApiResult {
+    async fn handle(&self, matched: &MatchedRoute, mut request: Request<RequestBody>) -> ApiResult {
         self.check_access().await?;
         let upgrade = request
             .headers()
@@ -341,17 +346,17 @@ impl Router {
             arguments: &matched.arguments,
             headers: head.headers,
         };
-        (matched.route.handler)(&call, Payload { body, upgrade }).await
+        (matched.route.handler)(&call, RequestPayload { body, upgrade }).await
     }
 
     /// Completes a response. The error of a host that is not a manager says what the host is instead.
-    async fn finish(&self, result: ApiResult) -> ApiResponse {
+    async fn finalise_response(&self, result: ApiResult) -> ApiResponse {
         if result.as_ref().is_err_and(|error| error.needs_manager)
             && let Ok(info) = self.info().await
         {
-            return finish(Err(ApiError::not_a_manager(info.state())));
+            return finalise_response(Err(ApiError::not_a_manager(info.state())));
         }
-        finish(result)
+        finalise_response(result)
     }
 }
 
@@ -368,8 +373,8 @@ pub(super) struct ApiCall<'a> {
 }
 
 /// Body of a request, and its connection.
-pub(super) struct Payload {
-    pub body: Incoming,
+pub(super) struct RequestPayload {
+    pub body: RequestBody,
     /// The connection, if the client asks for an upgrade.
     pub upgrade: Option<OnUpgrade>,
 }
@@ -391,8 +396,12 @@ impl ApiCall<'_> {
     }
 
     /// Sends a request without a body to the engine.
-    pub async fn ask_engine(&self, method: Method, target: &str) -> Result<Response<Bytes>, Error> {
-        self.router.engine.send_empty(method, target).await
+    pub async fn send_to_engine(
+        &self,
+        method: Method,
+        target: &str,
+    ) -> Result<Response<Bytes>, Error> {
+        self.router.engine.send_without_body(method, target).await
     }
 }
 

@@ -6,7 +6,7 @@ use skep_proto::v1::Kind;
 
 use super::error::ApiError;
 use super::response::ApiResult;
-use super::router::{ApiCall, Payload};
+use super::router::{ApiCall, RequestPayload};
 use super::{attach, containers, events, exec, logs, networks, reads, swarm, system, writes};
 
 /// Way in which a response is sent.
@@ -21,7 +21,7 @@ pub(super) enum ReplyMode {
 }
 
 /// Function that answers one request.
-pub(super) type Handler = for<'a> fn(&'a ApiCall<'a>, Payload) -> BoxFuture<'a, ApiResult>;
+pub(super) type Handler = for<'a> fn(&'a ApiCall<'a>, RequestPayload) -> BoxFuture<'a, ApiResult>;
 
 pub(super) struct Route {
     /// HTTP method, such as `GET`; [`ANY`] for all.
@@ -85,7 +85,7 @@ pub(super) static ROUTES: &[Route] = &[
     not_found_route("HEAD",   "events"),
     // Requests about the swarm, and this host's membership.
     route("GET",    "swarm",                 Whole,    to!(reads::inspect_swarm)),
-    route("GET",    "swarm/unlockkey",       Whole,    to!(swarm::unlock_key)),
+    route("GET",    "swarm/unlockkey",       Whole,    to!(swarm::get_unlock_key)),
     route("POST",   "swarm/init",            Whole,    to!(swarm::init; body)),
     route("POST",   "swarm/join",            Whole,    to!(swarm::join; body)),
     route("POST",   "swarm/leave",           Whole,    to!(swarm::leave)),
@@ -117,28 +117,28 @@ pub(super) static ROUTES: &[Route] = &[
     route("GET",    "exec/skep*/json",       Whole,    to!(exec::inspect)),
     not_found_route(ANY,      "exec/skep*/**"),
     // Not cached, because the audit log shows who read them.
-    route("GET",    "secrets",               Whole,    to!(reads::list_files, Kind::Secret)),
-    route("GET",    "secrets/*",             Whole,    to!(reads::inspect_file, Kind::Secret)),
-    route("POST",   "secrets/create",        Whole,    to!(writes::create_file, Kind::Secret; body)),
-    route("POST",   "secrets/*/update",      Whole,    to!(writes::update_file, Kind::Secret; body)),
-    route("DELETE", "secrets/*",             Whole,    to!(writes::remove_file, Kind::Secret)),
+    route("GET",    "secrets",               Whole,    to!(reads::list_secrets_or_configs, Kind::Secret)),
+    route("GET",    "secrets/*",             Whole,    to!(reads::inspect_secret_or_config, Kind::Secret)),
+    route("POST",   "secrets/create",        Whole,    to!(writes::create_secret_or_config, Kind::Secret; body)),
+    route("POST",   "secrets/*/update",      Whole,    to!(writes::update_secret_or_config, Kind::Secret; body)),
+    route("DELETE", "secrets/*",             Whole,    to!(writes::remove_secret_or_config, Kind::Secret)),
     not_found_route(ANY,      "secrets/**"),
-    route("GET",    "configs",               Cached,   to!(reads::list_files, Kind::Config)),
-    route("GET",    "configs/*",             Cached,   to!(reads::inspect_file, Kind::Config)),
-    route("POST",   "configs/create",        Whole,    to!(writes::create_file, Kind::Config; body)),
-    route("POST",   "configs/*/update",      Whole,    to!(writes::update_file, Kind::Config; body)),
-    route("DELETE", "configs/*",             Whole,    to!(writes::remove_file, Kind::Config)),
+    route("GET",    "configs",               Cached,   to!(reads::list_secrets_or_configs, Kind::Config)),
+    route("GET",    "configs/*",             Cached,   to!(reads::inspect_secret_or_config, Kind::Config)),
+    route("POST",   "configs/create",        Whole,    to!(writes::create_secret_or_config, Kind::Config; body)),
+    route("POST",   "configs/*/update",      Whole,    to!(writes::update_secret_or_config, Kind::Config; body)),
+    route("DELETE", "configs/*",             Whole,    to!(writes::remove_secret_or_config, Kind::Config)),
     not_found_route(ANY,      "configs/**"),
     // Networks are the swarm's or this host's, and containers may be on either.
     route("GET",    "networks",              Whole,    to!(networks::list)),
     route("GET",    "networks/*",            Whole,    to!(networks::inspect)),
     route("POST",   "networks/create",       Whole,    to!(networks::create; body)),
     route("POST",   "networks/prune",        Whole,    to!(networks::prune)),
-    route("POST",   "networks/*/connect",    Whole,    to!(attach::connect; body)),
-    route("POST",   "networks/*/disconnect", Whole,    to!(attach::disconnect; body)),
+    route("POST",   "networks/*/connect",    Whole,    to!(attach::connect_container; body)),
+    route("POST",   "networks/*/disconnect", Whole,    to!(attach::disconnect_container; body)),
     route("DELETE", "networks/*",            Whole,    to!(networks::remove)),
     not_found_route(ANY,      "networks/**"),
-    route("POST",   "containers/create",     Whole,    to!(attach::create; body)),
+    route("POST",   "containers/create",     Whole,    to!(attach::create_container; body)),
     route("GET",    "containers/json",       Whole,    to!(containers::list)),
     route("GET",    "containers/*/json",     Whole,    to!(containers::inspect)),
 ];

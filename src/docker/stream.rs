@@ -121,8 +121,8 @@ pub(super) fn into_response(
     let kind = content_type(!stream.tty, version);
     let mut answer = match upgrade {
         Some(upgrade) => {
-            tokio::spawn(copy_upgraded(stream, upgrade));
-            let mut answer = response::empty(StatusCode::SWITCHING_PROTOCOLS);
+            tokio::spawn(relay_upgraded_connection(stream, upgrade));
+            let mut answer = response::empty_response(StatusCode::SWITCHING_PROTOCOLS);
             let headers = answer.headers_mut();
             headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
             headers.insert(UPGRADE, HeaderValue::from_static("tcp"));
@@ -140,7 +140,7 @@ pub(super) fn into_response(
 }
 
 /// Copies data in both directions over the upgraded connection.
-async fn copy_upgraded(mut stream: AttachedStream, upgrade: OnUpgrade) {
+async fn relay_upgraded_connection(mut stream: AttachedStream, upgrade: OnUpgrade) {
     let client = match upgrade.await {
         Ok(client) => client,
         Err(error) => {
@@ -151,7 +151,7 @@ async fn copy_upgraded(mut stream: AttachedStream, upgrade: OnUpgrade) {
     let (read, mut write) = split(TokioIo::new(client));
     let to = stream.to.clone();
     let up = async move {
-        to.forward(read).await;
+        to.forward_input(read).await;
         std::future::pending::<Infallible>().await
     };
     let down = async {

@@ -10,9 +10,9 @@ use skep_proto::v1::{
     UpdateCluster,
 };
 
-use super::body::{self, Incoming};
+use super::body::{self, RequestBody};
 use super::error::ApiError;
-use super::response::{ApiResult, empty, json};
+use super::response::{ApiResult, empty_response, json_response};
 use super::router::ApiCall;
 use super::version::Version;
 use crate::json::cluster;
@@ -25,9 +25,9 @@ const DATA_PATH_PORT_SINCE: Version = Version(1, 40);
 const SUBNET_BITS: u32 = 24;
 
 /// Answers `GET /swarm/unlockkey`; the key is empty if autolock is off.
-pub(super) async fn unlock_key(call: &ApiCall<'_>) -> ApiResult {
+pub(super) async fn get_unlock_key(call: &ApiCall<'_>) -> ApiResult {
     let key = call.client().unlock_key().await?;
-    json(StatusCode::OK, &json!({ "UnlockKey": key }))
+    json_response(StatusCode::OK, &json!({ "UnlockKey": key }))
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -37,7 +37,7 @@ struct UnlockBody {
 }
 
 /// Answers `POST /swarm/unlock`.
-pub(super) async fn unlock(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+pub(super) async fn unlock(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted: UnlockBody = body::read_json(sent).await?;
     let request = UnlockRequest {
         key: wanted.unlock_key,
@@ -46,7 +46,7 @@ pub(super) async fn unlock(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
     call.client()
         .call_with_timeout(local.unlock(request))
         .await?;
-    Ok(empty(StatusCode::OK))
+    Ok(empty_response(StatusCode::OK))
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -102,7 +102,7 @@ impl InitBody {
 }
 
 /// Answers `POST /swarm/init`.
-pub(super) async fn init(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+pub(super) async fn init(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted: InitBody = body::read_json(sent).await?;
     if !wanted.force_new_cluster {
         check_not_in_swarm(call).await?;
@@ -110,11 +110,11 @@ pub(super) async fn init(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
     let request = wanted.into_request(call.version)?;
     let mut local = call.client().local("init")?;
     let done = call.client().call_with_timeout(local.init(request)).await?;
-    json(StatusCode::OK, &done.node_id)
+    json_response(StatusCode::OK, &done.node_id)
 }
 
 /// Answers `POST /swarm/join`.
-pub(super) async fn join(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+pub(super) async fn join(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted: JoinBody = body::read_json(sent).await?;
     check_not_in_swarm(call).await?;
     let request = JoinRequest {
@@ -127,17 +127,17 @@ pub(super) async fn join(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
     };
     let mut local = call.client().local("join")?;
     call.client().call_with_timeout(local.join(request)).await?;
-    Ok(empty(StatusCode::OK))
+    Ok(empty_response(StatusCode::OK))
 }
 
 /// Answers `POST /swarm/leave`.
 pub(super) async fn leave(call: &ApiCall<'_>) -> ApiResult {
-    let force = call.query.flag("force");
+    let force = call.query.is_flag_set("force");
     let client = call.client();
     let mut local = client.local("leave")?;
     let left = client.call_without_timeout(local.leave(LeaveRequest { force }));
     match left.await.map_err(ApiError::from) {
-        Ok(_) => Ok(empty(StatusCode::OK)),
+        Ok(_) => Ok(empty_response(StatusCode::OK)),
         // Docker's status for any reason that prevents leaving.
         Err(error) if error.status == StatusCode::BAD_REQUEST => Err(ApiError {
             status: StatusCode::SERVICE_UNAVAILABLE,
@@ -148,12 +148,12 @@ pub(super) async fn leave(call: &ApiCall<'_>) -> ApiResult {
 }
 
 /// Answers `POST /swarm/update`.
-pub(super) async fn update(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+pub(super) async fn update(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted: cluster::ClusterSpec = body::read_json(sent).await?;
-    let version = call.query.version("swarm")?;
-    let rotate_worker_token = call.query.strict_flag("rotateWorkerToken")?;
-    let rotate_manager_token = call.query.strict_flag("rotateManagerToken")?;
-    let rotate_unlock_key = call.query.strict_flag("rotateManagerUnlockKey")?;
+    let version = call.query.parse_object_version("swarm")?;
+    let rotate_worker_token = call.query.parse_strict_bool("rotateWorkerToken")?;
+    let rotate_manager_token = call.query.parse_strict_bool("rotateManagerToken")?;
+    let rotate_unlock_key = call.query.parse_strict_bool("rotateManagerUnlockKey")?;
     let cluster = call.client().cluster().await?;
     let rotation = wanted.requested_rotation(&cluster);
     let spec = wanted.merge_onto(cluster.spec.unwrap_or_default())?;
@@ -171,7 +171,7 @@ pub(super) async fn update(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
     if let Some(rotation) = rotation {
         call.client().write(Verb::RotateRootCa(rotation)).await?;
     }
-    Ok(empty(StatusCode::OK))
+    Ok(empty_response(StatusCode::OK))
 }
 
 /// Fails if this host is in a swarm.

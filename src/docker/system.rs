@@ -10,7 +10,7 @@ use skep_proto::v1::{InfoResponse, SwarmState};
 use skep_proto::{Error, Result};
 
 use super::error::ApiError;
-use super::response::{ApiResponse, ApiResult, error_response, full_body, json};
+use super::response::{ApiResponse, ApiResult, error_response, full_body, json_response};
 use super::router::ApiCall;
 use super::version::{NEWEST, Version};
 use crate::json;
@@ -22,7 +22,7 @@ const API_VERSION: &str = "api-version";
 pub(super) async fn ping(call: &ApiCall<'_>) -> ApiResult {
     let info = call.router.info().await;
     let swarm = info.map_or("error", |info| swarm_header_value(&info));
-    let mut response = match call.ask_engine(call.method.clone(), call.path()).await {
+    let mut response = match call.send_to_engine(call.method.clone(), call.path()).await {
         Ok(response) => forward_response(response),
         Err(error) => error_response(&error.into()),
     };
@@ -39,7 +39,7 @@ pub(super) async fn ping(call: &ApiCall<'_>) -> ApiResult {
 
 /// Returns the engine's versions; the API version is capped at the newest that Skep supports.
 pub(super) async fn version(call: &ApiCall<'_>) -> ApiResult {
-    let response = call.ask_engine(Method::GET, call.path()).await?;
+    let response = call.send_to_engine(Method::GET, call.path()).await?;
     if response.status() != StatusCode::OK {
         return Ok(forward_response(response));
     }
@@ -57,12 +57,12 @@ pub(super) async fn version(call: &ApiCall<'_>) -> ApiResult {
             }
         }
     }
-    json(StatusCode::OK, &fields)
+    json_response(StatusCode::OK, &fields)
 }
 
 /// Returns the engine's info with Skep's swarm in place of its own.
 pub(super) async fn info(call: &ApiCall<'_>) -> ApiResult {
-    let response = call.ask_engine(Method::GET, call.path()).await?;
+    let response = call.send_to_engine(Method::GET, call.path()).await?;
     if response.status() != StatusCode::OK {
         return Ok(forward_response(response));
     }
@@ -79,7 +79,7 @@ pub(super) async fn info(call: &ApiCall<'_>) -> ApiResult {
     let swarm = serde_json::to_value(swarm)
         .map_err(|e| Error::internal(format!("cannot serialise the swarm as JSON: {e}")))?;
     fields.set("Swarm", swarm);
-    json(StatusCode::OK, &fields)
+    json_response(StatusCode::OK, &fields)
 }
 
 /// Returns the value of a ping's `Swarm` header.

@@ -44,7 +44,7 @@ impl std::fmt::Display for Version {
 
 #[cfg(test)]
 mod tests {
-    use skep_client::engine::split_version;
+    use skep_client::engine::split_api_version;
 
     use super::*;
 
@@ -54,8 +54,11 @@ mod tests {
         assert!(version("1.9") < version("1.24"));
         assert_eq!(version("1.41").to_string(), "1.41");
         assert_eq!(Version::parse("1.x"), None);
-        assert_eq!(split_version("/v1.41/nodes/a"), (Some("1.41"), "nodes/a"));
-        assert_eq!(split_version("/volumes/a"), (None, "volumes/a"));
+        assert_eq!(
+            split_api_version("/v1.41/nodes/a"),
+            (Some("1.41"), "nodes/a")
+        );
+        assert_eq!(split_api_version("/volumes/a"), (None, "volumes/a"));
     }
 
     #[test]

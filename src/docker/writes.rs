@@ -12,11 +12,11 @@ use skep_proto::v1::{
     RemoveService, ServiceSpec, UpdateFile, UpdateNode, UpdateService, WriteResponse,
 };
 
-use super::body::{self, Incoming};
+use super::body::{self, RequestBody};
 use super::error::ApiError;
 use super::networks;
 use super::pin::pin_digest;
-use super::response::{ApiResult, empty, json};
+use super::response::{ApiResult, empty_response, json_response};
 use super::router::ApiCall;
 use crate::json::{RoundTripDetails, file, node};
 
@@ -24,7 +24,7 @@ use crate::json::{RoundTripDetails, file, node};
 const REGISTRY_AUTH: &str = "x-registry-auth";
 
 /// Writes with a new object version, even if nothing changes.
-async fn write(call: &ApiCall<'_>, verb: Verb) -> Result<WriteResponse, ApiError> {
+async fn submit_write(call: &ApiCall<'_>, verb: Verb) -> Result<WriteResponse, ApiError> {
     Ok(call.client().renew(verb).await?)
 }
 
@@ -36,28 +36,28 @@ fn convert_spec(
 ) -> Result<ServiceSpec, ApiError> {
     let form = RoundTripDetails::new(&wanted);
     let mut spec = wanted.merge_onto(base)?;
-    form.store(&mut spec);
+    form.store_in_spec(&mut spec);
     Ok(spec)
 }
 
 /// Answers `POST /services/create`.
-pub(super) async fn create_service(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+pub(super) async fn create_service(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted = body::read_service_spec(sent, call.version).await?;
     let mut spec = convert_spec(wanted, ServiceSpec::default())?;
     networks::name_predefined_networks(call.router.engine(), &mut spec).await?;
     set_registry_auth(&mut spec, &call.headers)?;
     let unpinned = pin_digest(call, &mut spec, None).await;
     let verb = CreateService { spec: Some(spec) };
-    let mut done = write(call, Verb::CreateService(verb)).await?;
+    let mut done = submit_write(call, Verb::CreateService(verb)).await?;
     done.warnings.extend(unpinned);
     let answer = json!({ "ID": done.id, "Warnings": translate_warnings(&done) });
-    json(StatusCode::CREATED, &answer)
+    json_response(StatusCode::CREATED, &answer)
 }
 
 /// Answers `POST /services/{service}/update`.
-pub(super) async fn update_service(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+pub(super) async fn update_service(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted = body::read_service_spec(sent, call.version).await?;
-    let version = call.query.version("service")?;
+    let version = call.query.parse_object_version("service")?;
     let service = call.client().service_at(call.path_param(), version).await?;
     let rollback = match call.query.get("rollback") {
         "" | "none" => false,
@@ -105,15 +105,15 @@ pub(super) async fn update_service(call: &ApiCall<'_>, sent: Incoming) -> ApiRes
         rollback,
         reset_homes: Vec::new(),
     };
-    let mut done = write(call, Verb::UpdateService(verb)).await?;
+    let mut done = submit_write(call, Verb::UpdateService(verb)).await?;
     done.warnings.extend(unpinned);
     let answer = json!({ "Warnings": translate_warnings(&done) });
-    json(StatusCode::OK, &answer)
+    json_response(StatusCode::OK, &answer)
 }
 
 /// Returns the warnings about a service, with the names of Docker's fields; null if there are none.
 fn translate_warnings(done: &WriteResponse) -> Option<Vec<String>> {
-    let service = skep_client::service_name_in(done);
+    let service = skep_client::written_service_name(done);
     let translate =
         |warning: &String| skep_client::terms::Terms::Docker.translate_warning(service, warning);
     (!done.warnings.is_empty()).then(|| done.warnings.iter().map(translate).collect())
@@ -140,8 +140,8 @@ fn set_registry_auth(spec: &mut ServiceSpec, headers: &HeaderMap) -> Result<(), 
 /// Answers `DELETE /services/{service}`.
 pub(super) async fn remove_service(call: &ApiCall<'_>) -> ApiResult {
     let service = call.path_param().to_owned();
-    write(call, Verb::RemoveService(RemoveService { service })).await?;
-    Ok(empty(StatusCode::OK))
+    submit_write(call, Verb::RemoveService(RemoveService { service })).await?;
+    Ok(empty_response(StatusCode::OK))
 }
 
 /// Answers `DELETE /nodes/{node}`.
@@ -149,19 +149,19 @@ pub(super) async fn remove_node(call: &ApiCall<'_>) -> ApiResult {
     let node = call.path_param();
     let verb = RemoveNode {
         node: node.to_owned(),
-        force: call.query.flag("force"),
+        force: call.query.is_flag_set("force"),
     };
     // Waits for a recent demotion to finish, so that the node can be removed; its error is
     // ignored, since the removal reports what is wrong.
     let _ = call.client().wait_for_demotion(node).await;
-    write(call, Verb::RemoveNode(verb)).await?;
-    Ok(empty(StatusCode::OK))
+    submit_write(call, Verb::RemoveNode(verb)).await?;
+    Ok(empty_response(StatusCode::OK))
 }
 
 /// Answers `POST /nodes/{node}/update`.
-pub(super) async fn update_node(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+pub(super) async fn update_node(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted: node::NodeSpec = body::read_json(sent).await?;
-    let version = call.query.version("node")?;
+    let version = call.query.parse_object_version("node")?;
     let node = call.client().node(call.path_param()).await?;
     let node_id = &node.id().to_owned();
     let verb = UpdateNode {
@@ -169,42 +169,50 @@ pub(super) async fn update_node(call: &ApiCall<'_>, sent: Incoming) -> ApiResult
         version,
         spec: Some(wanted.merge_onto(node.spec.unwrap_or_default())?),
     };
-    write(call, Verb::UpdateNode(verb)).await?;
+    submit_write(call, Verb::UpdateNode(verb)).await?;
     let _ = call.client().wait_for_demotion(node_id).await;
-    Ok(empty(StatusCode::OK))
+    Ok(empty_response(StatusCode::OK))
 }
 
 /// Answers `POST /secrets/create` and `POST /configs/create`.
-pub(super) async fn create_file(call: &ApiCall<'_>, kind: Kind, sent: Incoming) -> ApiResult {
+pub(super) async fn create_secret_or_config(
+    call: &ApiCall<'_>,
+    kind: Kind,
+    sent: RequestBody,
+) -> ApiResult {
     let spec: FileSpec = body::read_json::<file::FileSpec>(sent).await?.try_into()?;
     let verb = CreateFile {
         kind: kind.into(),
         spec: Some(spec),
     };
-    let done = write(call, Verb::CreateFile(verb)).await?;
-    json(StatusCode::CREATED, &json!({ "ID": done.id }))
+    let done = submit_write(call, Verb::CreateFile(verb)).await?;
+    json_response(StatusCode::CREATED, &json!({ "ID": done.id }))
 }
 
 /// Answers `POST /secrets/{secret}/update` and `POST /configs/{config}/update`.
-pub(super) async fn update_file(call: &ApiCall<'_>, kind: Kind, sent: Incoming) -> ApiResult {
+pub(super) async fn update_secret_or_config(
+    call: &ApiCall<'_>,
+    kind: Kind,
+    sent: RequestBody,
+) -> ApiResult {
     let spec: FileSpec = body::read_json::<file::FileSpec>(sent).await?.try_into()?;
     let verb = UpdateFile {
         kind: kind.into(),
         reference: call.path_param().to_owned(),
-        version: call.query.version(kind.word())?,
+        version: call.query.parse_object_version(kind.word())?,
         spec: Some(spec),
         keep_services: false,
     };
-    write(call, Verb::UpdateFile(verb)).await?;
-    Ok(empty(StatusCode::OK))
+    submit_write(call, Verb::UpdateFile(verb)).await?;
+    Ok(empty_response(StatusCode::OK))
 }
 
 /// Answers `DELETE /secrets/{secret}` and `DELETE /configs/{config}`.
-pub(super) async fn remove_file(call: &ApiCall<'_>, kind: Kind) -> ApiResult {
+pub(super) async fn remove_secret_or_config(call: &ApiCall<'_>, kind: Kind) -> ApiResult {
     let verb = RemoveFile {
         kind: kind.into(),
         reference: call.path_param().to_owned(),
     };
-    write(call, Verb::RemoveFile(verb)).await?;
-    Ok(empty(StatusCode::NO_CONTENT))
+    submit_write(call, Verb::RemoveFile(verb)).await?;
+    Ok(empty_response(StatusCode::NO_CONTENT))
 }

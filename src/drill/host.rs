@@ -36,14 +36,14 @@ pub(crate) struct HostReport {
     /// Time from the cut until the node was down.
     pub down_after: Option<Duration>,
     /// Outcome for each of [`HostDrill::tasks`].
-    pub tasks: Vec<Replacement>,
+    pub tasks: Vec<TaskReplacement>,
     /// Time from the end of the cut until the node was ready, and no slot ran twice.
     pub back_after: Option<Duration>,
 }
 
 /// Outcome for one task of the lost host.
 #[derive(Debug)]
-pub(crate) struct Replacement {
+pub(crate) struct TaskReplacement {
     /// Name of the slot, such as `web.1`.
     pub name: String,
     /// Hostname of the node that took over, and the time from the cut until the task ran there.
@@ -76,9 +76,9 @@ impl HostDrill {
     /// Cuts the node off until its tasks run elsewhere, then waits for its return; each for
     /// `patience` at most.
     pub async fn run(&self, patience: Duration) -> Result<HostReport> {
-        self.isolate(LEASE).await?;
-        let watched = self.watch_loss(patience).await;
-        if let Err(error) = self.isolate(Duration::ZERO).await {
+        self.isolate_node(LEASE).await?;
+        let watched = self.watch_rescheduling(patience).await;
+        if let Err(error) = self.isolate_node(Duration::ZERO).await {
             tracing::warn!(
                 %error,
                 "cannot remove the network partition; it expires within {LEASE:?}"
@@ -88,20 +88,20 @@ impl HostDrill {
         let healed_at = Instant::now();
         while report.back_after.is_none() && healed_at.elapsed() < patience {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let (nodes, tasks) = self.observe().await?;
+            let (nodes, tasks) = self.fetch_nodes_and_tasks().await?;
             let is_left_over = |task: &Task| {
                 task.node_id == self.node.id() && !task.is_terminal() && !task.wants_to_run()
             };
-            if self.has_state(&nodes, NodeState::Ready) && !tasks.iter().any(is_left_over) {
+            if self.node_has_state(&nodes, NodeState::Ready) && !tasks.iter().any(is_left_over) {
                 report.back_after = Some(healed_at.elapsed());
             }
         }
         Ok(report)
     }
 
-    async fn watch_loss(&self, patience: Duration) -> Result<HostReport> {
+    async fn watch_rescheduling(&self, patience: Duration) -> Result<HostReport> {
         let (cut_at, mut renewed_at) = (Instant::now(), Instant::now());
-        let waiting = |task: &Task| Replacement {
+        let waiting = |task: &Task| TaskReplacement {
             name: task.short_name(),
             running: None,
         };
@@ -114,11 +114,11 @@ impl HostDrill {
             tokio::time::sleep(POLL_INTERVAL).await;
             if renewed_at.elapsed() >= RENEW_INTERVAL {
                 renewed_at = Instant::now();
-                self.isolate(LEASE).await?;
+                self.isolate_node(LEASE).await?;
             }
-            let (nodes, tasks) = self.observe().await?;
+            let (nodes, tasks) = self.fetch_nodes_and_tasks().await?;
             let elapsed = cut_at.elapsed();
-            if self.has_state(&nodes, NodeState::Down) {
+            if self.node_has_state(&nodes, NodeState::Down) {
                 report.down_after.get_or_insert(elapsed);
             }
             for (old, outcome) in self.tasks.iter().zip(&mut report.tasks) {
@@ -139,7 +139,7 @@ impl HostDrill {
     }
 
     /// Returns all nodes, and the tasks of the affected services.
-    async fn observe(&self) -> Result<(Vec<Node>, Vec<Task>)> {
+    async fn fetch_nodes_and_tasks(&self) -> Result<(Vec<Node>, Vec<Task>)> {
         let services = self.tasks.iter().map(|task| task.service_id.as_str());
         let services = BTreeSet::from_iter(services).into_iter();
         let filters = services.map(|id| term("service", id)).collect();
@@ -147,13 +147,13 @@ impl HostDrill {
         Ok((self.leader.nodes().await?, tasks))
     }
 
-    fn has_state(&self, nodes: &[Node], state: NodeState) -> bool {
+    fn node_has_state(&self, nodes: &[Node], state: NodeState) -> bool {
         nodes
             .iter()
             .any(|node| node.id() == self.node.id() && node.state() == state)
     }
 
-    async fn isolate(&self, duration: Duration) -> Result<()> {
+    async fn isolate_node(&self, duration: Duration) -> Result<()> {
         let mut request = tonic::Request::new(EndManagerRequest {
             mode: end_manager_request::Mode::Cut.into(),
             cut_for_ns: i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX),

@@ -150,7 +150,7 @@ async fn run_client(
 }
 
 /// Returns the request that creates a service without replicas.
-pub(super) fn create_request(name: String) -> WriteRequest {
+pub(super) fn create_service_request(name: String) -> WriteRequest {
     let spec = ServiceSpec {
         name: name.clone(),
         task: Some(TaskSpec {
@@ -171,7 +171,7 @@ pub(super) fn create_request(name: String) -> WriteRequest {
 }
 
 async fn create_service(manager: &Manager, name: String) -> Result<String> {
-    let request = with_timeout(create_request(name.clone()), CALL_TIMEOUT);
+    let request = with_timeout(create_service_request(name.clone()), CALL_TIMEOUT);
     manager.control().write(request).await?;
     Ok(name)
 }

@@ -32,7 +32,7 @@ pub use round::{run, run_watched};
 pub use timeline::label;
 
 pub(crate) use host::{HostDrill, HostReport};
-pub(crate) use partition::{MinorityReport, Reaction};
+pub(crate) use partition::{CallOutcome, IsolatedLeaderReport};
 pub(crate) use report::format_duration;
 pub(crate) use round::run_round;
 

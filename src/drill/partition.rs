@@ -6,7 +6,7 @@ use skep_proto::v1::{Kind, ListRequest, RemoveService, WriteRequest, write_reque
 use skep_proto::{Code, Error};
 use tonic::Status;
 
-use super::load::create_request;
+use super::load::create_service_request;
 use super::{Manager, with_timeout};
 
 /// Timeout of a call to the minority; it has to end well before the cut does.
@@ -14,7 +14,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reaction of the cut-off manager to a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reaction {
+pub(crate) enum CallOutcome {
     /// It said that it has no quorum.
     Refused,
     /// It answered from a state that may be outdated.
@@ -23,7 +23,7 @@ pub(crate) enum Reaction {
     Silent,
 }
 
-impl Reaction {
+impl CallOutcome {
     /// Returns the word for reports.
     pub fn label(self) -> &'static str {
         match self {
@@ -36,16 +36,19 @@ impl Reaction {
 
 /// Observations on the cut-off manager.
 #[derive(Debug, Default)]
-pub(crate) struct MinorityReport {
+pub(crate) struct IsolatedLeaderReport {
     /// Reactions during the cut, by the kind of call.
-    pub reactions: Vec<(&'static str, Reaction)>,
+    pub reactions: Vec<(&'static str, CallOutcome)>,
     /// Whether it had every write of the majority after the cut.
     pub caught_up: bool,
 }
 
 /// Calls the cut-off manager over the one connection that the cut spares. The name of the service
 /// that it is asked to create begins with `prefix`.
-pub(super) async fn probe(manager: &Manager, prefix: &str) -> Vec<(&'static str, Reaction)> {
+pub(super) async fn probe_isolated_leader(
+    manager: &Manager,
+    prefix: &str,
+) -> Vec<(&'static str, CallOutcome)> {
     let list = ListRequest {
         kind: Kind::Node.into(),
         ..ListRequest::default()
@@ -56,7 +59,7 @@ pub(super) async fn probe(manager: &Manager, prefix: &str) -> Vec<(&'static str,
         })),
         ..WriteRequest::default()
     };
-    let create = create_request(format!("{prefix}-minority"));
+    let create = create_service_request(format!("{prefix}-minority"));
     let (mut reader, mut writer) = (manager.control(), manager.control());
     // The removal goes first, so that it does not just wait behind an entry that cannot commit.
     let mut remover = manager.control();
@@ -69,20 +72,20 @@ pub(super) async fn probe(manager: &Manager, prefix: &str) -> Vec<(&'static str,
         },
     );
     vec![
-        ("read", classify_reaction(read.err())),
-        ("write", classify_reaction(write.err())),
-        ("lookup", classify_reaction(removal.err())),
+        ("read", classify_outcome(read.err())),
+        ("write", classify_outcome(write.err())),
+        ("lookup", classify_outcome(removal.err())),
     ]
 }
 
-fn classify_reaction(failure: Option<Status>) -> Reaction {
+fn classify_outcome(failure: Option<Status>) -> CallOutcome {
     match failure {
-        None => Reaction::Answered,
+        None => CallOutcome::Answered,
         // Only the manager's own errors have details.
-        Some(status) if status.details().is_empty() => Reaction::Silent,
+        Some(status) if status.details().is_empty() => CallOutcome::Silent,
         Some(status) => match Error::from(status).code() {
-            Code::Unavailable | Code::Timeout => Reaction::Refused,
-            _ => Reaction::Answered,
+            Code::Unavailable | Code::Timeout => CallOutcome::Refused,
+            _ => CallOutcome::Answered,
         },
     }
 }
@@ -93,13 +96,16 @@ mod tests {
 
     #[test]
     fn only_an_explicit_manager_error_counts_as_a_refusal() {
-        let own = |error: Error| classify_reaction(Some(error.into()));
-        assert_eq!(own(Error::unavailable("no quorum")), Reaction::Refused);
-        assert_eq!(own(Error::not_found("service", "web")), Reaction::Answered);
-        assert_eq!(classify_reaction(None), Reaction::Answered);
+        let own = |error: Error| classify_outcome(Some(error.into()));
+        assert_eq!(own(Error::unavailable("no quorum")), CallOutcome::Refused);
         assert_eq!(
-            classify_reaction(Some(Status::cancelled("timeout"))),
-            Reaction::Silent
+            own(Error::not_found("service", "web")),
+            CallOutcome::Answered
+        );
+        assert_eq!(classify_outcome(None), CallOutcome::Answered);
+        assert_eq!(
+            classify_outcome(Some(Status::cancelled("timeout"))),
+            CallOutcome::Silent
         );
     }
 }

@@ -27,7 +27,7 @@ impl Progress {
     }
 
     /// Sets the time of the leader's failure.
-    pub(super) fn set_ended_at(&self, at: Instant) {
+    pub(super) fn set_leader_failure_time(&self, at: Instant) {
         self.0.lock().ended_at = Some(at);
     }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json as value};
 
 use super::Mode;
 use super::load::{Call, Client, Sample};
-use super::timeline::{Window, label};
+use super::timeline::{TimeWindow, label};
 
 /// Result of one round of a drill.
 #[derive(Debug, Clone)]
@@ -122,15 +122,15 @@ pub fn json(reports: &[Report]) -> Value {
         .collect();
     value!({
         "rounds": rounds,
-        "first_write_after_ms": spread_json(reports, |r| r.first_write_after),
-        "first_read_after_ms": spread_json(reports, |r| r.first_read_after),
-        "new_leader_after_ms": spread_json(reports, |r| r.new_leader_after),
+        "first_write_after_ms": min_median_max_json(reports, |r| r.first_write_after),
+        "first_read_after_ms": min_median_max_json(reports, |r| r.first_read_after),
+        "new_leader_after_ms": min_median_max_json(reports, |r| r.new_leader_after),
         "writes_lost": reports.iter().map(|r| r.writes_lost).sum::<usize>(),
         "tasks_changed": reports.iter().map(|r| r.tasks_changed).sum::<usize>(),
     })
 }
 
-fn spread_json(reports: &[Report], of: impl Fn(&Report) -> Option<Duration>) -> Value {
+fn min_median_max_json(reports: &[Report], of: impl Fn(&Report) -> Option<Duration>) -> Value {
     let mut ms: Vec<f64> = reports
         .iter()
         .filter_map(of)
@@ -208,7 +208,8 @@ pub fn text(report: &Report, columns: usize) -> String {
         .max()
         .unwrap_or_default();
     let wide = report.clients.iter().map(|c| c.at.len()).max().unwrap_or(0);
-    let window = Window::for_failure(report.ended_at, longest, columns.saturating_sub(wide + 30));
+    let window =
+        TimeWindow::for_failure(report.ended_at, longest, columns.saturating_sub(wide + 30));
     let _ = writeln!(out);
     for (number, client) in report.clients.iter().enumerate() {
         let _ = writeln!(
@@ -226,7 +227,7 @@ pub fn text(report: &Report, columns: usize) -> String {
         );
     }
     let indent = " ".repeat(wide + 10);
-    let mark = window.column(report.ended_at);
+    let mark = window.column_at(report.ended_at);
     let _ = writeln!(out, "{indent}{}▲ {}", " ".repeat(mark), report.mode.done());
     out
 }

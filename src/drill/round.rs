@@ -14,7 +14,7 @@ use skep_proto::{Error, Result};
 
 use super::check::{Survivors, plan};
 use super::load::{Call, LoadGenerator, Sample};
-use super::partition::{MinorityReport, probe};
+use super::partition::{IsolatedLeaderReport, probe_isolated_leader};
 use super::progress::Progress;
 use super::report::{ClientReport, Report};
 use super::{CHECK_TIMEOUT, Manager, Mode, Options};
@@ -45,7 +45,7 @@ pub(crate) async fn run_round(
     options: &Options,
     round: u32,
     progress: &Progress,
-    mut minority: Option<&mut MinorityReport>,
+    mut minority: Option<&mut IsolatedLeaderReport>,
 ) -> Result<Report> {
     let plan = plan_via_any_manager(managers).await?;
     let leader = find_manager(managers, &plan.leader)?;
@@ -78,11 +78,12 @@ pub(crate) async fn run_round(
             return Err(error);
         }
     };
-    progress.set_ended_at(end.at);
+    progress.set_leader_failure_time(end.at);
     if let Some(minority) = &mut minority {
-        minority.reactions = probe(leader, &prefix).await;
+        minority.reactions = probe_isolated_leader(leader, &prefix).await;
     }
-    let served = wait_until_served(&load, end.gone_at, &leader.node_id, options.patience).await;
+    let served =
+        wait_until_clients_served(&load, end.gone_at, &leader.node_id, options.patience).await;
     tokio::time::sleep(options.settle).await;
     let clients = load.clients.clone();
     let samples = load.stop().await;
@@ -95,7 +96,7 @@ pub(crate) async fn run_round(
         .collect();
     let kept: BTreeSet<String> = list_services(witness, &prefix).await?.into_iter().collect();
     let lost = acknowledged.iter().filter(|n| !kept.contains(**n)).count();
-    let back = wait_for_return(witness, &leader.node_id, options.patience).await;
+    let back = wait_for_old_leader(witness, &leader.node_id, options.patience).await;
     if let Some(minority) = minority.filter(|_| back.is_some()) {
         let names = list_services(leader, &prefix)
             .await
@@ -201,7 +202,7 @@ fn is_connection_lost(status: &tonic::Status) -> bool {
 }
 
 /// Waits until the new leader has served every client.
-async fn wait_until_served(
+async fn wait_until_clients_served(
     load: &LoadGenerator,
     gone_at: Instant,
     old_leader: &str,
@@ -232,7 +233,11 @@ async fn wait_until_served(
 
 /// Waits until the old leader's node is reachable again, because a supervisor has restarted it or
 /// its network is back. `None` on timeout.
-async fn wait_for_return(witness: &Manager, node_id: &str, patience: Duration) -> Option<Duration> {
+async fn wait_for_old_leader(
+    witness: &Manager,
+    node_id: &str,
+    patience: Duration,
+) -> Option<Duration> {
     let began = Instant::now();
     while began.elapsed() < patience {
         let is_back = witness.nodes().await.is_ok_and(|nodes| {

@@ -30,7 +30,7 @@ impl Cell {
 
 /// Time range of a timeline.
 #[derive(Debug, Clone, Copy)]
-pub struct Window {
+pub struct TimeWindow {
     /// Start of the range, at the left edge.
     pub from: Instant,
     /// End of the range, at the right edge.
@@ -39,7 +39,7 @@ pub struct Window {
     pub columns: usize,
 }
 
-impl Window {
+impl TimeWindow {
     /// Chooses a range around the leader's failure: twice the longest wait after it, and a third of
     /// that before it.
     pub fn for_failure(ended_at: Instant, longest: Duration, columns: usize) -> Self {
@@ -53,7 +53,7 @@ impl Window {
     }
 
     /// Returns the column of a point in time.
-    pub fn column(&self, at: Instant) -> usize {
+    pub fn column_at(&self, at: Instant) -> usize {
         let whole = self.to.duration_since(self.from).as_secs_f64();
         let part = at.saturating_duration_since(self.from).as_secs_f64();
         let column = (part / whole * self.columns as f64) as usize;
@@ -67,7 +67,7 @@ impl Window {
             .iter()
             .filter(|s| s.client == client && s.ended >= self.from && s.started <= self.to);
         for sample in mine {
-            let (first, last) = (self.column(sample.started), self.column(sample.ended));
+            let (first, last) = (self.column_at(sample.started), self.column_at(sample.ended));
             for cell in cells.iter_mut().take(last).skip(first) {
                 if *cell == Cell::Idle {
                     *cell = Cell::Waiting;
@@ -115,7 +115,7 @@ mod tests {
             call(20, 75, Ok("c".into())),
             call(80, 85, Err("no".into())),
         ];
-        let window = Window {
+        let window = TimeWindow {
             from: start,
             to: at(100),
             columns: 10,

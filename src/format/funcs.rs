@@ -6,14 +6,14 @@ use super::value::to_json;
 
 /// Template functions for rows and whole objects.
 pub(super) const ROWS: &[(&str, Func)] = &[
-    ("json", json),
-    ("join", join),
-    ("upper", upper),
-    ("lower", lower),
-    ("title", title),
-    ("split", split),
-    ("pad", pad),
-    ("truncate", truncate),
+    ("json", to_json_string),
+    ("join", join_list),
+    ("upper", uppercase_string),
+    ("lower", lowercase_string),
+    ("title", title_case_string),
+    ("split", split_string),
+    ("pad", pad_string),
+    ("truncate", truncate_string),
 ];
 
 /// Template functions for the header line: all but `pad` return their first argument unchanged.
@@ -24,7 +24,7 @@ pub(super) const HEADERS: &[(&str, Func)] = &[
     ("lower", first_arg),
     ("title", first_arg),
     ("split", first_arg),
-    ("pad", pad),
+    ("pad", pad_string),
     ("truncate", first_arg),
 ];
 
@@ -57,12 +57,12 @@ fn count_arg(name: &str, args: &[Value], at: usize) -> Result<usize, FuncError> 
     }
 }
 
-fn json(args: &[Value]) -> Result<Value, FuncError> {
+fn to_json_string(args: &[Value]) -> Result<Value, FuncError> {
     let value = first_arg(args)?;
     Ok(Value::String(to_json(&value).to_string()))
 }
 
-fn join(args: &[Value]) -> Result<Value, FuncError> {
+fn join_list(args: &[Value]) -> Result<Value, FuncError> {
     let separator = string_arg("join", args, 1)?;
     match args.first() {
         Some(Value::Array(items)) => {
@@ -75,15 +75,15 @@ fn join(args: &[Value]) -> Result<Value, FuncError> {
     }
 }
 
-fn upper(args: &[Value]) -> Result<Value, FuncError> {
+fn uppercase_string(args: &[Value]) -> Result<Value, FuncError> {
     Ok(Value::String(string_arg("upper", args, 0)?.to_uppercase()))
 }
 
-fn lower(args: &[Value]) -> Result<Value, FuncError> {
+fn lowercase_string(args: &[Value]) -> Result<Value, FuncError> {
     Ok(Value::String(string_arg("lower", args, 0)?.to_lowercase()))
 }
 
-fn title(args: &[Value]) -> Result<Value, FuncError> {
+fn title_case_string(args: &[Value]) -> Result<Value, FuncError> {
     let mut begins = true;
     let mut titled = String::new();
     for c in string_arg("title", args, 0)?.chars() {
@@ -97,13 +97,13 @@ fn title(args: &[Value]) -> Result<Value, FuncError> {
     Ok(Value::String(titled))
 }
 
-fn split(args: &[Value]) -> Result<Value, FuncError> {
+fn split_string(args: &[Value]) -> Result<Value, FuncError> {
     let (whole, separator) = (string_arg("split", args, 0)?, string_arg("split", args, 1)?);
     let parts = whole.split(separator.as_str()).map(Value::from);
     Ok(Value::Array(parts.collect()))
 }
 
-fn pad(args: &[Value]) -> Result<Value, FuncError> {
+fn pad_string(args: &[Value]) -> Result<Value, FuncError> {
     let middle = string_arg("pad", args, 0)?;
     let (before, after) = (count_arg("pad", args, 1)?, count_arg("pad", args, 2)?);
     if middle.is_empty() {
@@ -117,7 +117,7 @@ fn pad(args: &[Value]) -> Result<Value, FuncError> {
     )))
 }
 
-fn truncate(args: &[Value]) -> Result<Value, FuncError> {
+fn truncate_string(args: &[Value]) -> Result<Value, FuncError> {
     let (whole, length) = (
         string_arg("truncate", args, 0)?,
         count_arg("truncate", args, 1)?,

@@ -66,10 +66,10 @@ impl Listing {
     /// Renders the list in `format`; `None` and `table` give the default table.
     pub fn render(&self, format: Option<&str>) -> Result<String> {
         match format.map(str::trim) {
-            None | Some("" | "table") => Ok(self.default_table()),
+            None | Some("" | "table") => Ok(self.render_default_table()),
             Some("json") => Ok(self.render_lines(|row| row.to_json())?.concat()),
             Some(format) => match format.strip_prefix("table ") {
-                Some(template) => self.custom_table(template.trim_start()),
+                Some(template) => self.render_custom_table(template.trim_start()),
                 None => {
                     let template = Template::parse(format)?;
                     self.check_fields(format)?;
@@ -79,7 +79,7 @@ impl Listing {
         }
     }
 
-    fn default_table(&self) -> String {
+    fn render_default_table(&self) -> String {
         let headers: Vec<String> = self
             .columns
             .iter()
@@ -97,7 +97,7 @@ impl Listing {
         table::columns(&table)
     }
 
-    fn custom_table(&self, template: &str) -> Result<String> {
+    fn render_custom_table(&self, template: &str) -> Result<String> {
         let headers: Vec<&str> = self.columns.iter().map(|c| c.header).collect();
         let row = Row {
             columns: self.columns,

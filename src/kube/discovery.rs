@@ -15,12 +15,12 @@ pub fn versions() -> Value {
 pub fn groups() -> Value {
     let all = kinds::groups().into_iter();
     let named = all.filter(|(group, _)| !group.is_empty());
-    let groups = named.map(|(name, version)| group_entry(name, version));
+    let groups = named.map(|(name, version)| api_group_entry(name, version));
     let groups: Vec<Value> = groups.collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 
-fn group_entry(name: &str, version: &str) -> Value {
+fn api_group_entry(name: &str, version: &str) -> Value {
     let version = json!({"groupVersion": format!("{name}/{version}"), "version": version});
     json!({"name": name, "versions": [version], "preferredVersion": version})
 }
@@ -30,7 +30,7 @@ pub fn one_group(name: &str) -> Option<Value> {
     let (name, version) = kinds::groups()
         .into_iter()
         .find(|(group, _)| *group == name)?;
-    let mut document = group_entry(name, version);
+    let mut document = api_group_entry(name, version);
     set_field(&mut document, "kind", "APIGroup");
     set_field(&mut document, "apiVersion", "v1");
     Some(document)

@@ -277,12 +277,12 @@ pub const KINDS: &[Kind] = &[
 impl Kind {
     /// Returns the name with its group, such as `deployments.apps`.
     pub fn resource(&self) -> String {
-        with_group(self.plural, self.group)
+        qualify_with_group(self.plural, self.group)
     }
 
     /// Returns the kind with its group, such as `Deployment.apps`.
     pub fn qualified(&self) -> String {
-        with_group(self.kind, self.group)
+        qualify_with_group(self.kind, self.group)
     }
 
     /// Returns the value of `apiVersion` in objects, such as `apps/v1`.
@@ -291,7 +291,7 @@ impl Kind {
     }
 }
 
-fn with_group(name: &str, group: &str) -> String {
+fn qualify_with_group(name: &str, group: &str) -> String {
     match group {
         "" => name.to_owned(),
         group => format!("{name}.{group}"),

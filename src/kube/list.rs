@@ -31,7 +31,7 @@ impl List {
             "kind": format!("{}List", kind.kind),
             "apiVersion": kind.api_version(),
         });
-        Self::begin(&head, "items", None, version)
+        Self::with_header(&head, "items", None, version)
     }
 
     /// Begins a table of objects.
@@ -46,10 +46,10 @@ impl List {
             include,
             now,
         };
-        Self::begin(&head, "rows", Some(rows), version)
+        Self::with_header(&head, "rows", Some(rows), version)
     }
 
-    fn begin(head: &Value, items: &str, rows: Option<RowOptions>, version: u64) -> Self {
+    fn with_header(head: &Value, items: &str, rows: Option<RowOptions>, version: u64) -> Self {
         let mut body = head.to_string().into_bytes();
         // Goes on within the object.
         body.pop();
@@ -68,7 +68,7 @@ impl List {
             self.body.push(b',');
         }
         let item = match self.rows {
-            Some(rows) => table::row(rows.kind, item, rows.include, rows.now),
+            Some(rows) => table::build_row(rows.kind, item, rows.include, rows.now),
             None => item,
         };
         // Writing to memory does not fail.

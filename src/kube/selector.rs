@@ -17,7 +17,7 @@ pub const PARTS_MAX: usize = 1_000;
 const BYTES_MAX: usize = 64 << 10;
 
 /// Refuses a selector with too many parts. Commas separate both conditions and values.
-fn check_length(selector: &str) -> Result<(), String> {
+fn check_part_count(selector: &str) -> Result<(), String> {
     match selector.split(',').count() {
         0..=PARTS_MAX => Ok(()),
         parts => Err(format!(
@@ -29,7 +29,7 @@ fn check_length(selector: &str) -> Result<(), String> {
 
 /// Checks the size of an object's selector: a `LabelSelector`, or the labels that a Service asks for.
 pub fn check_size(selector: &Value) -> Result<(), String> {
-    let (parts, bytes) = measure_value(selector);
+    let (parts, bytes) = count_scalars_and_bytes(selector);
     if parts > PARTS_MAX {
         return Err(format!(
             "has {parts} conditions and values; at most {PARTS_MAX} are allowed"
@@ -44,15 +44,16 @@ pub fn check_size(selector: &Value) -> Result<(), String> {
 }
 
 /// Returns how many scalars are in a value, and the size of its texts and keys, bytes.
-fn measure_value(value: &Value) -> (usize, usize) {
+fn count_scalars_and_bytes(value: &Value) -> (usize, usize) {
     let sum = |(a, b): (usize, usize), (c, d): (usize, usize)| (a + c, b + d);
     match value {
         Value::Object(fields) => {
             let fields = fields.iter();
-            let sizes = fields.map(|(key, value)| sum(measure_value(value), (0, key.len())));
+            let sizes =
+                fields.map(|(key, value)| sum(count_scalars_and_bytes(value), (0, key.len())));
             sizes.fold((0, 0), sum)
         }
-        Value::Array(items) => items.iter().map(measure_value).fold((0, 0), sum),
+        Value::Array(items) => items.iter().map(count_scalars_and_bytes).fold((0, 0), sum),
         Value::String(text) => (1, text.len()),
         _ => (1, 0),
     }
@@ -86,7 +87,7 @@ impl<'a> FromIterator<(&'a str, &'a str)> for Labels {
 impl Labels {
     /// Parses a selector such as `app=web,tier in (a,b),!old`. An error tells what is wrong.
     pub fn parse(selector: &str) -> Result<Self, String> {
-        check_length(selector)?;
+        check_part_count(selector)?;
         let mut terms = Vec::new();
         let mut rest = selector.trim();
         while !rest.is_empty() {
@@ -210,7 +211,7 @@ pub struct Fields(Vec<FieldRequirement>);
 impl Fields {
     /// Parses a selector such as `metadata.name=web,status.phase!=Failed`.
     pub fn parse(selector: &str) -> Result<Self, String> {
-        check_length(selector)?;
+        check_part_count(selector)?;
         let parts = selector.split(',').filter(|part| !part.trim().is_empty());
         let conditions = parts.map(|part| {
             let (path, value, is_not) = match part.split_once("!=") {
@@ -252,7 +253,7 @@ impl Fields {
             let is_equal = match at(object, &one.pointer) {
                 Some(Value::String(text)) => *text == one.value,
                 Some(Value::Null) | None => one.value.is_empty(),
-                Some(other) => is_printed_as(other, &one.value),
+                Some(other) => formats_to_text(other, &one.value),
             };
             is_equal != one.is_not
         })
@@ -261,17 +262,17 @@ impl Fields {
 
 /// Text that something is expected to be printed as. Printing ends at the first difference, because a
 /// selector may name a field with a large object.
-struct ExpectedText<'a>(&'a str);
+struct TextComparator<'a>(&'a str);
 
-impl Write for ExpectedText<'_> {
+impl Write for TextComparator<'_> {
     fn write_str(&mut self, printed: &str) -> fmt::Result {
         self.0 = self.0.strip_prefix(printed).ok_or(fmt::Error)?;
         Ok(())
     }
 }
 
-fn is_printed_as(value: &Value, text: &str) -> bool {
-    let mut rest = ExpectedText(text);
+fn formats_to_text(value: &Value, text: &str) -> bool {
+    let mut rest = TextComparator(text);
     write!(rest, "{value}").is_ok() && rest.0.is_empty()
 }
 

@@ -42,9 +42,9 @@ impl std::error::Error for Malformed {}
 /// Received bytes as a non-blocking stream. Discards tungstenite's own replies, because the
 /// callers of [`Reader`] send theirs.
 #[derive(Debug, Default)]
-struct Inbox(VecDeque<u8>);
+struct ReceiveBuffer(VecDeque<u8>);
 
-impl io::Read for Inbox {
+impl io::Read for ReceiveBuffer {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self.0.read(buffer)? {
             0 => Err(io::ErrorKind::WouldBlock.into()),
@@ -53,7 +53,7 @@ impl io::Read for Inbox {
     }
 }
 
-impl io::Write for Inbox {
+impl io::Write for ReceiveBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         Ok(bytes.len())
     }
@@ -65,7 +65,7 @@ impl io::Write for Inbox {
 
 /// Puts messages together from the bytes of a connection.
 #[derive(Debug)]
-pub struct Reader(WebSocket<Inbox>);
+pub struct Reader(WebSocket<ReceiveBuffer>);
 
 impl Default for Reader {
     fn default() -> Self {
@@ -74,7 +74,7 @@ impl Default for Reader {
             .max_frame_size(Some(MESSAGE_BYTES_MAX))
             .max_message_size(Some(MESSAGE_BYTES_MAX));
         Self(WebSocket::from_raw_socket(
-            Inbox::default(),
+            ReceiveBuffer::default(),
             Role::Server,
             Some(config),
         ))

@@ -14,12 +14,12 @@ pub(crate) struct Column {
     of: &'static str,
     /// Whether it is shown by `-o wide` only.
     is_wide: bool,
-    cell: Cell,
+    cell: CellSource,
 }
 
 /// Source of a column's cells. Texts are JSON pointers into the object.
 #[derive(Clone, Copy)]
-enum Cell {
+enum CellSource {
     Text(&'static str),
     TextOrNone(&'static str),
     Count(&'static str),
@@ -34,7 +34,7 @@ enum Cell {
     Custom(fn(&Value, i64) -> Value),
 }
 
-impl Cell {
+impl CellSource {
     fn read(self, object: &Value, now: i64) -> Value {
         match self {
             Self::Text(pointer) => text(object, pointer).into(),
@@ -71,7 +71,7 @@ impl Include {
 
 /// Returns the definitions of a kind's columns.
 pub(crate) fn column_definitions(kind: &str) -> Value {
-    let definitions = columns::for_kind(kind).iter().map(|column| {
+    let definitions = columns::columns_for_kind(kind).iter().map(|column| {
         json!({
             "name": column.name,
             "type": column.of,
@@ -84,8 +84,8 @@ pub(crate) fn column_definitions(kind: &str) -> Value {
 }
 
 /// Returns an object's row.
-pub(crate) fn row(kind: &str, mut item: Value, include: Include, now: i64) -> Value {
-    let columns = columns::for_kind(kind).iter();
+pub(crate) fn build_row(kind: &str, mut item: Value, include: Include, now: i64) -> Value {
+    let columns = columns::columns_for_kind(kind).iter();
     let cells = columns.map(|column| column.cell.read(&item, now)).collect();
     let mut row = Map::from_iter([("cells".to_owned(), Value::Array(cells))]);
     let object = match include {
@@ -115,7 +115,7 @@ pub fn table(kind: &str, items: &[Value], include: Include, now: i64, has_column
     };
     let rows = items
         .iter()
-        .map(|item| row(kind, item.clone(), include, now));
+        .map(|item| build_row(kind, item.clone(), include, now));
     let rows: Vec<Value> = rows.collect();
     json!({
         "kind": "Table",

@@ -11,8 +11,8 @@ use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::v1::{Availability, NodeState, TaskState};
 
-use super::gauges::{STEPS, cpus};
-use super::render::{BAD, BOLD, CURVE, DIM, GOOD, PLAIN, WARNING, clip};
+use super::gauges::{STEPS, nano_to_cpus};
+use super::render::{BAD, BOLD, CURVE, DIM, GOOD, PLAIN, WARNING, clip_line};
 use super::swarm::{Host, Service, Swarm, Task};
 
 /// Blanks between two columns.
@@ -182,7 +182,7 @@ pub(super) fn build_table<'a>(
             let (style, text) = content(column, width);
             let mut line = Line::from(Span::styled(text, style));
             line.alignment = column.field.is_numeric().then_some(Alignment::Right);
-            clip(line, width)
+            clip_line(line, width)
         }))
     };
     let arrow = if is_descending { "↓" } else { "↑" };
@@ -190,8 +190,9 @@ pub(super) fn build_table<'a>(
         let arrow = if column.field == sort { arrow } else { "" };
         (BOLD, format!("{}{arrow}", column.title))
     });
-    let rows =
-        rows.map(|row| build_row(&|column, width| cell(swarm, row, column.field, width, now_ns)));
+    let rows = rows.map(|row| {
+        build_row(&|column, width| format_cell(swarm, row, column.field, width, now_ns))
+    });
     // Widths are at most that of the screen, which fits.
     let widths = columns.iter().map(|(_, width)| *width as u16);
     let table = Table::new(rows, widths).column_spacing(GAP as u16);
@@ -199,15 +200,21 @@ pub(super) fn build_table<'a>(
 }
 
 /// Draws CPU use over the last minutes.
-pub(super) fn curve(swarm: &Swarm, row: &Row) -> String {
+pub(super) fn cpu_sparkline(swarm: &Swarm, row: &Row) -> String {
     let Some(gauge) = swarm.gauges.get(row.id()) else {
         return String::new();
     };
-    let scale = matches!(row, Row::Host(_)).then(|| cpus(gauge.nano_cpus));
-    gauge.curve(swarm.gauges.newest_step, scale)
+    let scale = matches!(row, Row::Host(_)).then(|| nano_to_cpus(gauge.nano_cpus));
+    gauge.cpu_sparkline(swarm.gauges.newest_step, scale)
 }
 
-fn cell(swarm: &Swarm, row: &Row, field: Field, width: usize, now_ns: i64) -> (Style, String) {
+fn format_cell(
+    swarm: &Swarm,
+    row: &Row,
+    field: Field,
+    width: usize,
+    now_ns: i64,
+) -> (Style, String) {
     let load = swarm.gauges.latest(row.id());
     let percent = |share: f64| format!("{:.1}", share * 100.0);
     let or_unknown = |text: Option<String>| match text {
@@ -216,7 +223,7 @@ fn cell(swarm: &Swarm, row: &Row, field: Field, width: usize, now_ns: i64) -> (S
     };
     match field {
         Field::Name => (PLAIN, row.name(swarm)),
-        Field::State => state(swarm, row),
+        Field::State => state_cell(swarm, row),
         Field::Role => match row {
             Row::Host(host) => (PLAIN, host.role.to_owned()),
             Row::Service(_) | Row::Task(_) => Default::default(),
@@ -225,11 +232,14 @@ fn cell(swarm: &Swarm, row: &Row, field: Field, width: usize, now_ns: i64) -> (S
             Row::Task(task) => (PLAIN, swarm.host_name(&task.node).to_owned()),
             Row::Host(_) | Row::Service(_) => Default::default(),
         },
-        Field::Tasks => task_count(swarm, row),
+        Field::Tasks => task_count_cell(swarm, row),
         Field::Cpu => or_unknown(cpu_share(swarm, row).map(percent)),
         Field::Curve => {
             let skipped = STEPS.saturating_sub(width);
-            (CURVE, curve(swarm, row).chars().skip(skipped).collect())
+            (
+                CURVE,
+                cpu_sparkline(swarm, row).chars().skip(skipped).collect(),
+            )
         }
         Field::Memory => match row {
             Row::Host(_) => or_unknown(memory_share(swarm, row).map(percent)),
@@ -241,16 +251,16 @@ fn cell(swarm: &Swarm, row: &Row, field: Field, width: usize, now_ns: i64) -> (S
             Row::Task(task) if task.since_ns > 0 => (PLAIN, format_age(now_ns - task.since_ns)),
             _ => Default::default(),
         },
-        Field::Note => note(swarm, row),
+        Field::Note => note_cell(swarm, row),
     }
 }
 
 /// Returns CPU use: as a share of all CPUs for a host, in CPUs for a service or task.
 pub(super) fn cpu_share(swarm: &Swarm, row: &Row) -> Option<f64> {
     let gauge = swarm.gauges.get(row.id())?;
-    let used = cpus(gauge.latest.as_ref()?.nano_cpus);
+    let used = nano_to_cpus(gauge.latest.as_ref()?.nano_cpus);
     Some(match row {
-        Row::Host(_) => used / cpus(gauge.nano_cpus).max(1.0),
+        Row::Host(_) => used / nano_to_cpus(gauge.nano_cpus).max(1.0),
         Row::Service(_) | Row::Task(_) => used,
     })
 }
@@ -277,7 +287,7 @@ pub(super) fn format_age(ns: i64) -> String {
     }
 }
 
-fn state(swarm: &Swarm, row: &Row) -> (Style, String) {
+fn state_cell(swarm: &Swarm, row: &Row) -> (Style, String) {
     match row {
         Row::Host(host) => {
             let style = match host.state {
@@ -292,13 +302,13 @@ fn state(swarm: &Swarm, row: &Row) -> (Style, String) {
                 _ => (style, host.state.word().to_owned()),
             }
         }
-        Row::Task(task) => task_state(swarm, task),
+        Row::Task(task) => task_state_cell(swarm, task),
         Row::Service(_) => Default::default(),
     }
 }
 
-pub(super) fn task_state(swarm: &Swarm, task: &Task) -> (Style, String) {
-    if swarm.is_lost(task) {
+pub(super) fn task_state_cell(swarm: &Swarm, task: &Task) -> (Style, String) {
+    if swarm.is_task_lost(task) {
         return (BAD, "lost".to_owned());
     }
     let style = match task.state {
@@ -316,9 +326,9 @@ pub(super) fn task_state(swarm: &Swarm, task: &Task) -> (Style, String) {
     (style, word.to_owned())
 }
 
-fn task_count(swarm: &Swarm, row: &Row) -> (Style, String) {
+fn task_count_cell(swarm: &Swarm, row: &Row) -> (Style, String) {
     match row {
-        Row::Host(host) => (PLAIN, swarm.running_on(&host.id).to_string()),
+        Row::Host(host) => (PLAIN, swarm.running_task_count(&host.id).to_string()),
         Row::Service(service) => {
             let task_counts = swarm.task_counts(service);
             let style = match task_counts.running.cmp(&task_counts.desired) {
@@ -336,7 +346,7 @@ fn task_count(swarm: &Swarm, row: &Row) -> (Style, String) {
 }
 
 /// Returns the text of the column for notes, which says what is wrong.
-fn note(swarm: &Swarm, row: &Row) -> (Style, String) {
+fn note_cell(swarm: &Swarm, row: &Row) -> (Style, String) {
     match row {
         Row::Host(host) if host.is_unreachable => {
             (BAD, "unreachable from other managers".to_owned())
@@ -354,14 +364,14 @@ fn note(swarm: &Swarm, row: &Row) -> (Style, String) {
         Row::Service(service) => {
             let tasks = swarm.tasks.get(&service.id);
             let tasks = tasks.into_iter().flatten();
-            let mut notes = tasks.map(|task| task_note(task));
+            let mut notes = tasks.map(|task| task_note_cell(task));
             notes.find(|note| !note.1.is_empty()).unwrap_or_default()
         }
-        Row::Task(task) => task_note(task),
+        Row::Task(task) => task_note_cell(task),
     }
 }
 
-fn task_note(task: &Task) -> (Style, String) {
+fn task_note_cell(task: &Task) -> (Style, String) {
     match &task.verdict {
         Some(verdict) => (WARNING, verdict.summary.clone()),
         None if task.failures > 0 => {
@@ -396,7 +406,7 @@ pub(super) fn sort_key(swarm: &Swarm, row: &Row, field: Field) -> SortKey {
         Field::Connections => load(|l| l.connections),
         Field::Traffic => load(|l| l.received_bytes + l.sent_bytes),
         Field::Tasks => SortKey::Number(match row {
-            Row::Host(host) => swarm.running_on(&host.id) as f64,
+            Row::Host(host) => swarm.running_task_count(&host.id) as f64,
             Row::Service(service) => swarm.task_counts(service).running as f64,
             Row::Task(_) => 0.0,
         }),
@@ -406,7 +416,7 @@ pub(super) fn sort_key(swarm: &Swarm, row: &Row, field: Field) -> SortKey {
             Row::Host(_) | Row::Service(_) => 0.0,
         }),
         Field::State | Field::Role | Field::Node | Field::Note => {
-            SortKey::Text(natural_sort_key(&cell(swarm, row, field, 0, 0).1))
+            SortKey::Text(natural_sort_key(&format_cell(swarm, row, field, 0, 0).1))
         }
     }
 }

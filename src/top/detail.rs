@@ -11,7 +11,7 @@ use ratatui::widgets::{Block, Borders, Widget};
 use skep_proto::human;
 use skep_proto::v1::LoadRequest;
 
-use super::columns::{Row, cpu_share, curve, format_age, format_bytes, task_state};
+use super::columns::{Row, cpu_share, cpu_sparkline, format_age, format_bytes, task_state_cell};
 use super::gauges::with_history;
 use super::render::{BAD, BOLD, CURVE, DIM, PLAIN, WARNING, draw_lines, wrap};
 use super::swarm::{Swarm, Task};
@@ -22,7 +22,7 @@ const LOG_MAX: usize = 2000;
 
 /// Service or task whose details are shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Subject {
+pub(super) enum DetailTarget {
     Task(String),
     /// Service, of which only the log is shown.
     Service(String),
@@ -37,16 +37,16 @@ pub(super) struct LogLine {
 }
 
 #[derive(Debug)]
-pub(super) struct Detail {
-    pub subject: Subject,
+pub(super) struct DetailView {
+    pub subject: DetailTarget,
     pub title: String,
     log: VecDeque<LogLine>,
     /// Number of log lines below the last visible one; 0 follows the log.
     scrollback: usize,
 }
 
-impl Detail {
-    pub fn new(subject: Subject, title: String) -> Self {
+impl DetailView {
+    pub fn new(subject: DetailTarget, title: String) -> Self {
         Self {
             subject,
             title,
@@ -58,14 +58,14 @@ impl Detail {
     /// Returns the id of the service or task.
     pub fn id(&self) -> &str {
         match &self.subject {
-            Subject::Task(id) | Subject::Service(id) => id,
+            DetailTarget::Task(id) | DetailTarget::Service(id) => id,
         }
     }
 
     pub fn load_request(&self) -> Option<LoadRequest> {
         match &self.subject {
-            Subject::Service(_) => None,
-            Subject::Task(id) => Some(with_history(LoadRequest {
+            DetailTarget::Service(_) => None,
+            DetailTarget::Task(id) => Some(with_history(LoadRequest {
                 tasks: vec![id.clone()],
                 ..LoadRequest::default()
             })),
@@ -84,7 +84,7 @@ impl Detail {
         self.scrollback = self.scrollback.min(self.log.len().saturating_sub(1));
     }
 
-    pub fn move_by(&mut self, rows: isize) {
+    pub fn scroll_by(&mut self, rows: isize) {
         let last = self.log.len().saturating_sub(1);
         self.scrollback = self.scrollback.saturating_add_signed(-rows).min(last);
     }
@@ -92,8 +92,8 @@ impl Detail {
     pub fn draw(&self, swarm: &Swarm, now_ns: i64, area: Rect, buffer: &mut Buffer) {
         let width = usize::from(area.width);
         let lines = match &self.subject {
-            Subject::Service(_) => Vec::new(),
-            Subject::Task(id) => match swarm.task(id) {
+            DetailTarget::Service(_) => Vec::new(),
+            DetailTarget::Task(id) => match swarm.task(id) {
                 Some(task) => describe_task(swarm, task, width, now_ns),
                 None => vec![Line::styled(
                     "This task no longer exists. Press Esc to go back.",
@@ -113,16 +113,16 @@ impl Detail {
         let rule = Block::new().borders(Borders::TOP).border_style(DIM);
         let log = rule.inner(bottom);
         rule.title(title).render(bottom, buffer);
-        let tail = self.tail(width, log.height.into());
+        let tail = self.visible_log_lines(width, log.height.into());
         draw_lines(tail.into_iter().rev(), log, buffer);
     }
 
     /// Returns the last log lines that fit, wrapped, the newest first.
-    fn tail(&self, width: usize, height: usize) -> Vec<Line<'static>> {
+    fn visible_log_lines(&self, width: usize, height: usize) -> Vec<Line<'static>> {
         if self.log.is_empty() {
             return vec![Line::styled("No log lines yet.", DIM)];
         }
-        let has_names = matches!(self.subject, Subject::Service(_));
+        let has_names = matches!(self.subject, DetailTarget::Service(_));
         let entries = self.log.iter().rev().skip(self.scrollback);
         let lines = entries.flat_map(|entry| {
             let text = if has_names && !entry.task.is_empty() {
@@ -148,7 +148,7 @@ fn describe_task(
     width: usize,
     now_ns: i64,
 ) -> Vec<Line<'static>> {
-    let (style, state) = task_state(swarm, task);
+    let (style, state) = task_state_cell(swarm, task);
     let mut first = Line::from(Span::styled(state, style));
     if task.since_ns > 0 {
         first.push_span(format!(" for {}", format_age(now_ns - task.since_ns)));
@@ -174,7 +174,7 @@ fn describe_task(
         let memory = human::bytes(load.memory_bytes);
         lines.push(Line::from(vec![
             format!("CPU {share:.1} % ").into(),
-            Span::styled(curve(swarm, &row), CURVE),
+            Span::styled(cpu_sparkline(swarm, &row), CURVE),
             format!("  memory {memory}{limit}  processes {}", load.pids).into(),
         ]));
         lines.push(Line::from(format!(

@@ -25,14 +25,18 @@ pub(super) async fn follow_swarm(client: Arc<Client>, updates: Sender<Update>) {
     let now = jiff::Timestamp::now().as_nanosecond();
     let mut seen_ns = i64::try_from(now).unwrap_or(0);
     while !updates.is_closed() {
-        if let Err(error) = follow(&client, &updates, &mut seen_ns).await {
+        if let Err(error) = stream_changes(&client, &updates, &mut seen_ns).await {
             let _ = updates.send(Update::Stale(error.to_string())).await;
             sleep(RETRY_PAUSE).await;
         }
     }
 }
 
-async fn follow(client: &Client, updates: &Sender<Update>, seen_ns: &mut i64) -> Result<()> {
+async fn stream_changes(
+    client: &Client,
+    updates: &Sender<Update>,
+    seen_ns: &mut i64,
+) -> Result<()> {
     let mut follower = Follower::start(client, seen_ns).await?;
     let cluster = client.cluster().await?;
     let name = cluster.spec.map(|s| s.name).unwrap_or_default();

@@ -14,7 +14,7 @@ const SCALE_MIN: f64 = 0.1;
 
 /// Load of one host, service or task.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Gauge {
+pub(super) struct UsageGauge {
     /// Newest measurements; `None` if nothing is known.
     pub latest: Option<LoadPoint>,
     /// CPU capacity or limit, in billionths of a CPU; 0 if there is none.
@@ -34,21 +34,21 @@ pub(super) fn with_history(request: LoadRequest) -> LoadRequest {
 }
 
 /// Converts nano-CPUs to CPUs.
-pub(super) fn cpus(nano: i64) -> f64 {
+pub(super) fn nano_to_cpus(nano: i64) -> f64 {
     nano as f64 / 1e9
 }
 
-impl Gauge {
+impl UsageGauge {
     fn update(&mut self, load: Load) {
         self.nano_cpus = load.nano_cpus;
         self.memory_bytes = load.memory_bytes;
         for point in &load.points {
-            self.record(point.at_ns / STEP_NS, cpus(point.nano_cpus));
+            self.record_sample(point.at_ns / STEP_NS, nano_to_cpus(point.nano_cpus));
         }
         self.latest = load.points.into_iter().next_back();
     }
 
-    fn record(&mut self, step: i64, value: f64) {
+    fn record_sample(&mut self, step: i64, value: f64) {
         match self.history.back_mut() {
             Some((last, known)) if *last == step => *known = value,
             // An older measurement is dropped: a clock was set back, or the response came late.
@@ -62,7 +62,7 @@ impl Gauge {
 
     /// Draws CPU use in the intervals up to `end`, the newest of the swarm. `scale` is the value at
     /// full height; by default, the highest point.
-    pub fn curve(&self, end: i64, scale: Option<f64>) -> String {
+    pub fn cpu_sparkline(&self, end: i64, scale: Option<f64>) -> String {
         let steps = i64::try_from(STEPS).unwrap_or(0);
         let values = self.history.iter().map(|(_, value)| *value);
         let highest = values.fold(SCALE_MIN, f64::max);
@@ -82,19 +82,19 @@ impl Gauge {
 
 /// Load by object id.
 #[derive(Debug, Default)]
-pub(super) struct Gauges {
+pub(super) struct UsageGauges {
     /// Load of services and hosts.
-    swarm: BTreeMap<String, Gauge>,
+    swarm: BTreeMap<String, UsageGauge>,
     /// Load of the visible tasks.
-    tasks: BTreeMap<String, Gauge>,
+    tasks: BTreeMap<String, UsageGauge>,
     /// Sum of the load of all hosts.
-    pub total: Gauge,
+    pub total: UsageGauge,
     /// Number of the newest interval.
     pub newest_step: i64,
 }
 
-impl Gauges {
-    pub fn get(&self, id: &str) -> Option<&Gauge> {
+impl UsageGauges {
+    pub fn get(&self, id: &str) -> Option<&UsageGauge> {
         self.swarm.get(id).or_else(|| self.tasks.get(id))
     }
 
@@ -111,7 +111,7 @@ impl Gauges {
             *sums.entry(point.at_ns / STEP_NS).or_default() += point.nano_cpus;
         }
         for (step, nano) in sums {
-            self.total.record(step, cpus(nano));
+            self.total.record_sample(step, nano_to_cpus(nano));
         }
         let newest = load.nodes.iter().filter_map(|n| n.points.last());
         let (mut now, mut end) = (LoadPoint::default(), 0);
@@ -120,7 +120,7 @@ impl Gauges {
             now.memory_bytes += point.memory_bytes;
             end = end.max(point.at_ns / STEP_NS);
         }
-        self.total.record(end, cpus(now.nano_cpus));
+        self.total.record_sample(end, nano_to_cpus(now.nano_cpus));
         self.total.latest = Some(now).filter(|_| end > 0);
         self.total.nano_cpus = load.nodes.iter().map(|n| n.nano_cpus).sum();
         self.total.memory_bytes = load.nodes.iter().map(|n| n.memory_bytes).sum();
@@ -137,7 +137,7 @@ impl Gauges {
 
 /// Replaces the load in a table; objects without any are dropped. Returns the number of the newest
 /// interval.
-fn replace_loads(table: &mut BTreeMap<String, Gauge>, loads: Vec<Load>) -> i64 {
+fn replace_loads(table: &mut BTreeMap<String, UsageGauge>, loads: Vec<Load>) -> i64 {
     let mut before = std::mem::take(table);
     let mut end = 0;
     for load in loads {
@@ -171,22 +171,26 @@ mod tests {
 
     #[test]
     fn graph_shows_recent_minutes_and_gaps() {
-        let mut gauges = Gauges::default();
+        let mut gauges = UsageGauges::default();
         let response = |loads: Vec<Load>| LoadResponse {
             services: loads,
             ..LoadResponse::default()
         };
         let first = load("a", &[(100, 0), (101, 50), (103, 100)]);
         gauges.update_swarm(response(vec![first, load("b", &[])]));
-        let curve =
-            |gauges: &Gauges, scale| gauges.get("a").unwrap().curve(gauges.newest_step, scale);
+        let curve = |gauges: &UsageGauges, scale| {
+            gauges
+                .get("a")
+                .unwrap()
+                .cpu_sparkline(gauges.newest_step, scale)
+        };
         assert_eq!(curve(&gauges, None).trim_start(), "▁▅ █");
         assert_eq!(curve(&gauges, Some(4.0)).trim_start(), "▁▂ ▃");
         assert_eq!(
             gauges
                 .get("b")
                 .unwrap()
-                .curve(gauges.newest_step, None)
+                .cpu_sparkline(gauges.newest_step, None)
                 .trim(),
             ""
         );

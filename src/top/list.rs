@@ -108,7 +108,7 @@ impl List {
     }
 
     /// Returns the field that rows are sorted by, and whether they descend.
-    fn order(&self) -> (Field, bool) {
+    fn sort_order(&self) -> (Field, bool) {
         (self.sort, self.is_reversed != self.sort.is_numeric())
     }
 
@@ -120,9 +120,9 @@ impl List {
         let mut rows = self.collect_rows(swarm);
         if !self.filter.is_empty() {
             let needle = self.filter.to_lowercase();
-            rows.retain(|row| matches(swarm, row, &needle));
+            rows.retain(|row| row_matches_filter(swarm, row, &needle));
         }
-        let (sort, is_descending) = self.order();
+        let (sort, is_descending) = self.sort_order();
         let key = |row: &Row, field| sort_key(swarm, row, field);
         let with_keys = |row| (key(&row, sort), key(&row, Field::Name), row);
         let mut keyed: Vec<_> = rows.into_iter().map(with_keys).collect();
@@ -146,12 +146,12 @@ impl List {
         self.rows.get(self.selected)
     }
 
-    pub fn count(&self) -> usize {
+    pub fn row_count(&self) -> usize {
         self.rows.len()
     }
 
     /// Moves the selection by some rows.
-    pub fn move_by(&mut self, rows: isize) {
+    pub fn move_selection(&mut self, rows: isize) {
         let last = self.rows.len().saturating_sub(1);
         self.selected = self.selected.saturating_add_signed(rows).min(last);
         self.selected_id = match self.selected {
@@ -169,13 +169,13 @@ impl List {
         self.is_stale = true;
     }
 
-    pub fn reverse(&mut self) {
+    pub fn reverse_order(&mut self) {
         self.is_reversed = !self.is_reversed;
         self.is_stale = true;
     }
 
     /// Sorts by the next column to the right, or to the left.
-    pub fn next_column(&mut self, is_right: bool) {
+    pub fn sort_by_next_column(&mut self, is_right: bool) {
         let fields = self.columns().iter().map(|c| c.field);
         let fields: Vec<Field> = fields.filter(|f| f.is_sortable()).collect();
         let index = fields.iter().position(|f| *f == self.sort).unwrap_or(0);
@@ -198,7 +198,7 @@ impl List {
         let rows = self.rows.iter().skip(self.first_visible).take(height);
         let columns = columns::fit_columns(self.columns(), area.width.into(), self.name_width);
         let mut state = TableState::new().with_selected(self.selected - self.first_visible);
-        columns::build_table(&columns, self.order(), rows, swarm, now_ns)
+        columns::build_table(&columns, self.sort_order(), rows, swarm, now_ns)
             .row_highlight_style(SELECTED)
             .render(area, buffer, &mut state);
         if self.rows.is_empty()
@@ -215,7 +215,7 @@ impl List {
 }
 
 /// Whether an object's name, state or host contains a text in lower case.
-fn matches(swarm: &Swarm, row: &Row, needle: &str) -> bool {
+fn row_matches_filter(swarm: &Swarm, row: &Row, needle: &str) -> bool {
     let has = |text: &str| text.to_lowercase().contains(needle);
     has(&row.name(swarm))
         || match row {
@@ -225,7 +225,7 @@ fn matches(swarm: &Swarm, row: &Row, needle: &str) -> bool {
                 has(host.role) || has(host.state.word()) || has(host.availability.word())
             }
             Row::Task(task) => {
-                has(swarm.host_name(&task.node)) || has(&columns::task_state(swarm, task).1)
+                has(swarm.host_name(&task.node)) || has(&columns::task_state_cell(swarm, task).1)
             }
         }
 }

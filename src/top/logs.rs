@@ -21,7 +21,9 @@ pub(super) async fn follow(client: &Client, target: String, updates: Sender<Upda
         Ok(()) => "the log has ended".to_owned(),
         Err(error) => format!("the log has ended: {error}"),
     };
-    let _ = updates.send(Update::Log(target, vec![note(end)])).await;
+    let _ = updates
+        .send(Update::Log(target, vec![notice_line(end)]))
+        .await;
 }
 
 async fn forward_lines(client: &Client, target: &str, updates: &Sender<Update>) -> Result<()> {
@@ -45,7 +47,7 @@ async fn forward_lines(client: &Client, target: &str, updates: &Sender<Update>) 
     Ok(())
 }
 
-fn note(text: String) -> LogLine {
+fn notice_line(text: String) -> LogLine {
     LogLine {
         task: String::new(),
         text,
@@ -73,7 +75,7 @@ fn to_log_lines(names: &mut BTreeMap<String, String>, response: LogsResponse) ->
             Vec::new()
         }
         Some(Item::Gap(gap)) => {
-            vec![note(format!(
+            vec![notice_line(format!(
                 "log lines from node {} are missing: {}",
                 gap.hostname, gap.reason
             ))]

@@ -49,7 +49,7 @@ pub(super) fn wrap(text: &str, columns: usize) -> Vec<&str> {
 
 /// Escapes control characters and cuts a line to a width. All text that others wrote has to pass
 /// here, because ratatui would hide control characters and keep those that change the direction.
-pub(super) fn clip(mut line: Line<'_>, mut columns: usize) -> Line<'_> {
+pub(super) fn clip_line(mut line: Line<'_>, mut columns: usize) -> Line<'_> {
     for span in &mut line.spans {
         span.content = truncate(&one_line(&span.content), columns).into();
         columns = columns.saturating_sub(span.width());
@@ -64,21 +64,21 @@ pub(super) fn draw_lines<'a>(
     buffer: &mut Buffer,
 ) {
     for (line, row) in lines.into_iter().zip(area.rows()) {
-        clip(line, row.width.into()).render(row, buffer);
+        clip_line(line, row.width.into()).render(row, buffer);
     }
 }
 
 /// Capabilities of a terminal.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Capabilities {
+pub(super) struct TerminalCapabilities {
     pub colour: bool,
     /// Whether the terminal's character set is UTF-8.
     pub unicode: bool,
 }
 
-impl Capabilities {
+impl TerminalCapabilities {
     /// Returns the rows of a buffer as text with escape sequences.
-    pub fn encode(self, buffer: &Buffer) -> Vec<String> {
+    pub fn encode_buffer(self, buffer: &Buffer) -> Vec<String> {
         let rows = buffer.content.chunks(usize::from(buffer.area.width).max(1));
         rows.map(|row| self.encode_row(row)).collect()
     }
@@ -150,7 +150,9 @@ mod tests {
             .iter()
             .map(|(text, style)| Span::styled(*text, *style));
         draw_lines([line.collect()], buffer.area, &mut buffer);
-        Capabilities { colour, unicode }.encode(&buffer).concat()
+        TerminalCapabilities { colour, unicode }
+            .encode_buffer(&buffer)
+            .concat()
     }
 
     #[test]

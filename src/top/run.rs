@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, interval, sleep_until};
 
-use super::render::Capabilities;
+use super::render::TerminalCapabilities;
 use super::screen::{Action, Screen, Update};
 use super::{feed, logs};
 use crate::ui::Ui;
@@ -40,7 +40,7 @@ pub struct Options {
 /// Shows the swarm until the user quits.
 pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
     let client = Arc::new(client);
-    let capabilities = Capabilities {
+    let capabilities = TerminalCapabilities {
         colour: options.colour,
         unicode: options.unicode,
     };
@@ -91,7 +91,7 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
                 None => break,
             },
             Some(data) = receiver.recv() => {
-                session.screen.apply(data);
+                session.screen.apply_update(data);
                 session.sync_requests();
                 draw_at = draw_at.or(Some(Instant::now() + DRAW_PAUSE));
             }
@@ -99,7 +99,7 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
                 draw_at = None;
                 let (columns, rows) = Full::size();
                 let buffer = session.screen.draw(columns, rows, ui.now_ns());
-                full.draw(ui, capabilities.encode(&buffer)).map_err(terminal)?;
+                full.draw(ui, capabilities.encode_buffer(&buffer)).map_err(terminal)?;
             }
             _ = tick.tick() => draw_at = draw_at.or(Some(Instant::now())),
             _ = terminate.recv() => break,

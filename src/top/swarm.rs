@@ -9,7 +9,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::update_status::State as UpdateState;
 use skep_proto::v1::{self, Availability, NodeState, TaskState, Verdict};
 
-use super::gauges::Gauges;
+use super::gauges::UsageGauges;
 
 /// Host, as the screen shows it.
 #[derive(Debug, Clone, PartialEq)]
@@ -71,7 +71,7 @@ pub(super) struct Swarm {
     pub services: BTreeMap<String, Arc<Service>>,
     /// Current tasks by service id.
     pub tasks: BTreeMap<String, Vec<Arc<Task>>>,
-    pub gauges: Gauges,
+    pub gauges: UsageGauges,
     counts_by_service: BTreeMap<String, TaskCounts>,
     /// Numbers of running tasks by host id.
     running_by_host: BTreeMap<String, u64>,
@@ -82,14 +82,14 @@ impl Swarm {
     pub fn apply(&mut self, changes: Changes) {
         if let Some(part) = changes.nodes {
             let down_before = self.down_hosts();
-            apply_part(&mut self.hosts, part, convert_host);
+            apply_partial_update(&mut self.hosts, part, convert_host);
             if down_before != self.down_hosts() {
                 // Tasks on hosts that are down count as lost.
-                self.count_all();
+                self.recount_all_tasks();
             }
         }
         if let Some(part) = changes.services {
-            apply_part(&mut self.services, part, convert_service);
+            apply_partial_update(&mut self.services, part, convert_service);
         }
         if let Some(tasks) = changes.tasks {
             self.update_tasks(&tasks);
@@ -101,7 +101,7 @@ impl Swarm {
             self.tasks.clear();
         }
         for (service, all) in &tasks.by_service {
-            self.uncount(service);
+            self.remove_task_counts(service);
             let shown: Vec<Arc<Task>> = current(all)
                 .iter()
                 .map(|t| Arc::new(convert_task(t)))
@@ -112,11 +112,11 @@ impl Swarm {
                 self.tasks.insert(service.clone(), shown)
             };
             if !tasks.all {
-                self.count(service);
+                self.add_task_counts(service);
             }
         }
         if tasks.all {
-            self.count_all();
+            self.recount_all_tasks();
         }
     }
 
@@ -125,15 +125,15 @@ impl Swarm {
         lost.map(|h| h.id.clone()).collect()
     }
 
-    fn count_all(&mut self) {
+    fn recount_all_tasks(&mut self) {
         self.counts_by_service.clear();
         self.running_by_host.clear();
         for service in self.tasks.keys().cloned().collect::<Vec<_>>() {
-            self.count(&service);
+            self.add_task_counts(&service);
         }
     }
 
-    fn uncount(&mut self, service: &str) {
+    fn remove_task_counts(&mut self, service: &str) {
         self.counts_by_service.remove(service);
         for task in self.tasks.get(service).into_iter().flatten() {
             if self.is_running(task)
@@ -144,7 +144,7 @@ impl Swarm {
         }
     }
 
-    fn count(&mut self, service: &str) {
+    fn add_task_counts(&mut self, service: &str) {
         let mut counts = TaskCounts::default();
         for task in self.tasks.get(service).into_iter().flatten() {
             counts.desired += u64::from(task.should_run);
@@ -158,11 +158,11 @@ impl Swarm {
 
     /// Whether a task is known to run, which it is not on a host that is down.
     pub fn is_running(&self, task: &Task) -> bool {
-        task.state == TaskState::Running && !self.is_lost(task)
+        task.state == TaskState::Running && !self.is_task_lost(task)
     }
 
     /// Whether a task has not ended, but its host is down.
-    pub fn is_lost(&self, task: &Task) -> bool {
+    pub fn is_task_lost(&self, task: &Task) -> bool {
         let host = self.hosts.get(&task.node);
         task.state <= TaskState::Running && host.is_some_and(|h| h.state == NodeState::Down)
     }
@@ -181,7 +181,7 @@ impl Swarm {
         }
     }
 
-    pub fn running_on(&self, host: &str) -> u64 {
+    pub fn running_task_count(&self, host: &str) -> u64 {
         self.running_by_host.get(host).copied().unwrap_or_default()
     }
 
@@ -206,7 +206,7 @@ impl Swarm {
     }
 }
 
-fn apply_part<T: Identified, U>(
+fn apply_partial_update<T: Identified, U>(
     table: &mut BTreeMap<String, Arc<U>>,
     part: Part<T>,
     convert: fn(&T) -> U,

@@ -66,7 +66,7 @@ impl Ui {
         let plain = std::env::var_os("NO_COLOR").is_some_and(|v| !v.is_empty())
             || std::env::var_os("TERM").is_some_and(|v| v == "dumb");
         Self {
-            columns: screen::columns(),
+            columns: screen::terminal_width(),
             out: Box::new(io::BufWriter::new(out)),
             err: Box::new(err),
             out_tty,
@@ -169,42 +169,42 @@ impl Ui {
 
     /// Prints a warning: the operation succeeded, but not entirely as intended.
     pub fn warning(&mut self, text: &str) {
-        let label = self.styled(Style::Warning, "Warning:");
+        let label = self.apply_style(Style::Warning, "Warning:");
         self.write_stderr(&format!("{label} {}\n", plain(text)));
     }
 
     /// Prints each of the warnings.
-    pub(crate) fn warnings(&mut self, warnings: &[String]) {
+    pub(crate) fn print_warnings(&mut self, warnings: &[String]) {
         warnings.iter().for_each(|warning| self.warning(warning));
     }
 
     /// Prints the managers' warnings about a service, in the user's terms.
-    pub(crate) fn service_warnings(&mut self, service: &str, warnings: &[String]) {
+    pub(crate) fn print_service_warnings(&mut self, service: &str, warnings: &[String]) {
         for warning in warnings {
             self.warning(&self.terms.translate_warning(service, warning));
         }
     }
 
     /// Sets the terms in which fields are named; at first they are flags.
-    pub(crate) fn set_terms(&mut self, terms: Terms) {
+    pub(crate) fn set_field_naming(&mut self, terms: Terms) {
         self.terms = terms;
     }
 
     /// Prints a hint about what to do next.
     pub fn hint(&mut self, text: &str) {
-        let label = self.styled(Style::Hint, "Hint:");
+        let label = self.apply_style(Style::Hint, "Hint:");
         self.write_stderr(&format!("{label} {}\n", plain(text)));
     }
 
     /// Prints an error with its object, its field and its hint.
     pub fn error(&mut self, error: &Error) {
-        let label = self.styled(Style::Error, "Error:");
+        let label = self.apply_style(Style::Error, "Error:");
         let translated = self.terms.translate_error(error);
         // A short name of a service may be part of any word in the message.
         let mention = if translated.is_some() && error.object.starts_with("service ") {
             error.object.as_str()
         } else {
-            name_of(&error.object)
+            strip_kind_prefix(&error.object)
         };
         let error = translated.as_ref().unwrap_or(error);
         let mut text = error.to_string();
@@ -230,7 +230,7 @@ impl Ui {
         let _ = self.err.flush();
     }
 
-    fn styled(&self, style: Style, text: &str) -> String {
+    fn apply_style(&self, style: Style, text: &str) -> String {
         if self.color {
             style.paint(text)
         } else {
@@ -240,15 +240,15 @@ impl Ui {
 }
 
 /// Returns the name in an object reference: `web` for `service web`.
-fn name_of(object: &str) -> &str {
+fn strip_kind_prefix(object: &str) -> &str {
     object.rsplit(' ').next().unwrap_or(object)
 }
 
 /// Output of a captured [`Ui`].
 #[derive(Debug, Clone, Default)]
 pub struct Captured {
-    out: Buffer,
-    err: Buffer,
+    out: CaptureBuffer,
+    err: CaptureBuffer,
 }
 
 impl Captured {
@@ -264,16 +264,16 @@ impl Captured {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Buffer(Arc<Mutex<Vec<u8>>>);
+struct CaptureBuffer(Arc<Mutex<Vec<u8>>>);
 
-impl Buffer {
+impl CaptureBuffer {
     fn text(&self) -> String {
         let bytes = self.0.lock();
         String::from_utf8_lossy(&bytes).into_owned()
     }
 }
 
-impl Write for Buffer {
+impl Write for CaptureBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())

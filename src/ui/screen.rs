@@ -21,7 +21,7 @@ impl Style {
 }
 
 /// Returns the width of the terminal, if there is one.
-pub(super) fn columns() -> Option<usize> {
+pub(super) fn terminal_width() -> Option<usize> {
     terminal_size::terminal_size()
         .map(|(width, _)| usize::from(width.0))
         .filter(|columns| *columns > 0)

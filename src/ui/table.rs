@@ -65,19 +65,23 @@ pub fn ellipsis(text: &str, max: usize) -> String {
 
 /// Natural sort order: runs of digits compare as numbers, `web2` before `web10`.
 pub fn natural(a: &str, b: &str) -> std::cmp::Ordering {
-    let (mut left, mut right) = (split_chunks(a).into_iter(), split_chunks(b).into_iter());
+    let (mut left, mut right) = (
+        split_digit_runs(a).into_iter(),
+        split_digit_runs(b).into_iter(),
+    );
     loop {
         let order = match (left.next(), right.next()) {
             (None, None) => return a.cmp(b),
             (None, Some(_)) => return std::cmp::Ordering::Less,
             (Some(_), None) => return std::cmp::Ordering::Greater,
-            (Some(Chunk::Number(x)), Some(Chunk::Number(y))) => {
+            (Some(NaturalSortChunk::Number(x)), Some(NaturalSortChunk::Number(y))) => {
                 let (x, y) = (x.trim_start_matches('0'), y.trim_start_matches('0'));
                 x.len().cmp(&y.len()).then_with(|| x.cmp(y))
             }
-            (Some(Chunk::Number(x) | Chunk::Text(x)), Some(Chunk::Number(y) | Chunk::Text(y))) => {
-                x.cmp(y)
-            }
+            (
+                Some(NaturalSortChunk::Number(x) | NaturalSortChunk::Text(x)),
+                Some(NaturalSortChunk::Number(y) | NaturalSortChunk::Text(y)),
+            ) => x.cmp(y),
         };
         if order.is_ne() {
             return order;
@@ -85,12 +89,12 @@ pub fn natural(a: &str, b: &str) -> std::cmp::Ordering {
     }
 }
 
-enum Chunk<'a> {
+enum NaturalSortChunk<'a> {
     Number(&'a str),
     Text(&'a str),
 }
 
-fn split_chunks(text: &str) -> Vec<Chunk<'_>> {
+fn split_digit_runs(text: &str) -> Vec<NaturalSortChunk<'_>> {
     text.as_bytes()
         .chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit())
         .scan(0, |start, chunk| {
@@ -99,9 +103,9 @@ fn split_chunks(text: &str) -> Vec<Chunk<'_>> {
             let piece = text.get(*start..end).unwrap_or("");
             *start = end;
             Some(if piece.starts_with(|c: char| c.is_ascii_digit()) {
-                Chunk::Number(piece)
+                NaturalSortChunk::Number(piece)
             } else {
-                Chunk::Text(piece)
+                NaturalSortChunk::Text(piece)
             })
         })
         .collect()

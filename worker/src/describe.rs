@@ -77,7 +77,7 @@ pub async fn run<R: Runtime>(
         is_available = answer.is_ok() && failure.is_empty();
         if let Ok(facts) = &mut answer {
             let failed_at = *no_space.borrow_and_update();
-            is_full = disk::is_full(is_full, runtime.free_bytes().await, failed_at);
+            is_full = disk::is_disk_full(is_full, runtime.free_bytes().await, failed_at);
             if !failure.is_empty() {
                 facts.engine.error = failure;
             } else if is_full {
@@ -96,7 +96,7 @@ pub async fn run<R: Runtime>(
             held.addrs = network::own_addresses();
             match answer {
                 Ok(facts) => {
-                    held.generic = gpus::with_detected(&declared, &facts, &places);
+                    held.generic = gpus::with_detected_gpus(&declared, &facts, &places);
                     held.engine = Some(facts.engine);
                     held.resources = Some(facts.resources);
                 }

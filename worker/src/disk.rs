@@ -25,7 +25,7 @@ pub fn is_low_on_space(free_bytes: Option<u64>) -> bool {
 }
 
 /// Whether the disk is full. `failed_at`: when a task last failed to start for lack of space.
-pub fn is_full(was_full: bool, free_bytes: Option<u64>, failed_at: Option<Instant>) -> bool {
+pub fn is_disk_full(was_full: bool, free_bytes: Option<u64>, failed_at: Option<Instant>) -> bool {
     let least = if was_full { 2 * FREE_MIN } else { FREE_MIN };
     let has_failed = failed_at.is_some_and(|at| at.elapsed() < ERROR_VALID);
     free_bytes.is_some_and(|free| free < least) || (has_failed && is_low_on_space(free_bytes))
@@ -37,15 +37,15 @@ mod tests {
 
     #[test]
     fn disk_is_full_on_low_space_or_after_a_recent_error() {
-        assert!(is_full(false, Some(0), None));
-        assert!(!is_full(false, None, None));
-        assert!(!is_full(false, Some(FREE_MIN), None));
-        assert!(is_full(true, Some(FREE_MIN), None));
-        assert!(!is_full(true, Some(2 * FREE_MIN), None));
+        assert!(is_disk_full(false, Some(0), None));
+        assert!(!is_disk_full(false, None, None));
+        assert!(!is_disk_full(false, Some(FREE_MIN), None));
+        assert!(is_disk_full(true, Some(FREE_MIN), None));
+        assert!(!is_disk_full(true, Some(2 * FREE_MIN), None));
         let now = Instant::now();
-        assert!(is_full(false, None, Some(now)));
-        assert!(is_full(false, Some(FREE_AMPLE - 1), Some(now)));
-        assert!(!is_full(true, Some(FREE_AMPLE), Some(now)));
-        assert!(!is_full(true, None, Some(now - ERROR_VALID)));
+        assert!(is_disk_full(false, None, Some(now)));
+        assert!(is_disk_full(false, Some(FREE_AMPLE - 1), Some(now)));
+        assert!(!is_disk_full(true, Some(FREE_AMPLE), Some(now)));
+        assert!(!is_disk_full(true, None, Some(now - ERROR_VALID)));
     }
 }

@@ -10,11 +10,11 @@ use simple_dns::Packet;
 use skep_proto::v1::{Backends, BackendsKey, Endpoint, HostNetwork, NetworkTables, Subnet};
 
 use crate::images::digest::{Digest, Hasher};
-use crate::images::manifest::{self, Description};
+use crate::images::manifest::{self, ImageDescription};
 use crate::network::names::index::{NameIndex, QuerySource};
 use crate::network::names::response::{Reply, handle_query};
 use crate::network::tables::Tables;
-use crate::volumes::unpack::{self, Folders};
+use crate::volumes::unpack::{self, UnpackDirs};
 
 /// Two networks with a service on each; the second one is internal.
 static INDEX: LazyLock<NameIndex> = LazyLock::new(|| {
@@ -79,7 +79,7 @@ pub fn dns(data: &[u8]) {
 
 /// Parses the JSON documents of an image, which a zero byte separates.
 pub fn image(data: &[u8]) {
-    let mut image = Description::default();
+    let mut image = ImageDescription::default();
     for document in data.split(|byte| *byte == 0) {
         let mut hasher = Hasher::default();
         hasher.update(document);
@@ -91,7 +91,7 @@ pub fn image(data: &[u8]) {
         match image.add_document(digest, document, "x86_64") {
             Ok(Some(_)) => {}
             Ok(None) => {
-                let _ = image.is_for("x86_64");
+                let _ = image.supports_architecture("x86_64");
                 break;
             }
             Err(_) => break,
@@ -128,7 +128,7 @@ pub fn unpack(data: &[u8], new: &Path, earlier: &Path) {
         return;
     };
     let _ = unpack::unpack(archive.as_slice(), |_| {
-        Ok(Folders {
+        Ok(UnpackDirs {
             into: new.to_owned(),
             base: Some(earlier.to_owned()),
         })

@@ -74,7 +74,7 @@ pub fn declared_resources(texts: &[String]) -> Result<Vec<GenericResource>> {
 
 /// Builds the environment variables for a task, one per kind, as Swarm does:
 /// `DOCKER_RESOURCE_GPU=uuid1,uuid2`.
-pub(crate) fn env_vars(given: &[GenericResource]) -> Vec<String> {
+pub(crate) fn resource_env_vars(given: &[GenericResource]) -> Vec<String> {
     let variable = |resource: &GenericResource| {
         let value = match resource.names.as_slice() {
             [] => resource.count.to_string(),
@@ -100,7 +100,7 @@ mod tests {
         assert_eq!((all[0].kind.as_str(), all[0].count), ("SSD", 3));
         assert_eq!(all[1].names, ["a", "b"]);
         assert_eq!(
-            env_vars(&all),
+            resource_env_vars(&all),
             ["DOCKER_RESOURCE_SSD=3", "DOCKER_RESOURCE_GPU=a,b"]
         );
     }

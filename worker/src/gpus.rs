@@ -34,7 +34,7 @@ impl Default for SearchPaths {
 
 /// Returns the declared resources and the detected GPUs. GPUs that the operator declares replace
 /// the detected ones.
-pub fn with_detected(
+pub fn with_detected_gpus(
     declared: &[GenericResource],
     facts: &EngineFacts,
     places: &SearchPaths,
@@ -238,7 +238,7 @@ kind: nvidia.com/gpu
             detect_gpus(&facts(&[], true), &places),
             ["amd.com/gpu=card7", "nvidia.com/gpu=0", "nvidia.com/gpu=1"]
         );
-        let all = with_detected(&[], &facts(&[], false), &places);
+        let all = with_detected_gpus(&[], &facts(&[], false), &places);
         assert_eq!((all[0].kind.as_str(), all[0].names.len()), ("gpu", 3));
     }
 
@@ -295,7 +295,7 @@ kind: nvidia.com/gpu
         }];
         let listed = facts(&["nvidia.com/gpu=5"], false);
         assert_eq!(
-            with_detected(&declared, &listed, &places(dir.path())),
+            with_detected_gpus(&declared, &listed, &places(dir.path())),
             declared
         );
     }

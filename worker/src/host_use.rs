@@ -11,7 +11,7 @@ use nix::sys::socket::SockProtocol;
 use skep_proto::v1::{HostUse, NodeDescription};
 use tokio::sync::watch;
 
-use crate::network::{dump, is_of_engine};
+use crate::network::{is_of_engine, netlink_dump};
 
 /// Interval between two readings.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -27,9 +27,9 @@ const LISTEN: &str = "0A";
 const UNCONNECTED: &str = "07";
 
 /// Keeps the host's ports and routes in `description` up to date.
-pub async fn run(description: watch::Sender<NodeDescription>) {
+pub async fn publish_ports_and_routes(description: watch::Sender<NodeDescription>) {
     let mut earlier = HostUse::default();
-    while let Ok(now) = skep_proto::host::spawn_blocking(read_host_use).await {
+    while let Ok(now) = skep_proto::host::spawn_blocking(read_ports_and_routes).await {
         // A client's socket comes and goes, and each change is a write to the swarm's state.
         let mut lasting = now.clone();
         let is_lasting = |port: &u32| *port < EPHEMERAL_FIRST || earlier.udp_ports.contains(port);
@@ -40,13 +40,13 @@ pub async fn run(description: watch::Sender<NodeDescription>) {
     }
 }
 
-fn read_host_use() -> HostUse {
+fn read_ports_and_routes() -> HostUse {
     let lines = |name: &str| {
         let file = File::open(format!("/proc/net/{name}")).into_iter();
         file.flat_map(|file| BufReader::new(file).lines().map_while(Result::ok))
     };
     let tcp = [(AF_INET, "tcp"), (AF_INET6, "tcp6")].map(|(family, name)| {
-        tcp_listeners(family).unwrap_or_else(|_| {
+        listening_tcp_ports(family).unwrap_or_else(|_| {
             // Listeners come first, before what may be a million connections.
             let port = |line: String| parse_local_port(&line, LISTEN);
             lines(name).skip(1).map_while(port).collect()
@@ -64,7 +64,7 @@ fn read_host_use() -> HostUse {
 
 /// Asks the kernel for the ports of TCP listeners (`sock_diag(7)`). This is far cheaper than the table in
 /// `/proc`, for which it walks the hash table of all connections, but not every kernel has it.
-fn tcp_listeners(family: u8) -> io::Result<Vec<u32>> {
+fn listening_tcp_ports(family: u8) -> io::Result<Vec<u32>> {
     const SOCK_DIAG_BY_FAMILY: u16 = 20;
     const REQUEST_AND_DUMP: u16 = 0x301;
     const IPPROTO_TCP: u8 = 6;
@@ -79,7 +79,7 @@ fn tcp_listeners(family: u8) -> io::Result<Vec<u32>> {
     request.extend(LISTEN_BIT.to_ne_bytes());
     request.resize(LENGTH.into(), 0);
     let mut ports = Vec::new();
-    dump(SockProtocol::NetlinkSockDiag, &request, |socket| {
+    netlink_dump(SockProtocol::NetlinkSockDiag, &request, |socket| {
         let port = socket.first_chunk().copied().map(u16::from_be_bytes);
         ports.extend(port.map(u32::from));
     })?;
@@ -137,7 +137,7 @@ mod tests {
     fn a_listener_of_this_process_is_found() {
         let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let udp = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-        let used = read_host_use();
+        let used = read_ports_and_routes();
         assert!(
             used.tcp_ports
                 .contains(&tcp.local_addr().unwrap().port().into())

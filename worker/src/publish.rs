@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tokio::sync::watch;
 
 /// Sends `value`; returns whether it differs from the previous one.
-pub(crate) fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) -> bool {
+pub(crate) fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) -> bool {
     sender.send_if_modified(|current| std::mem::replace(current, value) != *current)
 }
 

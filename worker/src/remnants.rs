@@ -48,7 +48,7 @@ pub async fn run_cleanup(client: Arc<Client>, owner: Owner) {
 }
 
 /// Engine filters that select the containers to remove.
-fn filters(owner: &Owner) -> HashMap<&'static str, Vec<String>> {
+fn leftover_container_filters(owner: &Owner) -> HashMap<&'static str, Vec<String>> {
     HashMap::from([
         ("label", vec![LABEL_CLUSTER.to_owned()]),
         ("label!", vec![format!("{LABEL_NODE}={}", owner.node_id)]),
@@ -58,12 +58,12 @@ fn filters(owner: &Owner) -> HashMap<&'static str, Vec<String>> {
 
 async fn remove_leftovers(client: &Client, owner: &Owner) -> Result<usize> {
     let options = PruneContainersOptionsBuilder::default()
-        .filters(&filters(owner))
+        .filters(&leftover_container_filters(owner))
         .build();
     let prune =
         |docker: bollard::Docker| async move { docker.prune_containers(Some(options)).await };
     let pruned = client.call(TIMEOUT, prune).await?;
-    ephemeral::remove(client).await?;
+    ephemeral::remove_unused_volumes(client).await?;
     Ok(pruned.containers_deleted.map_or(0, |ids| ids.len()))
 }
 
@@ -77,7 +77,7 @@ mod tests {
             node_id: "n1".into(),
             ..Owner::default()
         };
-        let filters = filters(&owner);
+        let filters = leftover_container_filters(&owner);
         assert_eq!(filters["label"], ["io.skep.cluster"]);
         assert_eq!(filters["label!"], ["com.docker.swarm.node.id=n1"]);
     }

@@ -16,9 +16,9 @@ use tokio_util::sync::CancellationToken;
 use crate::config::{WorkerConfig, WorkerStatus};
 use crate::docker::DockerRuntime;
 use crate::engine::Client;
-use crate::files::Files;
-use crate::images::{self, ClusterView, Images};
-use crate::logs::Publishers;
+use crate::files::SecretsAndConfigs;
+use crate::images::{self, ClusterView, ImageDistributor};
+use crate::logs::LogPublishers;
 use crate::measure::{self, Loads};
 use crate::network::{self, Bridges, Keys, Networks, names};
 use crate::reach::ContainerAccess;
@@ -39,7 +39,7 @@ const NOTICES_MAX: usize = 16;
 /// A running worker. Dropping it aborts its background tasks; containers keep running.
 pub struct Worker {
     board: Arc<StatusBoard>,
-    files: Arc<Files>,
+    files: Arc<SecretsAndConfigs>,
     store: Arc<Store>,
     loads: Arc<Loads>,
     tasks: TasksHandle,
@@ -81,7 +81,7 @@ impl Worker {
         runtime.task_socket = task_socket;
         let remnants = remnants::run_cleanup(runtime.client(), owner);
         runtime.set_fallback_auth(config.registry_config.clone());
-        let open = |addr| open_images(&config, runtime.client(), addr);
+        let open = |addr| open_image_service(&config, runtime.client(), addr);
         let images = config.peer_addr.map(open).transpose()?;
         let peers = Arc::new(VolumePeers::new(config.credentials.clone()));
         let mut port = 0;
@@ -111,7 +111,8 @@ impl Worker {
         );
         let runtime = Arc::new(runtime);
         let follow = network::follow(networks.clone(), bridges.clone());
-        let mut worker = Self::start_with(config, runtime, networks, board, description).await?;
+        let mut worker =
+            Self::start_components(config, runtime, networks, board, description).await?;
         worker.others.spawn(follow);
         worker.others.spawn(names);
         worker.others.spawn(remnants);
@@ -130,22 +131,22 @@ impl Worker {
 
     /// Starts a worker on any runtime. It receives network tables but creates no networks.
     pub async fn start_on<R: Runtime>(config: WorkerConfig, runtime: Arc<R>) -> Result<Self> {
-        Self::start_described(config, runtime, watch::Sender::default()).await
+        Self::start_with_description(config, runtime, watch::Sender::default()).await
     }
 
     /// Starts like [`Self::start_on`]. The caller keeps the port for other nodes and the volumes in
     /// `description` up to date.
-    pub async fn start_described<R: Runtime>(
+    pub async fn start_with_description<R: Runtime>(
         config: WorkerConfig,
         runtime: Arc<R>,
         description: watch::Sender<NodeDescription>,
     ) -> Result<Self> {
         let networks = Networks::new(&config.node_id, None);
-        Self::start_with(config, runtime, networks, Arc::default(), description).await
+        Self::start_components(config, runtime, networks, Arc::default(), description).await
     }
 
     /// `describe_sender` has what only a Docker Engine provides: the port for other nodes, and volumes.
-    async fn start_with<R: Runtime>(
+    async fn start_components<R: Runtime>(
         config: WorkerConfig,
         runtime: Arc<R>,
         networks: Arc<Networks>,
@@ -172,10 +173,14 @@ impl Worker {
         let owner = config.owner();
         let assignments = || restored.iter().filter_map(|s| s.assignment.as_ref());
         let task_ids = assignments().map(|a| a.task_id.clone()).collect();
-        networks.nameservers.add_restored(assignments());
+        networks.nameservers.add_restored_tasks(assignments());
         let loads = Arc::new(Loads::default());
-        loads.labels.add_restored(assignments());
-        let files = Arc::new(Files::new(config.files_dir.clone(), owner, &task_ids));
+        loads.labels.add_restored_tasks(assignments());
+        let files = Arc::new(SecretsAndConfigs::new(
+            config.files_dir.clone(),
+            owner,
+            &task_ids,
+        ));
         let (tasks, handle, engine_error) = TaskLoop::new(
             runtime.clone(),
             board.clone(),
@@ -219,7 +224,9 @@ impl Worker {
             config.data_dir.clone(),
         ));
         if runtime.shares_host() {
-            others.spawn(crate::host_use::run(describe_sender.clone()));
+            others.spawn(crate::host_use::publish_ports_and_routes(
+                describe_sender.clone(),
+            ));
         }
         others.spawn(describe::publish_encryption(
             networks.encryption.subscribe(),
@@ -252,7 +259,7 @@ impl Worker {
                 board.clone(),
                 config.credentials.clone(),
             ),
-            publishers: Publishers::new(runtime, board.clone(), config.credentials.clone()),
+            publishers: LogPublishers::new(runtime, board.clone(), config.credentials.clone()),
             seeds: config.managers,
             leader: known.leader,
             restored_at_ns: known.restored_at_ns,
@@ -343,7 +350,7 @@ impl Worker {
     /// all persisted state, and says goodbye to the leader. `deadline` is extended if a task's
     /// grace period is longer.
     pub async fn leave(mut self, deadline: Duration) -> Result<()> {
-        let grace = tokio::time::timeout(deadline, self.tasks.longest_grace()).await;
+        let grace = tokio::time::timeout(deadline, self.tasks.longest_grace_period()).await;
         let deadline = deadline.max(grace.unwrap_or_default() + KILL_TIMEOUT);
         let left = tokio::time::timeout(deadline, self.tasks.leave()).await;
         let (tasks, _) = self.board.task_counts();
@@ -366,7 +373,7 @@ impl Worker {
         if let Some(bridges) = &self.bridges {
             network::leave(bridges, &self.folder).await;
         }
-        self.files.destroy();
+        self.files.remove_all();
         self.store.destroy().map_err(|error| {
             Error::precondition(format!("cannot remove the worker's files: {error}"))
         })
@@ -374,16 +381,16 @@ impl Worker {
 }
 
 /// Opens the listener for other nodes, and creates the service for images behind it.
-fn open_images(
+fn open_image_service(
     config: &WorkerConfig,
     client: Arc<Client>,
     addr: SocketAddr,
-) -> Result<(Arc<Images>, TcpListener)> {
-    let listener = images::bind(addr).map_err(|error| {
+) -> Result<(Arc<ImageDistributor>, TcpListener)> {
+    let listener = images::bind_peer_listener(addr).map_err(|error| {
         Error::precondition(format!("cannot listen for other nodes on {addr}: {error}"))
             .at("peer-port")
     })?;
-    let images = Images::new(
+    let images = ImageDistributor::new(
         client,
         config.data_dir.join("images"),
         config.credentials.clone(),

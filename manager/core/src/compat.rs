@@ -94,7 +94,7 @@ pub mod planner_volume_backups {
         fn sharers(world: &World, of: &Place) -> Vec<Place>
             = crate::planner::volume_backups::slots_sharing_volume;
         fn tried_at_once(world: &World) -> impl Iterator<Item = Service>
-            = crate::planner::volume_backups::reschedule_failed;
+            = crate::planner::volume_backups::reschedule_failed_backups;
     }
 
     #[deprecated = "writes return this warning in their response"]
@@ -126,7 +126,7 @@ pub mod read {
 
     impl View {
         skep_proto::renamed! {
-            fn object(&self, object: impl Into<Object>) -> Object = present_object;
+            fn object(&self, object: impl Into<Object>) -> Object = to_response_object;
         }
     }
 }
@@ -164,7 +164,7 @@ pub mod rights {
     skep_proto::renamed! {
         type Deed = crate::rights::WriteAction;
         fn way_in(what: Option<&What>) -> (ContextRole, &'static str, &str)
-            = crate::rights::container_access;
+            = crate::rights::describe_container_access;
         use Holder = crate::rights::ContextIdentity;
         type Reading = crate::rights::AuditedRead;
     }
@@ -204,7 +204,7 @@ mod state {
 
     impl World {
         skep_proto::renamed! {
-            fn chooser(&self, addr: Ipv4Addr) -> Option<&Arc<Service>> = service_reserving;
+            fn chooser(&self, addr: Ipv4Addr) -> Option<&Arc<Service>> = service_reserving_addr;
         }
     }
 }
@@ -257,12 +257,12 @@ pub mod state_file {
     skep_proto::renamed! {
         fn kind(value: i32) -> Result<Kind> = crate::state::file::parse_kind;
         fn fallen_back_on(world: &World, id: &str) -> BTreeSet<String>
-            = crate::state::file::rollback_users;
+            = crate::state::file::services_needing_for_rollback;
     }
 
     #[deprecated = "use `first_missing`"]
     pub fn missing<'a>(world: &World, spec: &'a ServiceSpec) -> Option<&'a FileReference> {
-        crate::state::file::first_missing(world, spec)
+        crate::state::file::first_missing_reference(world, spec)
     }
 }
 
@@ -284,7 +284,7 @@ pub mod state_network {
 
     #[deprecated = "use `first_missing`"]
     pub fn missing<'a>(world: &World, spec: &'a ServiceSpec) -> Option<&'a str> {
-        crate::state::network::first_missing(world, spec)
+        crate::state::network::first_missing_network(world, spec)
     }
 
     impl Addresses {
@@ -319,13 +319,13 @@ pub mod state_network_attached {
 
     skep_proto::renamed! {
         fn part(subnet: &Subnet, number: u32) -> Option<Ipv4Net>
-            = crate::state::network::attached::node_range;
+            = crate::state::network::attached::node_address_range;
         fn parts(network: &Network, number: u32) -> Vec<IpNet>
-            = crate::state::network::attached::node_ranges;
+            = crate::state::network::attached::node_address_ranges;
         fn admitted(world: &World, number: u32, said: &AttachedContainers) -> AttachedContainers
-            = crate::state::network::attached::filter_report;
+            = crate::state::network::attached::sanitize_container_report;
         fn of(node: &Node) -> impl Iterator<Item = &AttachedContainer>
-            = crate::state::network::attached::containers_on;
+            = crate::state::network::attached::standalone_containers_on;
         type Attached = crate::state::network::attached::AttachmentIndex;
     }
 
@@ -367,7 +367,7 @@ pub mod state_service {
             = crate::state::service::validate_log_driver;
         fn names_slot(source: &str) -> bool = crate::state::service::varies_by_slot;
         fn name_on(service: &Service, slot: u64, node: &Node, source: &str) -> Option<String>
-            = crate::state::service::volume_name_on;
+            = crate::state::service::volume_name_on_node;
     }
 
     #[deprecated = "check `update_status` instead"]
@@ -423,7 +423,7 @@ pub mod verbs {
     use crate::state::{Nanos, World};
 
     skep_proto::renamed! {
-        fn shown_again(world: &World, id: &str) -> Option<Object> = crate::verbs::replayed_object;
+        fn shown_again(world: &World, id: &str) -> Option<Object> = crate::verbs::object_for_replayed_request;
         fn restored(world: World, node: Node, now: Nanos) -> World = crate::verbs::restored_world;
     }
 }

@@ -9,7 +9,7 @@ use skep_proto::v1::{Cluster, FileSpec, Object, Service, TaskSpec, object};
 pub fn object(mut object: Object) -> Object {
     match &mut object.object {
         Some(object::Object::Service(service)) => self::service(service),
-        Some(object::Object::Cluster(cluster)) => self::cluster(cluster),
+        Some(object::Object::Cluster(cluster)) => self::redact_cluster(cluster),
         Some(object::Object::Secret(secret)) => {
             if let Some(spec) = &mut secret.spec {
                 spec.data = Vec::new();
@@ -61,7 +61,7 @@ pub fn service(service: &mut Service) {
     }
 }
 
-fn cluster(cluster: &mut Cluster) {
+fn redact_cluster(cluster: &mut Cluster) {
     if let Some(root) = &mut cluster.root_ca {
         root.key_pem.clear();
     }

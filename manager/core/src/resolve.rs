@@ -20,7 +20,7 @@ pub fn service<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Service>
     let by_id = world.service(reference);
     match by_id.or_else(|| world.service_named(reference)) {
         Some(service) => Ok(service),
-        None => by_prefix("service", reference, || world.services(), Service::name),
+        None => find_by_id_prefix("service", reference, || world.services(), Service::name),
     }
 }
 
@@ -30,25 +30,25 @@ pub fn secret<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Secret>> 
     let by_id = world.secret(reference);
     match by_id.or_else(|| world.secret_named(reference)) {
         Some(secret) => Ok(secret),
-        None => by_prefix("secret", reference, || world.secrets(), Secret::name),
+        None => find_by_id_prefix("secret", reference, || world.secrets(), Secret::name),
     }
 }
 
 /// Returns the config that `reference` refers to; by name, the newest revision.
 pub fn config<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Config>> {
-    let found = world.config(any_config(world, reference)?.id());
+    let found = world.config(config_or_kube_object(world, reference)?.id());
     found.ok_or_else(|| Error::not_found("config", reference))
 }
 
 /// Like [`config`], but also finds the configs that stand for Kubernetes objects.
-pub(crate) fn any_config(world: &World, reference: &str) -> Result<Arc<Config>> {
+pub(crate) fn config_or_kube_object(world: &World, reference: &str) -> Result<Arc<Config>> {
     require_reference("config", reference)?;
-    let by_id = world.any_config(reference);
-    if let Some(config) = by_id.or_else(|| world.any_config_named(reference)) {
+    let by_id = world.config_or_kube_view(reference);
+    if let Some(config) = by_id.or_else(|| world.config_or_kube_view_named(reference)) {
         return Ok(config);
     }
-    let matches = world.any_configs(|id, _| id.starts_with(reference));
-    let found = only_match("config", reference, matches.iter().collect(), |c| {
+    let matches = world.configs_and_kube_views(|id, _| id.starts_with(reference));
+    let found = require_unique_match("config", reference, matches.iter().collect(), |c| {
         c.name().to_owned()
     });
     let names = world.configs().map(|c| c.name());
@@ -72,7 +72,7 @@ pub fn network<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Network>
         return Ok(network);
     }
     let present = || world.networks().filter(|n| !n.removed);
-    by_prefix("network", reference, present, Network::name)
+    find_by_id_prefix("network", reference, present, Network::name)
 }
 
 /// Returns the node that `reference` refers to, also by its hostname or the name that an
@@ -90,14 +90,14 @@ pub fn node<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Node>> {
         })
         .collect();
     if !named.is_empty() {
-        return only_node(reference, named);
+        return require_unique_node(reference, named);
     }
-    by_prefix("node", reference, || world.nodes(), node_name)
+    find_by_id_prefix("node", reference, || world.nodes(), node_name)
 }
 
 /// Returns the only node of a name. Several have it after a host has left and joined again, so the
 /// error shows which of them is down.
-fn only_node<'a>(name: &str, mut nodes: Vec<&'a Arc<Node>>) -> Result<&'a Arc<Node>> {
+fn require_unique_node<'a>(name: &str, mut nodes: Vec<&'a Arc<Node>>) -> Result<&'a Arc<Node>> {
     nodes.sort_by_key(|node| node.state() == NodeState::Down);
     let down = nodes.last().copied();
     let down = down.filter(|node| node.state() == NodeState::Down);
@@ -105,7 +105,7 @@ fn only_node<'a>(name: &str, mut nodes: Vec<&'a Arc<Node>>) -> Result<&'a Arc<No
         None | Some("") => node.state().word().to_owned(),
         Some(addr) => format!("{}, at {addr}", node.state().word()),
     };
-    only_match("node", name, nodes, describe).map_err(|error| match down {
+    require_unique_match("node", name, nodes, describe).map_err(|error| match down {
         Some(down) => error.hint(format!(
             "use the node id, or remove the node that is down: skep node rm {}",
             down.id()
@@ -125,9 +125,9 @@ pub fn task<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Task>> {
         && let Some(service) = world.service_named(service)
     {
         let named = |task: &&Arc<Task>| {
-            rest.strip_prefix(&format!("{}.", slot_of(task)))
+            rest.strip_prefix(&format!("{}.", format_slot(task)))
                 .is_some_and(|id| id == task.id())
-                || rest.eq_ignore_ascii_case(&slot_of(task))
+                || rest.eq_ignore_ascii_case(&format_slot(task))
         };
         let newest = world
             .tasks_of_service(service.id())
@@ -136,12 +136,12 @@ pub fn task<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Task>> {
         return newest.ok_or_else(|| Error::not_found("task", reference));
     }
     let matches = world.tasks().filter(|t| t.id().starts_with(reference));
-    only_match("task", reference, matches.collect(), |t| t.short_name()).map_err(|error| {
-        match (error.code(), similar_services_hint(world, reference)) {
+    require_unique_match("task", reference, matches.collect(), |t| t.short_name()).map_err(
+        |error| match (error.code(), similar_services_hint(world, reference)) {
             (Code::NotFound, Some(hint)) => error.hint(hint),
             _ => error,
-        }
-    })
+        },
+    )
 }
 
 /// Returns a hint with the services that the name of an unknown service or task resembles.
@@ -165,7 +165,7 @@ pub fn no_such_service_or_task(world: &World, reference: &str) -> Error {
 }
 
 /// Returns the only one of `all` objects whose id begins with `reference`.
-fn by_prefix<'a, T: Identified + 'a, I: Iterator<Item = &'a Arc<T>>>(
+fn find_by_id_prefix<'a, T: Identified + 'a, I: Iterator<Item = &'a Arc<T>>>(
     kind: &str,
     reference: &str,
     all: impl Fn() -> I,
@@ -173,7 +173,7 @@ fn by_prefix<'a, T: Identified + 'a, I: Iterator<Item = &'a Arc<T>>>(
 ) -> Result<&'a Arc<T>> {
     let matches = all().filter(|o| o.id().starts_with(reference));
     let names = all().map(|object| name(object));
-    only_match(kind, reference, matches.collect(), |o| name(o).to_owned())
+    require_unique_match(kind, reference, matches.collect(), |o| name(o).to_owned())
         .map_err(with_suggestions(reference, names))
 }
 
@@ -234,7 +234,7 @@ pub fn node_name(node: &Node) -> &str {
     }
 }
 
-fn slot_of(task: &Task) -> String {
+fn format_slot(task: &Task) -> String {
     if task.slot == 0 {
         task.node_id.clone()
     } else {
@@ -250,7 +250,7 @@ fn require_reference(kind: &str, reference: &str) -> Result<()> {
     Ok(())
 }
 
-fn only_match<'a, T: Identified>(
+fn require_unique_match<'a, T: Identified>(
     kind: &str,
     reference: &str,
     matches: Vec<&'a Arc<T>>,

@@ -7,7 +7,7 @@ use skep_proto::v1::{Node, Task};
 use crate::resolve::node_name;
 use crate::state::Nanos;
 
-pub(crate) fn count<T>(of: impl Iterator<Item = T>) -> u64 {
+pub(crate) fn count_u64<T>(of: impl Iterator<Item = T>) -> u64 {
     u64::try_from(of.count()).unwrap_or(u64::MAX)
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn pluralise(number: u64, what: &str) -> String {
 }
 
 /// Returns the display name of a node: its given name, else its hostname, else its id.
-pub(crate) fn display_name(node: &Node) -> String {
+pub(crate) fn node_display_name(node: &Node) -> String {
     match node_name(node) {
         "" => node.id().to_owned(),
         name => name.to_owned(),

@@ -21,7 +21,7 @@ use crate::clock::now_ns;
 
 /// Limits of the log on disk.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
+pub(super) struct AuditLogLimits {
     /// Maximum size of a file, bytes.
     pub file_bytes: u64,
     /// Maximum size of all files, bytes.
@@ -29,7 +29,7 @@ pub(super) struct Limits {
 }
 
 /// Some hundred thousand records.
-pub(super) const LIMITS: Limits = Limits {
+pub(super) const LIMITS: AuditLogLimits = AuditLogLimits {
     file_bytes: 4 << 20,
     bytes: 64 << 20,
 };
@@ -44,7 +44,7 @@ const ENDING: &str = "log";
 /// The thread that writes the log.
 pub(super) struct Writer {
     dir: Option<PathBuf>,
-    limits: Limits,
+    limits: AuditLogLimits,
     live: broadcast::Sender<Arc<AuditRecord>>,
     lost: Arc<AtomicU64>,
     /// The file that is written to, and its size.
@@ -60,7 +60,7 @@ pub(super) struct Writer {
 impl Writer {
     pub fn new(
         dir: Option<PathBuf>,
-        limits: Limits,
+        limits: AuditLogLimits,
         live: broadcast::Sender<Arc<AuditRecord>>,
         lost: Arc<AtomicU64>,
     ) -> Self {
@@ -83,7 +83,7 @@ impl Writer {
         let started = host::spawn_consumer("audit", queued, AT_ONCE_MAX, move |messages| {
             if let Some(dir) = unopened.take() {
                 // If it fails, the first write begins a file.
-                let _ = self.reopen(&dir);
+                let _ = self.open_newest_segment(&dir);
             }
             self.handle_messages(messages);
         });
@@ -99,7 +99,7 @@ impl Writer {
             match message {
                 WriterMessage::Read(record) if self.is_repeated(&record) => {}
                 WriterMessage::Write(record) | WriterMessage::Read(record) => {
-                    records.push(self.complete_record(record));
+                    records.push(self.fill_in_time_and_user(record));
                 }
                 WriterMessage::Sync(sync) => syncs.push(sync),
             }
@@ -107,7 +107,7 @@ impl Writer {
         let lost = self.lost.swap(0, Ordering::Relaxed);
         if lost > 0 {
             let manager = records.first().map(|record| record.manager.clone());
-            records.push(self.complete_record(AuditRecord {
+            records.push(self.fill_in_time_and_user(AuditRecord {
                 action: "audit".to_owned(),
                 refused: format!("{lost} audit records were dropped: too many arrived at once"),
                 manager: manager.unwrap_or_default(),
@@ -125,7 +125,7 @@ impl Writer {
     }
 
     /// Adds the time and the name of a local user.
-    fn complete_record(&mut self, mut record: AuditRecord) -> AuditRecord {
+    fn fill_in_time_and_user(&mut self, mut record: AuditRecord) -> AuditRecord {
         self.last_ns = now_ns().max(self.last_ns + 1);
         record.at_ns = self.last_ns;
         let uid = record.user.strip_prefix("uid=");
@@ -181,7 +181,7 @@ impl Writer {
 
     /// Continues the newest file, so that a daemon that often restarts does not leave many small ones.
     /// One that ends with part of a record, or in the future, is left as it is.
-    fn reopen(&mut self, dir: &Path) -> std::io::Result<()> {
+    fn open_newest_segment(&mut self, dir: &Path) -> std::io::Result<()> {
         let Some(path) = list_segments(Some(dir), i64::MAX).pop() else {
             return Ok(());
         };
@@ -199,7 +199,7 @@ impl Writer {
     fn append(&mut self, dir: &Path, records: &[AuditRecord]) -> std::io::Result<()> {
         if self.file.is_none() {
             // A newest file that cannot be read must not stop the log: the next one is begun.
-            let _ = self.reopen(dir);
+            let _ = self.open_newest_segment(dir);
         }
         let mut data = Vec::new();
         for record in records {
@@ -226,7 +226,7 @@ impl Writer {
 }
 
 /// Creates a file for records from `at_ns` on, and removes the oldest ones until there is room for it.
-fn create_segment(dir: &Path, at_ns: i64, limits: Limits) -> std::io::Result<File> {
+fn create_segment(dir: &Path, at_ns: i64, limits: AuditLogLimits) -> std::io::Result<File> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)

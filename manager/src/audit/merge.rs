@@ -7,18 +7,18 @@ use futures_util::stream::{self, StreamExt};
 use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::{AuditGap, AuditRecord, AuditResponse};
 
-use super::{BATCH_MAX, Records, to_batch};
+use super::{BATCH_MAX, Records, to_batch_response};
 
 /// Log of one manager.
-struct Source {
+struct ManagerLog {
     manager: String,
     records: Records,
     ready: VecDeque<AuditRecord>,
-    state: SourceState,
+    state: ManagerLogState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum SourceState {
+enum ManagerLogState {
     /// Older records than those of others may follow.
     Past,
     /// Only new records follow.
@@ -26,13 +26,13 @@ enum SourceState {
     Ended,
 }
 
-impl Source {
+impl ManagerLog {
     /// Reads the next message. Returns what has to be told to the reader at once.
     async fn read(&mut self) -> Option<AuditGap> {
         match self.records.next().await {
-            None => self.state = SourceState::Ended,
+            None => self.state = ManagerLogState::Ended,
             Some(Err(error)) => {
-                self.state = SourceState::Ended;
+                self.state = ManagerLogState::Ended;
                 return Some(AuditGap {
                     manager: self.manager.clone(),
                     reason: error.to_string(),
@@ -40,7 +40,7 @@ impl Source {
             }
             Some(Ok(response)) => match response.item {
                 Some(Item::Batch(batch)) => self.ready.extend(batch.records),
-                Some(Item::Live(_)) => self.state = SourceState::Live,
+                Some(Item::Live(_)) => self.state = ManagerLogState::Live,
                 Some(Item::Gap(gap)) => return Some(gap),
                 None => {}
             },
@@ -52,36 +52,37 @@ impl Source {
 /// Merges logs, each with the name of its manager. A log that breaks off is reported, and the others
 /// continue.
 pub fn merge(logs: Vec<(String, Records)>) -> Records {
-    let sources = logs.into_iter().map(|(manager, records)| Source {
+    let sources = logs.into_iter().map(|(manager, records)| ManagerLog {
         manager,
         records,
         ready: VecDeque::new(),
-        state: SourceState::Past,
+        state: ManagerLogState::Past,
     });
-    let sources: Vec<Source> = sources.collect();
+    let sources: Vec<ManagerLog> = sources.collect();
     stream::unfold(sources, |mut sources| async move {
-        let item = next_merged(&mut sources).await?;
+        let item = next_merged_item(&mut sources).await?;
         Some((Ok(AuditResponse { item: Some(item) }), sources))
     })
     .boxed()
 }
 
-async fn next_merged(sources: &mut [Source]) -> Option<Item> {
+async fn next_merged_item(sources: &mut [ManagerLog]) -> Option<Item> {
     let mut batch = Vec::new();
     loop {
-        let awaited =
-            |source: &&mut Source| source.state == SourceState::Past && source.ready.is_empty();
+        let awaited = |source: &&mut ManagerLog| {
+            source.state == ManagerLogState::Past && source.ready.is_empty()
+        };
         if let Some(source) = sources.iter_mut().find(awaited) {
             // What is ready goes first, because the other manager may take a while.
             if !batch.is_empty() {
-                return Some(to_batch(batch));
+                return Some(to_batch_response(batch));
             }
             if let Some(gap) = source.read().await {
                 return Some(Item::Gap(gap));
             }
             continue;
         }
-        let at_ns = |source: &&mut Source| source.ready.front().map(|record| record.at_ns);
+        let at_ns = |source: &&mut ManagerLog| source.ready.front().map(|record| record.at_ns);
         let with_records = sources.iter_mut().filter(|source| !source.ready.is_empty());
         if let Some(source) = with_records.min_by_key(at_ns) {
             batch.extend(source.ready.pop_front());
@@ -90,11 +91,11 @@ async fn next_merged(sources: &mut [Source]) -> Option<Item> {
             }
         }
         if !batch.is_empty() {
-            return Some(to_batch(batch));
+            return Some(to_batch_response(batch));
         }
         let live = sources
             .iter_mut()
-            .filter(|source| source.state == SourceState::Live);
+            .filter(|source| source.state == ManagerLogState::Live);
         let reads: Vec<_> = live.map(|source| source.read().boxed()).collect();
         if reads.is_empty() {
             return None;

@@ -85,7 +85,7 @@ impl AuditLog {
     /// Returns a log, and the function that starts its writer.
     fn with_deferred_writer(
         dir: Option<PathBuf>,
-        limits: disk::Limits,
+        limits: disk::AuditLogLimits,
         credentials: Credentials,
     ) -> (Self, impl FnOnce() + Send + 'static) {
         let (queue, queued) = mpsc::channel(QUEUE_MAX);
@@ -104,15 +104,15 @@ impl AuditLog {
 
     /// Records a change or a refused call, without waiting.
     pub fn write(&self, record: AuditRecord) {
-        self.send(WriterMessage::Write(truncate_fields(record)));
+        self.send_to_writer(WriterMessage::Write(truncate_fields(record)));
     }
 
     /// Records a read, without waiting.
     pub fn read(&self, record: AuditRecord) {
-        self.send(WriterMessage::Read(truncate_fields(record)));
+        self.send_to_writer(WriterMessage::Read(truncate_fields(record)));
     }
 
-    fn send(&self, message: WriterMessage) {
+    fn send_to_writer(&self, message: WriterMessage) {
         if self.0.queue.try_send(message).is_err() {
             self.0.lost.fetch_add(1, Ordering::Relaxed);
         }
@@ -123,14 +123,14 @@ impl AuditLog {
         let (out, records) = mpsc::channel(2);
         let log = self.clone();
         tokio::spawn(async move {
-            if let Err(error) = log.send_all(since_ns, follow, &filter, &out).await {
+            if let Err(error) = log.stream_records_to(since_ns, follow, &filter, &out).await {
                 let _ = out.send(Err(error)).await;
             }
         });
         ReceiverStream::new(records).boxed()
     }
 
-    async fn send_all(
+    async fn stream_records_to(
         &self,
         mut since_ns: i64,
         follow: bool,
@@ -154,7 +154,7 @@ impl AuditLog {
                 since_ns = records.last().map_or(since_ns, |last| last.at_ns + 1);
                 records.retain(|record| filter.wants(record));
                 for batch in records.chunks(BATCH_MAX) {
-                    if !send_item(out, to_batch(batch.to_vec())).await {
+                    if !send_item(out, to_batch_response(batch.to_vec())).await {
                         return Ok(());
                     }
                 }
@@ -172,7 +172,7 @@ impl AuditLog {
                     Ok(record) if record.at_ns < since_ns => {}
                     Ok(record) => {
                         since_ns = record.at_ns + 1;
-                        let batch = || to_batch(vec![AuditRecord::clone(&record)]);
+                        let batch = || to_batch_response(vec![AuditRecord::clone(&record)]);
                         if filter.wants(&record) && !send_item(out, batch()).await {
                             return Ok(());
                         }
@@ -186,7 +186,7 @@ impl AuditLog {
     }
 }
 
-fn to_batch(records: Vec<AuditRecord>) -> Item {
+fn to_batch_response(records: Vec<AuditRecord>) -> Item {
     Item::Batch(AuditBatch { records })
 }
 

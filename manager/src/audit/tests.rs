@@ -93,7 +93,7 @@ async fn unreadable_newest_file_does_not_stop_logging() {
 #[tokio::test]
 async fn oldest_records_are_dropped_when_log_is_full() {
     let dir = tempfile::tempdir().unwrap();
-    let limits = disk::Limits {
+    let limits = disk::AuditLogLimits {
         file_bytes: 1_000,
         bytes: 5_000,
     };
@@ -184,7 +184,7 @@ async fn logs_are_merged_by_time_and_a_missing_one_is_named() {
     let log = |times: &[i64]| {
         let batches: Vec<Result<AuditResponse>> = times
             .chunks(2)
-            .map(|two| part(to_batch(two.iter().map(|ns| at(*ns)).collect())))
+            .map(|two| part(to_batch_response(two.iter().map(|ns| at(*ns)).collect())))
             .collect();
         stream::iter(batches).boxed()
     };

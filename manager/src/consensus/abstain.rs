@@ -28,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Decides whether this manager may vote and campaign.
 #[derive(Debug)]
-pub(super) struct Eligibility {
+pub(super) struct VotingEligibility {
     me: RaftId,
     /// Highest committed entry that each member is known to have had on its disk. Only in memory.
     acknowledged: Mutex<BTreeMap<RaftId, LogId>>,
@@ -39,7 +39,7 @@ pub(super) struct Eligibility {
     unreachable: AtomicBool,
 }
 
-impl Eligibility {
+impl VotingEligibility {
     pub(super) fn new(me: RaftId, lost_writes: bool) -> Self {
         Self {
             me,
@@ -55,7 +55,7 @@ impl Eligibility {
         *self.abstains.borrow()
     }
 
-    pub(super) fn watch(&self) -> watch::Receiver<bool> {
+    pub(super) fn watch_abstaining(&self) -> watch::Receiver<bool> {
         self.abstains.subscribe()
     }
 
@@ -68,12 +68,12 @@ impl Eligibility {
     }
 
     /// Returns the highest committed entry that a member is known to have had.
-    pub(super) fn acknowledged(&self, id: RaftId) -> Option<RaftLogId> {
+    pub(super) fn acknowledged_log_id(&self, id: RaftId) -> Option<RaftLogId> {
         self.acknowledged.lock().get(&id).map(log_id_to_proto)
     }
 
     /// Returns the same for all members, and forgets former ones.
-    pub(super) fn all_acknowledged(
+    pub(super) fn acknowledged_log_ids(
         &self,
         is_member: impl Fn(&RaftId) -> bool,
     ) -> BTreeMap<RaftId, RaftLogId> {
@@ -108,7 +108,7 @@ impl Eligibility {
         if let Some(at) = acknowledged {
             self.record_acknowledged(self.me, at);
         }
-        let lacks_entries = self.own_position() > last;
+        let lacks_entries = self.own_log_position() > last;
         if lacks_entries {
             self.doubt.notify_one();
         }
@@ -117,19 +117,22 @@ impl Eligibility {
 
     /// Whether `leader` is older than the lost entries. This manager has then forgotten the vote
     /// that deposed it.
-    pub(super) fn is_deposed(&self, leader: &Vote) -> bool {
-        let lost = self.own_position();
+    pub(super) fn is_deposed_leader(&self, leader: &Vote) -> bool {
+        let lost = self.own_log_position();
         self.is_abstaining() && lost.is_some_and(|lost| leader.leader_id < lost.leader_id)
     }
 
-    fn own_position(&self) -> Option<LogId> {
+    fn own_log_position(&self) -> Option<LogId> {
         self.acknowledged.lock().get(&self.me).copied()
     }
 }
 
 impl Core {
     /// Compares the log with the entry that another manager knows this one to have had.
-    pub(super) async fn check_log(&self, acknowledged: Option<&RaftLogId>) -> Result<()> {
+    pub(super) async fn check_for_lost_entries(
+        &self,
+        acknowledged: Option<&RaftLogId>,
+    ) -> Result<()> {
         let applied = *self.published.reached.borrow();
         let Some(at) = acknowledged
             .map(log_id_from_proto)
@@ -139,7 +142,12 @@ impl Core {
         };
         // A sole voter has nobody to catch up with. The caller is one that a forced new cluster
         // has dropped.
-        if !self.group().await?.voter_ids().eq([self.me.raft_id]) {
+        if !self
+            .effective_membership()
+            .await?
+            .voter_ids()
+            .eq([self.me.raft_id])
+        {
             self.eligibility
                 .abstain_if_behind(at, self.vote_and_last_log_id().await?.1);
         }
@@ -153,8 +161,8 @@ impl Core {
             if self.leadership.borrow().leader.is_none() {
                 self.wait_for_leadership(deadline, |now| now.leader.is_some())
                     .await;
-            } else if reads::confirmed_world(self, deadline).await.is_ok()
-                && *self.published.reached.borrow() >= self.eligibility.own_position()
+            } else if reads::quorum_confirmed_state(self, deadline).await.is_ok()
+                && *self.published.reached.borrow() >= self.eligibility.own_log_position()
             {
                 return;
             }
@@ -163,7 +171,7 @@ impl Core {
     }
 
     /// Runs `work` on the store, and repeats it until it succeeds.
-    async fn persist(&self, work: fn(&Store) -> std::io::Result<()>) {
+    async fn persist_with_retry(&self, work: fn(&Store) -> std::io::Result<()>) {
         let mut is_first = true;
         while let Some(store) = self.store.upgrade() {
             let error = match host::spawn_blocking(move || work(&store)).await {
@@ -180,34 +188,34 @@ impl Core {
 }
 
 /// Begins abstentions that voters' answers call for, and ends all of them.
-pub(super) async fn run_recovery(core: Arc<Core>) {
+pub(super) async fn run_lost_write_recovery(core: Arc<Core>) {
     tokio::select! {
-        () = check_suspected_losses(&core) => {}
+        () = check_suspected_lost_writes(&core) => {}
         () = end_abstentions(&core) => {}
     }
 }
 
-async fn check_suspected_losses(core: &Core) {
+async fn check_suspected_lost_writes(core: &Core) {
     loop {
         core.eligibility.doubt.notified().await;
-        let own = core.eligibility.acknowledged(core.me.raft_id);
+        let own = core.eligibility.acknowledged_log_id(core.me.raft_id);
         // Fails only if consensus has stopped, and then nothing votes.
-        let _ = core.check_log(own.as_ref()).await;
+        let _ = core.check_for_lost_entries(own.as_ref()).await;
     }
 }
 
 /// Stores each abstention, so that it outlasts a restart, and ends it once this manager has caught
 /// up.
 async fn end_abstentions(core: &Core) {
-    let mut abstains = core.eligibility.watch();
+    let mut abstains = core.eligibility.watch_abstaining();
     while abstains.wait_for(|abstains| *abstains).await.is_ok() {
         tracing::warn!(
             "this manager has lost acknowledged writes (damaged log or restored disk?): it will \
              not vote until it has caught up with the leader"
         );
-        core.persist(Store::record_lost_writes).await;
+        core.persist_with_retry(Store::record_lost_writes).await;
         core.catch_up().await;
-        core.persist(Store::confirm_caught_up).await;
+        core.persist_with_retry(Store::confirm_caught_up).await;
         core.eligibility.abstains.send_replace(false);
         tracing::info!("this manager has caught up and is voting again");
     }
@@ -226,20 +234,20 @@ mod tests {
 
     #[test]
     fn only_a_log_that_ends_before_an_acknowledged_entry_abstains() {
-        let eligibility = Eligibility::new(2, false);
+        let eligibility = VotingEligibility::new(2, false);
         eligibility.abstain_if_behind(entry(3, 10), Some(entry(3, 10)));
         assert!(eligibility.may_campaign());
-        assert!(!eligibility.is_deposed(&Vote::new_committed(2, 1)));
+        assert!(!eligibility.is_deposed_leader(&Vote::new_committed(2, 1)));
         // A longer log of an older term lacks the entry too.
         eligibility.abstain_if_behind(entry(3, 10), Some(entry(2, 50)));
         assert!(eligibility.is_abstaining() && !eligibility.may_campaign());
-        assert!(eligibility.is_deposed(&Vote::new_committed(2, 1)));
-        assert!(!eligibility.is_deposed(&Vote::new_committed(3, 1)));
+        assert!(eligibility.is_deposed_leader(&Vote::new_committed(2, 1)));
+        assert!(!eligibility.is_deposed_leader(&Vote::new_committed(3, 1)));
     }
 
     #[test]
     fn stale_vote_response_does_not_trigger_abstention() {
-        let eligibility = Eligibility::new(2, false);
+        let eligibility = VotingEligibility::new(2, false);
         let (asked_with, since) = (Some(entry(1, 10)), Some(entry(2, 11)));
         assert!(eligibility.may_count_votes(asked_with, asked_with));
 
@@ -252,10 +260,13 @@ mod tests {
 
     #[test]
     fn positions_only_rise_and_are_removed_with_member() {
-        let eligibility = Eligibility::new(2, false);
+        let eligibility = VotingEligibility::new(2, false);
         eligibility.record_acknowledged(3, entry(3, 10));
         eligibility.record_acknowledged(3, entry(3, 4));
-        assert_eq!(eligibility.acknowledged(3).map(|at| at.index), Some(10));
-        assert!(eligibility.all_acknowledged(|id| *id != 3).is_empty());
+        assert_eq!(
+            eligibility.acknowledged_log_id(3).map(|at| at.index),
+            Some(10)
+        );
+        assert!(eligibility.acknowledged_log_ids(|id| *id != 3).is_empty());
     }
 }

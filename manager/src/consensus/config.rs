@@ -96,7 +96,7 @@ impl Config {
     }
 
     /// Returns this manager as a member of the Raft group.
-    pub(super) fn member(&self) -> Member {
+    pub(super) fn to_member(&self) -> Member {
         Member {
             node_id: self.node_id.clone(),
             addr: self.addr.clone(),
@@ -104,12 +104,12 @@ impl Config {
     }
 
     pub(super) fn to_openraft(&self) -> Result<openraft::Config> {
-        let heartbeat = millis(self.timers.heartbeat);
-        let max = millis(self.timers.election_max);
+        let heartbeat = to_millis(self.timers.heartbeat);
+        let max = to_millis(self.timers.election_max);
         let config = openraft::Config {
             cluster_name: "skep".into(),
             heartbeat_interval: heartbeat,
-            election_timeout_min: millis(self.timers.election_min),
+            election_timeout_min: to_millis(self.timers.election_min),
             election_timeout_max: max,
             enable_pre_vote: Some(true),
             // A restarted leader has to be elected again, because others may have led since.
@@ -120,11 +120,13 @@ impl Config {
             // A follower that lost entries gets them again; it abstains until then.
             allow_log_reversion: Some(true),
             removed_leader_step_down: StepDownPolicy::After(2 * heartbeat),
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(host::threshold(SNAPSHOT_ENTRIES)),
-            max_in_snapshot_log_to_keep: host::threshold(KEPT_ENTRIES),
-            purge_batch_size: host::threshold(64),
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(host::simulated_threshold_or(
+                SNAPSHOT_ENTRIES,
+            )),
+            max_in_snapshot_log_to_keep: host::simulated_threshold_or(KEPT_ENTRIES),
+            purge_batch_size: host::simulated_threshold_or(64),
             replication_lag_threshold: 2 * SNAPSHOT_ENTRIES,
-            install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
+            install_snapshot_timeout: to_millis(SNAPSHOT_TIMEOUT),
             max_payload_entries: MESSAGE_ENTRIES_MAX,
             // Sends entries before they are flushed here, so that all disks flush in parallel.
             broadcast_submitted_on_append: Some(true),
@@ -146,6 +148,6 @@ impl Config {
     }
 }
 
-fn millis(duration: Duration) -> u64 {
+fn to_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_millis(10);
 
 impl Core {
     /// Returns this manager's vote: the leader that it follows, or itself.
-    pub(super) async fn vote(&self) -> Result<Vote> {
+    pub(super) async fn current_vote(&self) -> Result<Vote> {
         let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await;
         vote.map_err(stopped_error)
     }
@@ -31,7 +31,7 @@ impl Core {
     /// Returns the log index that a reader must have applied, if a majority follows this manager.
     /// `asker`: another manager and its current vote, which counts as well. `None`: not confirmed;
     /// then Raft's own check decides, which asks all managers and waits longer.
-    pub(super) async fn confirmed_index(
+    pub(super) async fn confirmed_read_index(
         &self,
         asker: Option<(RaftId, Vote)>,
     ) -> Result<Option<LogId>> {
@@ -81,7 +81,7 @@ impl Core {
         let Some(member) = self.member(id) else {
             return false;
         };
-        let mut client = self.peers.control(id, &member.addr);
+        let mut client = self.peers.control_client(id, &member.addr);
         let question = RaftConfirmRequest {
             to: id,
             leader: Some(vote_to_proto(&vote)),

@@ -60,7 +60,7 @@ pub(super) fn member_from_proto(member: RaftMember) -> (RaftId, Member) {
     (member.raft_id, Member { node_id, addr })
 }
 
-pub(super) fn group_to_proto(group: &Group) -> RaftMembership {
+pub(super) fn membership_to_proto(group: &Group) -> RaftMembership {
     let voters = group.get_joint_config().iter().map(|voters| RaftVoters {
         raft_ids: voters.iter().copied().collect(),
     });
@@ -71,7 +71,7 @@ pub(super) fn group_to_proto(group: &Group) -> RaftMembership {
     }
 }
 
-pub(super) fn group_from_proto(group: RaftMembership) -> io::Result<Group> {
+pub(super) fn membership_from_proto(group: RaftMembership) -> io::Result<Group> {
     let voters = group.voters.into_iter();
     let voters: Vec<BTreeSet<RaftId>> = voters.map(|v| v.raft_ids.into_iter().collect()).collect();
     let members: BTreeMap<_, _> = group.members.into_iter().map(member_from_proto).collect();
@@ -91,7 +91,7 @@ pub(super) fn entry_to_proto(entry: &Entry) -> RaftEntry {
                 Some(raft_entry::Payload::Transaction(proposal.0.clone()))
             }
             EntryPayload::Membership(group) => {
-                Some(raft_entry::Payload::Membership(group_to_proto(group)))
+                Some(raft_entry::Payload::Membership(membership_to_proto(group)))
             }
         },
     }
@@ -105,7 +105,7 @@ pub(super) fn entry_from_proto(entry: RaftEntry) -> io::Result<Entry> {
         None => EntryPayload::Blank,
         Some(raft_entry::Payload::Transaction(bytes)) => EntryPayload::Normal(Proposal(bytes)),
         Some(raft_entry::Payload::Membership(group)) => {
-            EntryPayload::Membership(group_from_proto(group)?)
+            EntryPayload::Membership(membership_from_proto(group)?)
         }
     };
     Ok(Entry::new(log_id, payload))
@@ -129,7 +129,7 @@ pub(super) fn append_from_proto(
 ) -> io::Result<AppendEntriesRequest<TypeConfig>> {
     let entries = request.entries.into_iter().map(entry_from_proto);
     Ok(AppendEntriesRequest {
-        vote: required_vote(request.vote.as_ref())?,
+        vote: require_vote(request.vote.as_ref())?,
         prev_log_id: request.prev.as_ref().map(log_id_from_proto),
         entries: entries.collect::<io::Result<_>>()?,
         leader_commit: request.commit.as_ref().map(log_id_from_proto),
@@ -168,16 +168,16 @@ pub(super) fn append_result_from_proto(answer: &RaftAppended) -> io::Result<Appe
     }
 }
 
-pub(super) fn header_to_proto(meta: &SnapshotMeta) -> RaftSnapshotHeader {
+pub(super) fn snapshot_meta_to_proto(meta: &SnapshotMeta) -> RaftSnapshotHeader {
     RaftSnapshotHeader {
         last: meta.last_log_id.as_ref().map(log_id_to_proto),
         membership_at: meta.last_membership.log_id().as_ref().map(log_id_to_proto),
-        membership: Some(group_to_proto(meta.last_membership.membership())),
+        membership: Some(membership_to_proto(meta.last_membership.membership())),
     }
 }
 
-pub(super) fn header_from_proto(header: RaftSnapshotHeader) -> io::Result<SnapshotMeta> {
-    let group = group_from_proto(header.membership.unwrap_or_default())?;
+pub(super) fn snapshot_meta_from_proto(header: RaftSnapshotHeader) -> io::Result<SnapshotMeta> {
+    let group = membership_from_proto(header.membership.unwrap_or_default())?;
     let at = header.membership_at.as_ref().map(log_id_from_proto);
     Ok(SnapshotMeta {
         last_log_id: header.last.as_ref().map(log_id_from_proto),
@@ -185,7 +185,7 @@ pub(super) fn header_from_proto(header: RaftSnapshotHeader) -> io::Result<Snapsh
     })
 }
 
-pub(super) fn required_vote(vote: Option<&RaftVote>) -> io::Result<Vote> {
+pub(super) fn require_vote(vote: Option<&RaftVote>) -> io::Result<Vote> {
     vote.map(vote_from_proto)
         .ok_or_else(|| malformed_error("Raft message has no vote"))
 }

@@ -13,12 +13,12 @@ use skep_proto::{Error, LEVEL, Result};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::abstain::Eligibility;
+use super::abstain::VotingEligibility;
 use super::disk::DiskHealth;
 use super::evidence::PeerEvidence;
 use super::health::HealthHistory;
 use super::metrics::CommitHistogram;
-use super::network::Peers;
+use super::network::PeerConnections;
 use super::store::{Published, StoreLocation, WeakStore};
 use super::types::{Group, LogId, Member, Raft, RaftId, TypeConfig, Vote};
 use crate::seam::Leadership;
@@ -40,9 +40,9 @@ pub(super) struct Core {
     /// Weak reference, so that the store closes once Raft drops it.
     pub store: WeakStore,
     pub published: Arc<Published>,
-    pub peers: Arc<Peers>,
+    pub peers: Arc<PeerConnections>,
     pub evidence: Arc<PeerEvidence>,
-    pub eligibility: Arc<Eligibility>,
+    pub eligibility: Arc<VotingEligibility>,
     pub disk: DiskHealth,
     pub history: parking_lot::Mutex<HealthHistory>,
     /// This manager's report, which its links carry.
@@ -67,7 +67,7 @@ impl Core {
         self.raft.metrics()
     }
 
-    pub(super) fn link_beat(&self) -> RaftLinkBeat {
+    pub(super) fn link_heartbeat(&self) -> RaftLinkBeat {
         RaftLinkBeat {
             raft_id: self.me.raft_id,
             boot: self.me.boot,
@@ -81,13 +81,13 @@ impl Core {
     }
 
     /// Returns the newest level of the state that each member knows; 0: it has not been reached.
-    pub(super) fn levels(&self) -> BTreeMap<RaftId, u32> {
+    pub(super) fn member_schema_levels(&self) -> BTreeMap<RaftId, u32> {
         let members = self.members.borrow();
         let level = |id: &RaftId| {
             if *id == self.me.raft_id {
                 LEVEL
             } else {
-                self.evidence.level(*id).unwrap_or(0)
+                self.evidence.schema_level(*id).unwrap_or(0)
             }
         };
         members.keys().map(|id| (*id, level(id))).collect()
@@ -103,7 +103,7 @@ impl Core {
     }
 
     /// Returns the effective membership, which counts for elections and commits.
-    pub(super) async fn group(&self) -> Result<Group> {
+    pub(super) async fn effective_membership(&self) -> Result<Group> {
         self.raft
             .with_raft_state(|state| state.membership_state.effective().membership().clone())
             .await

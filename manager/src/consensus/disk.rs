@@ -62,8 +62,10 @@ pub(super) async fn watch_disk(core: Arc<Core>) {
     let mut with_write = false;
     loop {
         let dir = core.place.dir().to_owned();
-        let mut check = host::spawn_blocking(move || match space_problem(&dir) {
-            None if with_write => test_write(&dir).err().map(|error| write_problem(&error)),
+        let mut check = host::spawn_blocking(move || match check_free_space(&dir) {
+            None if with_write => try_test_write(&dir)
+                .err()
+                .map(|error| classify_write_error(&error)),
             problem => problem,
         });
         let checked = match tokio::time::timeout(STALL, &mut check).await {
@@ -86,7 +88,7 @@ pub(super) async fn watch_disk(core: Arc<Core>) {
 }
 
 /// Tells whether the file system of `dir` is read-only or full. Blocks.
-pub(crate) fn space_problem(dir: &Path) -> Option<Problem> {
+pub(crate) fn check_free_space(dir: &Path) -> Option<Problem> {
     let stats = statvfs(dir).ok()?;
     if stats.flags().contains(FsFlags::ST_RDONLY) {
         return Some(Problem::DiskReadOnly);
@@ -104,14 +106,14 @@ pub(crate) fn space_problem(dir: &Path) -> Option<Problem> {
     is_full.then_some(Problem::DiskFull)
 }
 
-fn test_write(dir: &Path) -> io::Result<()> {
+fn try_test_write(dir: &Path) -> io::Result<()> {
     let path = dir.join(PROBE);
     let mut file = File::create(&path)?;
     let written = file.write_all(b"skep\n").and_then(|()| file.sync_data());
     written.and(fs::remove_file(path))
 }
 
-fn write_problem(error: &io::Error) -> Problem {
+fn classify_write_error(error: &io::Error) -> Problem {
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Problem::DiskFull,
         ErrorKind::ReadOnlyFilesystem => Problem::DiskReadOnly,

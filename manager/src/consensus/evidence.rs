@@ -78,12 +78,12 @@ impl PeerEvidence {
     }
 
     /// Returns the newest level of the state that a manager knows; `None` if it has not been reached.
-    pub(super) fn level(&self, id: RaftId) -> Option<u32> {
+    pub(super) fn schema_level(&self, id: RaftId) -> Option<u32> {
         self.0.borrow().levels.get(&id).copied()
     }
 
     /// Records the newest level that a manager's process says to know; 0: one that says none.
-    pub(super) fn record_level(&self, id: RaftId, level: u32) {
+    pub(super) fn record_schema_level(&self, id: RaftId, level: u32) {
         self.0.send_if_modified(|seen| {
             seen.levels.insert(id, level.max(1));
             false
@@ -93,7 +93,7 @@ impl PeerEvidence {
     /// Records a connection to a manager's process with this boot number. If the number is new, the
     /// earlier process counts as gone for a while, because a restart that is faster than its
     /// detection must not delay an election.
-    pub(super) fn link_up(&self, id: RaftId, boot: u64) {
+    pub(super) fn record_connected(&self, id: RaftId, boot: u64) {
         self.0.send_modify(|seen| {
             seen.up.insert(id, boot);
             if seen.last.insert(id, boot).is_some_and(|last| last != boot) {
@@ -104,13 +104,13 @@ impl PeerEvidence {
         });
     }
 
-    pub(super) fn link_down(&self, id: RaftId) {
+    pub(super) fn record_disconnected(&self, id: RaftId) {
         self.0
             .send_if_modified(|seen| seen.up.remove(&id).is_some());
     }
 
     /// Records that the manager's address refuses connections.
-    pub(super) fn record_refused(&self, id: RaftId) {
+    pub(super) fn record_connection_refused(&self, id: RaftId) {
         self.0
             .send_if_modified(|seen| seen.gone.insert(id, GoneReason::Refused).is_none());
     }
@@ -121,7 +121,7 @@ impl PeerEvidence {
             .send_if_modified(|seen| seen.up.contains_key(&id) && seen.gone.remove(&id).is_some());
     }
 
-    pub(super) fn forget(&self, id: RaftId) {
+    pub(super) fn forget_peer(&self, id: RaftId) {
         self.0.send_modify(|seen| {
             seen.up.remove(&id);
             seen.gone.remove(&id);
@@ -137,7 +137,7 @@ impl PeerEvidence {
 
     /// Waits up to `patience` for evidence that `id` is gone, because this manager's own connection
     /// may break later than those of others.
-    pub(super) async fn wait_gone(&self, id: RaftId, patience: Duration) -> bool {
+    pub(super) async fn wait_until_gone(&self, id: RaftId, patience: Duration) -> bool {
         self.wait_until(patience, |seen| seen.is_gone(id)).await
     }
 
@@ -169,21 +169,21 @@ mod tests {
     #[tokio::test]
     async fn lost_link_alone_does_not_justify_an_election() {
         let (evidence, vote) = (PeerEvidence::default(), Vote::new_committed(3, 1));
-        evidence.link_up(1, 7);
-        evidence.link_down(1);
+        evidence.record_connected(1, 7);
+        evidence.record_disconnected(1);
         assert!(!evidence.may_ignore_lease(vote, SOON).await);
-        evidence.record_refused(1);
+        evidence.record_connection_refused(1);
         assert!(evidence.may_ignore_lease(vote, SOON).await);
     }
 
     #[tokio::test]
     async fn restarted_leader_process_counts_as_lost() {
         let (evidence, vote) = (PeerEvidence::default(), Vote::new_committed(3, 1));
-        evidence.link_up(1, 7);
-        evidence.link_down(1);
-        evidence.link_up(1, 7);
+        evidence.record_connected(1, 7);
+        evidence.record_disconnected(1);
+        evidence.record_connected(1, 7);
         assert!(!evidence.may_ignore_lease(vote, SOON).await);
-        evidence.link_up(1, 8);
+        evidence.record_connected(1, 8);
         assert!(evidence.may_ignore_lease(vote, SOON).await);
         evidence.record_alive(1);
         assert!(!evidence.may_ignore_lease(vote, SOON).await);

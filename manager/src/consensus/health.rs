@@ -113,7 +113,7 @@ impl TermObservations {
     }
 
     /// `matched`: the last entry on the member's disk. `silence`: the time since it last answered.
-    fn problem(
+    fn member_problem(
         &self,
         id: RaftId,
         matched: Option<LogId>,
@@ -142,11 +142,11 @@ pub(super) struct HealthAssessment {
 
 impl Core {
     /// Returns the unhealthy members: as the leader sees them, or else as this manager does.
-    pub(super) fn problems(&self) -> Problems {
+    pub(super) fn unhealthy_members(&self) -> Problems {
         let mut problems = self
-            .leader_assessment()
+            .leader_health_assessment()
             .unwrap_or_else(|| self.assess_health().problems);
-        if let Some(problem) = self.own_problem() {
+        if let Some(problem) = self.own_health_problem() {
             problems.insert(self.me.raft_id, problem.to_string());
         }
         let group = self.metrics().borrow_watched().membership_config.clone();
@@ -161,7 +161,7 @@ impl Core {
     }
 
     /// Returns the assessment of the leader, if that is another manager and it sends one.
-    fn leader_assessment(&self) -> Option<Problems> {
+    fn leader_health_assessment(&self) -> Option<Problems> {
         let leadership = self.leadership.borrow().clone();
         let leader = leadership.leader?.raft_id;
         let report = self.reports.borrow().get(&leader).cloned()?;
@@ -169,7 +169,7 @@ impl Core {
     }
 
     /// Returns the problem that this manager knows of itself.
-    pub(super) fn own_problem(&self) -> Option<Problem> {
+    pub(super) fn own_health_problem(&self) -> Option<Problem> {
         let disk = *self.disk.problem.borrow();
         disk.or_else(|| self.fatal.borrow().as_ref().map(|_| Problem::StoreFailed))
             .or_else(|| {
@@ -194,7 +194,7 @@ impl Core {
         let mut problems = Problems::new();
         for id in members() {
             let reported = match reports.get(&id) {
-                _ if id == me => self.own_problem().map(|problem| problem.to_string()),
+                _ if id == me => self.own_health_problem().map(|problem| problem.to_string()),
                 Some(report) if !report.problem.is_empty() => Some(report.problem.clone()),
                 _ => None,
             };
@@ -204,7 +204,8 @@ impl Core {
                 (true, Some(problem)) => Some(problem),
                 (true, None) => tenure.and_then(|tenure| {
                     let silence = time_since_response(&metrics, id);
-                    let problem = tenure.problem(id, matched_log_id(&metrics, id), silence, now)?;
+                    let problem =
+                        tenure.member_problem(id, matched_log_id(&metrics, id), silence, now)?;
                     Some(problem.to_string())
                 }),
             };
@@ -308,13 +309,13 @@ mod tests {
         let (start, connected) = (Instant::now(), BTreeSet::from([1, 2]));
         let mut tenure = TermObservations::new(1, &connected, start);
         tenure.observe(entry(10), &connected, start);
-        assert_eq!(tenure.problem(2, None, None, start), None);
+        assert_eq!(tenure.member_problem(2, None, None, start), None);
         let later = start + 2 * STALL;
         tenure.observe(entry(500), &connected, later);
-        assert_eq!(tenure.problem(2, entry(10), ANSWERS, later), None);
-        let behind = tenure.problem(2, entry(9), ANSWERS, later);
+        assert_eq!(tenure.member_problem(2, entry(10), ANSWERS, later), None);
+        let behind = tenure.member_problem(2, entry(9), ANSWERS, later);
         assert_eq!(behind, Some(Problem::Behind));
-        let silent = tenure.problem(2, entry(500), Some(2 * STALL), later);
+        let silent = tenure.member_problem(2, entry(500), Some(2 * STALL), later);
         assert_eq!(silent, Some(Problem::Silent));
     }
 
@@ -323,9 +324,9 @@ mod tests {
         let now = Instant::now();
         let mut tenure = TermObservations::new(1, &BTreeSet::from([1]), now);
         tenure.observe(entry(10), &BTreeSet::from([1, 2]), now);
-        let behind = tenure.problem(2, entry(9), None, now);
+        let behind = tenure.member_problem(2, entry(9), None, now);
         assert_eq!(behind, Some(Problem::Behind));
-        assert_eq!(tenure.problem(2, entry(10), None, now), None);
+        assert_eq!(tenure.member_problem(2, entry(10), None, now), None);
     }
 
     /// Returns the members that manager 1 of three blames for gaps of this age.

@@ -80,7 +80,7 @@ impl Core {
                     .replication
                     .as_ref()
                     .and_then(|all| all.get(id))
-                    .map(|matched| lag(metrics.last_log_index, matched.as_ref())),
+                    .map(|matched| replication_lag(metrics.last_log_index, matched.as_ref())),
             })
             .collect()
     }
@@ -101,9 +101,10 @@ impl Core {
             let attempt = async {
                 match &now.leader {
                     Some(leader) if !now.is_self => {
-                        self.forward_change(leader, &change, deadline).await
+                        self.forward_membership_change(leader, &change, deadline)
+                            .await
                     }
-                    _ => self.change_as_leader(&change, deadline).await,
+                    _ => self.change_members_as_leader(&change, deadline).await,
                 }
             };
             match tokio::time::timeout_at(deadline.into(), attempt).await {
@@ -115,14 +116,14 @@ impl Core {
         }
     }
 
-    async fn forward_change(
+    async fn forward_membership_change(
         &self,
         leader: &Leader,
         change: &MembershipChange,
         deadline: Instant,
     ) -> Result<()> {
         let (to, deadline_ns) = (leader.raft_id, remaining_ns(deadline));
-        let mut client = self.peers.control(to, &leader.addr);
+        let mut client = self.peers.control_client(to, &leader.addr);
         match change {
             MembershipChange::Add(raft_id, member) => {
                 let request = RaftAddMemberRequest {
@@ -145,16 +146,18 @@ impl Core {
     }
 
     /// Changes the membership as the leader, one change at a time.
-    pub(super) async fn change_as_leader(
+    pub(super) async fn change_members_as_leader(
         &self,
         change: &MembershipChange,
         deadline: Instant,
     ) -> Result<()> {
         match change {
-            MembershipChange::Add(raft_id, member) => self.dial_back(*raft_id, member).await?,
+            MembershipChange::Add(raft_id, member) => {
+                self.check_new_member_reachable(*raft_id, member).await?
+            }
             MembershipChange::Remove(raft_id) if *raft_id == self.me.raft_id => {
                 // This manager transfers its leadership first; the successor then removes it.
-                self.check_quorum_without(&self.group().await?, *raft_id)?;
+                self.check_quorum_without(&self.effective_membership().await?, *raft_id)?;
                 self.transfer_leadership(deadline).await?;
                 return Err(Error::unavailable(
                     "only the leader can change the Raft membership",
@@ -188,21 +191,21 @@ impl Core {
 
     /// Adds a learner, sends it all missing data, and makes it a voter once it has caught up.
     async fn add_voter(&self, raft_id: RaftId, member: &Member, deadline: Instant) -> Result<()> {
-        let group = self.group().await?;
+        let group = self.effective_membership().await?;
         if group.get_node(&raft_id) != Some(member) {
             let set = ChangeMembers::SetNodes([(raft_id, member.clone())].into());
-            map_change_result(self.raft.change_membership(set, true).await)?;
+            map_membership_result(self.raft.change_membership(set, true).await)?;
         }
         if group.voter_ids().any(|id| id == raft_id) {
             return Ok(());
         }
-        self.wait_caught_up(raft_id, member, deadline).await?;
+        self.wait_until_caught_up(raft_id, member, deadline).await?;
         let promote = ChangeMembers::AddVoterIds([raft_id].into());
-        map_change_result(self.raft.change_membership(promote, true).await)
+        map_membership_result(self.raft.change_membership(promote, true).await)
     }
 
     async fn remove_voter(&self, raft_id: RaftId) -> Result<()> {
-        let group = self.group().await?;
+        let group = self.effective_membership().await?;
         if group.get_node(&raft_id).is_none() {
             return Ok(());
         }
@@ -212,12 +215,12 @@ impl Core {
         } else {
             ChangeMembers::RemoveNodes([raft_id].into())
         };
-        map_change_result(self.raft.change_membership(change, false).await)
+        map_membership_result(self.raft.change_membership(change, false).await)
     }
 
     /// Returns the voters that end joint consensus, if this manager leads in it: the new ones, or the
     /// old ones if the change removes this manager, since only a successor does that.
-    fn final_voters(&self) -> Option<BTreeSet<RaftId>> {
+    fn voters_after_joint_consensus(&self) -> Option<BTreeSet<RaftId>> {
         let metrics = self.metrics();
         let metrics = metrics.borrow_watched();
         let sets = metrics.membership_config.membership().get_joint_config();
@@ -229,7 +232,7 @@ impl Core {
             .cloned()
     }
 
-    async fn dial_back(&self, raft_id: RaftId, member: &Member) -> Result<()> {
+    async fn check_new_member_reachable(&self, raft_id: RaftId, member: &Member) -> Result<()> {
         if raft_id == self.me.raft_id {
             return Ok(());
         }
@@ -263,7 +266,12 @@ impl Core {
         Ok(())
     }
 
-    async fn wait_caught_up(&self, id: RaftId, member: &Member, deadline: Instant) -> Result<()> {
+    async fn wait_until_caught_up(
+        &self,
+        id: RaftId,
+        member: &Member,
+        deadline: Instant,
+    ) -> Result<()> {
         let mut metrics = self.metrics();
         let caught_up = async {
             loop {
@@ -271,7 +279,9 @@ impl Core {
                     let now = metrics.borrow_watched();
                     let matched = now.replication.as_ref().and_then(|all| all.get(&id));
                     match matched {
-                        Some(Some(at)) if lag(now.last_log_index, Some(at)) <= LAG_MAX => {
+                        Some(Some(at))
+                            if replication_lag(now.last_log_index, Some(at)) <= LAG_MAX =>
+                        {
                             return Ok(());
                         }
                         _ if now.replication.is_none() => {
@@ -304,7 +314,7 @@ impl Core {
                     .hint("`skep swarm leave --force` dissolves the swarm"),
             );
         }
-        let problems = self.problems();
+        let problems = self.unhealthy_members();
         let healthy = stay.iter().filter(|id| !problems.contains_key(id)).count();
         if healthy > stay.len() / 2 {
             return Ok(());
@@ -327,15 +337,15 @@ impl Core {
         if !self.is_leader() {
             return Ok(());
         }
-        let Some(successor) = self.successor() else {
-            return match self.group().await?.voter_ids().count() {
+        let Some(successor) = self.choose_successor() else {
+            return match self.effective_membership().await?.voter_ids().count() {
                 0 | 1 => Ok(()),
                 _ => Err(Error::precondition(
                     "cannot transfer leadership: no other manager is reachable and healthy",
                 )),
             };
         };
-        let (me, vote) = (self.me.raft_id, self.vote().await?);
+        let (me, vote) = (self.me.raft_id, self.current_vote().await?);
         tracing::info!(successor, "transferring leadership");
         let triggered = self.raft.trigger().transfer_leader(successor).await;
         triggered.map_err(stopped_error)?;
@@ -343,7 +353,7 @@ impl Core {
             !now.is_self && now.leader.as_ref().is_some_and(|l| l.raft_id != me)
         });
         let Some(now) = elsewhere.await else {
-            self.resign(vote).await?;
+            self.resign_leadership(vote).await?;
             return Err(Error::timeout(
                 "timed out waiting for another manager to take over",
             ));
@@ -363,7 +373,7 @@ impl Core {
 
     /// Becomes a follower if this manager still leads with `vote`. Raft's leader stays idle after a
     /// transfer until it hears of a newer term, which it never does if its port is closed.
-    async fn resign(&self, vote: Vote) -> Result<()> {
+    async fn resign_leadership(&self, vote: Vote) -> Result<()> {
         let (current, last) = self.vote_and_last_log_id().await?;
         if current != vote {
             return Ok(());
@@ -378,8 +388,8 @@ impl Core {
         }
     }
 
-    fn successor(&self) -> Option<RaftId> {
-        let problems = self.problems();
+    fn choose_successor(&self) -> Option<RaftId> {
+        let problems = self.unhealthy_members();
         let metrics = self.metrics().borrow_watched().clone();
         let voters: BTreeSet<RaftId> = metrics.membership_config.voter_ids().collect();
         metrics
@@ -393,7 +403,7 @@ impl Core {
 
     /// Asks the leader to transfer its leadership.
     pub(super) async fn request_step_down(&self, leader: &Leader, deadline: Instant) -> Result<()> {
-        let mut client = self.peers.control(leader.raft_id, &leader.addr);
+        let mut client = self.peers.control_client(leader.raft_id, &leader.addr);
         let request = RaftStepDownRequest {
             to: leader.raft_id,
             deadline_ns: remaining_ns(deadline),
@@ -411,7 +421,7 @@ impl Core {
 pub(super) async fn finish_interrupted_changes(core: Arc<Core>) {
     let mut metrics = core.metrics();
     loop {
-        if core.final_voters().is_none() {
+        if core.voters_after_joint_consensus().is_none() {
             if metrics.changed().await.is_err() {
                 return;
             }
@@ -419,12 +429,12 @@ pub(super) async fn finish_interrupted_changes(core: Arc<Core>) {
         }
         let finish = async {
             let _turn = core.changing.lock().await;
-            let Some(voters) = core.final_voters() else {
+            let Some(voters) = core.voters_after_joint_consensus() else {
                 return Ok(());
             };
             tracing::info!(?voters, "finishing an interrupted membership change");
             let change = ChangeMembers::ReplaceAllVoters(voters);
-            map_change_result(core.raft.change_membership(change, false).await)
+            map_membership_result(core.raft.change_membership(change, false).await)
         };
         if let Ok(Err(error)) = tokio::time::timeout(FINISH_TIMEOUT, finish).await {
             tracing::debug!(%error, "cannot finish the interrupted membership change yet");
@@ -433,7 +443,7 @@ pub(super) async fn finish_interrupted_changes(core: Arc<Core>) {
     }
 }
 
-fn map_change_result<T>(result: Result<T, WriteError>) -> Result<()> {
+fn map_membership_result<T>(result: Result<T, WriteError>) -> Result<()> {
     match result {
         Ok(_) => Ok(()),
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
@@ -452,7 +462,7 @@ fn map_change_result<T>(result: Result<T, WriteError>) -> Result<()> {
     }
 }
 
-fn lag(last: Option<u64>, matched: Option<&LogId>) -> u64 {
+fn replication_lag(last: Option<u64>, matched: Option<&LogId>) -> u64 {
     let last = last.map_or(0, |index| index + 1);
     last.saturating_sub(matched.map_or(0, |id| id.index + 1))
 }

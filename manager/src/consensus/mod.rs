@@ -52,7 +52,7 @@ use skep_proto::{Error, Result, host};
 use tokio::sync::{broadcast, mpsc, watch};
 
 pub use config::{Config, Timers};
-pub(crate) use disk::space_problem;
+pub(crate) use disk::check_free_space;
 pub(crate) use health::{Problem, Problems};
 pub use members::MemberStatus;
 pub use metrics::{CommitDurations, Figures};
@@ -120,14 +120,17 @@ impl Consensus {
                 "timed out waiting for this manager to become the leader",
             ));
         };
-        self.enqueue(proposal, led.term).await?.applied().await
+        self.enqueue_proposal(proposal, led.term)
+            .await?
+            .applied()
+            .await
     }
 
     /// Creates a store with this state for a Raft group whose only member is this manager, and
     /// whose log begins after `term`. The folder must hold no store. Blocks; [`Consensus::start`]
     /// comes next.
     pub fn restore(config: &Config, term: u64, world: &World) -> Result<()> {
-        store::create(config, term, world)
+        store::create_store(config, term, world)
     }
 
     /// Whether this manager belongs to a Raft group, or is being added to one.
@@ -144,10 +147,11 @@ impl Consensus {
 
     /// Submits a transaction without waiting for its commit. The log keeps the order of submission.
     pub async fn submit(&self, transaction: &Transaction, term: u64) -> Result<Proposed> {
-        self.enqueue(Proposal::new(transaction)?, term).await
+        self.enqueue_proposal(Proposal::new(transaction)?, term)
+            .await
     }
 
-    async fn enqueue(&self, proposal: Proposal, term: u64) -> Result<Proposed> {
+    async fn enqueue_proposal(&self, proposal: Proposal, term: u64) -> Result<Proposed> {
         let (commits, start) = (self.core.commits.clone(), Instant::now());
         let (responder, completed) = ProgressResponder::complete_only();
         self.core
@@ -200,7 +204,7 @@ impl Consensus {
 
     /// Returns the unhealthy members, each with the reason.
     pub(crate) fn problems(&self) -> Problems {
-        self.core.problems()
+        self.core.unhealthy_members()
     }
 
     /// Returns the same after a test write to the disk of every member. Takes seconds if one hangs.
@@ -307,10 +311,10 @@ impl Follow for Consensus {
     }
 
     fn fresh_world(&self, deadline: Instant) -> BoxFuture<'_, Result<Arc<World>>> {
-        Box::pin(reads::read(&self.readers, deadline))
+        Box::pin(reads::linearizable_read(&self.readers, deadline))
     }
 
     fn levels(&self) -> BTreeMap<u64, u32> {
-        self.core.levels()
+        self.core.member_schema_levels()
     }
 }

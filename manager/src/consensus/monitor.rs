@@ -26,14 +26,14 @@ const HANDOVER_PAUSE: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = STALL.saturating_add(Duration::from_millis(500));
 
 /// Keeps this manager's report current.
-pub(super) async fn refresh_report(core: Arc<Core>) {
+pub(super) async fn refresh_health_report(core: Arc<Core>) {
     let mut seen = core.evidence.watch();
     let mut reports = core.reports.subscribe();
     let mut leadership = core.leadership.subscribe();
     let mut members = core.members.subscribe();
     let mut disk = core.disk.problem.subscribe();
     let mut fatal = core.fatal.subscribe();
-    let mut abstains = core.eligibility.watch();
+    let mut abstains = core.eligibility.watch_abstaining();
     loop {
         let assessment = core.assess_health();
         let is_timed = assessment.is_unsettled || assessment.leads_in.is_some();
@@ -42,7 +42,7 @@ pub(super) async fn refresh_report(core: Arc<Core>) {
         } else {
             ASSESS_INTERVAL
         };
-        core.publish_report(assessment);
+        core.publish_health_report(assessment);
         // None of these channels closes, because `core` has their senders.
         tokio::select! {
             _ = seen.changed() => {}
@@ -83,7 +83,7 @@ pub(super) async fn hand_over_if_unhealthy(core: Arc<Core>) {
 
 impl Core {
     /// Updates the report that the links announce.
-    pub(super) fn publish_report(&self, assessment: HealthAssessment) {
+    pub(super) fn publish_health_report(&self, assessment: HealthAssessment) {
         self.eligibility.set_unreachable(assessment.is_unreachable);
         let metrics = self.metrics().borrow_watched().clone();
         let group = metrics.membership_config.membership();
@@ -94,11 +94,11 @@ impl Core {
             }
         }
         let is_member = |id: &RaftId| group.get_node(id).is_some();
-        let own_problem = self.own_problem().map(|problem| problem.to_string());
+        let own_problem = self.own_health_problem().map(|problem| problem.to_string());
         let mut new = RaftReport {
             problem: own_problem.unwrap_or_default(),
             linked: members().filter(|id| self.evidence.is_up(*id)).collect(),
-            acknowledged: self.eligibility.all_acknowledged(is_member),
+            acknowledged: self.eligibility.acknowledged_log_ids(is_member),
             ..RaftReport::default()
         };
         if let Some(term) = assessment.leads_in {
@@ -116,9 +116,9 @@ impl Core {
     }
 
     /// Takes in a manager's report; `None` from a version that sends none.
-    pub(super) async fn receive_report(&self, from: RaftId, report: Option<RaftReport>) {
+    pub(super) async fn receive_health_report(&self, from: RaftId, report: Option<RaftReport>) {
         let Some(mut report) = report else {
-            self.forget_report(from);
+            self.forget_health_report(from);
             return;
         };
         let mut acknowledged = std::mem::take(&mut report.acknowledged);
@@ -131,10 +131,10 @@ impl Core {
             reports.insert(from, report);
         });
         // Fails only if consensus has stopped, and then nothing votes.
-        let _ = self.check_log(own.as_ref()).await;
+        let _ = self.check_for_lost_entries(own.as_ref()).await;
     }
 
-    pub(super) fn forget_report(&self, id: RaftId) {
+    pub(super) fn forget_health_report(&self, id: RaftId) {
         self.reports
             .send_if_modified(|reports| reports.remove(&id).is_some());
     }
@@ -142,13 +142,14 @@ impl Core {
     /// Returns the unhealthy members after a test write on all others, because a disk that hangs or
     /// fails goes unnoticed while the swarm is idle.
     pub(super) async fn probe_disks(&self) -> Problems {
-        let known = self.problems();
+        let known = self.unhealthy_members();
         let members = self.members.borrow().clone();
         let untested = members.iter().filter(|(id, _)| !known.contains_key(*id));
-        let probes = untested
-            .map(|(id, member)| async move { Some((*id, self.probe_member(*id, member).await?)) });
+        let probes = untested.map(|(id, member)| async move {
+            Some((*id, self.probe_member_disk(*id, member).await?))
+        });
         let found = join_all(probes).await;
-        let mut problems = self.problems();
+        let mut problems = self.unhealthy_members();
         problems.extend(found.into_iter().flatten());
         problems
     }
@@ -156,14 +157,14 @@ impl Core {
     /// Returns this manager's own problem after a test write.
     pub(super) async fn probe_local_disk(&self) -> Option<String> {
         self.disk.probe().await;
-        self.own_problem().map(|problem| problem.to_string())
+        self.own_health_problem().map(|problem| problem.to_string())
     }
 
-    async fn probe_member(&self, id: RaftId, member: &Member) -> Option<String> {
+    async fn probe_member_disk(&self, id: RaftId, member: &Member) -> Option<String> {
         if id == self.me.raft_id {
             return self.probe_local_disk().await;
         }
-        let mut client = self.peers.control(id, &member.addr);
+        let mut client = self.peers.control_client(id, &member.addr);
         let answer = client.probe(RaftProbeRequest { to: id });
         match tokio::time::timeout(PROBE_TIMEOUT, answer).await {
             Ok(Ok(answer)) if answer.get_ref().problem.is_empty() => None,

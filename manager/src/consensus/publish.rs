@@ -22,7 +22,7 @@ type ServerMetrics = RaftServerMetrics<TypeConfig>;
 /// Raft publishes all its metrics at every step, and takes some tens of steps per second even when
 /// idle. So only the few metrics that change with the leadership are followed here, together with a
 /// timer.
-pub(super) async fn publish(core: Arc<Core>, timers: Timers) {
+pub(super) async fn publish_raft_state(core: Arc<Core>, timers: Timers) {
     let mut server = core.raft.server_metrics();
     let mut figures = core.metrics();
     let mut reached = core.published.reached.subscribe();
@@ -42,7 +42,7 @@ pub(super) async fn publish(core: Arc<Core>, timers: Timers) {
             let _ = core.raft.trigger().snapshot().await;
         }
         if let Err(fatal) = &figures.borrow_watched().running_state {
-            publish_fatal(&core, fatal);
+            publish_fatal_error(&core, fatal);
         }
         let unheard = heard_for.is_zero();
         let pause = if unheard { unheard_max } else { heard_for };
@@ -57,9 +57,9 @@ pub(super) async fn publish(core: Arc<Core>, timers: Timers) {
         }
     }
     match &figures.borrow_watched().running_state {
-        Err(fatal) => publish_fatal(&core, fatal),
+        Err(fatal) => publish_fatal_error(&core, fatal),
         // Raft has ended without a word.
-        Ok(()) if !core.stop.is_cancelled() => publish_fatal(&core, &Fatal::Panicked),
+        Ok(()) if !core.stop.is_cancelled() => publish_fatal_error(&core, &Fatal::Panicked),
         Ok(()) => {}
     }
     core.leadership.send_replace(Leadership::default());
@@ -136,7 +136,7 @@ fn publish_members(core: &Core, server: &ServerMetrics) {
     });
 }
 
-fn publish_fatal(core: &Core, fatal: &Fatal<TypeConfig>) {
+fn publish_fatal_error(core: &Core, fatal: &Fatal<TypeConfig>) {
     let error = match fatal {
         Fatal::Stopped => return,
         Fatal::Panicked => Error::internal("consensus failed on this manager"),

@@ -33,7 +33,7 @@ pub(super) struct PendingRead {
 }
 
 /// Waits for the next leadership check and returns the state that it confirmed.
-pub(super) async fn read(
+pub(super) async fn linearizable_read(
     queue: &mpsc::Sender<PendingRead>,
     deadline: Instant,
 ) -> Result<Arc<World>> {
@@ -44,11 +44,11 @@ pub(super) async fn read(
         answered.await.ok()
     };
     let waited = tokio::time::timeout_at(deadline.into(), exchange).await;
-    let answer = waited.map_err(|_| timeout_error())?;
+    let answer = waited.map_err(|_| read_timeout_error())?;
     answer.unwrap_or_else(|| Err(stopped_error("shutting down")))
 }
 
-fn timeout_error() -> Error {
+fn read_timeout_error() -> Error {
     Error::unavailable("timed out waiting for a leader to confirm the latest state").hint(
         "a majority of the managers must be reachable; `skep node ls` on any manager shows which \
          are",
@@ -56,7 +56,7 @@ fn timeout_error() -> Error {
 }
 
 /// Runs one leadership check at a time for the queued reads, until consensus stops.
-pub(super) async fn serve(core: Arc<Core>, mut readers: mpsc::Receiver<PendingRead>) {
+pub(super) async fn serve_reads(core: Arc<Core>, mut readers: mpsc::Receiver<PendingRead>) {
     let mut round = Vec::new();
     loop {
         tokio::select! {
@@ -65,7 +65,7 @@ pub(super) async fn serve(core: Arc<Core>, mut readers: mpsc::Receiver<PendingRe
         }
         let latest = round.iter().map(|reader| reader.deadline).max();
         let result = tokio::select! {
-            result = confirmed_world(&core, latest.unwrap_or_else(Instant::now)) => result,
+            result = quorum_confirmed_state(&core, latest.unwrap_or_else(Instant::now)) => result,
             () = core.stop.cancelled() => Err(stopped_error("shutting down")),
         };
         for reader in round.drain(..) {
@@ -75,7 +75,7 @@ pub(super) async fn serve(core: Arc<Core>, mut readers: mpsc::Receiver<PendingRe
 }
 
 /// Returns the state once it has everything that a quorum confirms as committed now.
-pub(super) async fn confirmed_world(core: &Core, deadline: Instant) -> Result<Arc<World>> {
+pub(super) async fn quorum_confirmed_state(core: &Core, deadline: Instant) -> Result<Arc<World>> {
     let mut leadership = core.leadership.subscribe();
     loop {
         let asked = leadership.borrow_and_update().clone();
@@ -92,14 +92,14 @@ pub(super) async fn confirmed_world(core: &Core, deadline: Instant) -> Result<Ar
                 return match tokio::time::timeout_at(deadline.into(), applied).await {
                     Ok(Ok(_)) => Ok(core.published.world.load_full()),
                     Ok(Err(_)) => Err(stopped_error("shutting down")),
-                    Err(_) => Err(timeout_error()),
+                    Err(_) => Err(read_timeout_error()),
                 };
             }
             Ok(Err(error)) if !error.is_retryable() => return Err(error),
             Ok(Err(_)) | Err(_) => {}
         }
         if Instant::now() >= deadline {
-            return Err(timeout_error());
+            return Err(read_timeout_error());
         }
         let pause = RETRY_PAUSE.min(deadline.saturating_duration_since(Instant::now()));
         let _ = tokio::time::timeout(pause, leadership.changed()).await;
@@ -116,13 +116,13 @@ impl Core {
         if leader.raft_id == self.me.raft_id {
             return self.read_index_as_leader(None).await;
         }
-        let mut client = self.peers.control(leader.raft_id, &leader.addr);
+        let mut client = self.peers.control_client(leader.raft_id, &leader.addr);
         // The leader counts a caller that names itself towards its quorum.
         let confirms = !self.eligibility.is_abstaining();
         let question = RaftReadIndexRequest {
             to: leader.raft_id,
             from: if confirms { self.me.raft_id } else { 0 },
-            leader: Some(vote_to_proto(&self.vote().await?)),
+            leader: Some(vote_to_proto(&self.current_vote().await?)),
         };
         let answer = client.read_index(question).await;
         let log_id = answer.map_err(to_retryable_error)?.into_inner().log_id;
@@ -137,7 +137,7 @@ impl Core {
         &self,
         asker: Option<(RaftId, Vote)>,
     ) -> Result<LogId> {
-        if let Some(index) = self.confirmed_index(asker).await? {
+        if let Some(index) = self.confirmed_read_index(asker).await? {
             return Ok(index);
         }
         match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {

@@ -6,16 +6,16 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use skep_core::state::node::newer_term;
+use skep_core::state::node::reported_newer_term;
 use skep_proto::{Error, Result, host};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::abstain::Eligibility;
+use super::abstain::VotingEligibility;
 use super::core::{Core, LocalMember, stopped_error};
 use super::evidence::PeerEvidence;
-use super::network::{Network, Peers, maintain_links};
+use super::network::{Network, PeerConnections, maintain_peer_links};
 use super::store::{self, OpenedStore, Published};
 use super::types::Raft;
 use super::{Config, Consensus, abstain, disk, members, monitor, publish, reads, takeover, ticker};
@@ -87,23 +87,26 @@ impl Drop for ConsensusRuntime {
 pub(super) async fn start(config: Config) -> Result<Consensus> {
     let stop = CancellationToken::new();
     let threads = Arc::new(ConsensusRuntime::new(stop.clone())?);
-    let peers = Arc::new(Peers::new(config.credentials.clone(), threads.handle()));
+    let peers = Arc::new(PeerConnections::new(
+        config.credentials.clone(),
+        threads.handle(),
+    ));
     let timers = config.timers;
-    let core = threads.run(assemble(config, peers, stop)).await??;
-    core.publish_report(core.assess_health());
+    let core = threads.run(build_core(config, peers, stop)).await??;
+    core.publish_health_report(core.assess_health());
     let (readers, waiting) = mpsc::channel(reads::READERS_MAX);
     let handle = threads.handle();
-    handle.spawn(publish::publish(core.clone(), timers));
+    handle.spawn(publish::publish_raft_state(core.clone(), timers));
     handle.spawn(ticker::send_heartbeats(core.clone(), timers.heartbeat));
     handle.spawn(takeover::watch_leader(core.clone()));
-    handle.spawn(reads::serve(core.clone(), waiting));
-    handle.spawn(maintain_links(core.clone()));
+    handle.spawn(reads::serve_reads(core.clone(), waiting));
+    handle.spawn(maintain_peer_links(core.clone()));
     let stop = &core.stop;
     let tasks = [
-        abstain::run_recovery(core.clone()).boxed(),
+        abstain::run_lost_write_recovery(core.clone()).boxed(),
         disk::watch_disk(core.clone()).boxed(),
         members::finish_interrupted_changes(core.clone()).boxed(),
-        monitor::refresh_report(core.clone()).boxed(),
+        monitor::refresh_health_report(core.clone()).boxed(),
         monitor::hand_over_if_unhealthy(core.clone()).boxed(),
     ];
     for task in tasks {
@@ -116,7 +119,11 @@ pub(super) async fn start(config: Config) -> Result<Consensus> {
     })
 }
 
-async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) -> Result<Arc<Core>> {
+async fn build_core(
+    config: Config,
+    peers: Arc<PeerConnections>,
+    stop: CancellationToken,
+) -> Result<Arc<Core>> {
     let raft_config = Arc::new(config.to_openraft()?);
     let published = Arc::new(Published::default());
     let outputs = published.clone();
@@ -126,7 +133,7 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
     let (log, machine) = (opened.log, opened.machine);
     drop(opened.store);
     let evidence = Arc::new(PeerEvidence::default());
-    let eligibility = Arc::new(Eligibility::new(config.raft_id, opened.lost_writes));
+    let eligibility = Arc::new(VotingEligibility::new(config.raft_id, opened.lost_writes));
     let network = Network {
         peers: peers.clone(),
         evidence: evidence.clone(),
@@ -144,7 +151,7 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
     Ok(Arc::new(Core {
         me: LocalMember {
             raft_id: config.raft_id,
-            member: config.member(),
+            member: config.to_member(),
             boot: rand::random(),
         },
         raft,
@@ -181,10 +188,13 @@ fn open_store(mut config: Config, published: Arc<Published>) -> Result<(OpenedSt
         .map_err(|error| failed("store this manager's Raft id", error))?;
     if force {
         let world = published.world.load();
-        let reported = world.nodes().filter_map(|node| newer_term(node)).max();
+        let reported = world
+            .nodes()
+            .filter_map(|node| reported_newer_term(node))
+            .max();
         opened
             .store
-            .force_single_member(config.raft_id, config.member(), reported.unwrap_or(0))
+            .force_single_member(config.raft_id, config.to_member(), reported.unwrap_or(0))
             .map_err(|error| failed("force a new single-manager cluster", error))?;
         opened.lost_writes = false;
     }

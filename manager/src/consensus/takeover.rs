@@ -40,7 +40,7 @@ pub(super) async fn watch_leader(core: Arc<Core>) {
     let mut asked = (Vote::new(0, 0), 0);
     loop {
         let again = match core.vote_and_last_log_id().await {
-            Ok((vote, _)) if is_gone(&core, &vote) => {
+            Ok((vote, _)) if is_leader_gone(&core, &vote) => {
                 if asked.0 != vote {
                     asked = (vote, 0);
                 }
@@ -58,7 +58,7 @@ pub(super) async fn watch_leader(core: Arc<Core>) {
     }
 }
 
-fn is_gone(core: &Core, vote: &Vote) -> bool {
+fn is_leader_gone(core: &Core, vote: &Vote) -> bool {
     let leader = vote.leader_id.node_id;
     vote.committed && leader != core.me.raft_id && core.evidence.is_gone(leader)
 }
@@ -69,8 +69,10 @@ type CandidateRank = (Option<LogId>, RaftId);
 /// Replaces the dead leader of `vote`, or leaves that to a voter ahead of this one. `false`: not
 /// enough others confirm the failure yet.
 async fn replace_leader(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>) -> bool {
-    let (Ok(group), Ok((current, last))) = (core.group().await, core.vote_and_last_log_id().await)
-    else {
+    let (Ok(group), Ok((current, last))) = (
+        core.effective_membership().await,
+        core.vote_and_last_log_id().await,
+    ) else {
         return true;
     };
     let (me, leader) = (core.me.raft_id, vote.leader_id.node_id);
@@ -112,7 +114,7 @@ async fn replace_leader(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>)
     let turn = STAGGER.saturating_mul(u32::try_from(before_us).unwrap_or(u32::MAX));
     tokio::time::sleep(turn).await;
     match core.vote_and_last_log_id().await {
-        Ok((now, _)) if now == vote && is_gone(core, &vote) => {}
+        Ok((now, _)) if now == vote && is_leader_gone(core, &vote) => {}
         _ => return true,
     }
     while recent.front().is_some_and(|at| at.elapsed() > RATE_SPAN) {
@@ -148,7 +150,7 @@ async fn poll_voter(
     member: &Member,
     leader: RaftId,
 ) -> Option<(CandidateRank, Vote)> {
-    let mut client = core.peers.control(id, &member.addr);
+    let mut client = core.peers.control_client(id, &member.addr);
     let question = client.evidence(RaftEvidenceRequest { to: id, leader });
     let answer = tokio::time::timeout(ASK_TIMEOUT, question).await.ok()?;
     let answer = answer.ok()?.into_inner();

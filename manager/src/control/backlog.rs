@@ -28,7 +28,7 @@ const ITEM_BYTES: usize = 1 << 10;
 const TASK_BYTES: usize = 2 << 10;
 
 /// One watcher's unread news.
-pub(super) struct Backlog {
+pub(super) struct WatcherBacklog {
     shared: Arc<SharedBacklog>,
     _reading: AbortOnDropHandle<()>,
 }
@@ -38,7 +38,7 @@ struct SharedBacklog {
     more: Notify,
 }
 
-impl Backlog {
+impl WatcherBacklog {
     /// Starts to read the feed. Leaves out transactions that `filter` does not concern.
     pub fn start(mut feed: Feed, filter: EventFilter) -> Self {
         let shared = Arc::new(SharedBacklog {
@@ -128,25 +128,25 @@ impl UnreadQueue {
 /// Returns about how much memory an item keeps.
 fn estimated_size(news: &Result<FeedItem>) -> usize {
     match news {
-        Ok(FeedItem::Applied(applied)) => ITEM_BYTES + objects_size(applied),
+        Ok(FeedItem::Applied(applied)) => ITEM_BYTES + changed_objects_size(applied),
         _ => ITEM_BYTES,
     }
 }
 
-fn objects_size(applied: &Applied) -> usize {
-    fn pair_size<T: Message>(before: &Option<Arc<T>>, after: &Option<Arc<T>>) -> usize {
+fn changed_objects_size(applied: &Applied) -> usize {
+    fn before_and_after_size<T: Message>(before: &Option<Arc<T>>, after: &Option<Arc<T>>) -> usize {
         let objects = before.iter().chain(after);
         objects.map(|object| object.encoded_len()).sum()
     }
     let sizes = applied.changed.iter().map(|changed| match changed {
-        Changed::Cluster(before, after) => pair_size(before, after),
-        Changed::Node(before, after) => pair_size(before, after),
-        Changed::Service(before, after) => pair_size(before, after),
+        Changed::Cluster(before, after) => before_and_after_size(before, after),
+        Changed::Node(before, after) => before_and_after_size(before, after),
+        Changed::Service(before, after) => before_and_after_size(before, after),
         Changed::Task(..) => TASK_BYTES,
-        Changed::Secret(before, after) => pair_size(before, after),
-        Changed::Config(before, after) => pair_size(before, after),
-        Changed::Network(before, after) => pair_size(before, after),
-        Changed::Volume(before, after) => pair_size(before, after),
+        Changed::Secret(before, after) => before_and_after_size(before, after),
+        Changed::Config(before, after) => before_and_after_size(before, after),
+        Changed::Network(before, after) => before_and_after_size(before, after),
+        Changed::Volume(before, after) => before_and_after_size(before, after),
     });
     sizes.sum()
 }

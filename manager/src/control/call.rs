@@ -21,7 +21,7 @@ const TIMEOUT_MARGIN_MAX: Duration = Duration::from_millis(50);
 
 /// An authorized call with its deadline.
 #[derive(Debug, Clone)]
-pub(super) struct Call {
+pub(super) struct AuthorizedCall {
     /// The authenticated caller.
     pub caller: Caller,
     /// When the response is due.
@@ -38,7 +38,7 @@ pub(super) struct Call {
     pub action: &'static str,
 }
 
-impl Call {
+impl AuthorizedCall {
     /// Authorizes a call of `path`, a method in the table of `skep_proto::access`, by the state of
     /// `world`.
     pub fn authorize<T>(
@@ -52,7 +52,7 @@ impl Call {
             matches!(&caller, Caller::Certified(peer, _) if peer.role == PeerRole::Manager);
         let metadata = request.metadata();
         Ok(Self {
-            deadline: Instant::now() + timeout(metadata)?,
+            deadline: Instant::now() + timeout_from_metadata(metadata)?,
             caller,
             from_manager,
             forwarded: from_manager && metadata.contains_key(FORWARDED_METADATA),
@@ -64,14 +64,14 @@ impl Call {
 
     /// Authorizes the caller again, by a newer state in which its context may be revoked.
     pub fn reauthorize(&self, world: &World) -> Result<()> {
-        match self.asker() {
+        match self.requester_identity() {
             Some(_) => rights(world, &self.caller).map(|_| ()),
             None => Ok(()),
         }
     }
 
     /// Returns the identity of a caller with a context, which travels with its writes to the leader.
-    pub fn asker(&self) -> Option<Asker> {
+    pub fn requester_identity(&self) -> Option<Asker> {
         let Caller::Certified(peer, _) = &self.caller else {
             return None;
         };
@@ -111,8 +111,8 @@ impl Call {
     }
 
     /// Refuses a verb reserved for managers if an operator sends it.
-    pub fn check_verb(&self, verb: &Verb) -> Result<()> {
-        if self.from_manager || !is_internal(verb) {
+    pub fn check_verb_allowed(&self, verb: &Verb) -> Result<()> {
+        if self.from_manager || !is_manager_only(verb) {
             return Ok(());
         }
         Err(Error::permission("only managers may send this request"))
@@ -120,7 +120,7 @@ impl Call {
 }
 
 /// Returns why the caller's role does not allow a verb; `None` if it does, or the caller has none.
-pub(super) fn role_refusal<T>(
+pub(super) fn role_denial_error<T>(
     world: &World,
     request: &tonic::Request<T>,
     verb: Option<&Verb>,
@@ -131,7 +131,7 @@ pub(super) fn role_refusal<T>(
 
 /// Whether only managers may send this verb, because it reports a fact. Operators state what they
 /// want.
-fn is_internal(verb: &Verb) -> bool {
+fn is_manager_only(verb: &Verb) -> bool {
     match verb {
         Verb::CreateService(_)
         | Verb::UpdateService(_)
@@ -182,7 +182,7 @@ fn is_internal(verb: &Verb) -> bool {
 }
 
 /// Returns the timeout in `grpc-timeout`, capped, less a margin for sending the response.
-fn timeout(metadata: &MetadataMap) -> Result<Duration> {
+fn timeout_from_metadata(metadata: &MetadataMap) -> Result<Duration> {
     let Some(value) = metadata.get("grpc-timeout") else {
         return Ok(TIMEOUT_DEFAULT);
     };
@@ -220,12 +220,15 @@ mod tests {
     fn asked(value: &str) -> Result<Duration> {
         let mut metadata = MetadataMap::new();
         metadata.insert("grpc-timeout", value.parse().unwrap());
-        timeout(&metadata)
+        timeout_from_metadata(&metadata)
     }
 
     #[test]
     fn call_times_out_just_before_the_caller_deadline() {
-        assert_eq!(timeout(&MetadataMap::new()), Ok(TIMEOUT_DEFAULT));
+        assert_eq!(
+            timeout_from_metadata(&MetadataMap::new()),
+            Ok(TIMEOUT_DEFAULT)
+        );
         assert_eq!(asked("10S"), Ok(Duration::from_millis(9_950)));
         assert_eq!(asked("100m"), Ok(Duration::from_millis(90)));
         assert_eq!(asked("1H"), Ok(TIMEOUT_MAX - TIMEOUT_MARGIN_MAX));

@@ -34,7 +34,7 @@ impl Feed {
     pub fn new(follow: Arc<dyn Follow>) -> Self {
         let applied = follow.applied();
         let mut leadership = follow.leadership();
-        let leader = leader_of(&leadership.borrow_and_update());
+        let leader = leader_node_id(&leadership.borrow_and_update());
         Self {
             follow,
             applied,
@@ -59,7 +59,7 @@ impl Feed {
                 },
                 changed = self.leadership.changed() => {
                     changed.map_err(|_| shutdown_error())?;
-                    if let Some(happened) = self.leader_changed() {
+                    if let Some(happened) = self.leader_change_events() {
                         return Ok(FeedItem::Led(happened));
                     }
                 }
@@ -67,8 +67,8 @@ impl Feed {
         }
     }
 
-    fn leader_changed(&mut self) -> Option<Vec<FilterableEvent>> {
-        let new = leader_of(&self.leadership.borrow_and_update());
+    fn leader_change_events(&mut self) -> Option<Vec<FilterableEvent>> {
+        let new = leader_node_id(&self.leadership.borrow_and_update());
         // Ignores the gap between two leaders, because the event is about who succeeds whom.
         if new.is_empty() || new == self.leader {
             return None;
@@ -79,7 +79,7 @@ impl Feed {
     }
 }
 
-fn leader_of(leadership: &Leadership) -> String {
+fn leader_node_id(leadership: &Leadership) -> String {
     let leader = leadership.leader.as_ref();
     leader.map(|l| l.node_id.clone()).unwrap_or_default()
 }

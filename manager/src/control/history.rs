@@ -59,16 +59,16 @@ impl EventHistory {
         while let Ok(news) = feed.next().await {
             match news {
                 FeedItem::Applied(applied) => {
-                    self.add(lasting_events(&applied), applied.version);
+                    self.add_events(lasting_events(&applied), applied.version);
                 }
-                FeedItem::Led(happened) => self.add(happened, 0),
+                FeedItem::Led(happened) => self.add_events(happened, 0),
                 // Ignored, because few events of such a burst would have been kept anyway.
                 FeedItem::Missed(_) => {}
             }
         }
     }
 
-    fn add(&self, happened: impl IntoIterator<Item = FilterableEvent>, version: u64) {
+    fn add_events(&self, happened: impl IntoIterator<Item = FilterableEvent>, version: u64) {
         let mut buffer = self.buffer.lock();
         for happened in happened {
             if buffer.events.len() == EVENTS_MAX {

@@ -37,7 +37,7 @@ pub(super) fn node_problem(node: &Node, unhealthy: &Problems) -> Option<Problem>
 
 /// Adds the unhealthy managers to an explanation of the whole swarm, and how many more losses its
 /// quorum would survive.
-pub(super) fn explain_health(
+pub(super) fn add_health_to_explanation(
     explanation: &mut Explanation,
     world: &World,
     voters: &BTreeSet<u64>,
@@ -88,7 +88,7 @@ pub(super) fn explain_health(
 mod tests {
     use super::*;
     use crate::consensus::Problem::{DiskFull, Learner, Unreachable};
-    use crate::control::explanation::set_headline;
+    use crate::control::explanation::set_summary_line;
 
     fn explained(voters: u64, unhealthy: &[(u64, consensus::Problem)]) -> Explanation {
         let mut explanation = Explanation {
@@ -97,8 +97,8 @@ mod tests {
         };
         let unhealthy = unhealthy.iter().map(|(id, why)| (*id, why.to_string()));
         let (voters, unhealthy) = ((1..=voters).collect(), unhealthy.collect());
-        explain_health(&mut explanation, &World::default(), &voters, &unhealthy);
-        set_headline(&mut explanation);
+        add_health_to_explanation(&mut explanation, &World::default(), &voters, &unhealthy);
+        set_summary_line(&mut explanation);
         explanation
     }
 

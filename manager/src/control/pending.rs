@@ -44,16 +44,16 @@ impl PendingAudit {
         let followed = responses.inspect(move |response| match response {
             Err(error) => self.record_refusal(error),
             Ok(response) if self.is_change && !matches!(response.item, Some(Item::End(_))) => {}
-            Ok(_) => self.write(""),
+            Ok(_) => self.write_record(""),
         });
         Ok(followed.boxed())
     }
 
     fn record_refusal(&mut self, error: &Error) {
-        self.write(&error.to_string());
+        self.write_record(&error.to_string());
     }
 
-    fn write(&mut self, refused: &str) {
+    fn write_record(&mut self, refused: &str) {
         if let Some(record) = self.record.take() {
             let refused = refused.to_owned();
             self.log.write(AuditRecord { refused, ..record });
@@ -63,7 +63,7 @@ impl PendingAudit {
 
 impl Drop for PendingAudit {
     fn drop(&mut self) {
-        self.write(
+        self.write_record(
             "the connection closed before the node responded: the request may have been carried \
              out",
         );

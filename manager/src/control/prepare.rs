@@ -8,7 +8,7 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{RotateRootCa, UpdateCluster, WriteRequest};
 use skep_proto::{Error, Result, seal};
 
-use super::call::Call;
+use super::call::AuthorizedCall;
 use crate::identity::{begin_rotation, random_id, token_secret};
 
 /// Longest request id, in characters; every id is remembered for a while.
@@ -16,30 +16,34 @@ const REQUEST_ID_LEN_MAX: usize = 128;
 const SELF: &str = "self";
 
 /// Completes `request`, which reached the manager on node `self_node_id`, if its caller may make it.
-pub(super) fn prepare(
+pub(super) fn prepare_write(
     request: &mut WriteRequest,
-    call: &Call,
+    call: &AuthorizedCall,
     world: &World,
     self_node_id: &str,
 ) -> Result<()> {
-    admit(request, call, self_node_id)?;
+    validate_write(request, call, self_node_id)?;
     // The id makes the manager's own retries idempotent, even if the leader's response was
     // lost.
     if request.request_id.is_empty() {
         request.request_id = random_id()?;
     }
     if !call.from_manager {
-        request.asker = call.asker();
+        request.asker = call.requester_identity();
     }
     let Some(verb) = &mut request.verb else {
         return Ok(());
     };
     call.rights.check_write(world, verb)?;
-    add_secrets(world, verb, call.from_manager)
+    add_generated_secrets(world, verb, call.from_manager)
 }
 
 /// Refuses a write that no caller of this kind may send, and replaces `self` by the node's id.
-pub(super) fn admit(request: &mut WriteRequest, call: &Call, self_node_id: &str) -> Result<()> {
+pub(super) fn validate_write(
+    request: &mut WriteRequest,
+    call: &AuthorizedCall,
+    self_node_id: &str,
+) -> Result<()> {
     if request.request_id.len() > REQUEST_ID_LEN_MAX {
         let message = format!("must be at most {REQUEST_ID_LEN_MAX} characters");
         return Err(Error::invalid("request_id", message));
@@ -48,7 +52,7 @@ pub(super) fn admit(request: &mut WriteRequest, call: &Call, self_node_id: &str)
         let message = "the request has no operation that this version supports";
         return Err(Error::invalid("verb", message));
     };
-    call.check_verb(verb)?;
+    call.check_verb_allowed(verb)?;
     match verb {
         Verb::UpdateNode(verb) if verb.node == SELF => self_node_id.clone_into(&mut verb.node),
         Verb::RemoveNode(verb) if verb.node == SELF => self_node_id.clone_into(&mut verb.node),
@@ -59,7 +63,11 @@ pub(super) fn admit(request: &mut WriteRequest, call: &Call, self_node_id: &str)
 }
 
 /// Generates the secrets that a write needs. `from_manager`: another manager has prepared it.
-pub(super) fn add_secrets(world: &World, verb: &mut Verb, from_manager: bool) -> Result<()> {
+pub(super) fn add_generated_secrets(
+    world: &World,
+    verb: &mut Verb,
+    from_manager: bool,
+) -> Result<()> {
     match verb {
         Verb::UpdateCluster(verb) if !from_manager => add_token_secrets(verb)?,
         Verb::CreateJoinToken(verb) if !from_manager => verb.secret = token_secret()?,

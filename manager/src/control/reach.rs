@@ -99,11 +99,11 @@ pub(super) fn with_task_names(responses: Responses, world: &World, task: &Task) 
         hostname: hostname.to_owned(),
         tty: false,
     };
-    with_names(responses, names, object)
+    with_target_names(responses, names, object)
 }
 
 /// Adds `names` to the first response, and turns a refusal into an error about `object`.
-fn with_names(responses: Responses, names: Reached, object: String) -> Responses {
+fn with_target_names(responses: Responses, names: Reached, object: String) -> Responses {
     let named = responses.map(move |response| {
         let mut item = response?.item;
         match &mut item {
@@ -132,12 +132,12 @@ pub(super) fn with_node_names(responses: Responses, node: &Node) -> Responses {
         hostname: name.to_owned(),
         ..Reached::default()
     };
-    with_names(responses, names, format!("node {name}"))
+    with_target_names(responses, names, format!("node {name}"))
 }
 
 /// Writes to the daemon's log, because a shell in a container bypasses everything that the swarm's
 /// events show.
-pub(super) fn log_access(world: &World, caller: &Caller, task: &Task, reach: &Reach) {
+pub(super) fn log_container_access(world: &World, caller: &Caller, task: &Task, reach: &Reach) {
     let who = describe_caller(caller);
     let node = world.node(&task.node_id).map_or("", |n| n.hostname());
     let (task, id) = (task.short_name(), task.id());

@@ -2,14 +2,14 @@
 //! that it is forwarded to.
 
 use skep_core::resolve;
-use skep_core::rights::{AuditedRead, WriteAction, container_access};
+use skep_core::rights::{AuditedRead, WriteAction, describe_container_access};
 use skep_core::state::World;
 use skep_proto::companions;
 use skep_proto::transport::Origin;
 use skep_proto::v1::{AuditRecord, Object, Reach, WriteResponse, object};
 use skep_proto::{Code, Error, Result};
 
-use super::call::Call;
+use super::call::AuthorizedCall;
 use super::pending::PendingAudit;
 use super::service::ControlService;
 use crate::audit::new_audit_record;
@@ -18,7 +18,7 @@ impl ControlService {
     /// Records a write that was made or refused. One that is going to be retried is left out.
     pub(super) fn record_write(
         &self,
-        call: &Call,
+        call: &AuthorizedCall,
         deed: WriteAction,
         answer: Result<&WriteResponse, &Error>,
     ) {
@@ -54,28 +54,37 @@ impl ControlService {
     }
 
     /// Records a connection to a container or a node that the caller's role does not allow.
-    pub(super) fn record_forbidden(&self, call: &Call, reach: &Reach, error: &Error) {
+    pub(super) fn record_forbidden_connection(
+        &self,
+        call: &AuthorizedCall,
+        reach: &Reach,
+        error: &Error,
+    ) {
         if !call.from_manager {
             self.audit_log().write(AuditRecord {
                 refused: error.message.clone(),
-                ..self.connection_record(call, reach)
+                ..self.connection_audit_record(call, reach)
             });
         }
     }
 
     /// Prepares the record of a connection, unless it shows only what the lists of tasks show, too.
-    pub(super) fn pending_audit(&self, call: &Call, reach: &Reach) -> PendingAudit {
-        let (_, action, _) = container_access(reach.what.as_ref());
+    pub(super) fn begin_connection_audit(
+        &self,
+        call: &AuthorizedCall,
+        reach: &Reach,
+    ) -> PendingAudit {
+        let (_, action, _) = describe_container_access(reach.what.as_ref());
         let is_listing = matches!(action, "top" | "stats" | "image ports" | "volume ls");
         let record =
-            (!is_listing && !call.from_manager).then(|| self.connection_record(call, reach));
+            (!is_listing && !call.from_manager).then(|| self.connection_audit_record(call, reach));
         PendingAudit::new(self.audit_log().clone(), record, reach.what.as_ref())
     }
 
     /// Creates the record of a connection. Its object is a task, a volume, or else a node.
-    fn connection_record(&self, call: &Call, reach: &Reach) -> AuditRecord {
+    fn connection_audit_record(&self, call: &AuthorizedCall, reach: &Reach) -> AuditRecord {
         let world = self.world();
-        let (_, action, detail) = container_access(reach.what.as_ref());
+        let (_, action, detail) = describe_container_access(reach.what.as_ref());
         let (object, detail) = match (reach.node.as_str(), detail.to_owned()) {
             ("", detail) => (task_display_name(&world, &reach.reference), detail),
             (node, volume) if volume.is_empty() => (node_name(&world, node), volume),
@@ -88,7 +97,12 @@ impl ControlService {
     }
 
     /// Records a call that clients repeat when they reconnect, with the error that refused it.
-    pub(super) fn record_outcome(&self, call: &Call, object: &str, refused: Option<&Error>) {
+    pub(super) fn record_call_outcome(
+        &self,
+        call: &AuthorizedCall,
+        object: &str,
+        refused: Option<&Error>,
+    ) {
         if !call.from_manager {
             self.audit_log().read(AuditRecord {
                 refused: refused.map(|e| e.message.clone()).unwrap_or_default(),
@@ -99,7 +113,7 @@ impl ControlService {
 
     /// Refuses an object whose content the caller may not read. Reads that tell something about
     /// secrets are recorded, but not those that the daemon makes for itself.
-    pub(super) fn check_read(&self, call: &Call, object: &Object) -> Result<()> {
+    pub(super) fn check_read_access(&self, call: &AuthorizedCall, object: &Object) -> Result<()> {
         let allowed = call.rights.check_read(object);
         let Some(reading) = AuditedRead::from_object(object) else {
             return allowed;
@@ -117,7 +131,7 @@ impl ControlService {
     }
 
     /// Records a read of secrets or keys, which changes nothing and may be repeated by programs.
-    pub(super) fn record_read(&self, call: &Call, action: &str, object: &str) {
+    pub(super) fn record_read(&self, call: &AuthorizedCall, action: &str, object: &str) {
         if !call.from_manager {
             let record = self.audit_record(&call.origin, action, object.to_owned());
             self.audit_log().read(record);

@@ -29,15 +29,15 @@ use skep_proto::{Code, Error, Result};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::call::{Call, role_refusal};
+use super::call::{AuthorizedCall, role_denial_error};
 use super::history::EventHistory;
 use super::names::NameGenerator;
 use super::parts::Parts;
 use super::permits::StreamLimiter;
-use super::prepare::prepare;
+use super::prepare::prepare_write;
 use super::quorum::check_demotion;
 use super::reach::split_first_message;
-use super::stream::{StreamTerminator, stream_until};
+use super::stream::{StreamTerminator, stream_until_terminated};
 use super::watch::Watcher;
 use super::{backup, containers, managers, volumes};
 use crate::audit::{AuditLog, Filter};
@@ -75,7 +75,7 @@ pub struct ControlService {
     plans: Arc<Semaphore>,
     explanations: Arc<Semaphore>,
     backups: Arc<Semaphore>,
-    trials: Arc<volumes::DestinationChecker>,
+    trials: Arc<volumes::BackupDestinationChecker>,
     /// Random number that distinguishes this process's state marks from those of earlier processes.
     process_mark: u64,
 }
@@ -130,22 +130,22 @@ impl ControlService {
         request: &Request<T>,
         method: &str,
         action: &'static str,
-    ) -> Result<Call> {
+    ) -> Result<AuthorizedCall> {
         let path = format!("/skep.v1.Control/{method}");
-        Call::authorize(&self.world(), request, &path, action)
+        AuthorizedCall::authorize(&self.world(), request, &path, action)
             .map_err(|error| self.record_refusal(&Origin::from_request(request), action, "", error))
     }
 
     /// Returns a state with all acknowledged writes. The caller is authorized by it once more, since
     /// its context may have been revoked through another manager.
-    async fn fresh_world_for(&self, call: &Call) -> Result<Arc<World>> {
+    async fn fresh_world_for(&self, call: &AuthorizedCall) -> Result<Arc<World>> {
         let world = self.fresh_world(call.deadline).await?;
         call.reauthorize(&world)
             .map_err(|error| self.record_refusal(&call.origin, call.action, "", error))?;
         Ok(world)
     }
 
-    fn view(&self) -> View {
+    fn read_view(&self) -> View {
         let leadership = self.parts.follow.leadership().borrow().clone();
         View {
             self_node_id: self.parts.node_id.clone(),
@@ -156,9 +156,9 @@ impl ControlService {
         }
     }
 
-    async fn write_checked(
+    async fn handle_write(
         &self,
-        call: &mut Call,
+        call: &mut AuthorizedCall,
         mut request: WriteRequest,
     ) -> Result<WriteResponse> {
         if call.forwarded {
@@ -170,13 +170,13 @@ impl ControlService {
         // Otherwise this manager's own state may let a write pass, but is too old to refuse one.
         let has_passed = call.rights.is_full()
             && !is_rotation
-            && match self.admit_write(call, &mut request, &self.world()) {
+            && match self.authorize_and_prepare_write(call, &mut request, &self.world()) {
                 Err(error) if error.code() == Code::Invalid => return Err(error),
                 admitted => admitted.is_ok(),
             };
         if !has_passed {
             let world = self.fresh_world_for(call).await?;
-            self.admit_write(call, &mut request, &world)?;
+            self.authorize_and_prepare_write(call, &mut request, &world)?;
         }
         match NameGenerator::for_request(&request) {
             Some(names) => self.create_with_generated_name(names, call.deadline).await,
@@ -185,16 +185,16 @@ impl ControlService {
     }
 
     /// Checks and completes a write before it goes to the proposer. May be repeated after an error.
-    fn admit_write(
+    fn authorize_and_prepare_write(
         &self,
-        call: &mut Call,
+        call: &mut AuthorizedCall,
         request: &mut WriteRequest,
         world: &World,
     ) -> Result<()> {
         if let Some(asker) = request.asker.as_ref().filter(|_| call.from_manager) {
             call.impersonate(world, asker)?;
         }
-        prepare(request, call, world, &self.parts.node_id)?;
+        prepare_write(request, call, world, &self.parts.node_id)?;
         if let Some(Verb::UpdateNode(verb)) = &request.verb {
             check_demotion(world, verb, &self.parts.members.voters())?;
         }
@@ -242,7 +242,7 @@ impl ControlService {
     /// Responds with a stream that holds `permit`, and ends if the caller loses its authorization.
     fn respond_with_stream<T: Send + 'static>(
         &self,
-        call: &Call,
+        call: &AuthorizedCall,
         items: impl Stream<Item = Result<T>> + Send + 'static,
         permit: impl Send + 'static,
     ) -> Response<ResponseStream<T>> {
@@ -251,7 +251,7 @@ impl ControlService {
             caller: call.caller.clone(),
             shutdown: self.parts.shutdown.clone(),
         };
-        Response::new(stream_until(items, terminator, permit))
+        Response::new(stream_until_terminated(items, terminator, permit))
     }
 }
 
@@ -296,7 +296,7 @@ impl Control for ControlService {
             None => ("a change", ""),
         };
         let path = "/skep.v1.Control/Write";
-        let admitted = Call::authorize(&self.world(), &request, path, action);
+        let admitted = AuthorizedCall::authorize(&self.world(), &request, path, action);
         let mut call = match admitted {
             Ok(call) => call,
             Err(error) => {
@@ -305,14 +305,14 @@ impl Control for ControlService {
                     self.fresh_world(Instant::now() + CATCH_UP_TIMEOUT).await?;
                 }
                 let world = self.world();
-                Call::authorize(&world, &request, path, action).map_err(|error| {
+                AuthorizedCall::authorize(&world, &request, path, action).map_err(|error| {
                     // A refusal names the role that this very write needs.
-                    let error = role_refusal(&world, &request, verb).unwrap_or(error);
+                    let error = role_denial_error(&world, &request, verb).unwrap_or(error);
                     self.record_refusal(&Origin::from_request(&request), action, object, error)
                 })?
             }
         };
-        let answer = self.write_checked(&mut call, request.into_inner()).await;
+        let answer = self.handle_write(&mut call, request.into_inner()).await;
         if let Some(deed) = deed {
             self.record_write(&call, deed, answer.as_ref());
         }
@@ -326,14 +326,14 @@ impl Control for ControlService {
     async fn get(&self, request: Request<GetRequest>) -> RpcResult<Object> {
         let call = self.authorize_call(&request, "Get", "inspect")?;
         let request = request.into_inner();
-        let mut object = match read::get_at_version(&self.world(), &self.view(), &request) {
+        let mut object = match read::get_at_version(&self.world(), &self.read_view(), &request) {
             Some(object) => object,
             None => {
                 let world = self.fresh_world_for(&call).await?;
-                read::get(&world, &self.view(), &request)?
+                read::get(&world, &self.read_view(), &request)?
             }
         };
-        self.check_read(&call, &object)?;
+        self.check_read_access(&call, &object)?;
         call.rights.redact_object(&mut object);
         managers::annotate_health([&mut object], &*self.parts.members);
         Ok(Response::new(object))
@@ -351,7 +351,7 @@ impl Control for ControlService {
     async fn list(&self, request: Request<ListRequest>) -> RpcResult<ListResponse> {
         let call = self.authorize_call(&request, "List", "ls")?;
         let world = self.fresh_world_for(&call).await?;
-        let mut list = read::list(&world, &self.view(), request.get_ref())?;
+        let mut list = read::list(&world, &self.read_view(), request.get_ref())?;
         if request.get_ref().kind() == Kind::Secret {
             self.record_read(&call, "secret ls", "");
         }
@@ -378,7 +378,7 @@ impl Control for ControlService {
     async fn explain(&self, request: Request<ExplainRequest>) -> RpcResult<Explanation> {
         let call = self.authorize_call(&request, "Explain", "explain")?;
         let reference = request.into_inner().reference;
-        let explanation = self.explain_checked(call, reference).await?;
+        let explanation = self.handle_explain(call, reference).await?;
         Ok(Response::new(explanation))
     }
 
@@ -386,14 +386,15 @@ impl Control for ControlService {
         let write = request.get_ref().write.as_ref();
         let verb = write.and_then(|write| write.verb.as_ref());
         let call = self.authorize_call(&request, "Plan", "a dry run");
-        let call = call.map_err(|e| role_refusal(&self.world(), &request, verb).unwrap_or(e))?;
-        let plan = self.plan_checked(call, request.into_inner()).await?;
+        let call =
+            call.map_err(|e| role_denial_error(&self.world(), &request, verb).unwrap_or(e))?;
+        let plan = self.handle_plan(call, request.into_inner()).await?;
         Ok(Response::new(plan))
     }
 
     async fn check(&self, request: Request<CheckRequest>) -> RpcResult<CheckResponse> {
         let call = self.authorize_call(&request, "Check", "a dry run")?;
-        let checked = self.check_writes(call, request.into_inner()).await?;
+        let checked = self.dry_run_writes(call, request.into_inner()).await?;
         Ok(Response::new(checked))
     }
 
@@ -402,7 +403,7 @@ impl Control for ControlService {
         request: Request<CheckRightsRequest>,
     ) -> RpcResult<CheckRightsResponse> {
         let call = self.authorize_call(&request, "CheckRights", "reading")?;
-        let refused = self.rights_refusal(&call, request.get_ref()).await?;
+        let refused = self.permission_denial(&call, request.get_ref()).await?;
         Ok(Response::new(CheckRightsResponse { refused }))
     }
 
@@ -443,7 +444,7 @@ impl Control for ControlService {
         let remote = call.caller.remote();
         let end = self.parts.ender.end(request.into_inner(), remote);
         let ended = call.wait_for("the network partition", end).await;
-        self.record_outcome(&call, "", ended.as_ref().err());
+        self.record_call_outcome(&call, "", ended.as_ref().err());
         ended?;
         Ok(Response::new(EndManagerResponse {}))
     }
@@ -508,7 +509,7 @@ impl Control for ControlService {
         let call = self.authorize_call(&request, "Volumes", "volume ls")?;
         let slot = self.streams.try_acquire(&call.caller)?;
         let world = self.fresh_world_for(&call).await?;
-        let nodes = volumes::list(&self.parts, world, request.into_inner())?;
+        let nodes = volumes::list_volumes(&self.parts, world, request.into_inner())?;
         Ok(self.respond_with_stream(&call, nodes, slot))
     }
 
@@ -522,7 +523,7 @@ impl Control for ControlService {
         let asked = request.into_inner();
         let name = asked.name.clone();
         let moved = volumes::start_move(&self.parts, world, &call.caller, asked).await;
-        self.record_outcome(&call, &name, moved.as_ref().err());
+        self.record_call_outcome(&call, &name, moved.as_ref().err());
         Ok(self.respond_with_stream(&call, moved?, slot))
     }
 }

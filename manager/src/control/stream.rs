@@ -29,16 +29,16 @@ pub(super) struct StreamTerminator {
 
 impl StreamTerminator {
     /// Fails if the caller may no longer read the stream.
-    fn check(&self) -> Result<()> {
+    fn check_still_authorized(&self) -> Result<()> {
         rights(&self.follow.world(), &self.caller).map(drop)
     }
 
     /// Waits until the stream has to end. Returns the reason.
-    async fn wait_for_reason(self) -> Error {
+    async fn wait_for_termination(self) -> Error {
         let mut applied = self.follow.applied();
         let mut concerned = true;
         loop {
-            if concerned && let Err(refusal) = self.check() {
+            if concerned && let Err(refusal) = self.check_still_authorized() {
                 return refusal;
             }
             let news = tokio::select! {
@@ -63,12 +63,12 @@ fn affects_authorization(applied: &Applied) -> bool {
 
 /// Streams the items until they end or until `ending`, whose reason is then the last item.
 /// Meanwhile holds the call's place.
-pub(super) fn stream_until<T: Send + 'static>(
+pub(super) fn stream_until_terminated<T: Send + 'static>(
     items: impl Stream<Item = Result<T>> + Send + 'static,
     ending: StreamTerminator,
     place: impl Send + 'static,
 ) -> BoxStream<'static, Result<T, Status>> {
-    let reason = AbortOnDropHandle::new(tokio::spawn(ending.clone().wait_for_reason()));
+    let reason = AbortOnDropHandle::new(tokio::spawn(ending.clone().wait_for_termination()));
     let state = Some((items.boxed(), ending, reason, place));
     stream::unfold(state, |state| async move {
         let (mut items, ending, mut reason, place) = state?;
@@ -76,7 +76,7 @@ pub(super) fn stream_until<T: Send + 'static>(
             biased;
             reason = &mut reason => Err(reason.unwrap_or_else(|_| shutdown_error())),
             // The task may not have noticed yet that the caller has lost its authorization.
-            item = items.next() => item?.and_then(|item| ending.check().map(|()| item)),
+            item = items.next() => item?.and_then(|item| ending.check_still_authorized().map(|()| item)),
         };
         Some(match item {
             Ok(item) => (Ok(item), Some((items, ending, reason, place))),

@@ -12,7 +12,7 @@ use skep_core::state::Applied;
 use skep_proto::Result;
 use skep_proto::v1::{Event, WatchRequest};
 
-use super::backlog::Backlog;
+use super::backlog::WatcherBacklog;
 use super::feed::{Feed, FeedItem};
 use super::history::EventHistory;
 use crate::clock::now_ns;
@@ -23,7 +23,7 @@ pub(super) struct Watcher {
     follow: Arc<dyn Follow>,
     filter: EventFilter,
     /// News since the call; `None` if only past events were asked for.
-    backlog: Option<Backlog>,
+    backlog: Option<WatcherBacklog>,
     /// Past events and those of a leader change, which are few.
     ready: VecDeque<Event>,
     /// The transaction whose events are being sent, and the position of its next change.
@@ -42,7 +42,7 @@ impl Watcher {
         let feed = Feed::new(follow.clone());
         let world = follow.world();
         let filter = EventFilter::new(&world, self_node_id, &request.filters, request.tasks)?;
-        let backlog = (!request.past).then(|| Backlog::start(feed, filter.clone()));
+        let backlog = (!request.past).then(|| WatcherBacklog::start(feed, filter.clone()));
         Ok(Self {
             follow,
             filter,
@@ -94,7 +94,7 @@ impl Watcher {
                 FeedItem::Applied(applied) if applied.version <= self.sent_version => {}
                 FeedItem::Applied(applied) => self.current = Some((applied, 0)),
                 FeedItem::Led(happened) => self.enqueue(happened),
-                FeedItem::Missed(missed) => return Ok(Some(self.gap_event(missed))),
+                FeedItem::Missed(missed) => return Ok(Some(self.missed_events_notice(missed))),
             }
         }
     }
@@ -105,7 +105,7 @@ impl Watcher {
     }
 
     /// Returns the event that reports how many transactions were missed.
-    fn gap_event(&self, missed: u64) -> Event {
+    fn missed_events_notice(&self, missed: u64) -> Event {
         Event {
             at_ns: now_ns(),
             version: self.follow.world().version(),

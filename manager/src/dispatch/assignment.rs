@@ -30,7 +30,7 @@ pub fn build_assignment(world: &World, task: &Task) -> Assignment {
         generic: task.generic.clone(),
         job: service.is_some_and(|s| s.is_job()),
         addresses: task.addresses.clone(),
-        existing_volumes: existing_volumes(world, task),
+        existing_volumes: volumes_on_task_node(world, task),
         fence_after_ns: task.fence_after_ns,
     }
 }
@@ -45,9 +45,9 @@ fn desired_task_state(task: &Task) -> TaskState {
 }
 
 /// Returns the task's volumes whose current copy is on its node.
-fn existing_volumes(world: &World, task: &Task) -> Vec<String> {
+fn volumes_on_task_node(world: &World, task: &Task) -> Vec<String> {
     let is_here = |name: &&String| {
-        let current = world.volume(name).and_then(|volume| volume.current());
+        let current = world.volume(name).and_then(|volume| volume.current_copy());
         current.is_some_and(|copy| copy.node_id == task.node_id)
     };
     task.volumes.iter().filter(is_here).cloned().collect()
@@ -63,7 +63,7 @@ pub fn assignments_of(world: &World, node_id: &str) -> Vec<Assignment> {
 }
 
 /// Returns the secret or config `id` as it is sent to a worker whose task refers to it.
-pub fn secret_or_config(world: &World, id: &str) -> Option<File> {
+pub fn find_secret_or_config(world: &World, id: &str) -> Option<File> {
     let (kind, file) = by_id(world, id)?;
     let spec = file.file();
     Some(File {
@@ -87,7 +87,7 @@ pub fn affects_node(before: &Task, after: &Task) -> bool {
 
 /// Returns the task template versions of a service whose content changed in place: mostly new
 /// registry credentials, which restart nothing but may help a pull in progress.
-pub fn changed_templates(before: &Service, after: &Service) -> Vec<u64> {
+pub fn changed_template_versions(before: &Service, after: &Service) -> Vec<u64> {
     let changed = after.templates.iter().filter(|new| {
         let old = before.template(new.version);
         old.is_some_and(|old| old.task != new.task || !has_same_node_ports(old, new))

@@ -11,7 +11,7 @@ use crate::identity;
 
 /// Authorizes a caller with a worker's or a manager's certificate of this swarm. Returns it with
 /// the address that the swarm knows it by.
-pub fn authorize(world: &World, caller: &Caller) -> Result<(Peer, String)> {
+pub fn authorize_node(world: &World, caller: &Caller) -> Result<(Peer, String)> {
     let roles = [PeerRole::Worker, PeerRole::Manager];
     let peer = identity::authorize(world, caller, &roles)?;
     let Caller::Certified(_, remote) = caller else {
@@ -53,13 +53,13 @@ mod tests {
     fn only_nodes_of_this_swarm_are_authorised() {
         let mut world = world_of([put(cluster()), put(node("n1"))]);
         let worker = certified("n1", CLUSTER, PeerRole::Worker);
-        assert!(authorize(&world, &worker).is_ok());
-        assert!(authorize(&world, &certified("n1", CLUSTER, PeerRole::Operator)).is_err());
-        assert!(authorize(&world, &certified("n1", "c2", PeerRole::Worker)).is_err());
-        assert!(authorize(&world, &certified("n2", CLUSTER, PeerRole::Worker)).is_err());
-        assert!(authorize(&world, &Caller::Local).is_err());
+        assert!(authorize_node(&world, &worker).is_ok());
+        assert!(authorize_node(&world, &certified("n1", CLUSTER, PeerRole::Operator)).is_err());
+        assert!(authorize_node(&world, &certified("n1", "c2", PeerRole::Worker)).is_err());
+        assert!(authorize_node(&world, &certified("n2", CLUSTER, PeerRole::Worker)).is_err());
+        assert!(authorize_node(&world, &Caller::Local).is_err());
         crate::dispatch::testkit::apply(&mut world, remove_node("n1"));
-        assert!(authorize(&world, &worker).is_err());
+        assert!(authorize_node(&world, &worker).is_err());
     }
 
     #[test]

@@ -54,7 +54,7 @@ impl DuplicateHost {
     }
 
     /// Returns the node's status message while the refused host keeps calling.
-    pub fn warning(&self, now_ns: u64) -> Option<String> {
+    pub fn status_warning(&self, now_ns: u64) -> Option<String> {
         let addr = &self.addr;
         self.is_recent(now_ns).then(|| {
             format!("a second host, at {addr}, has the same identity (a clone?) and was rejected")
@@ -63,27 +63,29 @@ impl DuplicateHost {
 }
 
 /// Checks that the sender of `hello`, at `addr`, may replace the node's session.
-pub(super) async fn check_claim(
+pub(super) async fn check_session_claim(
     term: &LeadershipTerm,
     (node_id, member): (&str, &NodeEntry),
     hello: &Hello,
     addr: &str,
 ) -> Result<(), Error> {
     if hello.duplicate {
-        record_duplicate(term, node_id, member, addr);
-        return Err(duplicate_error(node_id));
+        record_duplicate_host(term, node_id, member, addr);
+        return Err(duplicate_host_error(node_id));
     }
     for _ in 0..PROBES_MAX {
         let holder = member.session();
-        let Some(holder) = holder.filter(|holder| is_rival(holder, hello.into(), addr)) else {
+        let Some(holder) =
+            holder.filter(|holder| may_be_different_process(holder, hello.into(), addr))
+        else {
             break;
         };
         // The node is not silent while one of its processes waits here.
         let timeout_ns = u64::try_from(PROBE_TIMEOUT.as_nanos()).unwrap_or(u64::MAX);
-        member.extend_grace(term.now_ns().saturating_add(timeout_ns));
+        member.extend_grace_period(term.now_ns().saturating_add(timeout_ns));
         let probe = holder.probe(term.shared.next_serial());
         match tokio::time::timeout(PROBE_TIMEOUT, probe).await {
-            Ok(true) => return Err(duplicate_error(node_id)),
+            Ok(true) => return Err(duplicate_host_error(node_id)),
             Ok(false) => {}
             Err(_) => break,
         }
@@ -92,7 +94,7 @@ pub(super) async fn check_claim(
 }
 
 /// Whether `holder` may be another process than the claimant, and keeps its session if it is alive.
-fn is_rival(holder: &Session, claim: SessionClaim, addr: &str) -> bool {
+fn may_be_different_process(holder: &Session, claim: SessionClaim, addr: &str) -> bool {
     let (held, held_for) = (holder.claim, holder.began.elapsed());
     // The clone of a running virtual machine has the same instance, at another address.
     let is_same = held.instance == claim.instance && holder.addr_and_description().0 == addr;
@@ -101,7 +103,7 @@ fn is_rival(holder: &Session, claim: SessionClaim, addr: &str) -> bool {
 }
 
 /// Records the call of a refused host. Of several, the first is reported.
-fn record_duplicate(term: &LeadershipTerm, node_id: &str, member: &NodeEntry, addr: &str) {
+fn record_duplicate_host(term: &LeadershipTerm, node_id: &str, member: &NodeEntry, addr: &str) {
     let seen_ns = term.now_ns();
     let mut duplicate = member.duplicate.lock();
     match duplicate.as_mut().filter(|known| known.is_recent(seen_ns)) {
@@ -121,6 +123,6 @@ fn record_duplicate(term: &LeadershipTerm, node_id: &str, member: &NodeEntry, ad
     }
 }
 
-fn duplicate_error(node_id: &str) -> Error {
+fn duplicate_host_error(node_id: &str) -> Error {
     Error::new(Code::Exists, "another host has this node's identity").on(format!("node {node_id}"))
 }

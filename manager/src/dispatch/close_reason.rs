@@ -51,9 +51,14 @@ impl CloseReason {
             Self::Busy(back_in) => {
                 let message =
                     format!("too many workers are opening sessions: retry in {back_in:?}");
-                return Some(retry_after(Error::new(Code::Exhausted, message), *back_in));
+                return Some(status_with_retry_delay(
+                    Error::new(Code::Exhausted, message),
+                    *back_in,
+                ));
             }
-            Self::Denied(error) => return Some(retry_after(error.clone(), DENIED_PAUSE)),
+            Self::Denied(error) => {
+                return Some(status_with_retry_delay(error.clone(), DENIED_PAUSE));
+            }
             Self::Replaced => return Some(Status::aborted("this node opened another session")),
             Self::Removed => Error::permission("this node was removed from the swarm")
                 .hint("skep swarm leave --force, then join again with a new token"),
@@ -70,7 +75,7 @@ impl CloseReason {
 }
 
 /// Returns the error with the time to wait before reconnecting.
-fn retry_after(error: Error, back_in: Duration) -> Status {
+fn status_with_retry_delay(error: Error, back_in: Duration) -> Status {
     let mut status = Status::from(error);
     let millis = u64::try_from(back_in.as_millis()).unwrap_or(u64::MAX);
     status.metadata_mut().insert(BUSY_METADATA, millis.into());

@@ -35,7 +35,7 @@ struct PendingDrain {
 
 impl DrainTracker {
     /// Records tasks to drain from `version` on, until `hosts` have confirmed its network tables.
-    fn begin(&self, version: u64, tasks: &[TaskOnNode], hosts: BTreeSet<NodeId>) {
+    fn begin_drain(&self, version: u64, tasks: &[TaskOnNode], hosts: BTreeSet<NodeId>) {
         let mut all = self.0.lock();
         all.push_back(PendingDrain {
             version,
@@ -87,7 +87,7 @@ impl LeadershipTerm {
             world.node(id).is_some_and(is_up) && report.is_none_or(|r| r.revision < version)
         };
         let hosts = hosts.iter().filter(is_behind).cloned().collect();
-        self.drains.begin(version, tasks, hosts);
+        self.drains.begin_drain(version, tasks, hosts);
         self.on_tables_applied("", version);
     }
 
@@ -113,8 +113,8 @@ mod tests {
     fn a_task_is_unlisted_once_the_last_host_knows() {
         let unlisting = DrainTracker::default();
         let hosts = |ids: &[&str]| ids.iter().map(|&id| NodeId::from(id)).collect();
-        unlisting.begin(5, &[place("a")], hosts(&["n1", "n2"]));
-        unlisting.begin(7, &[place("b")], hosts(&["n1"]));
+        unlisting.begin_drain(5, &[place("a")], hosts(&["n1", "n2"]));
+        unlisting.begin_drain(7, &[place("b")], hosts(&["n1"]));
         assert_eq!(unlisting.confirm_revision("n1", 5), []);
         assert_eq!(
             unlisting.confirm_revision("n2", 4),
@@ -123,7 +123,7 @@ mod tests {
         );
         assert_eq!(unlisting.confirm_revision("n2", 6), [place("a")]);
         assert_eq!(unlisting.confirm_revision("n1", 9), [place("b")]);
-        unlisting.begin(9, &[place("c")], hosts(&[]));
+        unlisting.begin_drain(9, &[place("c")], hosts(&[]));
         assert_eq!(
             unlisting.confirm_revision("", 0),
             [place("c")],
@@ -135,7 +135,7 @@ mod tests {
     fn unacknowledged_unlisting_times_out() {
         let unlisting = DrainTracker::default();
         for version in 0..=WAITING_MAX as u64 {
-            unlisting.begin(version, &[place("a")], [NodeId::from("n2")].into());
+            unlisting.begin_drain(version, &[place("a")], [NodeId::from("n2")].into());
         }
         assert_eq!(
             unlisting.confirm_revision("n2", u64::MAX).len(),

@@ -30,7 +30,7 @@ pub(super) async fn run(
         broken: false,
     };
     member.on_heartbeats_opened();
-    term.roster.record_arrival(term.now_ns());
+    term.roster.record_new_connection(term.now_ns());
     let ending = tokio::select! {
         biased;
         () = term.token.cancelled() => CloseReason::NotLeader,
@@ -54,18 +54,18 @@ async fn respond_to_heartbeats(
     replies: &mpsc::Sender<Result<HeartbeatReply, Status>>,
 ) -> bool {
     loop {
-        let period = Duration::from_nanos(term.period_ns());
+        let period = Duration::from_nanos(term.heartbeat_period_ns());
         let patience = period.saturating_mul(SILENT_PERIODS);
         let heartbeat = match tokio::time::timeout(patience, inbound.message()).await {
             Ok(Ok(Some(heartbeat))) => heartbeat,
             Ok(Ok(None)) => return false,
             Ok(Err(_)) | Err(_) => return true,
         };
-        member.touch(term.now_ns());
+        member.record_activity(term.now_ns());
         let _ = replies.try_send(Ok(HeartbeatReply {
             sequence: heartbeat.sequence,
             term: term.number,
-            period_ns: i64::try_from(term.period_ns()).unwrap_or(i64::MAX),
+            period_ns: i64::try_from(term.heartbeat_period_ns()).unwrap_or(i64::MAX),
         }));
     }
 }

@@ -44,7 +44,12 @@ impl IsolationDetector {
     }
 
     /// Whether a node that is due to be marked down is spared for now.
-    pub fn should_spare(&self, vital: &VitalSigns, timing: Timing, now_ns: u64) -> bool {
+    pub fn should_delay_marking_down(
+        &self,
+        vital: &VitalSigns,
+        timing: Timing,
+        now_ns: u64,
+    ) -> bool {
         now_ns < self.until_ns
             && silence_ns(vital, now_ns) < timing.grace_ns.saturating_mul(SILENT_GRACES_MAX)
     }
@@ -67,7 +72,7 @@ mod tests {
         };
         let vitals: Vec<VitalSigns> = heard.iter().map(vital).collect();
         doubt.update(vitals.iter(), stalled_ns, TIMING, now_ns);
-        doubt.should_spare(&vitals[0], TIMING, now_ns)
+        doubt.should_delay_marking_down(&vitals[0], TIMING, now_ns)
     }
 
     #[test]

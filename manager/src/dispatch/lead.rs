@@ -35,7 +35,7 @@ pub(super) enum LeaderLocation {
 impl Dispatcher {
     /// Returns the current leader. `forwarded`: another manager sent the call here because it takes
     /// this one for the leader; it is not forwarded again, which prevents loops.
-    pub(super) async fn leader(&self, forwarded: bool) -> Result<LeaderLocation> {
+    pub(super) async fn locate_leader(&self, forwarded: bool) -> Result<LeaderLocation> {
         let leadership = self.shared.leadership();
         let ourselves = self.credentials.peer().node_id;
         let other = leadership
@@ -52,7 +52,7 @@ impl Dispatcher {
 
 /// Retries until some manager leads and answers. A forwarded call is not retried here, because the
 /// manager that forwarded it retries itself.
-pub(super) async fn retry_until_leader<T, F: Future<Output = Result<T>>>(
+pub(super) async fn retry_until_leader_responds<T, F: Future<Output = Result<T>>>(
     forwarded: bool,
     ask: impl Fn() -> F,
 ) -> Result<T> {
@@ -68,7 +68,7 @@ pub(super) async fn retry_until_leader<T, F: Future<Output = Result<T>>>(
 }
 
 /// Waits for the leader's response to a forwarded call.
-pub(super) async fn await_response<T>(
+pub(super) async fn await_leader_response<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T> {
     let late = |_| Error::unavailable("the leader is not responding");

@@ -18,7 +18,7 @@ use super::drain::DrainTracker;
 use super::liveness::Timing;
 use super::logs::Broker;
 use super::members::MemberCache;
-use super::networks::{NetworkSubscriptions, PartCache};
+use super::networks::{EncodedPartCache, NetworkSubscriptions};
 use super::reach::PendingCallbacks;
 use super::roster::{Clock, NodeEntry, Roster, Session};
 use super::wake::WakeQueue;
@@ -51,7 +51,7 @@ impl DispatcherState {
     }
 
     /// Returns the current heartbeat timing of the cluster.
-    fn timing(&self) -> Timing {
+    fn heartbeat_timing(&self) -> Timing {
         let world = self.follow.world();
         Timing::for_cluster(world.cluster().map(AsRef::as_ref), world.node_count())
     }
@@ -82,7 +82,7 @@ pub(super) struct LeadershipTerm {
     /// Subscriptions of nodes to network changes.
     pub interests: NetworkSubscriptions,
     /// Entries of the network tables that are the same for all hosts.
-    pub parts: PartCache,
+    pub parts: EncodedPartCache,
     /// Tasks being drained until all hosts have confirmed.
     pub drains: DrainTracker,
     /// Pending callbacks from nodes, which connect clients to containers.
@@ -99,7 +99,7 @@ pub(super) struct LeadershipTerm {
 
 impl LeadershipTerm {
     fn begin(shared: &Arc<DispatcherState>, term: u64) -> Arc<Self> {
-        let timing = shared.timing();
+        let timing = shared.heartbeat_timing();
         Arc::new(Self {
             number: term,
             first_version: shared.follow.world().version(),
@@ -111,7 +111,7 @@ impl LeadershipTerm {
             stirred: Notify::new(),
             logs: Broker::default(),
             interests: NetworkSubscriptions::default(),
-            parts: PartCache::default(),
+            parts: EncodedPartCache::default(),
             drains: DrainTracker::default(),
             reaches: PendingCallbacks::default(),
             loads: Mutex::default(),
@@ -133,24 +133,24 @@ impl LeadershipTerm {
     }
 
     /// Returns a node's entry in the roster, and creates it if there is none.
-    pub fn member(&self, node_id: &str) -> Arc<NodeEntry> {
+    pub fn node_entry(&self, node_id: &str) -> Arc<NodeEntry> {
         self.roster.get_or_insert(node_id, self.now_ns())
     }
 
     /// Returns the cached heartbeat period, without reading the state.
-    pub fn period_ns(&self) -> u64 {
+    pub fn heartbeat_period_ns(&self) -> u64 {
         self.period_ns.load(Ordering::Relaxed)
     }
 
     /// Returns the current heartbeat timing and caches its period.
-    pub fn timing(&self) -> Timing {
-        let timing = self.shared.timing();
+    pub fn heartbeat_timing(&self) -> Timing {
+        let timing = self.shared.heartbeat_timing();
         self.period_ns.store(timing.period_ns, Ordering::Relaxed);
         timing
     }
 
     /// Returns the write that marks the node of `session` as ready, with these tasks.
-    pub fn node_ready_verb(
+    pub fn node_ready_write(
         &self,
         node_id: &str,
         session: &Session,
@@ -163,7 +163,10 @@ impl LeadershipTerm {
             addr,
             description,
             running,
-            message: self.roster.get_or_insert(node_id, now_ns).warning(now_ns),
+            message: self
+                .roster
+                .get_or_insert(node_id, now_ns)
+                .status_warning(now_ns),
         })
     }
 
@@ -213,7 +216,7 @@ pub(super) async fn run_while_leader(
         // Subscribes to the feed before any session reads the state for a full set of assignments,
         // so that no change is missed.
         let feed = shared.follow.applied();
-        tasks.spawn(router::route(term.clone(), feed));
+        tasks.spawn(router::route_transactions(term.clone(), feed));
         tasks.spawn(presence::watch_nodes(term.clone()));
         tasks.spawn(presence::detect_stalls(term.clone()));
         tasks.spawn(scale::run_autoscaler(term.clone()));

@@ -7,7 +7,9 @@ use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{LoadBatch, LoadRequest, LoadResponse};
 
 use super::Dispatcher;
-use super::lead::{LeaderLocation, await_response, forwarded_request, retry_until_leader};
+use super::lead::{
+    LeaderLocation, await_leader_response, forwarded_request, retry_until_leader_responds,
+};
 use super::leadership_term::LeadershipTerm;
 use crate::clock::now_ns;
 use crate::control::Loads;
@@ -18,7 +20,7 @@ const READINGS_MAX: usize = 128;
 
 impl LeadershipTerm {
     /// Keeps a worker's measurements of its host and its own tasks.
-    pub fn record_loads(&self, node_id: &str, batch: &LoadBatch) {
+    pub fn record_load_metrics(&self, node_id: &str, batch: &LoadBatch) {
         let world = self.world();
         let service_of = |task_id: &str| {
             let task = world.task(task_id).filter(|task| task.node_id == node_id)?;
@@ -44,7 +46,7 @@ impl LeadershipTerm {
         }
     }
 
-    fn read_loads(&self, request: &LoadRequest) -> Result<LoadResponse> {
+    fn read_load_metrics(&self, request: &LoadRequest) -> Result<LoadResponse> {
         let world = self.world();
         let loads = self.loads.lock();
         query_load(&loads, &world, request, self.now_ns(), now_ns())
@@ -54,17 +56,17 @@ impl LeadershipTerm {
 impl Loads for Dispatcher {
     fn load(&self, request: LoadRequest, forwarded: bool) -> BoxFuture<'_, Result<LoadResponse>> {
         let ask = move || self.query_load(request.clone(), forwarded);
-        Box::pin(retry_until_leader(forwarded, ask))
+        Box::pin(retry_until_leader_responds(forwarded, ask))
     }
 }
 
 impl Dispatcher {
     async fn query_load(&self, request: LoadRequest, forwarded: bool) -> Result<LoadResponse> {
-        let channel = match self.leader(forwarded).await? {
-            LeaderLocation::Us(term) => return term.read_loads(&request),
+        let channel = match self.locate_leader(forwarded).await? {
+            LeaderLocation::Us(term) => return term.read_load_metrics(&request),
             LeaderLocation::Other(channel) => channel,
         };
         let mut client = ControlClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        await_response(client.load(forwarded_request(request))).await
+        await_leader_response(client.load(forwarded_request(request))).await
     }
 }

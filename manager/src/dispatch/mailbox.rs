@@ -61,7 +61,7 @@ pub struct Mailbox {
 
 impl Mailbox {
     /// Records tasks that changed up to `version`, to be sent to the worker.
-    pub fn mark_tasks(&self, version: u64, tasks: impl IntoIterator<Item = TaskId>) {
+    pub fn mark_tasks_changed(&self, version: u64, tasks: impl IntoIterator<Item = TaskId>) {
         self.update_pending(|due| {
             due.version = due.version.max(version);
             if !due.resync {
@@ -76,7 +76,7 @@ impl Mailbox {
 
     /// Records network changes up to `version`. Called before the tasks that depend on them are
     /// recorded.
-    pub fn mark_networks(&self, version: u64, changes: &Arc<Changes>) {
+    pub fn mark_networks_changed(&self, version: u64, changes: &Arc<Changes>) {
         self.update_pending(|due| {
             due.version = due.version.max(version);
             if due.tables || due.resync {
@@ -102,7 +102,7 @@ impl Mailbox {
     }
 
     /// Records that the list of managers changed.
-    pub fn mark_managers(&self) {
+    pub fn mark_managers_changed(&self) {
         self.update_pending(|due| due.managers = true);
     }
 
@@ -112,7 +112,7 @@ impl Mailbox {
     }
 
     /// Requests a certificate renewal for `role`.
-    pub fn request_renewal(&self, role: Role) {
+    pub fn request_cert_renewal(&self, role: Role) {
         self.update_pending(|due| due.renew = Some(role));
     }
 
@@ -122,7 +122,7 @@ impl Mailbox {
     }
 
     /// Queues the start of a log subscription. Returns false when the queue is full.
-    pub fn subscribe(&self, subscription: LogSubscription) -> bool {
+    pub fn subscribe_logs(&self, subscription: LogSubscription) -> bool {
         self.update_pending(|due| {
             if due.logs.len() >= LOG_COMMANDS_MAX {
                 return false;
@@ -134,7 +134,7 @@ impl Mailbox {
 
     /// Ends a log subscription. One that was not sent yet is only dropped; if the queue is full, it
     /// is ended when its next lines arrive.
-    pub fn unsubscribe(&self, id: &str) {
+    pub fn unsubscribe_logs(&self, id: &str) {
         self.update_pending(|due| {
             let untold = due.logs.remove(id).is_some_and(|s| s.is_some());
             if !untold && due.logs.len() < LOG_COMMANDS_MAX {
@@ -165,7 +165,7 @@ impl Mailbox {
     }
 
     /// Waits until something is pending, and takes all of it.
-    pub async fn take(&self) -> PendingMessages {
+    pub async fn take_pending(&self) -> PendingMessages {
         loop {
             let due = std::mem::take(&mut *self.due.lock());
             if due != PendingMessages::default() {
@@ -189,23 +189,24 @@ mod tests {
     #[tokio::test]
     async fn dirty_marks_are_coalesced_and_delivered_once() {
         let mailbox = Mailbox::default();
-        mailbox.mark_tasks(3, ["b", "a"].map(TaskId::from));
-        mailbox.mark_tasks(4, [TaskId::from("a")]);
+        mailbox.mark_tasks_changed(3, ["b", "a"].map(TaskId::from));
+        mailbox.mark_tasks_changed(4, [TaskId::from("a")]);
         mailbox.ack([1, 2]);
-        let due = mailbox.take().await;
+        let due = mailbox.take_pending().await;
         assert_eq!(due.version, 4);
         assert_eq!(due.dirty.into_iter().collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!(due.acks, [1, 2]);
-        let wait = tokio::time::timeout(std::time::Duration::from_millis(20), mailbox.take());
+        let wait =
+            tokio::time::timeout(std::time::Duration::from_millis(20), mailbox.take_pending());
         assert!(wait.await.is_err());
     }
 
     #[tokio::test]
     async fn mark_overflow_becomes_a_full_set() {
         let mailbox = Mailbox::default();
-        mailbox.mark_tasks(9, (0..=DIRTY_MAX).map(|n| TaskId::from(n.to_string())));
-        mailbox.mark_tasks(10, [TaskId::from("another")]);
-        let due = mailbox.take().await;
+        mailbox.mark_tasks_changed(9, (0..=DIRTY_MAX).map(|n| TaskId::from(n.to_string())));
+        mailbox.mark_tasks_changed(10, [TaskId::from("another")]);
+        let due = mailbox.take_pending().await;
         assert!(due.resync && due.dirty.is_empty());
         assert_eq!(due.version, 10);
     }
@@ -217,17 +218,17 @@ mod tests {
             id: id.to_owned(),
             ..LogSubscription::default()
         };
-        assert!(mailbox.subscribe(subscription("a")));
-        mailbox.unsubscribe("a");
-        mailbox.unsubscribe("b");
-        let due = mailbox.take().await;
+        assert!(mailbox.subscribe_logs(subscription("a")));
+        mailbox.unsubscribe_logs("a");
+        mailbox.unsubscribe_logs("b");
+        let due = mailbox.take_pending().await;
         assert_eq!(
             due.logs.into_iter().collect::<Vec<_>>(),
             [("b".to_owned(), None)]
         );
         for n in 0..LOG_COMMANDS_MAX {
-            assert!(mailbox.subscribe(subscription(&n.to_string())));
+            assert!(mailbox.subscribe_logs(subscription(&n.to_string())));
         }
-        assert!(!mailbox.subscribe(subscription("more")));
+        assert!(!mailbox.subscribe_logs(subscription("more")));
     }
 }

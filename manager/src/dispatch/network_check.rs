@@ -9,28 +9,31 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{CheckNetworksRequest, CheckNetworksResponse, HostCheck, Node, Unheard};
 
-use super::lead::{LeaderLocation, await_response, forwarded_request, retry_until_leader};
+use super::lead::{
+    LeaderLocation, await_leader_response, forwarded_request, retry_until_leader_responds,
+};
 use super::leadership_term::LeadershipTerm;
-use super::networks::tables::host_addr;
+use super::networks::tables::data_path_addr;
 use super::{Dispatcher, MESSAGE_BYTES_MAX};
 use crate::control::Networks;
 
 impl Networks for Dispatcher {
     fn check(&self, forwarded: bool) -> BoxFuture<'_, Result<CheckNetworksResponse>> {
         let ask = move || self.query_network_status(forwarded);
-        Box::pin(retry_until_leader(forwarded, ask))
+        Box::pin(retry_until_leader_responds(forwarded, ask))
     }
 }
 
 impl Dispatcher {
     /// Asks the leader, because the hosts report to it.
     async fn query_network_status(&self, forwarded: bool) -> Result<CheckNetworksResponse> {
-        let channel = match self.leader(forwarded).await? {
+        let channel = match self.locate_leader(forwarded).await? {
             LeaderLocation::Us(term) => return Ok(network_status(&term)),
             LeaderLocation::Other(channel) => channel,
         };
         let mut client = ControlClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        await_response(client.check_networks(forwarded_request(CheckNetworksRequest {}))).await
+        await_leader_response(client.check_networks(forwarded_request(CheckNetworksRequest {})))
+            .await
     }
 }
 
@@ -45,7 +48,7 @@ fn network_status(term: &LeadershipTerm) -> CheckNetworksResponse {
         session.is_some_and(|session| session.began.elapsed() > SETTLED_AFTER)
     });
     let settled: BTreeMap<&str, &Node> = settled
-        .filter_map(|node| Some((host_addr(node)?, node.as_ref())))
+        .filter_map(|node| Some((data_path_addr(node)?, node.as_ref())))
         .collect();
     let hosts = world.nodes().map(|node| {
         let session = term.roster.session(node.id());
@@ -53,12 +56,12 @@ fn network_status(term: &LeadershipTerm) -> CheckNetworksResponse {
         let connected = state.is_some();
         let mut state = state.unwrap_or_default();
         if let Some(report) = &mut state.report
-            && let Some(here) = host_addr(node).filter(|addr| settled.contains_key(addr))
+            && let Some(here) = data_path_addr(node).filter(|addr| settled.contains_key(addr))
         {
             let unheard = std::mem::take(&mut report.unheard).into_iter();
             let unheard = unheard.filter_map(|other| {
                 let there = settled.get(other.addr.as_str())?;
-                Some(link_fault(here, there.hostname(), &other))
+                Some(describe_connectivity_fault(here, there.hostname(), &other))
             });
             report.faults.extend(unheard);
         }
@@ -76,7 +79,7 @@ fn network_status(term: &LeadershipTerm) -> CheckNetworksResponse {
 }
 
 /// Describes why two hosts cannot reach each other, and the remedy.
-fn link_fault(here: &str, hostname: &str, other: &Unheard) -> String {
+fn describe_connectivity_fault(here: &str, hostname: &str, other: &Unheard) -> String {
     let addr = &other.addr;
     if other.small {
         return format!(

@@ -16,12 +16,12 @@ use skep_proto::v1::{
     StatusAck, Unlisted, Welcome, notice,
 };
 
-use super::assignment::{assignments_of, build_assignment, secret_or_config};
+use super::assignment::{assignments_of, build_assignment, find_secret_or_config};
 use super::close_reason::CloseReason;
 use super::mailbox::PendingMessages;
 use super::networks::SentEntries;
 use super::outbox::QueuedMessage;
-use super::router::renewal_due;
+use super::router::role_needing_renewal;
 use super::session::WorkerSession;
 
 /// Timeout for one message; a worker that does not read it loses its session.
@@ -38,31 +38,31 @@ const FILES_BYTES_MAX: usize = 1 << 20;
 impl WorkerSession<'_> {
     /// Sends pending messages until the session ends.
     pub async fn write_loop(&self, version: u64) -> CloseReason {
-        let Err(ending) = self.deliver(version).await;
+        let Err(ending) = self.deliver_messages(version).await;
         ending
     }
 
-    async fn deliver(&self, version: u64) -> Result<Infallible, CloseReason> {
-        let world = self.world_at_least(version).await?;
-        let timing = self.term.timing();
+    async fn deliver_messages(&self, version: u64) -> Result<Infallible, CloseReason> {
+        let world = self.wait_for_state_version(version).await?;
+        let timing = self.term.heartbeat_timing();
         let mut sent_managers = self.term.members.manager_list(&world);
         let welcome = Message::Welcome(Welcome {
             heartbeat_period_ns: i64::try_from(timing.period_ns).unwrap_or(i64::MAX),
             heartbeat_grace_ns: i64::try_from(timing.grace_ns).unwrap_or(i64::MAX),
             managers: None,
         });
-        self.queue(welcome, Some(&sent_managers), Vec::new())
+        self.queue_message(welcome, Some(&sent_managers), Vec::new())
             .await?;
-        if let Some(role) = renewal_due(&world, self.node_id) {
-            self.session.mailbox.request_renewal(role);
+        if let Some(role) = role_needing_renewal(&world, self.node_id) {
+            self.session.mailbox.request_cert_renewal(role);
         }
         let mut held = FileRefCounts::default();
         let mut sent = SentEntries::default();
         let world = self.send_tables(world, &mut sent).await?;
-        let mut revision = self.send_full(&world, &mut held).await?;
+        let mut revision = self.send_all_assignments(&world, &mut held).await?;
         loop {
-            let due = self.session.mailbox.take().await;
-            let world = self.world_at_least(due.version).await?;
+            let due = self.session.mailbox.take_pending().await;
+            let world = self.wait_for_state_version(due.version).await?;
             if let Some(number) = due.probe {
                 self.send(Message::Probe(Probe { number })).await?;
             }
@@ -82,7 +82,7 @@ impl WorkerSession<'_> {
                 let now = self.term.members.manager_list(&world);
                 if !Arc::ptr_eq(&now, &sent_managers) && now != sent_managers {
                     let message = Message::Managers(Managers::default());
-                    self.queue(message, Some(&now), Vec::new()).await?;
+                    self.queue_message(message, Some(&now), Vec::new()).await?;
                     sent_managers = now;
                 }
             }
@@ -94,9 +94,11 @@ impl WorkerSession<'_> {
                     .await?
             };
             if due.resync {
-                revision = self.send_full(&world, &mut held).await?;
+                revision = self.send_all_assignments(&world, &mut held).await?;
             } else if !due.dirty.is_empty() {
-                revision = self.send_delta(&world, &due, revision, &mut held).await?;
+                revision = self
+                    .send_changed_assignments(&world, &due, revision, &mut held)
+                    .await?;
             }
             if !due.unlisted.is_empty() {
                 let task_ids = due.unlisted;
@@ -115,7 +117,11 @@ impl WorkerSession<'_> {
         }
     }
 
-    async fn send_full(&self, world: &World, held: &mut FileRefCounts) -> Result<u64, CloseReason> {
+    async fn send_all_assignments(
+        &self,
+        world: &World,
+        held: &mut FileRefCounts,
+    ) -> Result<u64, CloseReason> {
         let revision = world.version();
         let full = Assignments {
             full: true,
@@ -131,7 +137,7 @@ impl WorkerSession<'_> {
 
     /// Sends the changed tasks in their current state. The worker's revision advances only to the
     /// version of the changes, although the state may be newer.
-    async fn send_delta(
+    async fn send_changed_assignments(
         &self,
         world: &World,
         due: &PendingMessages,
@@ -186,7 +192,7 @@ impl WorkerSession<'_> {
         let mut bytes = 0;
         for id in held.missing_files(&change) {
             // Skips a removed secret or config; the worker reports that it is missing.
-            let Some(file) = secret_or_config(world, &id) else {
+            let Some(file) = find_secret_or_config(world, &id) else {
                 continue;
             };
             let more = file.data.len();
@@ -206,7 +212,7 @@ impl WorkerSession<'_> {
     }
 
     /// Returns the newest state, which includes at least `version`.
-    async fn world_at_least(&self, version: u64) -> Result<Arc<World>, CloseReason> {
+    async fn wait_for_state_version(&self, version: u64) -> Result<Arc<World>, CloseReason> {
         let caught_up = async {
             loop {
                 let world = self.term.world();
@@ -226,11 +232,11 @@ impl WorkerSession<'_> {
     }
 
     pub(super) async fn send(&self, message: Message) -> Result<(), CloseReason> {
-        self.queue(message, None, Vec::new()).await
+        self.queue_message(message, None, Vec::new()).await
     }
 
     /// Sends a message with what it shares with others; see [`QueuedMessage::new`].
-    pub(super) async fn queue(
+    pub(super) async fn queue_message(
         &self,
         message: Message,
         managers: Option<&Arc<Managers>>,

@@ -30,7 +30,7 @@ pub(super) type Outbox = mpsc::Sender<Result<QueuedMessage, Status>>;
 
 type Messages = mpsc::Receiver<Result<QueuedMessage, Status>>;
 
-/// Receiving side of the queue, on its way to [`attach_body`] in the extensions of a response.
+/// Receiving side of the queue, on its way to [`attach_streaming_body`] in the extensions of a response.
 #[derive(Clone)]
 pub(super) struct OutboxReceiver(Arc<Mutex<Option<Messages>>>);
 
@@ -90,13 +90,13 @@ impl QueuedMessage {
 }
 
 /// Returns a new queue and its receiving side.
-pub(super) fn outbox() -> (Outbox, OutboxReceiver) {
+pub(super) fn outbox_channel() -> (Outbox, OutboxReceiver) {
     let (outbox, messages) = mpsc::channel(MESSAGES_MAX);
     (outbox, OutboxReceiver(Arc::new(Mutex::new(Some(messages)))))
 }
 
 /// Replaces the body of a response that has the receiving side of a queue in its extensions.
-pub(super) fn attach_body(mut response: Response<Body>) -> Response<Body> {
+pub(super) fn attach_streaming_body(mut response: Response<Body>) -> Response<Body> {
     let sent = response.extensions_mut().remove::<OutboxReceiver>();
     let messages = sent.and_then(|sent| sent.0.lock().take());
     match messages {
@@ -111,14 +111,14 @@ fn streaming_body(messages: Messages) -> Body {
     let frames = ReceiverStream::new(messages).chain(end).flat_map(|queued| {
         let frames = match queued.and_then(QueuedMessage::encode) {
             Ok(parts) => parts.into_iter().map(Frame::data).collect(),
-            Err(status) => vec![Frame::trailers(trailers(&status))],
+            Err(status) => vec![Frame::trailers(status_to_trailers(&status))],
         };
         stream::iter(frames.into_iter().map(Ok::<_, Infallible>))
     });
     Body::new(StreamBody::new(frames))
 }
 
-fn trailers(status: &Status) -> HeaderMap {
+fn status_to_trailers(status: &Status) -> HeaderMap {
     let mut trailers = HeaderMap::new();
     // Fails only for a text that no header can have, and after the code was added.
     let _ = status.add_header(&mut trailers);
@@ -142,7 +142,7 @@ mod tests {
     fn received(sent: OutboxReceiver) -> Body {
         let mut response = Response::new(Body::empty());
         response.extensions_mut().insert(sent);
-        attach_body(response).into_body()
+        attach_streaming_body(response).into_body()
     }
 
     async fn data(body: &mut Body) -> Bytes {
@@ -155,7 +155,7 @@ mod tests {
             removed: vec!["n1".to_owned()],
             ..Managers::default()
         });
-        let (outbox, sent) = outbox();
+        let (outbox, sent) = outbox_channel();
         let messages = [
             Message::Welcome(Welcome::default()),
             Message::Managers(Managers::default()),
@@ -197,7 +197,7 @@ mod tests {
             ..LeaderMessage::default()
         };
         let shared = Bytes::from(shared.encode_to_vec());
-        let (outbox, sent) = outbox();
+        let (outbox, sent) = outbox_channel();
         let own = message(Message::Networks(tables(&["n1"])));
         let queued = QueuedMessage::new(own, None, vec![shared.clone()]);
         outbox.try_send(Ok(queued)).unwrap();

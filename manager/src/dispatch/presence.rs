@@ -40,11 +40,11 @@ const NODES_MAX: usize = 1_024;
 pub(super) async fn watch_nodes(term: Arc<LeadershipTerm>) {
     let mut doubt = IsolationDetector::default();
     loop {
-        let timing = term.timing();
+        let timing = term.heartbeat_timing();
         let now_ns = term.now_ns();
-        let floor_ns = term.roster.stall_floor_ns(now_ns, timing.grace_ns);
+        let floor_ns = term.roster.last_stall_end_ns(now_ns, timing.grace_ns);
         let began = Instant::now();
-        let (plan, next_ns) = evaluate_nodes(&term, &mut doubt, timing, floor_ns, now_ns);
+        let (plan, next_ns) = evaluate_node_liveness(&term, &mut doubt, timing, floor_ns, now_ns);
         let rest = began.elapsed().saturating_mul(LOOK_PART);
         let acted = plan.commit(&term).await;
         let now_ns = term.now_ns();
@@ -62,15 +62,15 @@ pub(super) async fn watch_nodes(term: Arc<LeadershipTerm>) {
 /// Records regularly that this process runs, so that a stall of it is detected.
 pub(super) async fn detect_stalls(term: Arc<LeadershipTerm>) {
     loop {
-        let grace_ns = term.timing().grace_ns;
-        term.roster.stall_floor_ns(term.now_ns(), grace_ns);
+        let grace_ns = term.heartbeat_timing().grace_ns;
+        term.roster.last_stall_end_ns(term.now_ns(), grace_ns);
         tokio::time::sleep(PULSE).await;
     }
 }
 
 /// Nodes whose state is to be changed, by the kind of change.
 #[derive(Debug, Default)]
-struct StateChanges {
+struct NodeStateChanges {
     seen: Vec<String>,
     suspect: Vec<String>,
     spared: Vec<String>,
@@ -80,19 +80,19 @@ struct StateChanges {
     grace: Duration,
 }
 
-fn evaluate_nodes(
+fn evaluate_node_liveness(
     term: &LeadershipTerm,
     doubt: &mut IsolationDetector,
     timing: Timing,
     floor_ns: u64,
     now_ns: u64,
-) -> (StateChanges, Option<u64>) {
+) -> (NodeStateChanges, Option<u64>) {
     let world = term.world();
     let is_member = term.members.member_predicate(&world);
     term.roster.retain(&is_member);
-    let mut plan = StateChanges {
+    let mut plan = NodeStateChanges {
         grace: Duration::from_nanos(timing.grace_ns),
-        ..StateChanges::default()
+        ..NodeStateChanges::default()
     };
     let mut next_ns: Option<u64> = None;
     let entry = |node: &Node| term.roster.get_or_insert(node.id(), now_ns);
@@ -108,7 +108,7 @@ fn evaluate_nodes(
     let to_come = vitals.iter().filter(to_come).count();
     let rush_ns = term
         .roster
-        .reconnect_floor_ns((vitals.len(), to_come), now_ns);
+        .last_mass_reconnect_end_ns((vitals.len(), to_come), now_ns);
     vitals.retain(|(node, vital)| !node.is_awaited() || vital.session);
     for (_, vital) in &mut vitals {
         vital.expected_ns = vital.expected_ns.max(rush_ns);
@@ -126,12 +126,12 @@ fn evaluate_nodes(
         let message = node.status.as_ref().map_or("", |status| &status.message);
         let has_news = || {
             let is_ready = node.state() == NodeState::Ready && vital.session;
-            is_ready && message != entry(node).warning(now_ns)
+            is_ready && message != entry(node).status_warning(now_ns)
         };
         let list = match step {
             None if has_news() => &mut plan.seen,
             None => continue,
-            Some(Step::Silent) if doubt.should_spare(&vital, timing, now_ns) => {
+            Some(Step::Silent) if doubt.should_delay_marking_down(&vital, timing, now_ns) => {
                 let again_ns = now_ns.saturating_add(timing.period_ns);
                 next_ns = Some(next_ns.map_or(again_ns, |at| at.min(again_ns)));
                 if message == LEADER_IN_DOUBT {
@@ -150,7 +150,7 @@ fn evaluate_nodes(
     (plan, next_ns)
 }
 
-impl StateChanges {
+impl NodeStateChanges {
     /// Commits the changes. Returns false if there was nothing to commit.
     async fn commit(self, term: &LeadershipTerm) -> bool {
         let silent = format!("no heartbeat for {:?}", self.grace);
@@ -166,17 +166,22 @@ impl StateChanges {
         for (node_ids, state, message) in lists {
             for chunk in node_ids.chunks(NODES_MAX) {
                 acted = true;
-                mark_lost(term, chunk, state, message).await;
+                mark_nodes_lost(term, chunk, state, message).await;
             }
         }
         for chunk in self.seen.chunks(NODES_MAX) {
-            join_all(chunk.iter().map(|node_id| mark_ready(term, node_id))).await;
+            join_all(chunk.iter().map(|node_id| mark_node_ready(term, node_id))).await;
         }
         acted
     }
 }
 
-async fn mark_lost(term: &LeadershipTerm, node_ids: &[String], state: NodeState, message: &str) {
+async fn mark_nodes_lost(
+    term: &LeadershipTerm,
+    node_ids: &[String],
+    state: NodeState,
+    message: &str,
+) {
     tracing::info!(?node_ids, ?state, message, "lost contact with nodes");
     let verb = Verb::NodeLost(NodeLost {
         node_ids: node_ids.to_vec(),
@@ -200,11 +205,11 @@ async fn mark_lost(term: &LeadershipTerm, node_ids: &[String], state: NodeState,
 }
 
 /// Commits that a node is ready, because it has a session and its heartbeats arrive.
-async fn mark_ready(term: &LeadershipTerm, node_id: &str) {
+async fn mark_node_ready(term: &LeadershipTerm, node_id: &str) {
     let Some(session) = term.roster.session(node_id) else {
         return;
     };
-    let verb = term.node_ready_verb(node_id, &session, Vec::new());
+    let verb = term.node_ready_write(node_id, &session, Vec::new());
     if let Err(error) = term.write(verb, WRITE_TIMEOUT).await {
         tracing::warn!(%error, node_id, "cannot mark a node as ready again");
     }

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
 use super::Dispatcher;
-use super::lead::{LeaderLocation, forwarded_request, retry_until_leader};
+use super::lead::{LeaderLocation, forwarded_request, retry_until_leader_responds};
 use super::leadership_term::LeadershipTerm;
 use crate::control::{Reaching, Requests, Responses};
 
@@ -103,7 +103,7 @@ pub(super) async fn accept_callback(
 
 impl Dispatcher {
     async fn try_connect(&self, reach: &Reach, forwarded: bool) -> Result<ContainerConnection> {
-        let channel = match self.leader(forwarded).await? {
+        let channel = match self.locate_leader(forwarded).await? {
             LeaderLocation::Us(term) => return request_callback(&term, reach).await,
             LeaderLocation::Other(channel) => channel,
         };
@@ -197,7 +197,7 @@ impl Reaching for Dispatcher {
         Box::pin(async move {
             // Retries until some manager leads and the task's node is connected.
             let connect = || self.try_connect(&reach, forwarded);
-            let line = retry_until_leader(forwarded, connect).await?;
+            let line = retry_until_leader_responds(forwarded, connect).await?;
             Ok(relay_requests(line, requests))
         })
     }

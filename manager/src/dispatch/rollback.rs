@@ -7,7 +7,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use skep_core::state::node::{NEWER_TERM, newer_term};
+use skep_core::state::node::{NEWER_TERM, reported_newer_term};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Hello, NodeLost, NodeState};
 use skep_proto::{Error, Result};
@@ -20,16 +20,20 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Marks a node that has seen a newer state as awaited, so that its tasks are treated as after a restore
 /// from a backup. Refuses its session if it would reject this leader's term.
-pub(super) async fn detect_rollback(
+pub(super) async fn detect_state_rollback(
     term: &LeadershipTerm,
     node_id: &str,
     hello: &Hello,
 ) -> Result<(), CloseReason> {
     let world = term.world();
     if hello.term > term.number {
-        if world.node(node_id).and_then(|node| newer_term(node)) != Some(hello.term) {
+        if world
+            .node(node_id)
+            .and_then(|node| reported_newer_term(node))
+            != Some(hello.term)
+        {
             // Fails on a leader that was deposed, which is the usual cause of a newer term.
-            let marked = mark_awaited(term, node_id, format!("{NEWER_TERM}{}", hello.term));
+            let marked = mark_node_awaited(term, node_id, format!("{NEWER_TERM}{}", hello.term));
             marked.await.map_err(CloseReason::Refused)?;
         }
         if !term.is_outdated.swap(true, Ordering::Relaxed) {
@@ -55,7 +59,7 @@ pub(super) async fn detect_rollback(
     };
     if hello.revision > newest {
         let message = "it has seen a newer state than the managers have";
-        let marked = mark_awaited(term, node_id, message.to_owned());
+        let marked = mark_node_awaited(term, node_id, message.to_owned());
         marked.await.map_err(CloseReason::Refused)?;
         tracing::warn!(
             node_id,
@@ -68,7 +72,7 @@ pub(super) async fn detect_rollback(
     Ok(())
 }
 
-async fn mark_awaited(term: &LeadershipTerm, node_id: &str, message: String) -> Result<()> {
+async fn mark_node_awaited(term: &LeadershipTerm, node_id: &str, message: String) -> Result<()> {
     let verb = Verb::NodeLost(NodeLost {
         node_ids: vec![node_id.to_owned()],
         state: NodeState::Unknown.into(),

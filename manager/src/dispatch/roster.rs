@@ -190,14 +190,14 @@ impl NodeEntry {
     }
 
     /// Returns the status message of the node while it is ready.
-    pub fn warning(&self, now_ns: u64) -> String {
+    pub fn status_warning(&self, now_ns: u64) -> String {
         let duplicate = self.duplicate.lock();
-        let warning = duplicate.as_ref().and_then(|d| d.warning(now_ns));
+        let warning = duplicate.as_ref().and_then(|d| d.status_warning(now_ns));
         warning.unwrap_or_default()
     }
 
     /// Records a sign of life.
-    pub fn touch(&self, now_ns: u64) {
+    pub fn record_activity(&self, now_ns: u64) {
         self.heard_ns.store(now_ns, Ordering::Relaxed);
     }
 
@@ -225,7 +225,7 @@ impl NodeEntry {
     }
 
     /// Marks the session as committed. Returns false when another one replaced it.
-    pub fn mark_committed(&self, session: &Session) -> bool {
+    pub fn mark_session_committed(&self, session: &Session) -> bool {
         let mut links = self.links.lock();
         let current = links.is_current(session);
         links.accepted |= current;
@@ -233,7 +233,7 @@ impl NodeEntry {
     }
 
     /// Excuses the node's silence until `until_ns`, because it was told to retry later.
-    pub fn extend_grace(&self, until_ns: u64) {
+    pub fn extend_grace_period(&self, until_ns: u64) {
         let mut links = self.links.lock();
         links.expected_ns = links.expected_ns.max(until_ns);
     }
@@ -315,7 +315,7 @@ struct StallDetector {
 impl Roster {
     /// Records that this process runs, and returns the end of its last stall (0: none). Heartbeats
     /// that arrived during a stall may still be unread.
-    pub fn stall_floor_ns(&self, now_ns: u64, grace_ns: u64) -> u64 {
+    pub fn last_stall_end_ns(&self, now_ns: u64, grace_ns: u64) -> u64 {
         let mut pulse = self.pulse.lock();
         let gap_ns = now_ns.saturating_sub(pulse.beat_ns);
         if pulse.beat_ns > 0 && gap_ns > grace_ns / 4 && Duration::from_nanos(gap_ns) > STALL_MIN {
@@ -330,14 +330,14 @@ impl Roster {
     }
 
     /// Counts a new session or heartbeat connection.
-    pub fn record_arrival(&self, now_ns: u64) {
+    pub fn record_new_connection(&self, now_ns: u64) {
         self.arrivals.fetch_add(1, Ordering::Relaxed);
         self.arrived_ns.fetch_max(now_ns, Ordering::Relaxed);
     }
 
     /// Updates the detection of a mass reconnect from the number of nodes and of those still to
     /// come. Returns the end of the last one (0: none).
-    pub fn reconnect_floor_ns(&self, nodes: (usize, usize), now_ns: u64) -> u64 {
+    pub fn last_mass_reconnect_end_ns(&self, nodes: (usize, usize), now_ns: u64) -> u64 {
         let arrivals = self.arrivals.load(Ordering::Relaxed);
         let arrived_ns = self.arrived_ns.load(Ordering::Relaxed);
         let mut rush = self.rush.lock();
@@ -405,12 +405,12 @@ mod tests {
         let member = NodeEntry::new(1);
         let (old, new) = (session(1), session(2));
         assert!(member.open_session(&old, 2).unwrap().is_none());
-        assert!(member.mark_committed(&old));
+        assert!(member.mark_session_committed(&old));
         assert_eq!(member.open_session(&new, 3).unwrap().unwrap().serial, 1);
-        assert!(!member.mark_committed(&old));
+        assert!(!member.mark_session_committed(&old));
         member.close_session(&old, false, 4);
         assert!(member.vital_signs(0).opening);
-        assert!(member.mark_committed(&new));
+        assert!(member.mark_session_committed(&new));
         assert!(member.vital_signs(0).session);
     }
 
@@ -438,17 +438,17 @@ mod tests {
     #[test]
     fn a_session_is_settled_once_it_has_heartbeats() {
         let member = NodeEntry::new(1);
-        member.touch(2);
+        member.record_activity(2);
         let first = session(1);
         member.open_session(&first, 2);
-        member.mark_committed(&first);
+        member.mark_session_committed(&first);
         assert!(!member.vital_signs(0).is_settled());
         member.on_heartbeats_opened();
         assert!(member.vital_signs(0).is_settled());
         // The next session counts the heartbeat connection that is already open.
         let second = session(2);
         member.open_session(&second, 3);
-        member.mark_committed(&second);
+        member.mark_session_committed(&second);
         assert!(member.vital_signs(0).is_settled());
     }
 
@@ -456,14 +456,14 @@ mod tests {
     fn a_stall_is_noticed_and_an_ordinary_pause_is_not() {
         let roster = Roster::default();
         let grace_ns = 2_000_000_000;
-        assert_eq!(roster.stall_floor_ns(1, grace_ns), 0);
-        assert_eq!(roster.stall_floor_ns(400_000_000, grace_ns), 0);
+        assert_eq!(roster.last_stall_end_ns(1, grace_ns), 0);
+        assert_eq!(roster.last_stall_end_ns(400_000_000, grace_ns), 0);
         assert_eq!(
-            roster.stall_floor_ns(9_000_000_000, grace_ns),
+            roster.last_stall_end_ns(9_000_000_000, grace_ns),
             9_000_000_000
         );
         assert_eq!(
-            roster.stall_floor_ns(9_100_000_000, grace_ns),
+            roster.last_stall_end_ns(9_100_000_000, grace_ns),
             9_000_000_000
         );
     }

@@ -11,7 +11,7 @@ use skep_proto::v1::{Cluster, Node, Role, Service, Task};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
-use super::assignment::{affects_node, changed_templates, manager_addr};
+use super::assignment::{affects_node, changed_template_versions, manager_addr};
 use super::leadership_term::LeadershipTerm;
 use super::networks::Changes;
 use crate::identity::{needs_renewal, trust_digest};
@@ -21,27 +21,30 @@ const ROUND_MAX: usize = 64;
 
 /// Follows the change feed until the leadership term ends. Waiting transactions are handled as one
 /// batch; workers are notified as soon as the feed is empty.
-pub(super) async fn route(term: Arc<LeadershipTerm>, mut feed: broadcast::Receiver<Arc<Applied>>) {
+pub(super) async fn route_transactions(
+    term: Arc<LeadershipTerm>,
+    mut feed: broadcast::Receiver<Arc<Applied>>,
+) {
     loop {
         let mut round = RoutingBatch::default();
         match feed.recv().await {
             Ok(applied) => round.record_transaction(&term.world(), &applied),
-            Err(RecvError::Lagged(missed)) => round.record_lag(missed),
+            Err(RecvError::Lagged(missed)) => round.record_missed_transactions(missed),
             Err(RecvError::Closed) => return,
         }
         for _ in 1..ROUND_MAX {
             match feed.try_recv() {
                 Ok(applied) => round.record_transaction(&term.world(), &applied),
-                Err(TryRecvError::Lagged(missed)) => round.record_lag(missed),
+                Err(TryRecvError::Lagged(missed)) => round.record_missed_transactions(missed),
                 Err(TryRecvError::Empty | TryRecvError::Closed) => break,
             }
         }
-        round.deliver(&term);
+        round.deliver_to_mailboxes(&term);
     }
 }
 
 /// Returns the role for which a node should renew its certificate, if it should.
-pub(super) fn renewal_due(world: &World, node_id: &str) -> Option<Role> {
+pub(super) fn role_needing_renewal(world: &World, node_id: &str) -> Option<Role> {
     needs_renewal(world.cluster()?, world.node(node_id)?)
 }
 
@@ -68,7 +71,7 @@ struct RoutingBatch {
 }
 
 impl RoutingBatch {
-    fn record_lag(&mut self, missed: u64) {
+    fn record_missed_transactions(&mut self, missed: u64) {
         tracing::warn!(
             missed,
             "the dispatcher fell behind the Raft log: resending all assignments to every worker"
@@ -80,56 +83,66 @@ impl RoutingBatch {
         self.version = self.version.max(applied.version);
         for changed in &applied.changed {
             match changed {
-                Changed::Task(old, new) => self.record_task(old.as_deref(), new.as_deref()),
+                Changed::Task(old, new) => self.record_task_change(old.as_deref(), new.as_deref()),
                 Changed::Service(old, new) => {
-                    self.record_service(world, old.as_deref(), new.as_deref());
+                    self.record_service_change(world, old.as_deref(), new.as_deref());
                 }
                 Changed::Network(old, new) => {
-                    self.networks.record_network(old.as_deref(), new.as_deref());
+                    self.networks
+                        .record_network_change(old.as_deref(), new.as_deref());
                 }
                 Changed::Secret(..) | Changed::Config(..) | Changed::Volume(..) => {}
-                Changed::Node(old, new) => self.record_node(world, old.as_deref(), new.as_deref()),
-                Changed::Cluster(old, new) => self.record_cluster(old.as_deref(), new.as_deref()),
+                Changed::Node(old, new) => {
+                    self.record_node_change(world, old.as_deref(), new.as_deref())
+                }
+                Changed::Cluster(old, new) => {
+                    self.record_cluster_change(old.as_deref(), new.as_deref())
+                }
             }
         }
     }
 
-    fn record_task(&mut self, before: Option<&Task>, after: Option<&Task>) {
-        self.networks.record_task(before, after);
+    fn record_task_change(&mut self, before: Option<&Task>, after: Option<&Task>) {
+        self.networks.record_task_change(before, after);
         let old = before.filter(|t| t.is_placed());
         let new = after.filter(|t| t.is_placed());
         if let (Some(old), Some(new)) = (old, new)
             && old.node_id == new.node_id
         {
             if affects_node(old, new) {
-                self.mark_task(new);
+                self.mark_task_changed(new);
             }
             return;
         }
         for task in [old, new].into_iter().flatten() {
-            self.mark_task(task);
+            self.mark_task_changed(task);
             self.services.insert(ServiceId::from(&task.service_id));
         }
     }
 
-    fn record_service(&mut self, world: &World, before: Option<&Service>, after: Option<&Service>) {
-        self.networks.record_service(world, before, after);
+    fn record_service_change(
+        &mut self,
+        world: &World,
+        before: Option<&Service>,
+        after: Option<&Service>,
+    ) {
+        self.networks.record_service_change(world, before, after);
         let (Some(before), Some(after)) = (before, after) else {
             return;
         };
-        let versions = changed_templates(before, after);
+        let versions = changed_template_versions(before, after);
         if versions.is_empty() {
             return;
         }
         for task in world.tasks_of_service(after.id()) {
             if task.holds_resources() && versions.contains(&task.template_version) {
-                self.mark_task(task);
+                self.mark_task_changed(task);
             }
         }
     }
 
-    fn record_node(&mut self, world: &World, before: Option<&Node>, after: Option<&Node>) {
-        self.networks.record_node(world, before, after);
+    fn record_node_change(&mut self, world: &World, before: Option<&Node>, after: Option<&Node>) {
+        self.networks.record_node_change(world, before, after);
         let Some(after) = after else {
             self.removed = true;
             self.managers = true;
@@ -147,7 +160,7 @@ impl RoutingBatch {
         }
     }
 
-    fn record_cluster(&mut self, before: Option<&Cluster>, after: Option<&Cluster>) {
+    fn record_cluster_change(&mut self, before: Option<&Cluster>, after: Option<&Cluster>) {
         self.root |= before.map(trust_digest) != after.map(trust_digest);
         let removed = |c: Option<&Cluster>| c.map_or(0, |c| c.removed_nodes.len());
         self.removed |= removed(before) != removed(after);
@@ -157,18 +170,18 @@ impl RoutingBatch {
         self.cluster = true;
     }
 
-    fn mark_task(&mut self, task: &Task) {
+    fn mark_task_changed(&mut self, task: &Task) {
         let on_node = self.tasks.entry(NodeId::from(&task.node_id)).or_default();
         on_node.insert(task.id().into());
     }
 
-    fn deliver(self, term: &LeadershipTerm) {
+    fn deliver_to_mailboxes(self, term: &LeadershipTerm) {
         let world = term.world();
         if self.all || self.removed {
             term.roster.retain(term.members.member_predicate(&world));
         }
         if self.all || self.cluster {
-            term.timing();
+            term.heartbeat_timing();
             term.stirred.notify_one();
         }
         if self.all || self.managers || self.removed || self.root {
@@ -177,10 +190,10 @@ impl RoutingBatch {
                     session.mailbox.request_resync(world.version());
                 }
                 if self.all || self.managers || self.removed {
-                    session.mailbox.mark_managers();
+                    session.mailbox.mark_managers_changed();
                 }
-                if let Some(role) = renewal_due(&world, &node_id) {
-                    session.mailbox.request_renewal(role);
+                if let Some(role) = role_needing_renewal(&world, &node_id) {
+                    session.mailbox.request_cert_renewal(role);
                 }
             }
         }
@@ -191,9 +204,9 @@ impl RoutingBatch {
         }
         for node_id in &self.roles {
             if let Some(session) = term.roster.session(node_id)
-                && let Some(role) = renewal_due(&world, node_id)
+                && let Some(role) = role_needing_renewal(&world, node_id)
             {
-                session.mailbox.request_renewal(role);
+                session.mailbox.request_cert_renewal(role);
             }
         }
         // Networks come before tasks, because a worker must know a task's networks when it starts
@@ -209,19 +222,21 @@ impl RoutingBatch {
             term.start_drain(&world, self.version, &changes.leaving, &concerned);
             for node_id in concerned {
                 if let Some(session) = term.roster.session(&node_id) {
-                    session.mailbox.mark_networks(self.version, &changes);
+                    session
+                        .mailbox
+                        .mark_networks_changed(self.version, &changes);
                 }
             }
         }
         for (node_id, tasks) in self.tasks {
             if let Some(session) = term.roster.session(&node_id) {
-                session.mailbox.mark_tasks(self.version, tasks);
+                session.mailbox.mark_tasks_changed(self.version, tasks);
             }
         }
         if self.all {
             term.logs.refresh_all();
         } else {
-            term.logs.refresh(&self.services);
+            term.logs.refresh_for_services(&self.services);
         }
     }
 }
@@ -295,11 +310,11 @@ mod tests {
         let mut old = node("n1");
         old.cert_trust = trust_digest(&cluster());
         let mut world = world_of([put(cluster()), put(old.clone())]);
-        assert_eq!(renewal_due(&world, "n1"), None);
+        assert_eq!(role_needing_renewal(&world, "n1"), None);
         let mut promoted = old.clone();
         promoted.spec.as_mut().unwrap().role = Role::Manager.into();
         assert!(round(&mut world, [put(promoted)]).roles.contains("n1"));
-        assert_eq!(renewal_due(&world, "n1"), Some(Role::Manager));
+        assert_eq!(role_needing_renewal(&world, "n1"), Some(Role::Manager));
         round(&mut world, [put(old)]);
         let mut rotated = cluster();
         rotated.root_ca = Some(skep_proto::v1::RootCa {
@@ -307,6 +322,6 @@ mod tests {
             ..Default::default()
         });
         assert!(round(&mut world, [put(rotated)]).root);
-        assert_eq!(renewal_due(&world, "n1"), Some(Role::Worker));
+        assert_eq!(role_needing_renewal(&world, "n1"), Some(Role::Worker));
     }
 }

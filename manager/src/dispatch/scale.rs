@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_core::planner::is_awaited;
+use skep_core::planner::has_waiting_dependents;
 use skep_core::planner::scaling::{ClosingStep, Figures, Scaler, TaskFigures};
 use skep_core::resolve::node_name;
 use skep_core::state::World;
 use skep_core::state::service::scaling::hold_ns;
-use skep_core::state::service::sleep::is_closing;
+use skep_core::state::service::sleep::is_about_to_sleep;
 use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
@@ -21,7 +21,7 @@ use skep_proto::v1::{
 use super::counts::ConnectionCounts;
 use super::leadership_term::LeadershipTerm;
 use crate::clock::now_ns;
-use crate::metrics::{Flow, Store, time_slot};
+use crate::metrics::{ConnectionStats, Store, time_slot};
 use crate::prometheus;
 
 /// Pause between two passes over all services that scale.
@@ -71,21 +71,21 @@ pub(super) async fn run_autoscaler(term: Arc<LeadershipTerm>) {
                 let is_old = at - evidence.counted_at.max(began_at) > UNCOUNTED_NS_MAX;
                 uncounted = oldest.filter(|_| is_old);
             }
-            if is_closing(service) {
+            if is_about_to_sleep(service) {
                 let (step, cause) = match scaling.scaler.confirm_closing(service, at) {
                     ClosingStep::Wait => continue,
                     ClosingStep::Reopen => (Step::Reopen, String::new()),
                     ClosingStep::Sleep(cause) => (Step::Sleep, cause),
                 };
-                term.commit_sleep_step(service, step, cause).await;
+                term.commit_scale_to_zero_step(service, step, cause).await;
                 continue;
             }
             let (replicas, cause) = match scaling.scaler.decide(service, &figures, at, now_ns()) {
                 Some(change) if change.replicas > 0 => (change.replicas, change.cause),
                 // It would be woken again at once.
-                Some(_) if is_awaited(&world, service) => continue,
+                Some(_) if has_waiting_dependents(&world, service) => continue,
                 Some(change) => {
-                    term.commit_sleep_step(service, Step::Close, change.cause)
+                    term.commit_scale_to_zero_step(service, Step::Close, change.cause)
                         .await;
                     continue;
                 }
@@ -171,7 +171,7 @@ impl LeadershipTerm {
         let tasks = world
             .tasks_of_service(service.id())
             .filter(|task| task.is_live());
-        let flow = connections(&loads, service.id(), now);
+        let flow = service_connections(&loads, service.id(), now);
         Figures {
             tasks: tasks.map(|task| task_metrics(&loads, task, now)).collect(),
             connections: flow.map(|flow| flow.open),
@@ -185,7 +185,12 @@ impl LeadershipTerm {
     }
 
     /// Commits a step of scaling to zero.
-    pub(super) async fn commit_sleep_step(&self, service: &Service, step: Step, cause: String) {
+    pub(super) async fn commit_scale_to_zero_step(
+        &self,
+        service: &Service,
+        step: Step,
+        cause: String,
+    ) {
         let verb = Verb::ScaleByLoad(ScaleByLoad {
             service: service.id().to_owned(),
             from: service.replicas(),
@@ -243,11 +248,11 @@ fn task_metrics(loads: &Store, task: &Task, now: u32) -> TaskFigures {
 }
 
 /// Returns the connections to a service; `None` if no host has sent measurements recently.
-fn connections(loads: &Store, service_id: &str, now: u32) -> Option<Flow> {
+fn service_connections(loads: &Store, service_id: &str, now: u32) -> Option<ConnectionStats> {
     if !loads.has_readings_since(now.saturating_sub(SLOTS_MAX)) {
         return None;
     }
     let flows = loads.flows(service_id).filter_map(|(_, s)| s.newest());
     let flows = flows.filter(|(at, _)| now.saturating_sub(*at) <= SLOTS_MAX);
-    Some(flows.fold(Flow::default(), |sum, (_, flow)| sum + flow))
+    Some(flows.fold(ConnectionStats::default(), |sum, (_, flow)| sum + flow))
 }

@@ -8,7 +8,9 @@ use skep_proto::v1::leader_message::Message;
 
 use super::close_reason::CloseReason;
 use super::mailbox::PendingMessages;
-use super::networks::tables::{SentEntries, Tables, delta_tables, full_tables, needed_networks};
+use super::networks::tables::{
+    SentEntries, Tables, build_delta_tables, build_full_tables, needed_networks,
+};
 use super::session::WorkerSession;
 
 impl WorkerSession<'_> {
@@ -24,14 +26,14 @@ impl WorkerSession<'_> {
             let (networks, peers) = &needed;
             self.term.interests.add(self.node_id, networks);
             if *peers {
-                self.term.interests.add_peers(self.node_id);
+                self.term.interests.subscribe_to_peers(self.node_id);
             }
             world = self.term.world();
             if needed_networks(&world, self.node_id, world.tasks_on_node(self.node_id)) == needed {
                 break;
             }
         }
-        let tables = full_tables(&world, self.node_id, sent);
+        let tables = build_full_tables(&world, self.node_id, sent);
         self.send_built_tables(&world, tables).await?;
         Ok(world)
     }
@@ -58,11 +60,12 @@ impl WorkerSession<'_> {
         if !new.is_empty() || (peers && !sent.peers) {
             self.term.interests.add(self.node_id, new);
             if peers {
-                self.term.interests.add_peers(self.node_id);
+                self.term.interests.subscribe_to_peers(self.node_id);
             }
             world = self.term.world();
         }
-        let mut tables = delta_tables(&world, self.node_id, sent, revision, &due.networks, &own);
+        let mut tables =
+            build_delta_tables(&world, self.node_id, sent, revision, &due.networks, &own);
         if tables.is_none() && due.networks.iter().any(|c| !c.leaving.is_empty()) {
             // Sends even empty tables, because leaving tasks wait for this host to confirm the
             // revision.
@@ -70,7 +73,9 @@ impl WorkerSession<'_> {
         }
         if let Some(tables) = tables {
             for id in &tables.own.remove_networks {
-                self.term.interests.drop_network(self.node_id, id);
+                self.term
+                    .interests
+                    .unsubscribe_from_network(self.node_id, id);
             }
             self.send_built_tables(&world, tables).await?;
         }
@@ -83,9 +88,11 @@ impl WorkerSession<'_> {
         let Tables { own, shared } = tables;
         let newest = || self.term.world();
         let parts = &self.term.parts;
-        let (shared, turn) = parts.acquire(&shared, world.version(), newest).await;
+        let (shared, turn) = parts
+            .acquire_encodings(&shared, world.version(), newest)
+            .await;
         self.session.record_tables_sent(own.revision);
-        let queued = self.queue(Message::Networks(own), None, shared);
+        let queued = self.queue_message(Message::Networks(own), None, shared);
         tokio::join!(queued, turn.release()).0
     }
 }

@@ -17,10 +17,10 @@ use tonic::service::{LayerExt, Layered};
 use tonic::{Request, Response, Status, Streaming};
 use tower::util::{MapResponse, MapResponseLayer};
 
-use super::authorize::authorize;
+use super::authorize::authorize_node;
 use super::close_reason::not_leader_status;
 use super::leadership_term::LeadershipTerm;
-use super::outbox::{attach_body, outbox};
+use super::outbox::{attach_streaming_body, outbox_channel};
 use super::{Dispatcher, MESSAGE_BYTES_MAX, heartbeat, logs, reach, session};
 
 /// How long a call waits for a newly elected manager to start dispatching.
@@ -45,16 +45,16 @@ impl Service {
     pub(super) fn server(dispatcher: Dispatcher) -> Server {
         let server =
             DispatchServer::new(Self(dispatcher)).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        MapResponseLayer::new(attach_body as AttachBodyFn).named_layer(server)
+        MapResponseLayer::new(attach_streaming_body as AttachBodyFn).named_layer(server)
     }
 
     /// Returns the current term's state, if this manager leads, and the calling node.
-    async fn admit<T>(
+    async fn authorize_as_leader<T>(
         &self,
         request: &Request<T>,
     ) -> Result<(Arc<LeadershipTerm>, Peer, String), Status> {
         let term = self.0.current_term(BEGIN_TIMEOUT).await?;
-        let (peer, addr) = authorize(&self.0.shared.follow.world(), &caller(request)?)?;
+        let (peer, addr) = authorize_node(&self.0.shared.follow.world(), &caller(request)?)?;
         Ok((term, peer, addr))
     }
 }
@@ -93,8 +93,8 @@ impl Dispatch for Service {
         &self,
         request: Request<Streaming<WorkerMessage>>,
     ) -> RpcResult<Self::SessionStream> {
-        let (term, peer, addr) = self.admit(&request).await?;
-        let (outbox, sent) = outbox();
+        let (term, peer, addr) = self.authorize_as_leader(&request).await?;
+        let (outbox, sent) = outbox_channel();
         let inbound = request.into_inner();
         tokio::spawn(session::run(term, peer, addr, inbound, outbox));
         let mut response = Response::new(empty());
@@ -106,8 +106,8 @@ impl Dispatch for Service {
         &self,
         request: Request<Streaming<Heartbeat>>,
     ) -> RpcResult<Self::HeartbeatsStream> {
-        let (term, peer, _) = self.admit(&request).await?;
-        let member = term.member(&peer.node_id);
+        let (term, peer, _) = self.authorize_as_leader(&request).await?;
+        let member = term.node_entry(&peer.node_id);
         let (replies, messages) = mpsc::channel(heartbeat::REPLIES_MAX);
         tokio::spawn(heartbeat::run(term, member, request.into_inner(), replies));
         Ok(Response::new(ReceiverStream::new(messages)))
@@ -117,8 +117,8 @@ impl Dispatch for Service {
         &self,
         request: Request<Streaming<LogsPublished>>,
     ) -> RpcResult<PublishLogsResponse> {
-        let (term, peer, _) = self.admit(&request).await?;
-        logs::publish(&term, &peer.node_id, request.into_inner()).await?;
+        let (term, peer, _) = self.authorize_as_leader(&request).await?;
+        logs::relay_node_logs(&term, &peer.node_id, request.into_inner()).await?;
         Ok(Response::new(PublishLogsResponse {}))
     }
 
@@ -126,7 +126,7 @@ impl Dispatch for Service {
         &self,
         request: Request<Streaming<ReachResponse>>,
     ) -> RpcResult<Self::ReachedStream> {
-        let (term, peer, _) = self.admit(&request).await?;
+        let (term, peer, _) = self.authorize_as_leader(&request).await?;
         let requests = reach::accept_callback(&term, &peer.node_id, request.into_inner()).await?;
         Ok(Response::new(ReceiverStream::new(requests).map(Ok).boxed()))
     }

@@ -46,7 +46,7 @@ pub(super) async fn run(
     let ending = tokio::select! {
         biased;
         () = term.token.cancelled() => CloseReason::NotLeader,
-        ending = serve(&term, &peer, addr, &mut inbound, &outbox) => ending,
+        ending = serve_session(&term, &peer, addr, &mut inbound, &outbox) => ending,
     };
     if !matches!(ending, CloseReason::Denied(_)) {
         tracing::info!(node_id = peer.node_id, ?ending, "worker session ended");
@@ -72,7 +72,7 @@ pub(super) async fn run(
     let _ = tokio::time::timeout(LAST_WORDS_TIMEOUT, last_words).await;
 }
 
-async fn serve(
+async fn serve_session(
     term: &Arc<LeadershipTerm>,
     peer: &Peer,
     addr: String,
@@ -99,8 +99,10 @@ async fn serve(
             return CloseReason::Refused(error);
         }
     };
-    let member = term.member(&peer.node_id);
-    if let Err(error) = claim::check_claim(term, (&peer.node_id, &member), &hello, &addr).await {
+    let member = term.node_entry(&peer.node_id);
+    if let Err(error) =
+        claim::check_session_claim(term, (&peer.node_id, &member), &hello, &addr).await
+    {
         return CloseReason::Denied(error);
     }
     let now_ns = term.now_ns();
@@ -109,7 +111,7 @@ async fn serve(
         Err(back_in) => {
             // A node that waits as told is not silent, so expect it only after twice the delay.
             let wait_ns = u64::try_from(back_in.as_nanos()).unwrap_or(u64::MAX);
-            member.extend_grace(now_ns.saturating_add(wait_ns.saturating_mul(2)));
+            member.extend_grace_period(now_ns.saturating_add(wait_ns.saturating_mul(2)));
             return CloseReason::Busy(back_in);
         }
     };
@@ -117,8 +119,8 @@ async fn serve(
     let description = hello.description.clone().map(complete);
     let mut session = Session::new(term.shared.next_serial(), addr, description);
     session.claim = (&hello).into();
-    if let Some(role) = pending_role(&term.world(), peer) {
-        session.mailbox.request_renewal(role);
+    if let Some(role) = pending_role_change(&term.world(), peer) {
+        session.mailbox.request_cert_renewal(role);
     }
     let session = Arc::new(session);
     match member.open_session(&session, now_ns) {
@@ -129,7 +131,7 @@ async fn serve(
         Some(Some(older)) => older.end(CloseReason::Replaced),
         Some(None) => {}
     }
-    member.touch(now_ns);
+    member.record_activity(now_ns);
     let mut open = SessionGuard {
         term,
         member: &member,
@@ -186,7 +188,8 @@ impl WorkerSession<'_> {
         inbound: &mut Streaming<WorkerMessage>,
         place: HandshakePermit<'_>,
     ) -> CloseReason {
-        if let Err(ending) = rollback::detect_rollback(self.term, self.node_id, &hello).await {
+        if let Err(ending) = rollback::detect_state_rollback(self.term, self.node_id, &hello).await
+        {
             return ending;
         }
         let node_id = self.node_id;
@@ -195,11 +198,11 @@ impl WorkerSession<'_> {
             Ok(version) => version,
             Err(error) => return CloseReason::Refused(error),
         };
-        if !self.member.mark_committed(self.session) {
+        if !self.member.mark_session_committed(self.session) {
             return CloseReason::Replaced;
         }
         drop(place);
-        self.term.roster.record_arrival(self.term.now_ns());
+        self.term.roster.record_new_connection(self.term.now_ns());
         self.term.stirred.notify_one();
         self.term.logs.refresh_all();
         let (batches, waiting) = mpsc::channel(statuses::BATCHES_MAX);
@@ -223,25 +226,25 @@ impl WorkerSession<'_> {
         } else {
             Vec::new()
         };
-        let reports = statuses::latest_own_reports(&world, self.node_id, hello.tasks);
+        let reports = statuses::latest_reports_for_node(&world, self.node_id, hello.tasks);
         let (ended, mut running): (Vec<_>, Vec<_>) =
-            reports.into_iter().partition(statuses::is_ended);
+            reports.into_iter().partition(statuses::has_task_ended);
         running.extend(newer);
         if is_awaited {
             // Adopts newer tasks first, because otherwise the ended ones in their slots are
             // replaced.
             let version = self.commit_ready(running).await?;
-            statuses::report_ended(self.term, &world, self.node_id, ended).await?;
+            statuses::commit_ended_tasks(self.term, &world, self.node_id, ended).await?;
             return Ok(version);
         }
-        statuses::report_ended(self.term, &world, self.node_id, ended).await?;
+        statuses::commit_ended_tasks(self.term, &world, self.node_id, ended).await?;
         self.commit_ready(running).await
     }
 
     /// Commits that the node is ready and runs these tasks. Returns the state version.
     async fn commit_ready(&self, running: Vec<TaskReport>) -> Result<u64> {
         let term = self.term;
-        let verb = term.node_ready_verb(self.node_id, self.session, running);
+        let verb = term.node_ready_write(self.node_id, self.session, running);
         Ok(term.write(verb, ANNOUNCE_TIMEOUT).await?.version)
     }
 
@@ -265,7 +268,7 @@ impl WorkerSession<'_> {
                 Ok(Some(message)) => message.message,
                 Ok(None) | Err(_) => return CloseReason::Gone,
             };
-            self.member.touch(self.term.now_ns());
+            self.member.record_activity(self.term.now_ns());
             match message {
                 Some(Message::Statuses(batch)) => {
                     // Stops reading while the queue is full, as backpressure on the worker.
@@ -291,7 +294,7 @@ impl WorkerSession<'_> {
                     self.term.on_tables_applied(self.node_id, report.revision);
                     self.session.store_network_report(report);
                 }
-                Some(Message::Load(batch)) => self.term.record_loads(self.node_id, &batch),
+                Some(Message::Load(batch)) => self.term.record_load_metrics(self.node_id, &batch),
                 Some(Message::Held(held)) => self.term.queue_wake_report(held),
                 Some(Message::Probe(probe)) => {
                     self.session.probed.send_replace(probe.number);
@@ -306,14 +309,14 @@ impl WorkerSession<'_> {
         let term = self.term;
         let description = fill_missing_fields(&term.world(), self.node_id, description);
         self.session.set_description(description);
-        let verb = term.node_ready_verb(self.node_id, self.session, Vec::new());
+        let verb = term.node_ready_write(self.node_id, self.session, Vec::new());
         term.write(verb, DESCRIBE_TIMEOUT).await.map(|_| ())
     }
 }
 
 /// Returns the role that a node should have, if it calls with a certificate for the other. The state
 /// does not show that: the node may have crashed before it saved the certificate that is recorded.
-fn pending_role(world: &World, peer: &Peer) -> Option<Role> {
+fn pending_role_change(world: &World, peer: &Peer) -> Option<Role> {
     let wanted = wanted_role(world.node(&peer.node_id)?);
     ((wanted == Role::Manager) != (peer.role == PeerRole::Manager)).then_some(wanted)
 }

@@ -49,7 +49,7 @@ pub(super) async fn commit_batches(
             sequences.push(next.sequence);
             reports.extend(next.reports);
         }
-        let reports = latest_own_reports(&term.world(), node_id, reports);
+        let reports = latest_reports_for_node(&term.world(), node_id, reports);
         for chunk in reports.chunks(REPORTS_MAX) {
             while write_reports(term, node_id, chunk).await.is_err() {
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -60,7 +60,7 @@ pub(super) async fn commit_batches(
 }
 
 /// Commits, at the start of a session, the tasks that ended while the node was disconnected.
-pub(super) async fn report_ended(
+pub(super) async fn commit_ended_tasks(
     term: &LeadershipTerm,
     world: &World,
     node_id: &str,
@@ -68,7 +68,8 @@ pub(super) async fn report_ended(
 ) -> Result<()> {
     ended.retain(|report| {
         world.task(&report.task_id).is_some_and(|task| {
-            task.status.as_ref().map(without_time) != report.status.as_ref().map(without_time)
+            task.status.as_ref().map(without_timestamp)
+                != report.status.as_ref().map(without_timestamp)
         })
     });
     for chunk in ended.chunks(REPORTS_MAX) {
@@ -79,7 +80,7 @@ pub(super) async fn report_ended(
 
 /// Returns the newest report of each task on this node, in order of arrival. Drops reports on other
 /// tasks, because the node cannot know their state.
-pub(super) fn latest_own_reports(
+pub(super) fn latest_reports_for_node(
     world: &World,
     node_id: &str,
     reports: Vec<TaskReport>,
@@ -116,13 +117,13 @@ pub(super) fn latest_own_reports(
 /// Returns the reports of live tasks that the state lacks.
 pub(super) fn unrecorded_reports(world: &World, reports: &[TaskReport]) -> Vec<TaskReport> {
     let is_newer = |report: &&TaskReport| {
-        report.place.is_some() && !is_ended(report) && world.task(&report.task_id).is_none()
+        report.place.is_some() && !has_task_ended(report) && world.task(&report.task_id).is_none()
     };
     reports.iter().filter(is_newer).cloned().collect()
 }
 
 /// Whether the task has ended.
-pub(super) fn is_ended(report: &TaskReport) -> bool {
+pub(super) fn has_task_ended(report: &TaskReport) -> bool {
     matches!(&report.status, Some(status) if status.state() > TaskState::Running)
 }
 
@@ -146,7 +147,7 @@ async fn write_reports(term: &LeadershipTerm, node_id: &str, reports: &[TaskRepo
     Ok(())
 }
 
-fn without_time(status: &TaskStatus) -> TaskStatus {
+fn without_timestamp(status: &TaskStatus) -> TaskStatus {
     TaskStatus {
         at_ns: 0,
         applied_at_ns: 0,
@@ -166,7 +167,7 @@ mod tests {
             put_task("t1", "s1", "n1", 1),
             put_task("t2", "s1", "n2", 1),
         ]);
-        let reports = latest_own_reports(
+        let reports = latest_reports_for_node(
             &world,
             "n1",
             vec![
@@ -181,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_running_task_has_not_ended() {
-        assert!(!is_ended(&report("t", TaskState::Running)));
-        assert!(is_ended(&report("t", TaskState::Complete)));
+        assert!(!has_task_ended(&report("t", TaskState::Running)));
+        assert!(has_task_ended(&report("t", TaskState::Complete)));
     }
 }

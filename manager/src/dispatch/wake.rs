@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use skep_core::state::World;
 use skep_core::state::service::scaling::hold_ns;
-use skep_core::state::service::sleep::is_closing;
+use skep_core::state::service::sleep::is_about_to_sleep;
 use skep_proto::id::ServiceId;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{HeldConnections, HeldService, ScaleByLoad, Service, scale_by_load::Step};
@@ -85,7 +85,10 @@ impl LeadershipTerm {
             let cause = format!("{} connected to port {}", held.client, held.port);
             return match service.replicas() {
                 0 => self.commit_replicas(service, 1, cause).await,
-                _ => self.commit_sleep_step(service, Step::Reopen, cause).await,
+                _ => {
+                    self.commit_scale_to_zero_step(service, Step::Reopen, cause)
+                        .await
+                }
             };
         }
         let verb = Verb::ScaleByLoad(ScaleByLoad {
@@ -104,7 +107,7 @@ fn affected_service<'a>(world: &'a World, held: &HeldService) -> Option<&'a Arc<
     let service = world.service(&held.service_id)?;
     hold_ns(service.spec.as_ref()?)?;
     let is_new = match held.waited_ns {
-        ..=0 => service.replicas() == 0 || is_closing(service),
+        ..=0 => service.replicas() == 0 || is_about_to_sleep(service),
         _ => {
             let last = service.scaled.as_ref();
             last.is_some_and(|last| last.from == 0 && last.waited_ns == 0)

@@ -26,14 +26,14 @@ static SYSTEM: Mutex<Option<(Instant, Arc<ClientConfig>)>> = Mutex::new(None);
 
 /// Performs the TLS handshake with the server `host`. `authorities`: the trusted CAs, PEM; `None`:
 /// the system's. An error is a clause about the server, for operators.
-pub async fn handshake(
+pub async fn tls_handshake(
     stream: Stream,
     host: &str,
     authorities: Option<&[u8]>,
 ) -> Result<TlsStream<Stream>, String> {
     let config = match authorities {
-        Some(pem) => config_from_pem(pem)?,
-        None => host::spawn_blocking(system_config)
+        Some(pem) => tls_config_from_pem(pem)?,
+        None => host::spawn_blocking(system_tls_config)
             .await
             .map_err(|error| format!("cannot be verified: {error}"))??,
     };
@@ -44,7 +44,7 @@ pub async fn handshake(
     begun.map_err(|error| describe_tls_error(&error))
 }
 
-fn config_from_pem(pem: &[u8]) -> Result<Arc<ClientConfig>, String> {
+fn tls_config_from_pem(pem: &[u8]) -> Result<Arc<ClientConfig>, String> {
     let mut roots = RootCertStore::empty();
     let mut pinned = Vec::new();
     let invalid = |error: &dyn std::fmt::Display| format!("has an invalid CA file: {error}");
@@ -56,11 +56,11 @@ fn config_from_pem(pem: &[u8]) -> Result<Arc<ClientConfig>, String> {
     if roots.is_empty() {
         Err("has a CA file that contains no PEM certificate".to_owned())
     } else {
-        build_config(roots, pinned)
+        build_tls_config(roots, pinned)
     }
 }
 
-fn system_config() -> Result<Arc<ClientConfig>, String> {
+fn system_tls_config() -> Result<Arc<ClientConfig>, String> {
     let mut known = SYSTEM.lock();
     if let Some((at, config)) = &*known
         && at.elapsed() < SYSTEM_AGE_MAX
@@ -77,12 +77,12 @@ fn system_config() -> Result<Arc<ClientConfig>, String> {
                 .to_owned(),
         );
     }
-    let config = build_config(roots, Vec::new())?;
+    let config = build_tls_config(roots, Vec::new())?;
     *known = Some((Instant::now(), config.clone()));
     Ok(config)
 }
 
-fn build_config(
+fn build_tls_config(
     roots: RootCertStore,
     pinned: Vec<CertificateDer<'static>>,
 ) -> Result<Arc<ClientConfig>, String> {

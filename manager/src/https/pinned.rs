@@ -33,7 +33,7 @@ impl ServerCertVerifier for PinnedVerifier {
                 .chains
                 .verify_server_cert(certificate, chain, name, ocsp, now);
         }
-        check_dates(certificate, now)?;
+        check_validity_period(certificate, now)?;
         verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
         Ok(ServerCertVerified::assertion())
     }
@@ -63,7 +63,7 @@ impl ServerCertVerifier for PinnedVerifier {
     }
 }
 
-fn check_dates(certificate: &[u8], time: UnixTime) -> Result<(), CertificateError> {
+fn check_validity_period(certificate: &[u8], time: UnixTime) -> Result<(), CertificateError> {
     let parsed = x509_parser::parse_x509_certificate(certificate);
     let (_, parsed) = parsed.map_err(|_| CertificateError::BadEncoding)?;
     let unix = |at: ASN1Time| {

@@ -38,7 +38,7 @@ pub fn authorize<'a>(world: &World, caller: &'a Caller, roles: &[PeerRole]) -> R
             // An open connection still presents its first certificate, so the expiry of the newest
             // one issued to the node counts, too.
             if peer.not_after_ns.max(node.cert_not_after_ns) <= now_ns() {
-                return Err(expired_error(peer));
+                return Err(certificate_expired_error(peer));
             }
             if wanted_role(node) == Role::Worker {
                 PeerRole::Worker
@@ -68,7 +68,7 @@ pub fn authorize_expired<'a>(world: &'a World, expired: &ExpiredCertificate) -> 
     let peer = &expired.peer;
     check_membership(world, require_cluster(world)?, peer)?;
     if peer.role.context().is_some() {
-        return Err(expired_error(peer));
+        return Err(certificate_expired_error(peer));
     }
     let hint = "on that host, run skep swarm leave --force, then join again";
     let node = world.node(&peer.node_id).ok_or_else(|| {
@@ -148,7 +148,7 @@ pub fn rights(world: &World, caller: &Caller) -> Result<Rights> {
 
 fn context_rights(cluster: &Cluster, peer: &Peer) -> Result<Rights> {
     if peer.not_after_ns <= now_ns() {
-        return Err(expired_error(peer));
+        return Err(certificate_expired_error(peer));
     }
     let holder = ContextIdentity {
         name: &peer.node_id,
@@ -197,23 +197,27 @@ fn check_membership(world: &World, cluster: &Cluster, peer: &Peer) -> Result<()>
             why => format!(": {why}"),
         };
         let id = &peer.node_id;
-        return Err(Error::permission(format!("{}{why}", removal_message(id)))
-            .on(format!("node {id}"))
-            .hint("on that host, run skep swarm leave --force, then join again with a new token"));
+        return Err(
+            Error::permission(format!("{}{why}", node_removed_message(id)))
+                .on(format!("node {id}"))
+                .hint(
+                    "on that host, run skep swarm leave --force, then join again with a new token",
+                ),
+        );
     }
     Ok(())
 }
 
-fn removal_message(node_id: &str) -> String {
+fn node_removed_message(node_id: &str) -> String {
     format!("node {node_id} was removed from the swarm")
 }
 
 /// Whether a node was refused because it was removed, and not for its role, which may change.
 pub fn is_removal(error: &Error, node_id: &str) -> bool {
-    error.code() == Code::Permission && error.message.starts_with(&removal_message(node_id))
+    error.code() == Code::Permission && error.message.starts_with(&node_removed_message(node_id))
 }
 
-fn expired_error(peer: &Peer) -> Error {
+fn certificate_expired_error(peer: &Peer) -> Error {
     let error = Error::permission(format!("the certificate of {} has expired", peer.node_id));
     if peer.role.context().is_some() {
         return error.hint("an administrator can create a new one: skep context create NAME");

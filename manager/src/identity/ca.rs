@@ -109,7 +109,7 @@ impl RootAuthority {
     /// Generates a root, valid for 20 years from `now_ns`.
     pub fn generate(now_ns: i64) -> Result<Self> {
         let key = KeyPair::generate().map_err(rcgen_error("generate the root key"))?;
-        let params = root_params(now_ns)?;
+        let params = root_cert_params(now_ns)?;
         let certificate = params
             .self_signed(&key)
             .map_err(rcgen_error("sign the root certificate"))?;
@@ -157,7 +157,7 @@ impl RootAuthority {
         now_ns: i64,
         not_after_ns: i64,
     ) -> Result<Vec<u8>> {
-        let params = leaf_params(subject, now_ns, not_after_ns)?;
+        let params = leaf_cert_params(subject, now_ns, not_after_ns)?;
         let certificate = params
             .signed_by(&csr.0.public_key, &self.issuer)
             .map_err(rcgen_error("sign a certificate"))?;
@@ -174,8 +174,8 @@ impl RootAuthority {
     /// Returns a certificate for this root's name and key, signed by `older`, so that a node that
     /// trusts only the older root accepts this one through it.
     pub(super) fn cross_signed_by(&self, older: &Self, now_ns: i64) -> Result<Vec<u8>> {
-        let mut params = root_params(now_ns)?;
-        self.copy_identity_into(&mut params)?;
+        let mut params = root_cert_params(now_ns)?;
+        self.copy_subject_into(&mut params)?;
         let certificate = params
             .signed_by(self.issuer.key(), &older.issuer)
             .map_err(rcgen_error("cross-sign the root certificate"))?;
@@ -184,7 +184,7 @@ impl RootAuthority {
 
     /// Copies the root certificate's own name and key identifier into `params`. They are not Skep's
     /// defaults when an operator supplied the root.
-    pub(super) fn copy_identity_into(&self, params: &mut CertificateParams) -> Result<()> {
+    pub(super) fn copy_subject_into(&self, params: &mut CertificateParams) -> Result<()> {
         let unreadable = |e: &dyn std::fmt::Display| {
             Error::internal(format!("cannot read the root certificate: {e}"))
         };
@@ -277,7 +277,7 @@ fn parse_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
         .map_err(|e| Error::internal(format!("cannot read a certificate: {e}")))
 }
 
-fn root_params(now_ns: i64) -> Result<CertificateParams> {
+fn root_cert_params(now_ns: i64) -> Result<CertificateParams> {
     let mut params = CertificateParams::default();
     let mut name = DistinguishedName::new();
     name.push(DnType::CommonName, ROOT_NAME);
@@ -289,7 +289,11 @@ fn root_params(now_ns: i64) -> Result<CertificateParams> {
     Ok(params)
 }
 
-fn leaf_params(subject: &Subject, now_ns: i64, not_after_ns: i64) -> Result<CertificateParams> {
+fn leaf_cert_params(
+    subject: &Subject,
+    now_ns: i64,
+    not_after_ns: i64,
+) -> Result<CertificateParams> {
     let mut params = CertificateParams::default();
     let mut name = DistinguishedName::new();
     name.push(DnType::OrganizationName, subject.cluster_id.as_str());

@@ -51,7 +51,7 @@ pub struct Founding {
 pub fn found(options: FoundOptions) -> Result<Founding> {
     let now_ns = now_ns();
     let cluster_id = random_id()?;
-    let spec = with_defaults(options.spec);
+    let spec = apply_spec_defaults(options.spec);
     let autolock = spec.autolock;
     let authority = RootAuthority::generate(now_ns)?;
     let root = authority.root_ca().clone();
@@ -160,7 +160,7 @@ pub(super) fn create_first_manager(
     })
 }
 
-fn with_defaults(mut spec: ClusterSpec) -> ClusterSpec {
+fn apply_spec_defaults(mut spec: ClusterSpec) -> ClusterSpec {
     if spec.name.is_empty() {
         spec.name = "default".to_owned();
     }

@@ -79,16 +79,17 @@ pub(super) fn parse_custom_root(
         key_pem: to_pem("PRIVATE KEY", pair.serialized_der()),
         ..RootCa::default()
     };
-    let authority = RootAuthority::from_root_ca(&root).map_err(|e| unusable_error(&e.message))?;
+    let authority =
+        RootAuthority::from_root_ca(&root).map_err(|e| unusable_root_error(&e.message))?;
     authority
-        .copy_identity_into(&mut rcgen::CertificateParams::default())
+        .copy_subject_into(&mut rcgen::CertificateParams::default())
         .and_then(|()| authority.verify_trusted_by(&root.cert_pem, now_ns))
-        .map_err(|e| unusable_error(&e.message))?;
+        .map_err(|e| unusable_root_error(&e.message))?;
     Ok(Some(authority))
 }
 
 /// Whether both are the same certificate, whatever their PEM formatting.
-pub(super) fn same_certificate(a: &[u8], b: &[u8]) -> bool {
+pub(super) fn is_same_certificate(a: &[u8], b: &[u8]) -> bool {
     matches!(
         (CertificateDer::from_pem_slice(a), CertificateDer::from_pem_slice(b)),
         (Ok(a), Ok(b)) if a == b
@@ -100,7 +101,7 @@ fn certificate_error(why: impl Into<String>) -> Error {
     Error::invalid(CERT, why).hint(MAKE_ONE)
 }
 
-fn unusable_error(why: &str) -> Error {
+fn unusable_root_error(why: &str) -> Error {
     let why = format!("nodes would reject certificates signed by this root: {why}");
     Error::invalid(CERT, why)
         .hint("use a plain subject such as /CN=swarm-ca, and no name constraints")

@@ -57,7 +57,7 @@ impl ValidatedJoin {
     /// same key with the same request id gives the same write, so a retry creates no second node.
     /// Another key gives another write, so no caller gets a certificate for a node that another one
     /// requested.
-    pub fn into_write(
+    pub fn into_register_write(
         self,
         granted: TokenGrant,
         times: Validity,
@@ -65,7 +65,7 @@ impl ValidatedJoin {
         trust: &str,
     ) -> Result<(Csr, WriteRequest)> {
         let TokenGrant { role, labels } = granted;
-        let request_id = request_id(&self.request_id, role, self.csr.public_key());
+        let request_id = derive_request_id(&self.request_id, role, self.csr.public_key());
         let node = Node {
             meta: Some(Meta {
                 id: random_id()?,
@@ -155,7 +155,7 @@ pub(super) fn registered_node(response: WriteResponse, role: Role) -> Result<Nod
     Ok(node)
 }
 
-fn request_id(asked: &str, role: Role, public_key: &[u8]) -> String {
+fn derive_request_id(asked: &str, role: Role, public_key: &[u8]) -> String {
     let mut hash = Context::new(&SHA256);
     hash.update(asked.as_bytes());
     hash.update(role.as_str_name().as_bytes());

@@ -23,7 +23,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
 use super::ca::{RootAuthority, require_root};
-use super::own_root::{parse_custom_root, same_certificate};
+use super::own_root::{is_same_certificate, parse_custom_root};
 use super::random::{join_token, random_id, token_secret};
 use super::trust_digest;
 use crate::clock::now_ns;
@@ -41,7 +41,7 @@ pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateR
     let own = parse_custom_root(asked, now_ns)?;
     let is_present = own
         .as_ref()
-        .is_some_and(|own| same_certificate(&own.root_ca().cert_pem, &root.cert_pem));
+        .is_some_and(|own| is_same_certificate(&own.root_ca().cert_pem, &root.cert_pem));
     if is_present {
         // Repeated request: the rotation is already in progress.
         return Ok(RotateRootCa {
@@ -87,7 +87,7 @@ pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateR
 }
 
 /// Returns the write that drops the old root, once every node trusts the new one.
-fn completion_write(world: &World) -> Option<RotateRootCa> {
+fn finish_rotation_write(world: &World) -> Option<RotateRootCa> {
     let cluster = world.cluster()?;
     let root = cluster.root_ca.as_ref()?;
     if root.previous_pem.is_empty() {
@@ -135,7 +135,7 @@ pub async fn finish_rotations(
         let now = leadership.borrow_and_update().clone();
         let mut failed = false;
         if now.is_self
-            && let Some(verb) = completion_write(&follow.world())
+            && let Some(verb) = finish_rotation_write(&follow.world())
         {
             let request = random_id().map(|request_id| WriteRequest {
                 request_id,

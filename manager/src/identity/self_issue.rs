@@ -33,10 +33,11 @@ pub fn issue_to_itself(
     expiry_ns: Option<i64>,
 ) -> Option<Result<IssueResponse>> {
     let has_others = world.managers().any(|node| node.id() != node_id);
-    (asked_for >= ASK_FIRST || !has_others).then(|| issue(world, node_id, csr_pem, expiry_ns))
+    (asked_for >= ASK_FIRST || !has_others)
+        .then(|| issue_own_certificate(world, node_id, csr_pem, expiry_ns))
 }
 
-fn issue(
+fn issue_own_certificate(
     world: &World,
     node_id: &str,
     csr_pem: &[u8],

@@ -75,13 +75,13 @@ impl IdentityService {
         })
     }
 
-    fn expiry_ns(&self, cluster: &Cluster) -> i64 {
+    fn cert_lifetime_ns(&self, cluster: &Cluster) -> i64 {
         self.options
             .cert_expiry_ns
             .unwrap_or_else(|| cert_expiry_ns(cluster.spec.as_ref()))
     }
 
-    async fn issue_checked(&self, request: IssueRequest, from: IpAddr) -> Result<IssueResponse> {
+    async fn handle_issue(&self, request: IssueRequest, from: IpAddr) -> Result<IssueResponse> {
         let wanted = register::ValidatedJoin::parse(request)?;
         let deadline = Instant::now() + CALL_TIMEOUT;
         // Linearizable read, because a token that was just rotated must not work anywhere.
@@ -89,19 +89,20 @@ impl IdentityService {
         let cluster = require_cluster(&world)?;
         let granted = register::grant_for_token(&wanted.token, cluster)?;
         let (role, labels) = (granted.role, granted.labels.len());
-        let (now_ns, expiry_ns) = (now_ns(), self.expiry_ns(cluster));
+        let (now_ns, expiry_ns) = (now_ns(), self.cert_lifetime_ns(cluster));
         let not_after_ns = now_ns.saturating_add(expiry_ns);
         let validity = register::Validity {
             now_ns,
             not_after_ns,
         };
-        let (csr, write) = wanted.into_write(granted, validity, from, &trust_digest(cluster))?;
+        let (csr, write) =
+            wanted.into_register_write(granted, validity, from, &trust_digest(cluster))?;
         let node = register::registered_node(self.write.write(write, deadline).await?, role)?;
         // A retry finds the node that the first attempt registered, and its expiry.
         let not_after_ns = if node.cert_not_after_ns.saturating_sub(now_ns) > expiry_ns / 2 {
             node.cert_not_after_ns
         } else {
-            self.record_expiry(&node, role, trust_digest(cluster), not_after_ns, deadline)
+            self.record_cert_expiry(&node, role, trust_digest(cluster), not_after_ns, deadline)
                 .await?;
             not_after_ns
         };
@@ -112,14 +113,10 @@ impl IdentityService {
             labels,
             "node joining"
         );
-        self.sign(&world, cluster, &csr, &node, role, not_after_ns)
+        self.sign_node_certificate(&world, cluster, &csr, &node, role, not_after_ns)
     }
 
-    async fn renew_checked(
-        &self,
-        request: &RenewRequest,
-        caller: &Caller,
-    ) -> Result<IssueResponse> {
+    async fn handle_renew(&self, request: &RenewRequest, caller: &Caller) -> Result<IssueResponse> {
         let peer = caller.require(&[PeerRole::Manager, PeerRole::Worker])?;
         let csr = Csr::parse(&request.csr_pem)?;
         let deadline = Instant::now() + CALL_TIMEOUT;
@@ -139,10 +136,11 @@ impl IdentityService {
         } else {
             trust
         };
-        let not_after_ns = now_ns().saturating_add(self.expiry_ns(cluster));
-        self.record_expiry(node, role, recorded, not_after_ns, deadline)
+        let not_after_ns = now_ns().saturating_add(self.cert_lifetime_ns(cluster));
+        self.record_cert_expiry(node, role, recorded, not_after_ns, deadline)
             .await?;
-        let mut response = self.sign(&world, cluster, &csr, node, role, not_after_ns)?;
+        let mut response =
+            self.sign_node_certificate(&world, cluster, &csr, node, role, not_after_ns)?;
         response.confirm = confirm;
         Ok(response)
     }
@@ -150,7 +148,7 @@ impl IdentityService {
     /// Replaces an expired certificate by a short-lived one, with which the node asks for its next one
     /// as usual. Nothing is recorded until then, so the expired one stays the newest: without it, a node
     /// whose answer got lost could not ask again.
-    async fn renew_expired_checked(&self, request: &RenewExpiredRequest) -> Result<IssueResponse> {
+    async fn handle_renew_expired(&self, request: &RenewExpiredRequest) -> Result<IssueResponse> {
         let csr = Csr::parse(&request.csr_pem)?;
         let roots = require_root(require_cluster(&self.follow.world())?)?.trusted_pem();
         let (cert, signature) = (&request.cert_pem, &request.signature);
@@ -164,14 +162,14 @@ impl IdentityService {
             "renewing a node's expired certificate"
         );
         let cluster = require_cluster(&world)?;
-        let expiry_ns = self.expiry_ns(cluster).min(EXPIRY_NS_MAX);
+        let expiry_ns = self.cert_lifetime_ns(cluster).min(EXPIRY_NS_MAX);
         let not_after_ns = now_ns().saturating_add(expiry_ns);
-        self.sign(&world, cluster, &csr, node, wanted_role(node), not_after_ns)
+        self.sign_node_certificate(&world, cluster, &csr, node, wanted_role(node), not_after_ns)
     }
 
     /// Commits a certificate's expiry before the certificate is returned, so that a removed node is
     /// refused until then.
-    async fn record_expiry(
+    async fn record_cert_expiry(
         &self,
         node: &Node,
         role: Role,
@@ -192,7 +190,7 @@ impl IdentityService {
         self.write.write(request, deadline).await.map(|_| ())
     }
 
-    fn sign(
+    fn sign_node_certificate(
         &self,
         world: &World,
         cluster: &Cluster,
@@ -267,7 +265,7 @@ impl Identity for IdentityService {
     ) -> Result<Response<IssueResponse>, Status> {
         let from = caller_ip(&caller(&request)?);
         let _slot = self.acquire_permit()?;
-        let issued = self.issue_checked(request.into_inner(), from).await;
+        let issued = self.handle_issue(request.into_inner(), from).await;
         if let Err(error) = &issued {
             tracing::info!(%from, %error, "rejected a join request");
         }
@@ -280,7 +278,7 @@ impl Identity for IdentityService {
     ) -> Result<Response<IssueResponse>, Status> {
         let caller = caller(&request)?;
         let _slot = self.acquire_permit()?;
-        let renewed = self.renew_checked(request.get_ref(), &caller).await?;
+        let renewed = self.handle_renew(request.get_ref(), &caller).await?;
         Ok(Response::new(renewed))
     }
 
@@ -290,7 +288,7 @@ impl Identity for IdentityService {
     ) -> Result<Response<IssueResponse>, Status> {
         let from = caller_ip(&caller(&request)?);
         let _slot = self.acquire_permit()?;
-        let renewed = self.renew_expired_checked(request.get_ref()).await;
+        let renewed = self.handle_renew_expired(request.get_ref()).await;
         if let Err(error) = &renewed {
             tracing::info!(%from, %error, "refused to renew an expired certificate");
         }

@@ -68,7 +68,7 @@ pub struct FetchGroupCache(Arc<Mutex<CachedGroups>>);
 impl FetchGroupCache {
     /// Returns the group of the node `asker`, whose task `task_id` needs its image, or that of a
     /// companion (`TASK/NAME`). Empty if there is no such task.
-    pub fn group_for(
+    pub fn group_for_task(
         &self,
         world: &World,
         asker: &str,

@@ -15,7 +15,7 @@ use skep_proto::{Code, Result, registry};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use super::registry::{LookupError, RegistryClient, is_on_hub};
+use super::registry::{LookupError, RegistryClient, is_on_docker_hub};
 use super::{ImagesService, LOOKUP_TIMEOUT};
 use crate::audit::new_audit_record;
 use crate::seam::{Leadership, Write};
@@ -37,12 +37,12 @@ impl ImagesService {
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 changed = leadership.wait_for(is_over) => if changed.is_err() { return },
-                () = self.follow_as_leader(&*write, now.term), if now.is_self => {}
+                () = self.follow_tags_as_leader(&*write, now.term), if now.is_self => {}
             }
         }
     }
 
-    async fn follow_as_leader(&self, write: &dyn Write, term: u64) {
+    async fn follow_tags_as_leader(&self, write: &dyn Write, term: u64) {
         let begun = Instant::now();
         let now = || Nanos::try_from(begun.elapsed().as_nanos()).unwrap_or(Nanos::MAX);
         let mut tags = LookupSchedule::default();
@@ -58,7 +58,7 @@ impl ImagesService {
                 Some((tag, answer)) = asked.next() => {
                     let world = self.follow.world();
                     for verb in tags.handle_result(&world, &tag, &answer, now()) {
-                        self.commit(write, term, &tag, verb).await;
+                        self.commit_image_update(write, term, &tag, verb).await;
                     }
                 }
             }
@@ -66,7 +66,13 @@ impl ImagesService {
     }
 
     /// Commits an update or a record, and tells operators about it.
-    async fn commit(&self, write: &dyn Write, term: u64, tag: &Tag, verb: FollowImage) {
+    async fn commit_image_update(
+        &self,
+        write: &dyn Write,
+        term: u64,
+        tag: &Tag,
+        verb: FollowImage,
+    ) {
         let world = self.follow.world();
         let name = world.service(&verb.service).map_or("", |s| s.name());
         let request = WriteRequest {
@@ -80,7 +86,7 @@ impl ImagesService {
             (Ok(_), Some(found)) => {
                 let cause = format!("{image} is now {}", found.pinned);
                 tracing::info!(service = name, %cause, "updating a service to the latest image for its tag");
-                self.record_update(name, cause);
+                self.audit_image_update(name, cause);
             }
             (Ok(_), None) if verb.error.is_empty() => {
                 tracing::info!(service = name, image, "image tag lookup is working again");
@@ -105,7 +111,7 @@ impl ImagesService {
     }
 
     /// Records an update in the audit log, where no person has made it.
-    fn record_update(&self, service: &str, cause: String) {
+    fn audit_image_update(&self, service: &str, cause: String) {
         let Some(audit) = &self.audit else { return };
         let origin = Origin {
             user: "skep".to_owned(),
@@ -144,13 +150,13 @@ impl ImagesService {
         let image = &inquiry.tag.image;
         let mut auth = inquiry.tag.registry_auth.clone();
         let registries = RegistryClient::default();
-        let mut found = registries.digest(image, &auth).await;
+        let mut found = registries.look_up_digest(image, &auth).await;
         if let Err(LookupError::Denied(_)) = found
-            && let Some(own) = host_credentials(image).await
+            && let Some(own) = host_registry_credentials(image).await
         {
             // Those of this host may be renewed by a helper, while the service's have expired.
             auth = own;
-            found = registries.digest(image, &auth).await;
+            found = registries.look_up_digest(image, &auth).await;
         }
         let reference = match found {
             Ok(digest) => {
@@ -169,7 +175,9 @@ impl ImagesService {
                 return Ok(LookupResult::Limited(why, wait));
             }
             // Docker Hub would count each of the engine's requests as a pull.
-            Err(LookupError::Unreachable(why) | LookupError::Denied(why)) if is_on_hub(image) => {
+            Err(LookupError::Unreachable(why) | LookupError::Denied(why))
+                if is_on_docker_hub(image) =>
+            {
                 return Ok(LookupResult::Failed(format!("Docker Hub {why}")));
             }
             // The engine knows registries without TLS or with a CA of their own, and proxies.
@@ -181,8 +189,11 @@ impl ImagesService {
             local: false,
             registry_auth: auth,
         };
-        let found = self.nodes.look_up(&node, request, LOOKUP_TIMEOUT).await?;
-        Ok(if is_rate_limit(&found.registry_error) {
+        let found = self
+            .nodes
+            .look_up_image(&node, request, LOOKUP_TIMEOUT)
+            .await?;
+        Ok(if is_rate_limit_error(&found.registry_error) {
             LookupResult::Limited(found.registry_error, None)
         } else {
             LookupResult::Found(found)
@@ -191,13 +202,13 @@ impl ImagesService {
 }
 
 /// Whether an engine's error is about a registry's rate limit.
-fn is_rate_limit(error: &str) -> bool {
+fn is_rate_limit_error(error: &str) -> bool {
     let error = error.to_lowercase();
     error.contains("toomanyrequests") || error.contains("too many requests")
 }
 
 /// Returns this host's own credentials for the image's registry.
-async fn host_credentials(image: &str) -> Option<String> {
+async fn host_registry_credentials(image: &str) -> Option<String> {
     // Without `HOME`, as in a systemd service, they are root's.
     let path = registry::config_path();
     let path = path.unwrap_or_else(|| Path::new("/root").join(".docker/config.json"));

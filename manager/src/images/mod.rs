@@ -98,7 +98,7 @@ impl ImagesService {
     }
 
     /// Authorizes a person's call about the image `reference`, which the command `action` makes.
-    fn admit<T>(
+    fn authorize_call<T>(
         &self,
         request: &Request<T>,
         method: &str,
@@ -112,13 +112,13 @@ impl ImagesService {
             && error.code() == Code::Permission
         {
             let origin = Origin::from_request(request);
-            self.record(&origin, action, reference, Some(error));
+            self.audit_call(&origin, action, reference, Some(error));
         }
         admitted.map(|_| ())
     }
 
     /// Records a call in the audit log, with the error that refused it.
-    fn record(&self, origin: &Origin, action: &str, reference: &str, refused: Option<&Error>) {
+    fn audit_call(&self, origin: &Origin, action: &str, reference: &str, refused: Option<&Error>) {
         if let Some(audit) = &self.audit {
             let (world, object) = (self.follow.world(), reference.to_owned());
             audit.write(AuditRecord {
@@ -132,7 +132,7 @@ impl ImagesService {
         let request = HeldRequest {
             reference: reference.to_owned(),
         };
-        let mut peer = self.nodes.peer(node)?;
+        let mut peer = self.nodes.image_peer_client(node)?;
         nodes::call_with_timeout(HELD_TIMEOUT, peer.held(request)).await
     }
 
@@ -146,14 +146,17 @@ impl ImagesService {
             ..ResolveImageRequest::default()
         };
         let asked = world.managers().filter(|node| nodes::is_up(node));
-        let asked = asked.map(|node| self.nodes.look_up(node, request.clone(), MEANING_TIMEOUT));
+        let asked = asked.map(|node| {
+            self.nodes
+                .look_up_image(node, request.clone(), MEANING_TIMEOUT)
+        });
         let found = join_all(asked).await;
-        unanimous_id(found.into_iter().flatten().collect())
+        agreed_image_id(found.into_iter().flatten().collect())
     }
 }
 
 /// Returns the ids by which the managers' engines know the image `id`.
-async fn alias_ids(service: &ImagesService, world: &World, id: &str) -> Vec<String> {
+async fn image_id_aliases(service: &ImagesService, world: &World, id: &str) -> Vec<String> {
     let asked = world.managers().filter(|node| nodes::is_up(node));
     let asked = asked.map(|node| service.images_on_node(node, id));
     let known = join_all(asked).await;
@@ -170,7 +173,7 @@ async fn alias_ids(service: &ImagesService, world: &World, id: &str) -> Vec<Stri
 
 /// Returns the image id, if all engines that know the name mean the same image. Engines may have
 /// different ids for the same image.
-fn unanimous_id(found: Vec<ResolvedImage>) -> Option<String> {
+fn agreed_image_id(found: Vec<ResolvedImage>) -> Option<String> {
     let mut known = found.into_iter().filter(|image| !image.image_id.is_empty());
     let first = known.next()?;
     let ids = |image: &ResolvedImage| -> BTreeSet<String> {
@@ -189,7 +192,7 @@ impl Images for ImagesService {
     type PushStream = BoxStream<'static, Result<PushedImage, Status>>;
 
     async fn list(&self, request: Request<ListImagesRequest>) -> RpcResult<Self::ListStream> {
-        self.admit(&request, "List", "image ls", &request.get_ref().reference)?;
+        self.authorize_call(&request, "List", "image ls", &request.get_ref().reference)?;
         let reference = request.into_inner().reference;
         let world = self.follow.world();
         let all: Vec<_> = world.nodes().cloned().collect();
@@ -218,19 +221,22 @@ impl Images for ImagesService {
 
     async fn resolve(&self, request: Request<ResolveImageRequest>) -> RpcResult<ResolvedImage> {
         let reference = &request.get_ref().reference;
-        self.admit(&request, "Resolve", "looking up an image", reference)?;
+        self.authorize_call(&request, "Resolve", "looking up an image", reference)?;
         let node = self.own_node().await?;
         let asked = request.into_inner();
-        let found = self.nodes.look_up(&node, asked, LOOKUP_TIMEOUT).await?;
+        let found = self
+            .nodes
+            .look_up_image(&node, asked, LOOKUP_TIMEOUT)
+            .await?;
         Ok(Response::new(found))
     }
 
     async fn push(&self, request: Request<PushImageRequest>) -> RpcResult<Self::PushStream> {
         let (action, reference) = ("image push", request.get_ref().reference.clone());
-        self.admit(&request, "Push", action, &reference)?;
+        self.authorize_call(&request, "Push", action, &reference)?;
         let origin = Origin::from_request(&request);
         let pushed = self.push_local_image(request.into_inner()).await;
-        self.record(&origin, action, &reference, pushed.as_ref().err());
+        self.audit_call(&origin, action, &reference, pushed.as_ref().err());
         Ok(Response::new(pushed?))
     }
 
@@ -262,7 +268,7 @@ impl Images for ImagesService {
             Vec::new()
         } else {
             let now = Instant::now();
-            let group = self.groups.group_for(&world, &node_id, task_id, now);
+            let group = self.groups.group_for_task(&world, &node_id, task_id, now);
             sources::choose_sources(&world, &node_id, &group)
         };
         Ok(Response::new(ImageSources { image_id, sources }))
@@ -291,7 +297,7 @@ impl Images for ImagesService {
         }
         // A service is pinned to one manager's image id; the node may know the image by another.
         if let Some(id) = image_ids.first()
-            && may(&alias_ids(self, &world, id).await)
+            && may(&image_id_aliases(self, &world, id).await)
         {
             return Ok(Response::new(MayReadResponse {}));
         }
@@ -314,8 +320,8 @@ mod tests {
         let known = image("config", &["manifest"]);
         let lacks = ResolvedImage::default();
         let all = vec![lacks.clone(), known.clone(), image("manifest", &[])];
-        assert_eq!(unanimous_id(all).as_deref(), Some("config"));
-        assert_eq!(unanimous_id(vec![known, image("another", &[])]), None);
-        assert_eq!(unanimous_id(vec![lacks]), None);
+        assert_eq!(agreed_image_id(all).as_deref(), Some("config"));
+        assert_eq!(agreed_image_id(vec![known, image("another", &[])]), None);
+        assert_eq!(agreed_image_id(vec![lacks]), None);
     }
 }

@@ -24,7 +24,7 @@ impl NodeClients {
     }
 
     /// Returns a client for a node; it connects on first use.
-    pub fn peer(&self, node: &Node) -> Result<ImagePeerClient<Channel>> {
+    pub fn image_peer_client(&self, node: &Node) -> Result<ImagePeerClient<Channel>> {
         let addr = peer_addr(node).ok_or_else(|| {
             let name = node.hostname();
             let message = format!("node {name} does not accept connections from other nodes");
@@ -43,13 +43,13 @@ impl NodeClients {
     }
 
     /// Asks a node's engine which image a name refers to.
-    pub async fn look_up(
+    pub async fn look_up_image(
         &self,
         node: &Node,
         request: ResolveImageRequest,
         limit: Duration,
     ) -> Result<ResolvedImage> {
-        let mut peer = self.peer(node)?;
+        let mut peer = self.image_peer_client(node)?;
         call_with_timeout(limit, peer.lookup(request)).await
     }
 }

@@ -48,7 +48,7 @@ impl ImagesService {
     }
 
     /// Returns the image as this manager's engine has it.
-    async fn own_image(&self, node: &Node, reference: &str) -> Result<HeldImage> {
+    async fn find_local_image(&self, node: &Node, reference: &str) -> Result<HeldImage> {
         let NodeImages { images, .. } = self.images_on_node(node, reference).await?;
         images.into_iter().next().ok_or_else(|| {
             let message = format!("the engine on {} has no image {reference}", node.hostname());
@@ -67,11 +67,11 @@ impl ImagesService {
         request: PushImageRequest,
     ) -> Result<BoxStream<'static, Result<PushedImage, Status>>> {
         let own = self.own_node().await?;
-        let image = self.own_image(&own, &request.reference).await?;
+        let image = self.find_local_image(&own, &request.reference).await?;
         let origin = image_source(&own, false).ok_or_else(|| {
             Error::precondition("this node does not accept connections from other nodes")
         })?;
-        let targets = self.targets(&request, &own)?;
+        let targets = self.push_target_nodes(&request, &own)?;
         let names = if is_image_name(&image, &request.reference) {
             vec![request.reference]
         } else {
@@ -105,7 +105,7 @@ impl ImagesService {
                         }
                     }
                     Err(error) => {
-                        if !send_progress(&news, &node, failed_transfer(error)).await {
+                        if !send_progress(&news, &node, transfer_failure_response(error)).await {
                             return;
                         }
                     }
@@ -116,7 +116,7 @@ impl ImagesService {
     }
 
     /// Returns the target nodes, except this manager's own node, which has the image.
-    fn targets(&self, request: &PushImageRequest, own: &Node) -> Result<Vec<Arc<Node>>> {
+    fn push_target_nodes(&self, request: &PushImageRequest, own: &Node) -> Result<Vec<Arc<Node>>> {
         let world = self.follow.world();
         let mut targets: Vec<Arc<Node>> = if request.nodes.is_empty() {
             world.nodes().filter(|n| is_up(n)).cloned().collect()
@@ -140,7 +140,7 @@ impl ImagesService {
         node: &Node,
         take: TakeImageRequest,
     ) -> Result<(TakenImage, Streaming<TakenImage>)> {
-        let mut peer = self.nodes.peer(node)?;
+        let mut peer = self.nodes.image_peer_client(node)?;
         let begun = async {
             let mut news = peer.take(take).await?.into_inner();
             let first = news.message().await?;
@@ -162,7 +162,7 @@ fn is_image_name(image: &HeldImage, reference: &str) -> bool {
     names.any(|name| *name == reference || *name == full)
 }
 
-fn failed_transfer(error: Error) -> TakenImage {
+fn transfer_failure_response(error: Error) -> TakenImage {
     TakenImage {
         error: error.message,
         ..TakenImage::default()
@@ -189,10 +189,10 @@ async fn forward_progress(news: ProgressSender, node: Arc<Node>, mut rest: Strea
         };
         let taken = match taken {
             Ok(Some(taken)) => taken,
-            Ok(None) => failed_transfer(Error::unavailable(
+            Ok(None) => transfer_failure_response(Error::unavailable(
                 "the node ended the image transfer unexpectedly, without an error message",
             )),
-            Err(status) => failed_transfer(status.into()),
+            Err(status) => transfer_failure_response(status.into()),
         };
         let over = taken.done || !taken.error.is_empty();
         if !send_progress(&news, &node, taken).await || over {

@@ -199,7 +199,7 @@ mod tests {
     }
 
     fn asked_at(world: &World, asker: &str, groups: &FetchGroupCache, now: Instant) -> String {
-        let group = groups.group_for(world, asker, &format!("on-{asker}"), now);
+        let group = groups.group_for_task(world, asker, &format!("on-{asker}"), now);
         let sources = choose_sources(world, asker, &group);
         let names = sources.iter().map(|s| {
             if s.relay {

@@ -88,9 +88,9 @@ pub fn read(path: &Path) -> Result<Option<KeyFile>> {
     let text = match std::fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(unusable_error(path, error)),
+        Err(error) => return Err(unusable_keys_error(path, error)),
     };
-    let written = serde_json::from_slice(&text).map_err(|e| unusable_error(path, e))?;
+    let written = serde_json::from_slice(&text).map_err(|e| unusable_keys_error(path, e))?;
     Ok(Some(match written {
         StoredKeyFile::Open(keys) => KeyFile::Open(Box::new(parse_content(path, &keys)?)),
         StoredKeyFile::Locked(locked) => KeyFile::Locked(locked),
@@ -99,14 +99,16 @@ pub fn read(path: &Path) -> Result<Option<KeyFile>> {
 
 /// Decrypts the content. The key's name has been checked, so a failure means a damaged file, not a
 /// wrong key.
-pub fn open(path: &Path, locked: &LockedContent, key: &UnlockKey) -> Result<KeyFileContent> {
+pub fn decrypt(path: &Path, locked: &LockedContent, key: &UnlockKey) -> Result<KeyFileContent> {
     let sealed = STANDARD
         .decode(&locked.sealed)
-        .map_err(|e| unusable_error(path, e))?;
-    let text = key.key().open(&associated_data(locked.since_ns), &sealed);
+        .map_err(|e| unusable_keys_error(path, e))?;
+    let text = key
+        .key()
+        .open(&aead_associated_data(locked.since_ns), &sealed);
     let why = "it was modified or damaged: integrity check failed";
-    let text = text.ok_or_else(|| unusable_error(path, why))?;
-    let keys = serde_json::from_slice(&text).map_err(|e| unusable_error(path, e))?;
+    let text = text.ok_or_else(|| unusable_keys_error(path, why))?;
+    let keys = serde_json::from_slice(&text).map_err(|e| unusable_keys_error(path, e))?;
     parse_content(path, &keys)
 }
 
@@ -129,7 +131,7 @@ pub fn write(path: &Path, content: &KeyFileContent, lock: Option<&UnlockKey>) ->
         Some(lock) => {
             let text = serde_json::to_vec(&keys).map_err(|e| Error::internal(e.to_string()))?;
             let since_ns = now_ns();
-            let sealed = lock.key().seal(&associated_data(since_ns), &text)?;
+            let sealed = lock.key().seal(&aead_associated_data(since_ns), &text)?;
             StoredKeyFile::Locked(LockedContent {
                 key: format_key_id(lock.key().id()),
                 since_ns,
@@ -166,7 +168,7 @@ fn replace_atomically(path: &Path, text: &[u8]) -> std::io::Result<()> {
     Disk::open(folder)?.sync_all()
 }
 
-fn associated_data(since_ns: i64) -> Vec<u8> {
+fn aead_associated_data(since_ns: i64) -> Vec<u8> {
     format!("manager keys since {since_ns}").into_bytes()
 }
 
@@ -188,11 +190,16 @@ fn parse_content(path: &Path, keys: &StoredKeys) -> Result<KeyFileContent> {
     let key = |text: &String| -> Result<Key> {
         let bytes = STANDARD.decode(text).ok();
         let secret: Option<[u8; KEY_BYTES]> = bytes.and_then(|bytes| bytes.try_into().ok());
-        Key::from_secret(secret.ok_or_else(|| unusable_error(path, "it contains an invalid key"))?)
+        Key::from_secret(
+            secret.ok_or_else(|| unusable_keys_error(path, "it contains an invalid key"))?,
+        )
     };
     let mut data = keys.data.iter().map(key).collect::<Result<Vec<Key>>>()?;
     if data.is_empty() {
-        return Err(unusable_error(path, "it contains no key for the store"));
+        return Err(unusable_keys_error(
+            path,
+            "it contains no key for the store",
+        ));
     }
     Ok(KeyFileContent {
         current: data.remove(0),
@@ -204,7 +211,7 @@ fn parse_content(path: &Path, keys: &StoredKeys) -> Result<KeyFileContent> {
     })
 }
 
-fn unusable_error(path: &Path, why: impl std::fmt::Display) -> Error {
+fn unusable_keys_error(path: &Path, why: impl std::fmt::Display) -> Error {
     let path = path.display();
     Error::precondition(format!(
         "cannot read this manager's keys from {path}: {why}"

@@ -261,7 +261,7 @@ impl LockedKeys {
                  was last up; if that key is lost, run skep swarm leave --force, then join again",
             ));
         }
-        let content = file::open(&self.path, &self.locked, key)?;
+        let content = file::decrypt(&self.path, &self.locked, key)?;
         let lock = Some(key.clone());
         Ok(ManagerKeys::from_content(&self.path, content, lock))
     }

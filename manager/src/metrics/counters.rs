@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use skep_proto::v1::{HostLoad, TaskLoad, TrafficLoad};
 
-use super::series::{Flow, Usage};
+use super::series::{ConnectionStats, Usage};
 
 /// Factor by which measured CPU use may exceed the host's CPUs; more is a measurement error,
 /// because CPU time and the clock are not read at the same instant.
 const CPUS_TOLERANCE: f64 = 1.25;
 
 /// Returns the increase per second; `None` if the counter was reset.
-fn rate(now: u64, before: u64, seconds: f64) -> Option<f64> {
+fn rate_per_second(now: u64, before: u64, seconds: f64) -> Option<f64> {
     Some(gauge_value(now.checked_sub(before)?) / seconds)
 }
 
@@ -23,7 +23,8 @@ fn gauge_value(value: u64) -> f64 {
 /// Returns a task's resource use between two readings. `None` if its container restarted in
 /// between, or if the result exceeds the host's CPUs.
 pub fn task_usage(now: &TaskLoad, before: &TaskLoad, seconds: f64, cpus: u32) -> Option<Usage> {
-    let rate = |counter: fn(&TaskLoad) -> u64| rate(counter(now), counter(before), seconds);
+    let rate =
+        |counter: fn(&TaskLoad) -> u64| rate_per_second(counter(now), counter(before), seconds);
     let usage = Usage {
         cpus: rate(|task| task.cpu_ns)? / 1e9,
         throttled: rate(|task| task.throttled_ns)? / 1e9,
@@ -40,7 +41,7 @@ pub fn task_usage(now: &TaskLoad, before: &TaskLoad, seconds: f64, cpus: u32) ->
 
 /// Returns a host's use of CPUs and memory between two readings.
 pub fn host_usage(now: &HostLoad, before: &HostLoad, seconds: f64) -> Option<Usage> {
-    let cpus = rate(now.cpu_ns, before.cpu_ns, seconds)? / 1e9;
+    let cpus = rate_per_second(now.cpu_ns, before.cpu_ns, seconds)? / 1e9;
     let used = now
         .memory_total_bytes
         .saturating_sub(now.memory_available_bytes);
@@ -65,11 +66,15 @@ fn port_key(port: &TrafficLoad) -> (&str, u32, u32) {
 
 /// Returns the open connections to a service through one host, and the rate of new ones, over all
 /// its ports. A new port has no rate until its second reading.
-pub fn traffic_flow(now: &[&TrafficLoad], before: &ConnectionCounters<'_>, seconds: f64) -> Flow {
+pub fn connection_stats(
+    now: &[&TrafficLoad],
+    before: &ConnectionCounters<'_>,
+    seconds: f64,
+) -> ConnectionStats {
     let opened = now
         .iter()
-        .filter_map(|port| rate(port.opened, *before.get(&port_key(port))?, seconds));
-    Flow {
+        .filter_map(|port| rate_per_second(port.opened, *before.get(&port_key(port))?, seconds));
+    ConnectionStats {
         open: now.iter().map(|port| gauge_value(port.open)).sum(),
         opened: opened.sum(),
     }
@@ -100,7 +105,7 @@ mod tests {
             load("a", 81, 6, 500),
         ];
         let now: Vec<&TrafficLoad> = now.iter().collect();
-        let flow = traffic_flow(&now, &connection_counters(&before), 5.0);
+        let flow = connection_stats(&now, &connection_counters(&before), 5.0);
         assert_eq!((flow.open, flow.opened), (3.0, 3.0));
     }
 }

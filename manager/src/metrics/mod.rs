@@ -16,5 +16,5 @@ mod store;
 mod tests;
 
 pub use query::query_load;
-pub use series::Flow;
+pub use series::ConnectionStats;
 pub use store::{Store, time_slot};

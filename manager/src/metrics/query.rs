@@ -11,7 +11,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::series::{Flow, HOUR, MINUTE, SLOT_NS, Series, Usage, Value};
+use super::series::{ConnectionStats, HOUR, MINUTE, SLOT_NS, Series, Usage, Value};
 use super::store::{HostMetrics, Store, TaskMetrics, time_slot};
 
 /// Age up to which values are kept at full resolution, in time slots.
@@ -65,7 +65,7 @@ impl Window {
     }
 
     /// Returns the Unix time of the end of an interval.
-    fn end_ns(&self, index: usize) -> i64 {
+    fn interval_end_ns(&self, index: usize) -> i64 {
         let steps = u32::try_from(index + 1).unwrap_or(u32::MAX);
         let end_ns = match self.count {
             0 => self.now_ns,
@@ -80,9 +80,9 @@ impl Window {
 }
 
 /// Number and sum of the values in each interval of a window.
-type Sums<V> = Vec<(u32, V)>;
+type IntervalSums<V> = Vec<(u32, V)>;
 
-fn add_values<V: Value>(sums: &mut Sums<V>, values: Vec<Option<V>>) {
+fn add_values<V: Value>(sums: &mut IntervalSums<V>, values: Vec<Option<V>>) {
     sums.resize(values.len().max(sums.len()), (0, V::default()));
     for ((count, sum), value) in sums.iter_mut().zip(values) {
         if let Some(value) = value {
@@ -171,7 +171,7 @@ fn running_tasks<'a>(
 }
 
 /// Returns the task's limits; 0: none.
-fn limits(world: &World, task: &Task) -> Resources {
+fn task_limits(world: &World, task: &Task) -> Resources {
     let service = world.service(&task.service_id);
     let template = service.and_then(|service| service.template(task.template_version));
     let spec = template.and_then(|template| template.task.as_ref());
@@ -187,8 +187,8 @@ impl ResponseBuilder<'_> {
         self.store.host(node_id).map_or(1, |host| host.every)
     }
 
-    fn sum(&self, tasks: &[&TaskMetrics]) -> Sums<Usage> {
-        let mut sums = Sums::new();
+    fn sum_task_usage(&self, tasks: &[&TaskMetrics]) -> IntervalSums<Usage> {
+        let mut sums = IntervalSums::new();
         for task in tasks {
             let every = self.sample_interval(&task.node_id);
             add_values(&mut sums, self.window.values(&task.series, every));
@@ -198,15 +198,15 @@ impl ResponseBuilder<'_> {
 
     fn service_load(&mut self, service: &Service) -> Result<Load> {
         let measured = self.by_service.get(service.id());
-        let usage = self.sum(measured.map_or(&[], Vec::as_slice));
-        let mut flow = Sums::new();
+        let usage = self.sum_task_usage(measured.map_or(&[], Vec::as_slice));
+        let mut flow = IntervalSums::new();
         for (node_id, series) in self.store.flows(service.id()) {
             let every = self.sample_interval(node_id);
             add_values(&mut flow, self.window.values(series, every));
         }
         let tasks = self.world.tasks_of_service(service.id());
         let limits: Vec<Resources> = running_tasks(tasks)
-            .map(|(_, task)| limits(self.world, task))
+            .map(|(_, task)| task_limits(self.world, task))
             .collect();
         let total = |limit: fn(&Resources) -> i64| {
             let mut all = limits.iter().map(limit);
@@ -222,14 +222,14 @@ impl ResponseBuilder<'_> {
             nano_cpus: total(|limits| limits.nano_cpus),
             memory_bytes: total(|limits| limits.memory_bytes),
             running: u32::try_from(limits.len()).unwrap_or(u32::MAX),
-            points: self.points(&usage, &flow)?,
+            points: self.build_points(&usage, &flow)?,
             ..Load::default()
         })
     }
 
     fn node_load(&mut self, node: &Node) -> Result<Load> {
         let measured = self.by_node.get(node.id());
-        let mut usage = self.sum(measured.map_or(&[], Vec::as_slice));
+        let mut usage = self.sum_task_usage(measured.map_or(&[], Vec::as_slice));
         let host = self.store.host(node.id());
         if let Some(host) = host {
             let own = self.window.values(&host.series, host.every);
@@ -243,7 +243,7 @@ impl ResponseBuilder<'_> {
             }
         }
         let tasks = self.world.tasks_on_node(node.id());
-        let capacity = host.map(capacity).unwrap_or_default();
+        let capacity = host.map(host_capacity).unwrap_or_default();
         Ok(Load {
             id: node.id().to_owned(),
             name: node.hostname().to_owned(),
@@ -251,15 +251,15 @@ impl ResponseBuilder<'_> {
             memory_bytes: capacity.memory_bytes,
             host: host.map(|host| host.last),
             running: u32::try_from(running_tasks(tasks).count()).unwrap_or(u32::MAX),
-            points: self.points(&usage, &[])?,
+            points: self.build_points(&usage, &[])?,
             ..Load::default()
         })
     }
 
     fn task_load(&mut self, task: &Task) -> Result<Load> {
         let measured = self.store.task(task.id());
-        let usage = measured.map(|measured| self.sum(&[measured]));
-        let limits = limits(self.world, task);
+        let usage = measured.map(|measured| self.sum_task_usage(&[measured]));
+        let limits = task_limits(self.world, task);
         Ok(Load {
             id: task.id().to_owned(),
             name: task.short_name(),
@@ -267,13 +267,17 @@ impl ResponseBuilder<'_> {
             node_id: task.node_id.clone(),
             nano_cpus: limits.nano_cpus,
             memory_bytes: limits.memory_bytes,
-            points: self.points(&usage.unwrap_or_default(), &[])?,
+            points: self.build_points(&usage.unwrap_or_default(), &[])?,
             ..Load::default()
         })
     }
 
     /// Returns the points of one curve, without intervals that have no data.
-    fn points(&mut self, usage: &[(u32, Usage)], flow: &[(u32, Flow)]) -> Result<Vec<LoadPoint>> {
+    fn build_points(
+        &mut self,
+        usage: &[(u32, Usage)],
+        flow: &[(u32, ConnectionStats)],
+    ) -> Result<Vec<LoadPoint>> {
         let count = usage.len().max(flow.len());
         self.points += count;
         if self.points > POINTS_MAX {
@@ -286,7 +290,7 @@ impl ResponseBuilder<'_> {
             let (hosts, flow) = flow.get(index).copied().unwrap_or_default();
             let is_known = tasks > 0 || hosts > 0 || usage != Usage::default();
             is_known.then(|| LoadPoint {
-                at_ns: self.window.end_ns(index),
+                at_ns: self.window.interval_end_ns(index),
                 tasks,
                 nano_cpus: (usage.cpus * 1e9) as i64,
                 throttled: usage.throttled,
@@ -304,7 +308,7 @@ impl ResponseBuilder<'_> {
     }
 }
 
-fn capacity(host: &HostMetrics) -> Resources {
+fn host_capacity(host: &HostMetrics) -> Resources {
     Resources {
         nano_cpus: i64::from(host.last.cpus) * 1_000_000_000,
         memory_bytes: i64::try_from(host.last.memory_total_bytes).unwrap_or(i64::MAX),

@@ -58,7 +58,7 @@ pub struct Usage {
 
 /// Connections to a service.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Flow {
+pub struct ConnectionStats {
     /// Open connections.
     pub open: f64,
     /// New connections per second.
@@ -87,7 +87,7 @@ macro_rules! fieldwise_arithmetic {
 }
 
 fieldwise_arithmetic!(Usage: cpus, throttled, memory, pids, read, written, received, sent);
-fieldwise_arithmetic!(Flow: open, opened);
+fieldwise_arithmetic!(ConnectionStats: open, opened);
 
 /// A value that can be averaged, and its compact form.
 pub trait Value: Copy + Default + Add<Output = Self> + Mul<f64, Output = Self> {
@@ -99,8 +99,8 @@ impl Value for Usage {
     type Kept = CompactUsage;
 }
 
-impl Value for Flow {
-    type Kept = CompactFlow;
+impl Value for ConnectionStats {
+    type Kept = CompactConnectionStats;
 }
 
 /// [`Usage`], compressed to 20 bytes.
@@ -145,18 +145,18 @@ impl From<CompactUsage> for Usage {
     }
 }
 
-/// [`Flow`], compressed to 8 bytes.
+/// [`ConnectionStats`], compressed to 8 bytes.
 #[derive(Debug, Clone, Copy)]
-pub struct CompactFlow([f32; 2]);
+pub struct CompactConnectionStats([f32; 2]);
 
-impl From<Flow> for CompactFlow {
-    fn from(flow: Flow) -> Self {
+impl From<ConnectionStats> for CompactConnectionStats {
+    fn from(flow: ConnectionStats) -> Self {
         Self([flow.open as f32, flow.opened as f32])
     }
 }
 
-impl From<CompactFlow> for Flow {
-    fn from(CompactFlow([open, opened]): CompactFlow) -> Self {
+impl From<CompactConnectionStats> for ConnectionStats {
+    fn from(CompactConnectionStats([open, opened]): CompactConnectionStats) -> Self {
         Self {
             open: open.into(),
             opened: opened.into(),
@@ -174,7 +174,7 @@ struct Point<K> {
 }
 
 /// Adds a value to an average.
-fn merge<V: Value>(mean: &mut Point<V::Kept>, other: Point<V::Kept>) {
+fn merge_into_mean<V: Value>(mean: &mut Point<V::Kept>, other: Point<V::Kept>) {
     let (mine, theirs): (V, V) = (mean.value.into(), other.value.into());
     let (own, others) = (f64::from(mean.count), f64::from(other.count));
     mean.value = ((mine * own + theirs * others) * (1.0 / (own + others))).into();
@@ -209,7 +209,7 @@ impl<V: Value> Series<V> {
         };
         match self.fine.back_mut() {
             Some(last) if last.slot > slot => return,
-            Some(last) if last.slot == slot => return merge::<V>(last, new),
+            Some(last) if last.slot == slot => return merge_into_mean::<V>(last, new),
             _ => {}
         }
         let fine_max = points_max.min(FINE_MAX);
@@ -232,7 +232,7 @@ impl<V: Value> Series<V> {
     fn downsample(&mut self, mut point: Point<V::Kept>) {
         point.slot -= point.slot % MINUTE;
         match self.coarse.back_mut() {
-            Some(last) if last.slot == point.slot => merge::<V>(last, point),
+            Some(last) if last.slot == point.slot => merge_into_mean::<V>(last, point),
             _ => {
                 if self.coarse.len() == self.coarse.capacity() {
                     self.coarse.reserve_exact(8);

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::v1::{HostLoad, LoadReading, TaskLoad, TrafficLoad};
 
-use super::counters::{connection_counters, host_usage, task_usage, traffic_flow};
-use super::series::{Flow, HOUR, POINTS_MAX, POINTS_MIN, SLOT_NS, Series, Usage};
+use super::counters::{connection_counters, connection_stats, host_usage, task_usage};
+use super::series::{ConnectionStats, HOUR, POINTS_MAX, POINTS_MIN, SLOT_NS, Series, Usage};
 
 /// Maximum values of all tasks together; with more tasks, each keeps fewer.
 const TASK_POINTS_MAX: usize = 1 << 19;
@@ -98,7 +98,7 @@ pub struct Store {
     tasks: BTreeMap<TaskId, TaskMetrics>,
     hosts: BTreeMap<NodeId, HostMetrics>,
     /// Connections by service and host.
-    flows: BTreeMap<(ServiceId, NodeId), Series<Flow>>,
+    flows: BTreeMap<(ServiceId, NodeId), Series<ConnectionStats>>,
     /// Time of the newest count that found a connection, by service.
     used: BTreeMap<ServiceId, u64>,
     swept_ns: u64,
@@ -180,7 +180,7 @@ impl Store {
                 self.tasks.insert(TaskId::from(&load.task_id), task);
             }
         }
-        self.sweep(now_ns);
+        self.remove_expired(now_ns);
     }
 
     fn add_traffic(
@@ -201,17 +201,17 @@ impl Store {
         for (service_id, ports) in services {
             let key = (ServiceId::from(service_id), NodeId::from(node_id));
             if let Some(series) = self.flows.get_mut(&key) {
-                series.push(at, traffic_flow(&ports, &before, seconds), POINTS_MAX);
+                series.push(at, connection_stats(&ports, &before, seconds), POINTS_MAX);
             } else if self.flows.len() < FLOWS_MAX && is_service(service_id) {
                 let mut series = Series::default();
-                series.push(at, traffic_flow(&ports, &before, seconds), POINTS_MAX);
+                series.push(at, connection_stats(&ports, &before, seconds), POINTS_MAX);
                 self.flows.insert(key, series);
             }
         }
     }
 
     /// Removes values older than an hour; runs once a minute.
-    fn sweep(&mut self, now_ns: u64) {
+    fn remove_expired(&mut self, now_ns: u64) {
         if now_ns.saturating_sub(self.swept_ns) < SWEEP_NS {
             return;
         }
@@ -254,7 +254,7 @@ impl Store {
     }
 
     /// Returns when a host last counted its connections; 0 if it has not.
-    pub fn counted_at(&self, node_id: &str) -> u64 {
+    pub fn connections_counted_at(&self, node_id: &str) -> u64 {
         self.hosts.get(node_id).map_or(0, |host| host.counted_ns)
     }
 
@@ -273,7 +273,7 @@ impl Store {
     pub fn flows<'a>(
         &'a self,
         service_id: &'a str,
-    ) -> impl Iterator<Item = (&'a str, &'a Series<Flow>)> {
+    ) -> impl Iterator<Item = (&'a str, &'a Series<ConnectionStats>)> {
         let first = (ServiceId::from(service_id), NodeId::default());
         let flows = self.flows.range(first..);
         let flows = flows.take_while(move |((id, _), _)| id == service_id);

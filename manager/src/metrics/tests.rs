@@ -467,11 +467,14 @@ fn a_repeated_count_keeps_its_own_time() {
     };
     take(100, 0);
     take(150, 50);
-    assert_eq!(store.counted_at("n1"), 100 * SECOND);
+    assert_eq!(store.connections_counted_at("n1"), 100 * SECOND);
     assert_eq!(store.last_used_at("s1"), 100 * SECOND);
     assert!(store.is_forwarding("n1", "s1"));
     assert_eq!(
-        (store.counted_at("n2"), store.last_used_at("unknown")),
+        (
+            store.connections_counted_at("n2"),
+            store.last_used_at("unknown")
+        ),
         (0, 0)
     );
 }

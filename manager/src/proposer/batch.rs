@@ -5,7 +5,7 @@ use prost::Message;
 use skep_core::level::downgrade_changes;
 use skep_core::planner::{Planner, Reason};
 use skep_core::state::{Applied, Nanos, Seed, World};
-use skep_core::verbs::{execute, replayed_object};
+use skep_core::verbs::{execute, object_for_replayed_request};
 use skep_proto::v1::{Boundary, Change, Outcome, Transaction, WriteResponse, change};
 use skep_proto::{Error, Result};
 use tokio::sync::oneshot;
@@ -93,7 +93,7 @@ impl Batch {
 
     /// Adds the planner's decision on the current state. Returns when the planner wants to run
     /// again.
-    pub fn add_decision(&mut self, planner: &mut Planner) -> Option<Nanos> {
+    pub fn add_planner_decision(&mut self, planner: &mut Planner) -> Option<Nanos> {
         let decision = planner.decide(&self.world, self.at_ns, self.seed);
         for reason in &decision.reasons {
             match reason {
@@ -159,7 +159,7 @@ impl Batch {
             ))
         });
         Some(response.map(|response| WriteResponse {
-            object: replayed_object(&self.world, &response.id),
+            object: object_for_replayed_request(&self.world, &response.id),
             ..response
         }))
     }

@@ -4,7 +4,7 @@
 //!
 //! The clock continues from the newest timestamp in the replicated state at the pace of the
 //! monotonic clock. If the host's wall clock disagrees for a while, the wall clock is right, and
-//! all timestamps in the replicated state are shifted to it ([`Clock::correction`]).
+//! all timestamps in the replicated state are shifted to it ([`Clock::take_correction`]).
 
 use std::time::{Duration, Instant};
 
@@ -45,23 +45,23 @@ impl Clock {
     }
 
     pub fn now(&mut self) -> Nanos {
-        self.read(now_ns(), Instant::now())
+        self.time_at(now_ns(), Instant::now())
     }
 
     /// Returns the shift to apply to all timestamps in the replicated state, if one is needed.
-    pub fn correction(&mut self) -> Option<Nanos> {
-        self.correct(now_ns(), Instant::now())
+    pub fn take_correction(&mut self) -> Option<Nanos> {
+        self.take_correction_at(now_ns(), Instant::now())
     }
 
     /// Returns the swarm's time. `host` is the wall clock, `at` the monotonic clock at the
     /// same moment.
-    fn read(&mut self, host: Nanos, at: Instant) -> Nanos {
+    fn time_at(&mut self, host: Nanos, at: Instant) -> Nanos {
         let since = at.saturating_duration_since(self.read_at);
         let passed = Nanos::try_from(since.as_nanos()).unwrap_or(Nanos::MAX);
         let steady = self.last.saturating_add(passed);
         let off = host.saturating_sub(steady);
         let next = if off.saturating_abs() > SKEW_NS_MAX {
-            let earlier = self.astray.filter(|(_, by)| is_near(*by, off));
+            let earlier = self.astray.filter(|(_, by)| is_within_tolerance(*by, off));
             self.astray = Some(earlier.unwrap_or((at, off)));
             steady
         } else {
@@ -75,8 +75,8 @@ impl Clock {
         self.last
     }
 
-    fn correct(&mut self, host: Nanos, at: Instant) -> Option<Nanos> {
-        let now = self.read(host, at);
+    fn take_correction_at(&mut self, host: Nanos, at: Instant) -> Option<Nanos> {
+        let now = self.time_at(host, at);
         let (since, _) = self.astray?;
         if at.saturating_duration_since(since) < ASTRAY_MIN {
             return None;
@@ -88,7 +88,7 @@ impl Clock {
 }
 
 /// Whether two clock offsets are equal, within the tolerance.
-fn is_near(a: Nanos, b: Nanos) -> bool {
+fn is_within_tolerance(a: Nanos, b: Nanos) -> bool {
     a.saturating_sub(b).saturating_abs() <= SKEW_NS_MAX
 }
 
@@ -123,12 +123,12 @@ mod tests {
 
         fn read(&mut self, after_s: u64, host: Nanos) -> Nanos {
             let at = self.began + Duration::from_secs(after_s);
-            self.clock.read(host, at)
+            self.clock.time_at(host, at)
         }
 
         fn correct(&mut self, after_s: u64, host: Nanos) -> Option<Nanos> {
             let at = self.began + Duration::from_secs(after_s);
-            self.clock.correct(host, at)
+            self.clock.take_correction_at(host, at)
         }
     }
 

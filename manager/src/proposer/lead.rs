@@ -62,7 +62,7 @@ impl LeaderLoop {
                 tracing::info!(term = now.term, "leading");
                 let why = self.lead(now.term).await;
                 tracing::info!(term = now.term, why, "no longer the leader");
-                self.reject_queued();
+                self.reject_queued_writes();
                 continue;
             }
             tokio::select! {
@@ -118,7 +118,7 @@ impl LeaderLoop {
                 world = (*applied).clone();
                 planner = Planner::new(&world);
             }
-            if let Some(by_ns) = clock.correction() {
+            if let Some(by_ns) = clock.take_correction() {
                 let at_ns = clock.now();
                 if let Err(error) = self.shift_timestamps(&mut world, by_ns, at_ns, term).await {
                     tracing::warn!(%error, term, "cannot correct the swarm's timestamps");
@@ -142,7 +142,7 @@ impl LeaderLoop {
                 let has_room = count < REQUESTS_MAX && !batch.is_full();
                 next = has_room.then(|| self.requests.try_recv().ok()).flatten();
             }
-            wake_at = batch.add_decision(&mut planner);
+            wake_at = batch.add_planner_decision(&mut planner);
             let (transaction, answers) = batch.finish();
             if transaction.changes.is_empty() {
                 // Keeps a planner that decided nothing from running again at once.
@@ -173,7 +173,7 @@ impl LeaderLoop {
     /// Commits an empty entry after one with an unknown outcome in the same term. Once the
     /// empty entry is applied, the unknown one either was applied before it or never will be.
     async fn commit_barrier(&mut self, term: u64) -> bool {
-        self.reject_queued();
+        self.reject_queued_writes();
         match self.propose.propose(Transaction::default(), term).await {
             Ok(_) => true,
             Err(error) => {
@@ -231,7 +231,7 @@ impl LeaderLoop {
         now.is_self && now.term == term
     }
 
-    fn reject_queued(&mut self) {
+    fn reject_queued_writes(&mut self) {
         while let Ok(queued) = self.requests.try_recv() {
             reject_not_leader(queued.answer);
         }

@@ -91,21 +91,22 @@ impl Proposer {
     }
 
     /// Attempts a write once: locally if this manager leads, else at the leader.
-    async fn attempt(
+    async fn try_write_once(
         &self,
         leadership: &Leadership,
         request: &WriteRequest,
         deadline: Instant,
     ) -> Result<WriteResponse> {
-        let raise = match self.admit(&self.follow.world(), request) {
+        let raise = match self.check_schema_compatibility(&self.follow.world(), request) {
             Ok(raise) => raise,
-            Err(_) => self.admit(&*self.follow.fresh_world(deadline).await?, request)?,
+            Err(_) => self
+                .check_schema_compatibility(&*self.follow.fresh_world(deadline).await?, request)?,
         };
         if leadership.is_self {
             if let Some(raise) = raise {
-                self.execute(&raise, deadline).await?;
+                self.execute_as_leader(&raise, deadline).await?;
             }
-            return self.execute(request, deadline).await;
+            return self.execute_as_leader(request, deadline).await;
         }
         let Some(leader) = &leadership.leader else {
             return Err(Error::unavailable("the swarm currently has no leader"));
@@ -121,7 +122,11 @@ impl Proposer {
 
     /// Executes a write as the leader. An answer without a log entry, such as a refusal, stands only
     /// if its state had every write that was acknowledged before the request.
-    async fn execute(&self, request: &WriteRequest, deadline: Instant) -> Result<WriteResponse> {
+    async fn execute_as_leader(
+        &self,
+        request: &WriteRequest,
+        deadline: Instant,
+    ) -> Result<WriteResponse> {
         let mut answer = self.enqueue(request.clone()).await?;
         if let Some(version) = answer.unconfirmed_at {
             let newest = self.follow.fresh_world(deadline).await?.version();
@@ -150,7 +155,11 @@ impl Proposer {
     /// Refuses what a manager of an older version could not apply. Returns the write that has to
     /// precede this one on the leader, if the state's level is to be raised for it. Checked by each
     /// manager, because a leader of an older version would drop the newer fields unseen.
-    fn admit(&self, world: &World, request: &WriteRequest) -> Result<Option<WriteRequest>> {
+    fn check_schema_compatibility(
+        &self,
+        world: &World,
+        request: &WriteRequest,
+    ) -> Result<Option<WriteRequest>> {
         if world.level() >= LEVEL {
             return Ok(None);
         }
@@ -186,12 +195,12 @@ impl Proposer {
             }
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(timeout_error(&last));
+                return Err(leader_timeout_error(&last));
             }
             // A leader that died silently never answers, so a new leader ends the attempt.
             // The request id makes the retry idempotent.
             let mut watched = leadership.clone();
-            let attempt = tokio::time::timeout(left, self.attempt(&now, &request, deadline));
+            let attempt = tokio::time::timeout(left, self.try_write_once(&now, &request, deadline));
             let answer = tokio::select! {
                 answer = attempt => answer,
                 () = wait_for_new_leader(&mut watched, &now), if !now.is_self => continue,
@@ -199,7 +208,7 @@ impl Proposer {
             match answer {
                 Ok(Err(error)) if error.is_retryable() => last = error,
                 Ok(answer) => return answer,
-                Err(_) => return Err(timeout_error(&last)),
+                Err(_) => return Err(leader_timeout_error(&last)),
             }
             // Retries once leadership changes or the pause is over, because the same leader may be
             // reachable again.
@@ -220,7 +229,7 @@ impl Write for Proposer {
 }
 
 /// Timeout error. Whether the last attempt was applied is unknown.
-fn timeout_error(last: &Error) -> Error {
+fn leader_timeout_error(last: &Error) -> Error {
     let text = format!("timed out waiting for the swarm's leader: {}", last.message);
     Error::timeout(text).hint(
         "more than half of the managers must be online; `skep node ls` on any manager shows which \

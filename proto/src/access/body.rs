@@ -42,11 +42,11 @@ impl LimitedBody {
         }
     }
 
-    fn check(&mut self, mut data: &[u8]) -> Result<()> {
+    fn check_message_size(&mut self, mut data: &[u8]) -> Result<()> {
         while data.has_remaining() {
             if self.rest > 0 {
                 let (part, later) = data.split_at(self.rest.min(data.len()));
-                self.nested.read(part)?;
+                self.nested.feed(part)?;
                 self.rest -= part.len();
                 data = later;
                 continue;
@@ -65,7 +65,7 @@ impl LimitedBody {
                 let why = format!("has {bytes} bytes; {path} accepts at most {limit}");
                 return Err(Error::invalid("message", why));
             }
-            self.nested.restart();
+            self.nested.start_next_message();
         }
         Ok(())
     }
@@ -82,7 +82,7 @@ impl http_body::Body for LimitedBody {
         let frame = Pin::new(&mut self.body).poll_frame(cx);
         if let Poll::Ready(Some(Ok(frame))) = &frame
             && let Some(data) = frame.data_ref()
-            && let Err(error) = self.check(data)
+            && let Err(error) = self.check_message_size(data)
         {
             return Poll::Ready(Some(Err(error.into())));
         }
@@ -166,8 +166,10 @@ mod tests {
         stream.extend(message(1025));
         for length in 1..=stream.len() {
             let mut body = LimitedBody::new(Body::empty(), method);
-            let checked: Vec<Result<()>> =
-                stream.chunks(length).map(|data| body.check(data)).collect();
+            let checked: Vec<Result<()>> = stream
+                .chunks(length)
+                .map(|data| body.check_message_size(data))
+                .collect();
             let (last, before) = checked.split_last().unwrap();
             assert!(before.iter().all(Result::is_ok));
             let refused = last.clone().unwrap_err();
@@ -186,8 +188,8 @@ mod tests {
             prost::encode_length_delimiter(reports.len(), &mut batch).unwrap();
             batch.extend(reports);
             let mut body = LimitedBody::new(Body::empty(), method);
-            body.check(&message(u32::try_from(batch.len()).unwrap()))?;
-            body.check(&batch)
+            body.check_message_size(&message(u32::try_from(batch.len()).unwrap()))?;
+            body.check_message_size(&batch)
         };
         send(10_000).unwrap();
         let refused = send(3 << 20).unwrap_err();

@@ -54,7 +54,7 @@ impl MemoryEstimator {
     }
 
     /// Begins with the next message.
-    pub fn restart(&mut self) {
+    pub fn start_next_message(&mut self) {
         let root = self.root;
         *self = Self {
             root,
@@ -63,7 +63,7 @@ impl MemoryEstimator {
     }
 
     /// Reads the next part of the message. Returns an error if the messages in it are too large.
-    pub fn read(&mut self, mut data: &[u8]) -> Result<()> {
+    pub fn feed(&mut self, mut data: &[u8]) -> Result<()> {
         while data.has_remaining() {
             if self.skip > 0 {
                 let skipped = self.skip.min(data.remaining());
@@ -191,18 +191,18 @@ mod tests {
         };
         let encoded = message.encode_to_vec();
         let mut whole = MemoryEstimator::for_method(SESSION);
-        whole.read(&encoded).unwrap();
+        whole.feed(&encoded).unwrap();
         let of_task = [size_of::<TaskReport>(), size_of::<TaskStatus>()];
         assert!(whole.decoded > 2 * of_task.iter().sum::<usize>());
         assert!(whole.decoded / 2 * 50_000 < DECODED_BYTES_MAX);
         for length in 1..=encoded.len() {
             let mut nested = MemoryEstimator::for_method(SESSION);
             for part in encoded.chunks(length) {
-                nested.read(part).unwrap();
+                nested.feed(part).unwrap();
             }
             assert_eq!(nested.decoded, whole.decoded);
-            nested.restart();
-            nested.read(&encoded).unwrap();
+            nested.start_next_message();
+            nested.feed(&encoded).unwrap();
             assert_eq!(nested.decoded, whole.decoded);
         }
     }
@@ -221,7 +221,7 @@ mod tests {
             // Space for the batch and two reports.
             let space = size_of::<StatusBatch>() + 2 * size_of::<TaskReport>();
             nested.decoded = DECODED_BYTES_MAX - space;
-            nested.read(&message.encode_to_vec())
+            nested.feed(&message.encode_to_vec())
         };
         send(2).unwrap();
         assert_eq!(send(3).unwrap_err().field, "message");
@@ -231,7 +231,7 @@ mod tests {
     fn unfollowable_input_is_rejected() {
         // The beginning of a group, and a number of more than 64 bits.
         for data in [&[0x0b][..], &[0xff; 11]] {
-            assert!(MemoryEstimator::for_method(SESSION).read(data).is_err());
+            assert!(MemoryEstimator::for_method(SESSION).feed(data).is_err());
         }
     }
 

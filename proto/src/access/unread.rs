@@ -98,11 +98,15 @@ impl ResponseBudgets {
         let name = peer.node_id.clone();
         let limits = self.limits;
         let (short, long, is_write) = if method.path == WRITE {
-            let writes = Budget::new(&self.writes, &name, limits.writes);
+            let writes = CallerBudget::new(&self.writes, &name, limits.writes);
             (writes.clone(), writes, true)
         } else if READS.contains(&method.path) {
-            let short = Budget::new(&self.short, &name, limits.short);
-            (short, Budget::new(&self.long, &name, limits.long), false)
+            let short = CallerBudget::new(&self.short, &name, limits.short);
+            (
+                short,
+                CallerBudget::new(&self.long, &name, limits.long),
+                false,
+            )
         } else {
             return None;
         };
@@ -118,12 +122,12 @@ impl ResponseBudgets {
 
 /// Room of one caller for answers of one kind.
 #[derive(Debug, Clone)]
-struct Budget {
+struct CallerBudget {
     free: Arc<Semaphore>,
     bytes: usize,
 }
 
-impl Budget {
+impl CallerBudget {
     fn new(of: &Shares<String>, name: &str, bytes: usize) -> Self {
         let free = of.semaphore_for(name.to_owned());
         Self { free, bytes }
@@ -153,8 +157,8 @@ impl Budget {
 #[derive(Debug)]
 pub(super) struct MethodBudget {
     name: String,
-    short: Budget,
-    long: Budget,
+    short: CallerBudget,
+    long: CallerBudget,
     is_write: bool,
     limits: ResponseLimits,
 }

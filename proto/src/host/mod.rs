@@ -44,7 +44,7 @@ thread_local! {
 }
 
 /// Replaces the host for all code on this thread.
-pub fn simulate(simulation: Rc<dyn Simulation>) {
+pub fn install_simulation(simulation: Rc<dyn Simulation>) {
     SIMULATION.set(Some(simulation));
 }
 
@@ -58,7 +58,7 @@ pub fn is_simulated() -> bool {
 }
 
 /// Returns `usual`, or a lower value in a simulation, so that what is rare happens there too.
-pub fn threshold(usual: u64) -> u64 {
+pub fn simulated_threshold_or(usual: u64) -> u64 {
     current_simulation().map_or(usual, |simulation| simulation.threshold(usual))
 }
 

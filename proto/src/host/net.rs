@@ -80,7 +80,7 @@ impl Listener {
 
 impl Stream {
     /// Sets the options of [`socket::tune`].
-    pub(crate) fn tune(&self, user_timeout: Duration) -> io::Result<()> {
+    pub(crate) fn set_socket_options(&self, user_timeout: Duration) -> io::Result<()> {
         match self {
             Self::Real(tcp) => socket::tune(tcp, user_timeout),
             Self::Simulated(_) => Ok(()),
@@ -98,7 +98,7 @@ impl Stream {
     }
 
     /// Whether the other side has closed a connection that has unread data.
-    pub(crate) async fn is_abandoned(&self) -> bool {
+    pub(crate) async fn is_closed_by_peer(&self) -> bool {
         match self {
             Self::Real(tcp) => {
                 let ready = tcp.ready(Interest::READABLE).await;

@@ -18,7 +18,7 @@ type Labels = BTreeMap<String, String>;
 const VOLUMES_LABEL: &str = "io.skep.kubernetes.volumes";
 
 /// Converts an object to the typed form. Objects that are not of Kubernetes' API stay as they are.
-pub fn to_typed(object: &mut Object) {
+pub fn to_typed_form(object: &mut Object) {
     match &mut object.object {
         Some(object::Object::Service(service)) => service_to_typed(service),
         Some(object::Object::Config(config)) => {
@@ -30,8 +30,8 @@ pub fn to_typed(object: &mut Object) {
     }
 }
 
-/// Converts an object to the label form: the inverse of [`to_typed`].
-pub fn to_labels(object: &mut Object) {
+/// Converts an object to the label form: the inverse of [`to_typed_form`].
+pub fn to_label_form(object: &mut Object) {
     match &mut object.object {
         Some(object::Object::Service(service)) => service_to_labels(service),
         Some(object::Object::KubeObject(typed)) => *object = to_config(typed).into(),
@@ -40,7 +40,7 @@ pub fn to_labels(object: &mut Object) {
 }
 
 /// Returns the object that a config with these labels stands for; `None` for all other configs.
-pub fn key(labels: &Labels) -> Option<KubeKey<'_>> {
+pub fn kube_key_from_labels(labels: &Labels) -> Option<KubeKey<'_>> {
     let label = |key: &str| labels.get(key).map_or("", String::as_str);
     Some(KubeKey {
         kind: labels.get(KUBE_LABEL)?,
@@ -102,14 +102,14 @@ pub fn config_spec(key: KubeKey<'_>, volumes: Option<String>) -> FileSpec {
 
 /// Objects that a list of configs asks for; `None` selects all kinds or namespaces.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Selection<'a> {
+pub struct KubeSelection<'a> {
     /// Kind of the objects.
     pub kind: Option<&'a str>,
     /// Namespace of the objects.
     pub namespace: Option<&'a str>,
 }
 
-impl<'a> Selection<'a> {
+impl<'a> KubeSelection<'a> {
     /// Parses the values of label filters; `None` if they ask for no objects of Kubernetes' API.
     pub fn from_filters(filters: &'a [String]) -> Option<Self> {
         let value = |label: &str| {
@@ -145,7 +145,7 @@ pub fn set_workload(spec: &mut ServiceSpec, workload: String) {
 }
 
 /// Returns the path by which errors name the workload that [`set_workload`] sets.
-pub fn workload_field() -> String {
+pub fn workload_field_path() -> String {
     format!("labels[{KUBE_OBJECT_LABEL:?}]")
 }
 
@@ -249,13 +249,13 @@ mod tests {
             let chosen = all.iter().enumerate().filter(|(i, _)| subset >> i & 1 == 1);
             let original = config(&chosen.map(|(_, label)| *label).collect::<Vec<_>>());
             let mut object = original.clone();
-            to_typed(&mut object);
+            to_typed_form(&mut object);
             let is_typed = matches!(object.object, Some(object::Object::KubeObject(_)));
             assert_eq!(is_typed, subset & 1 == 1);
             assert_eq!((object.kind(), object.id()), (original.kind(), "id"));
             assert!(!is_typed || !format!("{object:?}").contains("io.skep"));
             assert!(!format!("{object:?}").contains("104, 117"), "shows data");
-            to_labels(&mut object);
+            to_label_form(&mut object);
             assert_eq!(object, original);
         }
     }
@@ -287,11 +287,11 @@ mod tests {
     fn selections_survive_a_round_trip() {
         for kind in [None, Some("Secret")] {
             for namespace in [None, Some("shop")] {
-                let selection = Selection { kind, namespace };
+                let selection = KubeSelection { kind, namespace };
                 let filters = selection.to_filters();
-                assert_eq!(Selection::from_filters(&filters), Some(selection));
+                assert_eq!(KubeSelection::from_filters(&filters), Some(selection));
             }
         }
-        assert_eq!(Selection::from_filters(&["tier=front".into()]), None);
+        assert_eq!(KubeSelection::from_filters(&["tier=front".into()]), None);
     }
 }

@@ -76,7 +76,7 @@ impl Admission {
 
     /// Completes the TLS handshake; on failure, logs the reason and returns `None`.
     pub async fn admit(&self, tcp: Stream, remote: SocketAddr) -> Option<TlsConnection> {
-        if let Err(error) = tcp.tune(self.options.user_timeout) {
+        if let Err(error) = tcp.set_socket_options(self.options.user_timeout) {
             // The client has already closed the connection.
             tracing::debug!(%remote, %error, "cannot set socket options on an incoming connection");
             return None;
@@ -121,7 +121,7 @@ impl Admission {
             return None;
         }
         let (stranger, places) = match &info.peer {
-            Some(peer) => (None, self.admit_certified(peer)?),
+            Some(peer) => (None, self.admit_with_certificate(peer)?),
             None => {
                 let places = timeout(self.options.turn_timeout, self.admit_anonymous(source)).await;
                 let Ok(Some(places)) = places else {
@@ -174,7 +174,7 @@ impl Admission {
         };
         let turn = timeout(self.options.turn_timeout, turn).await.ok()??;
         // A client that has closed the connection meanwhile needs no handshake.
-        (!tcp.is_abandoned().await).then_some(turn)
+        (!tcp.is_closed_by_peer().await).then_some(turn)
     }
 
     /// Waits until the limits admit another client without a certificate.
@@ -187,7 +187,7 @@ impl Admission {
 
     /// Counts a connection with this certificate; `None` if it has too many.
     /// Managers have no limit, because they forward the calls of others.
-    fn admit_certified(&self, peer: &Peer) -> Option<Vec<OwnedSemaphorePermit>> {
+    fn admit_with_certificate(&self, peer: &Peer) -> Option<Vec<OwnedSemaphorePermit>> {
         if peer.role == PeerRole::Manager {
             return Some(Vec::new());
         }

@@ -65,13 +65,14 @@ impl Credentials {
     /// Creates credentials from PEM: the certificate with its chain up to the root, its private
     /// key, and the roots to trust.
     pub fn from_pem(cert: &[u8], key: &[u8], roots: &[u8]) -> Result<Self, CredentialError> {
-        let material = parse_material(cert, key, roots)?;
+        let material = parse_tls_material(cert, key, roots)?;
         Ok(Self(Arc::new(ArcSwap::from_pointee(material))))
     }
 
     /// Replaces the credentials; open connections keep the old ones.
     pub fn replace(&self, cert: &[u8], key: &[u8], roots: &[u8]) -> Result<(), CredentialError> {
-        self.0.store(Arc::new(parse_material(cert, key, roots)?));
+        self.0
+            .store(Arc::new(parse_tls_material(cert, key, roots)?));
         Ok(())
     }
 
@@ -147,7 +148,11 @@ pub(super) fn root_store(pem: &[u8]) -> Result<RootCertStore, CredentialError> {
     Ok(roots)
 }
 
-fn parse_material(cert: &[u8], key: &[u8], roots: &[u8]) -> Result<TlsMaterial, CredentialError> {
+fn parse_tls_material(
+    cert: &[u8],
+    key: &[u8],
+    roots: &[u8],
+) -> Result<TlsMaterial, CredentialError> {
     let chain = parse_certificates("certificate", cert)?;
     let private =
         || PrivateKeyDer::from_pem_slice(key).map_err(|e| CredentialError::Pem("private key", e));

@@ -83,7 +83,7 @@ impl Trust {
     }
 }
 
-fn endpoint(options: &DialOptions) -> Endpoint {
+fn build_endpoint(options: &DialOptions) -> Endpoint {
     // The URL sets only the authority of requests. `Connector` has the address, the name that
     // the certificate must have, and the connect timeout, and reports more precise errors.
     Endpoint::from_static("http://swarm-manager")
@@ -128,7 +128,7 @@ impl Connector {
         let tcp = tokio::time::timeout_at(began + limit, host::connect(&self.addr))
             .await
             .map_err(|_| late(limit, "the host is down or a firewall is dropping packets"))??;
-        tcp.tune(self.options.user_timeout)?;
+        tcp.set_socket_options(self.options.user_timeout)?;
         let handshake = TlsConnector::from(config).connect(name, tcp);
         let (limit, deadline) = match self.options.handshake_timeout {
             Some(own) => (own, tokio::time::Instant::now() + own),
@@ -147,7 +147,7 @@ impl Connector {
 /// fails, since TLS 1.3 reports it after the handshake.
 pub async fn dial(addr: &str, trust: &Trust, options: &DialOptions) -> Result<Channel> {
     let connector = Connector::new(addr, trust, options);
-    endpoint(options)
+    build_endpoint(options)
         .connect_with_connector(service_fn(move |_: Uri| connector.clone().open()))
         .await
         .map_err(|e| Error::unavailable(format!("cannot connect to {addr}: {}", root_cause(&e))))
@@ -156,7 +156,7 @@ pub async fn dial(addr: &str, trust: &Trust, options: &DialOptions) -> Result<Ch
 /// Creates a channel that connects at its first call.
 pub fn dial_lazy(addr: &str, trust: &Trust, options: &DialOptions) -> Channel {
     let connector = Connector::new(addr, trust, options);
-    endpoint(options)
+    build_endpoint(options)
         .connect_with_connector_lazy(service_fn(move |_: Uri| connector.clone().open()))
 }
 

@@ -6,7 +6,7 @@ use clap_complete::ArgValueCandidates;
 use skep_client::{Contexts, write_private, write_secret};
 use skep_proto::Error;
 
-use crate::cli::prompt::refuse_terminal;
+use crate::cli::prompt::ensure_stdout_not_terminal;
 use crate::cli::{CommandResult, completion};
 use crate::ui::Ui;
 
@@ -16,7 +16,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of a context
-    #[arg(value_name = "NAME", add = ArgValueCandidates::new(completion::contexts))]
+    #[arg(value_name = "NAME", add = ArgValueCandidates::new(completion::complete_context_names))]
     name: String,
     /// File to write, - for stdout [default: NAME.skep]
     #[arg(value_name = "FILE")]
@@ -44,7 +44,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
         .clone()
         .unwrap_or_else(|| format!("{}.skep", args.name).into());
     if path.as_os_str() == "-" {
-        refuse_terminal(ui, "a private key")?;
+        ensure_stdout_not_terminal(ui, "a private key")?;
         ui.line(
             &serde_json::to_string_pretty(&bundle).map_err(|e| {
                 Error::internal(format!("failed to encode the context as JSON: {e}"))

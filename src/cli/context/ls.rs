@@ -81,7 +81,7 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     for name in names {
         match contexts.load(&name) {
             Ok(bundle) => {
-                let rights = swarm.take_access_cells(&bundle);
+                let rights = swarm.take_access_columns(&bundle);
                 row(&name, bundle.cluster_id, bundle.managers.join(","), rights);
             }
             Err(error) => {
@@ -101,7 +101,7 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
                 &grant.name,
                 swarm.id.clone(),
                 String::new(),
-                grant_cells(grant),
+                access_columns_from_grant(grant),
             );
             shown.push(grant.name.clone());
         }
@@ -143,7 +143,7 @@ async fn fetch_swarm_contexts(
 
 impl SwarmContexts {
     /// Returns role, scope and expiry of a context whose file is here.
-    fn take_access_cells(&mut self, bundle: &Bundle) -> [String; 3] {
+    fn take_access_columns(&mut self, bundle: &Bundle) -> [String; 3] {
         let Some(peer) = bundle.peer() else {
             return Default::default();
         };
@@ -153,13 +153,13 @@ impl SwarmContexts {
                 && grant.not_after_ns == peer.not_after_ns
         };
         match self.contexts.iter().position(is_same) {
-            Some(at) => grant_cells(&self.contexts.remove(at)),
-            None => certificate_cells(&peer),
+            Some(at) => access_columns_from_grant(&self.contexts.remove(at)),
+            None => access_columns_from_cert(&peer),
         }
     }
 }
 
-fn grant_cells(grant: &ContextGrant) -> [String; 3] {
+fn access_columns_from_grant(grant: &ContextGrant) -> [String; 3] {
     let expires = match grant.revoked_at_ns {
         0 => human::rfc3339(grant.not_after_ns),
         _ => "revoked".to_owned(),
@@ -171,7 +171,7 @@ fn grant_cells(grant: &ContextGrant) -> [String; 3] {
     [grant.role().word().to_owned(), scope.join(","), expires]
 }
 
-fn certificate_cells(peer: &Peer) -> [String; 3] {
+fn access_columns_from_cert(peer: &Peer) -> [String; 3] {
     let role = peer.role.context().map(Words::word).unwrap_or_default();
     let expires = human::rfc3339(peer.not_after_ns);
     [role.to_owned(), String::new(), expires]

@@ -24,7 +24,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     for name in args.names {
         let verb = Verb::RevokeContext(RevokeContext { name: name.clone() });
         if let Some(done) = each.record(ui, client.write(verb).await) {
-            ui.warnings(&done.warnings);
+            ui.print_warnings(&done.warnings);
             ui.line(&name)?;
         }
     }

@@ -17,7 +17,7 @@ pub struct Args {
     force: bool,
     /// Name of a context
     #[arg(value_name = "NAME", required = true,
-          add = ArgValueCandidates::new(completion::contexts))]
+          add = ArgValueCandidates::new(completion::complete_context_names))]
     names: Vec<String>,
 }
 

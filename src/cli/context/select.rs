@@ -10,7 +10,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of a context; default is this host's own daemon
-    #[arg(value_name = "NAME", add = ArgValueCandidates::new(completion::contexts))]
+    #[arg(value_name = "NAME", add = ArgValueCandidates::new(completion::complete_context_names))]
     name: String,
 }
 

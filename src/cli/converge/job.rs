@@ -7,7 +7,7 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{JobRun, Node, Service, Task, TaskState};
 
-use super::view::{label_rows, progress_step};
+use super::view::{align_labelled_rows, progress_step};
 use super::{hints, start_failures};
 use crate::cli::rows::status_reason;
 use crate::ui::Progress;
@@ -96,7 +96,7 @@ impl JobView {
     }
 
     /// Returns whether the job run succeeded; `None` until it has ended.
-    pub fn outcome(&self) -> Option<bool> {
+    pub fn run_succeeded(&self) -> Option<bool> {
         let run = self.run.filter(|r| r.ended_at_ns != 0)?;
         Some(run.succeeded)
     }
@@ -113,7 +113,7 @@ impl JobView {
     }
 
     /// Returns whether every remaining task waits because the scheduler found no node for it.
-    pub fn is_blocked(&self) -> bool {
+    pub fn is_unschedulable(&self) -> bool {
         !self.rows.is_empty() && self.rows.iter().all(|r| r.unplaced)
     }
 
@@ -175,7 +175,7 @@ impl JobView {
     }
 
     /// Draws the progress of the job's run.
-    pub fn show(&self, progress: &mut Progress<'_>) {
+    pub fn show_progress(&self, progress: &mut Progress<'_>) {
         progress.overall(&format!(
             "job progress: {} out of {} complete, active tasks: {} out of {}",
             self.completed,
@@ -187,13 +187,13 @@ impl JobView {
         let rows = self
             .rows
             .iter()
-            .map(|r| (r.label.as_str(), r.text(with_bars)));
-        progress.rows(&label_rows(rows));
+            .map(|r| (r.label.as_str(), r.to_progress_line(with_bars)));
+        progress.rows(&align_labelled_rows(rows));
     }
 }
 
 impl TaskRow {
-    fn text(&self, with_bar: bool) -> String {
+    fn to_progress_line(&self, with_bar: bool) -> String {
         let word = self.state.word();
         if !self.reason.is_empty() {
             return if self.node.is_empty() {
@@ -259,10 +259,10 @@ mod tests {
         ];
         let service = job(JobRun::default());
         let view = JobView::new(&service, &tasks, &[node("n1", "alpha", None)]);
-        assert_eq!(view.outcome(), None);
+        assert_eq!(view.run_succeeded(), None);
         let (mut ui, seen) = crate::ui::Ui::captured(None, 0);
         let mut progress = ui.progress(false);
-        view.show(&mut progress);
+        view.show_progress(&mut progress);
         progress.end();
         insta::assert_snapshot!(seen.err(), @r"
         job progress: 1 out of 3 complete, active tasks: 2 out of 2
@@ -281,7 +281,7 @@ mod tests {
             ..JobRun::default()
         });
         let view = JobView::new(&service, &[failed.clone()], &[]);
-        assert_eq!(view.outcome(), Some(false));
+        assert_eq!(view.run_succeeded(), Some(false));
         assert_eq!(
             view.run_failed_error("mail", &[failed]).message,
             "run 2 of job mail failed (task failures: 1): web.1 task: non-zero exit (3)"

@@ -53,12 +53,12 @@ pub struct WaitFlags {
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
     converge_timeout: Duration,
     #[arg(skip)]
-    goal: Goal,
+    goal: WaitGoal,
 }
 
 /// Operation whose result is awaited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Goal {
+enum WaitGoal {
     /// Tasks run the newest task template; a rollback is a failure.
     #[default]
     Update,
@@ -76,32 +76,32 @@ impl WaitFlags {
     /// Makes a rollback the goal of the wait, so that it counts as success.
     #[must_use]
     pub fn for_rollback(mut self) -> Self {
-        self.goal = Goal::Rollback;
+        self.goal = WaitGoal::Rollback;
         self
     }
 
     /// Waits for the number of replicas, whatever task template their tasks have.
     #[must_use]
     pub fn for_scale(mut self) -> Self {
-        self.goal = Goal::Scale;
+        self.goal = WaitGoal::Scale;
         self
     }
 
     /// Waits for the containers of a stopped service to end.
     #[must_use]
     pub fn for_stop(mut self) -> Self {
-        self.goal = Goal::Stop;
+        self.goal = WaitGoal::Stop;
         self
     }
 
     /// Waits for a job's run, even if the job has a schedule.
     #[must_use]
     pub fn for_run(mut self) -> Self {
-        self.goal = Goal::Run;
+        self.goal = WaitGoal::Run;
         self
     }
 
-    fn patience(&self) -> Option<Duration> {
+    fn stall_timeout(&self) -> Option<Duration> {
         Some(self.converge_timeout).filter(|timeout| !timeout.is_zero())
     }
 }
@@ -119,9 +119,9 @@ pub async fn converge(
     let mut progress = ui.progress(waiting.quiet);
     let mut warnings = Vec::new();
     let followed = async {
-        if waiting.goal == Goal::Stop {
-            warnings =
-                stop::wait_until_stopped(&mut progress, client, id, waiting.patience()).await?;
+        if waiting.goal == WaitGoal::Stop {
+            warnings = stop::wait_until_stopped(&mut progress, client, id, waiting.stall_timeout())
+                .await?;
         }
         if warnings.is_empty() {
             poll_until_converged(&mut progress, client, id, waiting).await
@@ -134,7 +134,7 @@ pub async fn converge(
         _ = tokio::signal::ctrl_c() => Err(CommandError::already_reported(Exit::NotConverged)),
     };
     progress.end();
-    ui.warnings(&warnings);
+    ui.print_warnings(&warnings);
     if let Err(CommandError {
         exit: Exit::NotConverged,
         error: None,
@@ -200,7 +200,7 @@ async fn poll_until_converged(
     loop {
         let (service, tasks, nodes) = fetch_service_state(client, id).await?;
         if wait.blocked_since.is_some()
-            && let Some(volume) = awaited_move(client, &tasks).await?
+            && let Some(volume) = find_blocking_volume_move(client, &tasks).await?
         {
             progress.footer(&format!("waiting for volume {volume} to move"));
             wait.blocked_since = None;
@@ -211,22 +211,22 @@ async fn poll_until_converged(
                 return Ok(());
             }
             let view = JobView::new(&service, &tasks, &nodes);
-            view.show(progress);
+            view.show_progress(progress);
             wait.evaluate_job(progress, &service, &view, &tasks, waiting)
         } else {
-            let view = ServiceView::new(&service, &tasks, &nodes, waiting.goal == Goal::Scale);
-            view.show(progress);
+            let view = ServiceView::new(&service, &tasks, &nodes, waiting.goal == WaitGoal::Scale);
+            view.show_progress(progress);
             wait.evaluate_service(progress, &service, &view, waiting)
         };
         if let Some(result) = result {
-            return add_explanation(client, &service, result).await;
+            return add_scheduler_explanation(client, &service, result).await;
         }
         wait_for_event(&mut events).await;
     }
 }
 
 /// Returns a volume that is being moved while a task that mounts it has no node.
-async fn awaited_move(client: &Client, tasks: &[Task]) -> Result<Option<String>> {
+async fn find_blocking_volume_move(client: &Client, tasks: &[Task]) -> Result<Option<String>> {
     let waiting = tasks.iter().filter(|t| t.is_live() && !t.is_placed());
     let names: BTreeSet<&String> = waiting.flat_map(|task| &task.volumes).collect();
     if names.is_empty() {
@@ -238,13 +238,13 @@ async fn awaited_move(client: &Client, tasks: &[Task]) -> Result<Option<String>>
 }
 
 /// Returns why there is nothing to wait for, if the job is stopped or waits for its schedule.
-fn idle_job_reason(service: &Service, goal: Goal) -> Option<String> {
+fn idle_job_reason(service: &Service, goal: WaitGoal) -> Option<String> {
     let name = service.name();
     if service.is_stopped() {
         return Some(format!("job {name} is stopped"));
     }
     let schedule = service.spec.as_ref()?.schedule.as_ref()?;
-    if goal == Goal::Run {
+    if goal == WaitGoal::Run {
         return None;
     }
     let next = service.schedule_status.as_ref().map_or(0, |s| s.next_at_ns);
@@ -292,14 +292,14 @@ impl WaitState {
         waiting: &WaitFlags,
     ) -> Option<CommandResult> {
         let name = service.name();
-        match view.outcome() {
+        match view.run_succeeded() {
             Some(true) => {
                 progress.footer("job complete");
                 return Some(Ok(()));
             }
             Some(false) => {
                 let error = view.run_failed_error(name, tasks);
-                return give_up(Exit::NotConverged, error);
+                return abort_wait(Exit::NotConverged, error);
             }
             None => {}
         }
@@ -308,13 +308,13 @@ impl WaitState {
             self.most_running = view.progress_score();
             self.progress_at = now;
         }
-        if self.stays_blocked(view.is_blocked(), waiting, now) {
-            return give_up(Exit::NotPlaced, view.unplaced_error(name));
+        if self.is_unschedulable_too_long(view.is_unschedulable(), waiting, now) {
+            return abort_wait(Exit::NotPlaced, view.unplaced_error(name));
         }
         self.fail_if_persistent(view.start_failure_error(name), now)
             .or_else(|| {
-                let patience = self.exceeded_patience(waiting, now)?;
-                give_up(Exit::NotConverged, view.stalled_error(name, patience))
+                let patience = self.exceeded_stall_timeout(waiting, now)?;
+                abort_wait(Exit::NotConverged, view.stalled_error(name, patience))
             })
     }
 
@@ -329,12 +329,12 @@ impl WaitState {
         let name = service.name();
         let now = Instant::now();
         let said = match waiting.goal {
-            Goal::Scale => UpdateProgress::Nothing,
-            goal => update::interpret_status(name, service, goal == Goal::Rollback),
+            WaitGoal::Scale => UpdateProgress::Nothing,
+            goal => update::interpret_status(name, service, goal == WaitGoal::Rollback),
         };
         match said {
             UpdateProgress::Failed(error) => {
-                return give_up(Exit::NotConverged, error);
+                return abort_wait(Exit::NotConverged, error);
             }
             UpdateProgress::Canary(message) => {
                 progress.footer(&format!("verify: {message}"));
@@ -344,7 +344,7 @@ impl WaitState {
                 let bad = service.update_status.as_ref().filter(|s| s.failures > 0);
                 if let Some(status) = bad.filter(|_| !view.is_converged()) {
                     let error = update::partial_failure_error(name, status);
-                    return give_up(Exit::NotConverged, error);
+                    return abort_wait(Exit::NotConverged, error);
                 }
                 if view.is_converged() {
                     progress.footer(&format!("verify: Service {name} converged"));
@@ -353,7 +353,7 @@ impl WaitState {
             }
             UpdateProgress::UnderWay => {
                 progress.footer(&update::format_progress(service));
-                self.note_progress(service, view, now);
+                self.record_progress(service, view, now);
                 // Time that the health check adds to the monitor period is no lack of progress.
                 let excused = now
                     .checked_sub(extra_monitor_period(service))
@@ -386,9 +386,9 @@ impl WaitState {
         if self.stable_since.take().is_some() {
             progress.footer("verify: Detected task failure");
         }
-        self.note_progress(service, view, now);
-        if self.stays_blocked(view.is_blocked(), waiting, now) {
-            return give_up(Exit::NotPlaced, view.unplaced_error(name));
+        self.record_progress(service, view, now);
+        if self.is_unschedulable_too_long(view.is_unschedulable(), waiting, now) {
+            return abort_wait(Exit::NotPlaced, view.unplaced_error(name));
         }
         self.fail_if_persistent(view.start_failure_error(name), now)
             .or_else(|| self.fail_if_stalled(name, view, waiting, now))
@@ -405,7 +405,7 @@ impl WaitState {
             .then(|| Err(CommandError::new(Exit::NotConverged, error)))
     }
 
-    fn note_progress(&mut self, service: &Service, view: &ServiceView, now: Instant) {
+    fn record_progress(&mut self, service: &Service, view: &ServiceView, now: Instant) {
         let done = service.update_status.as_ref().map_or(0, |s| s.done);
         if view.running_count() > self.most_running || done > self.most_done {
             self.most_running = self.most_running.max(view.running_count());
@@ -421,21 +421,28 @@ impl WaitState {
         waiting: &WaitFlags,
         now: Instant,
     ) -> Option<CommandResult> {
-        let patience = self.exceeded_patience(waiting, now)?;
-        give_up(Exit::NotConverged, view.stalled_error(name, patience))
+        let patience = self.exceeded_stall_timeout(waiting, now)?;
+        abort_wait(Exit::NotConverged, view.stalled_error(name, patience))
     }
 
     /// Returns the timeout, if there has been no progress for that long.
-    fn exceeded_patience(&self, waiting: &WaitFlags, now: Instant) -> Option<Duration> {
+    fn exceeded_stall_timeout(&self, waiting: &WaitFlags, now: Instant) -> Option<Duration> {
         let still = now.saturating_duration_since(self.progress_at);
-        waiting.patience().filter(|patience| still >= *patience)
+        waiting
+            .stall_timeout()
+            .filter(|patience| still >= *patience)
     }
 
     /// Whether the missing tasks have been without a node for too long.
-    fn stays_blocked(&mut self, is_blocked: bool, waiting: &WaitFlags, now: Instant) -> bool {
+    fn is_unschedulable_too_long(
+        &mut self,
+        is_blocked: bool,
+        waiting: &WaitFlags,
+        now: Instant,
+    ) -> bool {
         self.blocked_since = is_blocked.then(|| self.blocked_since.unwrap_or(now));
         let patience = waiting
-            .patience()
+            .stall_timeout()
             .unwrap_or(PLACEMENT_PATIENCE)
             .min(PLACEMENT_PATIENCE);
         self.blocked_since
@@ -444,7 +451,7 @@ impl WaitState {
 }
 
 /// Ends the wait with an error.
-fn give_up(exit: Exit, error: Error) -> Option<CommandResult> {
+fn abort_wait(exit: Exit, error: Error) -> Option<CommandResult> {
     Some(Err(CommandError::new(exit, error)))
 }
 
@@ -476,7 +483,7 @@ fn monitor_period(service: &Service, view: &ServiceView) -> Duration {
 }
 
 /// Adds the scheduler's explanation to an error about tasks without a node.
-async fn add_explanation(
+async fn add_scheduler_explanation(
     client: &Client,
     service: &Service,
     mut result: CommandResult,

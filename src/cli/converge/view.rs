@@ -149,7 +149,7 @@ impl ServiceView {
     }
 
     /// Returns whether every missing task waits because the scheduler found no node for it.
-    pub fn is_blocked(&self) -> bool {
+    pub fn is_unschedulable(&self) -> bool {
         let waiting: Vec<&SlotView> = self.slots.iter().filter(|s| !s.counts).collect();
         if waiting.is_empty() {
             return self.is_global && self.wanted == 0 && !self.is_stopped;
@@ -217,7 +217,7 @@ impl ServiceView {
     }
 
     /// Draws the progress of the service's tasks.
-    pub fn show(&self, progress: &mut Progress<'_>) {
+    pub fn show_progress(&self, progress: &mut Progress<'_>) {
         let prefix = if self.is_rollback {
             "rolling back update: "
         } else {
@@ -231,10 +231,10 @@ impl ServiceView {
                 self.running, self.wanted
             )
         });
-        progress.rows(&self.rows(progress.is_live()));
+        progress.rows(&self.progress_rows(progress.is_live()));
     }
 
-    fn rows(&self, with_bars: bool) -> BTreeMap<String, String> {
+    fn progress_rows(&self, with_bars: bool) -> BTreeMap<String, String> {
         let all = self.slots.len() <= ROWS_MAX;
         let shown: Vec<&SlotView> = self
             .slots
@@ -242,16 +242,16 @@ impl ServiceView {
             .filter(|s| all || !s.counts)
             .take(ROWS_MAX)
             .collect();
-        label_rows(
+        align_labelled_rows(
             shown
                 .iter()
-                .map(|slot| (slot.label.as_str(), slot.text(with_bars))),
+                .map(|slot| (slot.label.as_str(), slot.to_progress_line(with_bars))),
         )
     }
 }
 
 /// Aligns the texts after their labels, under keys that keep the rows in order.
-pub(super) fn label_rows<'a>(
+pub(super) fn align_labelled_rows<'a>(
     rows: impl Iterator<Item = (&'a str, String)>,
 ) -> BTreeMap<String, String> {
     let rows: Vec<_> = rows.collect();
@@ -262,7 +262,7 @@ pub(super) fn label_rows<'a>(
 }
 
 impl SlotView {
-    fn text(&self, with_bar: bool) -> String {
+    fn to_progress_line(&self, with_bar: bool) -> String {
         if !self.reason.is_empty() {
             return if self.state <= TaskState::Pending || self.node.is_empty() {
                 format!("{}: {}", self.state.word(), self.reason)
@@ -312,12 +312,14 @@ fn is_up_to_date(service: &Service, task: &Task) -> bool {
         service.template(task.template_version),
         service.current_template(),
     ) {
-        (Some(of_task), Some(newest)) => comparable_specs(of_task) == comparable_specs(newest),
+        (Some(of_task), Some(newest)) => {
+            specs_for_comparison(of_task) == specs_for_comparison(newest)
+        }
         _ => false,
     }
 }
 
-fn comparable_specs(template: &Template) -> (TaskSpec, EndpointSpec) {
+fn specs_for_comparison(template: &Template) -> (TaskSpec, EndpointSpec) {
     let mut task = template.task.clone().unwrap_or_default();
     task.placement = None;
     for container in task.containers_mut() {
@@ -391,9 +393,9 @@ mod tests {
     #[test]
     fn blocked_means_all_remaining_tasks_are_unschedulable() {
         let web = service("s1", "web", 2);
-        assert!(view(&web, &[running("a", 1), pending("b", 2)]).is_blocked());
+        assert!(view(&web, &[running("a", 1), pending("b", 2)]).is_unschedulable());
         let starting = task("a", 1, TaskState::Starting, TaskState::Running, 1);
-        assert!(!view(&web, &[starting, pending("b", 2)]).is_blocked());
+        assert!(!view(&web, &[starting, pending("b", 2)]).is_unschedulable());
         let error = view(&web, &[running("a", 1), pending("b", 2)]).unplaced_error("web");
         assert_eq!(
             error.message,
@@ -448,7 +450,7 @@ mod tests {
         let mut agent = service("s1", "agent", 0);
         agent.spec.as_mut().unwrap().mode = Some(Mode::Global(skep_proto::v1::Global {}));
         let nothing = view(&agent, &[]);
-        assert!(nothing.is_blocked() && !nothing.is_converged());
+        assert!(nothing.is_unschedulable() && !nothing.is_converged());
         assert!(view(&agent, &[running("a", 0)]).is_converged());
     }
 
@@ -465,7 +467,7 @@ mod tests {
         let tasks = [running("a", 1), pending("b", 2), failed, next];
         let (mut ui, seen) = crate::ui::Ui::captured(None, 0);
         let mut progress = ui.progress(false);
-        view(&web, &tasks).show(&mut progress);
+        view(&web, &tasks).show_progress(&mut progress);
         progress.end();
         insta::assert_snapshot!(seen.err(), @r#"
         overall progress: rolling back update: 1 out of 3 tasks
@@ -473,7 +475,7 @@ mod tests {
         2/3: pending: no suitable node (1 drained)
         3/3: ready after task: non-zero exit (1)
         "#);
-        let rows = view(&web, &tasks).rows(true);
+        let rows = view(&web, &tasks).progress_rows(true);
         insta::assert_snapshot!(rows["0000"], @"1/3: running   [==================================================>]");
     }
 }

@@ -51,7 +51,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.format == "json" {
         print_json(ui, &to_json(name, &report))?;
     } else {
-        ui.lines(report_lines(name, &report))?;
+        ui.lines(format_report_lines(name, &report))?;
     }
     let waiting = report.tasks.iter().filter(|t| t.running.is_none()).count();
     let why = match (waiting, report.back_after) {
@@ -69,7 +69,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     Err(CommandError::new(Exit::Failed, error))
 }
 
-fn report_lines(name: &str, report: &HostReport) -> Vec<String> {
+fn format_report_lines(name: &str, report: &HostReport) -> Vec<String> {
     let after = |time: Option<Duration>, what: &str| match time {
         Some(time) => format!("{name} was {what} after {}", format_duration(time)),
         None => format!("{name} was not {what} in time"),

@@ -9,7 +9,7 @@ use super::super::{CommandError, CommandResult, Exit, Session};
 use super::failover::check_reports;
 use super::{COLUMNS, connect_to_managers, print_json};
 use crate::cli::values::parse_duration;
-use crate::drill::{self, MinorityReport, Mode, Options, Progress, Reaction};
+use crate::drill::{self, CallOutcome, IsolatedLeaderReport, Mode, Options, Progress};
 use crate::ui::Ui;
 
 /// Cut the leader off from the other managers, and check both sides of the partition
@@ -35,9 +35,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     };
     let managers = connect_to_managers(&session.client().await?).await?;
     ui.status("putting the other managers under load, then cutting the leader off from them");
-    let (mut minority, progress) = (MinorityReport::default(), Progress::default());
+    let (mut minority, progress) = (IsolatedLeaderReport::default(), Progress::default());
     let report = drill::run_round(&managers, &options, 1, &progress, Some(&mut minority)).await?;
-    let MinorityReport {
+    let IsolatedLeaderReport {
         reactions,
         caught_up,
     } = minority;
@@ -66,8 +66,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ui.line(&format!("{name} after the partition: {has} every write"))?;
     }
     check_reports(reports)?;
-    let any = |wanted: Reaction| reactions.iter().any(|(_, reaction)| *reaction == wanted);
-    let (why, hint) = if any(Reaction::Answered) {
+    let any = |wanted: CallOutcome| reactions.iter().any(|(_, reaction)| *reaction == wanted);
+    let (why, hint) = if any(CallOutcome::Answered) {
         (
             "served requests while it was cut off",
             "upgrade that manager if it runs an older version of Skep",
@@ -77,7 +77,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             "did not catch up in time",
             "check whether that manager is reachable: skep node ls",
         )
-    } else if any(Reaction::Silent) {
+    } else if any(CallOutcome::Silent) {
         (
             "did not respond during the partition, so the drill is inconclusive",
             "run the drill again",

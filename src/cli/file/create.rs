@@ -7,13 +7,13 @@ use skep_compose::parse::{self, Pair};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateFile, FileSpec};
 
-use super::{FileKind, data};
+use super::{SecretOrConfigKind, data};
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
 #[derive(Debug, clap::Args)]
 #[command(about = format!("Make a {} from a file or from standard input", K::WORD))]
-pub struct Args<K: FileKind> {
+pub struct Args<K: SecretOrConfigKind> {
     /// Label (can be repeated)
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::key_value)]
     label: Vec<Pair>,
@@ -30,7 +30,11 @@ pub struct Args<K: FileKind> {
     kind: PhantomData<K>,
 }
 
-pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> CommandResult {
+pub async fn run<K: SecretOrConfigKind>(
+    args: Args<K>,
+    ui: &mut Ui,
+    session: &Session,
+) -> CommandResult {
     let spec = FileSpec {
         name: args.name,
         labels: args.label.into_iter().collect(),

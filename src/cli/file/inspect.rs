@@ -8,7 +8,7 @@ use skep_docker::json;
 use skep_proto::human;
 use skep_proto::v1::Kind;
 
-use super::{FileKind, StoredFile};
+use super::{SecretOrConfigKind, StoredSecretOrConfig};
 use crate::cli::batch::fetch_each;
 use crate::cli::inspect::FormatFlag;
 use crate::cli::{CommandResult, Session};
@@ -16,7 +16,7 @@ use crate::ui::Ui;
 
 #[derive(Debug, clap::Args)]
 #[command(about = format!("Show all about {}s", K::WORD))]
-pub struct Args<K: FileKind> {
+pub struct Args<K: SecretOrConfigKind> {
     #[command(flatten)]
     format: FormatFlag,
     /// Print in a human-readable format
@@ -29,13 +29,17 @@ pub struct Args<K: FileKind> {
     kind: PhantomData<K>,
 }
 
-pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> CommandResult {
+pub async fn run<K: SecretOrConfigKind>(
+    args: Args<K>,
+    ui: &mut Ui,
+    session: &Session,
+) -> CommandResult {
     let client = session.client().await?;
     let (objects, result) = fetch_each(ui, &args.names, |name| client.get(K::KIND, name)).await;
     if args.pretty {
         let texts: Vec<String> = objects
             .iter()
-            .filter_map(StoredFile::from_object)
+            .filter_map(StoredSecretOrConfig::from_object)
             .map(|file| format_pretty(K::KIND, &file))
             .collect();
         ui.data(&texts.join("\n"))?;
@@ -47,8 +51,8 @@ pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> 
 }
 
 /// Formats a secret or config for `--pretty`, in Docker's layout.
-pub(super) fn format_pretty(kind: Kind, file: &StoredFile) -> String {
-    let StoredFile { meta, spec } = file;
+pub(super) fn format_pretty(kind: Kind, file: &StoredSecretOrConfig) -> String {
+    let StoredSecretOrConfig { meta, spec } = file;
     let mut text = String::new();
     // Writing to a String cannot fail.
     let _ = writeln!(text, "ID:\t\t\t{}", meta.id);

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use skep_proto::human;
 use skep_proto::v1::{FilterTerm, Kind};
 
-use super::{FileKind, StoredFile};
+use super::{SecretOrConfigKind, StoredSecretOrConfig};
 use crate::cli::values::join_pairs;
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
@@ -14,7 +14,7 @@ use crate::ui::table::natural;
 
 #[derive(Debug, clap::Args)]
 #[command(visible_alias = "list", about = format!("List {}s", K::WORD))]
-pub struct Args<K: FileKind> {
+pub struct Args<K: SecretOrConfigKind> {
     /// Filter by id, name or label (can be repeated)
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
     filter: Vec<FilterTerm>,
@@ -45,27 +45,36 @@ const CONFIGS: &[Column] = &[
     Column::extra("Labels", "LABELS"),
 ];
 
-pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> CommandResult {
+pub async fn run<K: SecretOrConfigKind>(
+    args: Args<K>,
+    ui: &mut Ui,
+    session: &Session,
+) -> CommandResult {
     let client = session.client().await?;
-    let mut found = StoredFile::list(&client, K::KIND, args.filter).await?;
+    let mut found = StoredSecretOrConfig::list(&client, K::KIND, args.filter).await?;
     found.sort_by(|a, b| natural(&a.spec.name, &b.spec.name));
     if args.quiet {
         return Ok(ui.lines(found.iter().map(|file| &file.meta.id))?);
     }
     let now_ns = ui.now_ns();
-    ui.data(&render(K::KIND, &found, now_ns, args.format.as_deref())?)?;
+    ui.data(&render_table(
+        K::KIND,
+        &found,
+        now_ns,
+        args.format.as_deref(),
+    )?)?;
     Ok(())
 }
 
-pub(super) fn render(
+pub(super) fn render_table(
     kind: Kind,
-    found: &[StoredFile],
+    found: &[StoredSecretOrConfig],
     now_ns: i64,
     format: Option<&str>,
 ) -> skep_proto::Result<String> {
     let is_secret = kind == Kind::Secret;
     let mut listing = Listing::new(if is_secret { SECRETS } else { CONFIGS });
-    for StoredFile { meta, spec } in found {
+    for StoredSecretOrConfig { meta, spec } in found {
         let mut cells = vec![meta.id.clone(), spec.name.clone()];
         if is_secret {
             cells.push(String::new());

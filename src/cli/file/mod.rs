@@ -13,12 +13,12 @@ use std::fmt::Debug;
 use clap_complete::engine::CompletionCandidate;
 use skep_proto::v1::Kind;
 
-use super::stored_file::StoredFile;
+use super::stored_file::StoredSecretOrConfig;
 use super::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
 /// Kind of object that the commands act on: secrets or configs.
-pub trait FileKind: Debug + Clone + Copy + Send + Sync + 'static {
+pub trait SecretOrConfigKind: Debug + Clone + Copy + Send + Sync + 'static {
     /// Kind in the manager's store.
     const KIND: Kind;
     /// Word for the kind in messages.
@@ -31,11 +31,11 @@ pub trait FileKind: Debug + Clone + Copy + Send + Sync + 'static {
 #[derive(Debug, Clone, Copy)]
 pub struct Secrets;
 
-impl FileKind for Secrets {
+impl SecretOrConfigKind for Secrets {
     const KIND: Kind = Kind::Secret;
     const WORD: &'static str = "secret";
     fn names() -> Vec<CompletionCandidate> {
-        completion::secrets()
+        completion::complete_secret_names()
     }
 }
 
@@ -43,16 +43,16 @@ impl FileKind for Secrets {
 #[derive(Debug, Clone, Copy)]
 pub struct Configs;
 
-impl FileKind for Configs {
+impl SecretOrConfigKind for Configs {
     const KIND: Kind = Kind::Config;
     const WORD: &'static str = "config";
     fn names() -> Vec<CompletionCandidate> {
-        completion::configs()
+        completion::complete_config_names()
     }
 }
 
 #[derive(Debug, clap::Subcommand)]
-pub enum Command<K: FileKind> {
+pub enum Command<K: SecretOrConfigKind> {
     Create(create::Args<K>),
     Ls(ls::Args<K>),
     Inspect(inspect::Args<K>),
@@ -61,7 +61,7 @@ pub enum Command<K: FileKind> {
     Prune(prune::Args<K>),
 }
 
-pub async fn run<K: FileKind>(
+pub async fn run<K: SecretOrConfigKind>(
     command: Command<K>,
     ui: &mut Ui,
     session: &Session,

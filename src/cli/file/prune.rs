@@ -6,13 +6,13 @@ use skep_proto::Error;
 use skep_proto::v1::PruneFiles;
 use skep_proto::v1::write_request::Verb;
 
-use super::FileKind;
+use super::SecretOrConfigKind;
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
 #[derive(Debug, clap::Args)]
 #[command(about = format!("Remove old revisions of {}s that no service can go back to", K::WORD))]
-pub struct Args<K: FileKind> {
+pub struct Args<K: SecretOrConfigKind> {
     /// Also remove the newest revisions that no service uses; needs --force
     #[arg(long, short)]
     all: bool,
@@ -23,7 +23,11 @@ pub struct Args<K: FileKind> {
     kind: PhantomData<K>,
 }
 
-pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> CommandResult {
+pub async fn run<K: SecretOrConfigKind>(
+    args: Args<K>,
+    ui: &mut Ui,
+    session: &Session,
+) -> CommandResult {
     if args.all && !args.force {
         return Err(CommandError::usage(
             Error::invalid(

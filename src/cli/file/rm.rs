@@ -6,14 +6,14 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::v1::RemoveFile;
 use skep_proto::v1::write_request::Verb;
 
-use super::FileKind;
+use super::SecretOrConfigKind;
 use crate::cli::batch::BatchOutcome;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
 #[derive(Debug, clap::Args)]
 #[command(visible_alias = "remove", about = format!("Remove {}s that no service uses", K::WORD))]
-pub struct Args<K: FileKind> {
+pub struct Args<K: SecretOrConfigKind> {
     /// Id, name or unique prefix
     #[arg(value_name = "NAME", required = true, add = ArgValueCandidates::new(K::names))]
     names: Vec<String>,
@@ -21,7 +21,11 @@ pub struct Args<K: FileKind> {
     kind: PhantomData<K>,
 }
 
-pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> CommandResult {
+pub async fn run<K: SecretOrConfigKind>(
+    args: Args<K>,
+    ui: &mut Ui,
+    session: &Session,
+) -> CommandResult {
     let client = session.client().await?;
     let mut each = BatchOutcome::default();
     for name in &args.names {
@@ -31,7 +35,7 @@ pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> 
         });
         if let Some(response) = each.record(ui, client.write(verb).await) {
             ui.line(name)?;
-            ui.warnings(&response.warnings);
+            ui.print_warnings(&response.warnings);
         }
     }
     each.finish()

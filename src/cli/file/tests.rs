@@ -4,8 +4,8 @@ use skep_proto::v1::{FileSpec, Meta};
 
 use super::*;
 
-fn found(name: &str) -> StoredFile {
-    StoredFile {
+fn found(name: &str) -> StoredSecretOrConfig {
+    StoredSecretOrConfig {
         meta: Meta {
             id: format!("id-of-{name}"),
             created_at_ns: 1_000_000_000,
@@ -24,7 +24,7 @@ fn found(name: &str) -> StoredFile {
 #[test]
 fn the_columns_are_dockers() {
     let now = 7_201_000_000_000;
-    let list = |kind, format| ls::render(kind, &[found("key")], now, format).unwrap();
+    let list = |kind, format| ls::render_table(kind, &[found("key")], now, format).unwrap();
     insta::assert_snapshot!(list(Kind::Secret, None), @r"
     ID          NAME      DRIVER    CREATED       UPDATED
     id-of-key   key                 2 hours ago   about an hour ago

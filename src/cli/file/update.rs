@@ -10,7 +10,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{FileSpec, UpdateFile};
 
-use super::{FileKind, StoredFile, data};
+use super::{SecretOrConfigKind, StoredSecretOrConfig, data};
 use crate::cli::converge::{WaitFlags, converge};
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
@@ -24,7 +24,7 @@ use crate::ui::Ui;
          updated to it as their --update-* say; the old revision is kept for as long as one of \
          them can be rolled back to it.", K::WORD)
 )]
-pub struct Args<K: FileKind> {
+pub struct Args<K: SecretOrConfigKind> {
     /// Add or change a label (can be repeated)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
     label_add: Vec<Pair>,
@@ -49,7 +49,11 @@ pub struct Args<K: FileKind> {
     kind: PhantomData<K>,
 }
 
-pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> CommandResult {
+pub async fn run<K: SecretOrConfigKind>(
+    args: Args<K>,
+    ui: &mut Ui,
+    session: &Session,
+) -> CommandResult {
     if args.file.is_none() && args.label_add.is_empty() && args.label_rm.is_empty() {
         return Err(CommandError::usage(Error::invalid(
             "FILE",
@@ -65,7 +69,7 @@ pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> 
     }
     let client = session.client().await?;
     let object = client.get(K::KIND, &args.name).await?;
-    let found = StoredFile::from_object(&object)
+    let found = StoredSecretOrConfig::from_object(&object)
         .ok_or_else(|| Error::internal(format!("the manager returned no {}", K::WORD)))?;
     for key in &args.label_rm {
         if !found.spec.labels.contains_key(key) {
@@ -83,7 +87,7 @@ pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> 
         }))
         .await?;
     ui.line(&response.id)?;
-    ui.warnings(&response.warnings);
+    ui.print_warnings(&response.warnings);
     if response.related.is_empty() {
         return Ok(());
     }
@@ -96,7 +100,7 @@ pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> 
 }
 
 /// Applies the flags to the spec; without new data the content stays the same.
-fn updated_spec<K: FileKind>(args: &Args<K>, old: &FileSpec, data: Vec<u8>) -> FileSpec {
+fn updated_spec<K: SecretOrConfigKind>(args: &Args<K>, old: &FileSpec, data: Vec<u8>) -> FileSpec {
     let mut labels = old.labels.clone();
     labels.retain(|key, _| !args.label_rm.contains(key));
     labels.extend(args.label_add.iter().cloned());

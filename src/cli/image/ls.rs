@@ -35,7 +35,7 @@ const NAMED_MAX: usize = 3;
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let nodes = list_node_images(&client, &args.image).await?;
-    ui.data(&render(&nodes, args.format.as_deref())?)?;
+    ui.data(&render_image_table(&nodes, args.format.as_deref())?)?;
     for node in nodes.iter().filter(|node| !node.error.is_empty()) {
         ui.warning(&format!(
             "images on node {} are not included: {}",
@@ -56,7 +56,7 @@ fn display_names(image: &HeldImage) -> Vec<String> {
 
 /// Maps image ids to the id to show. Engines may have different ids for one image, of which the
 /// smallest that any node has is shown.
-fn display_ids<'a>(nodes: &[&'a NodeImages]) -> BTreeMap<&'a str, &'a str> {
+fn map_display_ids<'a>(nodes: &[&'a NodeImages]) -> BTreeMap<&'a str, &'a str> {
     let held: BTreeSet<&str> = nodes
         .iter()
         .flat_map(|node| &node.images)
@@ -79,9 +79,9 @@ fn display_ids<'a>(nodes: &[&'a NodeImages]) -> BTreeMap<&'a str, &'a str> {
     shown
 }
 
-fn render(nodes: &[NodeImages], format: Option<&str>) -> skep_proto::Result<String> {
+fn render_image_table(nodes: &[NodeImages], format: Option<&str>) -> skep_proto::Result<String> {
     let known: Vec<&NodeImages> = nodes.iter().filter(|n| n.error.is_empty()).collect();
-    let shown = display_ids(&known);
+    let shown = map_display_ids(&known);
     let mut images: BTreeMap<(String, &str), (i64, Vec<&str>)> = BTreeMap::new();
     for node in &known {
         for image in &node.images {
@@ -150,7 +150,7 @@ mod tests {
             node("e", Vec::new()),
             silent,
         ];
-        insta::assert_snapshot!(render(&nodes, None).unwrap(), @r"
+        insta::assert_snapshot!(render_image_table(&nodes, None).unwrap(), @r"
         IMAGE     IMAGE ID       SIZE      NODES     LACKING
         db:1      222222222222   5MiB      1/5       b, c, d and 1 more
         web:1     111111111111   5MiB      1/5       b, c, d and 1 more
@@ -165,7 +165,7 @@ mod tests {
             node("b", vec![same]),
             node("c", vec![image("web:1", "1")]),
         ];
-        insta::assert_snapshot!(render(&nodes, None).unwrap(), @r"
+        insta::assert_snapshot!(render_image_table(&nodes, None).unwrap(), @r"
         IMAGE     IMAGE ID       SIZE      NODES     LACKING
         web:1     111111111111   5MiB      3/3       
         ");

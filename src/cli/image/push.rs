@@ -21,7 +21,7 @@ pub struct Args {
     #[arg(value_name = "IMAGE")]
     image: String,
     /// Push to this node only (can be repeated) [default: every node that is up]
-    #[arg(long, value_name = "NODE", add = ArgValueCandidates::new(completion::nodes))]
+    #[arg(long, value_name = "NODE", add = ArgValueCandidates::new(completion::complete_node_names))]
     node: Vec<String>,
     /// Print nothing but errors
     #[arg(long, short)]
@@ -48,7 +48,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                 let rows = nodes.iter();
                 progress.rows(
                     &rows
-                        .map(|(node, taken)| progress_row(node, taken))
+                        .map(|(node, taken)| format_progress_row(node, taken))
                         .collect(),
                 );
             }
@@ -77,7 +77,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     Ok(())
 }
 
-fn progress_row(node: &str, taken: &TakenImage) -> (String, String) {
+fn format_progress_row(node: &str, taken: &TakenImage) -> (String, String) {
     let text = if taken.done {
         "has it".to_owned()
     } else if !taken.error.is_empty() {

@@ -2,24 +2,26 @@
 
 use skep_client::Client;
 use skep_docker::import::plan::{ExistingNames, Plan, plan};
-use skep_docker::import::takeover::setup::create_file;
+use skep_docker::import::takeover::setup::create_secret_or_config;
 use skep_docker::import::takeover::subnets::SubnetAllocator;
 use skep_proto::Result;
 use skep_proto::v1::Kind;
 use skep_proto::v1::write_request::Verb;
 
 use super::Args;
-use super::swarm::DockerSwarm;
+use super::swarm::DockerSwarmClient;
 use super::volumes::{ExistingObjects, VolumeAdoptions};
 use crate::cli::node::update_spec;
-use crate::cli::stack::apply::{network_verb, service_verb};
-use crate::cli::stored_file::StoredFile;
+use crate::cli::stack::apply::{create_network_request, upsert_service_request};
+use crate::cli::stored_file::StoredSecretOrConfig;
 use crate::cli::values::join_pairs;
 use crate::cli::{CommandError, CommandResult, Session, fail_if};
 use crate::ui::Ui;
 
 pub async fn run(socket: &str, args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let (there, tasks) = DockerSwarm::from_socket(socket)?.objects().await?;
+    let (there, tasks) = DockerSwarmClient::from_socket(socket)?
+        .fetch_objects_and_tasks()
+        .await?;
     let client = session.client().await;
     let here = match &client {
         Ok(client) => {
@@ -48,10 +50,10 @@ pub async fn run(socket: &str, args: &Args, ui: &mut Ui, session: &Session) -> C
         (Ok(client), true) => {
             let mut subnets = SubnetAllocator::new(
                 &there.networks,
-                &super::takeover::fetch_new_swarm(client).await?,
+                &super::takeover::fetch_target_swarm(client).await?,
             );
             for network in &mut plan.networks {
-                subnets.assign(network)?;
+                subnets.assign_subnet(network)?;
             }
             apply_plan(ui, client, &plan, &mut volumes, args.stopped).await?
         }
@@ -63,7 +65,7 @@ pub async fn run(socket: &str, args: &Args, ui: &mut Ui, session: &Session) -> C
     for what in &plan.present {
         ui.status(&format!("{what}: already exists, skipped"));
     }
-    ui.warnings(&remarks.lines());
+    ui.print_warnings(&remarks.lines());
     for error in &plan.refused {
         ui.error(error);
     }
@@ -75,11 +77,13 @@ pub(super) async fn fetch_existing_names(client: &Client) -> Result<ExistingName
     let (networks, services, configs, secrets, nodes) = tokio::try_join!(
         client.networks(Vec::new()),
         client.services(Vec::new()),
-        StoredFile::list(client, Kind::Config, Vec::new()),
-        StoredFile::list(client, Kind::Secret, Vec::new()),
+        StoredSecretOrConfig::list(client, Kind::Config, Vec::new()),
+        StoredSecretOrConfig::list(client, Kind::Secret, Vec::new()),
         client.nodes(Vec::new()),
     )?;
-    let names = |files: Vec<StoredFile>| files.iter().map(|f| f.spec.name.to_lowercase()).collect();
+    let names = |files: Vec<StoredSecretOrConfig>| {
+        files.iter().map(|f| f.spec.name.to_lowercase()).collect()
+    };
     Ok(ExistingNames {
         services: services.iter().map(|s| s.name().to_lowercase()).collect(),
         configs: names(configs),
@@ -134,11 +138,11 @@ async fn apply_plan(
     let mut failed = false;
     for network in &plan.networks {
         ui.line(&format!("Creating network {}", network.name))?;
-        failed |= !try_write(ui, client, network_verb(network)).await;
+        failed |= !try_write(ui, client, create_network_request(network)).await;
     }
     for config in &plan.configs {
         ui.line(&format!("Creating config {}", config.name))?;
-        let verb = create_file(Kind::Config, config.clone());
+        let verb = create_secret_or_config(Kind::Config, config.clone());
         failed |= !try_write(ui, client, verb).await;
     }
     for (node, labels) in &plan.labels {
@@ -147,9 +151,9 @@ async fn apply_plan(
             spec.labels.extend(labels.clone());
             Ok(())
         });
-        failed |= !report(ui, changed.await);
+        failed |= !report_write_result(ui, changed.await);
     }
-    failed |= !volumes.adopt(ui, client).await?;
+    failed |= !volumes.adopt_volumes(ui, client).await?;
     for service in &plan.services {
         let waits = plan.waits_for(service);
         if !waits.is_empty() {
@@ -165,21 +169,21 @@ async fn apply_plan(
         ui.line(&format!("Creating service {}", service.name))?;
         let mut spec = service.clone();
         spec.stopped |= stopped;
-        volumes.stop_if_unsafe(ui, &mut spec);
-        failed |= !try_write(ui, client, service_verb(spec, None)).await;
+        volumes.stop_service_if_data_at_risk(ui, &mut spec);
+        failed |= !try_write(ui, client, upsert_service_request(spec, None)).await;
     }
     Ok(failed)
 }
 
 /// Returns whether the write succeeded. Reports a failure, which does not stop the migration.
 pub(super) async fn try_write(ui: &mut Ui, client: &Client, verb: Verb) -> bool {
-    report(ui, client.write(verb).await.map(|done| done.warnings))
+    report_write_result(ui, client.write(verb).await.map(|done| done.warnings))
 }
 
 /// Prints the warnings or the error of a write; returns whether it succeeded.
-fn report(ui: &mut Ui, written: Result<Vec<String>>) -> bool {
+fn report_write_result(ui: &mut Ui, written: Result<Vec<String>>) -> bool {
     match &written {
-        Ok(warnings) => ui.warnings(warnings),
+        Ok(warnings) => ui.print_warnings(warnings),
         Err(error) => ui.error(error),
     }
     written.is_ok()

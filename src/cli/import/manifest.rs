@@ -35,7 +35,7 @@ pub fn run(command: &Command, ui: &mut Ui) -> CommandResult {
     };
     let imported = import(system, &read_manifest(file)?)?;
     ui.data(&imported.file.print()?)?;
-    ui.warnings(&imported.remarks.lines());
+    ui.print_warnings(&imported.remarks.lines());
     Ok(())
 }
 

@@ -7,8 +7,8 @@ use hyper::Method;
 use hyper::body::Bytes;
 use serde_json::{Map, Value, json};
 use skep_client::engine::Engine;
-use skep_docker::import::plan::{DockerObjects, text_at};
-use skep_docker::import::takeover::items_at;
+use skep_docker::import::plan::{DockerObjects, str_at_pointer};
+use skep_docker::import::takeover::array_at_pointer;
 use skep_docker::import::takeover::old::OldSwarm;
 use skep_proto::{Code, Error, Result};
 
@@ -16,13 +16,13 @@ use skep_proto::{Code, Error, Result};
 const UPDATE_ATTEMPTS: usize = 10;
 
 #[derive(Debug)]
-pub struct DockerSwarm {
+pub struct DockerSwarmClient {
     engine: Engine,
     /// Value of `--from-docker`, for error messages.
     socket: String,
 }
 
-impl DockerSwarm {
+impl DockerSwarmClient {
     pub fn from_socket(socket: &str) -> Result<Self> {
         let path = match socket.split_once("://") {
             Some(("unix", path)) => path,
@@ -47,10 +47,10 @@ impl DockerSwarm {
     /// Sends a request, with a body unless that is null. Returns the body of a successful response.
     pub async fn send(&self, method: Method, target: &str, body: &Value) -> Result<Bytes> {
         let response = match body {
-            Value::Null => self.engine.send_empty(method, target).await?,
+            Value::Null => self.engine.send_without_body(method, target).await?,
             body => {
                 self.engine
-                    .send_slow(method, target, body.to_string().into())
+                    .send_long_running(method, target, body.to_string().into())
                     .await?
             }
         };
@@ -95,7 +95,7 @@ impl DockerSwarm {
         }
     }
 
-    async fn filtered_tasks(&self, key: &str, values: &[&str]) -> Result<Vec<Value>> {
+    async fn list_tasks_filtered(&self, key: &str, values: &[&str]) -> Result<Vec<Value>> {
         let values = values
             .iter()
             .map(|value| ((*value).to_owned(), true.into()));
@@ -105,17 +105,20 @@ impl DockerSwarm {
     }
 
     /// Lists the tasks of the services with these ids.
-    pub async fn tasks(&self, services: &[&str]) -> Result<Vec<Value>> {
-        self.filtered_tasks("service", services).await
+    pub async fn list_service_tasks(&self, services: &[&str]) -> Result<Vec<Value>> {
+        self.list_tasks_filtered("service", services).await
     }
 
     /// Reads all objects of the swarm, and its tasks.
-    pub async fn objects(&self) -> Result<(DockerObjects, Vec<Value>)> {
+    pub async fn fetch_objects_and_tasks(&self) -> Result<(DockerObjects, Vec<Value>)> {
         let services = self.list("/services").await?;
         let mut networks = self.list("/networks").await?;
         // Services may use networks of the engine itself, which are listed under other ids.
         for id in attached_network_ids(&services) {
-            if networks.iter().any(|network| text_at(network, "/Id") == id) {
+            if networks
+                .iter()
+                .any(|network| str_at_pointer(network, "/Id") == id)
+            {
                 continue;
             }
             match self.get(&format!("/networks/{id}?scope=swarm")).await {
@@ -135,11 +138,11 @@ impl DockerSwarm {
     }
 
     /// Reads all that a takeover needs to know.
-    pub async fn snapshot(&self) -> Result<OldSwarm> {
-        let (objects, tasks) = self.objects().await?;
+    pub async fn fetch_snapshot(&self) -> Result<OldSwarm> {
+        let (objects, tasks) = self.fetch_objects_and_tasks().await?;
         Ok(OldSwarm {
             settings: self.get("/swarm").await?,
-            attachments: self.filtered_tasks("runtime", &["attachment"]).await?,
+            attachments: self.list_tasks_filtered("runtime", &["attachment"]).await?,
             ..OldSwarm::new(objects, tasks)?
         })
     }
@@ -175,7 +178,7 @@ impl DockerSwarm {
 fn attached_network_ids(services: &[Value]) -> BTreeSet<String> {
     let networks = services
         .iter()
-        .flat_map(|s| items_at(s, "/Spec/TaskTemplate/Networks"));
+        .flat_map(|s| array_at_pointer(s, "/Spec/TaskTemplate/Networks"));
     networks
         .filter_map(|network| network.get("Target")?.as_str())
         .filter(|id| id.chars().all(|c| c.is_ascii_alphanumeric()))

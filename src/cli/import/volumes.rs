@@ -9,7 +9,7 @@ use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::{AdoptVolume, Node, Service, ServiceSpec, SwarmVolume};
 
 use crate::cli::CommandResult;
-use crate::cli::stack::apply::service_verb;
+use crate::cli::stack::apply::upsert_service_request;
 use crate::ui::Ui;
 
 /// Objects of this swarm that decide about volumes.
@@ -78,12 +78,12 @@ impl VolumeAdoptions {
                 ui.line(&format!("volume {}: adopt on {node}", used.name))?;
             }
         }
-        self.warn_of_obstacles(ui);
+        self.warn_about_blockers(ui);
         Ok(())
     }
 
     /// Warns of obstacles; returns whether there are any.
-    fn warn_of_obstacles(&self, ui: &mut Ui) -> bool {
+    fn warn_about_blockers(&self, ui: &mut Ui) -> bool {
         let mut any = false;
         for used in &self.used {
             if let AdoptionStep::Obstacle(why) = &used.step {
@@ -99,7 +99,7 @@ impl VolumeAdoptions {
 
     /// Adopts the volumes, and lets services of an earlier import start that have all of theirs now.
     /// Returns whether everything succeeded.
-    pub async fn adopt(&mut self, ui: &mut Ui, client: &Client) -> std::io::Result<bool> {
+    pub async fn adopt_volumes(&mut self, ui: &mut Ui, client: &Client) -> std::io::Result<bool> {
         for used in self.used.clone() {
             let AdoptionStep::Adopt { node_id, node } = used.step else {
                 continue;
@@ -110,7 +110,7 @@ impl VolumeAdoptions {
                 stack: used.stack,
             });
             match client.change_volume(&used.name, adopt).await {
-                Ok(response) => ui.warnings(&response.warnings),
+                Ok(response) => ui.print_warnings(&response.warnings),
                 Err(error) => {
                     let why = format!("failed to adopt its volume {}: {error}", used.name);
                     let same = self.used.iter_mut().filter(|other| other.name == used.name);
@@ -118,39 +118,41 @@ impl VolumeAdoptions {
                 }
             }
         }
-        let mut succeeded = !self.warn_of_obstacles(ui);
+        let mut succeeded = !self.warn_about_blockers(ui);
         for service in &self.held {
             let mut spec = service.spec.clone().unwrap_or_default();
             let lacked = spec.labels.remove(MISSING_LABEL).unwrap_or_default();
             if !lacked
                 .split(", ")
-                .all(|name| self.has_data(&spec.name, name))
+                .all(|name| self.is_volume_available(&spec.name, name))
             {
                 continue;
             }
             ui.line(&format!("Updating service {}", spec.name))?;
-            let update = service_verb(spec, Some(service));
+            let update = upsert_service_request(spec, Some(service));
             succeeded &= super::docker::try_write(ui, client, update).await;
         }
         Ok(succeeded)
     }
 
-    fn used_by<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a UsedVolume> {
+    fn volumes_used_by<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a UsedVolume> {
         self.used.iter().filter(move |used| used.service == service)
     }
 
     /// Whether the service gets the data of this volume.
-    fn has_data(&self, service: &str, name: &str) -> bool {
-        self.used_by(service)
+    fn is_volume_available(&self, service: &str, name: &str) -> bool {
+        self.volumes_used_by(service)
             .any(|used| used.name == name && !matches!(used.step, AdoptionStep::Obstacle(_)))
     }
 
     /// Stops a new service that would lack its data, or write to it together with the old task.
-    pub fn stop_if_unsafe(&self, ui: &mut Ui, spec: &mut ServiceSpec) {
+    pub fn stop_service_if_data_at_risk(&self, ui: &mut Ui, spec: &mut ServiceSpec) {
         let service = spec.name.clone();
-        let names = self.used_by(&service).map(|used| used.name.as_str());
+        let names = self
+            .volumes_used_by(&service)
+            .map(|used| used.name.as_str());
         let missing: Vec<&str> = names
-            .filter(|name| !self.has_data(&service, name))
+            .filter(|name| !self.is_volume_available(&service, name))
             .collect();
         if !missing.is_empty() {
             let missing = missing.join(", ");
@@ -160,7 +162,7 @@ impl VolumeAdoptions {
             spec.labels.insert(MISSING_LABEL.into(), missing);
             spec.stopped = true;
         }
-        let written = self.used_by(&service).find(|used| used.is_written);
+        let written = self.volumes_used_by(&service).find(|used| used.is_written);
         if let Some(used) = written.filter(|_| !spec.stopped) {
             ui.warning(&format!(
                 "service {service} stays stopped because its task in the Docker Swarm is still \

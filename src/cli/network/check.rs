@@ -29,7 +29,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut hosts = client.check_networks().await?;
     hosts.sort_by(|a, b| natural(&a.hostname, &b.hostname));
-    ui.data(&render(&hosts, args.format.as_deref())?)?;
+    ui.data(&render_host_table(&hosts, args.format.as_deref())?)?;
     fail_if(hosts.iter().any(|host| state_name(host) != READY))
 }
 
@@ -46,7 +46,7 @@ fn state_name(host: &HostCheck) -> &'static str {
     }
 }
 
-fn render(hosts: &[HostCheck], format: Option<&str>) -> Result<String> {
+fn render_host_table(hosts: &[HostCheck], format: Option<&str>) -> Result<String> {
     let mut listing = Listing::new(COLUMNS);
     for host in hosts {
         let report = host.report.clone().unwrap_or_default();
@@ -89,7 +89,7 @@ mod tests {
             host("gamma", 6, &["there is no nft"]),
             away,
         ];
-        insta::assert_snapshot!(render(&hosts, None).unwrap(), @r"
+        insta::assert_snapshot!(render_host_table(&hosts, None).unwrap(), @r"
         NODE      STATE          REPAIRED   FAULT
         alpha     ready          2          
         beta      behind         2          

@@ -165,7 +165,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let verb = Verb::CreateNetwork(CreateNetwork { spec: Some(spec) });
     let response = client.write(verb).await?;
     ui.line(&response.id)?;
-    ui.warnings(&response.warnings);
+    ui.print_warnings(&response.warnings);
     Ok(())
 }
 

@@ -18,7 +18,7 @@ pub struct Args {
     verbose: bool,
     /// Id, name or unique prefix
     #[arg(value_name = "NETWORK", required = true,
-          add = ArgValueCandidates::new(completion::networks))]
+          add = ArgValueCandidates::new(completion::complete_network_names))]
     networks: Vec<String>,
 }
 

@@ -58,11 +58,15 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.quiet {
         return Ok(ui.lines(networks.iter().map(id))?);
     }
-    ui.data(&render(&networks, id, args.format.as_deref())?)?;
+    ui.data(&render_network_table(
+        &networks,
+        id,
+        args.format.as_deref(),
+    )?)?;
     Ok(())
 }
 
-fn render(
+fn render_network_table(
     networks: &[Network],
     id: impl Fn(&Network) -> String,
     format: Option<&str>,
@@ -117,13 +121,13 @@ mod tests {
         };
         let networks = [network("backend"), network("ingress")];
         let id = |network: &Network| short_id(network.id());
-        insta::assert_snapshot!(render(&networks, id, None).unwrap(), @r"
+        insta::assert_snapshot!(render_network_table(&networks, id, None).unwrap(), @r"
         NETWORK ID     NAME      DRIVER    SCOPE
         backend01234   backend   overlay   swarm
         ingress01234   ingress   overlay   swarm
         ");
         let format = Some("{{.Name}} {{.Subnet}} {{.Labels}}");
-        let first = render(&networks[..1], id, format).unwrap();
+        let first = render_network_table(&networks[..1], id, format).unwrap();
         assert_eq!(first, "backend 10.0.16.0/20 tier=back\n");
     }
 }

@@ -18,7 +18,7 @@ pub struct Args {
     force: bool,
     /// Id, name or unique prefix
     #[arg(value_name = "NETWORK", required = true,
-          add = ArgValueCandidates::new(completion::networks))]
+          add = ArgValueCandidates::new(completion::complete_network_names))]
     networks: Vec<String>,
 }
 
@@ -35,7 +35,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
         if let Some(response) = each.record(ui, removed) {
             ui.line(name)?;
-            ui.warnings(&response.warnings);
+            ui.print_warnings(&response.warnings);
         }
     }
     each.finish()

@@ -11,7 +11,7 @@ use skep_proto::v1::{Availability, Node, NodeState, PlannedVolume, SwarmVolume, 
 use skep_proto::{Error, Result};
 use tokio::time::Instant;
 
-use super::volumes::{DrainMoves, outgoing_move};
+use super::volumes::{DrainVolumeMoves, outgoing_move};
 use crate::cli::rows::NameResolver;
 use crate::cli::values::format_count;
 use crate::cli::{CommandError, CommandResult, Exit};
@@ -55,7 +55,8 @@ async fn poll_until_drained(
         let records = client.volume_records().await?;
         let left = remaining_tasks(client, &node, &names, &records).await?;
         // Without a terminal, a line for every step of a copy would fill the log.
-        let moves = DrainMoves::from_records(&node, &records, planned, &names, progress.is_live());
+        let moves =
+            DrainVolumeMoves::from_records(&node, &records, planned, &names, progress.is_live());
         let name = node.hostname();
         let volumes = moves.pending.iter();
         let volumes = volumes.map(|(name, text)| format!("volume {name} {text}"));
@@ -142,7 +143,7 @@ impl RemainingTask {
 }
 
 /// Returns the tasks left on `node` if it is drained, else none.
-pub async fn remaining_if_drained(
+pub async fn remaining_tasks_if_drained(
     client: &Client,
     node: &Node,
     names: &NameResolver,

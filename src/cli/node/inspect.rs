@@ -20,7 +20,7 @@ pub struct Args {
     #[arg(long, conflicts_with = "format")]
     pretty: bool,
     /// Id, hostname, unique prefix, or self
-    #[arg(value_name = "NODE", required = true, add = ArgValueCandidates::new(completion::nodes))]
+    #[arg(value_name = "NODE", required = true, add = ArgValueCandidates::new(completion::complete_node_names))]
     nodes: Vec<String>,
 }
 
@@ -35,7 +35,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         };
         let mut texts = Vec::new();
         for node in &nodes {
-            let left = drain::remaining_if_drained(&client, node, &names).await?;
+            let left = drain::remaining_tasks_if_drained(&client, node, &names).await?;
             texts.push(pretty::format_node(node, &left));
         }
         ui.data(&texts.join("\n"))?;

@@ -55,11 +55,15 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     } else {
         String::new()
     };
-    ui.data(&render(&nodes, &own, args.format.as_deref())?)?;
+    ui.data(&render_node_table(&nodes, &own, args.format.as_deref())?)?;
     Ok(())
 }
 
-fn render(nodes: &[Node], own: &str, format: Option<&str>) -> skep_proto::Result<String> {
+fn render_node_table(
+    nodes: &[Node],
+    own: &str,
+    format: Option<&str>,
+) -> skep_proto::Result<String> {
     let mut listing = Listing::new(COLUMNS);
     for node in nodes {
         let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
@@ -79,11 +83,15 @@ fn render(nodes: &[Node], own: &str, format: Option<&str>) -> skep_proto::Result
                 .as_ref()
                 .map(|d| d.skep_version.clone())
                 .unwrap_or_default(),
-            node_problem(node).to_owned(),
+            describe_node_problem(node).to_owned(),
         ]);
     }
     match format.map(str::trim) {
-        None | Some("" | "table") if nodes.iter().any(|node| !node_problem(node).is_empty()) => {
+        None | Some("" | "table")
+            if nodes
+                .iter()
+                .any(|node| !describe_node_problem(node).is_empty()) =>
+        {
             listing.render(Some(&format!("{TABLE}\t{{{{.Problem}}}}")))
         }
         None | Some("" | "table") => listing.render(Some(TABLE)),
@@ -92,7 +100,7 @@ fn render(nodes: &[Node], own: &str, format: Option<&str>) -> skep_proto::Result
 }
 
 /// Returns the problem of a manager, or of a node whose status is `Ready`; empty if it has none.
-fn node_problem(node: &Node) -> &str {
+fn describe_node_problem(node: &Node) -> &str {
     if let Some(manager) = node.manager.as_ref().filter(|m| !m.problem.is_empty()) {
         return &manager.problem;
     }
@@ -122,7 +130,7 @@ mod tests {
         let mut nodes = [node("n1", "alpha", None)];
         let description = nodes[0].description.as_mut().unwrap();
         description.engine.as_mut().unwrap().error = skep_proto::names::OUT_OF_DISK.to_owned();
-        let table = render(&nodes, "", None).unwrap();
+        let table = render_node_table(&nodes, "", None).unwrap();
         let lines: Vec<&str> = table.lines().collect();
         assert!(lines[0].ends_with("PROBLEM"), "{table}");
         assert!(lines[1].ends_with("out of disk space"), "{table}");
@@ -133,14 +141,14 @@ mod tests {
         let mut nodes = [node("n1", "alpha", Some(true)), node("n2", "beta", None)];
         let description = nodes[0].description.as_mut().unwrap();
         description.skep_version = "0.1.0".to_owned();
-        insta::assert_snapshot!(render(&nodes, "n1", None).unwrap(), @r#"
+        insta::assert_snapshot!(render_node_table(&nodes, "n1", None).unwrap(), @r#"
         ID        HOSTNAME   STATUS    AVAILABILITY   MANAGER STATUS   ENGINE VERSION   SKEP VERSION
         n1 *      alpha      Ready     Active         Leader           28.2.2           0.1.0
         n2        beta       Ready     Active                          28.2.2
         "#);
-        insta::assert_snapshot!(render(&[], "", None).unwrap(), @"ID        HOSTNAME   STATUS    AVAILABILITY   MANAGER STATUS   ENGINE VERSION   SKEP VERSION");
+        insta::assert_snapshot!(render_node_table(&[], "", None).unwrap(), @"ID        HOSTNAME   STATUS    AVAILABILITY   MANAGER STATUS   ENGINE VERSION   SKEP VERSION");
         insta::assert_snapshot!(
-            render(&nodes, "n1", Some("{{.Hostname}} {{.Self}}")).unwrap(), @r#"
+            render_node_table(&nodes, "n1", Some("{{.Hostname}} {{.Self}}")).unwrap(), @r#"
         alpha true
         beta false
         "#

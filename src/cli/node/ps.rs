@@ -20,7 +20,7 @@ pub struct Args {
     tasks: TaskListFormat,
     /// Id, hostname, unique prefix, or self
     #[arg(value_name = "NODE", default_value = "self",
-          add = ArgValueCandidates::new(completion::nodes))]
+          add = ArgValueCandidates::new(completion::complete_node_names))]
     nodes: Vec<String>,
 }
 
@@ -37,7 +37,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let tasks = client.tasks(filters).await?;
     let mut names = NameResolver::fetch(&client).await?;
     for node in &nodes {
-        let left = drain::remaining_if_drained(&client, node, &names).await?;
+        let left = drain::remaining_tasks_if_drained(&client, node, &names).await?;
         names.add_wait_reasons(left.into_iter().map(|l| (l.task_id, l.why)));
     }
     args.tasks.print(ui, tasks, &names)

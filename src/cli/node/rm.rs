@@ -16,7 +16,7 @@ pub struct Args {
     #[arg(long, short)]
     force: bool,
     /// Id, hostname or unique prefix
-    #[arg(value_name = "NODE", required = true, add = ArgValueCandidates::new(completion::nodes))]
+    #[arg(value_name = "NODE", required = true, add = ArgValueCandidates::new(completion::complete_node_names))]
     nodes: Vec<String>,
 }
 
@@ -31,7 +31,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             force: args.force,
         });
         if let Some(response) = each.record(ui, client.write(verb).await) {
-            ui.warnings(&response.warnings);
+            ui.print_warnings(&response.warnings);
             ui.line(node)?;
         }
     }

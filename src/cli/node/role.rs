@@ -12,7 +12,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Id, hostname, unique prefix, or self
-    #[arg(value_name = "NODE", required = true, add = ArgValueCandidates::new(completion::nodes))]
+    #[arg(value_name = "NODE", required = true, add = ArgValueCandidates::new(completion::complete_node_names))]
     nodes: Vec<String>,
 }
 
@@ -41,7 +41,7 @@ pub async fn run(args: Args, role: Role, ui: &mut Ui, session: &Session) -> Comm
             Ok(())
         });
         if let Some(warnings) = each.record(ui, changed.await) {
-            ui.warnings(&warnings);
+            ui.print_warnings(&warnings);
             if role == Role::Worker && !client.wait_for_demotion(node.id()).await.unwrap_or(false) {
                 ui.warning(&format!(
                     "node {reference} is still a member of the Raft group; its removal is retried \

@@ -12,8 +12,8 @@ use skep_proto::{Error, Result};
 
 use super::address::change_manager_addr;
 use super::{drain, volumes};
-use crate::cli::service::plan::DryRun;
-use crate::cli::values::{parse_duration, parse_word};
+use crate::cli::service::plan::DryRunFlags;
+use crate::cli::values::{parse_duration, parse_enum_value};
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
 use crate::ui::Ui;
 
@@ -24,7 +24,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", value_parser = parse_word::<Availability>)]
+    #[arg(long, value_name = "WORD", value_parser = parse_enum_value::<Availability>)]
     availability: Option<Availability>,
     /// With --availability drain: wait until the node's tasks and volumes have left
     #[arg(long, requires = "availability")]
@@ -34,9 +34,9 @@ pub struct Args {
           value_parser = parse_duration)]
     timeout: Duration,
     #[command(flatten)]
-    dry_run: DryRun,
+    dry_run: DryRunFlags,
     /// Role of the node: worker or manager
-    #[arg(long, value_name = "ROLE", value_parser = parse_word::<Role>)]
+    #[arg(long, value_name = "ROLE", value_parser = parse_enum_value::<Role>)]
     role: Option<Role>,
     /// Add or change a label (can be repeated)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
@@ -54,7 +54,7 @@ pub struct Args {
     #[arg(long, value_name = "HOST[:PORT]")]
     addr: Option<String>,
     /// Id, hostname, unique prefix, or self
-    #[arg(value_name = "NODE", add = ArgValueCandidates::new(completion::nodes))]
+    #[arg(value_name = "NODE", add = ArgValueCandidates::new(completion::complete_node_names))]
     node: String,
 }
 
@@ -165,7 +165,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.dry_run.dry_run {
         let asked = build_update_request(&client, &args.node, edit).await;
         let (node, drain) = asked.map_err(|error| CommandError::new(Exit::NotPlanned, error))?;
-        return volumes::dry_run(ui, &client, &args.dry_run, &node, drain).await;
+        return volumes::print_drain_plan(ui, &client, &args.dry_run, &node, drain).await;
     }
     let mut planned = Vec::new();
     if drains {
@@ -177,10 +177,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             )),
         }
     }
-    ui.warnings(&update_spec(&client, &args.node, edit).await?);
+    ui.print_warnings(&update_spec(&client, &args.node, edit).await?);
     ui.line(&args.node)?;
     for volume in &planned {
-        ui.status(&volumes::describe(volume));
+        ui.status(&volumes::describe_planned_volume(volume));
     }
     if args.wait {
         return drain::wait_until_drained(ui, &client, &args.node, &planned, args.timeout).await;

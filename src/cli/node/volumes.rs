@@ -13,7 +13,7 @@ use skep_proto::{Error, Result};
 
 use super::drain::is_drained;
 use crate::cli::rows::NameResolver;
-use crate::cli::service::plan::{self, DryRun, Outcome};
+use crate::cli::service::plan::{self, DryRunFlags, DryRunOutcome};
 use crate::cli::values::format_bytes;
 use crate::cli::{CommandResult, inspect};
 use crate::ui::Ui;
@@ -40,21 +40,21 @@ struct VolumeOutput<'a> {
 }
 
 /// Prints what a drain would do with the node's volumes.
-pub async fn dry_run(
+pub async fn print_drain_plan(
     ui: &mut Ui,
     client: &Client,
-    how: &DryRun,
+    how: &DryRunFlags,
     node: &Node,
     drain: UpdateNode,
 ) -> CommandResult {
     let plan = plan::request_plan(client, Verb::UpdateNode(drain)).await?;
-    ui.warnings(&plan.warnings);
+    ui.print_warnings(&plan.warnings);
     let name = node.hostname();
     let moves = plan.volumes.iter().any(|volume| !volume.to_node.is_empty());
     let outcome = match plan.unplaced {
-        0 if is_drained(node) && !moves => Outcome::Nothing,
-        0 => Outcome::Something,
-        _ => Outcome::Unplaced,
+        0 if is_drained(node) && !moves => DryRunOutcome::Nothing,
+        0 => DryRunOutcome::Something,
+        _ => DryRunOutcome::Unplaced,
     };
     if how.is_machine_readable() {
         let volumes = plan.volumes.iter().map(|volume| VolumeOutput {
@@ -73,12 +73,12 @@ pub async fn dry_run(
         return outcome.into_result();
     }
     ui.line(&match outcome {
-        Outcome::Nothing => format!("{name}: nothing would change"),
+        DryRunOutcome::Nothing => format!("{name}: nothing would change"),
         _ if plan.volumes.is_empty() => format!("{name}: drain; no volume would move"),
         _ => format!("{name}: drain"),
     })?;
     for volume in &plan.volumes {
-        ui.line(&format!("  {}", describe(volume)))?;
+        ui.line(&format!("  {}", describe_planned_volume(volume)))?;
     }
     outcome.into_result()
 }
@@ -94,7 +94,7 @@ pub async fn plan_volume_moves(client: &Client, drain: &UpdateNode) -> Result<Ve
 }
 
 /// Describes a planned volume: `volume data (db.1, 5MiB) moves to beta`.
-pub fn describe(volume: &PlannedVolume) -> String {
+pub fn describe_planned_volume(volume: &PlannedVolume) -> String {
     let size = volume
         .size_bytes
         .map_or("size unknown".into(), human::bytes);
@@ -110,7 +110,9 @@ pub fn describe(volume: &PlannedVolume) -> String {
 }
 
 fn is_on_node(record: &SwarmVolume, node_id: &str) -> bool {
-    record.current().is_some_and(|copy| copy.node_id == node_id)
+    record
+        .current_copy()
+        .is_some_and(|copy| copy.node_id == node_id)
 }
 
 /// Returns the unfinished move that takes a volume off the node. An operator's move that failed
@@ -124,7 +126,7 @@ pub fn outgoing_move<'a>(record: &'a SwarmVolume, node_id: &str) -> Option<&'a V
 
 /// State of the moves off a drained node.
 #[derive(Debug, Default)]
-pub struct DrainMoves {
+pub struct DrainVolumeMoves {
     /// Progress of each volume that has yet to leave, by name.
     pub pending: BTreeMap<String, String>,
     /// Whether a move is under way.
@@ -135,7 +137,7 @@ pub struct DrainMoves {
     pub settled: Vec<String>,
 }
 
-impl DrainMoves {
+impl DrainVolumeMoves {
     /// Compares the records with the plan. `with_bytes` adds the bytes that were sent so far.
     pub fn from_records(
         node: &Node,
@@ -152,7 +154,11 @@ impl DrainMoves {
         for record in records {
             let (name, plan) = (&record.name, planned.get(record.name.as_str()));
             let stays = |why: &str| format!("volume {name} stays on {}: {why}", node.hostname());
-            match (outgoing_move(record, node.id()), plan, record.current()) {
+            match (
+                outgoing_move(record, node.id()),
+                plan,
+                record.current_copy(),
+            ) {
                 (Some(moving), ..) if moving.stage() == Stage::Stranded => {
                     moves.settled.push(stays(&moving.error));
                 }
@@ -239,7 +245,7 @@ mod tests {
     use crate::cli::rows::tests::node;
 
     /// Returns the moves off n1 for a volume that is on `on`, and was planned to move to `to`.
-    fn moves(on: &str, to: &str, stage: Option<(Stage, bool)>) -> DrainMoves {
+    fn moves(on: &str, to: &str, stage: Option<(Stage, bool)>) -> DrainVolumeMoves {
         let record = SwarmVolume {
             name: "data".into(),
             copies: vec![VolumeCopy {
@@ -266,7 +272,7 @@ mod tests {
             ..PlannedVolume::default()
         };
         let names = NameResolver::from_objects(Vec::new(), vec![node("n2", "two", None)]);
-        DrainMoves::from_records(&node("n1", "one", None), &[record], &[plan], &names, true)
+        DrainVolumeMoves::from_records(&node("n1", "one", None), &[record], &[plan], &names, true)
     }
 
     #[test]

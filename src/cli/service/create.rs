@@ -12,10 +12,10 @@ use skep_proto::v1::{CreateService, Device, Mount, ServiceSpec};
 use skep_proto::{Error, Result};
 
 use super::flags::{
-    CommonFlags, FileFlags, PlacementLists, container_mut, networks, order, task_mut,
+    CommonFlags, PlacementLists, SecretConfigFlags, container_mut, networks, order, task_mut,
 };
-use super::image::PinningFlags;
-use super::plan::DryRun;
+use super::image::ImagePinningFlags;
+use super::plan::DryRunFlags;
 use super::{plan, registry};
 use crate::cli::converge::{WaitFlags, converge};
 use crate::cli::{CommandError, CommandResult, Session};
@@ -56,9 +56,9 @@ pub struct Args {
     #[arg(long)]
     with_registry_auth: bool,
     #[command(flatten)]
-    pinning: PinningFlags,
+    pinning: ImagePinningFlags,
     #[command(flatten)]
-    dry_run: DryRun,
+    dry_run: DryRunFlags,
     #[command(flatten)]
     waiting: WaitFlags,
     #[command(flatten)]
@@ -126,7 +126,7 @@ pub struct ListFlags {
     #[arg(long, value_name = "NAME=SOFT[:HARD]", value_parser = parse::ulimit)]
     ulimit: Vec<Ulimit>,
     #[command(flatten)]
-    files: FileFlags,
+    files: SecretConfigFlags,
     #[command(flatten)]
     placement: PlacementLists,
 }
@@ -216,14 +216,19 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         registry::add_credentials(ui, task_mut(&mut spec)).await?;
     }
     let client = session.client().await?;
-    pinning.pin(ui, &client, task_mut(&mut spec), None).await?;
+    pinning
+        .pin_image(ui, &client, task_mut(&mut spec), None)
+        .await?;
     let verb = Verb::CreateService(CreateService { spec: Some(spec) });
     if dry_run.dry_run {
-        return plan::run_and_print(ui, &client, &dry_run, verb).await;
+        return plan::print_dry_run(ui, &client, &dry_run, verb).await;
     }
     let response = client.write(verb).await?;
     ui.line(&response.id)?;
-    ui.service_warnings(skep_client::service_name_in(&response), &response.warnings);
+    ui.print_service_warnings(
+        skep_client::written_service_name(&response),
+        &response.warnings,
+    );
     converge(ui, &client, &response.id, &waiting).await
 }
 

@@ -13,7 +13,7 @@ use crate::ui::Ui;
 /// Flags for image resolution.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[group(skip)]
-pub struct PinningFlags {
+pub struct ImagePinningFlags {
     /// Use the image on this manager's Docker Engine; nodes get it from each other
     #[arg(long, conflicts_with = "no_resolve_image")]
     image_from_here: bool,
@@ -25,7 +25,7 @@ pub struct PinningFlags {
     no_resolve_image: bool,
 }
 
-impl PinningFlags {
+impl ImagePinningFlags {
     /// Creates the settings from the flags of a stack, which have no `--build`.
     pub fn new(image_from_here: bool, no_resolve_image: bool) -> Self {
         Self {
@@ -36,7 +36,7 @@ impl PinningFlags {
     }
 
     /// Returns whether the image has to be resolved even if its name is unchanged.
-    pub fn is_forced(&self) -> bool {
+    pub fn is_resolve_forced(&self) -> bool {
         self.image_from_here || self.should_build()
     }
 
@@ -46,7 +46,7 @@ impl PinningFlags {
     }
 
     /// Resolves and pins the image of the task's container. `before` is the service's current task.
-    pub async fn pin(
+    pub async fn pin_image(
         &self,
         ui: &mut Ui,
         client: &Client,
@@ -67,7 +67,7 @@ impl PinningFlags {
             build_image(ui, client, &container.image, &what).await?;
         }
         match self.resolve_image(client, container).await? {
-            Some(found) => self.pin_container(ui, "", task, before, found),
+            Some(found) => self.pin_container_image(ui, "", task, before, found),
             None => Ok(()),
         }
     }
@@ -80,13 +80,13 @@ impl PinningFlags {
     ) -> Result<Option<ResolvedImage>> {
         let request = ResolveImageRequest {
             reference: container.image.clone(),
-            local: self.is_forced(),
+            local: self.is_resolve_forced(),
             registry_auth: container.registry_auth.clone(),
         };
         let mut images = client.images()?;
         match client.call_with_timeout(images.resolve(request)).await {
             Ok(found) => Ok(Some(found)),
-            Err(error) if self.is_forced() => Err(error),
+            Err(error) if self.is_resolve_forced() => Err(error),
             // A manager of an earlier version does not support the request.
             Err(error) if error.code() == Code::Unsupported => Ok(None),
             Err(error) => Ok(Some(ResolvedImage {
@@ -98,7 +98,7 @@ impl PinningFlags {
 
     /// Pins a container of the task to the resolved image, and warns if nodes may run another one.
     /// An empty name is the main container's.
-    pub fn pin_container(
+    pub fn pin_container_image(
         &self,
         ui: &mut Ui,
         name: &str,
@@ -107,7 +107,7 @@ impl PinningFlags {
         found: ResolvedImage,
     ) -> Result<()> {
         let container = task.container_named(name).cloned().unwrap_or_default();
-        if self.is_forced() && found.image_id.is_empty() {
+        if self.is_resolve_forced() && found.image_id.is_empty() {
             return Err(Error::new(
                 Code::NotFound,
                 format!(

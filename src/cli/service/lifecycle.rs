@@ -20,7 +20,7 @@ pub struct TargetServices {
     waiting: WaitFlags,
     /// Id, name or unique prefix
     #[arg(value_name = "SERVICE", required = true,
-          add = ArgValueCandidates::new(completion::services))]
+          add = ArgValueCandidates::new(completion::complete_service_names))]
     services: Vec<String>,
 }
 
@@ -33,7 +33,7 @@ pub struct RestartArgs {
     waiting: WaitFlags,
     /// Id, name or unique prefix
     #[arg(value_name = "SERVICE|TASK", required = true,
-          add = ArgValueCandidates::new(completion::services))]
+          add = ArgValueCandidates::new(completion::complete_service_names))]
     services: Vec<String>,
 }
 
@@ -45,14 +45,14 @@ pub async fn stop(mut args: TargetServices, ui: &mut Ui, session: &Session) -> C
             stopped: true,
         })
     };
-    apply_to_each(args, &[&verb], ui, session).await
+    apply_to_each_service(args, &[&verb], ui, session).await
 }
 
 pub async fn start(args: TargetServices, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     for reference in &args.services {
         match client.service(reference).await {
-            Ok(service) => import::check_start(&service)?,
+            Ok(service) => import::require_adopted_volumes(&service)?,
             // Reported below, where it does not keep the others from starting.
             Err(error) if !error.is_retryable() && error.code() != Code::Timeout => {}
             Err(error) => return Err(error.into()),
@@ -64,7 +64,7 @@ pub async fn start(args: TargetServices, ui: &mut Ui, session: &Session) -> Comm
             stopped: false,
         })
     };
-    apply_to_each(args, &[&verb], ui, session).await
+    apply_to_each_service(args, &[&verb], ui, session).await
 }
 
 pub async fn restart(args: RestartArgs, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -74,14 +74,14 @@ pub async fn restart(args: RestartArgs, ui: &mut Ui, session: &Session) -> Comma
     };
     let service = |service| Verb::RestartService(RestartService { service });
     let task = |task| Verb::ReplaceTask(ReplaceTask { task });
-    apply_to_each(services, &[&service, &task], ui, session).await
+    apply_to_each_service(services, &[&service, &task], ui, session).await
 }
 
 /// Request that a reference is turned into.
 type RequestBuilder<'a> = &'a (dyn Fn(String) -> Verb + Sync);
 
 /// Sends the first of the requests for which there is such an object.
-async fn write_first_match(
+async fn send_first_matching_request(
     client: &Client,
     reference: &str,
     requests: &[RequestBuilder<'_>],
@@ -97,7 +97,7 @@ async fn write_first_match(
 }
 
 /// Sends all requests first, then waits for each service in turn.
-async fn apply_to_each(
+async fn apply_to_each_service(
     args: TargetServices,
     requests: &[RequestBuilder<'_>],
     ui: &mut Ui,
@@ -107,10 +107,12 @@ async fn apply_to_each(
     let mut asked = Vec::new();
     let mut each = BatchOutcome::default();
     for service in &args.services {
-        if let Some(response) = each.record(ui, write_first_match(&client, service, requests).await)
-        {
+        if let Some(response) = each.record(
+            ui,
+            send_first_matching_request(&client, service, requests).await,
+        ) {
             ui.line(service)?;
-            ui.warnings(&response.warnings);
+            ui.print_warnings(&response.warnings);
             asked.push(response.id);
         }
     }

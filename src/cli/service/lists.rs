@@ -7,7 +7,8 @@ use skep_proto::names::Words;
 use skep_proto::v1::{Device, Mount, PortConfig, ServiceSpec};
 
 use super::flags::{
-    FileChanges, PlacementChanges, add_or_replace, alone, container_mut, task_mut, update_list,
+    PlacementChanges, SecretConfigUpdateFlags, add_or_replace, alone, container_mut, task_mut,
+    update_list,
 };
 
 /// Flags that add to lists and remove from them.
@@ -109,7 +110,7 @@ pub struct ListFlags {
     #[command(flatten)]
     placement: PlacementChanges,
     #[command(flatten)]
-    files: FileChanges,
+    files: SecretConfigUpdateFlags,
 }
 
 impl ListFlags {
@@ -169,11 +170,11 @@ impl ListFlags {
     }
 
     /// Returns each removal flag on its own, with its text on the command line.
-    pub fn removals(&self) -> Vec<(String, Self)> {
+    pub fn split_removal_flags(&self) -> Vec<(String, Self)> {
         let mut all = alone!(self: env_rm, label_rm, container_label_rm, mount_rm, constraint_rm,
             publish_rm(format_ports), host_rm, dns_rm, dns_search_rm, dns_option_rm, device_rm, group_rm,
             sysctl_rm, ulimit_rm);
-        let of_placement = self.placement.removals().into_iter();
+        let of_placement = self.placement.split_removal_flags().into_iter();
         all.extend(of_placement.map(|(text, placement)| {
             let lists = Self {
                 placement,
@@ -181,7 +182,7 @@ impl ListFlags {
             };
             (text, lists)
         }));
-        let of_files = self.files.removals().into_iter();
+        let of_files = self.files.split_removal_flags().into_iter();
         all.extend(of_files.map(|(text, files)| {
             let lists = Self {
                 files,

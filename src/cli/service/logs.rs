@@ -28,7 +28,7 @@ pub struct Args {
     #[arg(long, value_name = "NAME")]
     container: Option<String>,
     /// A service or a task: id, name or unique prefix
-    #[arg(value_name = "SERVICE|TASK", add = ArgValueCandidates::new(completion::services))]
+    #[arg(value_name = "SERVICE|TASK", add = ArgValueCandidates::new(completion::complete_service_names))]
     reference: String,
 }
 
@@ -147,7 +147,9 @@ pub(in crate::cli) async fn print_logs(
                 }
                 ui.warning(&format!("{error}; some lines may be missing"));
                 tokio::time::sleep(PAUSE).await;
-                lines = client.logs(resume_request(&request, newest_ns)).await?;
+                lines = client
+                    .logs(build_resume_request(&request, newest_ns))
+                    .await?;
             }
         }
     }
@@ -155,7 +157,7 @@ pub(in crate::cli) async fn print_logs(
 }
 
 /// Returns the request that resumes the logs after the newest line shown.
-fn resume_request(request: &LogsRequest, newest_ns: i64) -> LogsRequest {
+fn build_resume_request(request: &LogsRequest, newest_ns: i64) -> LogsRequest {
     if newest_ns == 0 {
         return request.clone();
     }
@@ -360,8 +362,8 @@ mod tests {
             follow: true,
             ..LogsRequest::default()
         };
-        assert_eq!(resume_request(&request, 0), request);
-        let on = resume_request(&request, 9);
+        assert_eq!(build_resume_request(&request, 0), request);
+        let on = build_resume_request(&request, 9);
         assert_eq!((on.since_ns, on.tail, on.follow), (10, None, true));
     }
 }

@@ -43,11 +43,11 @@ const COLUMNS: &[Column] = &[
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let services = client.services_in_brief(args.filter).await?;
-    print(ui, &client, services, args.format.as_deref(), args.quiet).await
+    print_service_table(ui, &client, services, args.format.as_deref(), args.quiet).await
 }
 
 /// Prints a row per service, or only the ids if `quiet`.
-pub async fn print(
+pub async fn print_service_table(
     ui: &mut Ui,
     client: &Client,
     mut services: Vec<Service>,
@@ -63,7 +63,12 @@ pub async fn print(
     } else {
         client.tasks_to_count().await?
     };
-    ui.data(&render(&services, &tasks, format, ui.now_ns())?)?;
+    ui.data(&render_service_table(
+        &services,
+        &tasks,
+        format,
+        ui.now_ns(),
+    )?)?;
     Ok(())
 }
 
@@ -98,7 +103,7 @@ fn count_tasks<'a>(services: &[Service], tasks: &'a [Task]) -> BTreeMap<&'a str,
     counts
 }
 
-fn render(
+fn render_service_table(
     services: &[Service],
     tasks: &[Task],
     format: Option<&str>,
@@ -124,7 +129,7 @@ fn render(
             ),
             format_ports(service.published(), PortMode::Ingress),
             format_schedule(service),
-            match next_run(service) {
+            match next_run_time_ns(service) {
                 0 => String::new(),
                 at => human::rfc3339(at),
             },
@@ -149,7 +154,7 @@ fn format_schedule(service: &Service) -> String {
     })
 }
 
-fn next_run(service: &Service) -> i64 {
+fn next_run_time_ns(service: &Service) -> i64 {
     service.schedule_status.as_ref().map_or(0, |s| s.next_at_ns)
 }
 
@@ -162,7 +167,7 @@ fn format_job_replicas(service: &Service, count: TaskCounts, next_from_ns: Optio
         let rest = total.saturating_sub(count.completed);
         (spec.max_concurrent().min(rest), total)
     };
-    let next = match (&spec.schedule, next_run(service), next_from_ns) {
+    let next = match (&spec.schedule, next_run_time_ns(service), next_from_ns) {
         _ if spec.stopped => ", stopped".to_owned(),
         (Some(schedule), ..) if schedule.suspended => ", suspended".to_owned(),
         (_, 0, _) | (_, _, None) => String::new(),
@@ -242,13 +247,13 @@ mod tests {
             task("b", 2, TaskState::Running, TaskState::Shutdown, 1),
             task("c", 3, TaskState::Pending, TaskState::Running, 1),
         ];
-        insta::assert_snapshot!(render(&services, &tasks, None, NOW).unwrap(), @r#"
+        insta::assert_snapshot!(render_service_table(&services, &tasks, None, NOW).unwrap(), @r#"
         ID             NAME      MODE         REPLICAS               IMAGE        PORTS
         s1             web       replicated   2/3                    nginx:1.27   *:8080->80/tcp
         s22222222222   agent     global       0/0                    nginx:1.27   *:8080->80/tcp
         s3             limited   replicated   0/4 (max 2 per node)   nginx:1.27   *:8080->80/tcp
         "#);
-        insta::assert_snapshot!(render(&[], &[], None, NOW).unwrap(), @"ID        NAME      MODE      REPLICAS   IMAGE     PORTS");
+        insta::assert_snapshot!(render_service_table(&[], &[], None, NOW).unwrap(), @"ID        NAME      MODE      REPLICAS   IMAGE     PORTS");
     }
 
     #[test]
@@ -292,7 +297,7 @@ mod tests {
         ];
         let services = [mail, nightly, web, idle];
         let format = "{{.Name}}|{{.Mode}}|{{.Replicas}}|{{.Schedule}}|{{.NextRun}}";
-        insta::assert_snapshot!(render(&services, &tasks, Some(format), NOW).unwrap(), @r"
+        insta::assert_snapshot!(render_service_table(&services, &tasks, Some(format), NOW).unwrap(), @r"
         mail|replicated job|1/2 (1/3 completed)||
         nightly|replicated job|0/2 (0/3 completed, next in 2 hours)|0 3 * * * Europe/Berlin|2026-01-02T05:04:05Z
         web|replicated|0/3 (stopped)||

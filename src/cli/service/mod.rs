@@ -73,7 +73,9 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
         Command::Ps(args) => box_future(move || ps::run(args, ui, session)).await,
         Command::Inspect(args) => box_future(move || inspect::run(args, ui, session)).await,
         Command::Update(args) => box_future(move || update::run(*args, ui, session)).await,
-        Command::Plan(args) => box_future(move || update::plan(*args, ui, session)).await,
+        Command::Plan(args) => {
+            box_future(move || update::run_plan_command(*args, ui, session)).await
+        }
         Command::Rebalance(args) => box_future(move || rebalance::run(args, ui, session)).await,
         Command::Scale(args) => box_future(move || scale::run(args, ui, session)).await,
         Command::Run(args) => box_future(move || run::run(args, ui, session)).await,

@@ -19,7 +19,7 @@ const TASKS_SHOWN_MAX: usize = 40;
 /// Flags of commands that support a dry run.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[group(skip)]
-pub struct DryRun {
+pub struct DryRunFlags {
     /// Show the changes without applying them. Exit status: 0 no changes, 1 changes, 2 some tasks
     /// would find no node, 255 the change is refused
     #[arg(long)]
@@ -29,7 +29,7 @@ pub struct DryRun {
     pub plan_format: Option<String>,
 }
 
-impl DryRun {
+impl DryRunFlags {
     /// Returns whether the output is JSON or a template.
     pub fn is_machine_readable(&self) -> bool {
         let format = self.plan_format.as_deref();
@@ -47,7 +47,7 @@ impl DryRun {
 
 /// Outcome of a dry run, which sets the exit status; ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Outcome {
+pub enum DryRunOutcome {
     /// Nothing would change.
     Nothing,
     /// Something would change.
@@ -56,7 +56,7 @@ pub enum Outcome {
     Unplaced,
 }
 
-impl Outcome {
+impl DryRunOutcome {
     fn from_plan(plan: &PlanResponse) -> Self {
         match (plan.unplaced > 0, has_changes(plan)) {
             (true, _) => Self::Unplaced,
@@ -76,10 +76,10 @@ impl Outcome {
 }
 
 /// Requests a dry run of `verb` and prints the result.
-pub async fn run_and_print(
+pub async fn print_dry_run(
     ui: &mut Ui,
     client: &Client,
-    how: &DryRun,
+    how: &DryRunFlags,
     verb: Verb,
 ) -> CommandResult {
     let checked = matches!(verb, Verb::UpdateService(_));
@@ -101,14 +101,18 @@ pub async fn request_plan(client: &Client, verb: Verb) -> Result<PlanResponse, C
 }
 
 /// Prints the result of a dry run as text, as JSON or by a template.
-pub fn print_plan(ui: &mut Ui, how: &DryRun, plan: &PlanResponse) -> Result<Outcome, CommandError> {
-    ui.service_warnings(service_name(plan), &plan.warnings);
+pub fn print_plan(
+    ui: &mut Ui,
+    how: &DryRunFlags,
+    plan: &PlanResponse,
+) -> Result<DryRunOutcome, CommandError> {
+    ui.print_service_warnings(service_name(plan), &plan.warnings);
     if how.is_machine_readable() {
         inspect::print(ui, how.plan_format.as_deref(), &[PlanOutput::from(plan)])?
     } else {
         ui.data(&format_plan(plan))?
     }
-    Ok(Outcome::from_plan(plan))
+    Ok(DryRunOutcome::from_plan(plan))
 }
 
 /// Returns whether the dry run changes any field or task.
@@ -124,17 +128,17 @@ struct PlanOutput {
     action: &'static str,
     world_version: u64,
     service_version: u64,
-    fields: Vec<FieldOutput>,
-    tasks: Vec<TaskOutput>,
+    fields: Vec<FieldChangeOutput>,
+    tasks: Vec<TaskChangeOutput>,
     rolling: bool,
     unplaced: u64,
-    verdicts: Vec<VerdictOutput>,
+    verdicts: Vec<SchedulingVerdictOutput>,
     warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct FieldOutput {
+struct FieldChangeOutput {
     path: String,
     before: String,
     after: String,
@@ -142,7 +146,7 @@ struct FieldOutput {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct TaskOutput {
+struct TaskChangeOutput {
     name: String,
     action: &'static str,
     from: String,
@@ -152,14 +156,14 @@ struct TaskOutput {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct VerdictOutput {
+struct SchedulingVerdictOutput {
     summary: String,
-    refusals: Vec<RefusalOutput>,
+    refusals: Vec<NodeRejectionOutput>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct RefusalOutput {
+struct NodeRejectionOutput {
     filter: &'static str,
     nodes: u32,
     reason: String,
@@ -178,7 +182,7 @@ impl From<&PlanResponse> for PlanOutput {
             fields: plan
                 .fields
                 .iter()
-                .map(|f| FieldOutput {
+                .map(|f| FieldChangeOutput {
                     path: f.path.clone(),
                     before: f.before.clone(),
                     after: f.after.clone(),
@@ -187,7 +191,7 @@ impl From<&PlanResponse> for PlanOutput {
             tasks: plan
                 .tasks
                 .iter()
-                .map(|t| TaskOutput {
+                .map(|t| TaskChangeOutput {
                     name: t.name.clone(),
                     action: t.action().word(),
                     from: t.from_node.clone(),
@@ -197,20 +201,24 @@ impl From<&PlanResponse> for PlanOutput {
                 .collect(),
             rolling: plan.rolling,
             unplaced: plan.unplaced,
-            verdicts: plan.verdicts.iter().map(VerdictOutput::from).collect(),
+            verdicts: plan
+                .verdicts
+                .iter()
+                .map(SchedulingVerdictOutput::from)
+                .collect(),
             warnings: plan.warnings.clone(),
         }
     }
 }
 
-impl From<&Verdict> for VerdictOutput {
+impl From<&Verdict> for SchedulingVerdictOutput {
     fn from(verdict: &Verdict) -> Self {
         Self {
             summary: verdict.summary.clone(),
             refusals: verdict
                 .refusals
                 .iter()
-                .map(|r| RefusalOutput {
+                .map(|r| NodeRejectionOutput {
                     filter: json::filter_word(r.filter()),
                     nodes: r.nodes,
                     reason: r.reason.clone(),
@@ -242,8 +250,8 @@ fn format_plan(plan: &PlanResponse) -> String {
         return format!("{}: nothing would change\n", service_name(plan));
     }
     let mut text = format!("{}: {}\n", service_name(plan), action_name(plan));
-    write_fields(&mut text, plan);
-    write_tasks(&mut text, plan);
+    write_field_changes(&mut text, plan);
+    write_task_changes(&mut text, plan);
     for verdict in &plan.verdicts {
         text.push_str(&format!(
             "\n{} would wait for a node: {}\n",
@@ -258,7 +266,7 @@ fn format_plan(plan: &PlanResponse) -> String {
 }
 
 /// Writes a line per field: `+` set, `-` unset, `~` changed.
-fn write_fields(text: &mut String, plan: &PlanResponse) {
+fn write_field_changes(text: &mut String, plan: &PlanResponse) {
     let rows: Vec<Vec<String>> = plan
         .fields
         .iter()
@@ -277,7 +285,7 @@ fn write_fields(text: &mut String, plan: &PlanResponse) {
     }
 }
 
-fn write_tasks(text: &mut String, plan: &PlanResponse) {
+fn write_task_changes(text: &mut String, plan: &PlanResponse) {
     let mut counts = Vec::new();
     let mut rows = Vec::new();
     for (action, sign, done) in [

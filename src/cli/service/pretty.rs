@@ -56,12 +56,12 @@ fn write_service(
     write_rollout(text, "UpdateConfig", "Update order", spec.update.as_ref())?;
     let rollback = spec.rollback.as_ref();
     write_rollout(text, "RollbackConfig", "Rollback order", rollback)?;
-    write_follow_image(text, service, &spec, now_ns)?;
+    write_image_auto_update(text, service, &spec, now_ns)?;
     write_restart_policy(text, &task)?;
     write_relocation_settings(text, service, &spec)?;
-    backups::write(text, service, &spec)?;
+    backups::write_volume_backups(text, service, &spec)?;
     let container = task.container.clone().unwrap_or_default();
-    container::write(text, &container)?;
+    container::write_container_spec(text, &container)?;
     write_log_driver(text, &task)?;
     write_resources(text, &task)?;
     write_networks(text, &task, known)?;
@@ -175,7 +175,7 @@ fn write_rollout(
 }
 
 /// Writes which tag the service follows, and what became of it.
-fn write_follow_image(
+fn write_image_auto_update(
     text: &mut String,
     service: &Service,
     spec: &ServiceSpec,

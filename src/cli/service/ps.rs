@@ -20,7 +20,7 @@ pub struct Args {
     tasks: TaskListFormat,
     /// Id, name or unique prefix
     #[arg(value_name = "SERVICE", required = true,
-          add = ArgValueCandidates::new(completion::services))]
+          add = ArgValueCandidates::new(completion::complete_service_names))]
     services: Vec<String>,
 }
 

@@ -22,7 +22,7 @@ pub struct Args {
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     max_moves: u64,
     /// Ids, names or unique prefixes; none for every service
-    #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::services))]
+    #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::complete_service_names))]
     services: Vec<String>,
 }
 

@@ -14,7 +14,7 @@ use crate::ui::Ui;
 pub struct Args {
     /// Id, name or unique prefix
     #[arg(value_name = "SERVICE", required = true,
-          add = ArgValueCandidates::new(completion::services))]
+          add = ArgValueCandidates::new(completion::complete_service_names))]
     services: Vec<String>,
 }
 

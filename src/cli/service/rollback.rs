@@ -5,7 +5,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::UpdateService;
 use skep_proto::v1::write_request::Verb;
 
-use super::plan::{self, DryRun};
+use super::plan::{self, DryRunFlags};
 use crate::cli::converge::{WaitFlags, converge};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
@@ -14,11 +14,11 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    dry_run: DryRun,
+    dry_run: DryRunFlags,
     #[command(flatten)]
     waiting: WaitFlags,
     /// Id, name or unique prefix
-    #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::services))]
+    #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::complete_service_names))]
     service: String,
 }
 
@@ -33,10 +33,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ..UpdateService::default()
     });
     if args.dry_run.dry_run {
-        return plan::run_and_print(ui, &client, &args.dry_run, verb).await;
+        return plan::print_dry_run(ui, &client, &args.dry_run, verb).await;
     }
     let response = client.write(verb).await?;
     ui.line(&args.service)?;
-    ui.service_warnings(service.name(), &response.warnings);
+    ui.print_service_warnings(service.name(), &response.warnings);
     converge(ui, &client, service.id(), &args.waiting.for_rollback()).await
 }

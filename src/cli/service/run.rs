@@ -14,7 +14,7 @@ pub struct Args {
     #[command(flatten)]
     waiting: WaitFlags,
     /// Id, name or unique prefix
-    #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::services))]
+    #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::complete_service_names))]
     service: String,
 }
 
@@ -25,6 +25,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     });
     let response = client.write(verb).await?;
     ui.line(&args.service)?;
-    ui.warnings(&response.warnings);
+    ui.print_warnings(&response.warnings);
     converge(ui, &client, &response.id, &args.waiting.for_run()).await
 }

@@ -5,7 +5,7 @@ use skep_client::Client;
 use skep_proto::v1::ScaleService;
 use skep_proto::v1::write_request::Verb;
 
-use super::plan::{self, DryRun};
+use super::plan::{self, DryRunFlags};
 use crate::cli::batch::BatchOutcome;
 use crate::cli::converge::{WaitFlags, converge_all};
 use crate::cli::{CommandError, CommandResult, Session, completion};
@@ -15,12 +15,12 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    dry_run: DryRun,
+    dry_run: DryRunFlags,
     #[command(flatten)]
     waiting: WaitFlags,
     /// A service and its new number of replicas
     #[arg(value_name = "SERVICE=REPLICAS", required = true, value_parser = parse_scale,
-          add = ArgValueCandidates::new(completion::services))]
+          add = ArgValueCandidates::new(completion::complete_service_names))]
     scales: Vec<(String, u64)>,
 }
 
@@ -32,14 +32,14 @@ fn parse_scale(text: &str) -> Result<(String, u64), String> {
 }
 
 /// Makes a dry run for each service; the highest exit status is the command's.
-async fn dry_run_each(args: &Args, ui: &mut Ui, client: &Client) -> CommandResult {
+async fn dry_run_each_service(args: &Args, ui: &mut Ui, client: &Client) -> CommandResult {
     let mut worst: Option<CommandError> = None;
     for (service, replicas) in &args.scales {
         let verb = Verb::ScaleService(ScaleService {
             service: service.clone(),
             replicas: *replicas,
         });
-        if let Err(ending) = plan::run_and_print(ui, client, &args.dry_run, verb).await {
+        if let Err(ending) = plan::print_dry_run(ui, client, &args.dry_run, verb).await {
             if let Some(error) = &ending.error {
                 ui.error(error);
             }
@@ -57,7 +57,7 @@ async fn dry_run_each(args: &Args, ui: &mut Ui, client: &Client) -> CommandResul
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     if args.dry_run.dry_run {
-        return dry_run_each(&args, ui, &client).await;
+        return dry_run_each_service(&args, ui, &client).await;
     }
     let mut scaled = Vec::new();
     let mut each = BatchOutcome::default();
@@ -68,7 +68,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         });
         if let Some(response) = each.record(ui, client.write(verb).await) {
             ui.line(&format!("{service} scaled to {replicas}"))?;
-            ui.service_warnings(skep_client::service_name_in(&response), &response.warnings);
+            ui.print_service_warnings(
+                skep_client::written_service_name(&response),
+                &response.warnings,
+            );
             scaled.push(response.id);
         }
     }

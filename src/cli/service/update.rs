@@ -8,11 +8,11 @@ use skep_proto::v1::{ServiceSpec, UpdateService};
 use skep_proto::{Error, Result};
 
 use super::flags::{
-    CommandWords, CommonFlags, container_mut, job, networks, order, parse_command, task_mut,
+    CommandArgv, CommonFlags, container_mut, job, networks, order, parse_command, task_mut,
 };
-use super::image::PinningFlags;
+use super::image::ImagePinningFlags;
 use super::lists::{ListFlags, format_ports};
-use super::plan::DryRun;
+use super::plan::DryRunFlags;
 use super::{plan, registry};
 use crate::cli::converge::{WaitFlags, converge};
 use crate::cli::{CommandError, CommandResult, Session, completion};
@@ -24,7 +24,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Id, name or unique prefix
-    #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::services))]
+    #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::complete_service_names))]
     service: String,
     #[command(flatten)]
     lists: ListFlags,
@@ -33,7 +33,7 @@ pub struct Args {
     image: Option<String>,
     /// Arguments of the command, split into words as a shell does
     #[arg(long, value_name = "COMMAND", value_parser = parse_command, allow_hyphen_values = true)]
-    args: Option<CommandWords>,
+    args: Option<CommandArgv>,
     /// Number of tasks, or of completions for a job
     #[arg(long, value_name = "N")]
     replicas: Option<u64>,
@@ -51,9 +51,9 @@ pub struct Args {
     #[arg(long)]
     with_registry_auth: bool,
     #[command(flatten)]
-    pinning: PinningFlags,
+    pinning: ImagePinningFlags,
     #[command(flatten)]
-    dry_run: DryRun,
+    dry_run: DryRunFlags,
     /// Only update if the service is still at this version, which a plan shows
     #[arg(long, value_name = "VERSION")]
     check_version: Option<u64>,
@@ -81,13 +81,13 @@ pub struct PlanArgs {
 }
 
 /// Shows the dry run of an update.
-pub async fn plan(args: PlanArgs, ui: &mut Ui, session: &Session) -> CommandResult {
+pub async fn run_plan_command(args: PlanArgs, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut update = args.update;
     if update.pinning.should_build() {
         let error = Error::invalid("--build", "cannot be used with skep service plan");
         return Err(CommandError::usage(error));
     }
-    update.dry_run = DryRun::for_plan(args.format.or(update.dry_run.plan_format));
+    update.dry_run = DryRunFlags::for_plan(args.format.or(update.dry_run.plan_format));
     run(update, ui, session).await
 }
 
@@ -115,7 +115,7 @@ fn apply_flags(args: &Args, spec: &mut ServiceSpec) -> Result<()> {
 }
 
 /// Returns a warning per removal flag that matches nothing in the service.
-fn unmatched_removals(args: &Args, spec: &ServiceSpec) -> Result<Vec<String>> {
+fn unmatched_removal_warnings(args: &Args, spec: &ServiceSpec) -> Result<Vec<String>> {
     let mut spec = spec.clone();
     // Applies an empty change first, because even that adds missing messages.
     ListFlags::default().apply(&mut spec);
@@ -132,17 +132,17 @@ fn unmatched_removals(args: &Args, spec: &ServiceSpec) -> Result<Vec<String>> {
         }
         missed.push(warning);
     };
-    for (text, alone) in args.lists.removals() {
+    for (text, alone) in args.lists.split_removal_flags() {
         let mut changed = spec.clone();
         alone.apply(&mut changed);
         compare(text, &changed);
     }
-    for (text, alone) in args.networks.removals() {
+    for (text, alone) in args.networks.split_removal_flags() {
         let mut changed = spec.clone();
         alone.apply(task_mut(&mut changed));
         compare(text, &changed);
     }
-    for (text, alone) in args.order.removals() {
+    for (text, alone) in args.order.split_removal_flags() {
         let mut changed = spec.clone();
         alone.apply(&mut changed)?;
         compare(text, &changed);
@@ -165,18 +165,18 @@ pub async fn run(mut args: Args, ui: &mut Ui, session: &Session) -> CommandResul
             )));
         }
     } else {
-        for warning in unmatched_removals(&args, &spec)? {
+        for warning in unmatched_removal_warnings(&args, &spec)? {
             ui.warning(&warning);
         }
         apply_flags(&args, &mut spec)?;
         if args.with_registry_auth {
             registry::add_credentials(ui, task_mut(&mut spec)).await?;
         }
-        if args.image.is_some() || args.pinning.is_forced() {
+        if args.image.is_some() || args.pinning.is_resolve_forced() {
             make_tag_explicit(&mut spec);
             let before = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
             let task = task_mut(&mut spec);
-            args.pinning.pin(ui, &client, task, before).await?;
+            args.pinning.pin_image(ui, &client, task, before).await?;
         }
     }
     let verb = Verb::UpdateService(UpdateService {
@@ -187,11 +187,11 @@ pub async fn run(mut args: Args, ui: &mut Ui, session: &Session) -> CommandResul
         reset_homes: args.reset_home.clone(),
     });
     if args.dry_run.dry_run {
-        return plan::run_and_print(ui, &client, &args.dry_run, verb).await;
+        return plan::print_dry_run(ui, &client, &args.dry_run, verb).await;
     }
     let response = client.write(verb).await?;
     ui.line(&args.service)?;
-    ui.service_warnings(service.name(), &response.warnings);
+    ui.print_service_warnings(service.name(), &response.warnings);
     let waiting = if args.rollback {
         args.waiting.for_rollback()
     } else {
@@ -338,8 +338,9 @@ mod tests {
     #[test]
     fn removing_a_missing_item_is_reported() {
         let line = |line: &[&str]| Line::try_parse_from([&["update"], line, &["web"]].concat());
-        let warnings =
-            |flags: &[&str]| unmatched_removals(&line(flags).unwrap().args, &example()).unwrap();
+        let warnings = |flags: &[&str]| {
+            unmatched_removal_warnings(&line(flags).unwrap().args, &example()).unwrap()
+        };
         for (flag, value) in [
             ("--env-rm", "NO"),
             ("--label-rm", "no"),

@@ -15,7 +15,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct PauseArgs {
     /// Id, name or unique prefix
-    #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::services))]
+    #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::complete_service_names))]
     service: String,
 }
 
@@ -24,7 +24,7 @@ pub struct Args {
     #[command(flatten)]
     waiting: WaitFlags,
     /// Id, name or unique prefix
-    #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::services))]
+    #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::complete_service_names))]
     service: String,
 }
 
@@ -44,7 +44,7 @@ async fn control_update(
         }))
         .await?;
     ui.line(reference)?;
-    ui.warnings(&response.warnings);
+    ui.print_warnings(&response.warnings);
     match waiting {
         Some(waiting) => converge(ui, &client, service.id(), waiting).await,
         None => Ok(()),

@@ -15,7 +15,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the stack; "default" for none
-    #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::stacks))]
+    #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::complete_stack_names))]
     stack: String,
     /// Kind of the objects
     #[arg(value_name = "KIND", value_enum)]

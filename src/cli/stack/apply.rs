@@ -18,8 +18,8 @@ use skep_proto::v1::{
 use super::deployed::{DeployedStack, FILES};
 use crate::cli::CommandError;
 use crate::cli::rows::image_has_name;
-use crate::cli::service::plan::{self, DryRun};
-use crate::cli::stored_file::StoredFile;
+use crate::cli::service::plan::{self, DryRunFlags};
+use crate::cli::stored_file::StoredSecretOrConfig;
 use crate::ui::Ui;
 
 /// A network of every engine, which stands in for those that a dry run cannot create.
@@ -33,12 +33,12 @@ pub fn desired_spec(wanted: &DesiredService, now: Option<&Service>) -> ServiceSp
     };
     if let (Some(task), Some(before)) = (&mut spec.task, &old.task) {
         for companion in &mut task.companions {
-            keep_image(
+            keep_resolved_image(
                 companion.container.as_mut(),
                 before.container_named(&companion.name),
             );
         }
-        if keep_image(task.container.as_mut(), before.container.as_ref())
+        if keep_resolved_image(task.container.as_mut(), before.container.as_ref())
             && let Some(placement) = &before.placement
             && !placement.platforms.is_empty()
         {
@@ -56,7 +56,10 @@ pub fn desired_spec(wanted: &DesiredService, now: Option<&Service>) -> ServiceSp
 }
 
 /// Keeps the resolved image until a deploy resolves the name again. Returns whether it was kept.
-fn keep_image(container: Option<&mut ContainerSpec>, before: Option<&ContainerSpec>) -> bool {
+fn keep_resolved_image(
+    container: Option<&mut ContainerSpec>,
+    before: Option<&ContainerSpec>,
+) -> bool {
     if let (Some(container), Some(before)) = (container, before)
         && container.image_id.is_empty()
         && image_has_name(&before.image, &container.image)
@@ -69,7 +72,7 @@ fn keep_image(container: Option<&mut ContainerSpec>, before: Option<&ContainerSp
 }
 
 /// Creates the service, or updates the existing one.
-pub fn service_verb(spec: ServiceSpec, now: Option<&Service>) -> Verb {
+pub fn upsert_service_request(spec: ServiceSpec, now: Option<&Service>) -> Verb {
     match now {
         None => Verb::CreateService(CreateService { spec: Some(spec) }),
         Some(now) => Verb::UpdateService(UpdateService {
@@ -82,7 +85,7 @@ pub fn service_verb(spec: ServiceSpec, now: Option<&Service>) -> Verb {
 }
 
 /// Drops the warnings about dependencies that are missing only until the deploy has created them.
-pub fn drop_own_dependencies(stack: &Stack, warnings: &mut Vec<String>) {
+pub fn drop_in_stack_dependency_warnings(stack: &Stack, warnings: &mut Vec<String>) {
     warnings.retain(|warning| {
         let rest = warning.strip_prefix("service ");
         let missing = rest.and_then(|rest| rest.split_once(" does not exist yet"));
@@ -92,7 +95,11 @@ pub fn drop_own_dependencies(stack: &Stack, warnings: &mut Vec<String>) {
 
 /// Creates or updates a secret or config. With `keep_services`, services keep the old content until
 /// their own update, so that they roll only once.
-pub fn file_verb(file: &DesiredFile, now: Option<&StoredFile>, keep_services: bool) -> Verb {
+pub fn upsert_file_request(
+    file: &DesiredFile,
+    now: Option<&StoredSecretOrConfig>,
+    keep_services: bool,
+) -> Verb {
     match now {
         None => Verb::CreateFile(CreateFile {
             kind: file.kind.into(),
@@ -109,14 +116,14 @@ pub fn file_verb(file: &DesiredFile, now: Option<&StoredFile>, keep_services: bo
 }
 
 /// Creates a network.
-pub fn network_verb(spec: &NetworkSpec) -> Verb {
+pub fn create_network_request(spec: &NetworkSpec) -> Verb {
     Verb::CreateNetwork(CreateNetwork {
         spec: Some(spec.clone()),
     })
 }
 
 /// Returns the options in which an existing network, which is immutable, differs from the file's.
-pub fn differing_options(wanted: &NetworkSpec, now: &Network) -> Vec<&'static str> {
+pub fn changed_network_options(wanted: &NetworkSpec, now: &Network) -> Vec<&'static str> {
     let is = now.spec.clone().unwrap_or_default();
     let subnets = |spec: &NetworkSpec| -> Vec<String> {
         spec.subnets.iter().map(|s| s.subnet.clone()).collect()
@@ -138,7 +145,7 @@ pub fn differing_options(wanted: &NetworkSpec, now: &Network) -> Vec<&'static st
 }
 
 /// Removes a network.
-pub fn remove_network(network: &Network) -> Verb {
+pub fn remove_network_request(network: &Network) -> Verb {
     Verb::RemoveNetwork(RemoveNetwork {
         network: network.id().to_owned(),
     })
@@ -155,14 +162,14 @@ pub fn surplus_networks<'a>(
 }
 
 /// Removes a service.
-pub fn remove_service(service: &Service) -> Verb {
+pub fn remove_service_request(service: &Service) -> Verb {
     Verb::RemoveService(RemoveService {
         service: service.id().to_owned(),
     })
 }
 
 /// Removes a secret or config.
-pub fn remove_file(kind: Kind, file: &StoredFile) -> Verb {
+pub fn remove_file_request(kind: Kind, file: &StoredSecretOrConfig) -> Verb {
     Verb::RemoveFile(RemoveFile {
         kind: kind.into(),
         reference: file.meta.id.clone(),
@@ -170,7 +177,7 @@ pub fn remove_file(kind: Kind, file: &StoredFile) -> Verb {
 }
 
 /// Returns the stack's services that are not in the file.
-pub fn surplus_services<'a>(
+pub fn orphaned_services<'a>(
     stack: &'a Stack,
     present: &'a DeployedStack,
 ) -> impl Iterator<Item = &'a Service> {
@@ -184,12 +191,15 @@ pub fn surplus_services<'a>(
 }
 
 /// Returns the stack's secrets and configs that are not in the file.
-pub fn surplus_files<'a>(stack: &Stack, present: &'a DeployedStack) -> Vec<(Kind, &'a StoredFile)> {
+pub fn surplus_files<'a>(
+    stack: &Stack,
+    present: &'a DeployedStack,
+) -> Vec<(Kind, &'a StoredSecretOrConfig)> {
     let mut surplus = Vec::new();
     for kind in FILES {
         let of_kind = stack.files.iter().filter(|f| f.kind == kind);
         let kept: BTreeSet<&str> = of_kind.map(|f| f.spec.name.as_str()).collect();
-        let files = present.files(kind).values();
+        let files = present.secrets_or_configs(kind).values();
         let gone = files.filter(|f| !kept.contains(f.spec.name.as_str()));
         surplus.extend(gone.map(|file| (kind, file)));
     }
@@ -197,7 +207,10 @@ pub fn surplus_files<'a>(stack: &Stack, present: &'a DeployedStack) -> Vec<(Kind
 }
 
 /// Describes the change to a secret or config; `None` if there is none.
-fn describe_file_change(file: &DesiredFile, now: Option<&StoredFile>) -> Option<&'static str> {
+fn describe_file_change(
+    file: &DesiredFile,
+    now: Option<&StoredSecretOrConfig>,
+) -> Option<&'static str> {
     let Some(now) = now else {
         return Some("create");
     };
@@ -219,7 +232,7 @@ pub async fn show_plan(
     client: &Client,
     stack: &Stack,
     prune: bool,
-    how: &DryRun,
+    how: &DryRunFlags,
 ) -> Result<(), CommandError> {
     let present = DeployedStack::fetch(client, &stack.name).await?;
     let mut changes = Vec::new();
@@ -234,11 +247,11 @@ pub async fn show_plan(
     }
     for file in &stack.files {
         let name = file.spec.name.as_str();
-        let now = match (file.kind, present.files(file.kind).get(name)) {
+        let now = match (file.kind, present.secrets_or_configs(file.kind).get(name)) {
             // Lists omit the content of configs.
             (Kind::Config, Some(now)) => {
                 let object = client.get(Kind::Config, &now.meta.id).await?;
-                StoredFile::from_object(&object)
+                StoredSecretOrConfig::from_object(&object)
             }
             (_, now) => now.cloned(),
         };
@@ -260,9 +273,9 @@ pub async fn show_plan(
         }
     }
     let mut outcome = if changes.is_empty() {
-        plan::Outcome::Nothing
+        plan::DryRunOutcome::Nothing
     } else {
-        plan::Outcome::Something
+        plan::DryRunOutcome::Something
     };
     if !how.is_machine_readable() {
         ui.lines(&changes)?;
@@ -292,8 +305,8 @@ pub async fn show_plan(
             container.secrets.retain(|f| !is_new(Kind::Secret, &f.name));
             container.configs.retain(|f| !is_new(Kind::Config, &f.name));
         }
-        let mut plan = plan::request_plan(client, service_verb(spec, now)).await?;
-        drop_own_dependencies(stack, &mut plan.warnings);
+        let mut plan = plan::request_plan(client, upsert_service_request(spec, now)).await?;
+        drop_in_stack_dependency_warnings(stack, &mut plan.warnings);
         if has_stand_in {
             let fields = &mut plan.fields;
             fields.retain(|f| !(f.path.starts_with("task.networks") && f.after == STAND_IN));
@@ -307,8 +320,8 @@ pub async fn show_plan(
         outcome = outcome.max(plan::print_plan(ui, how, &plan)?);
     }
     if prune {
-        for service in surplus_services(stack, &present) {
-            let plan = plan::request_plan(client, remove_service(service)).await?;
+        for service in orphaned_services(stack, &present) {
+            let plan = plan::request_plan(client, remove_service_request(service)).await?;
             outcome = outcome.max(plan::print_plan(ui, how, &plan)?);
         }
     }

@@ -26,7 +26,7 @@ pub async fn validate_deploy(
     let (about, verbs): (Vec<String>, Vec<Verb>) =
         planned_writes(stack, present).into_iter().unzip();
     let refused = client.check(verbs).await?;
-    let errors = label_refusals(&about, refused);
+    let errors = attach_objects_to_errors(&about, refused);
     if errors.is_empty() {
         return Ok(());
     }
@@ -41,31 +41,31 @@ fn planned_writes(stack: &Stack, present: &DeployedStack) -> Vec<(String, Verb)>
     let new = |name: &String| !present.networks.contains_key(name);
     for network in stack.networks.iter().filter(|n| new(&n.name)) {
         let about = format!("{} {}", Kind::Network.word(), network.name);
-        writes.push((about, apply::network_verb(network)));
+        writes.push((about, apply::create_network_request(network)));
     }
     let mut room = DATA_BYTES_MAX;
     for file in &stack.files {
         let about = format!("{} {}", file.kind.word(), file.spec.name);
-        let now = present.files(file.kind).get(&file.spec.name);
+        let now = present.secrets_or_configs(file.kind).get(&file.spec.name);
         let mut file = file.clone();
         match room.checked_sub(file.spec.data.len()) {
             Some(left) => room = left,
             // Truncates content beyond the limit, because references need only the object to exist.
             None => file.spec.data.truncate(1),
         }
-        writes.push((about, apply::file_verb(&file, now, true)));
+        writes.push((about, apply::upsert_file_request(&file, now, true)));
     }
     for service in &stack.services {
         let name = &service.spec.name;
         let now = present.services.get(name);
-        let verb = apply::service_verb(apply::desired_spec(service, now), now);
+        let verb = apply::upsert_service_request(apply::desired_spec(service, now), now);
         writes.push((format!("service {name}"), verb));
     }
     writes
 }
 
 /// Returns the refusals to report, each with its object.
-fn label_refusals(about: &[String], refused: Vec<(usize, Error)>) -> Vec<Error> {
+fn attach_objects_to_errors(about: &[String], refused: Vec<(usize, Error)>) -> Vec<Error> {
     // Ignores version conflicts, because the actual write detects them.
     let refused = refused.into_iter();
     let refused = refused.filter(|(_, error)| error.code() != Code::OutOfSequence);
@@ -86,9 +86,9 @@ mod tests {
     fn a_refusal_names_the_service_and_the_key() {
         let about = ["service shop_db".to_owned(), "service shop_web".to_owned()];
         let taken = Error::invalid("endpoint.ports[0].published_port", "port '80' is in use");
-        let errors = label_refusals(&about, vec![(1, taken)]);
+        let errors = attach_objects_to_errors(&about, vec![(1, taken)]);
         let (mut ui, seen) = Ui::captured(None, 0);
-        ui.set_terms(skep_client::terms::Terms::Compose(Default::default()));
+        ui.set_field_naming(skep_client::terms::Terms::Compose(Default::default()));
         ui.error(&errors[0]);
         assert_eq!(
             seen.err(),
@@ -101,10 +101,10 @@ mod tests {
         let about = ["secret shop_key".to_owned(), "service shop_web".to_owned()];
         let large = Error::invalid("data", "is too large");
         let missing = Error::invalid("task.container.secrets[0]", "secret not found");
-        let errors = label_refusals(&about, vec![(0, large), (1, missing)]);
+        let errors = attach_objects_to_errors(&about, vec![(0, large), (1, missing)]);
         assert_eq!(errors.len(), 1);
         assert_eq!(errors[0].object, "secret shop_key");
         let moved = Error::new(Code::OutOfSequence, "changed meanwhile");
-        assert!(label_refusals(&about, vec![(1, moved)]).is_empty());
+        assert!(attach_objects_to_errors(&about, vec![(1, moved)]).is_empty());
     }
 }

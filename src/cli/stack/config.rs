@@ -19,7 +19,7 @@ pub struct Args {
 
 pub fn run(args: Args, ui: &mut Ui) -> CommandResult {
     let loaded = args.source.load(args.skip_interpolation)?;
-    ui.warnings(&loaded.warnings);
+    ui.print_warnings(&loaded.warnings);
     ui.data(&loaded.print()?)?;
     Ok(())
 }

@@ -12,17 +12,17 @@ use skep_proto::v1::{MountType, TaskSpec};
 
 use super::apply;
 use super::check::validate_deploy;
-use super::deployed::{DeployedStack, check_external};
+use super::deployed::{DeployedStack, check_external_objects_exist};
 use super::source::ComposeSource;
 use crate::cli::batch::BatchOutcome;
 use crate::cli::converge::{WaitFlags, converge};
 use crate::cli::rows::image_has_name;
 use crate::cli::service::build::build_image;
 use crate::cli::service::flags::task_mut;
-use crate::cli::service::image::PinningFlags;
-use crate::cli::service::plan::DryRun;
+use crate::cli::service::image::ImagePinningFlags;
+use crate::cli::service::plan::DryRunFlags;
 use crate::cli::service::registry;
-use crate::cli::stored_file::StoredFile;
+use crate::cli::stored_file::StoredSecretOrConfig;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
 use crate::ui::Ui;
 
@@ -52,11 +52,11 @@ pub struct Args {
     #[arg(long)]
     image_from_here: bool,
     #[command(flatten)]
-    dry_run: DryRun,
+    dry_run: DryRunFlags,
     #[command(flatten)]
     waiting: WaitFlags,
     /// Name of the stack [default: the file's own name]
-    #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::stacks))]
+    #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::complete_stack_names))]
     stack: Option<String>,
 }
 
@@ -78,7 +78,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     }
     let client = session.client().await?;
-    check_external(&client, &stack).await.map_err(refused)?;
+    check_external_objects_exist(&client, &stack)
+        .await
+        .map_err(refused)?;
     let present = DeployedStack::fetch(&client, &stack.name).await?;
     if !args.dry_run.dry_run {
         validate_deploy(ui, &client, &stack, &present).await?;
@@ -90,10 +92,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         return apply::show_plan(ui, &client, &stack, args.prune, &args.dry_run).await;
     }
     deploy_networks(ui, &client, &stack, &present).await?;
-    let renewed = deploy_files(ui, &client, &stack, &present).await?;
+    let renewed = deploy_secrets_and_configs(ui, &client, &stack, &present).await?;
     let changed = deploy_services(ui, &client, &stack, &present).await?;
     if args.prune {
-        prune(ui, &client, &stack, &present).await?;
+        prune_orphans(ui, &client, &stack, &present).await?;
     }
     update_dependent_services(ui, &client, renewed).await?;
     wait_for_services(ui, &client, &changed, &args.waiting).await
@@ -105,7 +107,7 @@ struct UnresolvedImage {
     service: usize,
     /// Name of the container; empty for the main one.
     container: String,
-    pinning: PinningFlags,
+    pinning: ImagePinningFlags,
 }
 
 /// Builds images and resolves image names.
@@ -147,7 +149,7 @@ async fn resolve_images(
                 unsettled.push(UnresolvedImage {
                     service: index,
                     container: name,
-                    pinning: PinningFlags::new(from_here, false),
+                    pinning: ImagePinningFlags::new(from_here, false),
                 });
             }
         }
@@ -170,7 +172,7 @@ async fn resolve_images(
         if let Some(found) = found? {
             let task = task_mut(&mut service.spec);
             one.pinning
-                .pin_container(ui, &one.container, task, before, found)?;
+                .pin_container_image(ui, &one.container, task, before, found)?;
         }
     }
     Ok(())
@@ -195,7 +197,7 @@ async fn deploy_networks(
     for network in &stack.networks {
         let name = &network.name;
         if let Some(now) = present.networks.get(name) {
-            let differing = apply::differing_options(network, now);
+            let differing = apply::changed_network_options(network, now);
             if !differing.is_empty() {
                 ui.warning(&format!(
                     "network {name} was left unchanged: {} cannot be changed on an existing \
@@ -206,27 +208,32 @@ async fn deploy_networks(
             continue;
         }
         ui.line(&format!("Creating network {name}"))?;
-        let response = client.write(apply::network_verb(network)).await?;
-        ui.warnings(&response.warnings);
+        let response = client.write(apply::create_network_request(network)).await?;
+        ui.print_warnings(&response.warnings);
     }
     Ok(())
 }
 
 /// Creates and updates secrets and configs; returns those with new content.
-async fn deploy_files<'a>(
+async fn deploy_secrets_and_configs<'a>(
     ui: &mut Ui,
     client: &Client,
     stack: &'a Stack,
     present: &DeployedStack,
-) -> Result<Vec<(&'a DesiredFile, StoredFile)>, CommandError> {
+) -> Result<Vec<(&'a DesiredFile, StoredSecretOrConfig)>, CommandError> {
     let mut renewed = Vec::new();
     for file in &stack.files {
         let word = file.kind.word();
         let name = &file.spec.name;
-        let now = present.files(file.kind).get(name);
-        let response = client.write(apply::file_verb(file, now, true)).await?;
-        ui.warnings(&response.warnings);
-        let after = response.object.as_ref().and_then(StoredFile::from_object);
+        let now = present.secrets_or_configs(file.kind).get(name);
+        let response = client
+            .write(apply::upsert_file_request(file, now, true))
+            .await?;
+        ui.print_warnings(&response.warnings);
+        let after = response
+            .object
+            .as_ref()
+            .and_then(StoredSecretOrConfig::from_object);
         match (now, after) {
             (None, _) => ui.line(&format!("Creating {word} {name}"))?,
             (Some(now), Some(after)) if after.meta.id != now.meta.id => {
@@ -284,7 +291,7 @@ async fn deploy_services(
         // Dry runs hide credentials. Jobs are not updated for these, or they would run again.
         let with_credentials =
             !spec.is_job() && spec.containers().any(|c| !c.registry_auth.is_empty());
-        let verb = apply::service_verb(spec, now);
+        let verb = apply::upsert_service_request(spec, now);
         match now {
             None => ui.line(&format!("Creating service {name}"))?,
             Some(now) => {
@@ -298,32 +305,38 @@ async fn deploy_services(
             }
         }
         let mut response = client.write(verb).await?;
-        apply::drop_own_dependencies(stack, &mut response.warnings);
-        ui.service_warnings(name, &response.warnings);
+        apply::drop_in_stack_dependency_warnings(stack, &mut response.warnings);
+        ui.print_service_warnings(name, &response.warnings);
         changed.push(response.id);
     }
     Ok(changed)
 }
 
-async fn prune(
+async fn prune_orphans(
     ui: &mut Ui,
     client: &Client,
     stack: &Stack,
     present: &DeployedStack,
 ) -> CommandResult {
     let mut each = BatchOutcome::default();
-    for service in apply::surplus_services(stack, present) {
+    for service in apply::orphaned_services(stack, present) {
         ui.line(&format!("Removing service {}", service.name()))?;
-        client.write(apply::remove_service(service)).await?;
+        client.write(apply::remove_service_request(service)).await?;
     }
     for (kind, file) in apply::surplus_files(stack, present) {
         ui.line(&format!("Removing {} {}", kind.word(), file.spec.name))?;
         // Fails if a service outside the stack uses the secret or config.
-        each.record(ui, client.write(apply::remove_file(kind, file)).await);
+        each.record(
+            ui,
+            client.write(apply::remove_file_request(kind, file)).await,
+        );
     }
     for network in apply::surplus_networks(stack, present) {
         ui.line(&format!("Removing network {}", network.name()))?;
-        each.record(ui, client.write(apply::remove_network(network)).await);
+        each.record(
+            ui,
+            client.write(apply::remove_network_request(network)).await,
+        );
     }
     each.finish()
 }
@@ -332,11 +345,11 @@ async fn prune(
 async fn update_dependent_services(
     ui: &mut Ui,
     client: &Client,
-    renewed: Vec<(&DesiredFile, StoredFile)>,
+    renewed: Vec<(&DesiredFile, StoredSecretOrConfig)>,
 ) -> CommandResult {
     for (file, now) in renewed {
         let response = client
-            .write(apply::file_verb(file, Some(&now), false))
+            .write(apply::upsert_file_request(file, Some(&now), false))
             .await?;
         if !response.related.is_empty() {
             ui.status(&format!("updates {}", response.related.join(", ")));

@@ -8,7 +8,7 @@ use skep_proto::names::Words;
 use skep_proto::v1::{FilterTerm, Kind, Network, Service};
 use skep_proto::{Code, Error, Result};
 
-use crate::cli::stored_file::StoredFile;
+use crate::cli::stored_file::StoredSecretOrConfig;
 
 /// Secrets and configs, in the order of their removal.
 pub const FILES: [Kind; 2] = [Kind::Secret, Kind::Config];
@@ -17,8 +17,8 @@ pub const FILES: [Kind; 2] = [Kind::Secret, Kind::Config];
 #[derive(Debug, Default)]
 pub struct DeployedStack {
     pub services: BTreeMap<String, Service>,
-    pub secrets: BTreeMap<String, StoredFile>,
-    pub configs: BTreeMap<String, StoredFile>,
+    pub secrets: BTreeMap<String, StoredSecretOrConfig>,
+    pub configs: BTreeMap<String, StoredSecretOrConfig>,
     pub networks: BTreeMap<String, Network>,
 }
 
@@ -32,11 +32,11 @@ impl DeployedStack {
     pub async fn fetch(client: &Client, stack: &str) -> Result<Self> {
         let (services, secrets, configs, networks) = tokio::try_join!(
             client.services(vec![stack_filter(stack)]),
-            StoredFile::list(client, Kind::Secret, vec![stack_filter(stack)]),
-            StoredFile::list(client, Kind::Config, vec![stack_filter(stack)]),
+            StoredSecretOrConfig::list(client, Kind::Secret, vec![stack_filter(stack)]),
+            StoredSecretOrConfig::list(client, Kind::Config, vec![stack_filter(stack)]),
             client.networks(vec![stack_filter(stack)]),
         )?;
-        let by_name = |files: Vec<StoredFile>| {
+        let by_name = |files: Vec<StoredSecretOrConfig>| {
             let files = files.into_iter();
             files.map(|file| (file.spec.name.clone(), file)).collect()
         };
@@ -55,7 +55,7 @@ impl DeployedStack {
     }
 
     /// Returns the secrets or the configs.
-    pub fn files(&self, kind: Kind) -> &BTreeMap<String, StoredFile> {
+    pub fn secrets_or_configs(&self, kind: Kind) -> &BTreeMap<String, StoredSecretOrConfig> {
         match kind {
             Kind::Secret => &self.secrets,
             _ => &self.configs,
@@ -72,7 +72,7 @@ impl DeployedStack {
 }
 
 /// Checks that all external objects of the stack exist, before anything is changed.
-pub async fn check_external(client: &Client, stack: &Stack) -> Result<()> {
+pub async fn check_external_objects_exist(client: &Client, stack: &Stack) -> Result<()> {
     for (kind, name) in &stack.external {
         let word = kind.word();
         let (found, content) = if *kind == Kind::Network {
@@ -80,7 +80,8 @@ pub async fn check_external(client: &Client, stack: &Stack) -> Result<()> {
             (network.map(|network| network.name().to_owned()), "")
         } else {
             let object = client.get(*kind, name).await;
-            let file = object.map(|object| StoredFile::from_object(&object).unwrap_or_default());
+            let file =
+                object.map(|object| StoredSecretOrConfig::from_object(&object).unwrap_or_default());
             (file.map(|file| file.spec.name), " FILE")
         };
         match found {

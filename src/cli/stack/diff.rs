@@ -4,7 +4,7 @@ use skep_proto::Error;
 
 use super::apply;
 use super::source::ComposeSource;
-use crate::cli::service::plan::DryRun;
+use crate::cli::service::plan::DryRunFlags;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
 use crate::ui::Ui;
 use clap_complete::ArgValueCandidates;
@@ -24,7 +24,7 @@ pub struct Args {
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
     /// Name of the stack [default: the file's own name]
-    #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::stacks))]
+    #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::complete_stack_names))]
     stack: Option<String>,
 }
 
@@ -32,9 +32,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let refused = |error: Error| CommandError::new(Exit::NotPlanned, error);
     let stack = args.source.load_stack(ui, args.stack).map_err(refused)?;
     let client = session.client().await?;
-    super::deployed::check_external(&client, &stack)
+    super::deployed::check_external_objects_exist(&client, &stack)
         .await
         .map_err(refused)?;
-    let how = DryRun::for_plan(args.format);
+    let how = DryRunFlags::for_plan(args.format);
     apply::show_plan(ui, &client, &stack, args.prune, &how).await
 }

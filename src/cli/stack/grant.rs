@@ -26,7 +26,7 @@ const ANY: &str = "any";
   skep stack grant shop")]
 pub struct Args {
     /// Name of the stack; "default" for services without one
-    #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::stacks))]
+    #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::complete_stack_names))]
     stack: String,
     /// Allow publishing a port or a range such as 8000-8099; "any" for all, "none" for none
     #[arg(long, value_name = "PORTS")]
@@ -87,10 +87,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             grant: Some(grant.clone()),
             replaces: Some(old),
         });
-        ui.warnings(&client.write(verb).await?.warnings);
+        ui.print_warnings(&client.write(verb).await?.warnings);
     }
-    let used = client.quotas_used(&grant.stack).await?;
-    ui.data(&render(&grant, &used, args.format.as_deref())?)?;
+    let used = client.quota_usage(&grant.stack).await?;
+    ui.data(&render_grant_table(&grant, &used, args.format.as_deref())?)?;
     Ok(())
 }
 
@@ -106,7 +106,7 @@ impl Args {
             old.clone()
         };
         let ports = grant.ports.take().map(|list| list.ranges);
-        if let Some(ranges) = edit_list(
+        if let Some(ranges) = apply_list_flags(
             "--port",
             ports,
             &self.port_add,
@@ -117,7 +117,7 @@ impl Args {
         }
         let name = |text: &str| Some(text.to_owned());
         let networks = grant.networks.take().map(|list| list.names);
-        if let Some(names) = edit_list(
+        if let Some(names) = apply_list_flags(
             "--network",
             networks,
             &self.network_add,
@@ -127,7 +127,7 @@ impl Args {
             grant.networks.get_or_insert_default().names = names;
         }
         let servers = Some(std::mem::take(&mut grant.prometheus));
-        let servers = edit_list(
+        let servers = apply_list_flags(
             "--prometheus",
             servers,
             &self.prometheus_add,
@@ -146,7 +146,7 @@ impl Args {
         ];
         for (quota, text) in Quota::ALL.into_iter().zip(given) {
             if let Some(text) = text {
-                quota.set(&mut grant, parse_quota(quota, text)?);
+                quota.set_limit(&mut grant, parse_quota(quota, text)?);
             }
         }
         Ok(grant)
@@ -154,7 +154,7 @@ impl Args {
 }
 
 /// Applies the `-add` and `-rm` forms of a flag to a list. `None` stands for everything.
-fn edit_list<T: PartialEq>(
+fn apply_list_flags<T: PartialEq>(
     flag: &str,
     mut list: Option<Vec<T>>,
     added: &[String],
@@ -218,7 +218,7 @@ fn parse_quota(quota: Quota, text: &str) -> Result<Option<i64>> {
         .map_err(|why| Error::invalid(format!("--{}", quota.name()), why))
 }
 
-fn render(grant: &StackGrant, used: &[i64], format: Option<&str>) -> Result<String> {
+fn render_grant_table(grant: &StackGrant, used: &[i64], format: Option<&str>) -> Result<String> {
     fn format_list<T: ToString>(items: Option<&[T]>) -> String {
         match items {
             None => ANY.to_owned(),
@@ -272,7 +272,7 @@ mod tests {
         let flags = "--port-add 80 --port-add 8000-8099 --network-add none --limit-memory 1GiB --replicas 5";
         let first = apply(flags, &StackGrant::default()).unwrap();
         let second = apply("--port-rm 80 --replicas any --reserve-cpu 0.5", &first).unwrap();
-        let shown = render(&second, &[0; 5], Some("{{.Name}}={{.Allowed}}")).unwrap();
+        let shown = render_grant_table(&second, &[0; 5], Some("{{.Name}}={{.Allowed}}")).unwrap();
         assert_eq!(
             shown.replace('\n', " "),
             "port=8000-8099 network=none prometheus=none priority=0 replicas=any reserve-cpu=0.5 \

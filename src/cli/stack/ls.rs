@@ -28,11 +28,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let stacks = vec![term("label", NAMESPACE)];
     let services = client.services_in_brief(stacks).await?;
-    ui.data(&render(&services, args.format.as_deref())?)?;
+    ui.data(&render_stack_table(&services, args.format.as_deref())?)?;
     Ok(())
 }
 
-fn render(services: &[Service], format: Option<&str>) -> Result<String> {
+fn render_stack_table(services: &[Service], format: Option<&str>) -> Result<String> {
     let mut listing = Listing::new(COLUMNS);
     for (name, count) in count_services_by_stack(services) {
         listing.push(vec![name.to_owned(), count.to_string()]);
@@ -59,13 +59,13 @@ mod tests {
             of("c", "shop10"),
             service("d", "d", 1),
         ];
-        insta::assert_snapshot!(render(&services, None).unwrap(), @r"
+        insta::assert_snapshot!(render_stack_table(&services, None).unwrap(), @r"
         NAME      SERVICES
         shop2     1
         shop10    2
         ");
         assert_eq!(
-            render(&services, Some("{{.Name}}")).unwrap(),
+            render_stack_table(&services, Some("{{.Name}}")).unwrap(),
             "shop2\nshop10\n"
         );
     }

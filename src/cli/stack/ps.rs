@@ -19,7 +19,7 @@ pub struct Args {
     #[command(flatten)]
     tasks: TaskListFormat,
     /// Name of the stack
-    #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::stacks))]
+    #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::complete_stack_names))]
     stack: String,
 }
 

@@ -34,7 +34,7 @@ pub struct Args {
     wait_timeout: Duration,
     /// Name of the stack
     #[arg(value_name = "STACK", required = true,
-          add = ArgValueCandidates::new(completion::stacks))]
+          add = ArgValueCandidates::new(completion::complete_stack_names))]
     stacks: Vec<String>,
 }
 
@@ -53,23 +53,23 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
         for service in present.services.values() {
             ui.line(&format!("Removing service {}", service.name()))?;
-            let verb = apply::remove_service(service);
-            if check_removal(ui, client.write(verb).await, &mut failed) {
+            let verb = apply::remove_service_request(service);
+            if report_removal_result(ui, client.write(verb).await, &mut failed) {
                 gone.insert(service.id().to_owned());
             }
         }
         for kind in FILES {
-            for file in present.files(kind).values() {
+            for file in present.secrets_or_configs(kind).values() {
                 ui.line(&format!("Removing {} {}", kind.word(), file.spec.name))?;
-                let verb = apply::remove_file(kind, file);
-                check_removal(ui, client.write(verb).await, &mut failed);
+                let verb = apply::remove_file_request(kind, file);
+                report_removal_result(ui, client.write(verb).await, &mut failed);
             }
         }
         // Networks can be removed while tasks on them are still stopping.
         for network in present.networks.values() {
             ui.line(&format!("Removing network {}", network.name()))?;
-            let verb = apply::remove_network(network);
-            check_removal(ui, client.write(verb).await, &mut failed);
+            let verb = apply::remove_network_request(network);
+            report_removal_result(ui, client.write(verb).await, &mut failed);
         }
     }
     if !(args.detach || gone.is_empty()) {
@@ -85,7 +85,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Whether the object existed and was removed. Reports other failures.
-fn check_removal(ui: &mut Ui, removed: Result<WriteResponse, Error>, failed: &mut bool) -> bool {
+fn report_removal_result(
+    ui: &mut Ui,
+    removed: Result<WriteResponse, Error>,
+    failed: &mut bool,
+) -> bool {
     match removed {
         Ok(_) => return true,
         Err(error) if error.code() == Code::NotFound => {}

@@ -21,7 +21,7 @@ pub struct Args {
     #[arg(long, short)]
     quiet: bool,
     /// Name of the stack
-    #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::stacks))]
+    #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::complete_stack_names))]
     stack: String,
 }
 
@@ -37,5 +37,5 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
         return Ok(());
     }
-    ls::print(ui, &client, services, args.format.as_deref(), args.quiet).await
+    ls::print_service_table(ui, &client, services, args.format.as_deref(), args.quiet).await
 }

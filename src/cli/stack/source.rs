@@ -69,14 +69,14 @@ impl ComposeSource {
             return Err(Error::invalid("STACK", "must not be blank"));
         }
         let stack = stack::convert(&name, &loaded, &Disk)?;
-        ui.warnings(&stack.warnings);
-        ui.set_terms(compose_terms(&loaded, &stack));
+        ui.print_warnings(&stack.warnings);
+        ui.set_field_naming(compose_field_names(&loaded, &stack));
         Ok(stack)
     }
 }
 
 /// Returns the terms in which the managers' messages about the stack are shown: the keys of its files.
-fn compose_terms(loaded: &ComposeProject, stack: &Stack) -> Terms {
+fn compose_field_names(loaded: &ComposeProject, stack: &Stack) -> Terms {
     let services = stack.services.iter().map(|service| {
         let spec = &service.spec;
         let key = spec.name.strip_prefix(&format!("{}_", stack.name));

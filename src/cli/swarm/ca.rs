@@ -59,7 +59,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         };
         if let Some(expiry_ns) = args.cert_expiry {
             // Sets the validity period first, so that the new certificates get it.
-            set_expiry(&client, expiry_ns).await?;
+            set_cert_expiry(&client, expiry_ns).await?;
         }
         client.write(Verb::RotateRootCa(asked)).await?;
         if args.detach {
@@ -94,7 +94,7 @@ fn read_pem_file(flag: &str, file: Option<&Path>) -> Result<Vec<u8>> {
     }
 }
 
-async fn set_expiry(client: &Client, expiry_ns: i64) -> Result<()> {
+async fn set_cert_expiry(client: &Client, expiry_ns: i64) -> Result<()> {
     let cluster = client.cluster().await?;
     let spec = ClusterSpec {
         node_cert_expiry_ns: Some(expiry_ns),
@@ -129,7 +129,7 @@ async fn wait_for_rotation(
     loop {
         let (cluster, nodes) = tokio::try_join!(client.cluster(), client.nodes(Vec::new()))?;
         let root = cluster.root_ca.unwrap_or_default();
-        let waiting = pending_nodes(&root, &nodes);
+        let waiting = nodes_pending_rotation(&root, &nodes);
         progress.overall(&format!(
             "rotated TLS certificates: {} out of {} nodes",
             nodes.len() - waiting.len(),
@@ -155,7 +155,7 @@ async fn wait_for_rotation(
 }
 
 /// Returns the nodes that have no certificate of the new root yet.
-fn pending_nodes<'a>(root: &RootCa, nodes: &'a [Node]) -> Vec<&'a Node> {
+fn nodes_pending_rotation<'a>(root: &RootCa, nodes: &'a [Node]) -> Vec<&'a Node> {
     let trust = root.trust_digest();
     nodes.iter().filter(|n| n.cert_trust != trust).collect()
 }

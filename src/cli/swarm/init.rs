@@ -4,7 +4,7 @@ use skep_proto::v1::{Availability, ClusterSpec, InitRequest};
 
 use super::unlock_key;
 use super::update::Settings;
-use crate::cli::values::parse_word;
+use crate::cli::values::parse_enum_value;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -18,7 +18,7 @@ pub struct Args {
     #[arg(long, value_name = "ADDR[:PORT]")]
     listen_addr: Option<String>,
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_word::<Availability>)]
+    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_enum_value::<Availability>)]
     availability: Availability,
     /// Create a new swarm from this manager's state alone, when the others are lost
     #[arg(long)]

@@ -8,7 +8,7 @@ use skep_proto::names::Words;
 use skep_proto::transport::with_port;
 use skep_proto::v1::{Availability, JoinRequest, Role};
 
-use crate::cli::values::parse_word;
+use crate::cli::values::parse_enum_value;
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
@@ -28,7 +28,7 @@ pub struct Args {
     #[arg(long, value_name = "ADDR[:PORT]")]
     listen_addr: Option<String>,
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_word::<Availability>)]
+    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_enum_value::<Availability>)]
     availability: Availability,
     /// Address of a manager; several are tried in turn
     #[arg(value_name = "HOST[:PORT]", required = true)]
@@ -71,7 +71,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if joined.role() == Role::Manager
         && let Ok(info) = client.info().await
     {
-        ui.warnings(&info.warnings);
+        ui.print_warnings(&info.warnings);
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use crate::cli::values::parse_word;
+use crate::cli::values::parse_enum_value;
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
@@ -29,7 +29,7 @@ pub struct Args {
     #[command(subcommand)]
     command: Option<Command>,
     /// Role that nodes join with: worker or manager
-    #[arg(value_name = "ROLE", value_parser = parse_word::<Role>, required = true)]
+    #[arg(value_name = "ROLE", value_parser = parse_enum_value::<Role>, required = true)]
     role: Option<Role>,
     /// Label of the nodes that join with this token (can be repeated)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
@@ -60,9 +60,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let labels: BTreeMap<String, String> = args.label.into_iter().collect();
     let token = if labels.is_empty() {
-        role_token(&client, role, args.rotate).await?
+        fetch_role_token(&client, role, args.rotate).await?
     } else {
-        labelled_token(&client, role, labels, args.rotate).await?
+        ensure_labelled_token(&client, role, labels, args.rotate).await?
     };
     if args.quiet {
         ui.line(&token)?;
@@ -84,7 +84,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Returns the token of a role, which may be rotated first.
-async fn role_token(client: &Client, role: Role, rotate: bool) -> Result<String> {
+async fn fetch_role_token(client: &Client, role: Role, rotate: bool) -> Result<String> {
     let mut cluster = client.cluster().await?;
     if rotate {
         client
@@ -104,13 +104,13 @@ async fn role_token(client: &Client, role: Role, rotate: bool) -> Result<String>
         Role::Manager => tokens.manager,
     };
     if token.is_empty() {
-        return Err(tokens_hidden_error());
+        return Err(token_permission_error());
     }
     Ok(token)
 }
 
 /// Returns the token of a role whose nodes get these labels; creates it if there is none.
-async fn labelled_token(
+async fn ensure_labelled_token(
     client: &Client,
     role: Role,
     labels: BTreeMap<String, String>,
@@ -132,12 +132,12 @@ async fn labelled_token(
     });
     let done = client.write(verb).await?;
     match done.object.and_then(|object| object.object) {
-        Some(object::Object::Cluster(cluster)) => find(cluster).ok_or_else(tokens_hidden_error),
-        _ => Err(tokens_hidden_error()),
+        Some(object::Object::Cluster(cluster)) => find(cluster).ok_or_else(token_permission_error),
+        _ => Err(token_permission_error()),
     }
 }
 
-fn tokens_hidden_error() -> Error {
+fn token_permission_error() -> Error {
     Error::permission("you are not permitted to view join tokens")
 }
 

@@ -10,7 +10,7 @@ use serde_json::json;
 use skep_proto::{Error, Result};
 
 use crate::cli::CommandResult;
-use crate::cli::prompt::refuse_terminal;
+use crate::cli::prompt::ensure_stdout_not_terminal;
 use crate::ui::Ui;
 
 /// Port of Docker's API over TLS.
@@ -67,7 +67,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     let text = serde_saphyr::to_string(&config)
         .map_err(|e| Error::internal(format!("failed to encode the kubeconfig: {e}")))?;
     if args.file.as_os_str() == "-" {
-        refuse_terminal(ui, "a private key")?;
+        ensure_stdout_not_terminal(ui, "a private key")?;
         ui.data(&text)?;
         return Ok(());
     }

@@ -35,10 +35,10 @@ pub struct BackupFlags {
 impl BackupFlags {
     /// Whether no setting was given.
     pub fn is_empty(&self) -> bool {
-        self.backup_schedule.is_none() && !self.has_details()
+        self.backup_schedule.is_none() && !self.has_backup_options()
     }
 
-    fn has_details(&self) -> bool {
+    fn has_backup_options(&self) -> bool {
         self.backup_timezone.is_some()
             || !self.backup_recipient.is_empty()
             || self.backup_to.is_some()
@@ -72,7 +72,7 @@ impl BackupFlags {
         }
         let cron = self.backup_schedule.as_deref().map(str::trim);
         // With further settings, an empty schedule is a mistake, which the manager refuses.
-        if cron == Some("") && !self.has_details() {
+        if cron == Some("") && !self.has_backup_options() {
             spec.backup = None;
             return;
         }

@@ -45,7 +45,7 @@ pub struct Settings {
           default_missing_value = "true")]
     ignore_volumes: Option<bool>,
     /// Placement strategy for choosing among suitable nodes: spread or binpack
-    #[arg(long, value_name = "WORD", value_parser = parse::strategy)]
+    #[arg(long, value_name = "WORD", value_parser = parse::placement_strategy)]
     placement_strategy: Option<PlacementStrategy>,
     /// Remove workers that are down for so long, such as 24h; 0 removes none [default: 0]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
@@ -127,7 +127,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             ..UpdateCluster::default()
         }))
         .await?;
-    ui.warnings(&response.warnings);
+    ui.print_warnings(&response.warnings);
     ui.line("Swarm updated.")?;
     args.settings.backups.test_destination(ui, &client).await;
     if locks {

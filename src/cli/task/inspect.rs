@@ -14,7 +14,7 @@ pub struct Args {
     #[command(flatten)]
     format: FormatFlag,
     /// Id or unique prefix
-    #[arg(value_name = "TASK", required = true, add = ArgValueCandidates::new(completion::tasks))]
+    #[arg(value_name = "TASK", required = true, add = ArgValueCandidates::new(completion::complete_task_ids))]
     tasks: Vec<String>,
 }
 

@@ -22,7 +22,7 @@ pub struct Args {
     #[arg(long, short)]
     force: bool,
     /// Name of the volume
-    #[arg(value_name = "VOLUME", add = ArgValueCandidates::new(completion::volumes))]
+    #[arg(value_name = "VOLUME", add = ArgValueCandidates::new(completion::complete_volume_names))]
     volume: String,
 }
 
@@ -48,7 +48,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         .hint("skep volume ls lists the volumes and their owners")
     })?;
     // Without a current copy nothing is given up, and the managers say why.
-    if let Some(current) = record.current() {
+    if let Some(current) = record.current_copy() {
         for line in describe_data_loss(&record, current, ui.now_ns()) {
             ui.status(&line);
         }
@@ -57,7 +57,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     }
     let abandon = Action::Abandon(AbandonVolume::default());
-    ui.warnings(&client.change_volume(name, abandon).await?.warnings);
+    ui.print_warnings(&client.change_volume(name, abandon).await?.warnings);
     ui.line(name)?;
     Ok(())
 }

@@ -15,7 +15,7 @@ use skep_proto::{Error, Result};
 
 use super::task_flags::{Flags, to_stderr};
 use crate::backup::{Output, Sealing};
-use crate::cli::prompt::refuse_terminal;
+use crate::cli::prompt::ensure_stdout_not_terminal;
 use crate::cli::swarm::backup::now;
 use crate::cli::swarm::backup::secret::EncryptionFlags;
 use crate::cli::{CommandResult, Session, completion};
@@ -47,7 +47,7 @@ pub struct Args {
     #[arg(long, short)]
     quiet: bool,
     /// NAME, or NODE/NAME where several nodes have one
-    #[arg(value_name = "VOLUME", add = ArgValueCandidates::new(completion::volumes))]
+    #[arg(value_name = "VOLUME", add = ArgValueCandidates::new(completion::complete_volume_names))]
     volume: String,
     /// File to write; - or none for stdout
     #[arg(value_name = "FILE", default_value = "-", hide_default_value = true)]
@@ -66,7 +66,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let is_stdout = args.file == Path::new("-");
     if is_stdout {
-        refuse_terminal(ui, "a backup")?;
+        ensure_stdout_not_terminal(ui, "a backup")?;
     }
     let client = session.client().await?;
     let held = client.volume(&args.volume, false).await?;
@@ -86,7 +86,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let output = if args.no_encryption {
         ArchiveWriter::Plain(output)
     } else {
-        ArchiveWriter::Sealed(Box::new(args.close.into_lock().await?.seal(output)?))
+        ArchiveWriter::Sealed(Box::new(
+            args.close.into_encryption_key().await?.seal(output)?,
+        ))
     };
     let at_ns = ui.now_ns();
     let mut care = VolumeCopyGuard::new(&client, args.care.into(), Some(held.clone()));

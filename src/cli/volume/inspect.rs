@@ -18,7 +18,7 @@ pub struct Args {
     size: bool,
     /// NAME for the current copy, or NODE/NAME
     #[arg(value_name = "VOLUME", required = true,
-          add = ArgValueCandidates::new(completion::volumes))]
+          add = ArgValueCandidates::new(completion::complete_volume_names))]
     volumes: Vec<String>,
 }
 

@@ -10,7 +10,7 @@ use skep_proto::names::Words;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{FilterTerm, SwarmVolume, Volume, VolumeOwner, VolumeUse, VolumesRequest};
 
-use super::warn_of_unreachable_nodes;
+use super::warn_about_unreachable_nodes;
 use crate::cli::values::join_pairs;
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
@@ -40,7 +40,7 @@ pub struct Args {
     size: bool,
 }
 
-const fn column(shown: bool, field: &'static str, header: &'static str) -> Column {
+const fn new_column(shown: bool, field: &'static str, header: &'static str) -> Column {
     if shown {
         Column::shown(field, header)
     } else {
@@ -49,22 +49,22 @@ const fn column(shown: bool, field: &'static str, header: &'static str) -> Colum
 }
 
 /// Returns the columns. The default table has sizes, and the swarm's records, only if there are any.
-const fn columns(sizes: bool, records: bool) -> [Column; 14] {
+const fn table_columns(sizes: bool, records: bool) -> [Column; 14] {
     [
         Column::shown("Driver", "DRIVER"),
         Column::shown("Name", "VOLUME NAME"),
         Column::shown("Node", "NODE"),
         Column::shown("UsedBy", "USED BY"),
-        column(sizes, "Size", "SIZE"),
+        new_column(sizes, "Size", "SIZE"),
         Column::extra("Scope", "SCOPE"),
         Column::extra("Mountpoint", "MOUNTPOINT"),
         Column::extra("Labels", "LABELS"),
         Column::extra("Links", "LINKS"),
         Column::extra("CreatedAt", "CREATED AT"),
-        column(records, "Kind", "KIND"),
-        column(records, "State", "STATE"),
-        column(records, "Stack", "STACK"),
-        column(records, "Owner", "OWNER"),
+        new_column(records, "Kind", "KIND"),
+        new_column(records, "State", "STATE"),
+        new_column(records, "Stack", "STACK"),
+        new_column(records, "Owner", "OWNER"),
     ]
 }
 
@@ -78,29 +78,33 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         sizes: args.size,
         ..VolumesRequest::default()
     };
-    let inventory = client.inventory(request).await?;
+    let inventory = client.volume_inventory(request).await?;
     let volumes = &inventory.volumes;
     if args.quiet {
         ui.lines(volumes.references())?;
     } else {
         let records = volumes.held.iter().any(|held| held.volume.record.is_some());
         let columns: &[Column] = match (args.size, records) {
-            (false, false) => &const { columns(false, false) },
-            (false, true) => &const { columns(false, true) },
-            (true, false) => &const { columns(true, false) },
-            (true, true) => &const { columns(true, true) },
+            (false, false) => &const { table_columns(false, false) },
+            (false, true) => &const { table_columns(false, true) },
+            (true, false) => &const { table_columns(true, false) },
+            (true, true) => &const { table_columns(true, true) },
         };
-        ui.data(&render(&inventory, columns, args.format.as_deref())?)?;
+        ui.data(&render_volume_table(
+            &inventory,
+            columns,
+            args.format.as_deref(),
+        )?)?;
     }
-    warn_of_unreachable_nodes(ui, volumes);
+    warn_about_unreachable_nodes(ui, volumes);
     if args.size {
-        warn_of_unmeasured(ui, volumes);
+        warn_about_unknown_sizes(ui, volumes);
     }
     Ok(())
 }
 
 /// Names the volumes that have no size although they are mounted.
-fn warn_of_unmeasured(ui: &mut Ui, volumes: &Volumes) {
+fn warn_about_unknown_sizes(ui: &mut Ui, volumes: &Volumes) {
     for held in &volumes.held {
         let volume = &held.volume;
         if volume.size_bytes.is_none() && volume.uses.iter().any(|used| used.running) {
@@ -114,7 +118,7 @@ fn warn_of_unmeasured(ui: &mut Ui, volumes: &Volumes) {
 }
 
 /// Names what uses a volume: tasks as `db.1`, and other containers.
-pub(super) fn used_by(uses: &[VolumeUse]) -> String {
+pub(super) fn format_volume_users(uses: &[VolumeUse]) -> String {
     let name = |used: &VolumeUse| match (used.service_name.as_str(), used.slot) {
         ("", _) => used.container_name.clone(),
         (service, 0) => service.to_owned(),
@@ -150,7 +154,7 @@ fn format_owner(volume: &Volume) -> String {
 /// Describes a copy: `current`, `outdated, unreachable`, `current, moving (copying)`.
 fn format_copy_state(held: &HeldVolume, unreachable: bool) -> String {
     let mut words: Vec<String> = held
-        .copy()
+        .copy_record()
         .map(copy_state_name)
         .map(Into::into)
         .into_iter()
@@ -171,7 +175,11 @@ fn format_copy_state(held: &HeldVolume, unreachable: bool) -> String {
     words.join(", ")
 }
 
-fn render(all: &Inventory, columns: &'static [Column], format: Option<&str>) -> Result<String> {
+fn render_volume_table(
+    all: &Inventory,
+    columns: &'static [Column],
+    format: Option<&str>,
+) -> Result<String> {
     let mut listing = Listing::new(columns);
     for held in &all.volumes.held {
         let volume = &held.volume;
@@ -180,7 +188,7 @@ fn render(all: &Inventory, columns: &'static [Column], format: Option<&str>) -> 
             volume.driver.clone(),
             volume.name.clone(),
             held.node.clone(),
-            used_by(&volume.uses),
+            format_volume_users(&volume.uses),
             format_size(volume.size_bytes),
             volume.scope.clone(),
             volume.mountpoint.clone(),

@@ -45,7 +45,7 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
 }
 
 /// Names the nodes whose volumes are missing.
-fn warn_of_unreachable_nodes(ui: &mut Ui, volumes: &Volumes) {
+fn warn_about_unreachable_nodes(ui: &mut Ui, volumes: &Volumes) {
     for (node, error) in &volumes.silent {
         ui.warning(&format!("cannot list the volumes on {node}: {error}"));
     }

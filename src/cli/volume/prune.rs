@@ -8,7 +8,7 @@ use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::{FilterTerm, VolumeOwner, VolumesRequest};
 
 use super::ls::{format_size, owner_name};
-use super::warn_of_unreachable_nodes;
+use super::warn_about_unreachable_nodes;
 use crate::cli::batch::BatchOutcome;
 use crate::cli::prompt::read_confirmation;
 use crate::cli::{CommandResult, Session, parse};
@@ -48,7 +48,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             .await?
             .held
             .iter()
-            .filter_map(describe_kept_copy)
+            .filter_map(explain_retained_copy)
         {
             ui.status(&line);
         }
@@ -64,7 +64,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     };
     let mut volumes = client.volumes(request).await?;
     volumes.held.retain(|held| held.volume.record.is_none());
-    warn_of_unreachable_nodes(ui, &volumes);
+    warn_about_unreachable_nodes(ui, &volumes);
     if !volumes.held.is_empty() && !args.force && !confirm_removal(ui, &volumes).await? {
         return Ok(());
     }
@@ -84,9 +84,12 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Says why a copy that no task needs at present is kept, and how to remove it.
-fn describe_kept_copy(held: &HeldVolume) -> Option<String> {
+fn explain_retained_copy(held: &HeldVolume) -> Option<String> {
     let record = held.volume.record.as_ref()?;
-    let why = match (held.copy().map(|copy| copy.state()), held.volume.owner()) {
+    let why = match (
+        held.copy_record().map(|copy| copy.state()),
+        held.volume.owner(),
+    ) {
         (Some(State::Outdated), _) => "an outdated copy".to_owned(),
         (Some(State::Discarded), _) | (_, VolumeOwner::Active) => return None,
         (_, VolumeOwner::None) => "which no service has mounted yet".to_owned(),

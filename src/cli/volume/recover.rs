@@ -45,10 +45,10 @@ pub struct Args {
     #[command(flatten)]
     open: DecryptionFlags,
     /// Node to restore the volume on [default: one that may run its tasks]
-    #[arg(long, value_name = "NODE", add = ArgValueCandidates::new(completion::nodes))]
+    #[arg(long, value_name = "NODE", add = ArgValueCandidates::new(completion::complete_node_names))]
     to: Option<String>,
     /// Use the copy that this node has, instead of a backup
-    #[arg(long, value_name = "NODE", add = ArgValueCandidates::new(completion::nodes),
+    #[arg(long, value_name = "NODE", add = ArgValueCandidates::new(completion::complete_node_names),
           conflicts_with_all = ["file", "to", "force", "identity", "passphrase_file"])]
     from: Option<String>,
     /// Accept the backup of a volume with another name
@@ -61,7 +61,7 @@ pub struct Args {
     #[arg(long, short)]
     quiet: bool,
     /// Name of the volume
-    #[arg(value_name = "VOLUME", add = ArgValueCandidates::new(completion::volumes))]
+    #[arg(value_name = "VOLUME", add = ArgValueCandidates::new(completion::complete_volume_names))]
     volume: String,
     /// Backup; - for stdin [default: the newest]
     #[arg(value_name = "FILE")]
@@ -86,16 +86,16 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         )
     })?;
     let node = match &args.from {
-        Some(node) => find_copy_node(&client, &record, node).await?,
-        None => restore(&args, ui, &client, &record).await?,
+        Some(node) => find_node_with_copy(&client, &record, node).await?,
+        None => restore_backup_to_node(&args, ui, &client, &record).await?,
     };
     let used = client.change_volume(name, Action::UseCopy(UseCopy { node }));
-    ui.warnings(&used.await?.warnings);
+    ui.print_warnings(&used.await?.warnings);
     let record = client.volume_record(name).await?.unwrap_or(record);
-    let host = record.current().map_or("", |copy| &copy.hostname);
+    let host = record.current_copy().map_or("", |copy| &copy.hostname);
     args.print_status(ui, &format!("Recovered volume {name} on {host}."));
-    let tasks = tasks_mounting(&client, &record).await?;
-    let lost = lost_volumes(&client, &tasks).await?;
+    let tasks = list_tasks_using_volume(&client, &record).await?;
+    let lost = find_lost_volumes(&client, &tasks).await?;
     for other in &lost {
         ui.warning(&format!(
             "the volume's task also needs volume {other}, which is lost"
@@ -115,10 +115,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Returns the id of a node whose copy is to be used. Fails if that copy was never completed.
-async fn find_copy_node(client: &Client, record: &SwarmVolume, reference: &str) -> Result<String> {
+async fn find_node_with_copy(
+    client: &Client,
+    record: &SwarmVolume,
+    reference: &str,
+) -> Result<String> {
     let (node, name) = (client.node(reference).await?, &record.name);
     if record
-        .copy_on(node.id())
+        .copy_on_node(node.id())
         .is_some_and(|copy| copy.state() == State::Incoming)
     {
         let text = format!(
@@ -134,7 +138,7 @@ async fn find_copy_node(client: &Client, record: &SwarmVolume, reference: &str) 
 }
 
 /// Writes the backup to a node. Returns the node's id.
-async fn restore(
+async fn restore_backup_to_node(
     args: &Args,
     ui: &mut Ui,
     client: &Client,
@@ -145,7 +149,7 @@ async fn restore(
     let node = args.to.clone().unwrap_or_default();
     let begin = Action::BeginRecovery(BeginRecovery { node });
     let begun = client.change_volume(name, begin).await?;
-    ui.warnings(&begun.warnings);
+    ui.print_warnings(&begun.warnings);
     let node_id = begun.related.into_iter().next();
     let node_id = node_id.ok_or_else(|| {
         Error::internal("the managers did not select a node for the recovered volume")
@@ -199,7 +203,7 @@ async fn open_backup(
         }
     };
     let is_stdin = args.file.as_deref() == Some(Path::new("-"));
-    let opener = args.open.opener_for(&input, is_stdin).await?;
+    let opener = args.open.decryption_key_for(&input, is_stdin).await?;
     let (origin, content) = run_blocking(move || {
         let mut content = input.content(opener.as_ref())?;
         Ok((VolumeBackupOrigin::from_content(&mut content)?, content))
@@ -301,7 +305,7 @@ impl Read for RemoteFileReader {
 }
 
 /// Returns the tasks of the volume's owner that mount it, ended ones included.
-async fn tasks_mounting(client: &Client, record: &SwarmVolume) -> Result<Vec<Task>> {
+async fn list_tasks_using_volume(client: &Client, record: &SwarmVolume) -> Result<Vec<Task>> {
     if record.service_id.is_empty() {
         return Ok(Vec::new());
     }
@@ -317,14 +321,14 @@ async fn tasks_mounting(client: &Client, record: &SwarmVolume) -> Result<Vec<Tas
 }
 
 /// Returns the volumes of waiting tasks whose current copy is missing, or on a node that is lost.
-async fn lost_volumes(client: &Client, tasks: &[Task]) -> Result<Vec<String>> {
+async fn find_lost_volumes(client: &Client, tasks: &[Task]) -> Result<Vec<String>> {
     let live = tasks.iter().filter(|task| task.is_live());
     let names: BTreeSet<&String> = live.flat_map(|task| &task.volumes).collect();
     let mut lost = Vec::new();
     for name in names {
         let record = client.volume_record(name).await?;
         let record = record.filter(|record| record.kind() == VolumeKind::Single);
-        let Some(copy) = record.as_ref().and_then(SwarmVolume::current) else {
+        let Some(copy) = record.as_ref().and_then(SwarmVolume::current_copy) else {
             continue;
         };
         let is_there = match client.node(&copy.node_id).await {
@@ -345,7 +349,7 @@ async fn wait_until_running(
     record: &SwarmVolume,
     before: &[Task],
 ) -> Result<Option<String>> {
-    let node_id = record.current().map_or("", |copy| &copy.node_id);
+    let node_id = record.current_copy().map_or("", |copy| &copy.node_id);
     let ended = before.iter().filter(|task| task.is_terminal());
     let ended: BTreeSet<&str> = ended.map(Identified::id).collect();
     let gave_up = |why: String| {
@@ -354,7 +358,7 @@ async fn wait_until_running(
     };
     let deadline = Instant::now() + START_TIMEOUT;
     while Instant::now() < deadline {
-        let tasks = match tasks_mounting(client, record).await {
+        let tasks = match list_tasks_using_volume(client, record).await {
             Err(error) if error.is_retryable() => None,
             tasks => Some(tasks?),
         };

@@ -31,10 +31,10 @@ pub struct Args {
     #[arg(long, short)]
     quiet: bool,
     /// NAME for the current copy, or NODE/NAME
-    #[arg(value_name = "VOLUME", add = ArgValueCandidates::new(completion::volumes))]
+    #[arg(value_name = "VOLUME", add = ArgValueCandidates::new(completion::complete_volume_names))]
     volume: String,
     /// Node to move it to: id, name or unique prefix
-    #[arg(value_name = "NODE", add = ArgValueCandidates::new(completion::nodes))]
+    #[arg(value_name = "NODE", add = ArgValueCandidates::new(completion::complete_node_names))]
     node: String,
 }
 
@@ -49,10 +49,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     };
     let mut progress = ui.progress(args.quiet);
     let moved = tokio::select! {
-        moved = follow_with_failover(&client, request, &mut progress) => moved,
+        moved = follow_move_with_failover(&client, request, &mut progress) => moved,
         _ = tokio::signal::ctrl_c() => Err(
             Error::precondition("interrupted; the volume move continues in the background")
-                .hint(watch_hint(&held.volume.name)),
+                .hint(move_status_hint(&held.volume.name)),
         ),
     };
     progress.end();
@@ -63,7 +63,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     Ok(())
 }
 
-fn watch_hint(name: &str) -> String {
+fn move_status_hint(name: &str) -> String {
     format!("skep volume ls --filter name={name} shows the state of the move")
 }
 
@@ -86,7 +86,7 @@ fn describe_move(held: &HeldVolume, moved: &VolumeMoved, to: &str) -> String {
 }
 
 /// Follows the move to its end, and continues it through another manager if one is lost.
-async fn follow_with_failover(
+async fn follow_move_with_failover(
     client: &Client,
     request: MoveVolumeRequest,
     progress: &mut Progress<'_>,
@@ -101,7 +101,7 @@ async fn follow_with_failover(
             return Err(error);
         }
         if heard.elapsed() > RETRY_TIMEOUT {
-            return Err(error.hint(watch_hint(&request.name)));
+            return Err(error.hint(move_status_hint(&request.name)));
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }

@@ -37,7 +37,7 @@ pub struct Args {
     #[arg(long, short)]
     quiet: bool,
     /// NAME, or NODE/NAME where several nodes have one or none has it yet
-    #[arg(value_name = "VOLUME", add = ArgValueCandidates::new(completion::volumes))]
+    #[arg(value_name = "VOLUME", add = ArgValueCandidates::new(completion::complete_volume_names))]
     volume: String,
     /// Backup; - or none for stdin
     #[arg(value_name = "FILE", default_value = "-", hide_default_value = true)]
@@ -54,10 +54,10 @@ pub(super) struct RestoreTarget {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let target = find_target(&client, &qualify_reference(&client, &args.volume).await?).await?;
+    let target = find_target(&client, &qualify_with_node(&client, &args.volume).await?).await?;
     let input = Input::open_as(&args.file, VOLUME)?;
     let is_stdin = args.file == Path::new("-");
-    let opener = args.open.opener_for(&input, is_stdin).await?;
+    let opener = args.open.decryption_key_for(&input, is_stdin).await?;
     let mut content = input.content(opener.as_ref())?;
     VolumeBackupOrigin::from_content(&mut content)?;
     let mut care = VolumeCopyGuard::new(&client, args.care.into(), target.held.clone());
@@ -101,13 +101,13 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Adds the node of the current copy to a reference that names none, if the volume has a single one.
-async fn qualify_reference(client: &Client, reference: &str) -> Result<String> {
+async fn qualify_with_node(client: &Client, reference: &str) -> Result<String> {
     let record = match split_volume(reference) {
         (None, name) => client.volume_record(name).await?,
         (Some(_), _) => None,
     };
     let record = record.filter(|record| record.kind() == VolumeKind::Single);
-    let Some(copy) = record.as_ref().and_then(SwarmVolume::current) else {
+    let Some(copy) = record.as_ref().and_then(SwarmVolume::current_copy) else {
         return Ok(reference.to_owned());
     };
     match client.node(&copy.node_id).await {
@@ -136,7 +136,7 @@ async fn adopt_restored_copy(ui: &mut Ui, client: &Client, target: &RestoreTarge
     let Some(record) = record.filter(|record| record.kind() == VolumeKind::Single) else {
         return;
     };
-    let reason = match (record.current(), adopted) {
+    let reason = match (record.current_copy(), adopted) {
         (Some(copy), _) if copy.node_id == target.node_id && !copy.missing => return,
         (Some(copy), _) if copy.node_id != target.node_id => {
             format!("the current copy is on {}", copy.hostname)

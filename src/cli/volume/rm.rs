@@ -22,7 +22,7 @@ pub struct Args {
     force: bool,
     /// NAME, or NODE/NAME where several nodes have one
     #[arg(value_name = "VOLUME", required = true,
-          add = ArgValueCandidates::new(completion::volumes))]
+          add = ArgValueCandidates::new(completion::complete_volume_names))]
     volumes: Vec<String>,
 }
 
@@ -30,7 +30,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut each = BatchOutcome::default();
     for name in &args.volumes {
-        let removed = remove(ui, &client, name).await;
+        let removed = remove_volume_or_copy(ui, &client, name).await;
         if args.force && removed.as_ref().is_err_and(|e| e.code() == Code::NotFound) {
             continue;
         }
@@ -41,7 +41,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     each.finish()
 }
 
-async fn remove(ui: &mut Ui, client: &Client, reference: &str) -> Result<()> {
+async fn remove_volume_or_copy(ui: &mut Ui, client: &Client, reference: &str) -> Result<()> {
     let found = client.volume_copies(reference, false).await;
     let found = found.and_then(|copies| {
         let held = copies.volumes.clone().into_single(reference)?;
@@ -56,7 +56,7 @@ async fn remove(ui: &mut Ui, client: &Client, reference: &str) -> Result<()> {
     };
     // No engine has the volume, but the swarm may still have a record of it.
     let Some(record) = client.volume_record(name).await? else {
-        return Err(client.with_similar_volumes(unknown, reference).await);
+        return Err(client.suggest_similar_volumes(unknown, reference).await);
     };
     let Some(node) = node else {
         return discard_copies(ui, client, name, "").await;
@@ -72,12 +72,14 @@ async fn remove(ui: &mut Ui, client: &Client, reference: &str) -> Result<()> {
 /// to the files.
 async fn discard_copies(ui: &mut Ui, client: &Client, name: &str, node_id: &str) -> Result<()> {
     let record = client.volume_record(name).await?;
-    let copy = record.as_ref().and_then(|record| record.copy_on(node_id));
+    let copy = record
+        .as_ref()
+        .and_then(|record| record.copy_on_node(node_id));
     let discard = Action::Discard(DiscardVolume {
         node: node_id.to_owned(),
         ..DiscardVolume::default()
     });
-    ui.warnings(&client.change_volume(name, discard).await?.warnings);
+    ui.print_warnings(&client.change_volume(name, discard).await?.warnings);
     let Some(copy) = copy else {
         return Ok(());
     };

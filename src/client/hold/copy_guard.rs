@@ -55,14 +55,14 @@ impl<'a> VolumeCopyGuard<'a> {
         }
     }
 
-    fn running_uses(&self) -> Vec<VolumeUse> {
+    fn running_volume_users(&self) -> Vec<VolumeUse> {
         let uses = self.held.iter().flat_map(|held| &held.volume.uses);
         uses.filter(|used| used.running).cloned().collect()
     }
 
     /// Whether containers use the volume, and will not be stopped.
     pub fn leaves_running(&self) -> Option<String> {
-        let running = self.running_uses();
+        let running = self.running_volume_users();
         let first = running.first().filter(|_| !self.measures.stop)?;
         Some(first.container_name.clone())
     }
@@ -82,7 +82,7 @@ impl<'a> VolumeCopyGuard<'a> {
             return Ok(());
         };
         // Tasks may have come and gone during the command, or a prompt for the passphrase.
-        let uses = self.fetch_uses().await?;
+        let uses = self.fetch_volume_users().await?;
         let mut slots = BTreeSet::new();
         for used in &uses {
             if used.service_id.is_empty() {
@@ -103,7 +103,7 @@ impl<'a> VolumeCopyGuard<'a> {
                 other.running && (&other.service_id, other.slot) == (&used.service_id, used.slot)
             };
             let is_running = uses.iter().any(runs);
-            if !is_running && self.has_moved_away(used, &held.node_id).await {
+            if !is_running && self.slot_moved_to_other_node(used, &held.node_id).await {
                 continue;
             }
             let added = self.holds.add(used, &held.node_id).await;
@@ -115,7 +115,7 @@ impl<'a> VolumeCopyGuard<'a> {
         let stopped = async {
             loop {
                 let have_ended = self.holds.tasks_have_ended(&held.node_id).await?;
-                let uses = self.fetch_uses().await?;
+                let uses = self.fetch_volume_users().await?;
                 if have_ended && !uses.iter().any(|used| used.running) {
                     return Ok(());
                 }
@@ -136,7 +136,7 @@ impl<'a> VolumeCopyGuard<'a> {
 
     /// Whether the slot runs on another node, and has left only containers of ended tasks on this one.
     /// In doubt it has not, because a slot that is stopped needlessly costs less than a torn copy.
-    async fn has_moved_away(&self, used: &VolumeUse, node_id: &str) -> bool {
+    async fn slot_moved_to_other_node(&self, used: &VolumeUse, node_id: &str) -> bool {
         // A hold on a global service is for one node only.
         if used.slot == 0 {
             return false;
@@ -149,7 +149,7 @@ impl<'a> VolumeCopyGuard<'a> {
     }
 
     /// Returns what uses the volume now.
-    async fn fetch_uses(&self) -> Result<Vec<VolumeUse>> {
+    async fn fetch_volume_users(&self) -> Result<Vec<VolumeUse>> {
         let Some(held) = &self.held else {
             return Ok(Vec::new());
         };
@@ -164,7 +164,7 @@ impl<'a> VolumeCopyGuard<'a> {
 
     /// Returns the id of a running task that uses the volume.
     fn running_task_id(&self) -> Result<String> {
-        let running = self.running_uses();
+        let running = self.running_volume_users();
         let of = self.measures.service_id.as_str();
         let is_its = |used: &&VolumeUse| of.is_empty() || used.service_id == of;
         let mut tasks = running
@@ -200,7 +200,7 @@ impl<'a> VolumeCopyGuard<'a> {
     async fn wait_until_running(&mut self) -> Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            let uses = self.fetch_uses().await?;
+            let uses = self.fetch_volume_users().await?;
             if let Some(held) = &mut self.held {
                 held.volume.uses = uses;
             }

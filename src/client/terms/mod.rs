@@ -54,7 +54,7 @@ impl Terms {
         };
         let term = self.term_for_path(service, &field)?;
         let translate = |text: &str| {
-            path::replace_paths(text, |other| {
+            path::replace_field_paths(text, |other| {
                 let found = self.term_for_path(service, other)?;
                 // Another entry of the same list.
                 Some(if found == term && other != field.as_slice() {
@@ -74,7 +74,7 @@ impl Terms {
 
     /// Translates a warning about a service, and names the service unless the warning does.
     pub fn translate_warning(&self, service: &str, warning: &str) -> String {
-        let text = path::replace_paths(warning, |path| self.term_for_path(service, path));
+        let text = path::replace_field_paths(warning, |path| self.term_for_path(service, path));
         let mentions = ["service", "of"].map(|word| format!("{word} {service} "));
         if service.is_empty() || mentions.iter().any(|mention| text.contains(mention)) {
             text
@@ -91,10 +91,12 @@ impl Terms {
             _ => None,
         };
         let mut term = match self {
-            Self::Docker => return Some(docker_path(&rows, path)),
-            Self::Kube => choose_alternative(&row.kube, |_| None),
-            Self::Flags(typed) => choose_alternative(&row.flags, |term| typed_flag(typed, term)),
-            Self::Compose(_) => choose_alternative(&row.keys, |key| {
+            Self::Docker => return Some(docker_api_field_path(&rows, path)),
+            Self::Kube => choose_typed_alternative(&row.kube, |_| None),
+            Self::Flags(typed) => {
+                choose_typed_alternative(&row.flags, |term| flag_as_typed(typed, term))
+            }
+            Self::Compose(_) => choose_typed_alternative(&row.keys, |key| {
                 written?.has_key(key).then(|| key.to_owned())
             }),
         };
@@ -138,7 +140,7 @@ fn rows_for_path(path: &[Segment<'_>]) -> Option<Vec<&'static Row>> {
 }
 
 /// Returns those of the alternatives that were `typed`, or else the first.
-fn choose_alternative(alternatives: &str, typed: impl Fn(&str) -> Option<String>) -> String {
+fn choose_typed_alternative(alternatives: &str, typed: impl Fn(&str) -> Option<String>) -> String {
     let found: Vec<String> = alternatives.split(',').filter_map(typed).collect();
     if found.is_empty() {
         alternatives.split(',').take(1).collect()
@@ -148,13 +150,13 @@ fn choose_alternative(alternatives: &str, typed: impl Fn(&str) -> Option<String>
 }
 
 /// Returns a term such as `--mount source` with its flag as it was typed.
-fn typed_flag(typed: &BTreeSet<String>, term: &str) -> Option<String> {
+fn flag_as_typed(typed: &BTreeSet<String>, term: &str) -> Option<String> {
     let (flag, rest) = term.split_at(term.find(' ').unwrap_or(term.len()));
     let flag = typed.get(&format!("{flag}-add")).or(typed.get(flag))?;
     Some(format!("{flag}{rest}"))
 }
 
-fn docker_path(rows: &[&Row], path: &[Segment<'_>]) -> String {
+fn docker_api_field_path(rows: &[&Row], path: &[Segment<'_>]) -> String {
     let mut parts = Vec::new();
     for (row, (_, subscript)) in rows.iter().zip(path) {
         if row.docker.starts_with('<') {

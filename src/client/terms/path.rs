@@ -47,7 +47,7 @@ fn quoted_len(text: &str) -> usize {
 
 /// Replaces the paths in a message for which `term` returns something. Values in quotes stay as they
 /// are, and so do plain words, except for the other field of a conflict.
-pub(super) fn replace_paths(
+pub(super) fn replace_field_paths(
     mut text: &str,
     term: impl Fn(&[Segment<'_>]) -> Option<String>,
 ) -> String {

@@ -14,7 +14,7 @@ pub(super) static TABLE: LazyLock<BTreeMap<String, Row>> = LazyLock::new(|| {
             flags: format!("--{}", field.flag),
             keys: field.key.to_owned(),
             docker: field.json.to_owned(),
-            kube: or(field.kube, &container.kube),
+            kube: cell_or_fallback(field.kube, &container.kube),
         };
         table.insert(format!("task.container.{}", field.name), row);
     }
@@ -53,14 +53,14 @@ fn parse(text: &str) -> BTreeMap<String, Row> {
             None => (name.to_owned(), &top),
         };
         let row = Row {
-            flags: or(flags, &parent.flags),
+            flags: cell_or_fallback(flags, &parent.flags),
             keys: if keys.starts_with('.') {
                 format!("{}{keys}", parent.keys)
             } else {
-                or(keys, &parent.keys)
+                cell_or_fallback(keys, &parent.keys)
             },
-            docker: or(docker, &pascal_case(name.trim_end_matches("_ns"))),
-            kube: or(kube, &parent.kube),
+            docker: cell_or_fallback(docker, &to_pascal_case(name.trim_end_matches("_ns"))),
+            kube: cell_or_fallback(kube, &parent.kube),
         };
         table.insert(path.clone(), row.clone());
         open.push((path, row));
@@ -68,11 +68,11 @@ fn parse(text: &str) -> BTreeMap<String, Row> {
     table
 }
 
-fn or(cell: &str, fallback: &str) -> String {
+fn cell_or_fallback(cell: &str, fallback: &str) -> String {
     if cell.is_empty() { fallback } else { cell }.to_owned()
 }
 
-fn pascal_case(name: &str) -> String {
+fn to_pascal_case(name: &str) -> String {
     let words = name.split('_').filter_map(|word| word.split_at_checked(1));
     words
         .map(|(first, rest)| first.to_uppercase() + rest)

@@ -26,7 +26,7 @@ const OF_THE_OWNER: &[&str] = &[
 const LEFT_OUT: &[&str] = &["restart", "scale", "logging", "platform"];
 
 /// Returns the service in whose tasks each further container runs, by the key of the container.
-pub fn find_owners(services: &View<'_>) -> Result<BTreeMap<String, String>> {
+pub fn find_owning_services(services: &View<'_>) -> Result<BTreeMap<String, String>> {
     let mut owners = BTreeMap::new();
     let count = services.entries().count();
     for (name, service) in services.entries() {
@@ -63,7 +63,7 @@ pub fn joined_service<'a>(service: &View<'a>) -> Option<&'a str> {
 }
 
 /// Adds the container `name` to the tasks of its owner.
-pub fn add_to_owner(
+pub fn add_companion_to_service(
     project: &Project<'_>,
     name: &str,
     view: &View<'_>,
@@ -73,7 +73,7 @@ pub fn add_to_owner(
     for &key in OF_THE_OWNER {
         let message =
             format!("this container shares the network of {joined}; set {key} there instead");
-        view.refuse_keys(&[key], &message)?;
+        view.reject_keys(&[key], &message)?;
     }
     warn_ignored_keys(project, name, view);
     let container = project.convert_container(name, view)?;

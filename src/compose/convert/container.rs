@@ -14,13 +14,15 @@ use crate::{fields, parse, text};
 
 /// Converts the container spec, without mounts, secrets and configs.
 pub fn convert_container(project: &Project<'_>, view: &View<'_>) -> Result<ContainerSpec> {
-    let (cap_add, cap_drop) =
-        capabilities::normalize_lists(&view.get("cap_add").texts(), &view.get("cap_drop").texts());
+    let (cap_add, cap_drop) = capabilities::normalize_lists(
+        &view.get("cap_add").string_list(),
+        &view.get("cap_drop").string_list(),
+    );
     let mut container = ContainerSpec {
-        command: view.get("entrypoint").texts(),
-        args: view.get("command").texts(),
+        command: view.get("entrypoint").string_list(),
+        args: view.get("command").string_list(),
         env: convert_environment(project, view)?,
-        groups: view.get("group_add").texts(),
+        groups: view.get("group_add").string_list(),
         labels: convert_labels(project, view)?,
         health: convert_health_check(&view.get("healthcheck"))?,
         dns: convert_dns(view),
@@ -29,7 +31,7 @@ pub fn convert_container(project: &Project<'_>, view: &View<'_>) -> Result<Conta
         sysctls: view.get("sysctls").pairs(),
         ..ContainerSpec::default()
     };
-    fields::read_keys(&mut container, view, "")?;
+    fields::read_fields_into_spec(&mut container, view, "")?;
     for item in view.get("extra_hosts").items() {
         let entry = item.parse_with(parse::host_entry)?;
         container.hosts.extend(entry.map(|e| e.0));
@@ -134,7 +136,7 @@ fn convert_health_check(view: &View<'_>) -> Result<Option<HealthCheck>> {
     let test = view.get("test");
     let test = match test.as_str() {
         Some(line) => vec!["CMD-SHELL".to_owned(), line.to_owned()],
-        None => test.texts(),
+        None => test.string_list(),
     };
     if test.first().is_some_and(|t| t == "NONE") {
         return Ok(Some(none()));
@@ -159,9 +161,9 @@ fn convert_health_check(view: &View<'_>) -> Result<Option<HealthCheck>> {
 
 fn convert_dns(view: &View<'_>) -> Option<DnsConfig> {
     let dns = DnsConfig {
-        nameservers: view.get("dns").texts(),
-        search: view.get("dns_search").texts(),
-        options: view.get("dns_opt").texts(),
+        nameservers: view.get("dns").string_list(),
+        search: view.get("dns_search").string_list(),
+        options: view.get("dns_opt").string_list(),
     };
     (dns != DnsConfig::default()).then_some(dns)
 }

@@ -12,7 +12,7 @@ use crate::view::{View, parse_number};
 
 /// Fills in all parts of the spec except the container. Returns whether the file sets the number of
 /// replicas.
-pub fn apply(spec: &mut ServiceSpec, view: &View<'_>) -> Result<bool> {
+pub fn apply_deploy_settings(spec: &mut ServiceSpec, view: &View<'_>) -> Result<bool> {
     let deploy = view.get("deploy");
     let mode = deploy.get("mode");
     let word = mode.as_str().unwrap_or("replicated");
@@ -128,7 +128,7 @@ pub fn convert_resources(
             .parse_number::<i64>()?
             .filter(|n| *n >= 0),
     };
-    let swap = swap_limit(&view.get("memswap_limit"), memory)?;
+    let swap = convert_swap_limit(&view.get("memswap_limit"), memory)?;
     let swappiness = view.get("mem_swappiness").parse_number()?;
     if [cpus, memory, pids, swap, swappiness] != [None; 5] {
         let limits = converted.limits.get_or_insert_default();
@@ -175,7 +175,7 @@ pub fn convert_resources(
 }
 
 /// Returns the swap limit. Compose's value is the sum of memory and swap; Skep's is swap alone.
-fn swap_limit(view: &View<'_>, memory: Option<i64>) -> Result<Option<i64>> {
+fn convert_swap_limit(view: &View<'_>, memory: Option<i64>) -> Result<Option<i64>> {
     let Some(both) = view.parse_with(parse::swap)?.flatten() else {
         return Ok(None);
     };
@@ -195,7 +195,7 @@ fn swap_limit(view: &View<'_>, memory: Option<i64>) -> Result<Option<i64>> {
 
 /// Checks that a reserved device is a GPU, the only kind that can be reserved.
 fn check_is_gpu(view: &View<'_>, has_to_say: bool) -> Result<()> {
-    let capabilities = view.get("capabilities").texts();
+    let capabilities = view.get("capabilities").string_list();
     let says_so = capabilities.iter().any(|c| c == "gpu" || c == "nvidia");
     if says_so || (capabilities.is_empty() && !has_to_say) {
         return Ok(());
@@ -206,7 +206,7 @@ fn check_is_gpu(view: &View<'_>, has_to_say: bool) -> Result<()> {
 }
 
 fn convert_gpus(view: &View<'_>) -> Result<GpuRequest> {
-    let (count, ids) = (view.get("count"), view.get("device_ids").texts());
+    let (count, ids) = (view.get("count"), view.get("device_ids").string_list());
     if count.is_present() && !ids.is_empty() {
         return Err(view.error("count and device_ids are mutually exclusive"));
     }
@@ -261,7 +261,7 @@ fn convert_restart_policy(view: &View<'_>) -> Result<Option<RestartPolicy>> {
 fn convert_placement(view: &View<'_>) -> Result<Option<Placement>> {
     let section = view.get("deploy").get("placement");
     let mut converted = Placement {
-        constraints: section.get("constraints").texts(),
+        constraints: section.get("constraints").string_list(),
         max_replicas: section
             .get("max_replicas_per_node")
             .parse_or_default(parse_number)?,

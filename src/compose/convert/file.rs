@@ -32,7 +32,7 @@ pub fn convert_file(
             "labels",
             "template_driver",
         ];
-        view.refuse_keys(&keys, "cannot be set on an external secret or config")?;
+        view.reject_keys(&keys, "cannot be set on an external secret or config")?;
         return Ok(None);
     }
     let mut given = vec!["file", "content", "environment"];

@@ -12,7 +12,7 @@ use crate::view::View;
 type IgnoredKeys<'a> = BTreeMap<String, (&'static str, BTreeSet<&'a str>)>;
 
 /// Returns one warning for each ignored key.
-pub fn warnings(root: &View<'_>) -> Vec<String> {
+pub fn ignored_key_warnings(root: &View<'_>) -> Vec<String> {
     let mut found = IgnoredKeys::new();
     for key in schema::FILE.keys() {
         let section = root.get(key.name);
@@ -20,7 +20,7 @@ pub fn warnings(root: &View<'_>) -> Vec<String> {
             continue;
         };
         match (key.ignored, key.shape) {
-            (Some(why), _) => record_key(&mut found, key.name, why, "the file"),
+            (Some(why), _) => record_ignored_key(&mut found, key.name, why, "the file"),
             (None, Shape::Names(shape)) => {
                 let entries = node.as_map().into_iter().flatten();
                 for (name, entry) in entries {
@@ -29,7 +29,7 @@ pub fn warnings(root: &View<'_>) -> Vec<String> {
                         "services" => "",
                         section => section,
                     };
-                    collect_ignored(&mut found, entry, shape, path, name);
+                    collect_ignored_keys(&mut found, entry, shape, path, name);
                 }
             }
             _ => {}
@@ -71,12 +71,12 @@ pub fn warnings(root: &View<'_>) -> Vec<String> {
     warnings
 }
 
-fn record_key<'a>(found: &mut IgnoredKeys<'a>, key: &str, why: &'static str, who: &'a str) {
+fn record_ignored_key<'a>(found: &mut IgnoredKeys<'a>, key: &str, why: &'static str, who: &'a str) {
     let (_, users) = found.entry(key.into()).or_insert((why, BTreeSet::new()));
     users.insert(who);
 }
 
-fn collect_ignored<'a>(
+fn collect_ignored_keys<'a>(
     found: &mut IgnoredKeys<'a>,
     node: &Node,
     shape: &Shape,
@@ -85,7 +85,7 @@ fn collect_ignored<'a>(
 ) {
     match (&node.value, shape) {
         (_, Shape::Short(_, inner) | Shape::Whole(inner)) => {
-            collect_ignored(found, node, inner, path, who)
+            collect_ignored_keys(found, node, inner, path, who)
         }
         (Value::Map(entries), Shape::Keys(keys)) => {
             for (name, entry) in entries {
@@ -94,20 +94,20 @@ fn collect_ignored<'a>(
                 };
                 let path = join_path(path, name);
                 match key.ignored {
-                    Some(why) if !entry.is_null() => record_key(found, &path, why, who),
+                    Some(why) if !entry.is_null() => record_ignored_key(found, &path, why, who),
                     Some(_) => {}
-                    None => collect_ignored(found, entry, key.shape, &path, who),
+                    None => collect_ignored_keys(found, entry, key.shape, &path, who),
                 }
             }
         }
         (Value::Map(entries), Shape::Names(inner) | Shape::NamesOrList(inner)) => {
             for entry in entries.values() {
-                collect_ignored(found, entry, inner, path, who);
+                collect_ignored_keys(found, entry, inner, path, who);
             }
         }
         (Value::Seq(items), Shape::List(inner, _) | Shape::OneOrList(inner, _)) => {
             for item in items {
-                collect_ignored(found, item, inner, path, who);
+                collect_ignored_keys(found, item, inner, path, who);
             }
         }
         _ => {}

@@ -140,7 +140,7 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn Files) -> Result
             .hint("use --profile to enable the services in a profile"));
     }
     let containers = order::sort_by_dependencies(&services, &BTreeMap::new())?;
-    let owners = companion::find_owners(&services)?;
+    let owners = companion::find_owning_services(&services)?;
     let mut waits = BTreeMap::new();
     for name in &containers {
         let view = services.get(name);
@@ -152,7 +152,12 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn Files) -> Result
         service.spec.depends_on =
             companion::merge_dependencies(project.name, name, &waits, &owners);
         for other in containers.iter().filter(|c| owners.get(*c) == Some(name)) {
-            companion::add_to_owner(&project, other, &services.get(other), &mut service)?;
+            companion::add_companion_to_service(
+                &project,
+                other,
+                &services.get(other),
+                &mut service,
+            )?;
         }
         stack.services.push(service);
     }
@@ -165,7 +170,7 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn Files) -> Result
     stack.networks = own;
     let external = external.into_iter().map(|name| (Kind::Network, name));
     stack.external.extend(external);
-    stack.warnings.extend(ignored::warnings(&root));
+    stack.warnings.extend(ignored::ignored_key_warnings(&root));
     Ok(stack)
 }
 
@@ -197,11 +202,11 @@ impl Project<'_> {
             .insert(NAMESPACE.to_owned(), self.name.to_owned());
         spec.labels
             .insert(IMAGE.to_owned(), container.spec.image.clone());
-        let counted = deploy::apply(&mut spec, view)?;
+        let counted = deploy::apply_deploy_settings(&mut spec, view)?;
         let task = spec.task.get_or_insert_default();
         task.container = Some(container.spec);
         task.networks = self.networks.attachments_for(name, view)?;
-        skep::apply(&mut spec, &view.get("x-skep"), &|name| {
+        skep::apply_skep_extension(&mut spec, &view.get("x-skep"), &|name| {
             if self.services.get(name).is_present() {
                 format!("{}_{name}", self.name)
             } else {
@@ -234,8 +239,8 @@ impl Project<'_> {
         spec.labels
             .insert(NAMESPACE.to_owned(), self.name.to_owned());
         spec.mounts = mount::convert_mounts(self, view)?;
-        spec.secrets = self.convert_references(&view.get("secrets"), &self.secrets)?;
-        spec.configs = self.convert_references(&view.get("configs"), &self.configs)?;
+        spec.secrets = self.convert_file_references(&view.get("secrets"), &self.secrets)?;
+        spec.configs = self.convert_file_references(&view.get("configs"), &self.configs)?;
         spec.image = image;
         Ok(Container {
             spec,
@@ -245,7 +250,7 @@ impl Project<'_> {
     }
 
     /// Converts references to secrets or configs to their names in the swarm.
-    fn convert_references(
+    fn convert_file_references(
         &self,
         view: &View<'_>,
         names: &BTreeMap<String, String>,

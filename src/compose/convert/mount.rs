@@ -63,7 +63,7 @@ fn convert_mount(project: &Project<'_>, view: &View<'_>) -> Result<Mount> {
         MountType::Tmpfs => {
             mount.tmpfs_size_bytes = options.get("size").parse_or_default(parse::size)?;
             mount.tmpfs_mode = parse_octal_mode(&options.get("mode"))?;
-            mount.tmpfs_options = options.get("options").texts().join(",");
+            mount.tmpfs_options = options.get("options").string_list().join(",");
         }
         MountType::Volume => {
             mount.volume_no_copy = options.get("nocopy").is_true();

@@ -76,7 +76,7 @@ impl Networks {
                 return Err(networks.error(suggest::unknown("network", key, &known)));
             };
             let is_the_engines = OF_THE_ENGINE.contains(&network.as_str());
-            let mut aliases = view.get("aliases").texts();
+            let mut aliases = view.get("aliases").string_list();
             if !aliases.iter().any(|alias| alias == name) && !is_the_engines {
                 aliases.push(name.to_owned());
             }
@@ -135,7 +135,7 @@ fn convert_network(stack: &str, name: &str, view: &View<'_>) -> Result<Option<Ne
             "ipam",
             "labels",
         ];
-        view.refuse_keys(&keys, "cannot be set on an external network")?;
+        view.reject_keys(&keys, "cannot be set on an external network")?;
         return Ok(None);
     }
     let ipam = view.get("ipam");

@@ -40,15 +40,16 @@ pub fn sort_by_dependencies(
     services: &View<'_>,
     owners: &BTreeMap<String, String>,
 ) -> Result<Vec<String>> {
-    fn owner_or_self<'a>(owners: &'a BTreeMap<String, String>, name: &'a str) -> &'a str {
+    fn owning_service_name<'a>(owners: &'a BTreeMap<String, String>, name: &'a str) -> &'a str {
         owners.get(name).map_or(name, String::as_str)
     }
     let mut waits: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (name, service) in services.entries() {
-        let own = owner_or_self(owners, name);
+        let own = owning_service_name(owners, name);
         let others = service.get("depends_on").entries().map(|(other, _)| other);
-        let others = others.filter(|other| *other == name || owner_or_self(owners, other) != own);
-        let others = others.map(|other| owner_or_self(owners, other));
+        let others =
+            others.filter(|other| *other == name || owning_service_name(owners, other) != own);
+        let others = others.map(|other| owning_service_name(owners, other));
         waits.entry(own).or_default().extend(others);
     }
     let mut order = Vec::new();

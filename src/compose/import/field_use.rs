@@ -19,7 +19,7 @@ pub enum PathStep {
 
 /// Node of a manifest's tree, with flags on how the conversion treated it.
 #[derive(Debug, Default)]
-pub struct FieldUse {
+pub struct FieldUsageNode {
     /// Whether the deserialized struct has a field for this node.
     is_field: Cell<bool>,
     /// Whether the deserialized type has skipped this node.
@@ -29,10 +29,10 @@ pub struct FieldUse {
     was_asked: Cell<bool>,
     /// Whether the report omits everything inside this node.
     is_settled: Cell<bool>,
-    inner: RefCell<Vec<(PathStep, Rc<FieldUse>)>>,
+    inner: RefCell<Vec<(PathStep, Rc<FieldUsageNode>)>>,
 }
 
-impl FieldUse {
+impl FieldUsageNode {
     /// Returns the node that is being deserialized, marked as a field.
     pub fn current_field() -> Rc<Self> {
         let place = FIELD_USE.with_borrow(Rc::clone);
@@ -69,19 +69,19 @@ impl FieldUse {
     }
 
     /// Collects the paths of keys that the deserialized type has no field for.
-    pub fn collect_unknown(&self, path: &mut Vec<PathStep>, found: &mut Vec<Vec<PathStep>>) {
+    pub fn collect_unknown_keys(&self, path: &mut Vec<PathStep>, found: &mut Vec<Vec<PathStep>>) {
         if self.is_ignored.get() {
             found.push(path.clone());
         }
         for (step, place) in self.inner.borrow().iter() {
             path.push(step.clone());
-            place.collect_unknown(path, found);
+            place.collect_unknown_keys(path, found);
             path.pop();
         }
     }
 
     /// Collects the paths of unread fields, without descending into them.
-    pub fn collect_unread(&self, path: &mut Vec<PathStep>, found: &mut Vec<Vec<PathStep>>) {
+    pub fn collect_unread_fields(&self, path: &mut Vec<PathStep>, found: &mut Vec<Vec<PathStep>>) {
         if self.is_field.get() && !self.was_asked.get() {
             found.push(path.clone());
             return;
@@ -91,7 +91,7 @@ impl FieldUse {
         }
         for (step, place) in self.inner.borrow().iter() {
             path.push(step.clone());
-            place.collect_unread(path, found);
+            place.collect_unread_fields(path, found);
             path.pop();
         }
     }
@@ -99,14 +99,14 @@ impl FieldUse {
 
 thread_local! {
     /// Node that is being deserialized. Thread-local, because serde passes only values to a type.
-    static FIELD_USE: RefCell<Rc<FieldUse>> = RefCell::default();
+    static FIELD_USE: RefCell<Rc<FieldUsageNode>> = RefCell::default();
 }
 
 /// Field of a manifest that records when it is read.
 #[derive(Debug, Clone, Default)]
 pub struct Field<T> {
     value: T,
-    place: Rc<FieldUse>,
+    place: Rc<FieldUsageNode>,
 }
 
 impl<T> Field<T> {
@@ -163,7 +163,7 @@ where
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Field<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let place = FieldUse::current_field();
+        let place = FieldUsageNode::current_field();
         Ok(Self {
             value: T::deserialize(deserializer)?,
             place,
@@ -178,13 +178,13 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Field<T> {
 #[derive(Debug, Clone)]
 pub struct TrackedValue<'a> {
     value: &'a Value,
-    place: Rc<FieldUse>,
+    place: Rc<FieldUsageNode>,
 }
 
 impl<'a> TrackedValue<'a> {
     /// Creates the root of a document. It must be deserialized before another root is created,
     /// since they share the thread-local node.
-    pub fn root(value: &'a Value, place: &Rc<FieldUse>) -> Self {
+    pub fn root(value: &'a Value, place: &Rc<FieldUsageNode>) -> Self {
         FIELD_USE.with_borrow_mut(|at| at.clone_from(place));
         Self {
             value,
@@ -259,7 +259,7 @@ impl<'de> Deserializer<'de> for TrackedValue<'_> {
 }
 
 struct TrackedSeq<'a> {
-    place: Rc<FieldUse>,
+    place: Rc<FieldUsageNode>,
     items: std::iter::Enumerate<std::slice::Iter<'a, Value>>,
 }
 
@@ -281,7 +281,7 @@ impl<'de> SeqAccess<'de> for TrackedSeq<'_> {
 }
 
 struct TrackedMap<'a> {
-    place: Rc<FieldUse>,
+    place: Rc<FieldUsageNode>,
     entries: serde_json::map::Iter<'a>,
     next: Option<(&'a String, &'a Value)>,
 }
@@ -338,7 +338,7 @@ mod tests {
             assert_eq!(part.name.len(), 1);
         }
         let mut found = Vec::new();
-        root.collect_unread(&mut Vec::new(), &mut found);
+        root.collect_unread_fields(&mut Vec::new(), &mut found);
         let key = |name: &str| PathStep::Key(name.to_owned());
         assert_eq!(
             found,

@@ -10,7 +10,7 @@ use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAcces
 use serde_json::Value;
 use skep_proto::{Error, Result};
 
-use super::field_use::{FieldUse, PathStep, TrackedValue};
+use super::field_use::{FieldUsageNode, PathStep, TrackedValue};
 use super::remarks::Remarks;
 use crate::text;
 use crate::tree::join_path;
@@ -27,7 +27,7 @@ pub struct UnsupportedKey {
 }
 
 /// Creates a rule for a key that needs no remark.
-pub const fn ignore_silently(key: &'static str, usual: &'static str) -> UnsupportedKey {
+pub const fn silent_key_rule(key: &'static str, usual: &'static str) -> UnsupportedKey {
     UnsupportedKey {
         key,
         usual,
@@ -36,7 +36,7 @@ pub const fn ignore_silently(key: &'static str, usual: &'static str) -> Unsuppor
 }
 
 /// Creates a rule for a key that always needs a remark.
-pub const fn with_remark(key: &'static str, why: &'static str) -> UnsupportedKey {
+pub const fn reported_key_rule(key: &'static str, why: &'static str) -> UnsupportedKey {
     UnsupportedKey {
         key,
         usual: "",
@@ -96,7 +96,7 @@ pub struct ObjectReader(Vec<TrackedObject>);
 struct TrackedObject {
     who: String,
     value: Value,
-    place: Rc<FieldUse>,
+    place: Rc<FieldUsageNode>,
     ignored: Vec<Vec<PathStep>>,
 }
 
@@ -105,12 +105,12 @@ impl ObjectReader {
     pub fn read<T: DeserializeOwned>(&mut self, value: &Value, who: &str) -> Result<T> {
         // Docker writes null for an absent value.
         let value = strip_nulls(value.clone());
-        let place: Rc<FieldUse> = Rc::default();
+        let place: Rc<FieldUsageNode> = Rc::default();
         let object = T::deserialize(TrackedValue::root(&value, &place)).map_err(|error| {
             Error::invalid(who, format!("{}: {error}", place.clone().failure_path()))
         })?;
         let mut ignored = Vec::new();
-        place.collect_unknown(&mut Vec::new(), &mut ignored);
+        place.collect_unknown_keys(&mut Vec::new(), &mut ignored);
         self.0.push(TrackedObject {
             who: who.to_owned(),
             value,
@@ -124,15 +124,17 @@ impl ObjectReader {
     pub fn report_unused_keys(self, known: &[UnsupportedKey], remarks: &mut Remarks) {
         for reading in self.0 {
             let mut left = reading.ignored;
-            reading.place.collect_unread(&mut Vec::new(), &mut left);
+            reading
+                .place
+                .collect_unread_fields(&mut Vec::new(), &mut left);
             for steps in left {
-                report_key(&reading.value, &steps, &reading.who, known, remarks);
+                report_unused_key(&reading.value, &steps, &reading.who, known, remarks);
             }
         }
     }
 }
 
-fn report_key(
+fn report_unused_key(
     root: &Value,
     steps: &[PathStep],
     who: &str,
@@ -155,7 +157,7 @@ fn report_key(
         return;
     }
     let why = match find_rule(known, &path) {
-        Some(rule) if rule.is_silent_for(value) => return,
+        Some(rule) if rule.can_ignore_value(value) => return,
         Some(rule) if !rule.why.is_empty() => rule.why,
         _ => "a stack has nothing like it",
     };
@@ -172,7 +174,7 @@ pub fn find_rule<'a>(known: &'a [UnsupportedKey], path: &str) -> Option<&'a Unsu
 
 impl UnsupportedKey {
     /// Whether the value needs no remark.
-    pub fn is_silent_for(&self, value: &Value) -> bool {
+    pub fn can_ignore_value(&self, value: &Value) -> bool {
         let text = match value {
             Value::String(text) => text.clone(),
             other => other.to_string(),
@@ -197,7 +199,7 @@ pub fn is_empty_value(value: &Value) -> bool {
 #[derive(Debug, Clone, Default)]
 pub struct ScalarString {
     text: String,
-    place: Rc<FieldUse>,
+    place: Rc<FieldUsageNode>,
 }
 
 impl Deref for ScalarString {
@@ -238,7 +240,7 @@ impl From<String> for ScalarString {
 
 impl<'de> Deserialize<'de> for ScalarString {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let place = FieldUse::current_field();
+        let place = FieldUsageNode::current_field();
         let text = deserializer.deserialize_any(ScalarVisitor)?;
         Ok(Self { text, place })
     }
@@ -276,35 +278,35 @@ impl Visitor<'_> for ScalarVisitor {
 
 /// List that may be written as a single item.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LenientList<T>(pub Vec<T>);
+pub struct OneOrMany<T>(pub Vec<T>);
 
-impl<T> Default for LenientList<T> {
+impl<T> Default for OneOrMany<T> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for LenientList<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for OneOrMany<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(LenientListVisitor(PhantomData))
+        deserializer.deserialize_any(OneOrManyVisitor(PhantomData))
     }
 }
 
-struct LenientListVisitor<T>(PhantomData<T>);
+struct OneOrManyVisitor<T>(PhantomData<T>);
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for LenientListVisitor<T> {
-    type Value = LenientList<T>;
+impl<'de, T: Deserialize<'de>> Visitor<'de> for OneOrManyVisitor<T> {
+    type Value = OneOrMany<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object or a list of objects")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<LenientList<T>, A::Error> {
-        Vec::deserialize(SeqAccessDeserializer::new(seq)).map(LenientList)
+    fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<OneOrMany<T>, A::Error> {
+        Vec::deserialize(SeqAccessDeserializer::new(seq)).map(OneOrMany)
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<LenientList<T>, A::Error> {
-        T::deserialize(MapAccessDeserializer::new(map)).map(|one| LenientList(vec![one]))
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<OneOrMany<T>, A::Error> {
+        T::deserialize(MapAccessDeserializer::new(map)).map(|one| OneOrMany(vec![one]))
     }
 }
 
@@ -326,9 +328,9 @@ mod tests {
     }
 
     const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
-        ignore_silently("parts.policy", "Always"),
-        ignore_silently("uid", "*"),
-        with_remark("color", "paint it yourself"),
+        silent_key_rule("parts.policy", "Always"),
+        silent_key_rule("uid", "*"),
+        reported_key_rule("color", "paint it yourself"),
     ];
 
     fn read(text: &str) -> Result<(Thing, Vec<String>)> {

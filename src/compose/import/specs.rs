@@ -49,13 +49,13 @@ pub struct ImportedService {
     /// Keys of the task's companions, in their order.
     pub companions: Vec<String>,
     /// Settings that are not in the spec yet.
-    pub unparsed: Unparsed,
+    pub unparsed: UnparsedDockerOptions,
 }
 
 /// Values that a manifest has in Docker's own syntax. They go into the stack file unchanged and are
 /// parsed on deploy, when a seccomp profile that they name can be read.
 #[derive(Debug, Clone, Default)]
-pub struct Unparsed {
+pub struct UnparsedDockerOptions {
     pub(super) extra_hosts: Vec<String>,
     pub(super) security_opt: Vec<String>,
     pub(super) shm_size: String,
@@ -117,7 +117,7 @@ impl ImportedService {
     }
 
     /// Returns the number of replicas or completions, if the manifest sets it.
-    pub fn count(&self) -> Option<u64> {
+    pub fn replica_count(&self) -> Option<u64> {
         let count = self.spec.replicas().max(self.spec.total_completions());
         self.is_counted.then_some(count)
     }
@@ -136,11 +136,11 @@ impl ImportedService {
                 port.bind.clear();
             }
         }
-        deduplicate_texts(&mut self.aliases);
+        deduplicate_strings(&mut self.aliases);
         let task = self.task();
         task.placement.take_if(|p| *p == Placement::default());
         if let Some(placement) = &mut task.placement {
-            deduplicate_texts(&mut placement.constraints);
+            deduplicate_strings(&mut placement.constraints);
         }
         task.containers_mut().for_each(normalize_container);
     }
@@ -152,12 +152,12 @@ fn normalize_container(container: &mut ContainerSpec) {
     if let Some(dns) = &mut container.dns {
         dns.nameservers.retain(|server| !server.is_empty());
         for list in [&mut dns.nameservers, &mut dns.search, &mut dns.options] {
-            deduplicate_texts(list);
+            deduplicate_strings(list);
         }
     }
     container.dns.take_if(|dns| *dns == DnsConfig::default());
-    deduplicate_texts(&mut container.groups);
-    deduplicate_texts(&mut container.hosts);
+    deduplicate_strings(&mut container.groups);
+    deduplicate_strings(&mut container.hosts);
     deduplicate(&mut container.mounts, |m| Some(clean_path(&m.target)));
     deduplicate(&mut container.configs, |c| Some(clean_path(&c.target)));
     deduplicate(&mut container.secrets, |secret| {
@@ -171,7 +171,7 @@ fn normalize_container(container: &mut ContainerSpec) {
     };
     for mount in &mut container.mounts {
         if mount.r#type() == MountType::Bind && !mount.source.is_empty() {
-            mount.source = root.absolute(&mount.source);
+            mount.source = root.absolute_path(&mount.source);
         }
     }
 }
@@ -180,12 +180,12 @@ fn deduplicate<T>(items: &mut Vec<T>, identity: fn(&T) -> Option<String>) {
     *items = crate::merge::deduplicate(std::mem::take(items), Some(identity));
 }
 
-fn deduplicate_texts(texts: &mut Vec<String>) {
+fn deduplicate_strings(texts: &mut Vec<String>) {
     deduplicate(texts, |text| Some(text.clone()));
 }
 
 /// Returns a policy that updates this many tasks at a time; 0 means all.
-pub fn update_in_batches(parallelism: u64) -> UpdateConfig {
+pub fn batched_update_config(parallelism: u64) -> UpdateConfig {
     UpdateConfig {
         parallelism,
         ..UpdateConfig::default()
@@ -193,7 +193,7 @@ pub fn update_in_batches(parallelism: u64) -> UpdateConfig {
 }
 
 /// Returns a request for this many GPUs.
-pub fn request_gpus(count: u64) -> GpuRequest {
+pub fn gpu_request(count: u64) -> GpuRequest {
     GpuRequest {
         count: count.try_into().unwrap_or(i64::MAX),
         ids: Vec::new(),

@@ -136,7 +136,7 @@ pub fn unused_name<T>(taken: &BTreeMap<String, T>, text: &str) -> String {
 }
 
 /// Adds an entry under an unused name and returns that; an equal entry of the same name is reused.
-pub fn insert_once<T: PartialEq>(
+pub fn insert_with_unique_name<T: PartialEq>(
     entries: &mut BTreeMap<String, T>,
     name: &str,
     entry: T,

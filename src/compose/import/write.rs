@@ -22,7 +22,9 @@ impl ImportedStack {
         let volumes = self.volumes.iter();
         let mut file = File {
             name: self.name.clone(),
-            volumes: volumes.map(|(k, v)| (k.clone(), volume(v))).collect(),
+            volumes: volumes
+                .map(|(k, v)| (k.clone(), to_file_volume(v)))
+                .collect(),
             configs: contents(&self.configs),
             secrets: contents(&self.secrets),
             ..File::default()
@@ -31,20 +33,22 @@ impl ImportedStack {
             let Some(task) = &imported.spec.task else {
                 continue;
             };
-            file.services.insert(key.clone(), service(imported, task));
+            file.services
+                .insert(key.clone(), to_file_service(imported, task));
             let mut waits = BTreeMap::new();
             for (own, companion) in imported.companions.iter().zip(&task.companions) {
                 let mut entry = companion
                     .container
                     .as_ref()
-                    .map(container)
+                    .map(container_to_file_service)
                     .unwrap_or_default();
                 entry.network_mode = format!("service:{key}");
-                entry.deploy.resources = resources(companion.resources.unwrap_or_default(), None);
-                entry.skep.role = word(companion.kind());
+                entry.deploy.resources =
+                    to_file_resources(companion.resources.unwrap_or_default(), None);
+                entry.skep.role = variant_name(companion.kind());
                 entry.skep.container = (&companion.name).into();
                 if companion.kind() == CompanionKind::Init {
-                    let next = [(own.clone(), condition(Condition::Completed))];
+                    let next = [(own.clone(), to_file_dependency(Condition::Completed))];
                     entry.depends_on = std::mem::replace(&mut waits, next.into());
                 }
                 file.services.insert(own.clone(), entry);
@@ -58,79 +62,87 @@ impl ImportedStack {
     }
 }
 
-fn service(imported: &ImportedService, task: &v1::TaskSpec) -> file::Service {
+fn to_file_service(imported: &ImportedService, task: &v1::TaskSpec) -> file::Service {
     let spec = &imported.spec;
-    let mut entry = task.container.as_ref().map(container).unwrap_or_default();
+    let mut entry = task
+        .container
+        .as_ref()
+        .map(container_to_file_service)
+        .unwrap_or_default();
     let endpoint = spec.endpoint.clone().unwrap_or_default();
     let placement = task.placement.clone().unwrap_or_default();
     let port = |port: &v1::PortConfig| file::Port {
         target: u16::try_from(port.target_port).unwrap_or_default(),
-        published: unless_zero(port.published_port, |number| number.to_string()),
+        published: format_non_default(port.published_port, |number| number.to_string()),
         host_ip: (&port.bind).into(),
-        protocol: word(port.protocol()).into(),
-        mode: word(port.mode()),
+        protocol: variant_name(port.protocol()).into(),
+        mode: variant_name(port.mode()),
     };
     entry.ports = endpoint.ports.iter().map(port).collect();
     if !imported.aliases.is_empty() {
-        let aliases = texts(&imported.aliases);
+        let aliases = to_escaped_list(&imported.aliases);
         entry.networks = [(NETWORK.to_owned(), file::Attachment { aliases })].into();
     }
     for dependency in &spec.depends_on {
-        let condition = condition(dependency.condition());
+        let condition = to_file_dependency(dependency.condition());
         entry
             .depends_on
             .insert(dependency.service.clone(), condition);
     }
     let unparsed = &imported.unparsed;
-    entry.extra_hosts.extend(texts(&unparsed.extra_hosts));
-    entry.security_opt.extend(texts(&unparsed.security_opt));
+    entry
+        .extra_hosts
+        .extend(to_escaped_list(&unparsed.extra_hosts));
+    entry
+        .security_opt
+        .extend(to_escaped_list(&unparsed.security_opt));
     entry.shm_size = (&unparsed.shm_size).into();
     let limits = task.resources.and_then(|resources| resources.limits);
     entry.pids_limit = limits.map(|limits| limits.pids).filter(|n| *n > 0);
     let rollout = spec.update.map(|update| file::Rollout {
         parallelism: Some(update.parallelism).filter(|n| *n != 1),
-        delay: unless_zero(update.delay_ns, format_nanoseconds),
-        monitor: duration(update.monitor_ns),
-        failure_action: word(update.failure_action()),
-        order: word(update.order()),
+        delay: format_non_default(update.delay_ns, format_nanoseconds),
+        monitor: format_duration(update.monitor_ns),
+        failure_action: variant_name(update.failure_action()),
+        order: variant_name(update.order()),
     });
-    let spread = texts(&placement.spread_over).into_iter();
+    let spread = to_escaped_list(&placement.spread_over).into_iter();
     entry.deploy = file::Deploy {
         mode: match spec.mode_word() {
             "replicated" => String::new(),
             mode => mode.to_owned(),
         },
-        replicas: imported.count(),
-        endpoint_mode: word(endpoint.mode()),
-        labels: pairs(&spec.labels),
+        replicas: imported.replica_count(),
+        endpoint_mode: variant_name(endpoint.mode()),
+        labels: to_escaped_map(&spec.labels),
         update_config: rollout.filter(|rollout| *rollout != file::Rollout::default()),
-        restart_policy: task.restart.map(restart),
+        restart_policy: task.restart.map(to_file_restart),
         placement: file::Placement {
-            constraints: texts(&placement.constraints),
+            constraints: to_escaped_list(&placement.constraints),
             preferences: spread.map(|spread| file::Preference { spread }).collect(),
             max_replicas_per_node: Some(placement.max_replicas).filter(|n| *n > 0),
         },
-        resources: resources(task.resources.unwrap_or_default(), task.gpus.as_ref()),
+        resources: to_file_resources(task.resources.unwrap_or_default(), task.gpus.as_ref()),
     };
     let virtual_port = |port: &v1::PortConfig| {
-        let protocol = unless_zero(word(port.protocol()), |word| format!("/{word}"));
+        let protocol = format_non_default(variant_name(port.protocol()), |word| format!("/{word}"));
         format!("{}:{}{protocol}", port.published_port, port.target_port).into()
     };
     let rule = |rule: &v1::Affinity| format!("{}@{}", rule.service, rule.topology).into();
-    let percent = |number| unless_zero(number, |number: u32| format!("{number}%"));
+    let percent = |number| format_non_default(number, |number: u32| format!("{number}%"));
     let update = spec.update.unwrap_or_default();
     entry.skep = file::Skep {
         schedule: spec.schedule.as_ref().map(|schedule| file::Schedule {
             cron: (&schedule.cron).into(),
             timezone: (&schedule.timezone).into(),
             concurrency: schedule.concurrency().word().to_owned(),
-            missed: word(schedule.missed()),
+            missed: variant_name(schedule.missed()),
             history_limit: schedule.history_limit,
             suspended: schedule.suspended,
         }),
         max_concurrent: Some(spec.max_concurrent()).filter(|n| *n < spec.total_completions()),
         max_unavailable: spec.max_unavailable,
-        progress_deadline: duration(update.progress_deadline_ns),
+        progress_deadline: format_duration(update.progress_deadline_ns),
         canary: Some(update.canary).filter(|n| *n > 0),
         auto_promote: update.auto_promote,
         priority: Some(placement.priority.into()).filter(|n| *n != 0),
@@ -150,7 +162,7 @@ fn service(imported: &ImportedService, task: &v1::TaskSpec) -> file::Service {
     entry
 }
 
-fn container(spec: &v1::ContainerSpec) -> file::Service {
+fn container_to_file_service(spec: &v1::ContainerSpec) -> file::Service {
     let dns = spec.dns.clone().unwrap_or_default();
     let privileges = spec.privileges.clone().unwrap_or_default();
     let seccomp = privileges.seccomp.map(|seccomp| seccomp.mode());
@@ -164,48 +176,48 @@ fn container(spec: &v1::ContainerSpec) -> file::Service {
     let hosts = spec.hosts.iter().filter_map(|line| line.split_once(' '));
     file::Service {
         image: (&spec.image).into(),
-        entrypoint: texts(&spec.command),
-        command: texts(&spec.args),
+        entrypoint: to_escaped_list(&spec.command),
+        command: to_escaped_list(&spec.args),
         environment: env.map(|(k, v)| (k.to_owned(), v.into())).collect(),
         working_dir: (&spec.dir).into(),
         user: (&spec.user).into(),
-        group_add: texts(&spec.groups),
+        group_add: to_escaped_list(&spec.groups),
         hostname: (&spec.hostname).into(),
         tty: spec.tty,
         stdin_open: spec.open_stdin,
         init: spec.init.unwrap_or_default(),
-        extra_hosts: texts(hosts.map(|(ip, name)| format!("{name}={ip}"))),
-        dns: texts(dns.nameservers),
-        dns_search: texts(dns.search),
-        dns_opt: texts(dns.options),
-        volumes: spec.mounts.iter().map(mount).collect(),
-        configs: spec.configs.iter().map(reference).collect(),
-        secrets: spec.secrets.iter().map(reference).collect(),
+        extra_hosts: to_escaped_list(hosts.map(|(ip, name)| format!("{name}={ip}"))),
+        dns: to_escaped_list(dns.nameservers),
+        dns_search: to_escaped_list(dns.search),
+        dns_opt: to_escaped_list(dns.options),
+        volumes: spec.mounts.iter().map(to_file_mount).collect(),
+        configs: spec.configs.iter().map(to_file_reference).collect(),
+        secrets: spec.secrets.iter().map(to_file_reference).collect(),
         healthcheck: spec.health.as_ref().map(|health| file::Check {
-            test: texts(&health.test),
+            test: to_escaped_list(&health.test),
             interval: format_nanoseconds(health.interval_ns),
             timeout: format_nanoseconds(health.timeout_ns),
             retries: health.retries,
-            start_period: unless_zero(health.start_period_ns, format_nanoseconds),
+            start_period: format_non_default(health.start_period_ns, format_nanoseconds),
         }),
         read_only: spec.read_only,
         privileged: spec.privileged,
-        cap_add: texts(&spec.cap_add),
-        cap_drop: texts(&spec.cap_drop),
-        security_opt: texts(security.into_iter().flatten()),
-        sysctls: pairs(&spec.sysctls),
+        cap_add: to_escaped_list(&spec.cap_add),
+        cap_drop: to_escaped_list(&spec.cap_drop),
+        security_opt: to_escaped_list(security.into_iter().flatten()),
+        sysctls: to_escaped_map(&spec.sysctls),
         stop_signal: (&spec.stop_signal).into(),
-        stop_grace_period: duration(spec.stop_grace_period_ns).into(),
-        labels: pairs(&spec.labels),
+        stop_grace_period: format_duration(spec.stop_grace_period_ns).into(),
+        labels: to_escaped_map(&spec.labels),
         skep: file::Skep {
-            drain_period: unless_zero(spec.drain_period_ns, format_nanoseconds),
+            drain_period: format_non_default(spec.drain_period_ns, format_nanoseconds),
             ..file::Skep::default()
         },
         ..file::Service::default()
     }
 }
 
-fn condition(condition: Condition) -> file::Dependency {
+fn to_file_dependency(condition: Condition) -> file::Dependency {
     let condition = match condition {
         Condition::Completed => "service_completed_successfully".to_owned(),
         other => format!("service_{}", other.word()),
@@ -213,19 +225,22 @@ fn condition(condition: Condition) -> file::Dependency {
     file::Dependency { condition }
 }
 
-fn restart(policy: v1::RestartPolicy) -> file::Restart {
+fn to_file_restart(policy: v1::RestartPolicy) -> file::Restart {
     file::Restart {
-        condition: word(policy.condition()),
-        delay: duration(policy.delay_ns),
+        condition: variant_name(policy.condition()),
+        delay: format_duration(policy.delay_ns),
         max_attempts: Some(policy.max_attempts).filter(|n| *n > 0),
-        window: unless_zero(policy.window_ns, format_nanoseconds),
+        window: format_non_default(policy.window_ns, format_nanoseconds),
     }
 }
 
-fn resources(spec: v1::ResourceRequirements, gpus: Option<&v1::GpuRequest>) -> file::Resources {
+fn to_file_resources(
+    spec: v1::ResourceRequirements,
+    gpus: Option<&v1::GpuRequest>,
+) -> file::Resources {
     let amounts = |nano_cpus: i64, bytes: i64| file::Amounts {
-        cpus: unless_zero(nano_cpus, |nano| format_cpus(nano as f64 / 1e9)),
-        memory: size(bytes),
+        cpus: format_non_default(nano_cpus, |nano| format_cpus(nano as f64 / 1e9)),
+        memory: format_size(bytes),
         ..file::Amounts::default()
     };
     let limits = spec.limits.unwrap_or_default();
@@ -241,7 +256,7 @@ fn resources(spec: v1::ResourceRequirements, gpus: Option<&v1::GpuRequest>) -> f
     }
 }
 
-fn mount(spec: &v1::Mount) -> file::Mount {
+fn to_file_mount(spec: &v1::Mount) -> file::Mount {
     let kind = spec.r#type().as_str_name();
     file::Mount {
         r#type: kind.trim_start_matches("MOUNT_TYPE_").to_ascii_lowercase(),
@@ -257,36 +272,36 @@ fn mount(spec: &v1::Mount) -> file::Mount {
             nocopy: spec.volume_no_copy,
         },
         tmpfs: file::MountTmpfs {
-            size: size(spec.tmpfs_size_bytes),
+            size: format_size(spec.tmpfs_size_bytes),
         },
     }
 }
 
-fn volume(shared: &v1::Mount) -> file::Volume {
-    let mut labels = pairs(&shared.volume_labels);
+fn to_file_volume(shared: &v1::Mount) -> file::Volume {
+    let mut labels = to_escaped_map(&shared.volume_labels);
     if shared.volume_kind() != v1::VolumeKind::Unspecified {
         labels.insert(VOLUME_KIND.to_owned(), shared.volume_kind().word().into());
     }
     file::Volume {
         name: (&shared.source).into(),
         driver: (&shared.volume_driver).into(),
-        driver_opts: pairs(&shared.volume_options),
+        driver_opts: to_escaped_map(&shared.volume_options),
         labels,
         external: false,
     }
 }
 
-fn reference(spec: &v1::FileReference) -> file::Reference {
+fn to_file_reference(spec: &v1::FileReference) -> file::Reference {
     file::Reference {
         source: spec.name.clone(),
         target: (&spec.target).into(),
-        mode: unless_zero(spec.mode, |mode| format!("{mode:04o}")),
+        mode: format_non_default(spec.mode, |mode| format!("{mode:04o}")),
         ..file::Reference::default()
     }
 }
 
 /// Formats a value; the default of its type becomes an empty text, which is not written.
-fn unless_zero<T: Default + PartialEq>(value: T, format: impl Fn(T) -> String) -> String {
+fn format_non_default<T: Default + PartialEq>(value: T, format: impl Fn(T) -> String) -> String {
     if value == T::default() {
         String::new()
     } else {
@@ -294,22 +309,22 @@ fn unless_zero<T: Default + PartialEq>(value: T, format: impl Fn(T) -> String) -
     }
 }
 
-fn word<T: Words + Default + PartialEq>(value: T) -> String {
-    unless_zero(value, |value| value.word().to_owned())
+fn variant_name<T: Words + Default + PartialEq>(value: T) -> String {
+    format_non_default(value, |value| value.word().to_owned())
 }
 
-fn duration(ns: Option<i64>) -> String {
+fn format_duration(ns: Option<i64>) -> String {
     ns.map(format_nanoseconds).unwrap_or_default()
 }
 
-fn size(bytes: i64) -> String {
-    unless_zero(bytes, |bytes| format_bytes(bytes as f64))
+fn format_size(bytes: i64) -> String {
+    format_non_default(bytes, |bytes| format_bytes(bytes as f64))
 }
 
-fn texts(list: impl IntoIterator<Item: AsRef<str>>) -> Vec<Text> {
+fn to_escaped_list(list: impl IntoIterator<Item: AsRef<str>>) -> Vec<Text> {
     list.into_iter().map(Text::from).collect()
 }
 
-fn pairs(map: &BTreeMap<String, String>) -> BTreeMap<String, Text> {
+fn to_escaped_map(map: &BTreeMap<String, String>) -> BTreeMap<String, Text> {
     map.iter().map(|(k, v)| (k.clone(), v.into())).collect()
 }

@@ -4,7 +4,7 @@ use skep_proto::suggest;
 use skep_proto::v1::VolumeBackup;
 
 use super::Parsed;
-use super::mount::{boolean, split_fields};
+use super::mount::{parse_bool_field, split_fields};
 
 const EXAMPLE: &str = "expected fields such as \"volume=data,schedule=0 4 * * *\"";
 const KEYS: &[&str] = &[
@@ -28,7 +28,9 @@ pub fn volume_backup(text: &str) -> Parsed<VolumeBackup> {
                 let keep = value.parse();
                 backup.keep = Some(keep.map_err(|_| format!("keep: {value:?} is not a number"))?);
             }
-            "stop" => backup.stop = boolean("stop", Some(value).filter(|v| !v.is_empty()))?,
+            "stop" => {
+                backup.stop = parse_bool_field("stop", Some(value).filter(|v| !v.is_empty()))?
+            }
             "before" => value.clone_into(&mut backup.before),
             "after" => value.clone_into(&mut backup.after),
             key => {

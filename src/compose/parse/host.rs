@@ -76,7 +76,7 @@ pub fn security_option(text: &str) -> Parsed<SecurityOption> {
         ("no-new-privileges", Some(other)) => {
             return Err(format!("{key}: expected true or false, got {other:?}"));
         }
-        ("seccomp", Some(value)) => PrivilegeChange::Seccomp(seccomp(value)?),
+        ("seccomp", Some(value)) => PrivilegeChange::Seccomp(parse_seccomp(value)?),
         ("apparmor", Some(value)) => PrivilegeChange::AppArmor(AppArmor {
             mode: match value {
                 "unconfined" => app_armor::Mode::Disabled.into(),
@@ -110,7 +110,7 @@ pub fn security_option(text: &str) -> Parsed<SecurityOption> {
     Ok(SecurityOption(change))
 }
 
-fn seccomp(value: &str) -> Parsed<Seccomp> {
+fn parse_seccomp(value: &str) -> Parsed<Seccomp> {
     let (mode, profile) = match value {
         "" | "default" | "builtin" => (seccomp::Mode::Default, Vec::new()),
         "unconfined" => (seccomp::Mode::Unconfined, Vec::new()),

@@ -16,7 +16,7 @@ mod scheduling;
 mod words;
 
 pub use backup::volume_backup;
-pub use file::file;
+pub use file::file_reference;
 pub use host::{OptionalLimit, SecurityOption, device, security_option, swap, swappiness};
 pub use moment::{point_in_time, until_filter};
 pub(crate) use mount::set_bind_recursive;
@@ -28,9 +28,9 @@ pub use pairs::{
     update_log_driver,
 };
 pub use port::{PortSpec, host_address, port, proxy_protocol};
-pub use scaling::{peak, percent, prometheus, scaling_from_labels};
+pub use scaling::{percent, prometheus_query, scaling_from_labels, scheduled_peak};
 pub use scheduling::{MODES, parse_affinity, parse_mode};
-pub use words::{shell_words, strategy, word};
+pub use words::{placement_strategy, shell_words, word};
 
 /// Parsed value, or the error that clap shows beside the flag's name.
 pub type Parsed<T> = Result<T, String>;

@@ -47,16 +47,16 @@ pub fn mount(text: &str) -> Parsed<Mount> {
         };
         set_field(&mut mount, &key, value)?;
     }
-    validate(mount)
+    validate_mount(mount)
 }
 
 fn set_field(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
     match (key, value) {
-        ("readonly" | "ro", value) => mount.read_only = boolean(key, value)?,
-        ("bind-create-src", value) => mount.create_mountpoint = boolean(key, value)?,
-        ("volume-nocopy", value) => mount.volume_no_copy = boolean(key, value)?,
-        ("type", Some(word)) => mount.r#type = mount_type(word)?.into(),
-        ("source" | "src", Some(source)) => mount.source = resolve_relative(source),
+        ("readonly" | "ro", value) => mount.read_only = parse_bool_field(key, value)?,
+        ("bind-create-src", value) => mount.create_mountpoint = parse_bool_field(key, value)?,
+        ("volume-nocopy", value) => mount.volume_no_copy = parse_bool_field(key, value)?,
+        ("type", Some(word)) => mount.r#type = parse_mount_type(word)?.into(),
+        ("source" | "src", Some(source)) => mount.source = resolve_relative_path(source),
         ("target" | "dst" | "destination", Some(target)) => mount.target = target.to_owned(),
         ("consistency", Some(word)) => mount.consistency = word.to_ascii_lowercase(),
         ("bind-propagation", Some(word)) => mount.propagation = word.to_ascii_lowercase(),
@@ -124,7 +124,7 @@ fn parse_pair(key: &str, pair: &str) -> Parsed<(String, String)> {
 }
 
 /// Resolves a path that starts with `.` against the current directory, as a shell does.
-fn resolve_relative(source: &str) -> String {
+fn resolve_relative_path(source: &str) -> String {
     if !source.starts_with('.') {
         return source.to_owned();
     }
@@ -134,7 +134,7 @@ fn resolve_relative(source: &str) -> String {
     )
 }
 
-fn validate(mount: Mount) -> Parsed<Mount> {
+fn validate_mount(mount: Mount) -> Parsed<Mount> {
     let kind = mount.r#type();
     if mount.target.is_empty() {
         return Err(format!("target is missing; {EXAMPLE}"));
@@ -187,7 +187,7 @@ fn validate(mount: Mount) -> Parsed<Mount> {
     Ok(mount)
 }
 
-fn mount_type(word: &str) -> Parsed<MountType> {
+fn parse_mount_type(word: &str) -> Parsed<MountType> {
     match word.to_ascii_lowercase().as_str() {
         "bind" => Ok(MountType::Bind),
         "volume" => Ok(MountType::Volume),
@@ -201,7 +201,7 @@ fn mount_type(word: &str) -> Parsed<MountType> {
     }
 }
 
-pub(super) fn boolean(key: &str, value: Option<&str>) -> Parsed<bool> {
+pub(super) fn parse_bool_field(key: &str, value: Option<&str>) -> Parsed<bool> {
     match value {
         None | Some("true" | "1") => Ok(true),
         Some("false" | "0") => Ok(false),

@@ -42,7 +42,7 @@ fn parse_long_form(text: &str) -> Parsed<PortSpec> {
             "published" => port.published_port = parse_port_number(value)?,
             "target" => port.target_port = parse_port_number(value)?,
             "bind" => value.clone_into(&mut port.bind),
-            "protocol" => port.protocol = protocol(value)?.into(),
+            "protocol" => port.protocol = parse_protocol(value)?.into(),
             "proxy-protocol" => port.proxy_protocol = proxy_protocol(value)?,
             "mode" => {
                 port.mode = PortMode::from_word(value)
@@ -65,7 +65,7 @@ fn parse_long_form(text: &str) -> Parsed<PortSpec> {
 
 fn parse_short_form(text: &str) -> Parsed<PortSpec> {
     let (ports, word) = text.rsplit_once('/').unwrap_or((text, "tcp"));
-    let protocol = protocol(word)?;
+    let protocol = parse_protocol(word)?;
     // A host address may precede the ports, in brackets if it is IPv6.
     let (bind, ports) = match ports.rsplitn(3, ':').collect::<Vec<_>>().as_slice() {
         // An unset shell variable leaves the host address empty.
@@ -138,7 +138,7 @@ pub fn proxy_protocol(word: &str) -> Parsed<u32> {
     }
 }
 
-fn protocol(word: &str) -> Parsed<PortProtocol> {
+fn parse_protocol(word: &str) -> Parsed<PortProtocol> {
     PortProtocol::from_word(word).ok_or_else(|| {
         format!(
             "protocol {word:?} is not one of {}",

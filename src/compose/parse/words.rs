@@ -54,7 +54,7 @@ pub fn shell_words(text: &str) -> Parsed<Vec<String>> {
 }
 
 /// Parses `spread`, `binpack`, or `default` for no preference.
-pub fn strategy(text: &str) -> Parsed<PlacementStrategy> {
+pub fn placement_strategy(text: &str) -> Parsed<PlacementStrategy> {
     word(text)
 }
 

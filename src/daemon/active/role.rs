@@ -26,7 +26,7 @@ impl ActiveNode {
     /// Promotes or demotes this node to match the role in its certificate. A manager that the Raft
     /// group has removed rejoins.
     async fn switch_role(self: &Arc<Self>, role: Role) -> Result<()> {
-        let has_failed = self.failure().is_some();
+        let has_failed = self.manager_failure().is_some();
         match (role, self.manager()) {
             // The node is stopping, and has taken its manager away.
             (_, None) if self.token.is_cancelled() => Ok(()),
@@ -75,7 +75,7 @@ impl ActiveNode {
         })?;
         let node = self.node_file();
         remove_path(&self.host.data.raft_path())?;
-        self.host.keys.remove(&self.host.data)?;
+        self.host.keys.delete_keys(&self.host.data)?;
         let manager = open_manager(&self.host, &node, raft_id, &self.credentials, false).await?;
         let known: Vec<String> = peer_addrs(&self.managers.borrow());
         if let Err(error) = manager.join(&known, Instant::now() + JOIN_TIMEOUT).await {
@@ -103,8 +103,8 @@ impl ActiveNode {
             node.raft_member = false;
         })?;
         remove_path(&self.host.data.raft_path())?;
-        self.host.keys.remove(&self.host.data)?;
-        self.set_failure(None);
+        self.host.keys.delete_keys(&self.host.data)?;
+        self.set_manager_failure(None);
         tracing::info!("this node is now a worker");
         Ok(())
     }
@@ -120,7 +120,7 @@ impl ActiveNode {
     /// Stops a failed manager. The worker and its tasks go on.
     async fn stop_failed_manager(&self, error: Error) {
         let _restarting = self.restarting.lock().await;
-        self.set_failure(Some(error));
+        self.set_manager_failure(Some(error));
         if let Some(manager) = self.take_manager() {
             manager.stop().await;
         }
@@ -134,9 +134,9 @@ impl ActiveNode {
             return Ok(());
         };
         let opened = open_manager(&self.host, &node, raft_id, &self.credentials, false).await;
-        let manager = opened.inspect_err(|error| self.set_failure(Some(error.clone())))?;
+        let manager = opened.inspect_err(|error| self.set_manager_failure(Some(error.clone())))?;
         *self.manager.lock() = Some(manager);
-        self.set_failure(None);
+        self.set_manager_failure(None);
         tracing::info!("this node's manager is running again");
         Ok(())
     }
@@ -164,7 +164,7 @@ pub(super) async fn reconcile_role(active: Arc<ActiveNode>) {
             }
         }
         let mut pause = ROLE_PAUSE;
-        if active.failure().is_some() {
+        if active.manager_failure().is_some() {
             if failed_at.elapsed() < REOPEN_RESET {
                 pause = backoff;
             }
@@ -193,7 +193,7 @@ pub(super) async fn open_manager(
     let (end, ends) = mpsc::channel(1);
     let manager = Manager::start(manager::Config {
         dir: host.data.raft_path(),
-        keys: host.keys.open(&host.data)?,
+        keys: host.keys.load_or_create(&host.data)?,
         raft_id,
         node_id: node.node_id.clone(),
         listen,
@@ -206,7 +206,7 @@ pub(super) async fn open_manager(
     .await?;
     manager.back_up_to(Arc::new(backups::ScheduledBackupWriter::default()));
     manager.back_up_volumes_to(Arc::new(backups::VolumeBackupWriter::for_manager(&manager)));
-    fault_injection::serve(&manager, ends, host.end.clone(), listen.port());
+    fault_injection::register_drill_handlers(&manager, ends, host.end.clone(), listen.port());
     Ok(manager)
 }
 

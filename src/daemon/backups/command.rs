@@ -57,7 +57,7 @@ impl Write for CommandStdin<'_> {
 }
 
 /// Runs `command` with the backup as its input. Returns the size of the backup.
-pub(super) async fn run(
+pub(super) async fn pipe_backup_to_command(
     command: &str,
     name: &str,
     content: BackupContent,

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use skep_core::state::backup::{KEEP_DEFAULT, obsolete_with_aliases};
+use skep_core::state::backup::{KEEP_DEFAULT, obsolete_files_with_aliases};
 use skep_proto::v1::BackupSchedule;
 use skep_proto::{Error, Result};
 
@@ -12,7 +12,7 @@ use crate::backup::Output;
 
 /// Writes a file, then removes those that it replaces, which may be named like `aliases`. Returns its
 /// size.
-pub(super) fn write(
+pub(super) fn write_backup_file(
     schedule: &BackupSchedule,
     name: &str,
     aliases: &[String],
@@ -35,13 +35,18 @@ pub(super) fn write(
     let (output, bytes) = content.write_encrypted(output, |error| Output::failed(&path, error))?;
     output.finish()?;
     let keep = schedule.keep.unwrap_or(KEEP_DEFAULT);
-    if let Err(error) = prune(folder, name, aliases, keep) {
+    if let Err(error) = prune_old_backups(folder, name, aliases, keep) {
         tracing::warn!(%error, folder = %folder.display(), "cannot remove old backups");
     }
     Ok(bytes)
 }
 
-fn prune(folder: &Path, written: &str, aliases: &[String], keep: u64) -> std::io::Result<()> {
+fn prune_old_backups(
+    folder: &Path,
+    written: &str,
+    aliases: &[String],
+    keep: u64,
+) -> std::io::Result<()> {
     let mut names = Vec::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
@@ -51,7 +56,7 @@ fn prune(folder: &Path, written: &str, aliases: &[String], keep: u64) -> std::io
             names.push(name);
         }
     }
-    for name in obsolete_with_aliases(&names, written, aliases, keep) {
+    for name in obsolete_files_with_aliases(&names, written, aliases, keep) {
         fs::remove_file(folder.join(name))?;
     }
     Ok(())

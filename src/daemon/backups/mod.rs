@@ -68,18 +68,19 @@ impl ScheduledBackupWriter {
             let stop = CancellationToken::new();
             let _stops = stop.clone().drop_guard();
             let content = BackupContent {
-                lock: recipients_lock(&schedule)?,
+                lock: encryption_for_schedule(&schedule)?,
                 parts,
                 decoder,
                 runtime: Handle::current(),
                 stop,
             };
             if schedule.directory.is_empty() {
-                return command::run(&schedule.command, &name, content, place).await;
+                return command::pipe_backup_to_command(&schedule.command, &name, content, place)
+                    .await;
             }
             let written = tokio::task::spawn_blocking(move || {
                 let _place = place;
-                directory::write(&schedule, &name, &aliases, content)
+                directory::write_backup_file(&schedule, &name, &aliases, content)
             });
             written
                 .await
@@ -88,7 +89,7 @@ impl ScheduledBackupWriter {
     }
 }
 
-fn recipients_lock(schedule: &BackupSchedule) -> Result<Lock> {
+fn encryption_for_schedule(schedule: &BackupSchedule) -> Result<Lock> {
     let keys = schedule.recipients.iter().map(|key| key.parse());
     let keys: Vec<Recipient> = keys.collect::<Result<_>>()?;
     if keys.is_empty() {

@@ -63,9 +63,13 @@ impl VolumeDestination for VolumeBackupWriter {
             let (schedule, name) = (copy.schedule.clone(), copy.name.clone());
             // A Tokio task of its own, which lets the tasks run again if nobody waits any more.
             let mut read = tokio::spawn(read_volume(self.client.clone(), copy, begun, out, stop));
-            let mut write =
-                self.place
-                    .write_backup(schedule, name, aliases, part_stream(begin, pieces), None);
+            let mut write = self.place.write_backup(
+                schedule,
+                name,
+                aliases,
+                backup_part_stream(begin, pieces),
+                None,
+            );
             let (written, read) = tokio::select! {
                 written = &mut write => (written, read.await),
                 read = &mut read => {
@@ -92,7 +96,7 @@ fn stalled_error() -> Error {
 
 /// Returns the content as a stream, whose first chunk begins the copy: tasks do not stop for a
 /// destination that is missing. Fails unless the chunks end with a `None`.
-pub(super) fn part_stream(
+pub(super) fn backup_part_stream(
     begin: oneshot::Sender<()>,
     pieces: mpsc::Receiver<Option<Bytes>>,
 ) -> BoxStream<'static, Result<BackupPart>> {
@@ -157,7 +161,7 @@ async fn read_volume(
     let mut said = OutputTail::default();
     let copied = async {
         let begun = care.begin(|text| said.append(text)).await;
-        begun.map_err(|error| said.attach_to(error))?;
+        begun.map_err(|error| said.attach_to_error(error))?;
         let warning = tokio::select! {
             copied = forward_archive(&client, &copy, &out) => copied,
             lost = care.lost() => Err(lost),
@@ -176,7 +180,7 @@ async fn read_volume(
     }
     let mut said = OutputTail::default();
     let ended = care.end(|text| said.append(text)).await;
-    let ended = ended.map_err(|error| said.attach_to(error));
+    let ended = ended.map_err(|error| said.attach_to_error(error));
     let warning = copied?;
     Ok(match ended {
         Ok(()) => warning,
@@ -228,7 +232,7 @@ impl OutputTail {
     }
 
     /// Adds what the command has said to its error.
-    fn attach_to(&self, error: Error) -> Error {
+    fn attach_to_error(&self, error: Error) -> Error {
         let text = String::from_utf8_lossy(&self.0);
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         match text.as_str() {

@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use serde::{Deserialize, Serialize};
-use skep_proto::engine_socket::direct_path;
+use skep_proto::engine_socket::real_engine_socket;
 use skep_proto::{Error, Result};
 use skep_worker::docker::socket::{
     DEFAULT_PATHS, DISPLACED_NAME, LINKED_NAME, is_same_file, socket_metadata,
 };
 
-use super::task_socket;
+use super::task_socket_path;
 use crate::daemon::Settings;
 
 /// The paths that the link involves.
@@ -33,7 +33,7 @@ pub(crate) struct SocketLink {
 
 /// Returns the file in which a daemon tells the command line its paths.
 fn published_paths_file(local: &Path) -> PathBuf {
-    task_socket(local).with_file_name("link.json")
+    task_socket_path(local).with_file_name("link.json")
 }
 
 fn io_error(path: &Path, error: &io::Error) -> Error {
@@ -63,7 +63,7 @@ impl SocketLink {
     }
 
     /// Writes the paths beside the local socket, for [`Self::load`].
-    pub(super) fn publish(&self, local: &Path) -> Result<()> {
+    pub(super) fn publish_paths(&self, local: &Path) -> Result<()> {
         let file = published_paths_file(local);
         let text = serde_json::to_vec(self).map_err(io::Error::other);
         let written = text.and_then(|text| fs::write(&file, text));
@@ -71,7 +71,7 @@ impl SocketLink {
     }
 
     /// Removes the paths that an earlier daemon has published.
-    pub(super) fn unpublish(local: &Path) {
+    pub(super) fn remove_published_paths(local: &Path) {
         let _ = fs::remove_file(published_paths_file(local));
     }
 
@@ -101,7 +101,7 @@ impl SocketLink {
 
     /// Returns the path on which the engine itself answers.
     pub fn engine_socket(&self) -> PathBuf {
-        direct_path(&self.engine)
+        real_engine_socket(&self.engine)
     }
 
     /// Returns whether the link is in place.
@@ -110,12 +110,12 @@ impl SocketLink {
     }
 
     /// Returns whether the daemon is to keep the link in place.
-    pub fn is_wanted(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.marker.exists()
     }
 
     /// Records whether the daemon is to keep the link in place, also after a reboot.
-    pub fn set_wanted(&self, is_wanted: bool) -> Result<()> {
+    pub fn set_enabled(&self, is_wanted: bool) -> Result<()> {
         if is_wanted {
             fs::File::create(&self.marker)
                 .and_then(|file| file.sync_all())
@@ -126,7 +126,7 @@ impl SocketLink {
     }
 
     /// Fails unless the link would replace the engine's socket, or nothing that is in use.
-    pub fn check(&self) -> Result<()> {
+    pub fn check_safe_to_link(&self) -> Result<()> {
         let (path, configured) = (self.path.display(), self.engine.display());
         if self.engine.ends_with(DISPLACED_NAME) {
             return Err(Error::precondition(format!(
@@ -141,7 +141,7 @@ impl SocketLink {
                     .hint("start it: systemctl start docker"),
             );
         };
-        match socket_metadata(&direct_path(&self.path)) {
+        match socket_metadata(&real_engine_socket(&self.path)) {
             Some(found) if !is_same_file(&found, &engine) => Err(Error::precondition(format!(
                 "{path} is not this node's Docker Engine socket ({configured})"
             ))
@@ -154,7 +154,7 @@ impl SocketLink {
 
     /// Puts the link in place. The path leads to a socket at all times.
     pub(super) fn create(&self) -> Result<()> {
-        self.check()?;
+        self.check_safe_to_link()?;
         let displaced = self.path.with_file_name(DISPLACED_NAME);
         remove_if_exists(&displaced)?;
         // The engine creates a folder for a missing mount source.
@@ -172,7 +172,7 @@ impl SocketLink {
     }
 
     /// Puts back what the link has replaced, and removes the daemon's socket.
-    pub fn restore(&self) -> Result<()> {
+    pub fn restore_engine_socket(&self) -> Result<()> {
         if self.exists()
             && let Err(error) = fs::rename(self.path.with_file_name(DISPLACED_NAME), &self.path)
         {
@@ -232,7 +232,7 @@ mod tests {
             assert_reaches(&link.engine_socket(), engine);
         }
         for _ in 0..2 {
-            link.restore().unwrap();
+            link.restore_engine_socket().unwrap();
             assert_reaches(link.path(), engine.as_ref().unwrap());
             assert_eq!(fs::read_dir(run.path()).unwrap().count(), 1);
         }
@@ -248,7 +248,7 @@ mod tests {
         link.create().unwrap();
         assert_reaches(link.path(), &daemon);
         assert_reaches(&link.engine_socket(), &engine);
-        link.restore().unwrap();
+        link.restore_engine_socket().unwrap();
         let other = UnixListener::bind(link.path()).unwrap();
         assert!(
             link.create()

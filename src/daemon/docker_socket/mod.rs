@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_proto::engine_socket::direct_path;
+use skep_proto::engine_socket::real_engine_socket;
 use skep_proto::{Error, Result};
 use skep_worker::docker::socket::socket_metadata;
 use tokio::net::UnixStream;
@@ -33,13 +33,13 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the path of the socket for tasks, given that of the local socket. Its folder is closed to
 /// the host's users.
-pub(crate) fn task_socket(local: &Path) -> PathBuf {
+pub(crate) fn task_socket_path(local: &Path) -> PathBuf {
     local.with_extension("tasks").join("docker.sock")
 }
 
 /// Returns the socket for tasks, unless it is off or [`start`] could not bind it.
-pub(super) fn served_task_socket(settings: &Settings) -> Option<PathBuf> {
-    let path = std::path::absolute(task_socket(&settings.socket)).ok()?;
+pub(super) fn active_task_socket_path(settings: &Settings) -> Option<PathBuf> {
+    let path = std::path::absolute(task_socket_path(&settings.socket)).ok()?;
     socket_metadata(&path).map(|_| path)
 }
 
@@ -66,11 +66,11 @@ pub(super) async fn start(
             .await
             .is_err()
     {
-        let restored = stand_ins.link.restore();
-        stand_ins.log_result(restored);
+        let restored = stand_ins.link.restore_engine_socket();
+        stand_ins.log_link_error(restored);
     }
-    SocketLink::unpublish(&settings.socket);
-    let _ = fs::remove_file(task_socket(&settings.socket));
+    SocketLink::remove_published_paths(&settings.socket);
+    let _ = fs::remove_file(task_socket_path(&settings.socket));
     if settings.docker_socket.is_some()
         && let Err(error) = stand_ins
             .open_task_socket(&settings.socket, shutdown.clone())
@@ -82,7 +82,7 @@ pub(super) async fn start(
         );
     }
     stand_ins.reconcile().await;
-    let remounter = remount::Remounter::new(settings, stand_ins.for_tasks.clone());
+    let remounter = remount::SocketRemounter::new(settings, stand_ins.for_tasks.clone());
     let remounting = shutdown.clone();
     tokio::spawn(remounting.run_until_cancelled_owned(remounter.run(changes)));
     tokio::spawn(stand_ins.run(shutdown))
@@ -106,7 +106,7 @@ struct ProxySockets {
 impl ProxySockets {
     /// Binds and serves the socket for tasks.
     async fn open_task_socket(&mut self, local: &Path, shutdown: CancellationToken) -> Result<()> {
-        let path = task_socket(local);
+        let path = task_socket_path(local);
         let failed = |error: io::Error| Error::precondition(format!("{}: {error}", path.display()));
         let path = std::path::absolute(&path).map_err(failed)?;
         if let Some(folder) = path.parent() {
@@ -115,22 +115,22 @@ impl ProxySockets {
         }
         self.serve(&path, shutdown).await?;
         self.for_tasks = Some(path);
-        let published = self.link.publish(local);
-        self.log_result(published);
+        let published = self.link.publish_paths(local);
+        self.log_link_error(published);
         Ok(())
     }
 
     async fn serve(&self, path: &Path, until: CancellationToken) -> Result<()> {
         let listener = Listener::Socket(socket::bind("docker-socket", path, None).await?);
-        self.copy_permissions(path);
+        self.copy_engine_permissions(path);
         tokio::spawn(docker::serve(listener, self.router.clone(), until));
         Ok(())
     }
 
     /// Gives a socket the group and mode of the engine's. Those of an engine that runs as another user
     /// are not copied, because its users do not control the host.
-    fn copy_permissions(&self, path: &Path) {
-        let engine = socket_metadata(&direct_path(&self.engine));
+    fn copy_engine_permissions(&self, path: &Path) {
+        let engine = socket_metadata(&real_engine_socket(&self.engine));
         if let Some(engine) = engine.filter(|e| e.uid() == nix::unistd::geteuid().as_raw())
             && let Err(error) = chown(path, None, Some(engine.gid()))
                 .and_then(|()| fs::set_permissions(path, engine.permissions()))
@@ -146,21 +146,21 @@ impl ProxySockets {
         }
         // Docker's clients keep working without the daemon.
         let restored = self.unlink();
-        self.log_result(restored);
+        self.log_link_error(restored);
     }
 
     async fn reconcile(&mut self) {
-        let engine = socket_metadata(&direct_path(&self.engine));
+        let engine = socket_metadata(&real_engine_socket(&self.engine));
         let seen = engine.map(|file| (file.ino(), file.mtime_nsec(), file.mode(), file.gid()));
         if seen != self.seen {
             self.seen = seen;
             let linked = self.linked.as_ref().map(|_| self.link.daemon_socket());
             for path in self.for_tasks.iter().chain(&linked) {
-                self.copy_permissions(path);
+                self.copy_engine_permissions(path);
             }
             self.changed.send_replace(());
         }
-        let result = if self.for_tasks.is_none() || !self.link.is_wanted() {
+        let result = if self.for_tasks.is_none() || !self.link.is_enabled() {
             self.unlink()
         } else if seen.is_some() {
             self.ensure_linked().await
@@ -168,7 +168,7 @@ impl ProxySockets {
             // An engine that starts replaces whatever is at its path.
             Ok(())
         };
-        self.log_result(result);
+        self.log_link_error(result);
     }
 
     async fn ensure_linked(&mut self) -> Result<()> {
@@ -191,14 +191,14 @@ impl ProxySockets {
 
     fn unlink(&mut self) -> Result<()> {
         if self.linked.is_some() {
-            self.link.restore()?;
+            self.link.restore_engine_socket()?;
             self.linked = None;
             self.changed.send_replace(());
         }
         Ok(())
     }
 
-    fn log_result(&mut self, result: Result<()>) {
+    fn log_link_error(&mut self, result: Result<()>) {
         let problem = result.err().map(|error| error.to_string());
         if let Some(error) = problem.as_ref().filter(|_| problem != self.problem) {
             tracing::warn!(%error, "cannot update the symlink at the default Docker socket path");

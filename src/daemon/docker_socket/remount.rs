@@ -45,7 +45,7 @@ struct Mount {
 }
 
 /// Mounts the current sockets into the engine's containers.
-pub(super) struct Remounter {
+pub(super) struct SocketRemounter {
     engine: Engine,
     engine_socket: EngineSocket,
     for_tasks: Option<PathBuf>,
@@ -53,7 +53,7 @@ pub(super) struct Remounter {
     own: Vec<PathBuf>,
 }
 
-impl Remounter {
+impl SocketRemounter {
     pub fn new(settings: &Settings, for_tasks: Option<PathBuf>) -> Self {
         let mut own = vec![settings.socket.clone()];
         own.extend(settings.docker_socket.iter().chain(&for_tasks).cloned());
@@ -128,9 +128,9 @@ impl Remounter {
             };
             // Tasks that an older version has started have the engine's socket.
             if let Some(for_tasks) = for_tasks
-                && let Some(at) = self
-                    .engine_socket
-                    .locate(source, target, &mount.propagation)
+                && let Some(at) =
+                    self.engine_socket
+                        .path_in_container(source, target, &mount.propagation)
             {
                 let is_covered = at != *target && mounts.iter().any(|m| m.destination == at);
                 return (!is_covered).then(|| socket(for_tasks, at));
@@ -166,7 +166,7 @@ impl Remounter {
     }
 
     async fn get_json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        let response = self.engine.send_empty(Method::GET, path).await?;
+        let response = self.engine.send_without_body(Method::GET, path).await?;
         serde_json::from_slice(response.body()).map_err(|error| {
             let status = response.status();
             Error::unavailable(format!("the engine returned {status} for {path}: {error}"))
@@ -190,7 +190,7 @@ mod tests {
             UnixListener::bind(&path).unwrap();
             path
         });
-        let remounter = Remounter {
+        let remounter = SocketRemounter {
             engine: Engine::from_socket(&engine),
             engine_socket: EngineSocket::new(&engine),
             for_tasks: Some(for_tasks.clone()),

@@ -7,9 +7,9 @@ use skep_worker::Loads;
 use super::text::{MetricKind, MetricsPage};
 
 /// A metric of a container: name, type, help text and getter.
-type TaskMetric = (&'static str, MetricKind, &'static str, fn(&TaskLoad) -> f64);
+type ContainerMetricDef = (&'static str, MetricKind, &'static str, fn(&TaskLoad) -> f64);
 
-const OF_TASKS: &[TaskMetric] = &[
+const OF_TASKS: &[ContainerMetricDef] = &[
     (
         "container_cpu_usage_seconds",
         MetricKind::Counter,
@@ -79,25 +79,27 @@ const OF_TASKS: &[TaskMetric] = &[
 ];
 
 /// Writes the latest measurements of this host and its containers.
-pub fn write(page: &mut MetricsPage, loads: &Loads, node_id: &str, now_s: f64) {
+pub fn write_usage_metrics(page: &mut MetricsPage, loads: &Loads, node_id: &str, now_s: f64) {
     let Some(reading) = loads.newest() else {
         return;
     };
     let host = reading.host.unwrap_or_default();
-    write_tasks(page, loads, &reading, &host, node_id);
+    write_container_metrics(page, loads, &reading, &host, node_id);
     let mut seen = page.family(
         "container_last_seen",
         MetricKind::Gauge,
         "Last time a container was seen by the exporter.",
     );
     for task in &reading.tasks {
-        with_labels(loads, task, node_id, |labels| seen.add(labels, now_s));
+        with_cadvisor_labels(loads, task, node_id, |labels| {
+            seen.add_sample(labels, now_s)
+        });
     }
-    write_machine(page, &host);
-    write_traffic(page, &reading.traffic);
+    write_machine_metrics(page, &host);
+    write_traffic_metrics(page, &reading.traffic);
 }
 
-fn write_tasks(
+fn write_container_metrics(
     page: &mut MetricsPage,
     loads: &Loads,
     reading: &LoadReading,
@@ -117,18 +119,18 @@ fn write_tasks(
     for (name, kind, help, value) in OF_TASKS {
         let mut family = page.family(name, *kind, help);
         if value(&all) > 0.0 {
-            family.add(&[("id", "/")], value(&all));
+            family.add_sample(&[("id", "/")], value(&all));
         }
         for task in &reading.tasks {
-            with_labels(loads, task, node_id, |labels| {
-                family.add(labels, value(task));
+            with_cadvisor_labels(loads, task, node_id, |labels| {
+                family.add_sample(labels, value(task));
             });
         }
     }
 }
 
 /// Calls `write` with the labels that cAdvisor gives to the task's container.
-fn with_labels(
+fn with_cadvisor_labels(
     loads: &Loads,
     task: &TaskLoad,
     node_id: &str,
@@ -158,8 +160,8 @@ fn with_labels(
     ]);
 }
 
-fn write_machine(page: &mut MetricsPage, host: &HostLoad) {
-    let mut gauge = |name: &str, help: &str, value: f64| page.gauge(name, help, value);
+fn write_machine_metrics(page: &mut MetricsPage, host: &HostLoad) {
+    let mut gauge = |name: &str, help: &str, value: f64| page.write_gauge(name, help, value);
     gauge(
         "machine_cpu_cores",
         "Number of logical CPU cores.",
@@ -200,7 +202,7 @@ fn write_machine(page: &mut MetricsPage, host: &HostLoad) {
         ("io", "some", pressure.io_some_ns),
         ("io", "all", pressure.io_full_ns),
     ] {
-        stalled.add(
+        stalled.add_sample(
             &[("resource", resource), ("processes", who)],
             ns as f64 / 1e9,
         );
@@ -208,14 +210,14 @@ fn write_machine(page: &mut MetricsPage, host: &HostLoad) {
 }
 
 /// A metric of a service's port: name, type, help text and getter.
-type PortMetric = (
+type PortMetricDef = (
     &'static str,
     MetricKind,
     &'static str,
     fn(&TrafficLoad) -> u64,
 );
 
-const OF_PORTS: &[PortMetric] = &[
+const OF_PORTS: &[PortMetricDef] = &[
     (
         "skep_service_connections",
         MetricKind::Gauge,
@@ -242,7 +244,7 @@ const OF_PORTS: &[PortMetric] = &[
     ),
 ];
 
-fn write_traffic(page: &mut MetricsPage, ports: &[TrafficLoad]) {
+fn write_traffic_metrics(page: &mut MetricsPage, ports: &[TrafficLoad]) {
     for (name, kind, help, value) in OF_PORTS {
         let mut family = page.family(name, *kind, help);
         for port in ports {
@@ -256,7 +258,7 @@ fn write_traffic(page: &mut MetricsPage, ports: &[TrafficLoad]) {
                 ("service_id", port.service_id.as_str()),
                 ("port", &published),
             ];
-            family.add(&labels, value(port) as f64);
+            family.add_sample(&labels, value(port) as f64);
         }
     }
 }

@@ -74,7 +74,7 @@ pub async fn serve(listener: TcpListener, host: Arc<Host>, shutdown: Cancellatio
 
 async fn serve_connection(stream: TcpStream, host: Arc<Host>) {
     let respond = |request| handle_request(request, host.clone());
-    if let Err(error) = server::serve(&server::settings(HEAD_TIMEOUT), stream, respond).await {
+    if let Err(error) = server::serve(&server::http1_builder(HEAD_TIMEOUT), stream, respond).await {
         tracing::debug!(%error, "metrics connection failed");
     }
 }
@@ -112,21 +112,21 @@ async fn handle_request(request: Request<Incoming>, host: Arc<Host>) -> Response
 
 fn render_metrics(host: &Host, format: Format) -> String {
     let mut page = MetricsPage::new(format);
-    process::write(&mut page);
-    if let Some(active) = host.active() {
+    process::write_process_metrics(&mut page);
+    if let Some(active) = host.active_node() {
         let mut info = InfoResponse::default();
         active.fill_info(&mut info);
-        node::write(&mut page, &info, active.failure().is_some());
-        if let Some(loads) = active.loads() {
+        node::write_node_metrics(&mut page, &info, active.manager_failure().is_some());
+        if let Some(loads) = active.resource_usage() {
             let now = SystemTime::now().duration_since(UNIX_EPOCH);
             let now_s = now.unwrap_or_default().as_secs_f64();
-            containers::write(&mut page, &loads, &info.node_id, now_s);
+            containers::write_usage_metrics(&mut page, &loads, &info.node_id, now_s);
         }
         if let Some(manager) = active.manager() {
             let store_bytes = node::dir_size(&host.data.raft_path());
-            node::write_manager(&mut page, &manager, store_bytes);
+            node::write_manager_metrics(&mut page, &manager, store_bytes);
             if manager.leads() {
-                swarm::write(&mut page, &manager.world());
+                swarm::write_swarm_metrics(&mut page, &manager.world());
             }
         }
     }

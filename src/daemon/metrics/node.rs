@@ -9,35 +9,35 @@ use skep_proto::v1::InfoResponse;
 use super::text::{MetricKind, MetricsPage};
 
 /// Writes this node's metrics. `has_failed`: whether its manager is stopped after a failure.
-pub fn write(page: &mut MetricsPage, info: &InfoResponse, has_failed: bool) {
+pub fn write_node_metrics(page: &mut MetricsPage, info: &InfoResponse, has_failed: bool) {
     let mut build = page.family(
         "skep_build_info",
         MetricKind::Gauge,
         "Version of the daemon.",
     );
-    build.add(&[("version", env!("CARGO_PKG_VERSION"))], 1.0);
+    build.add_sample(&[("version", env!("CARGO_PKG_VERSION"))], 1.0);
     let flag = |is: bool| f64::from(u8::from(is));
-    page.gauge(
+    page.write_gauge(
         "skep_engine_up",
         "Whether the host's Docker Engine is responding (1) or not (0).",
         flag(info.engine_error.is_empty()),
     );
-    page.gauge(
+    page.write_gauge(
         "skep_tasks_running",
         "Number of tasks running on this host.",
         info.tasks_here as f64,
     );
-    page.gauge(
+    page.write_gauge(
         "skep_certificate_expiry_timestamp_seconds",
         "Unix time at which this node's certificate expires.",
         info.cert_not_after_ns as f64 / 1e9,
     );
-    page.gauge(
+    page.write_gauge(
         "skep_manager",
         "Whether this node is a manager (1) or not (0).",
         flag(info.manager || has_failed),
     );
-    page.gauge(
+    page.write_gauge(
         "skep_manager_failed",
         "Whether this node's manager is stopped because its store failed (1) or not (0).",
         flag(has_failed),
@@ -45,7 +45,7 @@ pub fn write(page: &mut MetricsPage, info: &InfoResponse, has_failed: bool) {
 }
 
 /// Writes the metrics of this node's manager. `store_bytes`: size of its log and state on disk.
-pub fn write_manager(page: &mut MetricsPage, manager: &Manager, store_bytes: u64) {
+pub fn write_manager_metrics(page: &mut MetricsPage, manager: &Manager, store_bytes: u64) {
     let (info, figures, voters) = (manager_info(manager), manager.figures(), manager.voters());
     let healthy = voters.values().filter(|healthy| **healthy).count();
     for (name, help, value) in [
@@ -85,9 +85,9 @@ pub fn write_manager(page: &mut MetricsPage, manager: &Manager, store_bytes: u64
             store_bytes as f64,
         ),
     ] {
-        page.gauge(name, help, value);
+        page.write_gauge(name, help, value);
     }
-    write_health(page, manager);
+    write_manager_health(page, manager);
     let commits = figures.commits;
     let up_to: Vec<(f64, u64)> = commits
         .up_to
@@ -99,10 +99,10 @@ pub fn write_manager(page: &mut MetricsPage, manager: &Manager, store_bytes: u64
         MetricKind::Histogram,
         "Time from proposing a change to applying it, on the leader.",
     );
-    family.histogram(&up_to, commits.count, commits.sum.as_secs_f64());
+    family.add_histogram(&up_to, commits.count, commits.sum.as_secs_f64());
 }
 
-fn write_health(page: &mut MetricsPage, manager: &Manager) {
+fn write_manager_health(page: &mut MetricsPage, manager: &Manager) {
     let (world, problems) = (manager.world(), manager.problems());
     let mut family = page.family(
         "skep_raft_manager_healthy",
@@ -120,7 +120,7 @@ fn write_health(page: &mut MetricsPage, manager: &Manager) {
             ("node_name", node.hostname()),
             ("problem", problem.map_or("", String::as_str)),
         ];
-        family.add(&labels, f64::from(u8::from(problem.is_none())));
+        family.add_sample(&labels, f64::from(u8::from(problem.is_none())));
     }
 }
 

@@ -8,7 +8,7 @@ use super::text::MetricsPage;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Writes the metrics of this process.
-pub fn write(page: &mut MetricsPage) {
+pub fn write_process_metrics(page: &mut MetricsPage) {
     let read = |name: &str| std::fs::read_to_string(Path::new("/proc").join(name));
     let (Ok(own), Ok(host)) = (read("self/stat"), read("stat")) else {
         return;
@@ -19,27 +19,27 @@ pub fn write(page: &mut MetricsPage) {
     let Some(cost) = ProcessStats::parse(&own, &host, page_bytes) else {
         return;
     };
-    page.counter(
+    page.write_counter(
         "process_cpu_seconds",
         "Total user and system CPU time spent in seconds.",
         cost.cpu_s,
     );
-    page.gauge(
+    page.write_gauge(
         "process_resident_memory_bytes",
         "Resident memory size in bytes.",
         cost.resident_bytes,
     );
-    page.gauge(
+    page.write_gauge(
         "process_virtual_memory_bytes",
         "Virtual memory size in bytes.",
         cost.virtual_bytes,
     );
-    page.gauge(
+    page.write_gauge(
         "process_start_time_seconds",
         "Start time of the process since unix epoch in seconds.",
         cost.start_s,
     );
-    page.gauge(
+    page.write_gauge(
         "process_open_fds",
         "Number of open file descriptors.",
         open as f64,

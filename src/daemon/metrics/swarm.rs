@@ -88,7 +88,7 @@ fn filter_label(filter: Filter) -> &'static str {
 }
 
 /// Writes the metrics of the swarm's state.
-pub fn write(page: &mut MetricsPage, world: &World) {
+pub fn write_swarm_metrics(page: &mut MetricsPage, world: &World) {
     let tallies: Vec<(&Service, String, TaskCounts)> = world
         .services()
         .map(|service| {
@@ -128,7 +128,7 @@ pub fn write(page: &mut MetricsPage, world: &World) {
         let mut family = page.family(name, MetricKind::Gauge, help);
         for (service, stack, tally) in &tallies {
             let labels = [("service_name", service.name()), ("stack", stack)];
-            family.add(&labels, value(tally) as f64);
+            family.add_sample(&labels, value(tally) as f64);
         }
     }
     let mut family = page.family(
@@ -145,7 +145,7 @@ pub fn write(page: &mut MetricsPage, world: &World) {
                 ("stack", stack),
                 ("reason", &reason),
             ];
-            family.add(&labels, *count as f64);
+            family.add_sample(&labels, *count as f64);
         }
     }
     let mut family = page.family(
@@ -158,10 +158,10 @@ pub fn write(page: &mut MetricsPage, world: &World) {
             let state = update.state().word();
             let name = service.name();
             let labels = [("service_name", name), ("stack", stack), ("state", state)];
-            family.add(&labels, 1.0);
+            family.add_sample(&labels, 1.0);
         }
     }
-    write_nodes(page, world);
+    write_node_status_metrics(page, world);
     write_swarm_backups(page, world);
     write_volume_backups(page, world);
     write_unavailable_volumes(page, world);
@@ -175,7 +175,7 @@ fn write_unavailable_volumes(page: &mut MetricsPage, world: &World) {
         "1 for a volume whose current copy is missing, or on a node that is down or removed.",
     );
     for volume in world.volumes() {
-        let Some(copy) = volume.current() else {
+        let Some(copy) = volume.current_copy() else {
             continue;
         };
         let reason = match world.node(&copy.node_id) {
@@ -191,7 +191,7 @@ fn write_unavailable_volumes(page: &mut MetricsPage, world: &World) {
             ("node_name", &copy.hostname),
             ("reason", reason),
         ];
-        family.add(&labels, 1.0);
+        family.add_sample(&labels, 1.0);
     }
 }
 
@@ -228,7 +228,7 @@ fn write_volume_backups(page: &mut MetricsPage, world: &World) {
                 ("volume", of.volume.as_str()),
             ];
             if let Some(value) = value(of.status) {
-                family.add(&labels, value);
+                family.add_sample(&labels, value);
             }
         }
     }
@@ -245,13 +245,13 @@ fn write_swarm_backups(page: &mut MetricsPage, world: &World) {
         return;
     };
     if status.due_at_ns != 0 {
-        page.gauge(
+        page.write_gauge(
             "skep_backup_due_timestamp_seconds",
             "Unix time at which the next swarm backup is due; in the past if overdue.",
             status.due_at_ns as f64 / 1e9,
         );
     }
-    page.gauge(
+    page.write_gauge(
         "skep_backup_failures_in_a_row",
         "Failed attempts since the last successful swarm backup.",
         status.failures as f64,
@@ -259,19 +259,19 @@ fn write_swarm_backups(page: &mut MetricsPage, world: &World) {
     let Some(last) = &status.last else {
         return;
     };
-    page.gauge(
+    page.write_gauge(
         "skep_backup_last_success_timestamp_seconds",
         "Unix time of the last successful swarm backup.",
         last.at_ns as f64 / 1e9,
     );
-    page.gauge(
+    page.write_gauge(
         "skep_backup_size_bytes",
         "Size of the last successful swarm backup.",
         last.bytes as f64,
     );
 }
 
-fn write_nodes(page: &mut MetricsPage, world: &World) {
+fn write_node_status_metrics(page: &mut MetricsPage, world: &World) {
     let mut family = page.family(
         "skep_node_ready",
         MetricKind::Gauge,
@@ -286,7 +286,7 @@ fn write_nodes(page: &mut MetricsPage, world: &World) {
             ("state", node.state().word()),
         ];
         let is_ready = node.state() == NodeState::Ready;
-        family.add(&labels, f64::from(u8::from(is_ready)));
+        family.add_sample(&labels, f64::from(u8::from(is_ready)));
     }
     let mut family = page.family(
         "skep_node_certificate_expiry_timestamp_seconds",
@@ -295,7 +295,7 @@ fn write_nodes(page: &mut MetricsPage, world: &World) {
     );
     for node in world.nodes().filter(|node| node.cert_not_after_ns > 0) {
         let labels = [("node_id", node.id()), ("node_name", node.hostname())];
-        family.add(&labels, node.cert_not_after_ns as f64 / 1e9);
+        family.add_sample(&labels, node.cert_not_after_ns as f64 / 1e9);
     }
 }
 

@@ -91,20 +91,22 @@ impl MetricsPage {
     }
 
     /// Writes a gauge with one sample and no labels.
-    pub fn gauge(&mut self, name: &str, help: &str, value: f64) {
-        self.family(name, MetricKind::Gauge, help).add(&[], value);
+    pub fn write_gauge(&mut self, name: &str, help: &str, value: f64) {
+        self.family(name, MetricKind::Gauge, help)
+            .add_sample(&[], value);
     }
 
     /// Writes a counter with one sample and no labels.
-    pub fn counter(&mut self, name: &str, help: &str, value: f64) {
-        self.family(name, MetricKind::Counter, help).add(&[], value);
+    pub fn write_counter(&mut self, name: &str, help: &str, value: f64) {
+        self.family(name, MetricKind::Counter, help)
+            .add_sample(&[], value);
     }
 
     /// Completes the response body.
     pub fn finish(mut self) -> String {
         let omitted = self.omitted as f64;
         self.samples = 0;
-        self.gauge(
+        self.write_gauge(
             "skep_metrics_omitted",
             "Number of samples dropped because there were too many.",
             omitted,
@@ -118,7 +120,7 @@ impl MetricsPage {
 
 impl MetricFamily<'_> {
     /// Adds a sample. Omits labels with an empty value.
-    pub fn add(&mut self, labels: &[(&str, &str)], value: f64) {
+    pub fn add_sample(&mut self, labels: &[(&str, &str)], value: f64) {
         let suffix = match self.kind {
             MetricKind::Counter => "_total",
             MetricKind::Gauge | MetricKind::Histogram => "",
@@ -127,7 +129,7 @@ impl MetricFamily<'_> {
     }
 
     /// Adds a histogram from its cumulative buckets, the number of events and the sum of sizes.
-    pub fn histogram(&mut self, up_to: &[(f64, u64)], count: u64, sum: f64) {
+    pub fn add_histogram(&mut self, up_to: &[(f64, u64)], count: u64, sum: f64) {
         for (bound, events) in up_to {
             self.write_sample("_bucket", &[("le", &bound.to_string())], *events as f64);
         }
@@ -197,11 +199,11 @@ mod tests {
     fn page(format: Format) -> String {
         let mut page = MetricsPage::new(format);
         let mut family = page.family("a_seconds", MetricKind::Counter, "Time.");
-        family.add(&[("name", "x\"\\\n}"), ("none", "")], 1.5);
-        family.add(&[], 1e12);
+        family.add_sample(&[("name", "x\"\\\n}"), ("none", "")], 1.5);
+        family.add_sample(&[], 1e12);
         page.family("nothing", MetricKind::Gauge, "Left out.");
         let mut family = page.family("h_seconds", MetricKind::Histogram, "Sizes.");
-        family.histogram(&[(0.5, 1)], 3, 4.0);
+        family.add_histogram(&[(0.5, 1)], 3, 4.0);
         page.finish()
     }
 
@@ -227,12 +229,12 @@ mod tests {
         let mut page = MetricsPage::new(Format::Prometheus);
         let mut family = page.family("many", MetricKind::Gauge, "Many.");
         let long = "ä".repeat(10_000);
-        (0..SAMPLES_MAX + 7).for_each(|_| family.add(&[], 1.0));
+        (0..SAMPLES_MAX + 7).for_each(|_| family.add_sample(&[], 1.0));
         let text = page.finish();
         assert!(text.ends_with("skep_metrics_omitted 7\n"));
         let mut page = MetricsPage::new(Format::Prometheus);
         page.family("one", MetricKind::Gauge, "One.")
-            .add(&[("x", &long)], 1.0);
+            .add_sample(&[("x", &long)], 1.0);
         assert!(page.finish().chars().count() < LABEL_LEN_MAX + 300);
     }
 

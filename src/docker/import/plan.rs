@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::Value;
-use skep_compose::import::read::{self, UnsupportedKey, ignore_silently, with_remark};
+use skep_compose::import::read::{self, UnsupportedKey, reported_key_rule, silent_key_rule};
 use skep_compose::import::remarks::Remarks;
 use skep_proto::v1::{
     FileReference, FileSpec, NetworkAttachment, NetworkSpec, ServiceSpec, Subnet,
@@ -68,30 +68,30 @@ pub struct Secret {
 }
 
 const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
-    ignore_silently("Spec.TaskTemplate.Runtime", "container"),
-    ignore_silently("ID", "*"),
-    ignore_silently("Id", "*"),
-    ignore_silently("Version", "*"),
-    ignore_silently("CreatedAt", "*"),
-    ignore_silently("UpdatedAt", "*"),
-    ignore_silently("PreviousSpec", "*"),
-    ignore_silently("Endpoint", "*"),
-    ignore_silently("UpdateStatus", "*"),
-    ignore_silently("ServiceStatus", "*"),
-    ignore_silently("JobStatus", "*"),
-    ignore_silently("Spec.Name", "*"),
-    ignore_silently("Spec.Role", "*"),
-    ignore_silently("Description", "*"),
-    ignore_silently("Status", "*"),
-    ignore_silently("ManagerStatus", "*"),
-    ignore_silently("Created", "*"),
-    ignore_silently("EnableIPv4", "*"),
-    ignore_silently("IPAM.Driver", "default"),
-    ignore_silently("ConfigFrom", "*"),
-    ignore_silently("Containers", "*"),
-    ignore_silently("Peers", "*"),
-    ignore_silently("Services", "*"),
-    with_remark("PluginSpec", "plugins must be installed on each engine"),
+    silent_key_rule("Spec.TaskTemplate.Runtime", "container"),
+    silent_key_rule("ID", "*"),
+    silent_key_rule("Id", "*"),
+    silent_key_rule("Version", "*"),
+    silent_key_rule("CreatedAt", "*"),
+    silent_key_rule("UpdatedAt", "*"),
+    silent_key_rule("PreviousSpec", "*"),
+    silent_key_rule("Endpoint", "*"),
+    silent_key_rule("UpdateStatus", "*"),
+    silent_key_rule("ServiceStatus", "*"),
+    silent_key_rule("JobStatus", "*"),
+    silent_key_rule("Spec.Name", "*"),
+    silent_key_rule("Spec.Role", "*"),
+    silent_key_rule("Description", "*"),
+    silent_key_rule("Status", "*"),
+    silent_key_rule("ManagerStatus", "*"),
+    silent_key_rule("Created", "*"),
+    silent_key_rule("EnableIPv4", "*"),
+    silent_key_rule("IPAM.Driver", "default"),
+    silent_key_rule("ConfigFrom", "*"),
+    silent_key_rule("Containers", "*"),
+    silent_key_rule("Peers", "*"),
+    silent_key_rule("Services", "*"),
+    reported_key_rule("PluginSpec", "plugins must be installed on each engine"),
 ];
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -186,7 +186,10 @@ pub fn plan(there: &DockerObjects, here: &ExistingNames) -> Plan {
     }
     let mut networks = BTreeMap::new();
     for network in &there.networks {
-        networks.insert(text_at(network, "/Id"), text_at(network, "/Name"));
+        networks.insert(
+            str_at_pointer(network, "/Id"),
+            str_at_pointer(network, "/Name"),
+        );
         plan.add_network(network, here);
     }
     for service in &there.services {
@@ -204,7 +207,8 @@ pub fn plan(there: &DockerObjects, here: &ExistingNames) -> Plan {
         if here.secrets.contains(&spec_name(secret).to_lowercase()) {
             plan.present.push(format!("secret {}", spec_name(secret)))
         } else {
-            plan.secrets.push(missing_secret(secret, &there.services))
+            plan.secrets
+                .push(plan_missing_secret(secret, &there.services))
         }
     }
     plan
@@ -233,7 +237,7 @@ impl Plan {
     }
 
     fn add_node_labels(&mut self, node: &Value, here: &ExistingNames) {
-        let hostname = text_at(node, "/Description/Hostname").to_owned();
+        let hostname = str_at_pointer(node, "/Description/Hostname").to_owned();
         let who = format!("node {hostname}");
         let spec = match read::read_object::<Node>(node, &who, UNSUPPORTED_KEYS, &mut self.remarks)
         {
@@ -278,7 +282,7 @@ impl Plan {
     }
 
     fn add_network(&mut self, network: &Value, here: &ExistingNames) {
-        let who = format!("network {}", text_at(network, "/Name"));
+        let who = format!("network {}", str_at_pointer(network, "/Name"));
         let read = read::read_object::<Network>(network, &who, UNSUPPORTED_KEYS, &mut self.remarks);
         let network = match read {
             Ok(network) => network,
@@ -366,18 +370,18 @@ fn conversion_error(who: &str, error: &json::ConversionError) -> Error {
     Error::invalid(who, error.to_string())
 }
 
-pub fn text_at<'a>(value: &'a Value, pointer: &str) -> &'a str {
+pub fn str_at_pointer<'a>(value: &'a Value, pointer: &str) -> &'a str {
     let found = value.pointer(pointer).and_then(Value::as_str);
     found.unwrap_or_default()
 }
 
 fn spec_name(object: &Value) -> &str {
-    text_at(object, "/Spec/Name")
+    str_at_pointer(object, "/Spec/Name")
 }
 
 /// Builds the shell command that creates a secret here, with the content read from a container that
 /// has it.
-fn missing_secret(secret: &Value, services: &[Value]) -> Secret {
+fn plan_missing_secret(secret: &Value, services: &[Value]) -> Secret {
     let own = spec_name(secret);
     let labels = secret.pointer("/Spec/Labels").and_then(Value::as_object);
     let flag = |(key, value): (&String, &Value)| {
@@ -388,8 +392,10 @@ fn missing_secret(secret: &Value, services: &[Value]) -> Secret {
     let holder = services.iter().find_map(|service| {
         let files = service.pointer("/Spec/TaskTemplate/ContainerSpec/Secrets");
         let files = files.and_then(Value::as_array)?;
-        let file = files.iter().find(|f| text_at(f, "/SecretName") == own)?;
-        Some((spec_name(service), text_at(file, "/File/Name")))
+        let file = files
+            .iter()
+            .find(|f| str_at_pointer(f, "/SecretName") == own)?;
+        Some((spec_name(service), str_at_pointer(file, "/File/Name")))
     });
     let create = format!("skep secret create {labels}{}", shell_quote(own));
     let command = match holder {

@@ -12,13 +12,13 @@ use skep_proto::v1::{Mount, MountType, Node, NodeState, Service, ServiceSpec, Sw
 use skep_proto::volumes::is_shared;
 use skep_proto::{Error, Result};
 
-use super::plan::{DockerObjects, text_at};
+use super::plan::{DockerObjects, str_at_pointer};
 
 /// Label of an imported service that would start without its data, with the names of these volumes.
 pub const MISSING_LABEL: &str = "io.skep.import.missing-volumes";
 
 /// Refuses to start a service whose volumes the import could not adopt.
-pub fn check_start(service: &Service) -> Result<()> {
+pub fn require_adopted_volumes(service: &Service) -> Result<()> {
     let labels = service.spec.as_ref().map(|spec| &spec.labels);
     let missing = labels.and_then(|labels| labels.get(MISSING_LABEL));
     let Some(volumes) = missing.filter(|_| service.is_stopped()) else {
@@ -57,7 +57,7 @@ pub enum AdoptionStep {
 }
 
 /// The task of the Docker Swarm that used a volume last.
-struct LastUse<'a> {
+struct LastVolumeUse<'a> {
     spec: &'a ServiceSpec,
     mount: &'a Mount,
     task: &'a Value,
@@ -72,15 +72,17 @@ pub fn locate_volumes(
     nodes: &[Node],
     records: &[SwarmVolume],
 ) -> Vec<UsedVolume> {
-    let uses = specs.iter().flat_map(|spec| last_uses(spec, there, tasks));
-    let mut uses: Vec<LastUse<'_>> = uses.collect();
+    let uses = specs
+        .iter()
+        .flat_map(|spec| last_volume_uses(spec, there, tasks));
+    let mut uses: Vec<LastVolumeUse<'_>> = uses.collect();
     // Where services have used one name on different hosts, a running writer has the data.
     uses.sort_by_key(|used| {
         let rank = (used.spec.is_job(), used.mount.read_only);
-        (rank, Reverse(recency(used.task)))
+        (rank, Reverse(task_recency_key(used.task)))
     });
     let current = records.iter().filter_map(|record| {
-        let copy = record.current()?;
+        let copy = record.current_copy()?;
         let host = (copy.node_id.as_str(), copy.hostname.as_str());
         Some((record.name.clone(), host))
     });
@@ -88,7 +90,7 @@ pub fn locate_volumes(
     let mut found = Vec::new();
     for used in uses {
         let name = &used.name;
-        let step = match find_node(&used, there, nodes) {
+        let step = match find_volume_node(&used, there, nodes) {
             Err(why) => AdoptionStep::Obstacle(why),
             Ok(node) => match current.get(name) {
                 Some((id, _)) if *id == node.id() => AdoptionStep::Known,
@@ -120,29 +122,31 @@ pub fn locate_volumes(
 }
 
 /// Returns the last use of each single-copy volume of a service.
-fn last_uses<'a>(
+fn last_volume_uses<'a>(
     spec: &'a ServiceSpec,
     there: &DockerObjects,
     tasks: &'a [Value],
-) -> Vec<LastUse<'a>> {
+) -> Vec<LastVolumeUse<'a>> {
     let mut services = there.services.iter();
-    let Some(old) = services.find(|s| text_at(s, "/Spec/Name").eq_ignore_ascii_case(&spec.name))
+    let Some(old) =
+        services.find(|s| str_at_pointer(s, "/Spec/Name").eq_ignore_ascii_case(&spec.name))
     else {
         return Vec::new();
     };
     let has_started = |task: &&Value| {
-        text_at(task, "/ServiceID") == text_at(old, "/ID")
-            && !text_at(task, "/Status/ContainerStatus/ContainerID").is_empty()
+        str_at_pointer(task, "/ServiceID") == str_at_pointer(old, "/ID")
+            && !str_at_pointer(task, "/Status/ContainerStatus/ContainerID").is_empty()
     };
     let mut tasks: Vec<&Value> = tasks.iter().filter(has_started).collect();
-    tasks.sort_by_key(|task| recency(task));
+    tasks.sort_by_key(|task| task_recency_key(task));
     let mounts = spec.containers().flat_map(|container| &container.mounts);
     let mut uses = BTreeMap::new();
-    for mount in mounts.filter(|mount| is_single_copy(spec, mount)) {
+    for mount in mounts.filter(|mount| is_single_copy_volume(spec, mount)) {
         for task in tasks.iter().filter(|task| has_mount(task, &mount.source)) {
-            if let Ok(name) = template::expand_name(&mount.source, &template_facts(spec, old, task))
+            if let Ok(name) =
+                template::expand_name(&mount.source, &template_context(spec, old, task))
             {
-                let used = LastUse {
+                let used = LastVolumeUse {
                     spec,
                     mount,
                     task,
@@ -156,7 +160,7 @@ fn last_uses<'a>(
 }
 
 /// Whether the mount is of a named volume whose data is on one host.
-fn is_single_copy(spec: &ServiceSpec, mount: &Mount) -> bool {
+fn is_single_copy_volume(spec: &ServiceSpec, mount: &Mount) -> bool {
     let has = |words: &[&str]| has_placeholder(mount, words);
     let is_alone = spec.replicas() <= 1 && spec.max_concurrent() <= 1;
     mount.r#type() == MountType::Volume
@@ -174,12 +178,12 @@ fn has_placeholder(mount: &Mount, words: &[&str]) -> bool {
 fn has_mount(task: &Value, source: &str) -> bool {
     let mounts = task.pointer("/Spec/ContainerSpec/Mounts");
     let mut mounts = mounts.and_then(Value::as_array).into_iter().flatten();
-    mounts.any(|mount| text_at(mount, "/Source") == source)
+    mounts.any(|mount| str_at_pointer(mount, "/Source") == source)
 }
 
-fn template_facts(spec: &ServiceSpec, old: &Value, task: &Value) -> TemplateContext {
+fn template_context(spec: &ServiceSpec, old: &Value, task: &Value) -> TemplateContext {
     TemplateContext {
-        service_id: text_at(old, "/ID").to_owned(),
+        service_id: str_at_pointer(old, "/ID").to_owned(),
         service_name: spec.name.clone(),
         service_labels: spec.labels.clone(),
         slot: task_slot(task).to_string(),
@@ -193,26 +197,31 @@ fn task_slot(task: &Value) -> u64 {
 
 /// Whether the task runs. One that was replaced because its node is down does not count.
 fn is_running(task: &Value) -> bool {
-    text_at(task, "/Status/State") == "running" && text_at(task, "/DesiredState") != "shutdown"
+    str_at_pointer(task, "/Status/State") == "running"
+        && str_at_pointer(task, "/DesiredState") != "shutdown"
 }
 
-fn recency(task: &Value) -> (bool, &str) {
-    (is_running(task), text_at(task, "/CreatedAt"))
+fn task_recency_key(task: &Value) -> (bool, &str) {
+    (is_running(task), str_at_pointer(task, "/CreatedAt"))
 }
 
 /// Returns the node that is the host of the task, or why the service cannot use the volume there.
-fn find_node<'a>(
-    used: &LastUse<'_>,
+fn find_volume_node<'a>(
+    used: &LastVolumeUse<'_>,
     there: &DockerObjects,
     nodes: &'a [Node],
 ) -> Result<&'a Node, String> {
-    let (name, id) = (&used.name, text_at(used.task, "/NodeID"));
-    let Some(old) = there.nodes.iter().find(|node| text_at(node, "/ID") == id) else {
+    let (name, id) = (&used.name, str_at_pointer(used.task, "/NodeID"));
+    let Some(old) = there
+        .nodes
+        .iter()
+        .find(|node| str_at_pointer(node, "/ID") == id)
+    else {
         return Err(format!(
             "its volume {name} is on a host that has left the Docker Swarm"
         ));
     };
-    let host = text_at(old, "/Description/Hostname");
+    let host = str_at_pointer(old, "/Description/Hostname");
     if has_placeholder(used.mount, &[".Service.ID"]) {
         return Err(format!(
             "its volume {name} on {host} is named after the service id, which will change; use \
@@ -238,10 +247,10 @@ fn find_node<'a>(
 
 /// Returns the node of this swarm that is the same host as `old`, a node of the Docker Swarm.
 pub fn node_on_same_host<'a>(old: &Value, nodes: &'a [Node]) -> Option<&'a Node> {
-    let host = text_at(old, "/Description/Hostname");
-    let manager = text_at(old, "/ManagerStatus/Addr").rsplit_once(':');
+    let host = str_at_pointer(old, "/Description/Hostname");
+    let manager = str_at_pointer(old, "/ManagerStatus/Addr").rsplit_once(':');
     let addresses = [
-        text_at(old, "/Status/Addr"),
+        str_at_pointer(old, "/Status/Addr"),
         manager.map_or("", |(ip, _)| ip),
     ];
     let likeness = |node: &Node| {

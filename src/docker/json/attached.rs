@@ -14,9 +14,9 @@ json_objects! {
         #[serde(rename = "MacAddress")]
         mac: String = String::new(),
         #[serde(rename = "IPv4Address")]
-        ipv4: String = address(container, false, length),
+        ipv4: String = address_with_prefix(container, false, length),
         #[serde(rename = "IPv6Address")]
-        ipv6: String = address(container, true, length),
+        ipv6: String = address_with_prefix(container, true, length),
         node: String = node.hostname().to_owned(),
     }
 }
@@ -43,7 +43,7 @@ pub fn containers_on_network(
 }
 
 /// Returns the container's address of one family with its prefix length; empty if it has none.
-fn address(container: &v1::AttachedContainer, is_v6: bool, length: &str) -> String {
+fn address_with_prefix(container: &v1::AttachedContainer, is_v6: bool, length: &str) -> String {
     let mut addrs = container.addrs.iter();
     let addr = addrs.find(|addr| addr.contains(':') == is_v6);
     addr.map_or_else(String::new, |addr| format!("{addr}/{length}"))

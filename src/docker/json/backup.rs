@@ -63,7 +63,7 @@ json_objects! {
 /// Status of the backups of one slot's volume.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct SlotBackup {
+pub(super) struct SlotBackupStatus {
     volume: String,
     slot: u64,
     #[serde(rename = "NodeID", skip_serializing_if = "is_default")]
@@ -72,7 +72,7 @@ pub(super) struct SlotBackup {
     status: BackupStatus,
 }
 
-impl SlotBackup {
+impl SlotBackupStatus {
     /// Converts the status of each slot.
     pub fn from_status(status: &v1::VolumeBackupStatus) -> impl Iterator<Item = Self> {
         let volume = status.settings.as_ref().map(|settings| &settings.volume);

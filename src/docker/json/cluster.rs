@@ -12,7 +12,9 @@ use x509_parser::pem::Pem;
 
 use super::mount::Driver;
 use super::moves::Rebalance;
-use super::{BackupSchedule, BackupStatus, ConversionError, Head, View, if_set, is_default};
+use super::{
+    BackupSchedule, BackupStatus, ConversionError, Head, View, is_default, none_if_default,
+};
 
 /// The swarm object, without its private keys.
 #[serde_with::skip_serializing_none]
@@ -27,7 +29,7 @@ pub struct Cluster {
     root_rotation_in_progress: bool,
     backup_status: Option<BackupStatus>,
     #[serde(flatten)]
-    addressing: Option<Addressing>,
+    addressing: Option<OverlayAddressConfig>,
     /// Absent where Docker omits them, as in `/info`.
     join_tokens: Option<JoinTokens>,
 }
@@ -35,7 +37,7 @@ pub struct Cluster {
 /// Address pools of networks, and the port for overlay traffic; only in Docker's API.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Addressing {
+struct OverlayAddressConfig {
     /// Address pools for networks' subnets; null if there are none.
     default_addr_pool: Option<Vec<String>>,
     subnet_size: u32,
@@ -127,7 +129,7 @@ impl Raft {
     fn non_default_settings(&self) -> Option<v1::RaftSettings> {
         let default = Self::default();
         let changed = |value, default| if value == default { 0 } else { value };
-        if_set(v1::RaftSettings {
+        none_if_default(v1::RaftSettings {
             snapshot_interval: changed(self.snapshot_interval, default.snapshot_interval),
             keep_old_snapshots: self.keep_old_snapshots,
             log_entries_for_slow_followers: changed(
@@ -273,7 +275,7 @@ impl ClusterSpec {
             placement: view.only_in_inspect(Some(spec.into())),
             rebalance: view.only_in_inspect(spec.rebalance.as_ref().map(Into::into)),
             backup: view.only_in_inspect(spec.backup.as_ref().map(Into::into)),
-            forget_nodes_after: view.only_in_inspect(if_set(spec.forget_nodes_after_ns)),
+            forget_nodes_after: view.only_in_inspect(none_if_default(spec.forget_nodes_after_ns)),
         }
     }
 
@@ -303,15 +305,15 @@ impl ClusterSpec {
         let history = self.orchestration.task_history_retention_limit;
         Ok(v1::ClusterSpec {
             // The name is optional and cannot be cleared.
-            name: self.name.and_then(if_set).unwrap_or(base.name),
+            name: self.name.and_then(none_if_default).unwrap_or(base.name),
             labels: self.labels,
             task_history_limit: history.or(base.task_history_limit),
             // Docker treats 0 as unset.
             heartbeat_period_ns: (self.dispatcher.heartbeat_period)
-                .and_then(if_set)
+                .and_then(none_if_default)
                 .or(base.heartbeat_period_ns),
             node_cert_expiry_ns: (self.ca_config.node_cert_expiry)
-                .and_then(if_set)
+                .and_then(none_if_default)
                 .or(base.node_cert_expiry_ns),
             log_driver: self.task_defaults.log_driver.map(Into::into),
             autolock: self.encryption_config.auto_lock_managers,
@@ -340,8 +342,8 @@ impl Cluster {
             tls_info: TlsInfo::new(&root.cert_pem, view),
             root_rotation_in_progress: !root.previous_pem.is_empty(),
             backup_status: view.only_in_inspect(cluster.backup.as_ref().map(Into::into)),
-            addressing: (view == View::Api).then(|| Addressing {
-                default_addr_pool: if_set(spec.address_pools),
+            addressing: (view == View::Api).then(|| OverlayAddressConfig {
+                default_addr_pool: none_if_default(spec.address_pools),
                 subnet_size: spec.subnet_bits,
                 data_path_port: spec.data_path_port,
             }),

@@ -8,7 +8,7 @@ use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::ser::{Error as _, SerializeMap};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
-use skep_compose::fields::{FIELDS, Field, Kind, Origin};
+use skep_compose::fields::{FIELDS, Field, FieldOrigin, Kind};
 use skep_proto::v1;
 
 use super::mount::Mount;
@@ -21,7 +21,7 @@ static API_NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let order = "Image Labels Command Args Hostname Env Dir User Groups Privileges Init StopSignal \
         TTY OpenStdin ReadOnly Mounts StopGracePeriod Healthcheck Hosts DNSConfig Secrets Configs \
         Isolation Sysctls CapabilityAdd CapabilityDrop Ulimits";
-    append_plain_names(order, api_fields())
+    complete_field_order(order, api_fields())
 });
 
 /// Fields of `inspect`, in its order.
@@ -30,11 +30,11 @@ static INSPECT_NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| {
         OpenStdin ReadOnly Mounts StopGracePeriod DrainPeriod ImageID Healthcheck Hosts DNSConfig \
         Sysctls CapabilityAdd CapabilityDrop Ulimits Privileges Isolation OomScoreAdj ShmSize \
         Privileged Devices Secrets Configs";
-    append_plain_names(order, FIELDS.iter())
+    complete_field_order(order, FIELDS.iter())
 });
 
 /// Returns the names in `order`, followed by those of the `plain` fields that it lacks.
-fn append_plain_names(
+fn complete_field_order(
     order: &'static str,
     plain: impl Iterator<Item = &'static Field>,
 ) -> Vec<&'static str> {
@@ -45,7 +45,9 @@ fn append_plain_names(
 
 /// Returns the plain fields that Docker's API has.
 fn api_fields() -> impl Iterator<Item = &'static Field> {
-    FIELDS.iter().filter(|field| field.origin == Origin::Docker)
+    FIELDS
+        .iter()
+        .filter(|field| field.origin == FieldOrigin::Docker)
 }
 
 /// Declares [`ContainerSpec`] from the JSON names of its fields that are not plain.

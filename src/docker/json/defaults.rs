@@ -4,7 +4,7 @@ use skep_proto::defaults::{RESTART_DELAY_NS_DEFAULT, STOP_GRACE_PERIOD_NS_DEFAUL
 use skep_proto::v1::{ServiceSpec, UpdateConfig};
 
 /// Fills in every default that Swarm fills in.
-pub fn insert(spec: &mut ServiceSpec) {
+pub fn insert_spec_defaults(spec: &mut ServiceSpec) {
     let task = spec.task.get_or_insert_default();
     if let Some(container) = &mut task.container {
         container

@@ -6,7 +6,7 @@ use skep_proto::v1;
 
 use super::network::{NetworkIndex, VirtualIp, sort_addresses};
 use super::policy::parse_enum;
-use super::{ConversionError, View, if_set, is_default};
+use super::{ConversionError, View, is_default, none_if_default};
 
 json_objects! {
     /// Requested ports and name resolution.
@@ -16,14 +16,14 @@ json_objects! {
     pub(super) struct EndpointSpec from(endpoint: &v1::EndpointSpec, view: View) {
         mode: Option<String> = Some(endpoint.mode().word().into()),
         #[serde(skip_deserializing)]
-        sticky: Option<bool> = view.only_in_inspect(if_set(endpoint.sticky)),
+        sticky: Option<bool> = view.only_in_inspect(none_if_default(endpoint.sticky)),
         #[serde(skip_deserializing)]
-        local_first: Option<bool> = view.only_in_inspect(if_set(endpoint.local_first)),
+        local_first: Option<bool> = view.only_in_inspect(none_if_default(endpoint.local_first)),
         ports: Vec<Port> = convert_ports(&endpoint.ports, view),
         /// Ports of the virtual addresses that lead to another port of the tasks.
         #[serde(skip_deserializing)]
         virtual_ports: Option<Vec<Port>> =
-            view.only_in_inspect(if_set(convert_virtual_ports(&endpoint.virtual_ports, view))),
+            view.only_in_inspect(none_if_default(convert_virtual_ports(&endpoint.virtual_ports, view))),
     }
 }
 
@@ -131,10 +131,10 @@ json_objects! {
         published_port: u32,
         publish_mode: String = port.mode().word().into(),
         #[serde(skip_deserializing)]
-        bind: Option<String> = view.only_in_inspect(if_set(port.bind.clone())),
+        bind: Option<String> = view.only_in_inspect(none_if_default(port.bind.clone())),
         /// Version of the PROXY protocol.
         #[serde(skip_deserializing)]
-        proxy_protocol: Option<u32> = view.only_in_inspect(if_set(port.proxy_protocol)),
+        proxy_protocol: Option<u32> = view.only_in_inspect(none_if_default(port.proxy_protocol)),
     }
 }
 

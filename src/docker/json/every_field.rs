@@ -47,7 +47,7 @@ fn sample_message(descriptor: &MessageDescriptor) -> DynamicMessage {
     message
 }
 
-fn fully_populated<T: Message + Default>(name: &str) -> T {
+fn fully_populated_message<T: Message + Default>(name: &str) -> T {
     let pool = DescriptorPool::decode(skep_proto::DESCRIPTORS).unwrap();
     let descriptor = pool.get_message_by_name(&format!("skep.v1.{name}"));
     sample_message(&descriptor.unwrap()).transcode_to().unwrap()
@@ -68,7 +68,7 @@ fn services() {
             Service::for_api(service, &networks),
         )
     };
-    insta::assert_snapshot!("service", of(&fully_populated("Service")));
+    insta::assert_snapshot!("service", of(&fully_populated_message("Service")));
     insta::assert_snapshot!("service_empty", of(&v1::Service::default()));
 }
 
@@ -81,11 +81,11 @@ fn tasks() {
             Task::for_api(task, service, &networks),
         )
     };
-    let task: v1::Task = fully_populated("Task");
+    let task: v1::Task = fully_populated_message("Task");
     let service = v1::Service {
         templates: vec![v1::Template {
             version: task.template_version,
-            ..fully_populated("Template")
+            ..fully_populated_message("Template")
         }],
         ..v1::Service::default()
     };
@@ -97,7 +97,7 @@ fn tasks() {
 fn nodes() {
     let root = v1::RootCa::default();
     let of = |node: &v1::Node| render_views(Node::from(node), Node::for_api(node, Some(&root)));
-    insta::assert_snapshot!("node", of(&fully_populated("Node")));
+    insta::assert_snapshot!("node", of(&fully_populated_message("Node")));
     insta::assert_snapshot!("node_empty", of(&v1::Node::default()));
 }
 
@@ -111,7 +111,7 @@ fn the_swarm() {
         );
         render_views(Cluster::from(cluster), api)
     };
-    insta::assert_snapshot!("cluster", of(&fully_populated("Cluster")));
+    insta::assert_snapshot!("cluster", of(&fully_populated_message("Cluster")));
     insta::assert_snapshot!("cluster_empty", of(&v1::Cluster::default()));
 }
 
@@ -120,7 +120,13 @@ fn secrets_and_configs() {
     let of = |object: v1::Object| {
         render_views(File::from_object(&object), File::new(&object, View::Api))
     };
-    insta::assert_snapshot!("secret", of(fully_populated::<v1::Secret>("Secret").into()));
-    insta::assert_snapshot!("config", of(fully_populated::<v1::Config>("Config").into()));
+    insta::assert_snapshot!(
+        "secret",
+        of(fully_populated_message::<v1::Secret>("Secret").into())
+    );
+    insta::assert_snapshot!(
+        "config",
+        of(fully_populated_message::<v1::Config>("Config").into())
+    );
     insta::assert_snapshot!("config_empty", of(v1::Config::default().into()));
 }

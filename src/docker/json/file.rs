@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use skep_proto::v1::{self, Meta, Object, object};
 
 use super::mount::Driver;
-use super::{ConversionError, Head, View, if_set, is_default};
+use super::{ConversionError, Head, View, is_default, none_if_default};
 
 #[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Serialize)]
@@ -82,13 +82,13 @@ impl File {
                 labels: spec.labels,
                 data: STANDARD.encode(data),
                 driver: None,
-                templating: if_set(spec.templating).map(|name| Driver {
+                templating: none_if_default(spec.templating).map(|name| Driver {
                     name,
                     options: BTreeMap::new(),
                 }),
             },
             revision: view.only_in_inspect(Some(revision)),
-            superseded_by: view.only_in_inspect(if_set(next.clone())),
+            superseded_by: view.only_in_inspect(none_if_default(next.clone())),
         })
     }
 

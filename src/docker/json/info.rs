@@ -2,7 +2,7 @@
 
 use skep_proto::v1::{self, InfoResponse, SwarmState};
 
-use super::{Cluster, View, if_set, is_default};
+use super::{Cluster, View, is_default, none_if_default};
 
 json_objects! {
     /// The daemon's info; `cluster` is set on a manager that can read it.
@@ -21,7 +21,7 @@ json_objects! {
         error: String,
         /// Managers of the swarm; null while the host is in no swarm.
         remote_managers: Option<Vec<Peer>> =
-            if_set(info.managers.iter().map(Peer::from).collect::<Vec<_>>()),
+            none_if_default(info.managers.iter().map(Peer::from).collect::<Vec<_>>()),
         #[serde(skip_serializing_if = "is_default")]
         nodes: u64,
         #[serde(skip_serializing_if = "is_default")]

@@ -44,7 +44,7 @@ impl JobStatus {
     pub fn new(status: v1::JobStatus, view: View) -> Self {
         let last = status.last_execution_at_ns;
         Self {
-            job_iteration: iteration_version(status.iteration, view),
+            job_iteration: job_iteration_to_version(status.iteration, view),
             last_execution: match view {
                 View::Api => Some(human::rfc3339(last)),
                 View::Inspect => format_time(last),
@@ -54,7 +54,7 @@ impl JobStatus {
 }
 
 /// Converts the number of a job's run. Docker's API counts them from 0, Skep from 1.
-pub(super) fn iteration_version(iteration: u64, view: View) -> Version {
+pub(super) fn job_iteration_to_version(iteration: u64, view: View) -> Version {
     let index = match view {
         View::Api => iteration.saturating_sub(1),
         View::Inspect => iteration,

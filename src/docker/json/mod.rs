@@ -53,10 +53,10 @@ pub use cluster::Cluster;
 pub use event::{Event, action_word};
 pub use file::File;
 pub use info::Info;
-pub use mount::type_word as mount_type_word;
+pub use mount::mount_type_name;
 pub use network::NetworkIndex;
 pub use node::Node;
-pub use privileges::{app_armor_word, seccomp_word};
+pub use privileges::{app_armor_mode_name, seccomp_mode_name};
 pub(crate) use round_trip::RoundTripDetails;
 pub use service::Service;
 pub(crate) use service::ServiceStatus;
@@ -79,7 +79,7 @@ impl View {
     /// Returns the value of a field that `inspect` always has, and Docker's API only if it is set.
     fn always_in_inspect<T: Default + PartialEq>(self, value: T) -> Option<T> {
         match self {
-            Self::Api => if_set(value),
+            Self::Api => none_if_default(value),
             Self::Inspect => Some(value),
         }
     }
@@ -151,7 +151,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// Returns the value unless it is its type's default.
-fn if_set<T: Default + PartialEq>(value: T) -> Option<T> {
+fn none_if_default<T: Default + PartialEq>(value: T) -> Option<T> {
     (!is_default(&value)).then_some(value)
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use skep_proto::names::Words;
 use skep_proto::v1::{self, MountType};
 
-use super::{ConversionError, View, if_set, is_default};
+use super::{ConversionError, View, is_default, none_if_default};
 
 json_objects! {
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
@@ -14,14 +14,14 @@ json_objects! {
     #[serde(default)]
     pub struct Mount from(mount: &v1::Mount, view: View) {
         #[serde(rename = "Type")]
-        kind: String = type_word(mount.r#type()).into(),
+        kind: String = mount_type_name(mount.r#type()).into(),
         source: String,
         pub(super) target: String,
         read_only: bool,
         consistency: String,
-        bind_options: Option<BindOptions> = if_set(BindOptions::from(mount)),
-        volume_options: Option<VolumeOptions> = if_set(VolumeOptions::new(mount, view)),
-        tmpfs_options: Option<TmpfsOptions> = if_set(TmpfsOptions::from(mount)),
+        bind_options: Option<BindOptions> = none_if_default(BindOptions::from(mount)),
+        volume_options: Option<VolumeOptions> = none_if_default(VolumeOptions::new(mount, view)),
+        tmpfs_options: Option<TmpfsOptions> = none_if_default(TmpfsOptions::from(mount)),
     }
 
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
@@ -42,13 +42,13 @@ json_objects! {
         no_copy: bool = mount.volume_no_copy,
         labels: BTreeMap<String, String> = mount.volume_labels.clone(),
         subpath: String = mount.volume_subpath.clone(),
-        driver_config: Option<Driver> = if_set(Driver {
+        driver_config: Option<Driver> = none_if_default(Driver {
             name: mount.volume_driver.clone(),
             options: mount.volume_options.clone(),
         }),
         #[serde(skip_deserializing)]
         kind: Option<&'static str> =
-            view.only_in_inspect(if_set(mount.volume_kind()).map(Words::word)),
+            view.only_in_inspect(none_if_default(mount.volume_kind()).map(Words::word)),
     }
 
     /// Driver for a volume or for logs, with its options.
@@ -72,7 +72,7 @@ json_objects! {
 }
 
 /// Returns the word for the type of a mount.
-pub fn type_word(kind: MountType) -> &'static str {
+pub fn mount_type_name(kind: MountType) -> &'static str {
     match kind {
         MountType::Bind => "bind",
         MountType::Volume => "volume",
@@ -102,7 +102,7 @@ pub(super) enum OptionsKind {
 
 impl Mount {
     /// Returns the objects that are present, but empty.
-    pub(super) fn empty_options(&self) -> impl Iterator<Item = OptionsKind> {
+    pub(super) fn empty_option_kinds(&self) -> impl Iterator<Item = OptionsKind> {
         let volume = self.volume_options.as_ref();
         let driver = volume.and_then(|volume| volume.driver_config.as_ref());
         let tmpfs = self.tmpfs_options.as_ref();
@@ -116,7 +116,7 @@ impl Mount {
     }
 
     /// Adds an empty object, unless the mount has one.
-    pub(super) fn add_empty(&mut self, options: OptionsKind) {
+    pub(super) fn add_empty_options(&mut self, options: OptionsKind) {
         match options {
             OptionsKind::Volume => {
                 self.volume_options.get_or_insert_default();

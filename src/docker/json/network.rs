@@ -9,7 +9,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1;
 
 use super::mount::Driver;
-use super::{ConversionError, Head, View, if_set};
+use super::{ConversionError, Head, View, none_if_default};
 
 /// Driver of multi-host networks, the default.
 pub const OVERLAY: &str = "overlay";
@@ -115,7 +115,7 @@ impl From<&v1::Network> for Network {
             id: network.id().to_owned(),
             created: human::rfc3339(network.meta().created_at_ns),
             scope: SWARM,
-            driver: if_set(spec.driver).unwrap_or_else(|| OVERLAY.to_owned()),
+            driver: none_if_default(spec.driver).unwrap_or_else(|| OVERLAY.to_owned()),
             ipv4: true,
             ipv6: spec.ipv6,
             ipam: Ipam {
@@ -130,7 +130,7 @@ impl From<&v1::Network> for Network {
             config_only: false,
             containers: None,
             options: spec.options,
-            labels: if_set(spec.labels),
+            labels: none_if_default(spec.labels),
             peers: Vec::new(),
             services: BTreeMap::new(),
         }
@@ -163,7 +163,8 @@ impl Network {
     /// Adds the standalone containers on the network, if there are any.
     pub fn with_containers(mut self, found: &v1::Network, nodes: &[v1::Node]) -> Self {
         let containers = super::attached::containers_on_network(found, nodes);
-        self.containers = if_set(containers).and_then(|all| serde_json::to_value(all).ok());
+        self.containers =
+            none_if_default(containers).and_then(|all| serde_json::to_value(all).ok());
         self
     }
 
@@ -329,7 +330,7 @@ impl NetworkIndex {
 
     /// Returns an address with its prefix length, such as `10.0.1.5/24`; unchanged if the network
     /// is unknown.
-    fn with_prefix(&self, network_id: &str, addr: &str) -> String {
+    fn address_with_prefix(&self, network_id: &str, addr: &str) -> String {
         let subnets = self.0.get(network_id).map(|network| network.subnets.iter());
         let is_its = |subnet: &&v1::Subnet| subnet.subnet.contains(':') == addr.contains(':');
         let subnet = subnets.and_then(|mut subnets| subnets.find(is_its));
@@ -357,7 +358,7 @@ impl NetworkIndex {
         let ips = |address: &v1::NetworkAddress| -> Vec<VirtualIp> {
             self.visible_addresses(address)
                 .map(|addr| VirtualIp {
-                    addr: self.with_prefix(&address.network_id, addr),
+                    addr: self.address_with_prefix(&address.network_id, addr),
                     network_id: address.network_id.clone(),
                 })
                 .collect()
@@ -374,7 +375,7 @@ impl NetworkIndex {
                 network: AttachedNetwork::new(&address.network_id, network),
                 addresses: self
                     .visible_addresses(address)
-                    .map(|addr| self.with_prefix(&address.network_id, addr))
+                    .map(|addr| self.address_with_prefix(&address.network_id, addr))
                     .collect(),
             }
         };

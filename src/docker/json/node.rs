@@ -9,7 +9,7 @@ use skep_proto::v1;
 
 use super::cluster::TlsInfo;
 use super::placement::{Platform, ResourceAmounts};
-use super::{ConversionError, Head, View, if_set, is_default};
+use super::{ConversionError, Head, View, is_default, none_if_default};
 
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -67,7 +67,7 @@ json_objects! {
         engine_version: Option<String> = view.always_in_inspect(engine.version.clone()),
         labels: BTreeMap<String, String>,
         plugins: Vec<Plugin> = engine.plugins.iter().map(Into::into).collect(),
-        error: Option<String> = view.only_in_inspect(if_set(engine.error.clone())),
+        error: Option<String> = view.only_in_inspect(none_if_default(engine.error.clone())),
     }
 
     struct Plugin from(plugin: &v1::Plugin) {
@@ -99,8 +99,9 @@ json_objects! {
 impl NodeSpec {
     /// Converts to Skep's spec; `base` supplies the fields that Docker's API lacks.
     pub fn merge_onto(self, base: v1::NodeSpec) -> Result<v1::NodeSpec, ConversionError> {
-        let role: v1::Role = parse_required(&self.role, "Role")?;
-        let availability: v1::Availability = parse_required(&self.availability, "Availability")?;
+        let role: v1::Role = parse_required_enum(&self.role, "Role")?;
+        let availability: v1::Availability =
+            parse_required_enum(&self.availability, "Availability")?;
         Ok(v1::NodeSpec {
             name: self.name,
             labels: self.labels,
@@ -111,7 +112,7 @@ impl NodeSpec {
     }
 }
 
-fn parse_required<T: Words>(text: &str, what: &str) -> Result<T, ConversionError> {
+fn parse_required_enum<T: Words>(text: &str, what: &str) -> Result<T, ConversionError> {
     T::from_word(text).ok_or_else(|| ConversionError::invalid(format!("invalid {what}: {text:?}")))
 }
 
@@ -151,7 +152,7 @@ impl Description {
             resources: ResourceAmounts::new(&resources, &description.generic),
             engine: Engine::new(&description.engine.unwrap_or_default(), view),
             tls_info,
-            skep_version: view.only_in_inspect(if_set(description.skep_version)),
+            skep_version: view.only_in_inspect(none_if_default(description.skep_version)),
         }
     }
 }

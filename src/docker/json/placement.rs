@@ -159,7 +159,7 @@ json_objects! {
         #[serde(rename = "NanoCPUs")]
         nano_cpus: i64,
         memory_bytes: i64,
-        pub generic_resources: Vec<Generic> = generic::to_entries(generic),
+        pub generic_resources: Vec<Generic> = generic::to_docker_entries(generic),
     }
 }
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use skep_proto::names::Words;
 use skep_proto::v1;
 
-use super::{ConversionError, View, if_set, is_default};
+use super::{ConversionError, View, is_default, none_if_default};
 
 json_objects! {
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
@@ -16,7 +16,7 @@ json_objects! {
         #[serde(skip_deserializing)]
         max_delay: Option<i64> = view.only_in_inspect(policy.max_delay_ns),
         max_attempts: Option<u64> = Some(policy.max_attempts),
-        pub window: Option<i64> = if_set(policy.window_ns),
+        pub window: Option<i64> = none_if_default(policy.window_ns),
     }
 }
 
@@ -53,9 +53,9 @@ json_objects! {
         #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
         progress_deadline: Option<i64> = view.only_in_inspect(config.progress_deadline_ns),
         #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
-        canary: Option<u64> = view.only_in_inspect(if_set(config.canary)),
+        canary: Option<u64> = view.only_in_inspect(none_if_default(config.canary)),
         #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
-        auto_promote: Option<bool> = view.only_in_inspect(if_set(config.auto_promote)),
+        auto_promote: Option<bool> = view.only_in_inspect(none_if_default(config.auto_promote)),
     }
 }
 
@@ -99,7 +99,7 @@ impl UpdateConfig {
             delay_ns: self.delay,
             failure_action: action.unwrap_or(v1::FailureAction::Pause).into(),
             // Docker treats 0 as unset.
-            monitor_ns: self.monitor.and_then(if_set),
+            monitor_ns: self.monitor.and_then(none_if_default),
             max_failure_ratio: self.max_failure_ratio.value,
             order: order.unwrap_or(v1::UpdateOrder::StopFirst).into(),
             ..base.unwrap_or_default()

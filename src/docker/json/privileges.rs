@@ -38,7 +38,7 @@ json_objects! {
     #[derive(Default, Deserialize)]
     #[serde(default)]
     struct Seccomp from(settings: &v1::Seccomp) {
-        mode: String = seccomp_word(settings.mode()).into(),
+        mode: String = seccomp_mode_name(settings.mode()).into(),
         /// Seccomp profile in base64.
         profile: String = STANDARD.encode(&settings.profile),
     }
@@ -47,12 +47,12 @@ json_objects! {
     #[serde(default)]
     struct AppArmor from(settings: &v1::AppArmor) {
         #[serde(skip_serializing_if = "super::is_default")]
-        mode: String = app_armor_word(settings.mode()).into(),
+        mode: String = app_armor_mode_name(settings.mode()).into(),
     }
 }
 
 /// Returns the word for a seccomp mode.
-pub fn seccomp_word(mode: seccomp::Mode) -> &'static str {
+pub fn seccomp_mode_name(mode: seccomp::Mode) -> &'static str {
     match mode {
         seccomp::Mode::Default => "default",
         seccomp::Mode::Unconfined => "unconfined",
@@ -61,7 +61,7 @@ pub fn seccomp_word(mode: seccomp::Mode) -> &'static str {
 }
 
 /// Returns the word for an AppArmor mode.
-pub fn app_armor_word(mode: app_armor::Mode) -> &'static str {
+pub fn app_armor_mode_name(mode: app_armor::Mode) -> &'static str {
     match mode {
         app_armor::Mode::Default => "default",
         app_armor::Mode::Disabled => "disabled",

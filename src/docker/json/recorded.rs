@@ -13,16 +13,16 @@ fn parse_recorded(text: &str) -> Value {
 }
 
 /// Removes empty objects, because Skep does not store empty messages, where Swarm shows `{}`.
-fn without_empty(value: &Value) -> Value {
+fn strip_empty_objects(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {
             let kept = fields
                 .iter()
-                .map(|(key, value)| (key.clone(), without_empty(value)))
+                .map(|(key, value)| (key.clone(), strip_empty_objects(value)))
                 .filter(|(key, value)| *value != json!({}) || key == "Labels");
             Value::Object(kept.collect())
         }
-        Value::Array(values) => values.iter().map(without_empty).collect(),
+        Value::Array(values) => values.iter().map(strip_empty_objects).collect(),
         other => other.clone(),
     }
 }
@@ -32,7 +32,7 @@ fn parse_time_ns(value: &Value) -> i64 {
     time.as_nanosecond().try_into().unwrap()
 }
 
-fn meta(value: &Value) -> Option<v1::Meta> {
+fn parse_meta(value: &Value) -> Option<v1::Meta> {
     Some(v1::Meta {
         id: value["ID"].as_str().unwrap().into(),
         version: value["Version"]["Index"].as_u64().unwrap(),
@@ -42,19 +42,19 @@ fn meta(value: &Value) -> Option<v1::Meta> {
     })
 }
 
-fn text(value: &Value) -> String {
+fn json_string(value: &Value) -> String {
     value.as_str().unwrap_or_default().into()
 }
 
-fn spec(value: &Value) -> v1::ServiceSpec {
+fn parse_service_spec(value: &Value) -> v1::ServiceSpec {
     let spec: ServiceSpec = serde_json::from_value(value.clone()).unwrap();
     spec.merge_onto(v1::ServiceSpec::default()).unwrap()
 }
 
 #[track_caller]
-fn assert_same(ours: impl serde::Serialize, swarms: &Value) {
-    let ours = without_empty(&serde_json::to_value(ours).unwrap());
-    let swarms = without_empty(swarms);
+fn assert_same_json(ours: impl serde::Serialize, swarms: &Value) {
+    let ours = strip_empty_objects(&serde_json::to_value(ours).unwrap());
+    let swarms = strip_empty_objects(swarms);
     assert_eq!(
         serde_json::to_string_pretty(&ours).unwrap(),
         serde_json::to_string_pretty(&swarms).unwrap()
@@ -72,14 +72,14 @@ fn services() {
         let job = &swarms["JobStatus"];
         let update = &swarms["UpdateStatus"];
         let service = v1::Service {
-            meta: meta(&swarms),
-            spec: Some(spec(&swarms["Spec"])),
-            previous_spec: swarms.get("PreviousSpec").map(spec),
+            meta: parse_meta(&swarms),
+            spec: Some(parse_service_spec(&swarms["Spec"])),
+            previous_spec: swarms.get("PreviousSpec").map(parse_service_spec),
             update_status: update.is_object().then(|| v1::UpdateStatus {
                 state: v1::update_status::State::Completed.into(),
                 started_at_ns: parse_time_ns(&update["StartedAt"]),
                 completed_at_ns: parse_time_ns(&update["CompletedAt"]),
-                message: text(&update["Message"]),
+                message: json_string(&update["Message"]),
                 ..v1::UpdateStatus::default()
             }),
             job_status: job.is_object().then(|| v1::JobStatus {
@@ -88,7 +88,7 @@ fn services() {
             }),
             ..v1::Service::default()
         };
-        assert_same(
+        assert_same_json(
             Service::for_api(&service, &NetworkIndex::default()),
             &swarms,
         );
@@ -98,8 +98,9 @@ fn services() {
 #[test]
 fn specs_with_defaults_match_recording() {
     let swarms = parse_recorded(include_str!("fixtures/service_plain_defaults.json"));
-    let mut spec = spec(&parse_recorded(include_str!("fixtures/service_plain.json"))["Spec"]);
-    defaults::insert(&mut spec);
+    let mut spec =
+        parse_service_spec(&parse_recorded(include_str!("fixtures/service_plain.json"))["Spec"]);
+    defaults::insert_spec_defaults(&mut spec);
     let ours = serde_json::to_value(ServiceSpec::new(&spec, View::Api)).unwrap();
     // These specs are compared without removing empty objects.
     assert_eq!(ours, swarms["Spec"]);
@@ -118,7 +119,7 @@ fn tasks() {
             let service = v1::Service {
                 templates: vec![v1::Template {
                     version: 3,
-                    task: spec(&mode).task,
+                    task: parse_service_spec(&mode).task,
                     endpoint: None,
                 }],
                 ..v1::Service::default()
@@ -132,20 +133,20 @@ fn tasks() {
                     .into()
             };
             let ours = v1::Task {
-                meta: meta(swarms),
-                service_id: text(&swarms["ServiceID"]),
+                meta: parse_meta(swarms),
+                service_id: json_string(&swarms["ServiceID"]),
                 slot: swarms["Slot"].as_u64().unwrap_or_default() + u64::from(is_job),
                 job_iteration: u64::from(is_job),
-                node_id: text(&swarms["NodeID"]),
+                node_id: json_string(&swarms["NodeID"]),
                 template_version: 3,
                 desired: state(&swarms["DesiredState"]),
                 status: Some(v1::TaskStatus {
                     state: state(&status["State"]),
                     at_ns: parse_time_ns(&status["Timestamp"]),
-                    message: text(&status["Message"]),
-                    error: text(&status["Err"]),
+                    message: json_string(&status["Message"]),
+                    error: json_string(&status["Err"]),
                     container: container.map(|container| v1::ContainerStatus {
-                        container_id: text(&container["ContainerID"]),
+                        container_id: json_string(&container["ContainerID"]),
                         pid: container["PID"].as_i64().unwrap(),
                         exit_code: container["ExitCode"]
                             .as_i64()
@@ -159,46 +160,46 @@ fn tasks() {
             let shown = Task::for_api(&ours, Some(&service), &NetworkIndex::default());
             let shown = serde_json::to_value(shown).unwrap();
             assert_eq!(shown.get("JobIteration"), swarms.get("JobIteration"));
-            assert_same(shown, swarms);
+            assert_same_json(shown, swarms);
         }
     }
 }
 
-fn cluster(swarms: &Value) -> v1::Cluster {
+fn parse_cluster(swarms: &Value) -> v1::Cluster {
     let spec = &swarms["Spec"];
     v1::Cluster {
-        meta: meta(swarms),
+        meta: parse_meta(swarms),
         spec: Some(v1::ClusterSpec {
-            name: text(&spec["Name"]),
+            name: json_string(&spec["Name"]),
             task_history_limit: spec["Orchestration"]["TaskHistoryRetentionLimit"].as_i64(),
             heartbeat_period_ns: spec["Dispatcher"]["HeartbeatPeriod"].as_i64(),
             node_cert_expiry_ns: spec["CAConfig"]["NodeCertExpiry"].as_i64(),
-            subnet_bits: number(&swarms["SubnetSize"]),
-            data_path_port: number(&swarms["DataPathPort"]),
+            subnet_bits: json_u32(&swarms["SubnetSize"]),
+            data_path_port: json_u32(&swarms["DataPathPort"]),
             ..v1::ClusterSpec::default()
         }),
         root_ca: Some(v1::RootCa {
-            cert_pem: text(&swarms["TLSInfo"]["TrustRoot"]).into(),
+            cert_pem: json_string(&swarms["TLSInfo"]["TrustRoot"]).into(),
             ..v1::RootCa::default()
         }),
         join_tokens: Some(v1::JoinTokens {
-            worker: text(&swarms["JoinTokens"]["Worker"]),
-            manager: text(&swarms["JoinTokens"]["Manager"]),
+            worker: json_string(&swarms["JoinTokens"]["Worker"]),
+            manager: json_string(&swarms["JoinTokens"]["Manager"]),
         }),
         ..v1::Cluster::default()
     }
 }
 
-fn number(value: &Value) -> u32 {
+fn json_u32(value: &Value) -> u32 {
     value.as_u64().unwrap().try_into().unwrap()
 }
 
 #[test]
 fn the_swarm() {
     let swarms = parse_recorded(include_str!("fixtures/swarm.json"));
-    let cluster = cluster(&swarms);
+    let cluster = parse_cluster(&swarms);
     let shown = Cluster::new(&cluster, View::Api).with_tokens(&cluster);
-    assert_same(shown, &swarms);
+    assert_same_json(shown, &swarms);
 }
 
 #[test]
@@ -206,19 +207,19 @@ fn host_swarm_info_matches_recording() {
     let swarms = parse_recorded(include_str!("fixtures/info_swarm.json"));
     let info = v1::InfoResponse {
         state: v1::SwarmState::Active.into(),
-        node_id: text(&swarms["NodeID"]),
-        node_addr: text(&swarms["NodeAddr"]),
+        node_id: json_string(&swarms["NodeID"]),
+        node_addr: json_string(&swarms["NodeAddr"]),
         manager: true,
         managers: vec![v1::ManagerPeer {
-            node_id: text(&swarms["NodeID"]),
-            addr: text(&swarms["RemoteManagers"][0]["Addr"]),
+            node_id: json_string(&swarms["NodeID"]),
+            addr: json_string(&swarms["RemoteManagers"][0]["Addr"]),
         }],
         nodes: 1,
         manager_count: 1,
         ..v1::InfoResponse::default()
     };
-    assert_same(
-        Info::new(&info, Some(&cluster(&swarms["Cluster"]))),
+    assert_same_json(
+        Info::new(&info, Some(&parse_cluster(&swarms["Cluster"]))),
         &swarms,
     );
     let outside = serde_json::to_value(Info::new(&v1::InfoResponse::default(), None)).unwrap();
@@ -235,7 +236,7 @@ fn host_swarm_info_matches_recording() {
 fn nodes() {
     let swarms = &parse_recorded(include_str!("fixtures/nodes.json"))[0];
     let root = v1::RootCa {
-        cert_pem: text(&swarms["Description"]["TLSInfo"]["TrustRoot"]).into(),
+        cert_pem: json_string(&swarms["Description"]["TLSInfo"]["TrustRoot"]).into(),
         ..v1::RootCa::default()
     };
     let description = &swarms["Description"];
@@ -243,25 +244,25 @@ fn nodes() {
     let engine = &description["Engine"];
     let plugins = engine["Plugins"].as_array().unwrap();
     let node = v1::Node {
-        meta: meta(swarms),
+        meta: parse_meta(swarms),
         spec: Some(spec.merge_onto(v1::NodeSpec::default()).unwrap()),
         description: Some(v1::NodeDescription {
-            hostname: text(&description["Hostname"]),
+            hostname: json_string(&description["Hostname"]),
             platform: Some(v1::Platform {
-                architecture: text(&description["Platform"]["Architecture"]),
-                os: text(&description["Platform"]["OS"]),
+                architecture: json_string(&description["Platform"]["Architecture"]),
+                os: json_string(&description["Platform"]["OS"]),
             }),
             resources: Some(v1::Resources {
                 nano_cpus: description["Resources"]["NanoCPUs"].as_i64().unwrap(),
                 memory_bytes: description["Resources"]["MemoryBytes"].as_i64().unwrap(),
             }),
             engine: Some(v1::EngineDescription {
-                version: text(&engine["EngineVersion"]),
+                version: json_string(&engine["EngineVersion"]),
                 plugins: plugins
                     .iter()
                     .map(|plugin| v1::Plugin {
-                        r#type: text(&plugin["Type"]),
-                        name: text(&plugin["Name"]),
+                        r#type: json_string(&plugin["Type"]),
+                        name: json_string(&plugin["Name"]),
                     })
                     .collect(),
                 ..v1::EngineDescription::default()
@@ -270,19 +271,19 @@ fn nodes() {
         }),
         status: Some(v1::NodeStatus {
             state: v1::NodeState::Ready.into(),
-            addr: text(&swarms["Status"]["Addr"]),
+            addr: json_string(&swarms["Status"]["Addr"]),
             ..v1::NodeStatus::default()
         }),
         manager: Some(v1::ManagerStatus {
             leader: true,
             reachability: v1::Reachability::Reachable.into(),
-            addr: text(&swarms["ManagerStatus"]["Addr"]),
+            addr: json_string(&swarms["ManagerStatus"]["Addr"]),
             ..v1::ManagerStatus::default()
         }),
         cert_trust: root.trust_digest(),
         ..v1::Node::default()
     };
-    assert_same(Node::for_api(&node, Some(&root)), swarms);
+    assert_same_json(Node::for_api(&node, Some(&root)), swarms);
     let other = v1::Node {
         cert_trust: "another".into(),
         ..node
@@ -302,16 +303,16 @@ fn secrets_and_configs() {
     };
     let swarms = &parse_recorded(include_str!("fixtures/secrets.json"))[0];
     let secret = v1::Secret {
-        meta: meta(swarms),
+        meta: parse_meta(swarms),
         spec: Some(file(swarms, b"never shown")),
         ..v1::Secret::default()
     };
-    assert_same(File::new(&secret.into(), View::Api).unwrap(), swarms);
+    assert_same_json(File::new(&secret.into(), View::Api).unwrap(), swarms);
     let swarms = &parse_recorded(include_str!("fixtures/configs.json"))[0];
     let config = v1::Config {
-        meta: meta(swarms),
+        meta: parse_meta(swarms),
         spec: Some(file(swarms, b"hunter2")),
         ..v1::Config::default()
     };
-    assert_same(File::new(&config.into(), View::Api).unwrap(), swarms);
+    assert_same_json(File::new(&config.into(), View::Api).unwrap(), swarms);
 }

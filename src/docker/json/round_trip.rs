@@ -39,12 +39,12 @@ impl RoundTripDetails {
         let task = &spec.task_template;
         let reserved = task.resources.iter().flat_map(|r| &r.reservations);
         let mut generic: Vec<_> = reserved.flat_map(|r| r.generic_resources.clone()).collect();
-        if generic == regroup(&generic) {
+        if generic == regroup_generic_resources(&generic) {
             generic.clear();
         }
         let mounts = task.container_spec.iter().flat_map(|c| &c.mounts);
         let empty_options = mounts.flat_map(|mount| {
-            let all = mount.empty_options();
+            let all = mount.empty_option_kinds();
             all.map(move |options| (mount.target.clone(), options))
         });
         Self {
@@ -62,7 +62,7 @@ impl RoundTripDetails {
     }
 
     /// Adds the details to the spec that the managers get.
-    pub fn store(&self, spec: &mut v1::ServiceSpec) {
+    pub fn store_in_spec(&self, spec: &mut v1::ServiceSpec) {
         spec.labels.remove(FORM_LABEL);
         if !is_default(self)
             && let Ok(text) = serde_json::to_string(self)
@@ -71,7 +71,7 @@ impl RoundTripDetails {
         }
     }
 
-    fn load(spec: &v1::ServiceSpec) -> Self {
+    fn from_spec(spec: &v1::ServiceSpec) -> Self {
         let text = spec.labels.get(FORM_LABEL);
         let form = text.and_then(|text| serde_json::from_str(text).ok());
         form.unwrap_or_default()
@@ -79,20 +79,20 @@ impl RoundTripDetails {
 
     /// Restores the details of a task template. Another client may have changed it since, so none
     /// of them replaces a value. Returns the value of `Spec.Networks`.
-    fn restore(self, task: &mut TaskSpec) -> Vec<AttachmentConfig> {
+    fn apply_to_task(self, task: &mut TaskSpec) -> Vec<AttachmentConfig> {
         if let Some(policy) = task.restart_policy.as_mut().filter(|_| self.zero_window) {
             policy.window.get_or_insert(0);
         }
         let reserved = task.resources.as_mut();
         if let Some(reserved) = reserved.and_then(|r| r.reservations.as_mut())
-            && reserved.generic_resources == regroup(&self.generic)
+            && reserved.generic_resources == regroup_generic_resources(&self.generic)
         {
             reserved.generic_resources = self.generic;
         }
         for mount in task.container_spec.iter_mut().flat_map(|c| &mut c.mounts) {
             for (target, options) in &self.empty_options {
                 if *target == mount.target {
-                    mount.add_empty(*options);
+                    mount.add_empty_options(*options);
                 }
             }
         }
@@ -104,26 +104,26 @@ impl RoundTripDetails {
     }
 }
 
-fn regroup(entries: &[Generic]) -> Vec<Generic> {
-    generic::to_entries(&generic::group_by_kind(entries.to_vec()))
+fn regroup_generic_resources(entries: &[Generic]) -> Vec<Generic> {
+    generic::to_docker_entries(&generic::group_by_kind(entries.to_vec()))
 }
 
 /// Converts a spec for Docker's API, as its author wrote it.
 pub(super) fn service_as_written(written: &v1::ServiceSpec) -> ServiceSpec {
-    let form = RoundTripDetails::load(written);
+    let form = RoundTripDetails::from_spec(written);
     let mut shown = ServiceSpec::new(written, View::Api);
     shown.labels.remove(FORM_LABEL);
     if shown.endpoint_spec.is_none() && !form.no_endpoint {
         shown.endpoint_spec = Some(EndpointSpec::new(&v1::EndpointSpec::default(), View::Api));
     }
-    shown.networks = form.restore(&mut shown.task_template);
+    shown.networks = form.apply_to_task(&mut shown.task_template);
     shown
 }
 
 /// Converts the task template of a spec for Docker's API, as its author wrote it.
 pub(super) fn task_as_written(written: &v1::ServiceSpec, template: &v1::TaskSpec) -> TaskSpec {
     let mut shown = TaskSpec::new(template, View::Api);
-    RoundTripDetails::load(written).restore(&mut shown);
+    RoundTripDetails::from_spec(written).apply_to_task(&mut shown);
     shown
 }
 
@@ -137,7 +137,7 @@ mod tests {
         let wanted: ServiceSpec = serde_json::from_value(sent.clone()).unwrap();
         let form = RoundTripDetails::new(&wanted);
         let mut spec = wanted.merge_onto(v1::ServiceSpec::default()).unwrap();
-        form.store(&mut spec);
+        form.store_in_spec(&mut spec);
         spec
     }
 

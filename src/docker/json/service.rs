@@ -5,7 +5,7 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{self, TaskState, update_status};
 
-use super::backup::SlotBackup;
+use super::backup::SlotBackupStatus;
 use super::endpoint::Endpoint;
 use super::follow::FollowedImage;
 use super::job::{JobStatus, ScheduleStatus};
@@ -33,7 +33,7 @@ pub struct Service {
     scaled: Option<LastScaleEvent>,
     followed_image: Option<FollowedImage>,
     #[serde(skip_serializing_if = "is_default")]
-    volume_backups: Vec<SlotBackup>,
+    volume_backups: Vec<SlotBackupStatus>,
 }
 
 json_objects! {
@@ -77,7 +77,7 @@ impl Service {
             homes: service.homes.iter().map(Into::into).collect(),
             scaled: service.scaled.as_ref().map(Into::into),
             followed_image: service.followed_image.as_ref().map(Into::into),
-            volume_backups: backups.flat_map(SlotBackup::from_status).collect(),
+            volume_backups: backups.flat_map(SlotBackupStatus::from_status).collect(),
             ..Self::from_parts(service, specs, endpoint, View::Inspect)
         }
     }

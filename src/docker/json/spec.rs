@@ -17,7 +17,7 @@ use super::network::AttachmentConfig;
 use super::placement::{Placement, Resources};
 use super::policy::{RestartPolicy, UpdateConfig};
 use super::scaling::Scaling;
-use super::{ConversionError, View, if_set, is_default};
+use super::{ConversionError, View, is_default, none_if_default};
 
 #[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -293,7 +293,7 @@ impl TaskSpec {
             restart: restart.transpose()?,
             placement: match self.placement {
                 Some(placement) => Some(placement.merge_onto(base.placement)),
-                None => if_set(Placement::default().merge_onto(base.placement)),
+                None => none_if_default(Placement::default().merge_onto(base.placement)),
             },
             log_driver: self.log_driver.map(Into::into),
             force_update: self.force_update,

@@ -11,10 +11,10 @@ use skep_proto::v1;
 use super::companion::CompanionStatus;
 use super::endpoint::{Port, convert_ports};
 use super::generic::{self, Generic};
-use super::job::iteration_version;
+use super::job::job_iteration_to_version;
 use super::network::{NetworkAttachment, NetworkIndex, sort_addresses};
 use super::spec::TaskSpec;
-use super::{Head, Version, View, if_set, is_default, round_trip};
+use super::{Head, Version, View, is_default, none_if_default, round_trip};
 
 #[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Serialize)]
@@ -71,9 +71,9 @@ json_objects! {
         pid: i64,
         exit_code: i32 = container.exit_code.unwrap_or_default(),
         #[serde(rename = "OOMKilled", skip_serializing_if = "Option::is_none")]
-        oom_killed: Option<bool> = view.only_in_inspect(if_set(container.oom_killed)),
+        oom_killed: Option<bool> = view.only_in_inspect(none_if_default(container.oom_killed)),
         #[serde(skip_serializing_if = "Option::is_none")]
-        health: Option<String> = view.only_in_inspect(if_set(container.health.clone())),
+        health: Option<String> = view.only_in_inspect(none_if_default(container.health.clone())),
     }
 
     struct Ports from(status: &v1::TaskStatus, view: View) {
@@ -105,7 +105,7 @@ impl Task {
         Self {
             name: Some(task.name()),
             networks_attachments: networks.attachments(&task.addresses),
-            assigned_generic_resources: generic::to_entries(&task.generic),
+            assigned_generic_resources: generic::to_docker_entries(&task.generic),
             verdict: task.verdict.as_ref().map(Into::into),
             ..Self::for_view(task, service, View::Inspect)
         }
@@ -134,12 +134,12 @@ impl Task {
             };
             TaskSpec::new(&unknown, View::Api)
         });
-        shown.generic_resources = generic::to_entries(&task.generic);
+        shown.generic_resources = generic::to_docker_entries(&task.generic);
         if task.job_iteration != 0 {
             // Swarm counts a job's slots from 0 and a service's from 1, and its client waits for a
             // job by these numbers. Skep counts both from 1.
             shown.slot = task.slot.saturating_sub(1);
-            shown.job_iteration = Some(iteration_version(task.job_iteration, View::Api));
+            shown.job_iteration = Some(job_iteration_to_version(task.job_iteration, View::Api));
         }
         // Docker's clients look here for the reason why a task is pending.
         if let Some(verdict) = &task.verdict

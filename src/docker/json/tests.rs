@@ -426,7 +426,7 @@ fn defaults_are_shown_on_request() {
         }),
         ..v1::ServiceSpec::default()
     };
-    defaults::insert(&mut spec);
+    defaults::insert_spec_defaults(&mut spec);
     let json = serde_json::to_value(ServiceSpec::new(&spec, View::Api)).unwrap();
     assert_eq!(
         json,

@@ -7,7 +7,7 @@ use skep_proto::names::Words;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{self, VolumeOwner};
 
-use super::{BackupStatus, if_set};
+use super::{BackupStatus, none_if_default};
 
 /// Volume of a node.
 #[derive(Debug, Clone, Serialize)]
@@ -38,7 +38,7 @@ json_objects! {
     struct VolumeRecord from(record: &v1::SwarmVolume, owner: VolumeOwner, node_id: &str) {
         kind: &'static str = record.kind().word(),
         /// State of this node's copy.
-        state: &'static str = record.copy_on(node_id).map_or("", copy_state_name),
+        state: &'static str = record.copy_on_node(node_id).map_or("", copy_state_name),
         stack: String,
         owner: Owner = Owner::new(record, owner),
         copies: Vec<VolumeCopy> = record.copies.iter().map(Into::into).collect(),
@@ -145,10 +145,10 @@ impl Volume {
         Self {
             created_at: volume.created_at.clone(),
             driver: volume.driver.clone(),
-            labels: if_set(volume.labels.clone()),
+            labels: none_if_default(volume.labels.clone()),
             mountpoint: volume.mountpoint.clone(),
             name: volume.name.clone(),
-            options: if_set(volume.options.clone()),
+            options: none_if_default(volume.options.clone()),
             scope: volume.scope.clone(),
             usage_data: volume.size_bytes.map(|size| Usage {
                 ref_count: volume.uses.len(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use hyper::Request;
 use hyper::body::Incoming;
 use skep_client::server;
-use skep_client::stall::{StallExemption, WriteTimeoutStream};
+use skep_client::stall::{WriteTimeoutExemption, WriteTimeoutStream};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::Router;
@@ -35,12 +35,12 @@ async fn serve_with_stall_timeout(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     router: Arc<Router>,
 ) -> io::Result<()> {
-    let patience = StallExemption::default();
+    let patience = WriteTimeoutExemption::default();
     let stream = WriteTimeoutStream::new(stream, patience.clone(), stall);
     let respond = |request: Request<Incoming>| {
         let last = request.uri().path().rsplit('/').next();
         patience.set(last.is_some_and(|part| FOR_PEOPLE.contains(&part)));
         router.handle(request)
     };
-    server::serve(&server::settings(HEAD_TIMEOUT), stream, respond).await
+    server::serve(&server::http1_builder(HEAD_TIMEOUT), stream, respond).await
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use skep_compose::import::remarks::Remarks;
-use skep_compose::import::specs::{ImportedService, ImportedStack, NETWORK, update_in_batches};
+use skep_compose::import::specs::{ImportedService, ImportedStack, NETWORK, batched_update_config};
 use skep_compose::{DesiredFile, IMAGE};
 use skep_proto::names::{INPUT_ONCE_LABEL, STACK_LABEL};
 use skep_proto::v1::{
@@ -16,8 +16,8 @@ use skep_proto::{Error, Result};
 
 use super::names;
 use super::stored::collect_strings;
-use super::view::selects;
-use super::workload::{Workload, template_of};
+use super::view::selects_pod_template;
+use super::workload::{Workload, pod_template_of};
 use crate::json::{display_name, value_at};
 use crate::selector::Labels;
 use crate::{import, text};
@@ -48,7 +48,7 @@ impl<'a> WorkloadMatcher<'a> {
     pub fn new(workload: &'a Value) -> Self {
         Self {
             workload,
-            template: template_of(workload),
+            template: pod_template_of(workload),
             words: OnceCell::new(),
         }
     }
@@ -57,7 +57,7 @@ impl<'a> WorkloadMatcher<'a> {
     pub fn is_affected_by(&self, object: &Value) -> bool {
         let (workload, template) = (self.workload, self.template);
         match text(object, "/kind") {
-            "Service" => selects(object, template),
+            "Service" => selects_pod_template(object, template),
             "ConfigMap" | "Secret" => {
                 let words = self.words.get_or_init(|| {
                     let mut words = BTreeSet::new();
@@ -121,7 +121,7 @@ fn normalize_object(object: &Value) -> Value {
 }
 
 /// Converts a workload of the namespace `space`. `around` are the other objects there.
-pub(super) fn convert(
+pub(super) fn convert_workload(
     space: &str,
     workload: &Value,
     around: &[Value],
@@ -155,7 +155,7 @@ pub(super) fn convert(
     }
     let mut made = ConvertedWorkload {
         is_counted: service.is_counted,
-        spec: name_service(space, &stack, key, service),
+        spec: to_namespaced_spec(space, &stack, key, service),
         files,
         networks: vec![NetworkSpec {
             name: format!("{space}_{NETWORK}"),
@@ -179,7 +179,7 @@ fn set_stack_label(space: &str, labels: &mut BTreeMap<String, String>) {
 }
 
 /// Returns the spec of an imported service, with the names and labels that it has in the swarm.
-fn name_service(
+fn to_namespaced_spec(
     space: &str,
     stack: &ImportedStack,
     key: String,
@@ -210,13 +210,13 @@ fn name_service(
     }
     for container in task.containers_mut() {
         set_stack_label(space, &mut container.labels);
-        resolve_keys(space, stack, container);
+        resolve_resource_names(space, stack, container);
     }
     ServiceSpec { name, ..spec }
 }
 
 /// Replaces the keys of a container's volumes, secrets and configs with their names in the swarm.
-fn resolve_keys(space: &str, stack: &ImportedStack, container: &mut ContainerSpec) {
+fn resolve_resource_names(space: &str, stack: &ImportedStack, container: &mut ContainerSpec) {
     for mount in &mut container.mounts {
         let volume = stack.volumes.get(&mount.source);
         let is_volume = mount.r#type() == MountType::Volume;
@@ -254,7 +254,7 @@ fn extend_update_monitor(spec: &mut ServiceSpec) {
         health.interval_ns.saturating_mul(health.retries)
     });
     if takes > 0 && !spec.is_job() {
-        let update = spec.update.get_or_insert(update_in_batches(1));
+        let update = spec.update.get_or_insert(batched_update_config(1));
         let takes = takes.saturating_add(1_000_000_000);
         update.monitor_ns = update.monitor_ns.max(Some(takes));
     }
@@ -262,7 +262,7 @@ fn extend_update_monitor(spec: &mut ServiceSpec) {
 
 /// Marks a container whose input ends with its first client (`kubectl run -i`).
 fn mark_stdin_once(spec: &mut ServiceSpec, workload: &Value) {
-    let template = template_of(workload);
+    let template = pod_template_of(workload);
     let is_once = template.pointer("/spec/containers/0/stdinOnce") == Some(&Value::Bool(true));
     let task = spec.task.as_mut();
     if let (true, Some(container)) = (is_once, task.and_then(|task| task.container.as_mut())) {
@@ -273,13 +273,13 @@ fn mark_stdin_once(spec: &mut ServiceSpec, workload: &Value) {
 
 impl ConvertedWorkload {
     /// Returns the remarks on one object, each on a line.
-    pub fn remarks_on(&self, object: &Value) -> Vec<String> {
+    pub fn remarks_for_object(&self, object: &Value) -> Vec<String> {
         self.remarks.for_object(&display_name(object))
     }
 }
 
 /// Returns a workload's object without what its users did not write.
-pub(super) fn authored_object(workload: &Workload<'_>) -> Value {
+pub(super) fn user_authored_object(workload: &Workload<'_>) -> Value {
     let mut object = workload.record.object.clone();
     if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
         metadata.insert("namespace".to_owned(), workload.space.into());
@@ -314,16 +314,16 @@ mod tests {
 
     #[test]
     fn a_deployment_is_a_service_of_the_same_name() {
-        let made = convert("default", &deployment(), &[]).unwrap();
+        let made = convert_workload("default", &deployment(), &[]).unwrap();
         assert_eq!((made.spec.name.as_str(), made.spec.replicas()), ("web", 3));
         assert_eq!(made.spec.container().unwrap().image, "web:1");
         assert!(!made.spec.labels.contains_key(STACK_LABEL));
         assert!(
-            made.remarks_on(&deployment()).is_empty(),
+            made.remarks_for_object(&deployment()).is_empty(),
             "{:?}",
             made.remarks
         );
-        let made = convert("shop", &deployment(), &[]).unwrap();
+        let made = convert_workload("shop", &deployment(), &[]).unwrap();
         assert_eq!(made.spec.name, "shop_web");
         assert_eq!(made.spec.labels[STACK_LABEL], "shop");
         assert_eq!(made.networks.len(), 1);
@@ -337,7 +337,7 @@ mod tests {
             .unwrap();
         container["livenessProbe"] = json!({"tcpSocket": {"port": 80}, "periodSeconds": 7});
         let monitor = |object: &Value| {
-            let made = convert("default", object, &[]).unwrap();
+            let made = convert_workload("default", object, &[]).unwrap();
             made.spec.update.and_then(|update| update.monitor_ns)
         };
         assert_eq!(monitor(&checked), Some(22_000_000_000));
@@ -348,7 +348,7 @@ mod tests {
     fn container_stdin_may_close_with_its_first_client() {
         let mut asks = deployment();
         let is_marked = |object: &Value| {
-            let spec = convert("default", object, &[]).unwrap().spec;
+            let spec = convert_workload("default", object, &[]).unwrap().spec;
             spec.container()
                 .unwrap()
                 .labels
@@ -370,7 +370,7 @@ mod tests {
             }})
         };
         let ports = |service: Value| {
-            let made = convert("default", &deployment(), &[service]).unwrap();
+            let made = convert_workload("default", &deployment(), &[service]).unwrap();
             made.spec.endpoint.unwrap_or_default().ports.len()
         };
         assert_eq!(ports(service("NodePort", "web")), 1);
@@ -385,7 +385,7 @@ mod tests {
         spec["initContainers"] = json!([{"name": "prepare", "image": "a"}]);
         let containers = spec["containers"].as_array_mut().unwrap();
         containers.push(json!({"name": "proxy", "image": "b"}));
-        let made = convert("default", &two, &[]).unwrap();
+        let made = convert_workload("default", &two, &[]).unwrap();
         assert_eq!(made.spec.name, "web");
         let task = made.spec.task.as_ref().unwrap();
         let kind = |name: &str| task.companion(name).unwrap().kind();
@@ -393,7 +393,11 @@ mod tests {
         assert_eq!(kind("proxy"), CompanionKind::Sidecar);
         let mut labels = made.spec.containers().map(|container| &container.labels);
         assert!(labels.all(|labels| !labels.contains_key(STACK_LABEL)));
-        assert!(made.remarks_on(&two).is_empty(), "{:?}", made.remarks);
+        assert!(
+            made.remarks_for_object(&two).is_empty(),
+            "{:?}",
+            made.remarks
+        );
     }
 
     #[test]
@@ -433,7 +437,7 @@ mod tests {
             let mut object = deployment();
             object["spec"]["template"]["spec"]["volumes"] = json!([{"name": "v", "emptyDir": {}}]);
             object["spec"]["template"]["spec"][key] = value;
-            let error = convert("default", &object, &[]).unwrap_err();
+            let error = convert_workload("default", &object, &[]).unwrap_err();
             assert_eq!(error.field, "Deployment web");
             assert!(error.message.contains(field), "{error}");
         }
@@ -464,7 +468,7 @@ mod tests {
             let loaded = skep_compose::load(&Disk, &options).unwrap();
             let mut stack = skep_compose::convert("shop", &loaded, &Disk).unwrap();
             extend_update_monitor(&mut stack.services[0].spec);
-            let made = convert("shop", workload, &objects).unwrap();
+            let made = convert_workload("shop", workload, &objects).unwrap();
             assert_eq!(made.spec, stack.services[0].spec);
             assert_eq!((made.files, made.networks), (stack.files, stack.networks));
         }
@@ -480,7 +484,7 @@ mod tests {
         let spec = |space: &str| {
             let mut set = set.clone();
             set["metadata"]["namespace"] = json!(space);
-            convert(space, &set, &[]).unwrap().spec
+            convert_workload(space, &set, &[]).unwrap().spec
         };
         let source = |spec: &ServiceSpec| spec.container().unwrap().mounts[0].source.clone();
         assert_eq!(source(&spec("default")), "web-data-{{.Task.Slot}}");
@@ -489,14 +493,16 @@ mod tests {
 
     #[test]
     fn service_from_other_clients_round_trips() {
-        let spec = convert("default", &deployment(), &[]).unwrap().spec;
+        let spec = convert_workload("default", &deployment(), &[])
+            .unwrap()
+            .spec;
         let service = Service {
             spec: Some(spec.clone()),
             ..Service::default()
         };
         assert_eq!(service.id(), "");
         let workload = Workload::from_service(&service);
-        let again = convert("default", &authored_object(&workload), &[]).unwrap();
+        let again = convert_workload("default", &user_authored_object(&workload), &[]).unwrap();
         assert_eq!(again.spec.name, spec.name);
         assert_eq!(again.spec.replicas(), 3);
         assert_eq!(again.spec.container().unwrap().image, "web:1");

@@ -36,13 +36,17 @@ impl Router {
         if let Route::Object(place) = page {
             return match (&call.method, place.part.as_str()) {
                 (&Method::POST, "") if place.kind.kind == review::KIND => {
-                    review::handle_review(self.client(), &call).await
+                    review::handle_access_review(self.client(), &call).await
                 }
-                (_, "exec" | "attach") => exec::open(self, &call, &place, upgrade).await,
-                (_, "portforward") => forward::open(self, &call, &place, upgrade).await,
+                (_, "exec" | "attach") => {
+                    exec::handle_exec_or_attach(self, &call, &place, upgrade).await
+                }
+                (_, "portforward") => {
+                    forward::handle_port_forward(self, &call, &place, upgrade).await
+                }
                 (&Method::GET, "log") => logs::handle_pod_log(self, &call, &place).await,
-                (&Method::GET, "") => self.read(&call, &place).await,
-                _ => self.write(call, place).await,
+                (&Method::GET, "") => self.handle_read_request(&call, &place).await,
+                _ => self.handle_write_request(call, place).await,
             };
         }
         if call.method != Method::GET {
@@ -53,7 +57,11 @@ impl Router {
 
     /// Writes in a task of its own, so that the steps of a write are completed even if the client
     /// disconnects.
-    async fn write(self: &Arc<Self>, call: ApiRequest, place: ResourcePath) -> ApiResult {
+    async fn handle_write_request(
+        self: &Arc<Self>,
+        call: ApiRequest,
+        place: ResourcePath,
+    ) -> ApiResult {
         let router = self.clone();
         let work = tokio::spawn(async move { write::handle_write(&router, &call, place).await });
         work.await.unwrap_or_else(|error| {
@@ -62,19 +70,23 @@ impl Router {
         })
     }
 
-    async fn read(self: &Arc<Self>, call: &ApiRequest, place: &ResourcePath) -> ApiResult {
+    async fn handle_read_request(
+        self: &Arc<Self>,
+        call: &ApiRequest,
+        place: &ResourcePath,
+    ) -> ApiResult {
         if !place.kind.verbs.contains(&"get") {
             return Err(Failure::no_method("this resource can only be created"));
         }
-        if place.name.is_empty() && call.flag("watch") {
-            return watch::start(self, call, place).await;
+        if place.name.is_empty() && call.bool_param("watch") {
+            return watch::start_watch(self, call, place).await;
         }
         let (kind, space) = (place.kind.kind, place.space.as_str());
         if place.name.is_empty() {
             return list::handle_list(self, call, place).await;
         }
         let state = self.read_state(&place.target()).await?;
-        let found = view::find(kind, &state, space, &place.name);
+        let found = view::find_object(kind, &state, space, &place.name);
         let mut object = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
         ports::add_image_ports(self, call, &mut object).await;
         if call.wants_table() {
@@ -90,7 +102,7 @@ fn serve_document(page: Route) -> ApiResult {
         Route::Groups => Some(discovery::groups()),
         Route::Group(group) => discovery::one_group(&group),
         Route::Resources(group, version) => discovery::resources(&group, &version),
-        Route::OpenApiIndex => Some(openapi::index(&documents_hash())),
+        Route::OpenApiIndex => Some(openapi::index(&api_documents_hash())),
         Route::OpenApi(path) => openapi::document(&path),
         Route::OpenApiV2 => return Ok(buffered_response(200, openapi::V2_TYPE, openapi::V2)),
         Route::Health => return Ok(buffered_response(200, "text/plain", "ok")),
@@ -102,7 +114,7 @@ fn serve_document(page: Route) -> ApiResult {
 }
 
 /// Identifies the documents' content, so that clients read them again after an update.
-fn documents_hash() -> String {
+fn api_documents_hash() -> String {
     let content = format!("{}{:?}", env!("CARGO_PKG_VERSION"), crate::kinds::KINDS);
     names::suffix_from_id(&content, 10)
 }

@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 
 use super::path::ResourcePath;
 use super::request::ApiRequest;
-use super::response::{ApiResult, general_failure};
+use super::response::{ApiResult, to_general_failure};
 use super::router::Router;
 use super::spdy::{Session, disconnect_error};
 use super::upgrade::{self, Protocol, StreamTransport};
@@ -42,7 +42,7 @@ const PIECE_BYTES: usize = 128 << 10;
 const BUFFER_BYTES: usize = 16 << 10;
 
 /// Answers `pods/NAME/exec` and `attach`.
-pub(super) async fn open(
+pub(super) async fn handle_exec_or_attach(
     router: &Router,
     call: &ApiRequest,
     place: &ResourcePath,
@@ -56,27 +56,27 @@ pub(super) async fn open(
     let state = router.read_state(&place.target()).await?;
     let found = view::pod_named(&state, &place.space, &place.name);
     let (workload, task) = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
-    let container = call.get("container");
+    let container = call.query_param("container");
     let id = view::container_of(&workload, task, container).ok_or_else(|| {
         let pod = &place.name;
         Failure::bad_request(format!("container {container} is not valid for pod {pod}"))
     })?;
     let what = match place.part.as_str() {
         "attach" => What::Attach(AttachStreams {
-            stdin: call.flag("stdin"),
+            stdin: call.bool_param("stdin"),
         }),
         _ => What::Exec(ExecCommand {
-            command: call.get_all("command"),
-            stdin: call.flag("stdin"),
-            tty: call.flag("tty"),
+            command: call.query_param_values("command"),
+            stdin: call.bool_param("stdin"),
+            tty: call.bool_param("tty"),
             ..ExecCommand::default()
         }),
     };
     let client = router.client().clone();
     // Clients show a refusal only before the connection is switched.
     let allowed = client.check_reach(&id, what.clone()).await;
-    allowed.map_err(|e| general_failure(&e))?;
-    let count = legacy::stream_count(call);
+    allowed.map_err(|e| to_general_failure(&e))?;
+    let count = legacy::expected_stream_count(call);
     tokio::spawn(async move {
         let talk = async {
             let stream = upgrade

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use super::path::ResourcePath;
 use super::request::ApiRequest;
-use super::response::{ApiResult, general_failure};
+use super::response::{ApiResult, to_general_failure};
 use super::router::Router;
 use super::spdy::{Session, Stream};
 use super::upgrade::{self, Protocol, StreamTransport};
@@ -31,7 +31,7 @@ const PROTOCOLS: &[Protocol] = &[
 ];
 
 /// Answers `pods/NAME/portforward`.
-pub(super) async fn open(
+pub(super) async fn handle_port_forward(
     router: &Router,
     call: &ApiRequest,
     place: &ResourcePath,
@@ -48,13 +48,13 @@ pub(super) async fn open(
     let (client, task) = (router.client().clone(), task.id().to_owned());
     // Each connection is checked, too, but clients expect a refusal here.
     let allowed = client.check_reach(&task, What::Port(ReachPort::default()));
-    allowed.await.map_err(|e| general_failure(&e))?;
+    allowed.await.map_err(|e| to_general_failure(&e))?;
     tokio::spawn(async move {
         let served = match upgrade.await {
             Ok(stream) => {
                 let session =
                     Session::new(TokioIo::new(stream), carrier == StreamTransport::Tunnel);
-                serve(session, client, task).await
+                serve_forward_session(session, client, task).await
             }
             Err(error) => Err(Error::unavailable(error.to_string())),
         };
@@ -66,11 +66,15 @@ pub(super) async fn open(
 }
 
 /// Forwards connections until the client ends the session, and with it all of them.
-async fn serve(mut session: Session, client: Arc<Client>, task: String) -> Result<()> {
+async fn serve_forward_session(
+    mut session: Session,
+    client: Arc<Client>,
+    task: String,
+) -> Result<()> {
     let mut connections = JoinSet::new();
     // Streams whose counterpart has not come yet.
     let mut single: BTreeMap<String, Stream> = BTreeMap::new();
-    while let Some(stream) = session.next().await? {
+    while let Some(stream) = session.next_stream().await? {
         while connections.try_join_next().is_some() {}
         single.retain(|_, stream| !stream.gone.is_cancelled());
         let request = stream.opened.header("requestid").to_owned();

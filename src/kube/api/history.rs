@@ -11,7 +11,7 @@ use skep_proto::v1::update_status::State as Update;
 use skep_proto::v1::{Service, TaskSpec, UpdateStatus};
 
 use super::stored::Record;
-use super::workload::{REVISION, Workload, template_of};
+use super::workload::{REVISION, Workload, pod_template_of};
 use crate::json::{items_at, value_at};
 use crate::patch;
 
@@ -109,8 +109,8 @@ impl History {
 
     /// Returns the history of a record that takes the place of a service's present one.
     pub fn for_update(now: &Service, object: &Value) -> Self {
-        let mut all = revisions(now);
-        let new = Revision::new(0, 0, revision_state(object));
+        let mut all = service_revisions(now);
+        let new = Revision::new(0, 0, revision_snapshot(object));
         let mut number = all.last().map_or(1, |present| present.number);
         if rolled_back_update(&Workload::from_service(now)).is_some() {
             // The revision that failed had the next number. This one is new even if its template is the
@@ -139,7 +139,7 @@ impl History {
         Self {
             number,
             earlier,
-            rollback: automatic_rollback(now).map(|update| update.started_at_ns),
+            rollback: automatic_rollback_status(now).map(|update| update.started_at_ns),
         }
     }
 
@@ -156,13 +156,13 @@ fn history_limit(object: &Value) -> usize {
 }
 
 /// Returns what a revision restores of an object.
-fn revision_state(object: &Value) -> Value {
+fn revision_snapshot(object: &Value) -> Value {
     let annotations = object.pointer("/metadata/annotations");
     let mut annotations = annotations.cloned().unwrap_or_else(|| json!({}));
     if let Value::Object(annotations) = &mut annotations {
         annotations.retain(|name, _| ![APPLIED, REVISION].contains(&name.as_str()));
     }
-    json!({"template": template_of(object), "annotations": annotations})
+    json!({"template": pod_template_of(object), "annotations": annotations})
 }
 
 /// Returns a value without empty fields.
@@ -182,9 +182,9 @@ fn strip_empty_fields(value: &Value) -> Value {
 /// Returns the number of a workload's present revision.
 pub(super) fn current_revision(now: &Workload<'_>) -> u64 {
     let own = &now.record.history;
-    let before = previous_service(now.service).map_or(0, |before| {
+    let before = service_before_update(now.service).map_or(0, |before| {
         let before = Workload::from_service(&before).record;
-        let template = |object| strip_empty_fields(template_of(object));
+        let template = |object| strip_empty_fields(pod_template_of(object));
         if template(&before.object) == template(&now.record.object) {
             before.history.previous_revision()
         } else {
@@ -199,7 +199,7 @@ pub(super) fn current_revision(now: &Workload<'_>) -> u64 {
 }
 
 /// Returns the service as it was before its last change.
-fn previous_service(service: &Service) -> Option<Service> {
+fn service_before_update(service: &Service) -> Option<Service> {
     Some(Service {
         meta: service.meta.clone(),
         spec: Some(service.previous_spec.clone()?),
@@ -208,11 +208,11 @@ fn previous_service(service: &Service) -> Option<Service> {
 }
 
 /// Returns all known revisions of a service, the present one last.
-pub(super) fn revisions(service: &Service) -> Vec<Revision> {
+pub(super) fn service_revisions(service: &Service) -> Vec<Revision> {
     let now = Workload::from_service(service);
     let object = &now.record.object;
     let (number, version) = (current_revision(&now), service.template_version);
-    let present = Revision::new(number, version, revision_state(object));
+    let present = Revision::new(number, version, revision_snapshot(object));
     let mut known: BTreeMap<u64, Revision> = BTreeMap::new();
     let mut add = |revision: Revision| {
         // The same template may have an older number in the other spec.
@@ -224,11 +224,14 @@ pub(super) fn revisions(service: &Service) -> Vec<Revision> {
         }
     };
     earlier_revisions(service).into_iter().for_each(&mut add);
-    if let Some(before) = previous_service(service) {
+    if let Some(before) = service_before_update(service) {
         let others = service.templates.iter().map(|template| template.version);
         let others = others.filter(|version| *version != service.template_version);
         let record = Workload::from_service(&before).record;
-        let (number, state) = (record.history.number.max(1), revision_state(&record.object));
+        let (number, state) = (
+            record.history.number.max(1),
+            revision_snapshot(&record.object),
+        );
         add(Revision::new(number, others.max().unwrap_or(0), state));
         earlier_revisions(&before).into_iter().for_each(&mut add);
     }
@@ -249,12 +252,12 @@ pub(super) fn revisions(service: &Service) -> Vec<Revision> {
 /// nobody has written the workload since.
 pub(super) fn rolled_back_update<'a>(now: &Workload<'a>) -> Option<&'a UpdateStatus> {
     let known = now.record.history.rollback;
-    automatic_rollback(now.service).filter(|update| known != Some(update.started_at_ns))
+    automatic_rollback_status(now.service).filter(|update| known != Some(update.started_at_ns))
 }
 
 /// Returns the status of a rollback that began by itself. One that somebody asked for has no failure
 /// before it.
-fn automatic_rollback(service: &Service) -> Option<&UpdateStatus> {
+fn automatic_rollback_status(service: &Service) -> Option<&UpdateStatus> {
     let update = service.update_status.as_ref()?;
     let is_rollback = matches!(
         update.state(),
@@ -269,7 +272,7 @@ pub(super) fn all_revisions(
     now: &Workload<'_>,
     follow: impl FnOnce(&mut Value, &TaskSpec),
 ) -> Vec<Revision> {
-    let mut all = revisions(now.service);
+    let mut all = service_revisions(now.service);
     if let Some(failed) = failed_revision(now, follow) {
         // An earlier revision that somebody went back to is the newest, as if it had not failed.
         all.retain(|revision| revision.version != failed.version);
@@ -291,7 +294,7 @@ fn failed_revision(
     let others = service.templates.iter();
     let others = others.filter(|template| template.version != service.template_version);
     let tried = others.max_by_key(|template| template.version);
-    let mut state = revision_state(&now.record.object);
+    let mut state = revision_snapshot(&now.record.object);
     let task = tried.and_then(|template| template.task.as_ref());
     if let (Some(template), Some(task)) = (state.get_mut("template"), task) {
         follow(template, task);
@@ -310,7 +313,7 @@ fn earlier_revisions(service: &Service) -> Vec<Revision> {
     let Some(record) = Record::from_service(service) else {
         return Vec::new();
     };
-    let mut state = revision_state(&record.object);
+    let mut state = revision_snapshot(&record.object);
     let mut all = Vec::new();
     for step in record.history.earlier {
         if patch::json_patch(&mut state, &step.back).is_err() {
@@ -367,7 +370,7 @@ mod tests {
 
     /// Returns the revisions with their images.
     fn seen(service: &Service) -> Vec<(u64, String)> {
-        let all = revisions(service).into_iter();
+        let all = service_revisions(service).into_iter();
         let seen = all.map(|revision| {
             let object = json!({"spec": {"template": revision.template()}});
             (revision.number, text(&object).to_owned())
@@ -401,7 +404,10 @@ mod tests {
         assert_eq!(seen(&service), images(&all));
         let label = &service.spec.as_ref().unwrap().labels[OBJECT];
         assert!(label.len() < 2_000, "{} bytes", label.len());
-        let versions: BTreeSet<u64> = revisions(&service).iter().map(|r| r.version).collect();
+        let versions: BTreeSet<u64> = service_revisions(&service)
+            .iter()
+            .map(|r| r.version)
+            .collect();
         assert_eq!(versions, (4..=14).map(|n| 43 + n * 7).collect());
 
         let mut few = deployment("web:15");

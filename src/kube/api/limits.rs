@@ -63,7 +63,7 @@ impl Default for Limits {
 
 impl Limits {
     /// Makes a list for a request when it is its turn.
-    pub async fn run_list<T>(&self, made: impl Future<Output = T>) -> Result<T, Failure> {
+    pub async fn run_list_request<T>(&self, made: impl Future<Output = T>) -> Result<T, Failure> {
         self.run_list_with_timeout(TURN_TIMEOUT, made).await
     }
 
@@ -249,6 +249,6 @@ mod tests {
         let refused = refused.unwrap_err();
         assert_eq!(refused.code, 429);
         drop(others);
-        assert_eq!(limits.run_list(async { 1 }).await.ok(), Some(1));
+        assert_eq!(limits.run_list_request(async { 1 }).await.ok(), Some(1));
     }
 }

@@ -15,10 +15,10 @@ use skep_proto::Result;
 
 use super::path::ResourcePath;
 use super::request::ApiRequest;
-use super::response::{self, ApiResult, general_failure, object_failure};
+use super::response::{self, ApiResult, to_general_failure, to_object_failure};
 use super::router::Router;
 use super::state::State;
-use super::view::{self, Detail, ObjectFilter};
+use super::view::{self, DetailLevel, ObjectFilter};
 use crate::failure::Failure;
 use crate::json::object_key;
 use crate::kinds::Kind;
@@ -55,9 +55,9 @@ struct Page {
 }
 
 impl Page {
-    fn from_call(call: &ApiRequest, kind: &Kind) -> Result<Self, Failure> {
-        let limit = call.number("limit")?.filter(|limit| *limit > 0);
-        let after = match call.get("continue") {
+    fn from_request(call: &ApiRequest, kind: &Kind) -> Result<Self, Failure> {
+        let limit = call.integer_param("limit")?.filter(|limit| *limit > 0);
+        let after = match call.query_param("continue") {
             "" => None,
             token => {
                 let read = BASE64_URL_SAFE_NO_PAD.decode(token).ok();
@@ -81,42 +81,42 @@ pub(super) async fn handle_list(
     call: &ApiRequest,
     place: &ResourcePath,
 ) -> ApiResult {
-    let selected = ListQuery::from_call(call, place)?;
-    let mut page = Page::from_call(call, place.kind)?;
+    let selected = ListQuery::from_request(call, place)?;
+    let mut page = Page::from_request(call, place.kind)?;
     let (recent, limits) = (router.recent_lists(), router.limits());
     if let Some((version, ..)) = page.after
-        && let Some(first) = recent.state(&selected.key, version)
+        && let Some(first) = recent.cached_state(&selected.key, version)
     {
         // Refuses a client whose context was revoked since.
         let allowed = router.client().mark().await;
-        allowed.map_err(|e| general_failure(&e))?;
+        allowed.map_err(|e| to_general_failure(&e))?;
         let made = async { selected.encode_page(call, &first.1, &page) };
-        let body = limits.run_list(made).await?;
+        let body = limits.run_list_request(made).await?;
         return response::list_response(call, body, router.new_reservation(&limits.unsent));
     }
     // Also for the next page of a list that is forgotten: what has been there all the time is in it.
     let about = place.target();
     // Before the turn, because it fails without a quorum.
     let version = router.client().mark().await;
-    let version = version.map_err(|e| object_failure(e, &about))?.version;
+    let version = version.map_err(|e| to_object_failure(e, &about))?.version;
     let made = async {
         let state = selected.read_state(version, router.client()).await;
-        let state = state.map_err(|e| object_failure(e, &about))?;
-        if page.limit.is_some() && cacheable_bytes(&state).is_none() {
+        let state = state.map_err(|e| to_object_failure(e, &about))?;
+        if page.limit.is_some() && size_if_cacheable(&state).is_none() {
             // Everything would be read again for each page.
             page.limit = None;
         }
         let body = selected.encode_page(call, &state, &page);
-        recent.remember(selected, state);
+        recent.cache_list(selected, state);
         Ok::<_, Failure>(body)
     };
-    let body = limits.run_list(made).await??;
+    let body = limits.run_list_request(made).await??;
     response::list_response(call, body, router.new_reservation(&limits.unsent))
 }
 
 impl ListQuery {
     /// Parses the conditions of a request for the objects at `place`.
-    pub fn from_call(call: &ApiRequest, place: &ResourcePath) -> Result<Self, Failure> {
+    pub fn from_request(call: &ApiRequest, place: &ResourcePath) -> Result<Self, Failure> {
         let (labels, fields) = call.selectors()?;
         if let Some(path) = fields.first_unknown_field(place.kind.kind) {
             return Err(Failure::bad_request(format!(
@@ -142,14 +142,14 @@ impl ListQuery {
     /// Reads the part of the swarm that the selected objects are made of. `version` is one that the World
     /// has reached.
     pub async fn read_state(&self, version: u64, client: &Client) -> Result<State> {
-        State::read_at_least(version, client, self.kind.kind, &self.space, self.name()).await
+        State::read_at_min_version(version, client, self.kind.kind, &self.space, self.name()).await
     }
 
     /// Passes the selected objects after one of them on, until `take` has enough.
-    fn visit_after(
+    fn visit_objects_after(
         &self,
         state: &State,
-        detail: Detail,
+        detail: DetailLevel,
         after: (&str, &str),
         take: &mut dyn FnMut(Value) -> ControlFlow<()>,
     ) {
@@ -171,7 +171,7 @@ impl ListQuery {
 
     /// Passes all selected objects on, one after the other.
     fn visit_all(&self, state: &State, take: &mut dyn FnMut(Value)) {
-        self.visit_after(state, Detail::Whole, ("", ""), &mut |object| {
+        self.visit_objects_after(state, DetailLevel::Whole, ("", ""), &mut |object| {
             take(object);
             ControlFlow::Continue(())
         });
@@ -187,13 +187,13 @@ impl ListQuery {
     /// Returns what is remembered of the selected objects, without having all of them at once.
     fn snapshot(&self, state: &State) -> ListSnapshot {
         let mut all = ListSnapshot::new();
-        self.visit_all(state, &mut |object| all.extend(snapshot_of(&[object])));
+        self.visit_all(state, &mut |object| all.extend(build_snapshot(&[object])));
         all
     }
 
     /// Returns the body of a page of the list, as a table if the client wants one.
     fn encode_page(&self, call: &ApiRequest, state: &State, page: &Page) -> Vec<u8> {
-        let include = Include::parse(call.get("includeObject"));
+        let include = Include::parse(call.query_param("includeObject"));
         let mut list = if call.wants_table() {
             List::for_table(self.kind, state.version, include, unix_now())
         } else {
@@ -204,15 +204,15 @@ impl ListQuery {
             // Conditions may be on any field.
             && self.fields == Fields::default();
         let detail = if is_reduced {
-            Detail::Row
+            DetailLevel::Row
         } else {
-            Detail::Whole
+            DetailLevel::Whole
         };
         let (mut left, mut last) = (page.limit, (String::new(), String::new()));
         let mut rest = None;
         let after = page.after.as_ref();
         let after = after.map_or(("", ""), |(_, space, name)| (space.as_str(), name.as_str()));
-        self.visit_after(state, detail, after, &mut |object| {
+        self.visit_objects_after(state, detail, after, &mut |object| {
             if let Some(left) = &mut left {
                 let Some(fewer) = left.checked_sub(1) else {
                     let token = json!([state.version, last.0, last.1]).to_string();
@@ -235,7 +235,7 @@ fn unix_now() -> i64 {
 
 /// Returns objects as a table.
 pub(super) fn to_table(call: &ApiRequest, kind: &str, items: &[Value], has_columns: bool) -> Value {
-    let include = Include::parse(call.get("includeObject"));
+    let include = Include::parse(call.query_param("includeObject"));
     table(kind, items, include, unix_now(), has_columns)
 }
 
@@ -268,7 +268,7 @@ pub(super) fn snapshot_bytes(known: &ListSnapshot) -> usize {
 
 /// Hashes an object without its version. Runs for every object of a watched list, so it copies
 /// nothing.
-fn digest(item: &Value) -> u64 {
+fn hash_object(item: &Value) -> u64 {
     let mut hasher = DefaultHasher::new();
     for (name, value) in item.as_object().into_iter().flatten() {
         match value {
@@ -285,7 +285,7 @@ fn digest(item: &Value) -> u64 {
 }
 
 /// Returns what is remembered of some objects.
-pub(super) fn snapshot_of(items: &[Value]) -> ListSnapshot {
+pub(super) fn build_snapshot(items: &[Value]) -> ListSnapshot {
     let seen = items.iter().map(|item| {
         let metadata = item.get("metadata");
         let field = |name: &str| metadata.and_then(|metadata| metadata.get(name)).cloned();
@@ -301,7 +301,7 @@ pub(super) fn snapshot_of(items: &[Value]) -> ListSnapshot {
             },
         });
         let seen = ObjectFingerprint {
-            digest: digest(item),
+            digest: hash_object(item),
             identity: identity.to_string().into(),
         };
         (object_key(item), seen)
@@ -327,7 +327,7 @@ struct CacheEntry {
 
 /// Returns the size of a state that is held for the next pages and watches of its list, bytes; `None` if it
 /// is not: it is too large, or has kept objects, which may be.
-fn cacheable_bytes(state: &State) -> Option<usize> {
+fn size_if_cacheable(state: &State) -> Option<usize> {
     let bytes = state.kept.is_empty().then(|| state.estimated_bytes())?;
     (bytes <= LIST_BYTES_MAX).then_some(bytes)
 }
@@ -356,17 +356,17 @@ impl RecentLists {
     }
 
     /// Remembers a list that a watch may continue.
-    pub fn remember(&self, selected: ListQuery, state: State) {
+    pub fn cache_list(&self, selected: ListQuery, state: State) {
         let (key, version) = (selected.key.clone(), state.version);
-        if let Some(size) = cacheable_bytes(&state) {
+        if let Some(size) = size_if_cacheable(&state) {
             let held = CachedList::State(Arc::new((selected, state)));
             return self.insert(&key, version, size, held);
         }
-        self.remember_snapshot(&key, version, Arc::new(selected.snapshot(&state)));
+        self.cache_snapshot(&key, version, Arc::new(selected.snapshot(&state)));
     }
 
     /// Remembers what the client of a watch knows.
-    pub fn remember_snapshot(&self, key: &str, version: u64, known: Arc<ListSnapshot>) {
+    pub fn cache_snapshot(&self, key: &str, version: u64, known: Arc<ListSnapshot>) {
         let size = snapshot_bytes(&known);
         if size <= LIST_BYTES_MAX {
             self.insert(key, version, size, CachedList::Known(known));
@@ -401,7 +401,7 @@ impl RecentLists {
     }
 
     /// Returns the state that the first page of a list was made of.
-    fn state(&self, key: &str, version: u64) -> Option<Arc<(ListQuery, State)>> {
+    fn cached_state(&self, key: &str, version: u64) -> Option<Arc<(ListQuery, State)>> {
         match self.find(key, version)? {
             CachedList::State(made_of) => Some(made_of),
             CachedList::Known(_) => None,
@@ -409,7 +409,7 @@ impl RecentLists {
     }
 
     /// Returns the list that a client knows by its version.
-    pub fn get(&self, key: &str, version: u64) -> Option<Arc<ListSnapshot>> {
+    pub fn cached_snapshot(&self, key: &str, version: u64) -> Option<Arc<ListSnapshot>> {
         Some(match self.find(key, version)? {
             CachedList::Known(known) => known,
             CachedList::State(made_of) => {
@@ -434,7 +434,7 @@ mod tests {
 
     #[test]
     fn version_bump_alone_is_not_a_change() {
-        let digest = |pod: Value| snapshot_of(&[pod]).into_values().next().unwrap().digest;
+        let digest = |pod: Value| build_snapshot(&[pod]).into_values().next().unwrap().digest;
         assert_eq!(
             digest(pod("a", 1, "Running")),
             digest(pod("a", 2, "Running"))
@@ -497,7 +497,7 @@ mod tests {
     fn pod_table_builds_only_the_fields_it_shows() {
         let (selected, state) = (pods("app=web"), state(7, 3));
         let mut rows = Vec::new();
-        selected.visit_after(&state, Detail::Row, ("", ""), &mut |pod| {
+        selected.visit_objects_after(&state, DetailLevel::Row, ("", ""), &mut |pod| {
             rows.push(pod);
             ControlFlow::Continue(())
         });
@@ -512,7 +512,7 @@ mod tests {
             .map(|pod| text(pod, "/metadata/name"))
             .collect();
         assert!(names.is_sorted(), "{names:?}");
-        let found = view::find("Pod", &state, "default", names[1]);
+        let found = view::find_object("Pod", &state, "default", names[1]);
         assert_eq!(found.as_ref(), Some(&whole[1]));
     }
 
@@ -520,22 +520,27 @@ mod tests {
     fn recent_lists_are_cached_by_version_and_oldest_evicted() {
         let recent = RecentLists::default();
         for version in 0..u64::try_from(LISTS_MAX).unwrap() + 1 {
-            recent.remember(pods(""), state(version, 2));
+            recent.cache_list(pods(""), state(version, 2));
         }
-        assert!(recent.get("pods ", 0).is_none());
-        let known = recent.get("pods ", 1).unwrap();
+        assert!(recent.cached_snapshot("pods ", 0).is_none());
+        let known = recent.cached_snapshot("pods ", 1).unwrap();
         assert_eq!(known.len(), 4);
         let whole = pods("").objects(&state(1, 2));
-        assert_eq!(known[&object_key(&whole[0])].digest, digest(&whole[0]));
-        assert!(recent.get("pods app=web", 1).is_none());
+        assert_eq!(known[&object_key(&whole[0])].digest, hash_object(&whole[0]));
+        assert!(recent.cached_snapshot("pods app=web", 1).is_none());
         let other = recent.for_client("other".to_owned());
-        assert!(other.get("pods ", 1).is_none() && other.state("pods ", 1).is_none());
+        assert!(
+            other.cached_snapshot("pods ", 1).is_none() && other.cached_state("pods ", 1).is_none()
+        );
 
         // Of long lists, fewer are kept.
         for version in 100..112 {
-            recent.remember(pods(""), state(version, 10_000));
+            recent.cache_list(pods(""), state(version, 10_000));
         }
-        assert!(recent.get("pods ", 100).is_none() && recent.get("pods ", 1).is_none());
-        assert!(recent.get("pods ", 111).is_some());
+        assert!(
+            recent.cached_snapshot("pods ", 100).is_none()
+                && recent.cached_snapshot("pods ", 1).is_none()
+        );
+        assert!(recent.cached_snapshot("pods ", 111).is_some());
     }
 }

@@ -9,7 +9,7 @@ use skep_proto::v1::{LogsRequest, LogsResponse, Task};
 
 use super::path::ResourcePath;
 use super::request::ApiRequest;
-use super::response::{self, ApiResult, object_failure};
+use super::response::{self, ApiResult, to_object_failure};
 use super::router::Router;
 use super::view;
 use crate::failure::Failure;
@@ -26,8 +26,8 @@ pub(super) async fn handle_pod_log(
     let state = router.read_state(&about).await?;
     let found = view::pod_named(&state, &place.space, &place.name);
     let (workload, task) = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
-    let wanted = call.get("container");
-    let task = if call.flag("previous") {
+    let wanted = call.query_param("container");
+    let task = if call.bool_param("previous") {
         previous_task(workload.tasks(&state), task).ok_or_else(|| {
             Failure::bad_request(format!(
                 "previous terminated container {wanted:?} in pod {:?} not found",
@@ -43,18 +43,18 @@ pub(super) async fn handle_pod_log(
     })?;
     let request = LogsRequest {
         reference,
-        follow: call.flag("follow"),
-        tail: call.number("tailLines")?,
+        follow: call.bool_param("follow"),
+        tail: call.integer_param("tailLines")?,
         since_ns: parse_since(call)?,
         stdout: true,
         stderr: true,
         ..LogsRequest::default()
     };
     let lines = router.client().logs(request).await;
-    let lines = lines.map_err(|e| object_failure(e, &about))?;
+    let lines = lines.map_err(|e| to_object_failure(e, &about))?;
     let printer = LogFormatter {
-        has_times: call.flag("timestamps"),
-        left: call.number("limitBytes")?,
+        has_times: call.bool_param("timestamps"),
+        left: call.integer_param("limitBytes")?,
     };
     let state = Some((lines, printer));
     let pieces = stream::unfold(state, |state| async move {
@@ -64,7 +64,7 @@ pub(super) async fn handle_pod_log(
                 return None;
             }
             let piece = match lines.message().await {
-                Ok(Some(response)) => printer.print(response),
+                Ok(Some(response)) => printer.format_response(response),
                 Ok(None) => return None,
                 Err(status) => {
                     let error = skep_proto::Error::from(status);
@@ -91,12 +91,12 @@ fn previous_task<'a>(all: &'a [Task], task: &Task) -> Option<&'a Task> {
 }
 
 fn parse_since(call: &ApiRequest) -> Result<i64, Failure> {
-    if let Some(seconds) = call.number("sinceSeconds")? {
+    if let Some(seconds) = call.integer_param("sinceSeconds")? {
         let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
         let now = jiff::Timestamp::now().as_second();
         return Ok(now.saturating_sub(seconds).saturating_mul(SECOND_NS).max(0));
     }
-    match call.get("sinceTime") {
+    match call.query_param("sinceTime") {
         "" => Ok(0),
         text => match text.parse::<jiff::Timestamp>() {
             Ok(time) => Ok(i64::try_from(time.as_nanosecond()).unwrap_or_default()),
@@ -114,7 +114,7 @@ struct LogFormatter {
 }
 
 impl LogFormatter {
-    fn print(&mut self, response: LogsResponse) -> Bytes {
+    fn format_response(&mut self, response: LogsResponse) -> Bytes {
         let mut out = Vec::new();
         match response.item {
             Some(Item::Batch(batch)) => {
@@ -163,14 +163,14 @@ mod tests {
             has_times: true,
             left: None,
         };
-        let printed = printer.print(batch.clone());
+        let printed = printer.format_response(batch.clone());
         assert_eq!(printed, "2026-01-02T03:04:05.600000000Z hello\n");
         let mut printer = LogFormatter {
             has_times: false,
             left: Some(8),
         };
-        assert_eq!(printer.print(batch.clone()), "hello\n");
-        assert_eq!(printer.print(batch), "he");
+        assert_eq!(printer.format_response(batch.clone()), "hello\n");
+        assert_eq!(printer.format_response(batch), "he");
         assert_eq!(printer.left, Some(0));
     }
 }

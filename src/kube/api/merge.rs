@@ -63,8 +63,11 @@ fn keep_pinned_images(task: &mut TaskSpec, now: &TaskSpec, before: &TaskSpec, af
 /// Merges the top-level fields of a message, each as a whole. Works on the encoded form, so that no
 /// field is forgotten.
 fn merge_fields<M: Message + Default>(now: &M, before: &M, after: &M) -> Result<M> {
-    let mut now = split_fields(now)?;
-    let (before, after) = (split_fields(before)?, split_fields(after)?);
+    let mut now = split_protobuf_fields(now)?;
+    let (before, after) = (
+        split_protobuf_fields(before)?,
+        split_protobuf_fields(after)?,
+    );
     for number in before.keys().chain(after.keys()) {
         if before.get(number) != after.get(number) {
             match after.get(number) {
@@ -82,7 +85,7 @@ fn merge_error(error: &prost::DecodeError) -> Error {
 }
 
 /// Splits an encoded message by field numbers.
-fn split_fields<M: Message>(message: &M) -> Result<BTreeMap<u32, Vec<u8>>> {
+fn split_protobuf_fields<M: Message>(message: &M) -> Result<BTreeMap<u32, Vec<u8>>> {
     let whole = Bytes::from(message.encode_to_vec());
     let mut rest = whole.clone();
     let mut fields: BTreeMap<u32, Vec<u8>> = BTreeMap::new();

@@ -59,7 +59,10 @@ pub(super) async fn add_image_ports(router: &Router, call: &ApiRequest, object: 
 async fn local_image_ports(router: &Router, image: &str) -> Option<Vec<Value>> {
     let image = utf8_percent_encode(image, IN_PATHS);
     let target = format!("/images/{image}/json");
-    let response = router.engine().send_empty(Method::GET, &target).await;
+    let response = router
+        .engine()
+        .send_without_body(Method::GET, &target)
+        .await;
     let response = response.ok()?;
     if response.status() != StatusCode::OK {
         return None;

@@ -27,7 +27,7 @@ const KEYS: [(&str, Quota); 8] = [
 ];
 
 /// A stack's grant, and what it uses of each quota.
-pub(super) type Usage = (StackGrant, Vec<i64>);
+pub(super) type QuotaUsage = (StackGrant, Vec<i64>);
 
 /// Iterates over the keys of an object's `spec.hard`, with their quotas and values.
 fn hard_limits(object: &Value) -> impl Iterator<Item = (&str, Option<Quota>, &Value)> {
@@ -59,7 +59,7 @@ fn format_amount(quota: Quota, amount: i64) -> String {
 
 /// Returns the grant after an object went from `old` to `new`, beside `others`: the lowest limit
 /// counts, and a quota that none of the versions names stays as it is.
-fn updated_grant(
+fn grant_with_quota_change(
     mut grant: StackGrant,
     old: Option<&Value>,
     new: Option<&Value>,
@@ -72,14 +72,14 @@ fn updated_grant(
         let limits: Result<Vec<i64>> = limits
             .map(|(key, _, value)| parse_limit(key, quota, value))
             .collect();
-        quota.set(&mut grant, limits?.into_iter().min());
+        quota.set_limit(&mut grant, limits?.into_iter().min());
     }
     Ok(grant)
 }
 
 /// Changes the grant when a ResourceQuota goes from `old` to `new`; `None`: it does not exist.
 /// Returns warnings.
-pub(super) async fn sync_grant(
+pub(super) async fn sync_quota_to_grant(
     client: &Client,
     space: &str,
     old: Option<&Value>,
@@ -94,14 +94,14 @@ pub(super) async fn sync_grant(
         let why = "are not supported: a quota applies to the whole namespace";
         return Err(Error::invalid("spec.scopes", why));
     }
-    let others = stored::list(client, Some(KIND), Some(space)).await?;
+    let others = stored::list_objects(client, Some(KIND), Some(space)).await?;
     let others = others.into_iter().map(|kept| kept.record.object);
     let others: Vec<Value> = others
         .filter(|other| text(other, "/metadata/name") != name)
         .collect();
     let present = client.cluster().await?.grant(space);
     let verb = Verb::SetGrant(SetGrant {
-        grant: Some(updated_grant(present.clone(), old, new, &others)?),
+        grant: Some(grant_with_quota_change(present.clone(), old, new, &others)?),
         replaces: Some(present),
     });
     let mut warnings = Vec::new();
@@ -128,7 +128,7 @@ pub(super) async fn sync_grant(
 }
 
 /// Returns the status of an object: the limits that are in force, and what is used of them.
-pub(super) fn status(object: &Value, (grant, used): &Usage) -> Value {
+pub(super) fn quota_status(object: &Value, (grant, used): &QuotaUsage) -> Value {
     let (mut limits, mut amounts) = (Map::new(), Map::new());
     for (key, its, _) in hard_limits(object) {
         let mut quotas = Quota::ALL.into_iter().zip(used);
@@ -157,21 +157,21 @@ mod tests {
             limit_nano_cpus: Some(7),
             ..StackGrant::default()
         };
-        let grant = updated_grant(by_hand, None, Some(&first), &others).unwrap();
+        let grant = grant_with_quota_change(by_hand, None, Some(&first), &others).unwrap();
         let limits = |grant: &StackGrant| Quota::ALL.map(|quota| quota.limit(grant));
         assert_eq!(
             limits(&grant),
             [Some(4), Some(1_500_000_000), None, Some(7), Some(1 << 30)]
         );
         assert_eq!(
-            status(&first, &(grant.clone(), vec![0; 5]))["status"]["hard"],
+            quota_status(&first, &(grant.clone(), vec![0; 5]))["status"]["hard"],
             json!({"pods": "4", "cpu": "1500m", "limits.memory": "1Gi"})
         );
-        let deleted = updated_grant(grant, Some(&first), None, &others).unwrap();
+        let deleted = grant_with_quota_change(grant, Some(&first), None, &others).unwrap();
         assert_eq!(limits(&deleted), [Some(4), None, None, Some(7), None]);
         let bad = object(json!({"pods": "many"}));
         assert_eq!(
-            updated_grant(deleted, None, Some(&bad), &[])
+            grant_with_quota_change(deleted, None, Some(&bad), &[])
                 .unwrap_err()
                 .field,
             "spec.hard[pods]"

@@ -84,14 +84,14 @@ impl ApiRequest {
             ("fieldValidation", &["Ignore", "Strict", "Warn"]),
         ] {
             let given = self.query.iter().filter(|(key, _)| key == name);
-            check_supported(name, given.map(|(_, value)| value.as_str()), known)?;
+            check_option_values(name, given.map(|(_, value)| value.as_str()), known)?;
         }
         Ok(())
     }
 
     /// Returns a request that creates the object in `body`.
     #[cfg(any(test, feature = "fuzzing"))]
-    pub fn creating(body: &[u8]) -> Self {
+    pub fn for_create(body: &[u8]) -> Self {
         let media = hyper::header::HeaderValue::from_static("application/yaml");
         Self {
             method: Method::POST,
@@ -112,7 +112,7 @@ impl ApiRequest {
 
     /// Returns a request that patches an object; its patch is of this media type.
     #[cfg(any(test, feature = "fuzzing"))]
-    pub fn patching(media: &'static str) -> Self {
+    pub fn for_patch(media: &'static str) -> Self {
         let media = hyper::header::HeaderValue::from_static(media);
         Self {
             method: Method::PATCH,
@@ -129,25 +129,25 @@ impl ApiRequest {
     }
 
     /// Returns the first value of a parameter, or an empty text.
-    pub fn get(&self, name: &str) -> &str {
+    pub fn query_param(&self, name: &str) -> &str {
         let found = self.query.iter().find(|(key, _)| key == name);
         found.map_or("", |(_, value)| value)
     }
 
     /// Returns all values of a parameter.
-    pub fn get_all(&self, name: &str) -> Vec<String> {
+    pub fn query_param_values(&self, name: &str) -> Vec<String> {
         let found = self.query.iter().filter(|(key, _)| key == name);
         found.map(|(_, value)| value.clone()).collect()
     }
 
     /// Whether a parameter is set and not false.
-    pub fn flag(&self, name: &str) -> bool {
-        !["", "0", "false"].contains(&self.get(name))
+    pub fn bool_param(&self, name: &str) -> bool {
+        !["", "0", "false"].contains(&self.query_param(name))
     }
 
     /// Parses a parameter that is a number; `None` if it is absent.
-    pub fn number(&self, name: &str) -> Result<Option<u64>, Failure> {
-        match self.get(name) {
+    pub fn integer_param(&self, name: &str) -> Result<Option<u64>, Failure> {
+        match self.query_param(name) {
             "" => Ok(None),
             text => text.parse().map(Some).map_err(|_| {
                 Failure::bad_request(format!(
@@ -159,14 +159,14 @@ impl ApiRequest {
 
     /// Whether the write is a dry run.
     pub fn is_dry_run(&self) -> bool {
-        self.get("dryRun") == "All"
+        self.query_param("dryRun") == "All"
     }
 
     /// Whether the write is a dry run by its parameters or by the `DeleteOptions` in its body.
-    pub fn is_dry_run_with(&self, options: &Value) -> Result<bool, Failure> {
+    pub fn is_dry_run_with_options(&self, options: &Value) -> Result<bool, Failure> {
         let given = items_at(options, "/dryRun").as_slice();
         let texts = given.iter().map(|value| value.as_str().unwrap_or_default());
-        check_supported("dryRun", texts, &["All"])?;
+        check_option_values("dryRun", texts, &["All"])?;
         Ok(self.is_dry_run() || !given.is_empty())
     }
 
@@ -198,14 +198,19 @@ impl ApiRequest {
 
     /// Returns the conditions of a list or watch.
     pub fn selectors(&self) -> Result<(Labels, Fields), Failure> {
-        let labels = Labels::parse(self.get("labelSelector")).map_err(Failure::bad_request)?;
-        let fields = Fields::parse(self.get("fieldSelector")).map_err(Failure::bad_request)?;
+        let labels =
+            Labels::parse(self.query_param("labelSelector")).map_err(Failure::bad_request)?;
+        let fields =
+            Fields::parse(self.query_param("fieldSelector")).map_err(Failure::bad_request)?;
         Ok((labels, fields))
     }
 
     /// Identifies what a list or watch selects.
     pub fn selection_key(&self) -> String {
-        let (labels, fields) = (self.get("labelSelector"), self.get("fieldSelector"));
+        let (labels, fields) = (
+            self.query_param("labelSelector"),
+            self.query_param("fieldSelector"),
+        );
         format!("{}\n{labels}\n{fields}", self.path)
     }
 
@@ -251,7 +256,7 @@ impl ApiRequest {
 }
 
 /// Refuses an option if one of its values is none of `known`.
-pub(super) fn check_supported<'a>(
+pub(super) fn check_option_values<'a>(
     option: &str,
     mut values: impl Iterator<Item = &'a str>,
     known: &[&str],
@@ -327,7 +332,8 @@ mod tests {
                 "}".repeat(levels),
             ]
         };
-        let read = |levels| ApiRequest::creating(nested(levels).concat().as_bytes()).body_object();
+        let read =
+            |levels| ApiRequest::for_create(nested(levels).concat().as_bytes()).body_object();
         assert!(read(DEPTH_MAX).is_ok());
         let refused = read(DEPTH_MAX + 1).unwrap_err().message;
         assert!(refused.contains("nested deeper"), "{refused}");
@@ -337,7 +343,8 @@ mod tests {
     fn alias_expansion_is_limited_to_the_body_size_limit() {
         let read = |aliases: usize| {
             let (text, aliases) = ("x".repeat(64 << 10), "*a, ".repeat(aliases));
-            ApiRequest::creating(format!("a: &a {text}\nb: [{aliases}]\n").as_bytes()).body_object()
+            ApiRequest::for_create(format!("a: &a {text}\nb: [{aliases}]\n").as_bytes())
+                .body_object()
         };
         assert!(read(40).is_ok());
         assert!(read(50).is_err());

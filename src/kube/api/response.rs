@@ -173,7 +173,7 @@ pub(super) fn add_warnings(mut answer: HttpResponse, warnings: &[String]) -> Htt
 }
 
 /// Converts a manager's error on an object.
-pub(super) fn object_failure(error: Error, about: &Target) -> Failure {
+pub(super) fn to_object_failure(error: Error, about: &Target) -> Failure {
     let name = about.name.as_str();
     let is_workload = error.object.starts_with("service ");
     let translated = skep_client::terms::Terms::Kube.translate_error(&error);
@@ -192,12 +192,12 @@ pub(super) fn object_failure(error: Error, about: &Target) -> Failure {
             let place = places.find(|place| !place.is_empty());
             Failure::invalid(about.kind, name, place.map_or("", String::as_str), &why)
         }
-        _ => general_failure(&error),
+        _ => to_general_failure(&error),
     }
 }
 
 /// Converts a manager's error that is not about one object.
-pub(super) fn general_failure(error: &Error) -> Failure {
+pub(super) fn to_general_failure(error: &Error) -> Failure {
     let said = match error.hint.as_str() {
         "" => error.to_string(),
         hint => format!("{error} ({hint})"),
@@ -239,7 +239,7 @@ mod tests {
     #[tokio::test]
     async fn long_list_counts_against_the_budget_until_sent() {
         let (call, room) = (
-            ApiRequest::creating(b""),
+            ApiRequest::for_create(b""),
             CapacityPool::new(PACKED_BYTES_MIN * 12),
         );
         let list = |body: Vec<u8>| list_response(&call, body, room.new_reservation("ann"));
@@ -251,7 +251,7 @@ mod tests {
         // One that can never fit is not worth another try.
         let refused = list(vec![0; PACKED_BYTES_MIN * 7]).unwrap_err();
         assert_eq!(refused.code, 406);
-        let local = ApiRequest::creating(b"").with(HOST, "localhost:2376");
+        let local = ApiRequest::for_create(b"").with(HOST, "localhost:2376");
         let local = local.with(ACCEPT_ENCODING, "gzip");
         let packed =
             super::list_response(&local, body.clone(), room.new_reservation("ann")).unwrap();

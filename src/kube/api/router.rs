@@ -10,7 +10,7 @@ use tonic::service::Routes;
 use super::limits::{CapacityPool, Limits, Reservation};
 use super::list::RecentLists;
 use super::request::Target;
-use super::response::object_failure;
+use super::response::to_object_failure;
 use super::state::State;
 
 use crate::failure::Failure;
@@ -83,7 +83,9 @@ impl Router {
     /// Reads the part of the swarm that an object is made of.
     pub(super) async fn read_state(&self, about: &Target) -> Result<State, Failure> {
         let read = State::read(&self.client, about.kind.kind, &about.space, &about.name);
-        Box::pin(read).await.map_err(|e| object_failure(e, about))
+        Box::pin(read)
+            .await
+            .map_err(|e| to_object_failure(e, about))
     }
 
     pub(super) fn engine(&self) -> &Engine {

@@ -55,16 +55,16 @@ pub(super) fn disconnect_error(error: std::io::Error) -> Error {
 /// A stream that a client has opened.
 pub(super) struct Stream {
     pub opened: OpenedStream,
-    pub from: Input,
-    pub to: Output,
+    pub from: StreamReceiver,
+    pub to: StreamSender,
     /// Cancelled when the client gives up the stream.
     pub gone: CancellationToken,
 }
 
 /// Data that the client sends on a stream.
-pub(super) struct Input(mpsc::Receiver<Option<Bytes>>);
+pub(super) struct StreamReceiver(mpsc::Receiver<Option<Bytes>>);
 
-impl Input {
+impl StreamReceiver {
     /// Returns the next piece; `None` after the last one.
     pub async fn next(&mut self) -> Option<Bytes> {
         self.0.recv().await.flatten()
@@ -72,12 +72,12 @@ impl Input {
 }
 
 /// Sends to the client on a stream.
-pub(super) struct Output {
+pub(super) struct StreamSender {
     stream: u32,
     outlet: Arc<FrameWriter>,
 }
 
-impl Output {
+impl StreamSender {
     pub async fn send(&self, data: &[u8]) -> Result<()> {
         let frames = spdy::data(self.stream, data, false);
         self.outlet.send(&frames).await
@@ -96,7 +96,7 @@ struct StreamQueue {
     gone: CancellationToken,
 }
 
-/// A client's connection. Streams get data only while [`Session::next`] is awaited.
+/// A client's connection. Streams get data only while [`Session::next_stream`] is awaited.
 pub(super) struct Session {
     from: Box<dyn AsyncRead + Send + Unpin>,
     buffer: Vec<u8>,
@@ -130,7 +130,7 @@ impl Session {
     }
 
     /// Returns the next stream that the client opens; `None` when it ends the connection.
-    pub async fn next(&mut self) -> Result<Option<Stream>> {
+    pub async fn next_stream(&mut self) -> Result<Option<Stream>> {
         loop {
             let event = self.connection.event();
             match event.map_err(|malformed| Error::invalid("frame", malformed.to_string()))? {
@@ -165,7 +165,7 @@ impl Session {
     /// Serves the streams until the client ends the connection, and returns why.
     pub async fn serve_until_closed(&mut self) -> Error {
         loop {
-            match self.next().await {
+            match self.next_stream().await {
                 Ok(Some(_)) => {}
                 Ok(None) => return Error::unavailable("the client closed its connection"),
                 Err(error) => return error,
@@ -193,8 +193,8 @@ impl Session {
         };
         self.streams.insert(opened.stream, queue);
         Ok(Some(Stream {
-            from: Input(from),
-            to: Output {
+            from: StreamReceiver(from),
+            to: StreamSender {
                 stream: opened.stream,
                 outlet: self.outlet.clone(),
             },
@@ -309,9 +309,9 @@ mod tests {
             opening(3),
         ];
         client.write_all(&sent.concat()).await.unwrap();
-        let mut stream = session.next().await.unwrap().unwrap();
+        let mut stream = session.next_stream().await.unwrap().unwrap();
         assert!(!stream.gone.is_cancelled());
-        assert!(session.next().await.unwrap().is_some());
+        assert!(session.next_stream().await.unwrap().is_some());
         assert_eq!(stream.from.next().await.unwrap(), "hello");
         assert_eq!(stream.from.next().await, None);
         assert!(stream.gone.is_cancelled());
@@ -327,7 +327,7 @@ mod tests {
         assert_eq!(frame(&mut client).await, data);
         assert_eq!(frame(&mut client).await, (vec![0, 0, 0, 1, 1], vec![]));
         drop(client);
-        assert!(session.next().await.unwrap().is_none());
+        assert!(session.next_stream().await.unwrap().is_none());
     }
 
     #[tokio::test]
@@ -338,7 +338,7 @@ mod tests {
         let mut number = 1;
         for _ in 0..STREAMS_MAX {
             client.write_all(&opening(number)).await.unwrap();
-            streams.push(session.next().await.unwrap().unwrap());
+            streams.push(session.next_stream().await.unwrap().unwrap());
             frame(&mut client).await;
             number += 2;
         }
@@ -350,7 +350,7 @@ mod tests {
             client.write_all(&opening(number + 2)).await.unwrap();
             refused
         };
-        let (refused, next) = tokio::join!(refused, session.next());
+        let (refused, next) = tokio::join!(refused, session.next_stream());
         assert_eq!(refused.0, [0x80, 3, 0, 3, 0]);
         assert!(next.unwrap().is_some());
     }

@@ -41,12 +41,12 @@ pub(super) struct State {
     /// Resource use of nodes and tasks.
     pub load: LoadResponse,
     /// Grants of the namespaces that have a ResourceQuota.
-    pub grants: BTreeMap<String, quota::Usage>,
+    pub grants: BTreeMap<String, quota::QuotaUsage>,
 }
 
 /// Objects that are needed for a kind of Kubernetes' API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Need {
+enum RequiredData {
     Services,
     Tasks,
     Nodes,
@@ -56,8 +56,8 @@ enum Need {
     Volumes,
 }
 
-fn needs_of_kind(kind: &str) -> &'static [Need] {
-    use Need::{Load, Networks, Nodes, Services, Stored, Tasks, Volumes};
+fn required_data_for_kind(kind: &str) -> &'static [RequiredData] {
+    use RequiredData::{Load, Networks, Nodes, Services, Stored, Tasks, Volumes};
     match kind {
         "Node" => &[Nodes],
         "Namespace" | "ServiceAccount" => &[Services, Stored],
@@ -77,13 +77,13 @@ fn needs_of_kind(kind: &str) -> &'static [Need] {
 
 /// Returns the kinds of the swarm's objects whose changes may change those of a kind of Kubernetes'
 /// API.
-pub(super) fn source_kinds(kind: &str) -> Vec<Kind> {
-    let needs = |need: Need| needs_of_kind(kind).contains(&need);
+pub(super) fn backing_swarm_kinds(kind: &str) -> Vec<Kind> {
+    let needs = |need: RequiredData| required_data_for_kind(kind).contains(&need);
     let sources = [
-        (needs(Need::Services), Kind::Service),
-        (needs(Need::Tasks), Kind::Task),
-        (needs(Need::Stored), Kind::Config),
-        (needs(Need::Volumes), Kind::Volume),
+        (needs(RequiredData::Services), Kind::Service),
+        (needs(RequiredData::Tasks), Kind::Task),
+        (needs(RequiredData::Stored), Kind::Config),
+        (needs(RequiredData::Volumes), Kind::Volume),
         // Others have only names of nodes.
         (kind == "Node", Kind::Node),
     ];
@@ -111,25 +111,25 @@ impl State {
     pub async fn read(client: &Client, kind: &str, space: &str, name: &str) -> Result<Self> {
         // First, because what is read later may only be newer.
         let version = client.mark().await?.version;
-        Self::read_at_least(version, client, kind, space, name).await
+        Self::read_at_min_version(version, client, kind, space, name).await
     }
 
     /// Reads as [`Self::read`] does, for callers that know a version that the World has reached.
-    pub async fn read_at_least(
+    pub async fn read_at_min_version(
         version: u64,
         client: &Client,
         kind: &str,
         space: &str,
         name: &str,
     ) -> Result<Self> {
-        let needs = |need: Need| needs_of_kind(kind).contains(&need);
+        let needs = |need: RequiredData| required_data_for_kind(kind).contains(&need);
         let read_at_ns = jiff::Timestamp::now().as_nanosecond();
         let mut state = Self {
             version,
             read_at_ns: i64::try_from(read_at_ns).unwrap_or(i64::MAX),
             ..Self::default()
         };
-        if needs(Need::Services) {
+        if needs(RequiredData::Services) {
             let is_named = !name.is_empty() && !space.is_empty();
             let is_one = is_named && WORKLOADS.contains(&kind);
             if is_one {
@@ -151,39 +151,39 @@ impl State {
                 });
             }
         }
-        if needs(Need::Tasks) {
+        if needs(RequiredData::Tasks) {
             for task in list_tasks(client, &state.services).await? {
                 let service = ServiceId::from(&task.service_id);
                 state.tasks.entry(service).or_default().push(task);
             }
         }
-        if needs(Need::Nodes) {
+        if needs(RequiredData::Nodes) {
             let nodes = client.nodes(Vec::new()).await?.into_iter();
             state.nodes = nodes.map(|node| (NodeId::from(node.id()), node)).collect();
         }
-        if needs(Need::Volumes) {
+        if needs(RequiredData::Volumes) {
             state.volumes = Volumes::read(client, &state.nodes).await?;
         }
-        if needs(Need::Networks) {
+        if needs(RequiredData::Networks) {
             let networks = client.networks(Vec::new()).await?;
             let ingress = networks.iter().find(|network| network.is_ingress());
             state.ingress = ingress.map(Network::id).unwrap_or_default().to_owned();
         }
-        if needs(Need::Load) {
+        if needs(RequiredData::Load) {
             let request = LoadRequest {
-                without_tasks: !needs(Need::Tasks),
+                without_tasks: !needs(RequiredData::Tasks),
                 ..LoadRequest::default()
             };
             state.load = client.load(request).await?;
         }
-        if needs(Need::Stored) {
-            state.kept = state.read_stored(client, kind, space, name).await?;
+        if needs(RequiredData::Stored) {
+            state.kept = state.read_stored_objects(client, kind, space, name).await?;
         }
         if kind == quota::KIND && !state.kept.is_empty() {
             let cluster = client.cluster().await?;
             for kept in &state.kept {
                 let space = crate::text(&kept.record.object, "/metadata/namespace");
-                let used = Box::pin(client.quotas_used(space)).await?;
+                let used = Box::pin(client.quota_usage(space)).await?;
                 state
                     .grants
                     .insert(space.to_owned(), (cluster.grant(space), used));
@@ -193,7 +193,7 @@ impl State {
     }
 
     /// Reads the kept objects that are needed for those of a kind.
-    async fn read_stored(
+    async fn read_stored_objects(
         &self,
         client: &Client,
         kind: &str,
@@ -207,16 +207,16 @@ impl State {
         let only = Some(space).filter(|space| !space.is_empty());
         if kind == "ServiceAccount" {
             // Each namespace has one from the beginning.
-            let mut all = stored::list(client, Some("Namespace"), None).await?;
-            all.extend(stored::list(client, Some(kind), only).await?);
+            let mut all = stored::list_objects(client, Some("Namespace"), None).await?;
+            all.extend(stored::list_objects(client, Some(kind), only).await?);
             return Ok(all);
         }
         if kind == CLAIM {
             let mut all = match only.filter(|_| !name.is_empty()) {
-                Some(space) => stored::list_outlines(client, kind, space, name).await?,
-                None => stored::list(client, Some(kind), only).await?,
+                Some(space) => stored::list_object_summaries(client, kind, space, name).await?,
+                None => stored::list_objects(client, Some(kind), only).await?,
             };
-            all.extend(stored::list(client, Some(TEMPLATE), only).await?);
+            all.extend(stored::list_objects(client, Some(TEMPLATE), only).await?);
             return Ok(all);
         }
         let is_namespaced = kinds::find_by_kind(kind).is_none_or(|kind| kind.is_namespaced);
@@ -230,7 +230,7 @@ impl State {
                 return Ok(found.into_iter().collect());
             }
         }
-        stored::list(client, Some(wanted), only).await
+        stored::list_objects(client, Some(wanted), only).await
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use crate::text;
 use skep_client::{Client, term};
 use skep_proto::kube::KubeKey;
-use skep_proto::kube::label_form::{self, Selection};
+use skep_proto::kube::label_form::{self, KubeSelection};
 #[cfg(test)]
 pub(super) use skep_proto::names::KUBE_OBJECT_LABEL as OBJECT;
 use skep_proto::objects::{Identified, SecretOrConfig};
@@ -22,8 +22,8 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::history::History;
-use super::workload::template_of;
-use crate::import::claim::Sources;
+use super::workload::pod_template_of;
+use crate::import::claim::SourcesByFolder;
 use crate::json::set_field;
 
 /// Kinds of kept objects that change how workloads run.
@@ -48,7 +48,7 @@ pub(super) struct Record {
     /// Template that a paused Deployment gets when it is resumed; null if none waits.
     pub waiting: Value,
     /// Volumes of a claim, or of the claims of a template.
-    pub volumes: Sources,
+    pub volumes: SourcesByFolder,
 }
 
 impl Record {
@@ -67,7 +67,7 @@ impl Record {
             applied,
             history,
             waiting: fields.remove("waiting").unwrap_or_default(),
-            volumes: Sources::new(),
+            volumes: SourcesByFolder::new(),
         })
     }
 
@@ -127,11 +127,11 @@ fn kube_key(object: &Value) -> KubeKey<'_> {
 }
 
 /// Returns the name of the config by which an object is read.
-fn stored_name(object: &KubeObject) -> &str {
+fn backing_config_name(object: &KubeObject) -> &str {
     object.config.as_ref().map_or("", SecretOrConfig::name)
 }
 
-fn to_typed(object: object::Object) -> Option<KubeObject> {
+fn to_kube_object(object: object::Object) -> Option<KubeObject> {
     match object {
         object::Object::Config(mut config) => label_form::take_object(&mut config),
         _ => None,
@@ -144,10 +144,12 @@ async fn list_keys(
     kind: Option<&str>,
     namespace: Option<&str>,
 ) -> Result<Vec<KubeObject>> {
-    let filters = Selection { kind, namespace }.to_filters();
+    let filters = KubeSelection { kind, namespace }.to_filters();
     let filters = filters.iter().map(|label| term("label", label)).collect();
     let listed = client.list(Kind::Config, filters).await?.into_iter();
-    Ok(listed.filter_map(|found| to_typed(found.object?)).collect())
+    Ok(listed
+        .filter_map(|found| to_kube_object(found.object?))
+        .collect())
 }
 
 /// Reads the records of listed objects.
@@ -170,7 +172,7 @@ async fn read_config(client: &Client, reference: &str) -> Result<Option<StoredOb
 }
 
 /// Reads the kept objects of one kind, or of all, in one namespace, or in all.
-pub(super) async fn list(
+pub(super) async fn list_objects(
     client: &Client,
     kind: Option<&str>,
     space: Option<&str>,
@@ -178,9 +180,9 @@ pub(super) async fn list(
     read_records(client, list_keys(client, kind, space).await?).await
 }
 
-/// Like [`list`] for one namespace, but of objects other than `whole` there are only the name and the
+/// Like [`list_objects`] for one namespace, but of objects other than `whole` there are only the name and the
 /// volumes.
-pub(super) async fn list_outlines(
+pub(super) async fn list_object_summaries(
     client: &Client,
     kind: &str,
     space: &str,
@@ -188,7 +190,8 @@ pub(super) async fn list_outlines(
 ) -> Result<Vec<StoredObject>> {
     let (mut all, mut unread) = (Vec::new(), Vec::new());
     for listed in list_keys(client, Some(kind), Some(space)).await? {
-        let is_in_place = |name: &str| stored_name(&listed) == config_name(kind, space, name);
+        let is_in_place =
+            |name: &str| backing_config_name(&listed) == config_name(kind, space, name);
         let name = listed.name.as_deref();
         match name.filter(|name| *name != whole && is_in_place(name)) {
             None => unread.push(listed),
@@ -206,7 +209,7 @@ pub(super) async fn list_outlines(
     Ok(all)
 }
 
-fn volume_sources(object: &KubeObject) -> Sources {
+fn volume_sources(object: &KubeObject) -> SourcesByFolder {
     serde_json::from_str(object.volumes()).unwrap_or_default()
 }
 
@@ -229,7 +232,7 @@ pub(super) async fn related_objects(
 ) -> Result<Vec<Value>> {
     let mut words = BTreeSet::new();
     for workload in workloads {
-        collect_strings(template_of(workload), &mut words);
+        collect_strings(pod_template_of(workload), &mut words);
     }
     // They are referred to by their names.
     let named = ["ConfigMap", "Secret"];
@@ -239,7 +242,7 @@ pub(super) async fn related_objects(
     let names: BTreeSet<String> = names.collect();
     let mut listed = list_keys(client, None, Some(space)).await?;
     listed.retain(|object| match object.kind.as_str() {
-        "ConfigMap" | "Secret" => names.contains(stored_name(object)),
+        "ConfigMap" | "Secret" => names.contains(backing_config_name(object)),
         kind => EFFECTIVE.contains(&kind),
     });
     let kept = read_records(client, listed).await?;
@@ -261,12 +264,12 @@ pub(super) fn collect_strings<'a>(value: &'a Value, words: &mut BTreeSet<&'a str
 /// Returns the object that a config stands for. Its key and its config's name have to agree with its
 /// record, because the key decides who may write it, and it is found by the name.
 fn from_config(config: object::Object) -> Option<StoredObject> {
-    let stored = to_typed(config)?;
+    let stored = to_kube_object(config)?;
     let mut record = Record::parse(&stored.record)?;
     record.volumes = volume_sources(&stored);
     let key = kube_key(&record.object);
     let is_consistent = stored.key().is_same_as(key)
-        && stored_name(&stored) == config_name(key.kind, key.namespace, key.name);
+        && backing_config_name(&stored) == config_name(key.kind, key.namespace, key.name);
     is_consistent.then(|| StoredObject {
         record,
         meta: stored.meta().clone(),
@@ -274,7 +277,7 @@ fn from_config(config: object::Object) -> Option<StoredObject> {
 }
 
 /// Creates or replaces an object's config; `before` is the version that the change is based on.
-pub(super) async fn save(
+pub(super) async fn save_object(
     client: &Client,
     record: &Record,
     before: Option<&StoredObject>,
@@ -306,7 +309,7 @@ pub(super) async fn save(
 }
 
 /// Removes an object's config.
-pub(super) async fn remove(client: &Client, kept: &StoredObject) -> Result<()> {
+pub(super) async fn remove_object(client: &Client, kept: &StoredObject) -> Result<()> {
     let verb = RemoveFile {
         kind: Kind::Config.into(),
         reference: kept.meta.id.clone(),

@@ -20,18 +20,18 @@ use tonic::Streaming;
 
 use super::limits::{Reservation, too_many_requests};
 use super::list::{
-    ListQuery, ListSnapshot, ObjectFingerprint, snapshot_bytes, snapshot_of, to_table,
+    ListQuery, ListSnapshot, ObjectFingerprint, build_snapshot, snapshot_bytes, to_table,
 };
 use super::path::ResourcePath;
 use super::request::ApiRequest;
-use super::response::{self, ApiResult, general_failure};
+use super::response::{self, ApiResult, to_general_failure};
 use super::router::Router;
-use super::state::source_kinds;
+use super::state::backing_swarm_kinds;
 use super::workload::Workload;
 use crate::failure::Failure;
 use crate::json::{object_key, set_field};
 use crate::text;
-use last_state::LastStates;
+use last_state::LastKnownObjects;
 
 /// Default and maximum duration of a watch; clients then start the next one.
 const DURATION_MAX: Duration = Duration::from_hours(1);
@@ -56,7 +56,7 @@ struct Watch {
     known: Arc<ListSnapshot>,
     /// Memory for what is known.
     room: Reservation,
-    last: LastStates,
+    last: LastKnownObjects,
     /// Whether the client wants to be told when the present objects are complete.
     is_initial: bool,
     /// Whether a table's columns have been sent.
@@ -73,7 +73,7 @@ struct Watch {
 }
 
 /// Answers a watch.
-pub(super) async fn start(
+pub(super) async fn start_watch(
     router: &Arc<Router>,
     call: &ApiRequest,
     place: &ResourcePath,
@@ -84,16 +84,19 @@ pub(super) async fn start(
         let why = "too many watches are open on this host or for this client";
         return Err(too_many_requests(why));
     }
-    let selected = ListQuery::from_call(call, place)?;
-    let is_initial = call.flag("sendInitialEvents");
-    let known = match (is_initial, call.get("resourceVersion")) {
+    let selected = ListQuery::from_request(call, place)?;
+    let is_initial = call.bool_param("sendInitialEvents");
+    let known = match (is_initial, call.query_param("resourceVersion")) {
         (true, _) | (_, "" | "0") => Arc::default(),
         (_, text) => {
             let version = text.parse().map_err(|_| {
                 let why = format!("Invalid value: {text:?}");
                 Failure::invalid(place.kind, "", "resourceVersion", &why)
             })?;
-            match router.recent_lists().get(&selected.key, version) {
+            match router
+                .recent_lists()
+                .cached_snapshot(&selected.key, version)
+            {
                 Some(known) => known,
                 // As an event, after which clients list again.
                 None => {
@@ -105,17 +108,17 @@ pub(super) async fn start(
         }
     };
     let seconds = call
-        .number("timeoutSeconds")?
+        .integer_param("timeoutSeconds")?
         .filter(|seconds| *seconds > 0);
     let duration = seconds.map_or(DURATION_MAX, Duration::from_secs);
-    let sources = source_kinds(selected.kind.kind);
+    let sources = backing_swarm_kinds(selected.kind.kind);
     let request = WatchRequest {
         tasks: sources.contains(&Kind::Task),
         ..WatchRequest::default()
     };
     // Subscribes before the first read, so that no change is missed.
     let events = router.client().watch(request).await;
-    let events = events.map_err(|e| general_failure(&e))?;
+    let events = events.map_err(|e| to_general_failure(&e))?;
     let watch = Watch {
         router: router.clone(),
         call: call.clone(),
@@ -124,7 +127,7 @@ pub(super) async fn start(
         events,
         known,
         room: router.new_reservation(&limits.known),
-        last: LastStates::new(router.new_reservation(&limits.last)),
+        last: LastKnownObjects::new(router.new_reservation(&limits.last)),
         is_initial,
         has_columns: false,
         is_first: true,
@@ -136,11 +139,11 @@ pub(super) async fn start(
     };
     let lines = stream::unfold(Some(watch), |watch| async move {
         let mut watch = watch?;
-        match watch.next().await {
+        match watch.next_events().await {
             Ok(Some(lines)) => Some((lines, Some(watch))),
             Ok(None) => None,
             Err(error) => {
-                let status = general_failure(&error).status();
+                let status = to_general_failure(&error).status();
                 Some((encode_event("ERROR", &status), None))
             }
         }
@@ -154,7 +157,7 @@ fn encode_event(kind: &str, object: &Value) -> Bytes {
 
 impl Watch {
     /// Returns the next events; `None` at the end.
-    async fn next(&mut self) -> Result<Option<Bytes>> {
+    async fn next_events(&mut self) -> Result<Option<Bytes>> {
         loop {
             if !self.is_first {
                 let until = self.next_change.map_or(self.end, |at| at.min(self.end));
@@ -201,12 +204,13 @@ impl Watch {
         let began = Instant::now();
         let client = self.router.client();
         let state = self.selected.read_state(version, client).await?;
-        self.next_change = Workload::next_change(self.selected.kind.kind, &state).map(|at_ns| {
-            let left = u64::try_from(at_ns.saturating_sub(state.read_at_ns));
-            Instant::now() + Duration::from_nanos(left.unwrap_or_default()).min(DURATION_MAX)
-        });
+        self.next_change =
+            Workload::next_status_change_at(self.selected.kind.kind, &state).map(|at_ns| {
+                let left = u64::try_from(at_ns.saturating_sub(state.read_at_ns));
+                Instant::now() + Duration::from_nanos(left.unwrap_or_default()).min(DURATION_MAX)
+            });
         let items = self.selected.objects(&state);
-        let now = snapshot_of(&items);
+        let now = build_snapshot(&items);
         if !self.room.resize(snapshot_bytes(&now)) {
             let why = "the watches on this host have reached their memory limit";
             return Err(Error::new(Code::Exhausted, why)
@@ -220,7 +224,7 @@ impl Watch {
                 Some(old) if Some(old.digest) == digest => continue,
                 // Another object of the same name: the old one is gone.
                 Some(old) if text(&old.stub_object(), UID) != text(item, UID) => {
-                    let old = self.last_state(&key, old);
+                    let old = self.last_known_object(&key, old);
                     self.write_event("DELETED", &old, &mut out);
                     "ADDED"
                 }
@@ -230,7 +234,9 @@ impl Watch {
             self.write_event(kind, item, &mut out);
         }
         let gone = self.known.iter().filter(|(key, _)| !now.contains_key(key));
-        let gone: Vec<Value> = gone.map(|(key, old)| self.last_state(key, old)).collect();
+        let gone: Vec<Value> = gone
+            .map(|(key, old)| self.last_known_object(key, old))
+            .collect();
         self.last.update(&items, &now);
         drop(items);
         for mut object in gone {
@@ -242,7 +248,7 @@ impl Watch {
         let has_changes = !out.is_empty();
         self.known = now.into();
         let is_end = std::mem::take(&mut self.is_first) && self.is_initial;
-        if is_end || (has_changes && self.call.flag("allowWatchBookmarks")) {
+        if is_end || (has_changes && self.call.bool_param("allowWatchBookmarks")) {
             let mut metadata = json!({"resourceVersion": state.version.to_string()});
             if is_end {
                 let notes = json!({"k8s.io/initial-events-end": "true"});
@@ -254,14 +260,14 @@ impl Watch {
             out.extend_from_slice(&encode_event("BOOKMARK", &mark));
             let known = self.known.clone();
             let recent = self.router.recent_lists();
-            recent.remember_snapshot(&self.selected.key, state.version, known);
+            recent.cache_snapshot(&self.selected.key, state.version, known);
         }
         self.next_read = Instant::now() + READ_PAUSE.max(began.elapsed() * READ_PAUSES);
         Ok(out.into())
     }
 
     /// Returns an object as the client is told of its removal.
-    fn last_state(&self, key: &(String, String), old: &ObjectFingerprint) -> Value {
+    fn last_known_object(&self, key: &(String, String), old: &ObjectFingerprint) -> Value {
         let last = self.last.get(key);
         last.unwrap_or_else(|| old.stub_object())
     }

@@ -52,7 +52,7 @@ impl<'a> Workload<'a> {
         let kind = KINDS.iter().copied().find(|known| *known == kind);
         Self {
             service,
-            kind: kind.unwrap_or(kind_of(service)),
+            kind: kind.unwrap_or(workload_kind(service)),
             space,
             name,
             record,
@@ -66,7 +66,7 @@ impl<'a> Workload<'a> {
 
     /// Returns the pod template.
     pub fn template(&self) -> &Value {
-        template_of(&self.record.object)
+        pod_template_of(&self.record.object)
     }
 
     /// Returns all task records of the service.
@@ -90,7 +90,7 @@ pub(super) fn is_paused(object: &Value) -> bool {
 }
 
 /// Returns the pod template of an object; a Pod is its own.
-pub(super) fn template_of(object: &Value) -> &Value {
+pub(super) fn pod_template_of(object: &Value) -> &Value {
     value_at(object, template_pointer(text(object, "/kind")))
 }
 
@@ -104,7 +104,7 @@ fn template_pointer(kind: &str) -> &'static str {
 }
 
 /// Returns the kind that fits a service's mode.
-fn kind_of(service: &Service) -> &'static str {
+fn workload_kind(service: &Service) -> &'static str {
     let spec = service.spec.as_ref();
     let is_scheduled = spec.is_some_and(|spec| spec.schedule.is_some());
     match spec.and_then(|spec| spec.mode.as_ref()) {
@@ -132,7 +132,7 @@ fn sync_from_service(object: &mut Value, service: &Service) {
 fn derive_object(service: &Service, name: &str) -> Value {
     let spec = service.spec.clone().unwrap_or_default();
     let task: TaskSpec = spec.task.clone().unwrap_or_default();
-    let kind = kind_of(service);
+    let kind = workload_kind(service);
     let is_job = matches!(kind, "Job" | "CronJob");
     let template =
         template::from_task_spec(name, &task, if is_job { "OnFailure" } else { "Always" });

@@ -2,7 +2,7 @@
 //!
 //! A claim's volume is `NAMESPACE_CLAIM`, and those of a StatefulSet are `NAMESPACE_SET-TEMPLATE-SLOT`.
 //! These forms are ambiguous, so a name that does not fit them, or whose volume another claim has, gets a
-//! hash instead. Within a namespace [`Bindings`] keeps volumes apart. Across namespaces the names do: what
+//! hash instead. Within a namespace [`ClaimBindings`] keeps volumes apart. Across namespaces the names do: what
 //! follows the last `_` is either a plain name, or has a hash that covers the namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ const SPACE_MAX: usize = 128;
 
 /// Claim, or template of claims, that a volume belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Owner {
+pub enum VolumeOwner {
     /// A claim, by its name.
     Claim(String),
     /// An entry of a StatefulSet's `volumeClaimTemplates`, which has a claim for each pod.
@@ -27,9 +27,9 @@ pub enum Owner {
 
 /// Sources of an owner's mounts by folder. The empty folder is the whole volume; other entries are the
 /// separate volumes that earlier versions made for a `subPath`.
-pub type Sources = BTreeMap<String, String>;
+pub type SourcesByFolder = BTreeMap<String, String>;
 
-impl Owner {
+impl VolumeOwner {
     /// Returns the claim's name; for a template, without the pod's ordinal.
     pub fn name(&self) -> String {
         match self {
@@ -171,15 +171,15 @@ fn split_suffix(source: &str) -> (String, SourceSuffix) {
 
 /// Volumes of the claims of one namespace.
 #[derive(Debug)]
-pub struct Bindings {
+pub struct ClaimBindings {
     space: String,
-    sources: BTreeMap<Owner, Sources>,
-    owners: BTreeMap<(String, SourceSuffix), BTreeSet<Owner>>,
-    /// By [`Owner::name`]. If two have the same, the claims of that name are those of the first.
-    templates: BTreeMap<String, Owner>,
+    sources: BTreeMap<VolumeOwner, SourcesByFolder>,
+    owners: BTreeMap<(String, SourceSuffix), BTreeSet<VolumeOwner>>,
+    /// By [`VolumeOwner::name`]. If two have the same, the claims of that name are those of the first.
+    templates: BTreeMap<String, VolumeOwner>,
 }
 
-impl Bindings {
+impl ClaimBindings {
     /// Creates it for a namespace without claims.
     pub fn new(space: &str) -> Self {
         Self {
@@ -191,41 +191,41 @@ impl Bindings {
     }
 
     /// Records a source that a folder has already. One that was recorded before stays.
-    pub fn insert(&mut self, owner: &Owner, folder: &str, source: &str) {
+    pub fn insert(&mut self, owner: &VolumeOwner, folder: &str, source: &str) {
         let sources = self.sources.entry(owner.clone()).or_default();
         sources
             .entry(folder.into())
             .or_insert_with(|| source.into());
         let owners = self.owners.entry(split_suffix(source)).or_default();
         owners.insert(owner.clone());
-        if let Owner::Template { .. } = owner {
+        if let VolumeOwner::Template { .. } = owner {
             let first = self.templates.entry(owner.name());
             first.or_insert_with(|| owner.clone());
         }
     }
 
     /// Iterates over all owners, with what was recorded for them.
-    pub fn iter(&self) -> impl Iterator<Item = (&Owner, &Sources)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&VolumeOwner, &SourcesByFolder)> {
         self.sources.iter()
     }
 
     /// Returns what was recorded for an owner itself.
-    pub fn recorded_sources(&self, owner: &Owner) -> Sources {
+    pub fn recorded_sources(&self, owner: &VolumeOwner) -> SourcesByFolder {
         self.sources.get(owner).cloned().unwrap_or_default()
     }
 
     /// Returns the template that a claim has its name from, and the ordinal of its pod.
-    pub fn template_of(&self, claim: &str) -> Option<(&Owner, u32)> {
+    pub fn template_for_claim(&self, claim: &str) -> Option<(&VolumeOwner, u32)> {
         let (stem, ordinal) = split_ordinal(claim)?;
         Some((self.templates.get(stem)?, ordinal))
     }
 
     /// Returns the sources that an owner's mounts get: for a claim of a StatefulSet, its pod's volumes.
-    pub fn effective_sources(&self, owner: &Owner) -> Sources {
-        let Owner::Claim(claim) = owner else {
+    pub fn effective_sources(&self, owner: &VolumeOwner) -> SourcesByFolder {
+        let VolumeOwner::Claim(claim) = owner else {
             return self.recorded_sources(owner);
         };
-        let Some((template, ordinal)) = self.template_of(claim) else {
+        let Some((template, ordinal)) = self.template_for_claim(claim) else {
             return self.recorded_sources(owner);
         };
         let sources = self.recorded_sources(template).into_iter();
@@ -234,7 +234,7 @@ impl Bindings {
     }
 
     /// Returns another owner that has a volume of this source.
-    pub fn conflicting_owner(&self, owner: &Owner, source: &str) -> Option<&Owner> {
+    pub fn conflicting_owner(&self, owner: &VolumeOwner, source: &str) -> Option<&VolumeOwner> {
         let (stem, end) = split_suffix(source);
         let between = |from, to| self.owners.range((stem.clone(), from)..=(stem.clone(), to));
         let overlapping = match end {
@@ -252,7 +252,7 @@ impl Bindings {
     /// Returns the source of an owner's whole volume, and chooses one if it has none. A template takes
     /// over the volumes of claims with its name for which `is_used` holds: `None` if no source names
     /// all of these.
-    pub fn bind(&mut self, owner: &Owner, is_used: impl Fn(&str) -> bool) -> Option<String> {
+    pub fn bind(&mut self, owner: &VolumeOwner, is_used: impl Fn(&str) -> bool) -> Option<String> {
         self.effective_sources(owner)
             .remove("")
             .or_else(|| self.bind_own_volume(owner, is_used))
@@ -261,13 +261,13 @@ impl Bindings {
     /// Like [`Self::bind`], but gives a claim a volume of its own even while a StatefulSet's takes its place.
     pub fn bind_own_volume(
         &mut self,
-        owner: &Owner,
+        owner: &VolumeOwner,
         is_used: impl Fn(&str) -> bool,
     ) -> Option<String> {
         if let Some(source) = self.recorded_sources(owner).remove("") {
             return Some(source);
         }
-        let mut used = self.claims_named_after(owner);
+        let mut used = self.claims_matching_template(owner);
         used.retain(|(_, name)| is_used(name));
         let mut candidates = owner.candidate_sources(&self.space).into_iter();
         let source = candidates.find(|source| {
@@ -279,13 +279,13 @@ impl Bindings {
     }
 
     /// Returns the ordinals and volumes of the claims that a new template takes over.
-    fn claims_named_after(&self, owner: &Owner) -> Vec<(u32, &str)> {
+    fn claims_matching_template(&self, owner: &VolumeOwner) -> Vec<(u32, &str)> {
         let stem = owner.name();
-        if matches!(owner, Owner::Claim(_)) || self.templates.contains_key(&stem) {
+        if matches!(owner, VolumeOwner::Claim(_)) || self.templates.contains_key(&stem) {
             return Vec::new();
         }
         // The dot follows the hyphen in ASCII.
-        let range = Owner::Claim(format!("{stem}-"))..Owner::Claim(format!("{stem}."));
+        let range = VolumeOwner::Claim(format!("{stem}-"))..VolumeOwner::Claim(format!("{stem}."));
         let claims = self.sources.range(range).filter_map(|(claim, sources)| {
             let name = claim.name();
             let (_, ordinal) = split_ordinal(&name).filter(|(own, _)| *own == stem)?;
@@ -302,17 +302,17 @@ mod tests {
 
     use super::*;
 
-    fn claim(name: &str) -> Owner {
-        Owner::Claim(name.to_owned())
+    fn claim(name: &str) -> VolumeOwner {
+        VolumeOwner::Claim(name.to_owned())
     }
 
-    fn template(set: &str, name: &str) -> Owner {
+    fn template(set: &str, name: &str) -> VolumeOwner {
         let (set, name) = (set.to_owned(), name.to_owned());
-        Owner::Template { set, name }
+        VolumeOwner::Template { set, name }
     }
 
-    fn bound(space: &str, owners: &[Owner]) -> Vec<String> {
-        let mut bindings = Bindings::new(space);
+    fn bound(space: &str, owners: &[VolumeOwner]) -> Vec<String> {
+        let mut bindings = ClaimBindings::new(space);
         let sources = owners.iter().map(|owner| bindings.bind(owner, |_| true));
         sources.map(Option::unwrap).collect()
     }
@@ -362,10 +362,10 @@ mod tests {
         (start, rest).prop_map(|(length, rest)| "a".repeat(length) + &rest)
     }
 
-    fn owner() -> impl Strategy<Value = Owner> {
+    fn owner() -> impl Strategy<Value = VolumeOwner> {
         prop_oneof![
-            name().prop_map(Owner::Claim),
-            (name(), name()).prop_map(|(set, name)| Owner::Template { set, name }),
+            name().prop_map(VolumeOwner::Claim),
+            (name(), name()).prop_map(|(set, name)| VolumeOwner::Template { set, name }),
         ]
     }
 
@@ -379,13 +379,13 @@ mod tests {
         fn different_claims_never_share_a_volume(
             owners in prop::collection::vec((space(), owner()), 1..120),
         ) {
-            let mut spaces: BTreeMap<&str, Bindings> = BTreeMap::new();
+            let mut spaces: BTreeMap<&str, ClaimBindings> = BTreeMap::new();
             let mut claims: BTreeMap<String, (&str, String)> = BTreeMap::new();
-            let mut templates: BTreeMap<String, &Owner> = BTreeMap::new();
+            let mut templates: BTreeMap<String, &VolumeOwner> = BTreeMap::new();
             for (space, owner) in &owners {
-                let bindings = spaces.entry(space).or_insert_with(|| Bindings::new(space));
+                let bindings = spaces.entry(space).or_insert_with(|| ClaimBindings::new(space));
                 let Some(source) = bindings.bind(owner, |_| true) else {
-                    prop_assert!(!bindings.claims_named_after(owner).is_empty());
+                    prop_assert!(!bindings.claims_matching_template(owner).is_empty());
                     continue;
                 };
                 prop_assert_eq!(bindings.bind(owner, |_| true), Some(source.clone()));
@@ -395,8 +395,8 @@ mod tests {
                     let volume = volume_name(&source, ordinal);
                     prop_assert!(volume.len() <= NAME_BYTES_MAX);
                     let name = match owner {
-                        Owner::Claim(name) => name.clone(),
-                        Owner::Template { .. } => {
+                        VolumeOwner::Claim(name) => name.clone(),
+                        VolumeOwner::Template { .. } => {
                             prop_assert_eq!(*templates.entry(volume.clone()).or_insert(owner), owner);
                             format!("{}-{ordinal}", owner.name())
                         }

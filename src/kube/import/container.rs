@@ -25,7 +25,7 @@ impl Import {
         spec.image = container.image.to_string();
         if spec.image.trim().is_empty() {
             let text = format!("container {}: image is missing", container.name);
-            self.reject(who, text);
+            self.report_invalid_value(who, text);
         }
         let labels = meta.labels.iter();
         let length = labels.clone().map(|(k, v)| k.len() + v.len()).sum();
@@ -51,7 +51,7 @@ impl Import {
         spec.env = environment.to_lines();
         self.stack
             .containers
-            .insert(key.to_owned(), environment.deferred());
+            .insert(key.to_owned(), environment.deploy_time_variables());
         spec.dir = container.working_dir.to_string();
         spec.open_stdin = *container.stdin;
         spec.tty = *container.tty;
@@ -60,7 +60,7 @@ impl Import {
         self.convert_mounts(common, container, &mut spec)?;
         if spec.mounts.iter().any(|mount| mount.target.is_empty()) {
             let why = "volumeMounts.mountPath is missing";
-            self.reject(who, format!("container {}: {why}", container.name));
+            self.report_invalid_value(who, format!("container {}: {why}", container.name));
         }
         self.convert_probes(who, container, &mut spec);
         task.container = Some(spec);
@@ -97,7 +97,7 @@ impl Import {
                 "cpu" | "memory" => {}
                 "nvidia.com/gpu" => {
                     let count = units::parse_quantity(word).unwrap_or(1.0).ceil();
-                    task.gpus = Some(specs::request_gpus(count as u64));
+                    task.gpus = Some(specs::gpu_request(count as u64));
                 }
                 kind => {
                     let text = format!(

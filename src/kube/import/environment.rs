@@ -66,7 +66,7 @@ impl<'a> Environment<'a> {
     }
 
     /// Returns the variables whose values are completed on deploy.
-    pub fn deferred(&self) -> BTreeMap<String, Text> {
+    pub fn deploy_time_variables(&self) -> BTreeMap<String, Text> {
         let known = self.known.iter();
         let open = known.filter(|(_, v)| v.text != Text::from(&v.value));
         open.map(|(name, v)| (name.clone(), v.text.clone()))
@@ -77,7 +77,7 @@ impl<'a> Environment<'a> {
     pub fn expand_argument(&self, text: &str) -> Result<(String, Vec<String>)> {
         let mut out = String::new();
         let mut unknown = Vec::new();
-        for piece in split_references(text) {
+        for piece in split_variable_references(text) {
             let next: Cow<'_, str> = match &piece {
                 Segment::Text(text) => text.into(),
                 Segment::Name(name) => match self.known.get(name).and_then(|k| k.plain.as_ref()) {
@@ -100,7 +100,7 @@ impl<'a> Environment<'a> {
 
     fn expand_value(&self, text: &str) -> Result<Variable> {
         let mut made = Variable::from_literal("");
-        for piece in split_references(text) {
+        for piece in split_variable_references(text) {
             let next = match &piece {
                 Segment::Text(text) => Cow::Owned(Variable::from_literal(text)),
                 Segment::Name(name) => match self.known.get(name) {
@@ -123,7 +123,7 @@ enum Segment {
 }
 
 /// Splits a text at `$(NAME)`; `$$` is a literal dollar sign, and any other one stays as it is.
-fn split_references(text: &str) -> Vec<Segment> {
+fn split_variable_references(text: &str) -> Vec<Segment> {
     let mut pieces = Vec::new();
     let mut plain = String::new();
     let mut rest = text;
@@ -217,7 +217,7 @@ impl Import {
                 let value = Variable::from_literal(&String::from_utf8_lossy(value));
                 into.set(&name, value);
             }
-            self.note_secret(who, kind);
+            self.warn_secret_in_env(who, kind);
         }
         Ok(())
     }
@@ -259,7 +259,7 @@ impl Import {
         let found = contents.as_ref().and_then(|c| c.get(&*key.key));
         if let Some(value) = found {
             let value = Variable::from_literal(&String::from_utf8_lossy(value));
-            self.note_secret(who, kind);
+            self.warn_secret_in_env(who, kind);
             return Some(value);
         }
         if *key.optional {
@@ -280,7 +280,7 @@ impl Import {
         })
     }
 
-    fn note_secret(&mut self, who: &str, kind: Kind) {
+    fn warn_secret_in_env(&mut self, who: &str, kind: Kind) {
         if kind == Kind::Secret {
             let text = "environment has secrets in it, which skep service inspect shows: as files \
                         (secrets:) nobody sees them";

@@ -77,7 +77,7 @@ struct Import {
     /// Namespace of the objects; `None` if they have several.
     space: Option<String>,
     /// Volumes of claims, by namespace.
-    claims: BTreeMap<String, claim::Bindings>,
+    claims: BTreeMap<String, claim::ClaimBindings>,
     /// Keys of volumes that were chosen freely, by what the volume is.
     volume_keys: BTreeMap<String, String>,
     made: Vec<ConvertedWorkload>,
@@ -130,7 +130,7 @@ fn convert(is_partial: bool, mut objects: Vec<Value>) -> Result<Import> {
         ..Import::default()
     };
     import.set_stack_name(&objects);
-    import.bind_templates(&objects);
+    import.bind_claim_templates(&objects);
     // Imports data first, then workloads, then the objects that refer to both.
     let is_data = |kind: &str| ["ConfigMap", "Secret"].contains(&kind);
     let rank = |kind: &str| match kind {
@@ -175,7 +175,7 @@ impl Import {
     }
 
     /// Reports an invalid value; `text` names its field.
-    fn reject(&mut self, who: &str, text: String) {
+    fn report_invalid_value(&mut self, who: &str, text: String) {
         self.invalid
             .get_or_insert_with(|| Error::invalid(who, &text));
         self.remarks.add(who, text);

@@ -55,7 +55,7 @@ impl Import {
             [] => {}
             [term] => {
                 for expression in &term.match_expressions {
-                    self.convert_expression(who, expression, &mut placement);
+                    self.convert_node_expression(who, expression, &mut placement);
                 }
             }
             _ => {
@@ -99,7 +99,7 @@ impl Import {
         placement
     }
 
-    fn convert_expression(
+    fn convert_node_expression(
         &mut self,
         who: &str,
         expression: &Expression,

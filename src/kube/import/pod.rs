@@ -43,7 +43,7 @@ impl Import {
         let spec = &pod.spec;
         self.report_annotations(who, &pod.metadata);
         let main = units::unused_name(&self.stack.containers, name);
-        let mut base = self.base_container(who, pod);
+        let mut base = self.pod_level_container_spec(who, pod);
         service.task().placement = Some(self.convert_placement(who, pod, &main));
         if *spec.host_network {
             let text = "is on the stack's network and not on the host's: its ports are published \
@@ -67,7 +67,7 @@ impl Import {
         }
         let Some((first, beside)) = spec.containers.split_first() else {
             let text = "containers is empty: a pod needs at least one";
-            self.reject(who, text.to_owned());
+            self.report_invalid_value(who, text.to_owned());
             return Ok(String::new());
         };
         let shared = ContainerSpec {
@@ -99,7 +99,7 @@ impl Import {
             self.publish_host_ports(&common, container, &mut service);
             if own.gpus.is_some() {
                 let why = "resources nvidia.com/gpu can only be set for the pod's first container";
-                self.reject(who, format!("container {}: {why}", container.name));
+                self.report_invalid_value(who, format!("container {}: {why}", container.name));
             }
             let (kind, rank) = if is_init {
                 inits += 1;
@@ -126,7 +126,7 @@ impl Import {
     }
 
     /// Converts the settings of the pod that its first container carries.
-    fn base_container(&mut self, who: &str, pod: &Pod) -> ContainerSpec {
+    fn pod_level_container_spec(&mut self, who: &str, pod: &Pod) -> ContainerSpec {
         let spec = &pod.spec;
         let (dns, security) = (&spec.dns_config, &spec.security_context);
         let grace = *spec.termination_grace_period_seconds;
@@ -153,7 +153,10 @@ impl Import {
                     Ok(entry) => base.hosts.push(entry.0),
                     Err(_) => {
                         let why = "expected a host name and an IP address";
-                        self.reject(who, format!("hostAliases: {name} at {}: {why}", alias.ip));
+                        self.report_invalid_value(
+                            who,
+                            format!("hostAliases: {name} at {}: {why}", alias.ip),
+                        );
                     }
                 }
             }
@@ -181,7 +184,7 @@ impl Import {
             if let Err(why) =
                 service.publish(bind, published, target, &port.protocol, PortMode::Host)
             {
-                self.reject(common.who, format!("ports.protocol: {why}"));
+                self.report_invalid_value(common.who, format!("ports.protocol: {why}"));
             }
         }
     }

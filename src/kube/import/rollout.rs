@@ -1,6 +1,6 @@
 //! Rollout strategies and the availability that they require.
 
-use skep_compose::import::specs::update_in_batches;
+use skep_compose::import::specs::batched_update_config;
 use skep_compose::import::units;
 use skep_proto::defaults::UPDATE_MONITOR_NS_DEFAULT;
 use skep_proto::v1::{UpdateConfig, UpdateOrder};
@@ -17,9 +17,9 @@ pub fn convert_rollout(kind: &str, spec: &WorkloadSpec) -> Option<UpdateConfig> 
         "Deployment" => deployment_rollout(spec),
         "DaemonSet" => {
             let most = spec.update_strategy.rolling_update.max_unavailable.as_ref();
-            update_in_batches(most.and_then(|m| m.parse().ok()).unwrap_or(1).max(1))
+            batched_update_config(most.and_then(|m| m.parse().ok()).unwrap_or(1).max(1))
         }
-        _ => update_in_batches(1),
+        _ => batched_update_config(1),
     };
     if *spec.min_ready_seconds > 0 {
         update.delay_ns = units::seconds_to_ns(*spec.min_ready_seconds);
@@ -31,12 +31,12 @@ pub fn convert_rollout(kind: &str, spec: &WorkloadSpec) -> Option<UpdateConfig> 
         .progress_deadline_seconds
         .filter(|s| *s != PROGRESS_DEADLINE);
     update.progress_deadline_ns = deadline.map(units::seconds_to_ns);
-    (update != update_in_batches(1)).then_some(update)
+    (update != batched_update_config(1)).then_some(update)
 }
 
 fn deployment_rollout(spec: &WorkloadSpec) -> UpdateConfig {
     if *spec.strategy.kind == *"Recreate" {
-        return update_in_batches(0);
+        return batched_update_config(0);
     }
     let replicas = spec.replicas.unwrap_or(1);
     let rolling = &spec.strategy.rolling_update;
@@ -50,10 +50,10 @@ fn deployment_rollout(spec: &WorkloadSpec) -> UpdateConfig {
     if more > 0 && !has_volumes {
         UpdateConfig {
             order: UpdateOrder::StartFirst.into(),
-            ..update_in_batches(more)
+            ..batched_update_config(more)
         }
     } else {
-        update_in_batches(less.max(1))
+        batched_update_config(less.max(1))
     }
 }
 

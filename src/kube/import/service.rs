@@ -44,7 +44,7 @@ fn normalize_protocol(word: &str) -> String {
 }
 
 impl ConvertedWorkload {
-    fn is_selected(&self, selector: &StringMap) -> bool {
+    fn matches_selector(&self, selector: &StringMap) -> bool {
         let has = |(key, value): (&String, _)| self.labels.get(key) == Some(value);
         !selector.is_empty() && selector.iter().all(has)
     }
@@ -83,7 +83,7 @@ impl Import {
         let found = if spec.selector.is_empty() {
             Vec::new()
         } else {
-            let is_selected = |m: &ConvertedWorkload| m.is_selected(&spec.selector);
+            let is_selected = |m: &ConvertedWorkload| m.matches_selector(&spec.selector);
             self.find_by_labels(&spec.selector, is_selected, NAMED_MAX + 2)
         };
         let Some((&index, others)) = found.split_first() else {
@@ -176,7 +176,7 @@ impl Import {
                     Ok(ports) => service.endpoint().virtual_ports.extend(ports),
                     Err(_) => {
                         let why = "expected port and targetPort from 1 to 65535, and protocol TCP, UDP or SCTP";
-                        self.reject(who, format!("spec.ports: {rule}: {why}"));
+                        self.report_invalid_value(who, format!("spec.ports: {rule}: {why}"));
                     }
                 }
             }
@@ -233,7 +233,7 @@ impl Import {
         };
         if let Err(why) = service.publish("", published, number, &port.protocol, PortMode::Ingress)
         {
-            self.reject(who, format!("spec.ports.protocol: {why}"));
+            self.report_invalid_value(who, format!("spec.ports.protocol: {why}"));
         } else if number > 0 {
             taken.insert(place, target.to_owned());
         }
@@ -270,7 +270,7 @@ impl Import {
             *place = percent.and_then(|n| n.try_into().ok()).unwrap_or(0);
             if *place == 0 {
                 let text = "spec.metrics.resource.target.averageUtilization: expected a percentage above 0";
-                self.reject(who, text.to_owned());
+                self.report_invalid_value(who, text.to_owned());
             }
         }
         if scale.cpu_percent == 0 && scale.memory_percent == 0 {
@@ -307,7 +307,7 @@ impl Import {
             return self.remarks.add(who, text);
         };
         let scaled = service.spec.scaling.as_ref().map(|scale| scale.min.max(1));
-        let all = service.count().or(scaled).unwrap_or(1);
+        let all = service.replica_count().or(scaled).unwrap_or(1);
         let most = match (&spec.max_unavailable, &spec.min_available) {
             (Some(most), _) => resolve_int_or_percent(most, all, true),
             (None, Some(least)) => all.saturating_sub(resolve_int_or_percent(least, all, true)),

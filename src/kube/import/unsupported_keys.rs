@@ -1,64 +1,64 @@
 //! Kubernetes keys without an equivalent in a stack: which of them can be ignored, and advice for
 //! the others.
 
-use skep_compose::import::read::{UnsupportedKey, ignore_silently, with_remark};
+use skep_compose::import::read::{UnsupportedKey, reported_key_rule, silent_key_rule};
 
 pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
-    ignore_silently("apiVersion", "*"),
-    ignore_silently("kind", "*"),
+    silent_key_rule("apiVersion", "*"),
+    silent_key_rule("kind", "*"),
     // Metadata that the cluster generates.
-    ignore_silently("status", "*"),
-    ignore_silently("metadata.uid", "*"),
-    ignore_silently("metadata.resourceVersion", "*"),
-    ignore_silently("metadata.creationTimestamp", "*"),
-    ignore_silently("metadata.generation", "*"),
-    ignore_silently("metadata.managedFields", "*"),
-    ignore_silently("metadata.selfLink", "*"),
-    ignore_silently("metadata.ownerReferences", "*"),
-    ignore_silently("metadata.finalizers", "*"),
+    silent_key_rule("status", "*"),
+    silent_key_rule("metadata.uid", "*"),
+    silent_key_rule("metadata.resourceVersion", "*"),
+    silent_key_rule("metadata.creationTimestamp", "*"),
+    silent_key_rule("metadata.generation", "*"),
+    silent_key_rule("metadata.managedFields", "*"),
+    silent_key_rule("metadata.selfLink", "*"),
+    silent_key_rule("metadata.ownerReferences", "*"),
+    silent_key_rule("metadata.finalizers", "*"),
     // Namespaces, and names of objects other than workloads, do not name a service.
-    ignore_silently("metadata.namespace", "*"),
-    ignore_silently("metadata.name", "*"),
-    with_remark(
+    silent_key_rule("metadata.namespace", "*"),
+    silent_key_rule("metadata.name", "*"),
+    reported_key_rule(
         "emptyDir.sizeLimit",
         "volumes have no size limit other than their node's disk",
     ),
     // Fields of workloads.
-    ignore_silently("spec.selector", "*"),
+    silent_key_rule("spec.selector", "*"),
     UnsupportedKey {
         key: "revisionHistoryLimit",
         usual: "10",
         why: "a service can only roll back to its previous spec",
     },
     // That tasks start together has a remark of its own.
-    ignore_silently("podManagementPolicy", "*"),
-    ignore_silently("completionMode", "NonIndexed"),
-    ignore_silently("podReplacementPolicy", "*"),
-    ignore_silently("manualSelector", "*"),
-    ignore_silently("serviceName", "*"),
+    silent_key_rule("podManagementPolicy", "*"),
+    silent_key_rule("completionMode", "NonIndexed"),
+    silent_key_rule("podReplacementPolicy", "*"),
+    silent_key_rule("manualSelector", "*"),
+    silent_key_rule("serviceName", "*"),
     UnsupportedKey {
         key: "spec.suspend",
         usual: "false",
         why: "use skep service stop NAME to suspend a job",
     },
-    with_remark(
+    reported_key_rule(
         "activeDeadlineSeconds",
         "jobs have no deadline: make the program time out itself",
     ),
-    with_remark(
+    reported_key_rule(
         "ttlSecondsAfterFinished",
         "the last runs are kept and the others removed",
     ),
-    with_remark(
+    reported_key_rule(
         "startingDeadlineSeconds",
         "a missed run is started once, however late",
     ),
-    ignore_silently("failedJobsHistoryLimit", "*"),
-    with_remark(
+    silent_key_rule("failedJobsHistoryLimit", "*"),
+    reported_key_rule(
         "volumeClaimTemplates.spec",
         "a volume is a folder of its node, or what its driver makes of it",
     ),
-    with_remark(
+    reported_key_rule(
         "persistentVolumeClaimRetentionPolicy",
         "volumes are kept until deleted with skep volume rm",
     ),
@@ -68,88 +68,88 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
         usual: "ClusterFirst",
         why: "names are asked of the swarm, then of the node's resolver",
     },
-    ignore_silently("schedulerName", "default-scheduler"),
-    ignore_silently("enableServiceLinks", "*"),
-    ignore_silently("serviceAccount", "*"),
+    silent_key_rule("schedulerName", "default-scheduler"),
+    silent_key_rule("enableServiceLinks", "*"),
+    silent_key_rule("serviceAccount", "*"),
     UnsupportedKey {
         key: "serviceAccountName",
         usual: "default",
         why: "tasks are given no access to the swarm that an account would be for",
     },
-    ignore_silently("automountServiceAccountToken", "*"),
-    with_remark(
+    silent_key_rule("automountServiceAccountToken", "*"),
+    reported_key_rule(
         "imagePullSecrets",
         "log in to the registry and deploy with --with-registry-auth",
     ),
-    with_remark(
+    reported_key_rule(
         "tolerations",
         "nodes have no taints: constraints and a node's availability say who takes tasks",
     ),
-    with_remark(
+    reported_key_rule(
         "priorityClassName",
         "set x-skep.priority to a number; the highest is scheduled first",
     ),
-    ignore_silently("spec.priority", "0"),
-    ignore_silently("preemptionPolicy", "*"),
-    with_remark("subdomain", "tasks are resolved by their service name"),
-    with_remark(
+    silent_key_rule("spec.priority", "0"),
+    silent_key_rule("preemptionPolicy", "*"),
+    reported_key_rule("subdomain", "tasks are resolved by their service name"),
+    reported_key_rule(
         "shareProcessNamespace",
         "each container has its own process namespace",
     ),
-    ignore_silently("restartPolicy", "*"),
+    silent_key_rule("restartPolicy", "*"),
     // Fields of containers.
-    ignore_silently("containers.name", "*"),
-    ignore_silently("initContainers.name", "*"),
-    ignore_silently("ports.containerPort", "*"),
-    ignore_silently("ports.protocol", "*"),
-    ignore_silently("ports.name", "*"),
-    ignore_silently("optional", "*"),
-    ignore_silently("imagePullPolicy", "*"),
-    ignore_silently("terminationMessagePath", "*"),
-    ignore_silently("terminationMessagePolicy", "*"),
-    ignore_silently("resizePolicy", "*"),
-    ignore_silently("stdinOnce", "*"),
-    with_remark(
+    silent_key_rule("containers.name", "*"),
+    silent_key_rule("initContainers.name", "*"),
+    silent_key_rule("ports.containerPort", "*"),
+    silent_key_rule("ports.protocol", "*"),
+    silent_key_rule("ports.name", "*"),
+    silent_key_rule("optional", "*"),
+    silent_key_rule("imagePullPolicy", "*"),
+    silent_key_rule("terminationMessagePath", "*"),
+    silent_key_rule("terminationMessagePolicy", "*"),
+    silent_key_rule("resizePolicy", "*"),
+    silent_key_rule("stdinOnce", "*"),
+    reported_key_rule(
         "lifecycle",
         "services have no hooks; a task leaves load balancing before its stop signal, so a \
          preStop that only waits is not needed",
     ),
-    ignore_silently("successThreshold", "1"),
-    with_remark("grpc", "write a healthcheck that the container can run"),
-    with_remark(
+    silent_key_rule("successThreshold", "1"),
+    reported_key_rule("grpc", "write a healthcheck that the container can run"),
+    reported_key_rule(
         "valueFrom.resourceFieldRef",
         "a container can read its limits from /sys/fs/cgroup",
     ),
-    with_remark(
+    reported_key_rule(
         "runAsNonRoot",
         "it is not enforced: set user to choose the container's user",
     ),
-    ignore_silently("procMount", "Default"),
-    ignore_silently("fsGroupChangePolicy", "*"),
-    with_remark("seLinuxOptions", "use security_opt: [\"label=…\"] instead"),
+    silent_key_rule("procMount", "Default"),
+    silent_key_rule("fsGroupChangePolicy", "*"),
+    reported_key_rule("seLinuxOptions", "use security_opt: [\"label=…\"] instead"),
     // Fields of Kubernetes Services.
-    ignore_silently("spec.ports.nodePort", "*"),
-    ignore_silently("clusterIPs", "*"),
-    ignore_silently("ipFamilies", "*"),
-    ignore_silently("ipFamilyPolicy", "*"),
-    ignore_silently("internalTrafficPolicy", "Cluster"),
-    ignore_silently("externalTrafficPolicy", "*"),
-    ignore_silently("allocateLoadBalancerNodePorts", "*"),
-    ignore_silently("healthCheckNodePort", "*"),
-    ignore_silently("appProtocol", "*"),
+    silent_key_rule("spec.ports.nodePort", "*"),
+    silent_key_rule("clusterIPs", "*"),
+    silent_key_rule("ipFamilies", "*"),
+    silent_key_rule("ipFamilyPolicy", "*"),
+    silent_key_rule("internalTrafficPolicy", "Cluster"),
+    silent_key_rule("externalTrafficPolicy", "*"),
+    silent_key_rule("allocateLoadBalancerNodePorts", "*"),
+    silent_key_rule("healthCheckNodePort", "*"),
+    silent_key_rule("appProtocol", "*"),
     UnsupportedKey {
         key: "sessionAffinity",
         usual: "None",
         why: "each connection from a client may reach a different task",
     },
-    ignore_silently("sessionAffinityConfig", "*"),
+    silent_key_rule("sessionAffinityConfig", "*"),
     // Fields of ConfigMaps and Secrets.
-    ignore_silently("immutable", "*"),
-    ignore_silently("type", "*"),
+    silent_key_rule("immutable", "*"),
+    silent_key_rule("type", "*"),
     // Autoscalers are reported as a whole.
-    ignore_silently("spec.metrics", "*"),
-    ignore_silently("targetCPUUtilizationPercentage", "*"),
-    ignore_silently("unhealthyPodEvictionPolicy", "*"),
+    silent_key_rule("spec.metrics", "*"),
+    silent_key_rule("targetCPUUtilizationPercentage", "*"),
+    silent_key_rule("unhealthyPodEvictionPolicy", "*"),
 ];
 
 /// Returns the recommended replacement for a kind without an equivalent in a stack.

@@ -10,7 +10,7 @@ use skep_proto::v1::{ContainerSpec, FileReference, Mount, MountType, VolumeKind}
 use skep_proto::{Error, Result};
 
 use super::Import;
-use super::claim::{self, Bindings, Owner};
+use super::claim::{self, ClaimBindings, VolumeOwner};
 use super::data::{self, Kind};
 use super::pod::PodContext;
 use super::types::{Container, Item, PodSpec, Projection, Volume, VolumeMount};
@@ -57,13 +57,13 @@ impl<'a> PodVolumes<'a> {
     }
 
     /// Whether any container mounts the whole volume.
-    fn is_mounted_whole(&self, name: &str) -> bool {
+    fn is_mounted_without_sub_path(&self, name: &str) -> bool {
         self.folders.contains_key(&(name, ""))
     }
 
     /// Whether another mount has the same files as this one.
     fn is_shared(&self, mount: &VolumeMount) -> bool {
-        let times = if self.is_mounted_whole(&mount.name) {
+        let times = if self.is_mounted_without_sub_path(&mount.name) {
             self.mounts.get(&*mount.name)
         } else {
             self.folders.get(&(&*mount.name, mounted_folder(mount)))
@@ -95,7 +95,7 @@ impl Import {
         for mount in &of.volume_mounts {
             let name = &*mount.name;
             if common.volumes.claims.contains(name) {
-                let owner = Owner::Template {
+                let owner = VolumeOwner::Template {
                     set: common.volumes.workload.to_owned(),
                     name: name.to_owned(),
                 };
@@ -115,22 +115,22 @@ impl Import {
     }
 
     /// Returns the namespace of an object that names this one, and the volumes of its claims.
-    fn namespace_bindings(&mut self, given: &str) -> (String, &mut Bindings) {
+    fn namespace_bindings(&mut self, given: &str) -> (String, &mut ClaimBindings) {
         let space = match (given, &self.space) {
             ("", Some(space)) => space.as_str(),
             ("", None) => KUBE_DEFAULT_SPACE,
             (given, _) => given,
         };
         let bindings = self.claims.entry(space.to_owned());
-        let bindings = bindings.or_insert_with(|| Bindings::new(space));
+        let bindings = bindings.or_insert_with(|| ClaimBindings::new(space));
         (space.to_owned(), bindings)
     }
 
     /// Chooses the volumes of all StatefulSets, which workloads before them in the file may mount.
-    pub(super) fn bind_templates(&mut self, objects: &[Value]) {
+    pub(super) fn bind_claim_templates(&mut self, objects: &[Value]) {
         for object in objects {
             for template in items_at(object, "/spec/volumeClaimTemplates") {
-                let owner = Owner::Template {
+                let owner = VolumeOwner::Template {
                     set: text(object, "/metadata/name").to_owned(),
                     name: text(template, "/metadata/name").to_owned(),
                 };
@@ -155,7 +155,7 @@ impl Import {
     fn mount_claim(
         &mut self,
         common: &PodContext<'_>,
-        owner: &Owner,
+        owner: &VolumeOwner,
         mount: &VolumeMount,
     ) -> Result<Mount> {
         common.allowance.take(owner.name().len())?;
@@ -165,8 +165,8 @@ impl Import {
             Error::invalid(common.who, why).hint("rename its volumeClaimTemplates")
         })?;
         let is_of_pod = match owner {
-            Owner::Claim(name) => bindings.template_of(name).is_some(),
-            Owner::Template { .. } => true,
+            VolumeOwner::Claim(name) => bindings.template_for_claim(name).is_some(),
+            VolumeOwner::Template { .. } => true,
         };
         // The stack takes the place of the namespace, but only in names that it makes from keys.
         let key = source.strip_prefix(&format!("{space}_"));
@@ -192,18 +192,20 @@ impl Import {
             volume.set_volume_kind(VolumeKind::Single);
         }
         let folder = claim::sub_path_folder(&mount.sub_path);
-        let separate = if common.volumes.is_mounted_whole(&mount.name) {
+        let separate = if common.volumes.is_mounted_without_sub_path(&mount.name) {
             ""
         } else {
             &folder
         };
         // Earlier imports put no namespace before the volumes of a StatefulSet.
         let (earlier, now) = match owner {
-            Owner::Claim(_) => (
+            VolumeOwner::Claim(_) => (
                 owner.legacy_source("STACK", separate),
                 format!("STACK_{key}"),
             ),
-            Owner::Template { .. } => (owner.legacy_source(KUBE_DEFAULT_SPACE, separate), source),
+            VolumeOwner::Template { .. } => {
+                (owner.legacy_source(KUBE_DEFAULT_SPACE, separate), source)
+            }
         };
         if earlier != now {
             let text = format!(
@@ -237,7 +239,7 @@ impl Import {
         };
         let name = format!("{}-{}", common.volumes.workload, mount.name);
         let made = if let Some(claim) = &volume.persistent_volume_claim {
-            let owner = Owner::Claim(claim.claim_name.to_string());
+            let owner = VolumeOwner::Claim(claim.claim_name.to_string());
             let mut made = self.mount_claim(common, &owner, mount)?;
             made.read_only |= *claim.read_only;
             made
@@ -287,7 +289,7 @@ impl Import {
                     self.remarks.add(who, text);
                 }
                 // Unless the whole volume is mounted too, each folder is a volume.
-                let (own, subpath) = if common.volumes.is_mounted_whole(&mount.name) {
+                let (own, subpath) = if common.volumes.is_mounted_without_sub_path(&mount.name) {
                     ("", mounted_folder(mount))
                 } else {
                     (mounted_folder(mount), "")
@@ -438,14 +440,14 @@ impl Import {
         };
         let text = std::str::from_utf8(data).ok();
         let stored = text.map(|text| if text.is_empty() { "\n" } else { text });
-        let unique = data::unique_name(self.space.as_deref().unwrap_or_default(), object, key);
+        let unique = data::unique_file_name(self.space.as_deref().unwrap_or_default(), object, key);
         // Operators create the files that are no text themselves, by their plain names.
         let name = match (unique.filter(|_| self.is_partial), stored) {
             (Some(name), Some(stored)) => {
                 contents.insert(name.clone(), Some(stored.to_owned()));
                 name
             }
-            _ => units::insert_once(
+            _ => units::insert_with_unique_name(
                 contents,
                 &format!("{object}-{key}"),
                 stored.map(str::to_owned),

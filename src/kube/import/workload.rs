@@ -89,7 +89,7 @@ impl Import {
         }
         if cron.trim().is_empty() {
             let text = "spec.schedule is missing; expected an expression such as \"0 3 * * *\"";
-            self.reject(who, text.to_owned());
+            self.report_invalid_value(who, text.to_owned());
         }
         Schedule {
             cron: cron.trim().into(),

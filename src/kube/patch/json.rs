@@ -34,7 +34,7 @@ impl PatchBudget {
         Ok(())
     }
 
-    fn charge_shifts(&mut self, path: &str, items: usize) -> Result<(), Refused> {
+    fn charge_shifted_items(&mut self, path: &str, items: usize) -> Result<(), Refused> {
         self.shifted += items;
         if self.shifted > SHIFTED_MAX {
             return Err(Refused(format!(
@@ -71,15 +71,15 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
             value.ok_or_else(|| Refused(format!("{path}: the operation has no value")))
         };
         match need("op")? {
-            "add" => add(target, path, value()?, &mut used)?,
-            "remove" => drop(remove(target, path, &mut used)?),
+            "add" => add_at_path(target, path, value()?, &mut used)?,
+            "remove" => drop(remove_at_path(target, path, &mut used)?),
             "replace" => {
                 let value = value()?;
                 check_depth(path, &value)?;
-                *find(target, path)? = value;
+                *value_at_path_mut(target, path)? = value;
             }
             "test" => {
-                if *find(target, path)? != value()? {
+                if *value_at_path_mut(target, path)? != value()? {
                     return Err(Refused(format!(
                         "{path}: test failed: the value does not match"
                     )));
@@ -90,14 +90,14 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
                 if path.starts_with(&format!("{from}/")) {
                     return Err(Refused(format!("{from} cannot be moved into itself")));
                 }
-                let moved = remove(target, from, &mut used)?;
+                let moved = remove_at_path(target, from, &mut used)?;
                 used.charge_bytes(&moved)?;
-                add(target, path, moved, &mut used)?;
+                add_at_path(target, path, moved, &mut used)?;
             }
             "copy" => {
-                let value = find(target, need("from")?)?.clone();
+                let value = value_at_path_mut(target, need("from")?)?.clone();
                 used.charge_bytes(&value)?;
-                add(target, path, value, &mut used)?;
+                add_at_path(target, path, value, &mut used)?;
             }
             other => {
                 return Err(Refused(format!("{other:?} is not a JSON patch operation")));
@@ -111,7 +111,7 @@ fn path_not_found(path: &str) -> Refused {
     Refused(format!("{path}: path not found"))
 }
 
-fn find<'a>(target: &'a mut Value, path: &str) -> Result<&'a mut Value, Refused> {
+fn value_at_path_mut<'a>(target: &'a mut Value, path: &str) -> Result<&'a mut Value, Refused> {
     target.pointer_mut(path).ok_or_else(|| path_not_found(path))
 }
 
@@ -136,10 +136,10 @@ fn split_parent<'a>(
     }
     let (parent, last) = path.rsplit_once('/').ok_or_else(|| path_not_found(path))?;
     let last = last.replace("~1", "/").replace("~0", "~");
-    Ok(Some((find(target, parent)?, last)))
+    Ok(Some((value_at_path_mut(target, parent)?, last)))
 }
 
-fn add(
+fn add_at_path(
     target: &mut Value,
     path: &str,
     value: Value,
@@ -155,7 +155,7 @@ fn add(
                 number => number.parse().map_err(|_| path_not_found(path))?,
             };
             let behind = items.len().checked_sub(at);
-            used.charge_shifts(path, behind.ok_or_else(|| path_not_found(path))?)?;
+            used.charge_shifted_items(path, behind.ok_or_else(|| path_not_found(path))?)?;
             items.insert(at, value);
         }
         Some(_) => return Err(path_not_found(path)),
@@ -163,7 +163,11 @@ fn add(
     Ok(())
 }
 
-fn remove(target: &mut Value, path: &str, used: &mut PatchBudget) -> Result<Value, Refused> {
+fn remove_at_path(
+    target: &mut Value,
+    path: &str,
+    used: &mut PatchBudget,
+) -> Result<Value, Refused> {
     match split_parent(target, path)? {
         None => Ok(target.take()),
         Some((Value::Object(fields), last)) => {
@@ -171,7 +175,7 @@ fn remove(target: &mut Value, path: &str, used: &mut PatchBudget) -> Result<Valu
         }
         Some((Value::Array(items), last)) => match last.parse() {
             Ok(at) if at < items.len() => {
-                used.charge_shifts(path, items.len() - at)?;
+                used.charge_shifted_items(path, items.len() - at)?;
                 Ok(items.remove(at))
             }
             _ => Err(path_not_found(path)),
@@ -287,13 +291,13 @@ mod tests {
             shifted: SHIFTED_MAX - 3,
             ..PatchBudget::default()
         };
-        add(&mut list, "/0", json!(0), &mut used).unwrap();
-        let refused = add(&mut list, "/0", json!(0), &mut used).unwrap_err();
+        add_at_path(&mut list, "/0", json!(0), &mut used).unwrap();
+        let refused = add_at_path(&mut list, "/0", json!(0), &mut used).unwrap_err();
         assert!(refused.0.contains("long lists"), "{refused}");
         used.shifted = SHIFTED_MAX;
-        assert!(remove(&mut list, "/0", &mut used).is_err());
+        assert!(remove_at_path(&mut list, "/0", &mut used).is_err());
         used.shifted = SHIFTED_MAX;
-        add(&mut list, "/-", json!(4), &mut used).unwrap();
+        add_at_path(&mut list, "/-", json!(4), &mut used).unwrap();
         assert_eq!(list, json!([0, 1, 2, 3, 4]));
     }
 

@@ -56,7 +56,7 @@ pub fn strategic(message: &str, target: &mut Value, patch: &Value) -> Result<(),
             && let Some(field) = schema::field(message, list)
             && let Some(Value::Array(items)) = fields.get_mut(list)
         {
-            sort_by_order(items, order, field.merge_key.unwrap_or_default());
+            apply_element_order(items, order, field.merge_key.unwrap_or_default());
         }
     }
     Ok(())
@@ -160,7 +160,7 @@ fn merge_items(
 }
 
 /// Sorts the items that `order` lists. Each other one stays behind the item that it followed.
-fn sort_by_order(items: &mut Vec<Value>, order: &[Value], key: &str) {
+fn apply_element_order(items: &mut Vec<Value>, order: &[Value], key: &str) {
     let id = |item: &Value| match key {
         "" => item.to_string(),
         key => merge_key_value(item, key),
@@ -284,11 +284,11 @@ mod tests {
             .map(|name| json!({"name": name}))
             .into();
         let order = ["a", "b", "a", "none"].map(|name| json!({"name": name}));
-        sort_by_order(&mut items, &order, "name");
+        apply_element_order(&mut items, &order, "name");
         let names: Vec<&Value> = items.iter().map(|item| &item["name"]).collect();
         assert_eq!(names, ["x", "a", "b", "y"]);
         let mut items = vec![json!(1), json!(2), json!(3)];
-        sort_by_order(&mut items, &[json!(3), json!(1)], "");
+        apply_element_order(&mut items, &[json!(3), json!(1)], "");
         assert_eq!(items, [3, 1, 2]);
     }
 

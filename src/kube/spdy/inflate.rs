@@ -27,7 +27,7 @@ const TEXT: &str = "100101201202205206300302303304305306307402405406407408409410
     application/xhtml+xml,text/plain,text/javascript,publicprivatemax-age=gzip,deflate,\
     sdchcharset=utf-8charset=iso-8859-1,utf-,*,enq=0.";
 
-fn dictionary() -> Vec<u8> {
+fn header_dictionary() -> Vec<u8> {
     let mut all = Vec::new();
     for word in WORDS.split(',') {
         let length = u32::try_from(word.len()).unwrap_or_default();
@@ -59,7 +59,7 @@ impl Inflater {
             match stream.decompress_vec(input, &mut block, FlushDecompress::Sync) {
                 Err(error) if error.needs_dictionary().is_some() => {
                     stream
-                        .set_dictionary(&dictionary())
+                        .set_dictionary(&header_dictionary())
                         .map_err(|_| UNKNOWN_DICTIONARY)?;
                     let read = usize::try_from(stream.total_in() - before).unwrap_or(usize::MAX);
                     input = input.get(read..).unwrap_or_default();
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn dictionary_matches_spdy_3() {
-        let all = dictionary();
+        let all = header_dictionary();
         let (mut a, mut b) = (1_u32, 0_u32);
         for byte in &all {
             a = (a + u32::from(*byte)) % 65_521;

@@ -126,7 +126,7 @@ impl Connection {
     }
 
     /// Returns the bytes that have not been read.
-    fn unread(&self) -> &[u8] {
+    fn unread_bytes(&self) -> &[u8] {
         self.bytes.get(self.read..).unwrap_or_default()
     }
 
@@ -134,9 +134,9 @@ impl Connection {
     pub fn event(&mut self) -> Result<Option<Event>, Malformed> {
         loop {
             if let Some(body) = self.body.take() {
-                return Ok(self.read_data(body));
+                return Ok(self.read_data_frame(body));
             }
-            let Some(&head) = self.unread().first_chunk::<HEAD_BYTES>() else {
+            let Some(&head) = self.unread_bytes().first_chunk::<HEAD_BYTES>() else {
                 return Ok(None);
             };
             let [a, b, c, d, flags, length @ ..] = head;
@@ -161,19 +161,21 @@ impl Connection {
                 return Err(Malformed("the SPDY frame is too long"));
             }
             let end = HEAD_BYTES + length;
-            let Some(frame) = self.unread().get(HEAD_BYTES..end).map(<[u8]>::to_vec) else {
+            let Some(frame) = self.unread_bytes().get(HEAD_BYTES..end).map(<[u8]>::to_vec) else {
                 return Ok(None);
             };
             self.read += end;
-            if let Some(event) = self.read_control(u16::from_be_bytes([c, d]), is_last, &frame)? {
+            if let Some(event) =
+                self.read_control_frame(u16::from_be_bytes([c, d]), is_last, &frame)?
+            {
                 return Ok(Some(event));
             }
         }
     }
 
     /// Returns what has arrived of a data frame.
-    fn read_data(&mut self, mut body: PartialDataFrame) -> Option<Event> {
-        let unread = self.unread();
+    fn read_data_frame(&mut self, mut body: PartialDataFrame) -> Option<Event> {
+        let unread = self.unread_bytes();
         if body.left > 0 && unread.is_empty() {
             self.body = Some(body);
             return None;
@@ -193,7 +195,7 @@ impl Connection {
         })
     }
 
-    fn read_control(
+    fn read_control_frame(
         &mut self,
         kind: u16,
         is_last: bool,

@@ -58,7 +58,7 @@ pub(super) fn join_container_field(object: &Value, field: &str) -> String {
 
 /// Returns the statuses of the containers that run on: the ordinary ones, and init containers that
 /// always restart.
-fn long_running_statuses(pod: &Value) -> impl Iterator<Item = &Value> {
+fn app_and_sidecar_statuses(pod: &Value) -> impl Iterator<Item = &Value> {
     let init =
         items_at(pod, "/status/initContainerStatuses").zip(items_at(pod, "/spec/initContainers"));
     let init = init.filter(|(_, container)| is_sidecar(container));
@@ -74,11 +74,11 @@ fn is_ready(status: &Value) -> bool {
     status.get("ready") == Some(&json!(true))
 }
 
-pub(super) fn containers_ready(pod: &Value) -> String {
-    let ready = long_running_statuses(pod).filter(|status| is_ready(status));
+pub(super) fn format_ready_containers(pod: &Value) -> String {
+    let ready = app_and_sidecar_statuses(pod).filter(|status| is_ready(status));
     let init = items_at(pod, "/spec/initContainers").filter(|container| is_sidecar(container));
     let wanted = length_at(pod, "/spec/containers") + init.count();
-    let all = long_running_statuses(pod).count().max(wanted);
+    let all = app_and_sidecar_statuses(pod).count().max(wanted);
     format!("{}/{all}", ready.count())
 }
 
@@ -116,8 +116,8 @@ pub(super) fn pod_status(pod: &Value) -> String {
         return progress;
     }
     let runs = |status: &Value| at(status, "/state/running").is_some();
-    let is_up = long_running_statuses(pod).any(runs);
-    let reasons = long_running_statuses(pod).map(status_reason);
+    let is_up = app_and_sidecar_statuses(pod).any(runs);
+    let reasons = app_and_sidecar_statuses(pod).map(status_reason);
     let reason = reasons
         .chain([text(pod, "/status/reason")])
         // A container that is done does not end the others.
@@ -126,7 +126,7 @@ pub(super) fn pod_status(pod: &Value) -> String {
 }
 
 pub(super) fn restart_count(pod: &Value) -> String {
-    let all = long_running_statuses(pod).map(|status| number_at(status, "/restartCount"));
+    let all = app_and_sidecar_statuses(pod).map(|status| number_at(status, "/restartCount"));
     all.sum::<i64>().to_string()
 }
 
@@ -200,7 +200,7 @@ pub(super) fn job_status(job: &Value) -> &'static str {
     }
 }
 
-pub(super) fn completions(job: &Value) -> String {
+pub(super) fn format_completions(job: &Value) -> String {
     let wanted = at(job, "/spec/completions").and_then(Value::as_i64);
     let succeeded = number_at(job, "/status/succeeded");
     format!("{succeeded}/{}", wanted.unwrap_or(1))
@@ -214,7 +214,7 @@ pub(super) fn job_duration(job: &Value, now: i64) -> String {
     })
 }
 
-pub(super) fn last_schedule(job: &Value, now: i64) -> String {
+pub(super) fn format_last_schedule(job: &Value, now: i64) -> String {
     match text(job, "/status/lastScheduleTime") {
         "" => "<none>".to_owned(),
         at => format_age(at, now),
@@ -238,7 +238,7 @@ fn join_truncated(all: impl Iterator<Item = String>) -> String {
 }
 
 /// Returns the ready addresses of Endpoints, each with each of its ports.
-pub(super) fn endpoints(object: &Value) -> String {
+pub(super) fn format_endpoints(object: &Value) -> String {
     if length_at(object, "/subsets") == 0 {
         return "<none>".to_owned();
     }
@@ -261,20 +261,20 @@ pub(super) fn endpoints(object: &Value) -> String {
     }))
 }
 
-pub(super) fn slice_ports(slice: &Value) -> String {
+pub(super) fn endpoint_slice_ports(slice: &Value) -> String {
     let ports = items_at(slice, "/ports").map(|port| number_at(port, "/port").to_string());
-    or_unset(join_truncated(ports))
+    text_or_unset(join_truncated(ports))
 }
 
-pub(super) fn slice_addresses(slice: &Value) -> String {
+pub(super) fn endpoint_slice_addresses(slice: &Value) -> String {
     let addresses =
         items_at(slice, "/endpoints").flat_map(|endpoint| items_at(endpoint, "/addresses"));
-    or_unset(join_truncated(
+    text_or_unset(join_truncated(
         addresses.filter_map(Value::as_str).map(str::to_owned),
     ))
 }
 
-fn or_unset(text: String) -> String {
+fn text_or_unset(text: String) -> String {
     if text.is_empty() {
         "<unset>".to_owned()
     } else {
@@ -351,12 +351,12 @@ pub(super) fn quota_usage(object: &Value, of_limits: bool) -> String {
 }
 
 /// Returns `KIND/NAME` of the object that a field refers to.
-pub(super) fn reference(object: &Value, pointer: &str) -> String {
+pub(super) fn format_object_reference(object: &Value, pointer: &str) -> String {
     let target = value_at(object, pointer);
     format!("{}/{}", text(target, "/kind"), text(target, "/name"))
 }
 
-pub(super) fn controller(object: &Value) -> String {
+pub(super) fn format_controller(object: &Value) -> String {
     lowercase_reference(value_at(object, "/metadata/ownerReferences/0"))
 }
 

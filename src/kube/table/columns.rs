@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use super::Cell::{self, Age, Amount, Count, Custom, Format, Pairs, Text, TextOrNone};
+use super::CellSource::{self, Age, Amount, Count, Custom, Format, Pairs, Text, TextOrNone};
 use super::Column;
 use super::cells::*;
 
-const fn column(name: &'static str, cell: Cell) -> Column {
+const fn column(name: &'static str, cell: CellSource) -> Column {
     Column {
         name,
         of: "string",
@@ -16,14 +16,14 @@ const fn column(name: &'static str, cell: Cell) -> Column {
 }
 
 /// Column that `-o wide` adds.
-const fn wide_column(name: &'static str, cell: Cell) -> Column {
+const fn wide_column(name: &'static str, cell: CellSource) -> Column {
     Column {
         is_wide: true,
         ..column(name, cell)
     }
 }
 
-const fn number_column(name: &'static str, cell: Cell) -> Column {
+const fn number_column(name: &'static str, cell: CellSource) -> Column {
     Column {
         of: "integer",
         ..column(name, cell)
@@ -37,7 +37,7 @@ const IMAGES: Column = wide_column("Images", Format(|o| join_container_field(o, 
 const SELECTOR: Column = wide_column("Selector", Pairs("/spec/selector/matchLabels"));
 
 /// Returns the columns of a kind; its name and age for one without columns of its own.
-pub(super) fn for_kind(kind: &str) -> &'static [Column] {
+pub(super) fn columns_for_kind(kind: &str) -> &'static [Column] {
     let found = ALL.iter().find(|(name, _)| *name == kind);
     found.map_or(OTHERS, |(_, columns)| columns)
 }
@@ -46,7 +46,7 @@ const OTHERS: &[Column] = &[NAME, AGE];
 /// Columns of objects that give a role to somebody.
 const BINDING: &[Column] = &[
     NAME,
-    column("Role", Format(|o| reference(o, "/roleRef"))),
+    column("Role", Format(|o| format_object_reference(o, "/roleRef"))),
     AGE,
 ];
 
@@ -68,7 +68,7 @@ const ALL: &[(&str, &[Column])] = &[
         "ControllerRevision",
         &[
             NAME,
-            column("Controller", Format(controller)),
+            column("Controller", Format(format_controller)),
             number_column("Revision", Custom(|o, _| o["revision"].clone())),
             AGE,
         ],
@@ -116,7 +116,7 @@ const ALL: &[(&str, &[Column])] = &[
         "Pod",
         &[
             NAME,
-            column("Ready", Format(containers_ready)),
+            column("Ready", Format(format_ready_containers)),
             column("Status", Format(pod_status)),
             column("Restarts", Format(restart_count)),
             AGE,
@@ -185,7 +185,7 @@ const ALL: &[(&str, &[Column])] = &[
         &[
             NAME,
             column("Status", Custom(|o, _| json!(job_status(o)))),
-            column("Completions", Format(completions)),
+            column("Completions", Format(format_completions)),
             column("Duration", Custom(|o, now| json!(job_duration(o, now)))),
             AGE,
             CONTAINERS,
@@ -209,7 +209,7 @@ const ALL: &[(&str, &[Column])] = &[
             ),
             column(
                 "Last Schedule",
-                Custom(|o, now| json!(last_schedule(o, now))),
+                Custom(|o, now| json!(format_last_schedule(o, now))),
             ),
             AGE,
             CONTAINERS,
@@ -222,7 +222,7 @@ const ALL: &[(&str, &[Column])] = &[
             NAME,
             column(
                 "Reference",
-                Format(|o| reference(o, "/spec/scaleTargetRef")),
+                Format(|o| format_object_reference(o, "/spec/scaleTargetRef")),
             ),
             column("Targets", Format(autoscaler_targets)),
             number_column("MinPods", Count("/spec/minReplicas")),
@@ -296,15 +296,15 @@ const ALL: &[(&str, &[Column])] = &[
     ("ClusterRoleBinding", BINDING),
     (
         "Endpoints",
-        &[NAME, column("Endpoints", Format(endpoints)), AGE],
+        &[NAME, column("Endpoints", Format(format_endpoints)), AGE],
     ),
     (
         "EndpointSlice",
         &[
             NAME,
             column("AddressType", Text("/addressType")),
-            column("Ports", Format(slice_ports)),
-            column("Endpoints", Format(slice_addresses)),
+            column("Ports", Format(endpoint_slice_ports)),
+            column("Endpoints", Format(endpoint_slice_addresses)),
             AGE,
         ],
     ),

@@ -6,8 +6,8 @@ use ratatui::layout::{Layout, Rect};
 use ratatui::text::{Line, Span};
 use skep_proto::human;
 
-use super::{Mode, NestedView, ScalePrompt, Screen, TABS};
-use crate::top::gauges::cpus;
+use super::{InputMode, NestedView, ScalePrompt, Screen, TABS};
+use crate::top::gauges::nano_to_cpus;
 use crate::top::render::{BAD, BOLD, CURVE, DIM, PLAIN, SELECTED, WARNING, draw_lines};
 
 /// Maximum columns and rows that are drawn; each cell takes memory.
@@ -24,7 +24,7 @@ impl Screen {
         let [summary, tabs, body, footer] = buffer.area.layout(&layout);
         self.page = usize::from(body.height).saturating_sub(1).max(1);
         self.draw_body(now_ns, body, &mut buffer);
-        draw_lines(self.summary(), summary, &mut buffer);
+        draw_lines(self.summary_lines(), summary, &mut buffer);
         draw_lines([self.breadcrumbs()], tabs, &mut buffer);
         draw_lines([self.footer().into()], footer, &mut buffer);
         buffer
@@ -33,7 +33,7 @@ impl Screen {
     fn draw_body(&mut self, now_ns: i64, area: Rect, buffer: &mut Buffer) {
         let swarm = &self.swarm;
         match (self.nested.last_mut(), self.tabs.get_mut(self.tab)) {
-            _ if self.mode == Mode::Help => draw_lines(help(), area, buffer),
+            _ if self.mode == InputMode::Help => draw_lines(help_lines(), area, buffer),
             _ if !self.has_data => {
                 draw_lines([Line::styled("Loading the swarm…", DIM)], area, buffer)
             }
@@ -45,7 +45,7 @@ impl Screen {
     }
 
     /// Builds the summary of the swarm.
-    fn summary(&self) -> [Line<'_>; 2] {
+    fn summary_lines(&self) -> [Line<'_>; 2] {
         let swarm = &self.swarm;
         let hosts = swarm.hosts.len();
         let ready = swarm.hosts.values();
@@ -64,10 +64,10 @@ impl Screen {
         let total = &swarm.gauges.total;
         let mut usage = Line::default();
         if let Some(now) = &total.latest {
-            let all = cpus(total.nano_cpus).max(1.0);
-            let share = cpus(now.nano_cpus) / all * 100.0;
+            let all = nano_to_cpus(total.nano_cpus).max(1.0);
+            let share = nano_to_cpus(now.nano_cpus) / all * 100.0;
             usage.push_span(format!("CPU {share:.1} % of {all:.0} "));
-            let curve = total.curve(swarm.gauges.newest_step, Some(all));
+            let curve = total.cpu_sparkline(swarm.gauges.newest_step, Some(all));
             usage.push_span(Span::styled(curve, CURVE));
             let [used, all] = [now.memory_bytes, total.memory_bytes].map(human::bytes);
             usage.push_span(format!("  memory {used} of {all}"));
@@ -89,19 +89,19 @@ impl Screen {
             };
             line.extend([Span::styled(" > ", DIM), Span::styled(title.clone(), BOLD)]);
         }
-        let is_typing = self.mode == Mode::Filter;
-        if let Some(list) = self.list()
+        let is_typing = self.mode == InputMode::Filter;
+        if let Some(list) = self.current_list()
             && (is_typing || !list.filter.is_empty())
         {
             let cursor = if is_typing { "_" } else { "" };
-            let text = format!("  /{}{cursor}  {} found", list.filter, list.count());
+            let text = format!("  /{}{cursor}  {} found", list.filter, list.row_count());
             line.push_span(Span::styled(text, WARNING));
         }
         line
     }
 
     fn footer(&mut self) -> Span<'static> {
-        if let Mode::Scale(ScalePrompt { name, digits, .. }) = &self.mode {
+        if let InputMode::Scale(ScalePrompt { name, digits, .. }) = &self.mode {
             let text = format!("Replicas of {name}: {digits}_  (Enter scales, Esc cancels)");
             return Span::styled(text, BOLD);
         }
@@ -111,10 +111,10 @@ impl Screen {
         if let Some(reason) = &self.stale_reason {
             return Span::styled(format!("Not up to date: {reason}"), BAD);
         }
-        let is_detail = self.detail().is_some();
+        let is_detail = self.current_detail().is_some();
         let keys = match self.mode {
-            Mode::Help => "any key: back",
-            Mode::Filter => "Enter: keep the filter  Esc: clear it",
+            InputMode::Help => "any key: back",
+            InputMode::Filter => "Enter: keep the filter  Esc: clear it",
             _ if is_detail => "Esc: back  arrows: scroll  s: scale  ?: help  q: quit",
             _ => "Enter: open  l: log  /: filter  < >: sort  s: scale  ?: help  q: quit",
         };
@@ -122,7 +122,7 @@ impl Screen {
     }
 }
 
-fn help() -> impl Iterator<Item = Line<'static>> {
+fn help_lines() -> impl Iterator<Item = Line<'static>> {
     let keys = [
         ("1 2 3, Tab", "services, hosts, tasks"),
         ("arrows, PgUp, PgDn", "select; scroll a log"),

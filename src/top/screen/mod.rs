@@ -8,7 +8,7 @@ use skep_client::Changes;
 use skep_proto::v1::{LoadRequest, LoadResponse};
 
 use super::columns::{Field, Row};
-use super::detail::{Detail, LogLine, Subject};
+use super::detail::{DetailTarget, DetailView, LogLine};
 use super::list::{List, ListKind};
 use super::render::{BAD, GOOD, WARNING};
 use super::swarm::Swarm;
@@ -51,7 +51,7 @@ pub(super) enum Action {
 
 /// Input mode, which determines the meaning of keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Mode {
+enum InputMode {
     Browse,
     Filter,
     Scale(ScalePrompt),
@@ -69,7 +69,7 @@ struct ScalePrompt {
 #[derive(Debug)]
 enum NestedView {
     List(Box<List>, String),
-    Detail(Box<Detail>),
+    Detail(Box<DetailView>),
 }
 
 #[derive(Debug)]
@@ -78,7 +78,7 @@ pub(super) struct Screen {
     tabs: [List; 3],
     tab: usize,
     nested: Vec<NestedView>,
-    mode: Mode,
+    mode: InputMode,
     message: Option<(Style, String)>,
     stale_reason: Option<String>,
     has_data: bool,
@@ -96,7 +96,7 @@ impl Screen {
             tabs: [ListKind::Services, ListKind::Hosts, ListKind::Tasks].map(List::new),
             tab: 0,
             nested: Vec::new(),
-            mode: Mode::Browse,
+            mode: InputMode::Browse,
             message: None,
             stale_reason: None,
             has_data: false,
@@ -105,7 +105,7 @@ impl Screen {
         }
     }
 
-    fn list(&mut self) -> Option<&mut List> {
+    fn current_list(&mut self) -> Option<&mut List> {
         match self.nested.last_mut() {
             Some(NestedView::List(list, _)) => Some(list),
             Some(NestedView::Detail(_)) => None,
@@ -113,7 +113,7 @@ impl Screen {
         }
     }
 
-    fn detail(&mut self) -> Option<&mut Detail> {
+    fn current_detail(&mut self) -> Option<&mut DetailView> {
         match self.nested.last_mut() {
             Some(NestedView::Detail(detail)) => Some(detail),
             _ => None,
@@ -122,19 +122,19 @@ impl Screen {
 
     /// Returns the id of the service or task whose log is shown.
     pub fn log_target(&mut self) -> Option<String> {
-        self.detail().map(|detail| detail.id().to_owned())
+        self.current_detail().map(|detail| detail.id().to_owned())
     }
 
     /// Returns the request for the load of the visible tasks.
     pub fn load_request(&mut self) -> Option<LoadRequest> {
-        match self.detail() {
+        match self.current_detail() {
             Some(detail) => detail.load_request(),
-            None => self.list()?.load_request(),
+            None => self.current_list()?.load_request(),
         }
     }
 
     /// Applies a message to the screen's state.
-    pub fn apply(&mut self, update: Update) {
+    pub fn apply_update(&mut self, update: Update) {
         match update {
             Update::Name(name) => self.swarm.name = name,
             Update::Changes(changes) => {
@@ -145,7 +145,7 @@ impl Screen {
             Update::Load(load) => self.swarm.gauges.update_swarm(load),
             Update::TaskLoad(load) => self.swarm.gauges.update_tasks(load),
             Update::Log(id, lines) => {
-                if let Some(detail) = self.detail().filter(|d| d.id() == id) {
+                if let Some(detail) = self.current_detail().filter(|d| d.id() == id) {
                     detail.append_log(lines);
                 }
                 return;
@@ -188,27 +188,29 @@ impl Screen {
         }
         self.message = None;
         match (&mut self.mode, key.code) {
-            (Mode::Browse, code) => return self.browse(code),
-            (Mode::Filter, code) => self.edit_filter(code),
-            (Mode::Help, _) | (Mode::Scale(_), KeyCode::Esc) => self.mode = Mode::Browse,
-            (Mode::Scale(prompt), KeyCode::Char(digit @ '0'..='9'))
+            (InputMode::Browse, code) => return self.handle_navigation_key(code),
+            (InputMode::Filter, code) => self.edit_filter(code),
+            (InputMode::Help, _) | (InputMode::Scale(_), KeyCode::Esc) => {
+                self.mode = InputMode::Browse
+            }
+            (InputMode::Scale(prompt), KeyCode::Char(digit @ '0'..='9'))
                 if prompt.digits.len() < DIGITS_MAX =>
             {
                 prompt.digits.push(digit)
             }
-            (Mode::Scale(prompt), KeyCode::Backspace) => _ = prompt.digits.pop(),
-            (Mode::Scale(prompt), KeyCode::Enter) => {
+            (InputMode::Scale(prompt), KeyCode::Backspace) => _ = prompt.digits.pop(),
+            (InputMode::Scale(prompt), KeyCode::Enter) => {
                 let (service, replicas) = (prompt.service.clone(), prompt.digits.parse().ok());
-                self.mode = Mode::Browse;
+                self.mode = InputMode::Browse;
                 return replicas.map(|replicas| Action::Scale { service, replicas });
             }
-            (Mode::Scale(_), _) => {}
+            (InputMode::Scale(_), _) => {}
         }
         None
     }
 
     fn edit_filter(&mut self, code: KeyCode) {
-        let Some(list) = self.list() else {
+        let Some(list) = self.current_list() else {
             return;
         };
         match code {
@@ -221,37 +223,37 @@ impl Screen {
         }
         list.invalidate();
         if matches!(code, KeyCode::Enter | KeyCode::Esc) {
-            self.mode = Mode::Browse;
+            self.mode = InputMode::Browse;
         }
     }
 
-    fn browse(&mut self, code: KeyCode) -> Option<Action> {
+    fn handle_navigation_key(&mut self, code: KeyCode) -> Option<Action> {
         let page = isize::try_from(self.page).unwrap_or(1);
         match code {
             KeyCode::Char('q') => return Some(Action::Quit),
-            KeyCode::Char('?' | 'h') | KeyCode::F(1) => self.mode = Mode::Help,
+            KeyCode::Char('?' | 'h') | KeyCode::F(1) => self.mode = InputMode::Help,
             KeyCode::Char('1') => self.select_tab(0),
             KeyCode::Char('2') => self.select_tab(1),
             KeyCode::Char('3') => self.select_tab(2),
             KeyCode::Tab => self.select_tab((self.tab + 1) % TABS.len()),
             KeyCode::BackTab => self.select_tab((self.tab + TABS.len() - 1) % TABS.len()),
-            KeyCode::Up | KeyCode::Char('k') => self.move_by(-1),
-            KeyCode::Down | KeyCode::Char('j') => self.move_by(1),
-            KeyCode::PageUp => self.move_by(-page),
-            KeyCode::PageDown | KeyCode::Char(' ') => self.move_by(page),
-            KeyCode::Home | KeyCode::Char('g') => self.move_by(isize::MIN + 1),
-            KeyCode::End | KeyCode::Char('G') => self.move_by(isize::MAX),
-            KeyCode::Enter | KeyCode::Right => self.open(),
+            KeyCode::Up | KeyCode::Char('k') => self.move_selection(-1),
+            KeyCode::Down | KeyCode::Char('j') => self.move_selection(1),
+            KeyCode::PageUp => self.move_selection(-page),
+            KeyCode::PageDown | KeyCode::Char(' ') => self.move_selection(page),
+            KeyCode::Home | KeyCode::Char('g') => self.move_selection(isize::MIN + 1),
+            KeyCode::End | KeyCode::Char('G') => self.move_selection(isize::MAX),
+            KeyCode::Enter | KeyCode::Right => self.open_selected_row(),
             KeyCode::Esc | KeyCode::Backspace | KeyCode::Left => self.go_back(),
             KeyCode::Char('l') => self.open_log(),
             KeyCode::Char('s') => self.prompt_for_scale(),
-            KeyCode::Char('/') if self.list().is_some() => self.mode = Mode::Filter,
+            KeyCode::Char('/') if self.current_list().is_some() => self.mode = InputMode::Filter,
             KeyCode::Char(c) => {
-                if let Some(list) = self.list() {
+                if let Some(list) = self.current_list() {
                     match c {
-                        '<' => list.next_column(false),
-                        '>' => list.next_column(true),
-                        'r' => list.reverse(),
+                        '<' => list.sort_by_next_column(false),
+                        '>' => list.sort_by_next_column(true),
+                        'r' => list.reverse_order(),
                         'n' => list.sort_by(Field::Name),
                         'c' => list.sort_by(Field::Cpu),
                         'm' => list.sort_by(Field::Memory),
@@ -270,16 +272,16 @@ impl Screen {
         self.nested.clear();
     }
 
-    fn move_by(&mut self, rows: isize) {
-        if let Some(detail) = self.detail() {
-            detail.move_by(rows);
-        } else if let Some(list) = self.list() {
-            list.move_by(rows);
+    fn move_selection(&mut self, rows: isize) {
+        if let Some(detail) = self.current_detail() {
+            detail.scroll_by(rows);
+        } else if let Some(list) = self.current_list() {
+            list.move_selection(rows);
         }
     }
 
     fn go_back(&mut self) {
-        match self.list() {
+        match self.current_list() {
             Some(list) if !list.filter.is_empty() => {
                 list.filter.clear();
                 list.invalidate();
@@ -291,10 +293,10 @@ impl Screen {
     }
 
     fn selected_row(&mut self) -> Option<Row> {
-        self.list()?.selected_row().cloned()
+        self.current_list()?.selected_row().cloned()
     }
 
-    fn open(&mut self) {
+    fn open_selected_row(&mut self) {
         let Some(row) = self.selected_row() else {
             return;
         };
@@ -304,7 +306,7 @@ impl Screen {
             Row::Service(service) => list(ListKind::TasksOfService(service.id.clone())),
             Row::Host(host) => list(ListKind::TasksOnHost(host.id.clone())),
             Row::Task(task) => {
-                let detail = Detail::new(Subject::Task(task.id.clone()), name);
+                let detail = DetailView::new(DetailTarget::Task(task.id.clone()), name);
                 NestedView::Detail(Box::new(detail))
             }
         });
@@ -313,21 +315,21 @@ impl Screen {
     fn open_log(&mut self) {
         match self.selected_row() {
             Some(Row::Service(service)) => {
-                let subject = Subject::Service(service.id.clone());
-                let detail = Detail::new(subject, service.name.clone());
+                let subject = DetailTarget::Service(service.id.clone());
+                let detail = DetailView::new(subject, service.name.clone());
                 self.nested.push(NestedView::Detail(Box::new(detail)));
             }
-            Some(Row::Task(_)) => self.open(),
+            Some(Row::Task(_)) => self.open_selected_row(),
             Some(Row::Host(_)) | None => {}
         }
     }
 
     /// Prompts for the number of replicas of the selected service.
     fn prompt_for_scale(&mut self) {
-        let subject = self.detail().map(|detail| detail.subject.clone());
+        let subject = self.current_detail().map(|detail| detail.subject.clone());
         let id = match (subject, self.selected_row()) {
-            (Some(Subject::Service(id)), _) => Some(id),
-            (Some(Subject::Task(id)), _) => self.swarm.task(&id).map(|t| t.service.clone()),
+            (Some(DetailTarget::Service(id)), _) => Some(id),
+            (Some(DetailTarget::Task(id)), _) => self.swarm.task(&id).map(|t| t.service.clone()),
             (None, Some(Row::Service(service))) => Some(service.id.clone()),
             (None, Some(Row::Task(task))) => Some(task.service.clone()),
             (None, Some(Row::Host(_)) | None) => None,
@@ -343,7 +345,7 @@ impl Screen {
             self.message = Some((WARNING, text));
             return;
         }
-        self.mode = Mode::Scale(ScalePrompt {
+        self.mode = InputMode::Scale(ScalePrompt {
             service: service.id.clone(),
             name: service.name.clone(),
             digits: String::new(),

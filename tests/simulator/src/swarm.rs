@@ -49,7 +49,7 @@ impl Swarm {
     /// Creates the hosts, and starts the clients and the first manager.
     pub fn new(managers: usize, workers: usize, mut dice: Dice) -> io::Result<Self> {
         let platform = Rc::new(Platform::new(dice.fork()));
-        skep_proto::host::simulate(platform.clone());
+        skep_proto::host::install_simulation(platform.clone());
         let drift_max = dice.choose([0, 100, DRIFT_PPM_MAX]);
         let hosts = (0..managers + workers + 2).map(|index| {
             let clock = Clock {

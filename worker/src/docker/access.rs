@@ -32,7 +32,7 @@ impl VolumeAccess {
     }
 
     /// Gives it to a folder that is empty: of others, programs may have changed the rights.
-    fn grant(self, folder: &Path) -> io::Result<()> {
+    fn apply_to_folder(self, folder: &Path) -> io::Result<()> {
         if fs::read_dir(folder)?.next().is_some() {
             return Ok(());
         }
@@ -54,10 +54,10 @@ pub fn requested_access(body: &ContainerCreateBody) -> Vec<(String, VolumeAccess
 
 /// Gives access to the volumes, which exist as soon as their container does. Returns what could not be
 /// done.
-pub async fn grant(client: &Client, volumes: Vec<(String, VolumeAccess)>) -> Vec<String> {
+pub async fn grant_access(client: &Client, volumes: Vec<(String, VolumeAccess)>) -> Vec<String> {
     let mut notes = Vec::new();
     for (name, access) in volumes {
-        if let Err(error) = grant_one(client, &name, access).await {
+        if let Err(error) = grant_volume_access(client, &name, access).await {
             notes.push(format!(
                 "new volume {name} is writable only by root: {error}"
             ));
@@ -66,14 +66,15 @@ pub async fn grant(client: &Client, volumes: Vec<(String, VolumeAccess)>) -> Vec
     notes
 }
 
-async fn grant_one(client: &Client, name: &str, access: VolumeAccess) -> Result<()> {
+async fn grant_volume_access(client: &Client, name: &str, access: VolumeAccess) -> Result<()> {
     let ask = |docker: bollard::Docker| async move { docker.inspect_volume(name).await };
     let volume = client.call(ASK_TIMEOUT, ask).await?;
     // Other drivers have rights of their own, and options may lead to a folder of the host.
     if volume.driver != "local" || !volume.options.is_empty() {
         return Ok(());
     }
-    let granted = tokio::task::spawn_blocking(move || access.grant(Path::new(&volume.mountpoint)));
+    let granted =
+        tokio::task::spawn_blocking(move || access.apply_to_folder(Path::new(&volume.mountpoint)));
     let granted = granted.await.map_err(io::Error::other).flatten();
     granted.map_err(|error| RuntimeError::Refused(error.to_string()))
 }
@@ -99,11 +100,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let mode = || fs::metadata(folder.path()).unwrap().mode() & 0o7777;
         let access = |label| VolumeAccess::parse(label).unwrap();
-        access("0777").grant(folder.path()).unwrap();
+        access("0777").apply_to_folder(folder.path()).unwrap();
         assert_eq!(mode(), 0o777);
         fs::write(folder.path().join("data"), "").unwrap();
-        access("0755").grant(folder.path()).unwrap();
+        access("0755").apply_to_folder(folder.path()).unwrap();
         assert_eq!(mode(), 0o777);
-        assert!(access("0777").grant(Path::new("/nowhere")).is_err());
+        assert!(
+            access("0777")
+                .apply_to_folder(Path::new("/nowhere"))
+                .is_err()
+        );
     }
 }

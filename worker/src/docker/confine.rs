@@ -51,14 +51,14 @@ pub fn security_options(privileges: Option<&Privileges>) -> Result<Option<Vec<St
 }
 
 /// Converts the container's devices to the engine's API: those given by path, and by CDI name.
-pub fn devices(
+pub fn convert_devices(
     engine: Engine<'_>,
     container: &ContainerSpec,
 ) -> Result<(Vec<DeviceMapping>, Option<DeviceRequest>)> {
     let is_path = |device: &&Device| device.source.starts_with('/');
     let (paths, names): (Vec<_>, Vec<_>) = container.devices.iter().partition(is_path);
     if let Some(name) = names.first() {
-        engine.require(API_1_44, &format!("device {}", name.source))?;
+        engine.require_version(API_1_44, &format!("device {}", name.source))?;
     }
     let or = |given: &str, other: &str| {
         let text = if given.is_empty() { other } else { given };
@@ -82,7 +82,7 @@ pub fn devices(
 }
 
 /// Returns the limit on memory and swap together, as the engine's API expects it.
-pub fn memory_and_swap(limits: &ResourceLimits) -> Option<i64> {
+pub fn memory_swap_limit(limits: &ResourceLimits) -> Option<i64> {
     match limits.swap_bytes {
         Some(-1) => Some(-1),
         Some(swap) => Some(limits.memory_bytes.saturating_add(swap)),

@@ -25,14 +25,14 @@ const WAYS_MAX: usize = 512;
 const ECHO_HEADERS: usize = 20 + 8;
 
 /// Runs all network checks, each from the network of the process `pid` or from this host's.
-pub async fn check_paths(pid: i64, ways: Vec<Way>) -> Result<WaysTried> {
+pub async fn run_connectivity_checks(pid: i64, ways: Vec<Way>) -> Result<WaysTried> {
     if ways.len() > WAYS_MAX {
         return Err(RuntimeError::Refused(format!(
             "cannot run {} connectivity checks at once: the limit is {WAYS_MAX}",
             ways.len()
         )));
     }
-    let tried = run_on_new_thread("ways", move || check_all(pid, &ways)).await?;
+    let tried = run_on_new_thread("ways", move || run_checks_in_namespace(pid, &ways)).await?;
     tried.map_err(|error| {
         RuntimeError::Refused(format!(
             "cannot probe from the container's network: {error}"
@@ -40,7 +40,7 @@ pub async fn check_paths(pid: i64, ways: Vec<Way>) -> Result<WaysTried> {
     })
 }
 
-fn check_all(pid: i64, ways: &[Way]) -> io::Result<WaysTried> {
+fn run_checks_in_namespace(pid: i64, ways: &[Way]) -> io::Result<WaysTried> {
     let process = Path::new("/proc").join(pid.to_string());
     let network = File::open(process.join("ns/net"))?;
     let resolvers = std::fs::read_to_string(process.join("root").join("etc/resolv.conf"));
@@ -58,7 +58,7 @@ fn check_all(pid: i64, ways: &[Way]) -> io::Result<WaysTried> {
         for some in these.chunks_mut(AT_ONCE) {
             std::thread::scope(|scope| {
                 for (way, tried) in some {
-                    scope.spawn(move || **tried = check_path(way, resolver));
+                    scope.spawn(move || **tried = run_check(way, resolver));
                 }
             });
         }
@@ -66,11 +66,11 @@ fn check_all(pid: i64, ways: &[Way]) -> io::Result<WaysTried> {
     Ok(WaysTried { ways: tried })
 }
 
-fn check_path(way: &Way, resolver: Option<IpAddr>) -> WayTried {
+fn run_check(way: &Way, resolver: Option<IpAddr>) -> WayTried {
     let start = Instant::now();
     let text = &way.addr;
     let found = match text.parse::<IpAddr>() {
-        _ if !way.name.is_empty() => resolve(&way.name, resolver),
+        _ if !way.name.is_empty() => resolve_name(&way.name, resolver),
         Err(_) => Err(io::Error::other(format!("{text:?} is not an IP address"))),
         Ok(addr) => match u16::try_from(way.port) {
             Ok(0) => ping(addr, usize::try_from(way.bytes).unwrap_or(0)),
@@ -101,10 +101,10 @@ fn check_path(way: &Way, resolver: Option<IpAddr>) -> WayTried {
 }
 
 /// Returns the IPv4 addresses of a name; none if it does not exist.
-fn resolve(name: &str, resolver: Option<IpAddr>) -> io::Result<Vec<String>> {
+fn resolve_name(name: &str, resolver: Option<IpAddr>) -> io::Result<Vec<String>> {
     let resolver = resolver.ok_or_else(|| io::Error::other("the container has no DNS resolver"))?;
     let unclear = |error: simple_dns::SimpleDnsError| io::Error::other(error.to_string());
-    let question = build_query(name).map_err(unclear)?;
+    let question = build_dns_query(name).map_err(unclear)?;
     let socket = UdpSocket::bind(match resolver {
         IpAddr::V4(_) => "0.0.0.0:0",
         IpAddr::V6(_) => "[::]:0",
@@ -129,7 +129,7 @@ fn resolve(name: &str, resolver: Option<IpAddr>) -> io::Result<Vec<String>> {
     Ok(addrs.collect())
 }
 
-fn build_query(name: &str) -> std::result::Result<Vec<u8>, simple_dns::SimpleDnsError> {
+fn build_dns_query(name: &str) -> std::result::Result<Vec<u8>, simple_dns::SimpleDnsError> {
     let mut packet = Packet::new_query(rand::random());
     packet.set_flags(PacketFlag::RECURSION_DESIRED);
     let asked = Question::new(Name::new(name)?, TYPE::A.into(), CLASS::IN.into(), false);
@@ -152,7 +152,7 @@ fn ping(addr: IpAddr, bytes: usize) -> io::Result<()> {
     for number in [1, 2] {
         write_at(&mut packet, 0, &[ask, 0, 0, 0, high, low, 0, number]);
         if addr.is_ipv4() {
-            let sum = checksum(&packet);
+            let sum = internet_checksum(&packet);
             write_at(&mut packet, 2, &sum.to_be_bytes());
         }
         (&socket).write_all(&packet)?;
@@ -189,7 +189,7 @@ fn write_at(packet: &mut [u8], at: usize, bytes: &[u8]) {
 }
 
 /// Returns the internet checksum (RFC 1071).
-fn checksum(bytes: &[u8]) -> u16 {
+fn internet_checksum(bytes: &[u8]) -> u16 {
     let words = bytes.chunks(2).map(|pair| match pair {
         [high, low] => u32::from(u16::from_be_bytes([*high, *low])),
         [high] => u32::from(*high) << 8,
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn local_path_probes_succeed_or_report_why() {
-        assert_eq!(checksum(&[8, 0, 0, 0, 0x12, 0x34, 0, 1]), !0x1a35);
+        assert_eq!(internet_checksum(&[8, 0, 0, 0, 0x12, 0x34, 0, 1]), !0x1a35);
         if !nix::unistd::geteuid().is_root() {
             eprintln!("NOT RUN: echoes need root");
             return;
@@ -226,7 +226,7 @@ mod tests {
             way("127.0.0.1", 1, 0),
             way("nobody", 0, 0),
         ];
-        let tried = check_all(i64::from(std::process::id()), &ways)
+        let tried = run_checks_in_namespace(i64::from(std::process::id()), &ways)
             .unwrap()
             .ways;
         let said: Vec<&str> = tried.iter().map(|way| way.error.as_str()).collect();

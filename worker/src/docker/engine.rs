@@ -4,23 +4,23 @@ use crate::runtime::{Result, RuntimeError};
 
 /// Version of the engine's API, and the Docker release that introduced it.
 #[derive(Debug, Clone, Copy)]
-pub struct MinVersion {
+pub struct MinEngineVersion {
     api: (usize, usize),
     release: &'static str,
 }
 
 /// API version with start intervals of health checks, recursive read-only mounts, and CDI devices.
-pub const API_1_44: MinVersion = MinVersion {
+pub const API_1_44: MinEngineVersion = MinEngineVersion {
     api: (1, 44),
     release: "25.0",
 };
 /// API version that can create missing bind sources.
-pub const API_1_42: MinVersion = MinVersion {
+pub const API_1_42: MinEngineVersion = MinEngineVersion {
     api: (1, 42),
     release: "23.0",
 };
 /// API version that can mount a volume's subfolder.
-pub const API_1_45: MinVersion = MinVersion {
+pub const API_1_45: MinEngineVersion = MinEngineVersion {
     api: (1, 45),
     release: "26.0",
 };
@@ -44,12 +44,12 @@ pub struct Engine<'a> {
 
 impl Engine<'_> {
     /// Whether the engine supports the features of `since`.
-    pub fn supports(self, since: MinVersion) -> bool {
+    pub fn supports(self, since: MinEngineVersion) -> bool {
         self.api >= since.api
     }
 
     /// Returns an error if the engine does not support `what`, because it would silently ignore it.
-    pub fn require(self, since: MinVersion, what: &str) -> Result<()> {
+    pub fn require_version(self, since: MinEngineVersion, what: &str) -> Result<()> {
         if self.supports(since) {
             return Ok(());
         }
@@ -57,7 +57,7 @@ impl Engine<'_> {
     }
 
     /// Returns the error message that `what` needs a newer Docker Engine.
-    pub fn unsupported_message(self, since: MinVersion, what: &str) -> String {
+    pub fn unsupported_message(self, since: MinEngineVersion, what: &str) -> String {
         format!(
             "{what} needs Docker Engine {} (API {}.{}); the engine on {} supports API {}.{}",
             since.release, since.api.0, since.api.1, self.hostname, self.api.0, self.api.1

@@ -9,7 +9,7 @@ use crate::runtime::Event;
 pub fn convert_event(event: EventMessage) -> Option<Event> {
     let actor = event.actor?;
     let mut attributes = actor.attributes?;
-    let task_id = view::task_of(&mut attributes)?;
+    let task_id = view::task_id_from_labels(&mut attributes)?;
     let died = event.action.as_deref() == Some("die");
     let exit_code = attributes.remove("exitCode").and_then(|c| c.parse().ok());
     Some(match (exit_code.filter(|_| died), actor.id) {

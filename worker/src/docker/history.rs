@@ -15,7 +15,7 @@ use crate::task::StatusBoard;
 
 impl DockerRuntime {
     /// Removes the containers that mount a volume, provided that all belong to ended tasks.
-    pub(super) async fn clear_history(&self, volume: &str) -> Result<()> {
+    pub(super) async fn remove_ended_containers(&self, volume: &str) -> Result<()> {
         let Some(board) = &self.board else {
             return Ok(());
         };
@@ -29,20 +29,24 @@ impl DockerRuntime {
             let mut mounts = container.mounts.iter().flatten();
             mounts.any(|mount| mount.name.as_deref() == Some(volume))
         });
-        if !users.is_empty() && users.iter().all(|user| is_history(user, board)) {
+        if !users.is_empty()
+            && users
+                .iter()
+                .all(|user| is_ended_task_container(user, board))
+        {
             let ids = users.iter().filter_map(|user| user.id.as_deref());
             let removals: Vec<_> = ids.map(|id| self.remove(id)).collect();
             try_join_all(removals).await?;
-            ephemeral::remove(&self.client).await?;
+            ephemeral::remove_unused_volumes(&self.client).await?;
         }
-        self.pins.sweep(&self.client).await;
+        self.pins.release_orphaned(&self.client).await;
         Ok(())
     }
 }
 
 /// Whether the container is a stopped one of Skep that no task is going to start. A task that the
 /// board lacks was removed, or belonged to this host as an earlier node.
-fn is_history(container: &ContainerSummary, board: &StatusBoard) -> bool {
+fn is_ended_task_container(container: &ContainerSummary, board: &StatusBoard) -> bool {
     let is_stopped = matches!(
         container.state,
         Some(State::CREATED | State::EXITED | State::DEAD)
@@ -52,7 +56,7 @@ fn is_history(container: &ContainerSummary, board: &StatusBoard) -> bool {
     let Some(task_id) = labels.and_then(|labels| labels.get(LABEL_TASK)) else {
         return false;
     };
-    let task = board.container(task_id);
+    let task = board.container_and_state(task_id);
     is_stopped && task.is_none_or(|(_, state)| state > TaskState::Running)
 }
 
@@ -68,7 +72,7 @@ mod tests {
         for (id, state) in [("ready", TaskState::Ready), ("ended", TaskState::Failed)] {
             let mut status = TaskStatus::default();
             status.set_state(state);
-            board.publish(id, &status, "");
+            board.publish_status(id, &status, "");
         }
         let is = |state, task: &str, label: &str| {
             let labels = [(LABEL_TASK, task), (label, "c")];
@@ -77,7 +81,7 @@ mod tests {
                 labels: Some(labels.map(|(k, v)| (k.to_owned(), v.to_owned())).into()),
                 ..ContainerSummary::default()
             };
-            is_history(&container, &board)
+            is_ended_task_container(&container, &board)
         };
         assert!(is(State::EXITED, "ended", LABEL_CLUSTER));
         assert!(is(State::CREATED, "ended", LABEL_CLUSTER));

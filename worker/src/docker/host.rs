@@ -18,7 +18,7 @@ const INODES_MIN: u64 = 100;
 
 /// The engine's host, as far as this process sees it.
 #[derive(Debug, Default)]
-pub struct Host {
+pub struct EngineHost {
     /// The engine's root directory.
     root: Mutex<Option<String>>,
     /// Whether the process of a running container was ever found, and ever missed. Only misses mean
@@ -39,7 +39,7 @@ fn is_in_container(id: &str, pid: i64) -> Option<bool> {
 }
 
 /// Kills the process `pid` if it belongs to the container `id`.
-pub fn kill(id: &str, pid: i64) {
+pub fn kill_container_process(id: &str, pid: i64) {
     if is_in_container(id, pid) == Some(true)
         && let Ok(pid) = i32::try_from(pid)
         && let Err(error) = signal::kill(Pid::from_raw(pid), Signal::SIGKILL)
@@ -48,13 +48,13 @@ pub fn kill(id: &str, pid: i64) {
     }
 }
 
-impl Host {
-    pub fn set_root(&self, root: Option<String>) {
+impl EngineHost {
+    pub fn set_data_root(&self, root: Option<String>) {
         *self.root.lock() = root;
     }
 
     /// Learns from an inspected container whether the engine's processes are visible.
-    pub fn observe(&self, view: &View) {
+    pub fn detect_pid_visibility(&self, view: &View) {
         if view.phase == Phase::Running && !self.found.load(Ordering::Relaxed) {
             match is_in_container(&view.id, view.pid) {
                 Some(true) => self.found.store(true, Ordering::Relaxed),
@@ -63,7 +63,7 @@ impl Host {
         }
     }
 
-    pub fn is_alive(&self, id: &str, pid: i64) -> Option<bool> {
+    pub fn is_process_alive(&self, id: &str, pid: i64) -> Option<bool> {
         let is_blind = self.missed.load(Ordering::Relaxed) && !self.found.load(Ordering::Relaxed);
         is_in_container(id, pid).filter(|_| !is_blind)
     }
@@ -87,16 +87,16 @@ mod tests {
 
     #[test]
     fn missing_process_has_ended_unless_pids_are_hidden() {
-        let (host, own) = (Host::default(), i64::from(std::process::id()));
-        assert_eq!(host.is_alive("no-container", own), Some(false));
-        assert_eq!(host.is_alive("no-container", i64::MAX), Some(false));
-        assert_eq!(host.is_alive("no-container", 0), None);
-        host.observe(&View {
+        let (host, own) = (EngineHost::default(), i64::from(std::process::id()));
+        assert_eq!(host.is_process_alive("no-container", own), Some(false));
+        assert_eq!(host.is_process_alive("no-container", i64::MAX), Some(false));
+        assert_eq!(host.is_process_alive("no-container", 0), None);
+        host.detect_pid_visibility(&View {
             id: "no-container".into(),
             phase: Phase::Running,
             pid: own,
             ..View::default()
         });
-        assert_eq!(host.is_alive("no-container", i64::MAX), None);
+        assert_eq!(host.is_process_alive("no-container", i64::MAX), None);
     }
 }

@@ -21,7 +21,7 @@ pub async fn read_logs(
 ) -> Result<BoxStream<'static, Result<Line>>> {
     let mut docker = client.docker().await?;
     if options.details {
-        docker = docker.with_request_modifier(with_details);
+        docker = docker.with_request_modifier(add_details_param);
     }
     let since_s = i32::try_from(options.since_ns / 1_000_000_000).unwrap_or(i32::MAX);
     let tail = options.tail.map_or("all".to_owned(), |n| n.to_string());
@@ -47,7 +47,7 @@ pub async fn read_logs(
 }
 
 /// Adds the parameter `details`, which bollard's log options lack.
-fn with_details(mut request: bollard::BollardRequest) -> bollard::BollardRequest {
+fn add_details_param(mut request: bollard::BollardRequest) -> bollard::BollardRequest {
     let uri = request.uri().to_string();
     let joint = if uri.contains('?') { '&' } else { '?' };
     if let Ok(uri) = format!("{uri}{joint}details=1").parse() {
@@ -63,7 +63,7 @@ fn parse_line(output: LogOutput, with_details: bool) -> Line {
         | LogOutput::StdIn { message }
         | LogOutput::Console { message } => (LogStream::Stdout, message),
     };
-    let (at_ns, data) = split_time(message);
+    let (at_ns, data) = split_timestamp(message);
     let (details, data) = if with_details {
         split_details(data)
     } else {
@@ -78,7 +78,7 @@ fn parse_line(output: LogOutput, with_details: bool) -> Line {
 }
 
 /// Splits `2026-01-02T03:04:05.123456789Z text` into its time and `text`.
-fn split_time(message: Bytes) -> (i64, Bytes) {
+fn split_timestamp(message: Bytes) -> (i64, Bytes) {
     let Some(space) = message.iter().take(40).position(|b| *b == b' ') else {
         return (0, message);
     };
@@ -114,7 +114,7 @@ fn split_details(message: Bytes) -> (BTreeMap<String, String>, Bytes) {
 /// nanoseconds.
 pub fn parse_time(text: &str) -> Option<i64> {
     let (date, time) = text.split_once('T')?;
-    let (year, month, day) = parse_triple(date, '-')?;
+    let (year, month, day) = parse_three_numbers(date, '-')?;
     let (clock, offset_s) = match time.strip_suffix('Z') {
         Some(clock) => (clock, 0),
         None => {
@@ -127,7 +127,7 @@ pub fn parse_time(text: &str) -> Option<i64> {
         }
     };
     let (whole, decimals) = clock.split_once('.').unwrap_or((clock, ""));
-    let (hour, minute, second) = parse_triple(whole, ':')?;
+    let (hour, minute, second) = parse_three_numbers(whole, ':')?;
     let nanos: i64 = format!("{decimals:0<9}").get(..9)?.parse().ok()?;
     // Days since 1970 in the Gregorian calendar, with the year starting in March.
     let (y, m) = if month > 2 {
@@ -141,7 +141,7 @@ pub fn parse_time(text: &str) -> Option<i64> {
     seconds.checked_mul(1_000_000_000)?.checked_add(nanos)
 }
 
-fn parse_triple(text: &str, separator: char) -> Option<(i64, i64, i64)> {
+fn parse_three_numbers(text: &str, separator: char) -> Option<(i64, i64, i64)> {
     let mut numbers = text.splitn(3, separator).map(|n| n.parse::<i64>().ok());
     Some((numbers.next()??, numbers.next()??, numbers.next()??))
 }
@@ -188,9 +188,9 @@ mod tests {
 
     #[test]
     fn timestamp_is_stripped_from_the_line() {
-        let (at, data) = split_time(Bytes::from_static(b"1970-01-01T00:00:01Z a b\n"));
+        let (at, data) = split_timestamp(Bytes::from_static(b"1970-01-01T00:00:01Z a b\n"));
         assert_eq!((at, data.as_ref()), (1_000_000_000, b"a b\n".as_ref()));
-        let (at, data) = split_time(Bytes::from_static(b"no time here\n"));
+        let (at, data) = split_timestamp(Bytes::from_static(b"no time here\n"));
         assert_eq!((at, data.as_ref()), (0, b"no time here\n".as_ref()));
     }
 }

@@ -43,12 +43,12 @@ use tokio_stream::wrappers::BroadcastStream;
 use self::engine::Engine;
 use self::engine_restart::has_restarted_since;
 use self::events::convert_event;
-use self::host::Host;
-use self::pin::Pins;
+use self::host::EngineHost;
+use self::pin::SubpathPins;
 use self::probe::Probes;
-use self::pull::Pulls;
+use self::pull::ActivePulls;
 use crate::engine::{ACT_TIMEOUT, ASK_TIMEOUT, Client, LABEL_CLUSTER, LABEL_NODE};
-use crate::images::{self, Images};
+use crate::images::{self, ImageDistributor};
 use crate::network::{Bridges, Joined, Networks};
 use crate::runtime::reached::Contact;
 use crate::runtime::{
@@ -79,9 +79,9 @@ pub struct DockerRuntime {
     architecture: String,
     /// Swarm networks on this host; `None`: containers join the engine's own networks.
     bridges: Option<Arc<Bridges>>,
-    pulls: Pulls,
+    pulls: ActivePulls,
     /// Other nodes, which are asked for images before registries.
-    pub(crate) images: Option<Arc<Images>>,
+    pub(crate) images: Option<Arc<ImageDistributor>>,
     /// Other nodes, to which volumes move.
     pub(crate) peers: Option<Arc<VolumePeers>>,
     /// Limits concurrent creates, starts and removes of containers.
@@ -91,10 +91,10 @@ pub struct DockerRuntime {
     probes: Probes,
     /// Statuses of this node's tasks, so that ended ones are removed with a volume that they mount.
     pub(crate) board: Option<Arc<StatusBoard>>,
-    pins: Pins,
+    pins: SubpathPins,
     /// Socket that tasks get in place of the engine's; `None`: they get the engine's.
     pub(crate) task_socket: Option<PathBuf>,
-    host: Host,
+    host: EngineHost,
 }
 
 impl DockerRuntime {
@@ -107,16 +107,16 @@ impl DockerRuntime {
             owner,
             architecture: crate::platform::architecture(),
             bridges: None,
-            pulls: Pulls::default(),
+            pulls: ActivePulls::default(),
             images: None,
             peers: None,
             acts: Semaphore::new(operations_max.max(1)),
             stops: Semaphore::new(STOPS_MAX),
             probes: Probes::default(),
             board: None,
-            pins: Pins::default(),
+            pins: SubpathPins::default(),
             task_socket: None,
-            host: Host::default(),
+            host: EngineHost::default(),
         }
     }
 
@@ -141,7 +141,7 @@ impl DockerRuntime {
 
     /// Sets the Docker configuration whose registry credentials are the fallback for pulls.
     pub(crate) fn set_fallback_auth(&mut self, config: Option<PathBuf>) {
-        self.pulls = Pulls::new(config);
+        self.pulls = ActivePulls::new(config);
     }
 
     /// Returns the client of the engine.
@@ -149,7 +149,7 @@ impl DockerRuntime {
         self.client.clone()
     }
 
-    fn filters(&self) -> HashMap<&'static str, Vec<String>> {
+    fn own_container_filters(&self) -> HashMap<&'static str, Vec<String>> {
         let cluster = format!("{LABEL_CLUSTER}={}", self.owner.cluster_id);
         let node = format!("{LABEL_NODE}={}", self.owner.node_id);
         HashMap::from([("label", vec![cluster, node])])
@@ -203,7 +203,7 @@ impl Runtime for DockerRuntime {
         let info = self.client.info(ASK_TIMEOUT).await?;
         let version = self.client.docker().await?.client_version();
         let api = (version.major_version, version.minor_version);
-        self.host.set_root(info.docker_root_dir);
+        self.host.set_data_root(info.docker_root_dir);
         let plugins = info.plugins.unwrap_or_default();
         let mut all = vec![("Network", "overlay".to_owned())];
         for (kind, names) in [
@@ -251,7 +251,7 @@ impl Runtime for DockerRuntime {
     async fn list(&self) -> Result<Vec<Listed>> {
         let options = ListContainersOptionsBuilder::default()
             .all(true)
-            .filters(&self.filters())
+            .filters(&self.own_container_filters())
             .build();
         let found = self.client.list_containers(ASK_TIMEOUT, options).await?;
         Ok(found.into_iter().filter_map(view::from_summary).collect())
@@ -260,7 +260,7 @@ impl Runtime for DockerRuntime {
     async fn inspect(&self, container: &str) -> Result<Option<View>> {
         let inspected = match self.client.inspect_container(container).await {
             Err(RuntimeError::NotFound(_)) => {
-                self.pins.sweep(&self.client).await;
+                self.pins.release_orphaned(&self.client).await;
                 return Ok(None);
             }
             inspected => inspected?,
@@ -272,7 +272,7 @@ impl Runtime for DockerRuntime {
         let is_paused = state.and_then(|s| s.paused) == Some(true);
         let mut seen = view::from_inspected(inspected);
         if let Some(view) = &mut seen {
-            self.host.observe(view);
+            self.host.detect_pid_visibility(view);
             self.probes.apply_to_view(view, check.as_deref(), is_paused);
             if view.phase == Phase::Exited {
                 view.with_engine = has_restarted_since(&self.client, finished_at.as_deref()).await;
@@ -308,8 +308,8 @@ impl Runtime for DockerRuntime {
     }
 
     fn resolv_conf(&self, assignment: &Assignment) -> Option<String> {
-        let config = resolver::Config::with_ndots(assignment)?;
-        (!resolver::is_mounted(assignment)).then(|| config.to_resolv_conf())
+        let config = resolver::ResolverConfig::for_task_with_ndots(assignment)?;
+        (!resolver::mounts_own_resolv_conf(assignment)).then(|| config.to_resolv_conf())
     }
 
     async fn create(&self, assignment: &Assignment, files: &[FileMount]) -> Result<Created> {
@@ -319,29 +319,31 @@ impl Runtime for DockerRuntime {
             api: (version.major_version, version.minor_version),
             hostname: &self.owner.hostname(),
         };
-        let request = spec::create_body(assignment, &self.owner, engine)?;
+        let request = spec::build_create_request(assignment, &self.owner, engine)?;
         let (mut body, mut notes) = (request.body, request.notes);
         if let Some(swarm) = &self.task_socket {
-            socket::EngineSocket::new(self.client.path()).replace(&mut body, swarm);
+            socket::EngineSocket::new(self.client.socket_path())
+                .replace_in_mounts(&mut body, swarm);
         }
-        let expected = named_volumes::prepare(&self.client, assignment, &mut body).await?;
+        let expected = named_volumes::prepare_volumes(&self.client, assignment, &mut body).await?;
         let settings = self.client.settings().await?;
         settings.mount_files(&mut body, files)?;
-        if let Some(config) = resolver::Config::with_ndots(assignment) {
-            config.hide_ndots(&mut body);
+        if let Some(config) = resolver::ResolverConfig::for_task_with_ndots(assignment) {
+            config.hide_ndots_from_engine(&mut body);
         }
         spec::set_first_network(&mut body, &self.networks_for(assignment).await?);
         if let (Some(images), Some(container)) = (&self.images, container_spec(assignment)) {
-            body.image = Some(images.reference(container).await?);
+            body.image = Some(images.engine_reference(container).await?);
         }
-        let rotated = settings.rotate_logs(&self.client, &self.owner.node_id, &mut body);
+        let rotated = settings.enable_log_rotation(&self.client, &self.owner.node_id, &mut body);
         notes.extend(rotated.await?);
         let options = CreateContainerOptionsBuilder::default()
             .name(&container_name(assignment))
             .build();
         let accesses = access::requested_access(&body);
         let turn = acquire_permit(&self.acts).await?;
-        let _placeholders = subpath::prepare(&self.client, engine, assignment, &mut body).await?;
+        let _placeholders =
+            subpath::prepare_subpath_mounts(&self.client, engine, assignment, &mut body).await?;
         let create = |docker: bollard::Docker| async move {
             docker.create_container(Some(options), body).await
         };
@@ -351,7 +353,7 @@ impl Runtime for DockerRuntime {
         self.verify_volumes(&created.id, assignment, expected)
             .await?;
         notes.extend(created.warnings);
-        notes.extend(access::grant(&self.client, accesses).await);
+        notes.extend(access::grant_access(&self.client, accesses).await);
         Ok(Created {
             id: created.id,
             notes,
@@ -400,7 +402,7 @@ impl Runtime for DockerRuntime {
     }
 
     async fn stop(&self, id: &str, grace_ns: i64) -> Result<()> {
-        let grace_s = spec::grace_s(grace_ns);
+        let grace_s = spec::grace_period_secs(grace_ns);
         let options = StopContainerOptionsBuilder::default()
             .t(i32::try_from(grace_s).unwrap_or(i32::MAX))
             .build();
@@ -421,7 +423,7 @@ impl Runtime for DockerRuntime {
             docker.remove_container(id, Some(options)).await
         };
         let answer = self.client.call(ACT_TIMEOUT, remove).await;
-        self.pins.sweep(&self.client).await;
+        self.pins.release_orphaned(&self.client).await;
         match answer {
             Ok(()) | Err(RuntimeError::NotFound(_)) => Ok(()),
             Err(error) => Err(error),
@@ -429,14 +431,14 @@ impl Runtime for DockerRuntime {
     }
 
     async fn remove_ephemeral(&self) -> Result<()> {
-        ephemeral::remove(&self.client).await
+        ephemeral::remove_unused_volumes(&self.client).await
     }
 
     async fn events(&self) -> Result<BoxStream<'static, Event>> {
         // The cached client may have the API version of an earlier run of the engine.
-        self.client.reset().await;
+        self.client.reset_connection().await;
         let docker = self.client.docker().await?;
-        let mut filters = self.filters();
+        let mut filters = self.own_container_filters();
         filters.insert("type", vec!["container".to_owned()]);
         let actions = ["die", "oom", "destroy", "health_status"];
         filters.insert("event", actions.map(str::to_owned).to_vec());
@@ -451,7 +453,7 @@ impl Runtime for DockerRuntime {
             .events(Some(options))
             .take_while(|event| std::future::ready(event.is_ok()))
             .filter_map(|event| std::future::ready(event.ok().and_then(convert_event)));
-        let changes = BroadcastStream::new(self.probes.changes());
+        let changes = BroadcastStream::new(self.probes.subscribe_to_changes());
         let probed = changes.filter_map(|id| std::future::ready(id.ok().map(Event::Touched)));
         // Ends with the engine's events.
         let events = events.map(Some).chain(stream::iter([None]));
@@ -476,18 +478,18 @@ impl Runtime for DockerRuntime {
     async fn volumes(&self, what: What) -> Result<Contact> {
         match &what {
             What::Engine(_) => return reach::connect_engine(&self.client).await,
-            What::RemoveVolume(asked) => self.clear_history(&asked.name).await?,
+            What::RemoveVolume(asked) => self.remove_ended_containers(&asked.name).await?,
             _ => {}
         }
         crate::volumes::handle_request(&self.client, self.peers.as_deref(), what).await
     }
 
     fn is_alive(&self, id: &str, pid: i64) -> Option<bool> {
-        self.host.is_alive(id, pid)
+        self.host.is_process_alive(id, pid)
     }
 
     fn kill(&self, id: &str, pid: i64) {
-        host::kill(id, pid);
+        host::kill_container_process(id, pid);
     }
 
     async fn free_bytes(&self) -> Option<u64> {

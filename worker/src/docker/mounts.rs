@@ -52,7 +52,7 @@ pub fn convert_mounts(
 }
 
 /// Returns the volume, the path inside it and the target of each mount with a subpath.
-pub fn subpaths(
+pub fn subpath_mounts(
     context: Context<'_>,
     container: &ContainerSpec,
 ) -> Result<Vec<(String, String, String)>> {
@@ -123,7 +123,7 @@ impl MountPaths {
 
     fn into_legacy_bind(self, at: &str, engine: Engine<'_>, spec: &MountSpec) -> Result<String> {
         if spec.non_recursive || self.source.contains(':') || self.target.contains(':') {
-            engine.require(API_1_42, &format!("{at}: bind-create-src"))?;
+            engine.require_version(API_1_42, &format!("{at}: bind-create-src"))?;
         }
         require_recursion_support(at, engine, spec)?;
         let access = if spec.read_only { "ro" } else { "rw" };
@@ -175,10 +175,10 @@ impl MountPaths {
 /// Fails if a bind mount sets how its submounts are protected, and the engine is too old for that.
 fn require_recursion_support(at: &str, engine: Engine<'_>, spec: &MountSpec) -> Result<()> {
     if spec.read_only_non_recursive {
-        engine.require(API_1_44, &format!("{at}: bind-recursive=writable"))?;
+        engine.require_version(API_1_44, &format!("{at}: bind-recursive=writable"))?;
     }
     if spec.read_only_force_recursive {
-        engine.require(API_1_44, &format!("{at}: bind-recursive=readonly"))?;
+        engine.require_version(API_1_44, &format!("{at}: bind-recursive=readonly"))?;
     }
     Ok(())
 }

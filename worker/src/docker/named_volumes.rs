@@ -26,7 +26,7 @@ pub fn volume_name(mount: &Mount) -> Option<&str> {
 
 /// Fails if a volume with data is missing, or if one exists with another driver or other options.
 /// Labels the volumes that the engine is going to create.
-pub async fn prepare(
+pub async fn prepare_volumes(
     client: &Client,
     assignment: &Assignment,
     body: &mut ContainerCreateBody,

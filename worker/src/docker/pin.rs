@@ -31,12 +31,12 @@ const PIN: &str = "pin";
 const HANDLE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 
 /// Returns the path of the pin `name` for the volume that the engine keeps in `folder`.
-pub fn path(folder: &Path, name: &str) -> PathBuf {
+pub fn pin_path(folder: &Path, name: &str) -> PathBuf {
     folder.join(PINS).join(name).join(PIN)
 }
 
 /// Opens a file or folder below `root`. Missing folders are created with the mode and owner of `root`.
-pub fn open(root: &Path, path: &str) -> io::Result<OwnedFd> {
+pub fn open_in_volume(root: &Path, path: &str) -> io::Result<OwnedFd> {
     let root = rustix::fs::open(root, HANDLE | OFlags::DIRECTORY, Mode::empty())?;
     let model = fstat(&root)?;
     let mut walked = PathBuf::new();
@@ -85,9 +85,9 @@ fn create_dir_like(parent: &OwnedFd, name: &str, model: &Stat) -> io::Result<()>
 }
 
 /// Pins an open file or folder, in place of an earlier pin at this path.
-pub fn mount(file: OwnedFd, pin: &Path) -> io::Result<()> {
+pub fn mount_pin(file: OwnedFd, pin: &Path) -> io::Result<()> {
     let folder = pin.parent().ok_or(io::ErrorKind::InvalidInput)?;
-    release(folder);
+    release_pin(folder);
     fs::create_dir_all(folder)?;
     let (tmpfs, options) = (Some("tmpfs"), Some("mode=0711,size=4k"));
     nix::mount::mount(tmpfs, folder, tmpfs, MsFlags::empty(), options)?;
@@ -101,11 +101,11 @@ pub fn mount(file: OwnedFd, pin: &Path) -> io::Result<()> {
         nix::mount::mount(Some(source.as_str()), pin, none, MsFlags::MS_BIND, none)?;
         io::Result::Ok(())
     };
-    bind().inspect_err(|_| release(folder))
+    bind().inspect_err(|_| release_pin(folder))
 }
 
 /// Unmounts the tmpfs of a pin and removes its folder. Never deletes recursively.
-fn release(folder: &Path) {
+fn release_pin(folder: &Path) {
     let _ = umount2(folder, MntFlags::MNT_DETACH);
     let _ = fs::remove_dir(folder.join(PIN));
     let _ = fs::remove_dir(folder);
@@ -114,16 +114,16 @@ fn release(folder: &Path) {
 /// Empty folder at the path of a pin, because the engine creates no container whose bind source is
 /// missing. Removed when it is dropped.
 #[derive(Debug)]
-pub struct Placeholder(PathBuf);
+pub struct PlaceholderDir(PathBuf);
 
-impl Placeholder {
+impl PlaceholderDir {
     /// Creates the folder.
     pub fn new(pin: &Path) -> io::Result<Self> {
         fs::create_dir_all(pin).map(|()| Self(pin.to_owned()))
     }
 }
 
-impl Drop for Placeholder {
+impl Drop for PlaceholderDir {
     fn drop(&mut self) {
         for folder in self.0.ancestors().take(2) {
             let _ = fs::remove_dir(folder);
@@ -133,19 +133,19 @@ impl Drop for Placeholder {
 
 /// The pins on this host. Each lasts as long as its container, whose files can be copied at any time.
 #[derive(Debug, Default)]
-pub struct Pins {
+pub struct SubpathPins {
     /// Whether the last sweep left none, and none was added since.
     are_none: AtomicBool,
 }
 
-impl Pins {
+impl SubpathPins {
     /// Records that a pin was added.
     pub fn mark_added(&self) {
         self.are_none.store(false, Ordering::SeqCst);
     }
 
     /// Releases the pins whose containers are gone.
-    pub async fn sweep(&self, client: &Client) {
+    pub async fn release_orphaned(&self, client: &Client) {
         if self.are_none.swap(true, Ordering::SeqCst) {
             return;
         }
@@ -168,7 +168,7 @@ impl Pins {
         let sources: Vec<PathBuf> = mounts.filter_map(|m| Some(m.source?.into())).collect();
         for folder in folders {
             if folder.starts_with(&root) && !sources.contains(&folder.join(PIN)) {
-                release(&folder);
+                release_pin(&folder);
             }
         }
     }
@@ -192,14 +192,14 @@ mod tests {
     fn missing_folders_get_the_mode_of_the_root() {
         let root = tempfile::tempdir().unwrap();
         fs::set_permissions(root.path(), fs::Permissions::from_mode(0o2777)).unwrap();
-        let opened = open(root.path(), "a/./b/").unwrap();
+        let opened = open_in_volume(root.path(), "a/./b/").unwrap();
         let made = fs::metadata(root.path().join("a/b")).unwrap();
         assert_eq!(made.mode() & 0o7777, 0o2777);
         assert_eq!(made.ino(), fstat(&opened).unwrap().st_ino);
         fs::write(root.path().join("a/file"), "").unwrap();
-        let file = open(root.path(), "a/file").unwrap();
+        let file = open_in_volume(root.path(), "a/file").unwrap();
         assert_eq!(file_type(&file).unwrap(), FileType::RegularFile);
-        assert!(open(root.path(), "a/file/below").is_err());
+        assert!(open_in_volume(root.path(), "a/file/below").is_err());
     }
 
     #[test]
@@ -212,13 +212,13 @@ mod tests {
         symlink("../../outside", root.join("real/relative")).unwrap();
         symlink("real", root.join("inner")).unwrap();
         for path in ["absolute", "absolute/new", "inner/relative/new", "../x"] {
-            let error = open(&root, path).unwrap_err().to_string();
+            let error = open_in_volume(&root, path).unwrap_err().to_string();
             let escapes =
                 error.contains("escapes the volume") || error.contains("outside the volume");
             assert!(escapes, "{path}: {error}");
         }
         assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
-        open(&root, "inner/new").unwrap();
+        open_in_volume(&root, "inner/new").unwrap();
         assert!(root.join("real/new").is_dir());
     }
 

@@ -33,7 +33,7 @@ pub async fn run_on_new_thread<T: Send + 'static>(
 
 /// Connects to `port` from within the network namespace of the process `pid`.
 pub async fn connect(pid: i64, port: u16) -> Result<tokio::net::TcpStream> {
-    let dialled = run_on_new_thread("port", move || dial(pid, port)).await?;
+    let dialled = run_on_new_thread("port", move || connect_in_namespace(pid, port)).await?;
     let stream = dialled.and_then(|stream| {
         stream.set_nonblocking(true)?;
         tokio::net::TcpStream::from_std(stream)
@@ -43,7 +43,7 @@ pub async fn connect(pid: i64, port: u16) -> Result<tokio::net::TcpStream> {
     })
 }
 
-fn dial(pid: i64, port: u16) -> io::Result<TcpStream> {
+fn connect_in_namespace(pid: i64, port: u16) -> io::Result<TcpStream> {
     let network = File::open(format!("/proc/{pid}/ns/net"))?;
     setns(network, CloneFlags::CLONE_NEWNET)?;
     let to = |ip: IpAddr| TcpStream::connect_timeout(&(ip, port).into(), CONNECT_TIMEOUT);

@@ -38,7 +38,7 @@ const CHANGES_MAX: usize = 1024;
 
 /// A check by a connection to a port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Check {
+pub struct PortCheck {
     port: u16,
     /// Path of an HTTP request; empty: a TCP connection is enough.
     path: String,
@@ -48,7 +48,7 @@ pub struct Check {
     start_period_ns: i64,
 }
 
-impl Check {
+impl PortCheck {
     /// Returns the check of a spec; `None` if it is a command that the engine runs.
     pub fn from_spec(check: &HealthCheck) -> Option<Self> {
         let words: Vec<&str> = check.test.iter().map(String::as_str).collect();
@@ -128,7 +128,7 @@ struct CheckHistory {
 impl CheckHistory {
     /// Adds a result. Until the first success, time decides, because the checks are more frequent
     /// then.
-    fn add(&mut self, check: &Check, has_passed: bool, age: Duration) -> Health {
+    fn record_result(&mut self, check: &PortCheck, has_passed: bool, age: Duration) -> Health {
         let patience = check.interval_ns.saturating_mul(check.retries);
         let patience = duration_from_ns(check.start_period_ns.saturating_add(patience));
         self.failures = if has_passed { 0 } else { self.failures + 1 };
@@ -142,7 +142,7 @@ impl CheckHistory {
         }
     }
 
-    fn next_delay(&self, check: &Check, age: Duration) -> Duration {
+    fn next_delay(&self, check: &PortCheck, age: Duration) -> Duration {
         let interval = duration_from_ns(check.interval_ns);
         if self.has_passed {
             interval
@@ -180,14 +180,15 @@ impl Default for Probes {
 
 impl Probes {
     /// Subscribes to the ids of tasks whose health changes.
-    pub fn changes(&self) -> broadcast::Receiver<String> {
+    pub fn subscribe_to_changes(&self) -> broadcast::Receiver<String> {
         self.changes.subscribe()
     }
 
     /// Adds the result of the check in `label` to the view of its container. Begins the check if
     /// the container runs, and ends it if it has exited.
     pub fn apply_to_view(&self, view: &mut View, label: Option<&str>, is_paused: bool) {
-        let Some(check) = label.and_then(|label| serde_json::from_str::<Check>(label).ok()) else {
+        let Some(check) = label.and_then(|label| serde_json::from_str::<PortCheck>(label).ok())
+        else {
             return;
         };
         let mut running = self.running.lock();
@@ -221,7 +222,7 @@ impl Probes {
 
 /// Checks a container until its process has ended.
 async fn run_checks(
-    check: Check,
+    check: PortCheck,
     pid: i64,
     latest: LatestResult,
     task_id: String,
@@ -231,7 +232,7 @@ async fn run_checks(
     let (start, mut record) = (Instant::now(), CheckHistory::default());
     while Path::new(&process).exists() {
         let result = check.run_once(pid).await;
-        let health = record.add(&check, result.is_ok(), start.elapsed());
+        let health = record.record_result(&check, result.is_ok(), start.elapsed());
         let now = (health, result.err().unwrap_or_default());
         let old = std::mem::replace(&mut *latest.lock(), now);
         // An unhealthy one is told again, because it may have been paused.
@@ -249,8 +250,8 @@ mod tests {
 
     use super::*;
 
-    fn check(test: &[&str]) -> Option<Check> {
-        Check::from_spec(&HealthCheck {
+    fn check(test: &[&str]) -> Option<PortCheck> {
+        PortCheck::from_spec(&HealthCheck {
             test: test.iter().map(|&word| word.to_owned()).collect(),
             interval_ns: 10_000_000_000,
             start_period_ns: 5_000_000_000,
@@ -267,7 +268,7 @@ mod tests {
         let http = check(&["HTTP", "80", "/health"]).unwrap();
         assert_eq!((http.port, http.retries), (80, 3));
         assert_eq!(
-            serde_json::from_str::<Check>(&http.label()).unwrap(),
+            serde_json::from_str::<PortCheck>(&http.label()).unwrap(),
             http,
             "after a restart"
         );
@@ -278,18 +279,27 @@ mod tests {
         let check = check(&["TCP", "80"]).unwrap();
         let at = Duration::from_secs;
         let mut record = CheckHistory::default();
-        assert_eq!(record.add(&check, false, at(1)), Health::Starting);
-        assert_eq!(record.add(&check, false, at(34)), Health::Starting);
-        assert_eq!(record.add(&check, false, at(35)), Health::Unhealthy);
+        assert_eq!(record.record_result(&check, false, at(1)), Health::Starting);
+        assert_eq!(
+            record.record_result(&check, false, at(34)),
+            Health::Starting
+        );
+        assert_eq!(
+            record.record_result(&check, false, at(35)),
+            Health::Unhealthy
+        );
         let mut record = CheckHistory::default();
         assert!(
             record.next_delay(&check, at(0)) < at(1) && record.next_delay(&check, at(9)) == at(1)
         );
-        assert_eq!(record.add(&check, true, at(2)), Health::Healthy);
+        assert_eq!(record.record_result(&check, true, at(2)), Health::Healthy);
         assert_eq!(record.next_delay(&check, at(2)), at(10));
-        assert_eq!(record.add(&check, false, at(99)), Health::Healthy);
-        assert_eq!(record.add(&check, false, at(99)), Health::Healthy);
-        assert_eq!(record.add(&check, false, at(99)), Health::Unhealthy);
+        assert_eq!(record.record_result(&check, false, at(99)), Health::Healthy);
+        assert_eq!(record.record_result(&check, false, at(99)), Health::Healthy);
+        assert_eq!(
+            record.record_result(&check, false, at(99)),
+            Health::Unhealthy
+        );
     }
 
     /// Returns the result of a request to a server that answers with `answer`.

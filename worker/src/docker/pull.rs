@@ -24,22 +24,22 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 const PULL_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Clone)]
-enum State {
+enum PullState {
     Under(String),
     Done(Result<()>),
 }
 
-type Key = (String, String);
+type PullKey = (String, String);
 
 /// Pulls in progress.
 #[derive(Debug, Default, Clone)]
-pub struct Pulls {
+pub struct ActivePulls {
     /// Docker's configuration with this host's own registry credentials.
     own: Option<PathBuf>,
-    under_way: Arc<Mutex<HashMap<Key, Arc<watch::Sender<State>>>>>,
+    under_way: Arc<Mutex<HashMap<PullKey, Arc<watch::Sender<PullState>>>>>,
 }
 
-impl Pulls {
+impl ActivePulls {
     /// Starts without pulls. The registry credentials in Docker's configuration at `own` are the
     /// fallback.
     pub fn new(own: Option<PathBuf>) -> Self {
@@ -58,12 +58,12 @@ impl Pulls {
         progress: Progress,
     ) -> Result<()> {
         let credentials = parse_credentials(auth)?;
-        let mut state = self.join(client, image, auth, credentials);
+        let mut state = self.join_or_start(client, image, auth, credentials);
         loop {
             let now = state.borrow_and_update().clone();
             match now {
-                State::Done(result) => return result,
-                State::Under(text) => progress(text),
+                PullState::Done(result) => return result,
+                PullState::Under(text) => progress(text),
             }
             if state.changed().await.is_err() {
                 return Err(RuntimeError::Unavailable(format!(
@@ -73,30 +73,31 @@ impl Pulls {
         }
     }
 
-    fn join(
+    fn join_or_start(
         &self,
         client: &Arc<Client>,
         image: &str,
         auth: &str,
         credentials: Option<DockerCredentials>,
-    ) -> watch::Receiver<State> {
+    ) -> watch::Receiver<PullState> {
         let key = (image.to_owned(), auth.to_owned());
         let mut under_way = self.under_way.lock();
         if let Some(sender) = under_way.get(&key) {
             return sender.subscribe();
         }
-        let (sender, receiver) = watch::channel(State::Under(format!("pulling {image}")));
+        let (sender, receiver) = watch::channel(PullState::Under(format!("pulling {image}")));
         let sender = Arc::new(sender);
         under_way.insert(key.clone(), sender.clone());
         let (pulls, client, own) = (self.clone(), client.clone(), self.own.clone());
         tokio::spawn(async move {
-            let run = pull(&client, &key.0, credentials, own.as_deref(), &sender);
+            let run =
+                pull_with_fallback_auth(&client, &key.0, credentials, own.as_deref(), &sender);
             tokio::pin!(run);
             loop {
                 tokio::select! {
                     result = &mut run => {
                         pulls.forget(&key, false);
-                        sender.send_replace(State::Done(result));
+                        sender.send_replace(PullState::Done(result));
                         return;
                     }
                     () = sender.closed() => {
@@ -112,7 +113,7 @@ impl Pulls {
     }
 
     /// Forgets a pull and returns `true`; with `if_unwanted`, only if nobody waits for it.
-    fn forget(&self, key: &Key, if_unwanted: bool) -> bool {
+    fn forget(&self, key: &PullKey, if_unwanted: bool) -> bool {
         let mut under_way = self.under_way.lock();
         let wanted = under_way.get(key).is_some_and(|s| s.receiver_count() > 0);
         if if_unwanted && wanted {
@@ -125,18 +126,18 @@ impl Pulls {
 
 /// Pulls with the service's credentials, and if the registry denies access (there are none, or
 /// they have expired) with this host's own.
-async fn pull(
+async fn pull_with_fallback_auth(
     client: &Client,
     image: &str,
     credentials: Option<DockerCredentials>,
     own: Option<&Path>,
-    state: &watch::Sender<State>,
+    state: &watch::Sender<PullState>,
 ) -> Result<()> {
     let first = pull_once(client, image, credentials, state).await;
     let (Err(RuntimeError::Refused(why)), Some(path)) = (&first, own) else {
         return first;
     };
-    if !is_denied(why) {
+    if !is_access_denied(why) {
         return first;
     }
     match registry::credentials_for(path, image).await {
@@ -160,7 +161,7 @@ const DENIED: &[&str] = &[
     "http 403",
 ];
 
-fn is_denied(why: &str) -> bool {
+fn is_access_denied(why: &str) -> bool {
     let why = why.to_lowercase();
     DENIED.iter().any(|sign| why.contains(sign))
 }
@@ -169,15 +170,15 @@ async fn pull_once(
     client: &Client,
     image: &str,
     credentials: Option<DockerCredentials>,
-    state: &watch::Sender<State>,
+    state: &watch::Sender<PullState>,
 ) -> Result<()> {
     let docker = client.docker().await?;
     let options = CreateImageOptionsBuilder::default()
-        .from_image(&with_tag(image))
+        .from_image(&with_default_tag(image))
         .build();
     let given = credentials.is_some();
     let failed = |why: String| {
-        let what = remedy(image, given, &why);
+        let what = pull_failure_hint(image, given, &why);
         RuntimeError::Refused(format!(
             "image {image} is not on this host and cannot be pulled: {why}; {what}"
         ))
@@ -195,7 +196,7 @@ async fn pull_once(
         match tokio::time::timeout_at(wait, stream.next()).await {
             Ok(None) => return Ok(()),
             Ok(Some(Ok(info))) => {
-                if layers.add(info) {
+                if layers.apply_update(info) {
                     moved_at = Instant::now();
                 }
                 let text = match layers.percent() {
@@ -206,7 +207,7 @@ async fn pull_once(
                     None => format!("pulling {image}"),
                 };
                 state.send_if_modified(|s| match s {
-                    State::Under(old) if *old != text => {
+                    PullState::Under(old) if *old != text => {
                         *old = text;
                         true
                     }
@@ -231,8 +232,8 @@ async fn pull_once(
 }
 
 /// Returns the remedy for a failed pull. `given`: whether credentials were sent to the registry.
-fn remedy(image: &str, given: bool, why: &str) -> String {
-    if !is_denied(why) {
+fn pull_failure_hint(image: &str, given: bool, why: &str) -> String {
+    if !is_access_denied(why) {
         return "check the image name and the registry, pass credentials with --with-registry-auth, \
              or load the image into this host's engine"
             .to_owned();
@@ -254,7 +255,7 @@ fn remedy(image: &str, given: bool, why: &str) -> String {
 }
 
 /// Adds the tag `latest` to a name without one, for which the engine would pull every tag.
-fn with_tag(image: &str) -> String {
+fn with_default_tag(image: &str) -> String {
     let last = image.rsplit('/').next().unwrap_or(image);
     if last.contains(':') || last.contains('@') {
         image.to_owned()
@@ -274,7 +275,7 @@ struct LayerProgress {
 
 impl LayerProgress {
     /// Applies the engine's next message about a pull; returns whether it shows progress.
-    fn add(&mut self, info: CreateImageInfo) -> bool {
+    fn apply_update(&mut self, info: CreateImageInfo) -> bool {
         let (Some(id), Some(status)) = (info.id, info.status) else {
             return true;
         };
@@ -325,20 +326,20 @@ mod tests {
             ("nginx:1.27", "nginx:1.27"),
             ("nginx@sha256:ab", "nginx@sha256:ab"),
         ] {
-            assert_eq!(with_tag(image), pulled);
+            assert_eq!(with_default_tag(image), pulled);
         }
     }
 
     #[test]
     fn denied_pull_suggests_where_to_log_in() {
         let refused = "Get \"http://r:5000/v2/\": unauthorized: authentication required";
-        let text = remedy("r:5000/web", true, refused);
+        let text = pull_failure_hint("r:5000/web", true, refused);
         assert!(text.contains("rejected") && text.contains("docker login r:5000 "));
-        let text = remedy("r:5000/web", false, "no basic auth credentials");
+        let text = pull_failure_hint("r:5000/web", false, "no basic auth credentials");
         assert!(text.contains("requires credentials"), "{text}");
-        let text = remedy("team/web", false, "denied: requested access");
+        let text = pull_failure_hint("team/web", false, "denied: requested access");
         assert!(text.contains("docker login where"), "{text}");
-        assert!(remedy("web", true, "no such host").contains("check the image name"));
+        assert!(pull_failure_hint("web", true, "no such host").contains("check the image name"));
     }
 
     #[test]
@@ -352,18 +353,18 @@ mod tests {
         };
         let mut layers = LayerProgress::default();
         assert_eq!(layers.percent(), None);
-        assert!(layers.add(part("a", 50, 100)));
+        assert!(layers.apply_update(part("a", 50, 100)));
         assert_eq!(layers.percent(), Some(50));
-        assert!(layers.add(part("b", 0, 100)));
+        assert!(layers.apply_update(part("b", 0, 100)));
         assert_eq!(layers.percent(), Some(25));
-        assert!(!layers.add(part("b", 0, 100)), "nothing moved");
+        assert!(!layers.apply_update(part("b", 0, 100)), "nothing moved");
     }
 
     #[test]
     fn a_pull_may_wait_for_the_engines_other_downloads() {
         let mut layers = LayerProgress::default();
         let mut then = |id: &str, status: &str| {
-            layers.add(CreateImageInfo {
+            layers.apply_update(CreateImageInfo {
                 id: Some(id.to_owned()),
                 status: Some(status.to_owned()),
                 ..CreateImageInfo::default()
@@ -389,13 +390,13 @@ mod tests {
             "unexpected status from HEAD request to http://r:5000/v2/x/manifests/1: 403 Forbidden",
             "error parsing HTTP 403 response body: unexpected end of JSON input: \"\"",
         ] {
-            assert!(is_denied(why), "{why}");
+            assert!(is_access_denied(why), "{why}");
         }
         for why in [
             "manifest unknown",
             "tls: failed to verify certificate: x509: certificate signed by unknown authority",
         ] {
-            assert!(!is_denied(why), "{why}");
+            assert!(!is_access_denied(why), "{why}");
         }
     }
 

@@ -44,21 +44,23 @@ pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) 
             let stat = stat.and_then(|value| STANDARD.decode(value).ok());
             Ok(Contact::from_data(stat.unwrap_or_default().into()))
         }
-        What::ReadFiles(files) => get(client, &archive_url(container, &files.path)).await,
-        What::WriteFiles(files) => Ok(unpack(client, container, &files.path)),
+        What::ReadFiles(files) => {
+            stream_get_response(client, &archive_url(container, &files.path)).await
+        }
+        What::WriteFiles(files) => Ok(upload_archive(client, container, &files.path)),
         What::Processes(processes) => {
             let arguments = match processes.arguments.as_str() {
                 "" => String::new(),
                 arguments => format!("?ps_args={}", raw_api::escape_query(arguments)),
             };
-            get(client, &format!("/containers/{container}/top{arguments}")).await
+            stream_get_response(client, &format!("/containers/{container}/top{arguments}")).await
         }
         What::Usage(usage) => {
             let target = format!("/containers/{container}/stats?stream={}", !usage.once);
-            get(client, &target).await
+            stream_get_response(client, &target).await
         }
         What::Ports(_) => {
-            let state = inspect(client, container).await?;
+            let state = inspect_container_json(client, container).await?;
             let ports = state.pointer("/Config/ExposedPorts");
             let ports = ports.and_then(Value::as_object).into_iter().flatten();
             let lines: String = ports.map(|(port, _)| format!("{port}\n")).collect();
@@ -68,15 +70,19 @@ pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) 
             let number = u16::try_from(port.number).ok().filter(|port| *port > 0);
             let number = number
                 .ok_or_else(|| RuntimeError::Refused(format!("invalid port {}", port.number)))?;
-            let pid = pid(client, container).await?;
+            let pid = container_pid(client, container).await?;
             let (from, to) = port::connect(pid, number).await?.into_split();
             Ok(Contact {
                 input: Box::new(to),
-                ..Contact::from_output(raw_api::raw_output(from))
+                ..Contact::from_output(raw_api::stream_raw_output(from))
             })
         }
         What::Ways(ways) => {
-            let tried = connectivity::check_paths(pid(client, container).await?, ways.ways).await?;
+            let tried = connectivity::run_connectivity_checks(
+                container_pid(client, container).await?,
+                ways.ways,
+            )
+            .await?;
             Ok(Contact::from_data(tried.encode_to_vec().into()))
         }
         What::Engine(_)
@@ -98,7 +104,7 @@ pub async fn connect_engine(client: &Client) -> Result<Contact> {
     let (from, to) = client.connect().await?.into_split();
     Ok(Contact {
         input: Box::new(to),
-        ..Contact::from_output(raw_api::raw_output(from))
+        ..Contact::from_output(raw_api::stream_raw_output(from))
     })
 }
 
@@ -107,13 +113,13 @@ fn archive_url(container: &str, path: &str) -> String {
     format!("/containers/{container}/archive?path={path}")
 }
 
-async fn get(client: &Client, target: &str) -> Result<Contact> {
+async fn stream_get_response(client: &Client, target: &str) -> Result<Contact> {
     let body = client.request(Method::GET, target).await?.into_body();
     Ok(Contact::from_output(raw_api::stream_body(body)))
 }
 
 /// Unpacks the tar archive that the client sends into the folder `path`.
-fn unpack(client: &Arc<Client>, container: &str, path: &str) -> Contact {
+fn upload_archive(client: &Arc<Client>, container: &str, path: &str) -> Contact {
     let (near, far) = duplex(FILE_BUFFER_BYTES);
     let target = format!("{}&noOverwriteDirNonDir=true", archive_url(container, path));
     let client = client.clone();
@@ -146,7 +152,9 @@ async fn exec_command(client: &Arc<Client>, container: &str, exec: ExecCommand) 
         .await?;
     let id = made.get("Id").and_then(Value::as_str).unwrap_or_default();
     let start = json!({ "Detach": false, "Tty": tty });
-    let line = client.upgrade(&format!("/exec/{id}/start"), start).await?;
+    let line = client
+        .upgrade_connection(&format!("/exec/{id}/start"), start)
+        .await?;
     let resize = terminal_resizer(client, format!("/exec/{id}/resize"));
     if let Some(size) = exec.size {
         resize(size).await;
@@ -155,7 +163,7 @@ async fn exec_command(client: &Arc<Client>, container: &str, exec: ExecCommand) 
     Ok(Contact {
         resize,
         exit: Box::pin(async move { exec_exit_code(&client, &id).await }),
-        ..from_streams(line, tty, exec.stdin)
+        ..wrap_upgraded_connection(line, tty, exec.stdin)
     })
 }
 
@@ -179,7 +187,7 @@ async fn exec_exit_code(client: &Client, id: &str) -> Result<i32> {
 }
 
 async fn attach_streams(client: &Arc<Client>, container: &str, stdin: bool) -> Result<Contact> {
-    let state = inspect(client, container).await?;
+    let state = inspect_container_json(client, container).await?;
     let is = |field: &str| state.pointer(field).and_then(Value::as_bool) == Some(true);
     let tty = is("/Config/Tty");
     if stdin && !is("/Config/OpenStdin") {
@@ -193,40 +201,40 @@ async fn attach_streams(client: &Arc<Client>, container: &str, stdin: bool) -> R
         "/containers/{container}/attach?stream=1&stdout=1&stderr=1&stdin={}",
         u8::from(stdin)
     );
-    let line = client.upgrade(&target, json!({})).await?;
+    let line = client.upgrade_connection(&target, json!({})).await?;
     let resize = terminal_resizer(client, format!("/containers/{container}/resize"));
     let (client, container) = (client.clone(), container.to_owned());
     Ok(Contact {
         resize,
         exit: Box::pin(async move {
-            let state = inspect(&client, &container).await?;
+            let state = inspect_container_json(&client, &container).await?;
             let code = state.pointer("/State/ExitCode").and_then(Value::as_i64);
             Ok(i32::try_from(code.unwrap_or_default()).unwrap_or(-1))
         }),
-        ..from_streams(line, tty, stdin)
+        ..wrap_upgraded_connection(line, tty, stdin)
     })
 }
 
-async fn inspect(client: &Client, container: &str) -> Result<Value> {
+async fn inspect_container_json(client: &Client, container: &str) -> Result<Value> {
     let target = format!("/containers/{container}/json");
     client.request_json(Method::GET, &target, None).await
 }
 
 /// Returns the pid of the container's main process, for access to its network namespace.
-async fn pid(client: &Client, container: &str) -> Result<i64> {
-    let state = inspect(client, container).await?;
+async fn container_pid(client: &Client, container: &str) -> Result<i64> {
+    let state = inspect_container_json(client, container).await?;
     let pid = state.pointer("/State/Pid").and_then(Value::as_i64);
     Ok(pid.unwrap_or_default())
 }
 
 /// Returns the contact over an upgraded connection. Without `stdin` the client's input is discarded,
 /// and the write half is never shut down, since the engine would take the connection for closed.
-fn from_streams(line: Upgraded, tty: bool, stdin: bool) -> Contact {
+fn wrap_upgraded_connection(line: Upgraded, tty: bool, stdin: bool) -> Contact {
     let (from, to) = split(TokioIo::new(line));
     let mut contact = Contact::from_output(if tty {
-        raw_api::raw_output(from)
+        raw_api::stream_raw_output(from)
     } else {
-        raw_api::multiplexed_output(from)
+        raw_api::stream_multiplexed_output(from)
     });
     contact.tty = tty;
     if stdin {

@@ -15,14 +15,14 @@ const NEUTRAL: &str = "attempts:2";
 
 /// Search domains and options of a resolver.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Config {
+pub struct ResolverConfig {
     search: Vec<String>,
     options: Vec<String>,
 }
 
-impl Config {
+impl ResolverConfig {
     /// Returns the configuration of a task; `None` if the engine can be left to apply it.
-    pub fn with_ndots(assignment: &Assignment) -> Option<Self> {
+    pub fn for_task_with_ndots(assignment: &Assignment) -> Option<Self> {
         let container = assignment.spec.as_ref()?.container.as_ref()?;
         if assignment.addresses.is_empty() {
             return None;
@@ -69,7 +69,7 @@ impl Config {
     }
 
     /// Replaces the options that the engine gets.
-    pub fn hide_ndots(mut self, body: &mut ContainerCreateBody) {
+    pub fn hide_ndots_from_engine(mut self, body: &mut ContainerCreateBody) {
         self.options.retain(|option| !is_ndots(option));
         if self.options.is_empty() {
             self.options.push(NEUTRAL.to_owned());
@@ -79,7 +79,7 @@ impl Config {
 }
 
 /// Whether a task mounts a resolv.conf of its own.
-pub fn is_mounted(assignment: &Assignment) -> bool {
+pub fn mounts_own_resolv_conf(assignment: &Assignment) -> bool {
     let containers = assignment.spec.iter().flat_map(|spec| &spec.container);
     let mut targets = containers.flat_map(|container| {
         let mounts = container.mounts.iter().map(|mount| mount.target.clone());
@@ -101,15 +101,15 @@ mod tests {
     const HOST: &str = "# options ndots:9\nnameserver 192.0.2.53\ndomain old\nsearch a.lan b.lan\n\
                         options ndots:5\noptions edns0\n";
 
-    fn engine_options(config: Config) -> Vec<String> {
+    fn engine_options(config: ResolverConfig) -> Vec<String> {
         let mut body = ContainerCreateBody::default();
-        config.hide_ndots(&mut body);
+        config.hide_ndots_from_engine(&mut body);
         body.host_config.unwrap().dns_options.unwrap()
     }
 
     #[test]
     fn host_dns_settings_reach_task_but_ndots_not_the_engine() {
-        let config = Config::merge(HOST, None);
+        let config = ResolverConfig::merge(HOST, None);
         assert_eq!(
             config.to_resolv_conf(),
             "nameserver 127.0.0.11\nsearch a.lan b.lan\noptions ndots:5 edns0\n"
@@ -124,7 +124,7 @@ mod tests {
             options: vec!["ndots:0".to_owned()],
             ..DnsConfig::default()
         };
-        let config = Config::merge(HOST, Some(&own));
+        let config = ResolverConfig::merge(HOST, Some(&own));
         assert_eq!(
             config.to_resolv_conf(),
             "nameserver 127.0.0.11\noptions ndots:0\n"

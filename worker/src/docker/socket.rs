@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use bollard::models::{ContainerCreateBody, Mount, MountType};
-pub use skep_proto::engine_socket::{DISPLACED_NAME, LINKED_NAME, direct_path};
+pub use skep_proto::engine_socket::{DISPLACED_NAME, LINKED_NAME, real_engine_socket};
 
 /// Paths at which Docker's clients expect the socket. Both are one file.
 pub const DEFAULT_PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
@@ -44,22 +44,27 @@ impl EngineSocket {
 
     /// Returns whether `source` stands for this socket. A default path does so unless another program
     /// listens there.
-    fn is_named_by(&self, source: &Path) -> bool {
+    fn matches_mount_source(&self, source: &Path) -> bool {
         let is_known = self.paths.iter().any(|path| path == source);
         // Other sources are not looked at: they may be on a network file system that hangs.
         if !is_known && source.extension().is_none_or(|end| end != "sock") {
             return false;
         }
-        match socket_metadata(&direct_path(source)) {
-            Some(found) => socket_metadata(&direct_path(&self.engine))
+        match socket_metadata(&real_engine_socket(source)) {
+            Some(found) => socket_metadata(&real_engine_socket(&self.engine))
                 .is_some_and(|engine| is_same_file(&found, &engine)),
             None => is_known,
         }
     }
 
     /// Returns where a bind mount of this socket, or of its folder, shows it in the container.
-    pub fn locate(&self, source: &Path, target: &Path, propagation: &str) -> Option<PathBuf> {
-        if self.is_named_by(source) {
+    pub fn path_in_container(
+        &self,
+        source: &Path,
+        target: &Path,
+        propagation: &str,
+    ) -> Option<PathBuf> {
+        if self.matches_mount_source(source) {
             return Some(target.to_owned());
         }
         // A mount inside a shared folder would replace the socket on the host, too.
@@ -69,13 +74,13 @@ impl EngineSocket {
         let inside = self.paths.iter().find(|path| {
             path.parent() == Some(source)
                 && socket_metadata(path).is_some()
-                && self.is_named_by(path)
+                && self.matches_mount_source(path)
         });
         Some(target.join(inside?.file_name()?))
     }
 
     /// Mounts the socket `swarm` wherever a new container would get this one.
-    pub(super) fn replace(&self, body: &mut ContainerCreateBody, swarm: &Path) {
+    pub(super) fn replace_in_mounts(&self, body: &mut ContainerCreateBody, swarm: &Path) {
         let (label, value) = KEEP_ENGINE;
         let labels = body.labels.as_ref();
         let keeps_engine = labels.is_some_and(|all| all.get(label).is_some_and(|v| v == value));
@@ -87,13 +92,13 @@ impl EngineSocket {
         let mut visit = |source: &str, target: &str, propagation: &str, read_only: bool| {
             let (source, target) = (Path::new(source), Path::new(target));
             targets.push(target.to_owned());
-            let at = self.locate(source, target, propagation)?;
+            let at = self.path_in_container(source, target, propagation)?;
             if at != target {
                 in_folders.extend((!keeps_engine).then_some((at, read_only)));
                 return None;
             }
             Some(if keeps_engine {
-                direct_path(&self.engine).display().to_string()
+                real_engine_socket(&self.engine).display().to_string()
             } else {
                 swarm.display().to_string()
             })
@@ -157,7 +162,7 @@ mod tests {
     #[test]
     fn the_socket_is_recognised_by_any_of_its_names() {
         let (run, socket) = host();
-        let is_engines = |name: &str| socket.is_named_by(&run.path().join(name));
+        let is_engines = |name: &str| socket.matches_mount_source(&run.path().join(name));
         symlink("engine.sock", run.path().join("alias.sock")).unwrap();
         for name in ["engine.sock", "./engine.sock", "alias.sock", "docker.sock"] {
             assert!(is_engines(name), "{name}");
@@ -172,10 +177,13 @@ mod tests {
     fn a_link_to_the_daemon_is_bypassed() {
         let run = tempfile::tempdir().unwrap();
         let path = run.path().canonicalize().unwrap().join("docker.sock");
-        assert_eq!(direct_path(&path), path);
+        assert_eq!(real_engine_socket(&path), path);
         UnixListener::bind(path.with_file_name(LINKED_NAME)).unwrap();
         symlink(LINKED_NAME, &path).unwrap();
-        assert_eq!(direct_path(&path), path.with_file_name(DISPLACED_NAME));
+        assert_eq!(
+            real_engine_socket(&path),
+            path.with_file_name(DISPLACED_NAME)
+        );
     }
 
     #[test]
@@ -207,7 +215,7 @@ mod tests {
             ..ContainerCreateBody::default()
         };
         let mut body = given.clone();
-        socket.replace(&mut body, Path::new("/swarm"));
+        socket.replace_in_mounts(&mut body, Path::new("/swarm"));
         let host = body.host_config.unwrap();
         let mounts = [
             bind("/swarm", "/a"),
@@ -222,7 +230,7 @@ mod tests {
 
         let mut body = given.clone();
         body.labels = Some([(KEEP_ENGINE.0.to_owned(), KEEP_ENGINE.1.to_owned())].into());
-        socket.replace(&mut body, Path::new("/swarm"));
+        socket.replace_in_mounts(&mut body, Path::new("/swarm"));
         assert_eq!(body.host_config, given.host_config);
     }
 }

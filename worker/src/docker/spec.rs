@@ -13,22 +13,22 @@ use skep_proto::v1::{
     Assignment, ContainerSpec, EndpointSpec, HealthCheck, PortMode, ResourceLimits,
 };
 
-use super::confine::{devices, memory_and_swap, security_options};
+use super::confine::{convert_devices, memory_swap_limit, security_options};
 use super::engine::{API_1_44, Engine};
 use super::mounts::convert_mounts;
-use super::probe::{Check, LABEL_CHECK};
+use super::probe::{LABEL_CHECK, PortCheck};
 use crate::engine::{LABEL_CLUSTER, LABEL_COMPANION, LABEL_GENERATION, LABEL_NODE, LABEL_TASK};
 use crate::generic;
 use crate::network::Joined;
 use crate::runtime::template::{self, Context, expand};
-use crate::runtime::{Owner, Result, RuntimeError, short_name, task_name};
+use crate::runtime::{Owner, Result, RuntimeError, task_name, task_name_without_id};
 
 /// Beginning of a network mode that names a container, whose network namespace is joined.
 pub const OF_CONTAINER: &str = "container:";
 
 /// Request to create a container.
 #[derive(Debug)]
-pub struct Request {
+pub struct CreateContainerRequest {
     /// Body of the HTTP request.
     pub body: ContainerCreateBody,
     /// Warnings, for example about options of the spec that this engine does not support.
@@ -36,7 +36,11 @@ pub struct Request {
 }
 
 /// Returns the create request for an assignment, or an error if its spec cannot run here.
-pub fn create_body(assignment: &Assignment, owner: &Owner, engine: Engine<'_>) -> Result<Request> {
+pub fn build_create_request(
+    assignment: &Assignment,
+    owner: &Owner,
+    engine: Engine<'_>,
+) -> Result<CreateContainerRequest> {
     let spec = assignment.spec.as_ref();
     let container = spec.and_then(|s| s.container.as_ref()).ok_or_else(|| {
         RuntimeError::Refused("the task has no container: task.container is empty".into())
@@ -52,7 +56,7 @@ pub fn create_body(assignment: &Assignment, owner: &Owner, engine: Engine<'_>) -
 
     let mut notes = Vec::new();
     let mounted = convert_mounts(context, engine, container)?;
-    let (mapped, by_name) = devices(engine, container)?;
+    let (mapped, by_name) = convert_devices(engine, container)?;
     let mut requests = Vec::from_iter(by_name);
     requests.extend(gpu_requests(engine, assignment)?);
     let host = HostConfig {
@@ -68,9 +72,9 @@ pub fn create_body(assignment: &Assignment, owner: &Owner, engine: Engine<'_>) -
         port_bindings: bindings,
         ..host_config(container, limits)?
     };
-    let hostname = template::hostname(context, &container.hostname, &mut notes)?;
-    let mut env = environment(context, &container.env)?;
-    env.extend(generic::env_vars(&assignment.generic));
+    let hostname = template::expand_hostname(context, &container.hostname, &mut notes)?;
+    let mut env = expand_environment(context, &container.env)?;
+    env.extend(generic::resource_env_vars(&assignment.generic));
     let health = container.health.as_ref();
     let body = ContainerCreateBody {
         hostname: non_empty(&hostname),
@@ -86,13 +90,13 @@ pub fn create_body(assignment: &Assignment, owner: &Owner, engine: Engine<'_>) -
         healthcheck: health.map(|check| health_config(check, engine, &mut notes)),
         image: Some(container.image.clone()),
         working_dir: non_empty(&container.dir),
-        labels: Some(labels(assignment, owner, container)),
+        labels: Some(container_labels(assignment, owner, container)),
         stop_signal: non_empty(&container.stop_signal),
-        stop_timeout: container.stop_grace_period_ns.map(grace_s),
+        stop_timeout: container.stop_grace_period_ns.map(grace_period_secs),
         host_config: Some(host),
         ..ContainerCreateBody::default()
     };
-    Ok(Request { body, notes })
+    Ok(CreateContainerRequest { body, notes })
 }
 
 /// Returns the engine's own networks that a task requests, and the container whose network
@@ -138,7 +142,7 @@ pub fn set_first_network(body: &mut ContainerCreateBody, joined: &[Joined]) {
 }
 
 /// Converts a grace period to the engine's whole seconds, rounded up.
-pub fn grace_s(grace_ns: i64) -> i64 {
+pub fn grace_period_secs(grace_ns: i64) -> i64 {
     grace_ns.max(0).saturating_add(999_999_999) / 1_000_000_000
 }
 
@@ -150,7 +154,7 @@ fn non_empty_list(items: &[String]) -> Option<Vec<String>> {
     (!items.is_empty()).then(|| items.to_vec())
 }
 
-fn labels(
+fn container_labels(
     assignment: &Assignment,
     owner: &Owner,
     container: &ContainerSpec,
@@ -169,10 +173,10 @@ fn labels(
         ),
         (LABEL_CLUSTER, owner.cluster_id.clone()),
         (LABEL_GENERATION, assignment.generation.to_string()),
-        ("io.skep.task", short_name(assignment)),
+        ("io.skep.task", task_name_without_id(assignment)),
     ];
     labels.extend(ours.map(|(key, value)| (key.to_owned(), value)));
-    if let Some(check) = container.health.as_ref().and_then(Check::from_spec) {
+    if let Some(check) = container.health.as_ref().and_then(PortCheck::from_spec) {
         labels.insert(LABEL_CHECK.to_owned(), check.label());
     }
     if !companion.is_empty() {
@@ -182,7 +186,7 @@ fn labels(
 }
 
 /// Expands the placeholders in the values of variables, but not in their names.
-fn environment(context: Context<'_>, env: &[String]) -> Result<Vec<String>> {
+fn expand_environment(context: Context<'_>, env: &[String]) -> Result<Vec<String>> {
     let expand_value = |entry: &String| {
         let Some((name, value)) = entry.split_once('=') else {
             return Ok(entry.clone());
@@ -208,7 +212,7 @@ fn gpu_requests(engine: Engine<'_>, assignment: &Assignment) -> Result<Vec<Devic
     };
     let mut requests = Vec::new();
     if let Some(name) = cdi.first() {
-        engine.require(API_1_44, &format!("GPU {name}"))?;
+        engine.require_version(API_1_44, &format!("GPU {name}"))?;
         requests.push(request("cdi", cdi));
     }
     if !numbers.is_empty() {
@@ -218,7 +222,7 @@ fn gpu_requests(engine: Engine<'_>, assignment: &Assignment) -> Result<Vec<Devic
 }
 
 fn health_config(check: &HealthCheck, engine: Engine<'_>, notes: &mut Vec<String>) -> HealthConfig {
-    if Check::from_spec(check).is_some() {
+    if PortCheck::from_spec(check).is_some() {
         // Made from outside, so the image's own check is switched off.
         return HealthConfig {
             test: Some(vec!["NONE".to_owned()]),
@@ -248,7 +252,7 @@ fn host_config(container: &ContainerSpec, limits: Option<&ResourceLimits>) -> Re
     Ok(HostConfig {
         memory: limits.and_then(|l| some(l.memory_bytes)),
         nano_cpus: limits.and_then(|l| some(l.nano_cpus)),
-        memory_swap: limits.and_then(memory_and_swap),
+        memory_swap: limits.and_then(memory_swap_limit),
         memory_swappiness: limits.and_then(|l| l.swappiness),
         oom_score_adj: some(container.oom_score_adj),
         shm_size: container.shm_size_bytes.and_then(some),

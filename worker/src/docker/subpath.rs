@@ -13,7 +13,7 @@ use bollard::models::{
 use skep_proto::v1::Assignment;
 
 use super::engine::{API_1_45, Engine};
-use super::pin::{self, Placeholder};
+use super::pin::{self, PlaceholderDir};
 use super::{DockerRuntime, access, mounts, named_volumes};
 use crate::engine::{ACT_TIMEOUT, Client, HIDDEN};
 use crate::runtime::template::Context;
@@ -58,7 +58,7 @@ impl Subpath {
         let name = format!("{}.{index}", container_name(assignment));
         Some(Self {
             volume: volume.name.clone(),
-            pin: pin::path(root.parent().filter(|_| is_plain)?, &name),
+            pin: pin::pin_path(root.parent().filter(|_| is_plain)?, &name),
             root,
             path: path.to_owned(),
         })
@@ -70,7 +70,7 @@ impl Subpath {
         then: impl FnOnce(std::os::fd::OwnedFd, &Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T> {
         let what = format!("cannot mount {} of volume {}", self.path, self.volume);
-        let work = move || then(pin::open(&self.root, &self.path)?, &self.pin);
+        let work = move || then(pin::open_in_volume(&self.root, &self.path)?, &self.pin);
         let done = tokio::task::spawn_blocking(work).await;
         let done = done.map_err(io::Error::other).flatten();
         done.map_err(|error| RuntimeError::Refused(format!("{what}: {error}")))
@@ -85,12 +85,12 @@ fn requested_subpath(mount: &Mount) -> Option<(&str, &str)> {
 
 /// Creates the volumes and folders that a new container mounts, and rewrites these mounts for an old
 /// engine. The placeholders have to exist until the container is created.
-pub async fn prepare(
+pub async fn prepare_subpath_mounts(
     client: &Client,
     engine: Engine<'_>,
     assignment: &Assignment,
     body: &mut ContainerCreateBody,
-) -> Result<Vec<Placeholder>> {
+) -> Result<Vec<PlaceholderDir>> {
     let mut placeholders = Vec::new();
     let accesses = access::requested_access(body);
     let host = body.host_config.get_or_insert_default();
@@ -102,20 +102,20 @@ pub async fn prepare(
         let volume = create_volume(client, mount).await?;
         let Some(subpath) = Subpath::for_volume(&volume, path, assignment, index) else {
             let what = format!("volume-subpath of {name}, which has a driver or options,");
-            engine.require(API_1_45, &what)?;
+            engine.require_version(API_1_45, &what)?;
             continue;
         };
         // First, because the folder inherits from the volume's root.
         let mut own = accesses.clone();
         own.retain(|(volume, _)| volume == name);
-        if let Some(why) = access::grant(client, own).await.pop() {
+        if let Some(why) = access::grant_access(client, own).await.pop() {
             return Err(RuntimeError::Refused(why));
         }
         if engine.supports(API_1_45) {
             subpath.open(|_, _| Ok(())).await?;
         } else {
             bind_to_pin(host, index, &subpath.pin);
-            placeholders.push(subpath.open(|_, pin| Placeholder::new(pin)).await?);
+            placeholders.push(subpath.open(|_, pin| PlaceholderDir::new(pin)).await?);
         }
     }
     Ok(placeholders)
@@ -184,7 +184,7 @@ impl DockerRuntime {
             owner: &self.owner,
             architecture: &self.architecture,
         };
-        for (name, path, target) in mounts::subpaths(context, spec)? {
+        for (name, path, target) in mounts::subpath_mounts(context, spec)? {
             let is_it = |mount: &Mount| mount.target.as_ref() == Some(&target);
             let index = created.iter().position(is_it);
             let volume = engine::inspect(&self.client, &name).await?;
@@ -194,7 +194,7 @@ impl DockerRuntime {
             };
             let is_bound = |mount: &Mount| mount.source.as_deref() == subpath.pin.to_str();
             if created.iter().any(is_bound) {
-                let pinned = subpath.open(pin::mount).await;
+                let pinned = subpath.open(pin::mount_pin).await;
                 self.pins.mark_added();
                 pinned?;
             } else {
@@ -208,7 +208,7 @@ impl DockerRuntime {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::visible_target;
+    use crate::engine::visible_mount_target;
 
     #[test]
     fn an_old_engine_gets_a_bind_and_the_masked_volume() {
@@ -238,8 +238,8 @@ mod tests {
         );
         let hidden = whole.target.as_deref().unwrap();
         assert_eq!(hidden, "/.skep/0/var/lib/db");
-        assert_eq!(visible_target(hidden), "/var/lib/db");
-        assert_eq!(visible_target("/.skeptic/a/b"), "/.skeptic/a/b");
+        assert_eq!(visible_mount_target(hidden), "/var/lib/db");
+        assert_eq!(visible_mount_target("/.skeptic/a/b"), "/.skeptic/a/b");
         let masked = host.masked_paths.unwrap();
         assert!(masked.contains(&HIDDEN.into()) && masked.contains(&"/proc/kcore".into()));
     }

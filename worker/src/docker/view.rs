@@ -19,13 +19,13 @@ const HEALTH_OUTPUT_BYTES_MAX: usize = 512;
 /// Converts an inspected container; `None` if it is being removed.
 pub fn from_inspected(inspected: ContainerInspectResponse) -> Option<View> {
     let state = inspected.state.unwrap_or_default();
-    let phase = phase(&state)?;
+    let phase = convert_phase(&state)?;
     let mut labels = inspected.config.and_then(|c| c.labels).unwrap_or_default();
-    let (health, health_output) = health(&state);
+    let (health, health_output) = convert_health(&state);
     let bindings = inspected.network_settings.and_then(|n| n.ports);
     Some(View {
         id: inspected.id.unwrap_or_default(),
-        task_id: task_of(&mut labels).unwrap_or_default(),
+        task_id: task_id_from_labels(&mut labels).unwrap_or_default(),
         phase,
         health,
         health_output,
@@ -35,7 +35,7 @@ pub fn from_inspected(inspected: ContainerInspectResponse) -> Option<View> {
         error: state.error.unwrap_or_default(),
         last_line: String::new(),
         with_engine: false,
-        ports: ports(bindings.unwrap_or_default()),
+        ports: convert_port_map(bindings.unwrap_or_default()),
     })
 }
 
@@ -51,19 +51,19 @@ pub fn from_summary(summary: ContainerSummary) -> Option<Listed> {
     };
     Some(Listed {
         id: summary.id?,
-        task_id: task_of(&mut summary.labels?)?,
+        task_id: task_id_from_labels(&mut summary.labels?)?,
         phase,
     })
 }
 
 /// Returns a container's task id from its labels, or `TASK/NAME` for a companion.
-pub fn task_of(labels: &mut HashMap<String, String>) -> Option<String> {
+pub fn task_id_from_labels(labels: &mut HashMap<String, String>) -> Option<String> {
     let task_id = labels.remove(LABEL_TASK)?;
     let companion = labels.remove(LABEL_COMPANION).unwrap_or_default();
     Some(companions::reference(&task_id, &companion))
 }
 
-fn phase(state: &ContainerState) -> Option<Phase> {
+fn convert_phase(state: &ContainerState) -> Option<Phase> {
     use ContainerStateStatusEnum as S;
     match state.status? {
         S::EMPTY | S::REMOVING => None,
@@ -73,7 +73,7 @@ fn phase(state: &ContainerState) -> Option<Phase> {
     }
 }
 
-fn health(state: &ContainerState) -> (Health, String) {
+fn convert_health(state: &ContainerState) -> (Health, String) {
     let Some(health) = &state.health else {
         return (Health::None, String::new());
     };
@@ -94,7 +94,7 @@ fn health(state: &ContainerState) -> (Health, String) {
     (known, output)
 }
 
-fn ports(map: PortMap) -> Vec<PortConfig> {
+fn convert_port_map(map: PortMap) -> Vec<PortConfig> {
     let mut ports = Vec::new();
     for (key, bindings) in map {
         let (target, protocol) = key.split_once('/').unwrap_or((&key, "tcp"));

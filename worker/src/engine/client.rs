@@ -8,7 +8,7 @@ use std::time::Duration;
 use bollard::models::{ContainerInspectResponse, ContainerSummary, SystemInfo};
 use bollard::query_parameters::ListContainersOptions;
 use bollard::{API_DEFAULT_VERSION, Docker};
-use skep_proto::engine_socket::direct_path;
+use skep_proto::engine_socket::real_engine_socket;
 use tokio::sync::Mutex;
 
 use super::ASK_TIMEOUT;
@@ -68,7 +68,7 @@ impl Client {
     }
 
     /// Returns the configured path of the engine's socket.
-    pub fn path(&self) -> &Path {
+    pub fn socket_path(&self) -> &Path {
         Path::new(self.socket.trim_start_matches("unix://"))
     }
 
@@ -78,7 +78,7 @@ impl Client {
         // the timeouts of all those before them.
         self.with_timeout(self.connect_timeout, async {
             let mut kept = self.docker.lock().await;
-            let path = direct_path(self.path());
+            let path = real_engine_socket(self.socket_path());
             if let Some((_, docker)) = kept.as_ref().filter(|(known, _)| *known == path) {
                 return Ok(docker.clone());
             }
@@ -124,7 +124,7 @@ impl Client {
 
     /// Drops the cached client, because the engine may come back with another version or other
     /// settings.
-    pub async fn reset(&self) {
+    pub async fn reset_connection(&self) {
         *self.docker.lock().await = None;
         *self.settings.lock().await = None;
     }

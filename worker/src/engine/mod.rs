@@ -35,7 +35,7 @@ pub const LABEL_NODE: &str = "com.docker.swarm.node.id";
 pub const HIDDEN: &str = "/.skep";
 
 /// Returns the target at which a container sees a volume that is mounted at `destination`.
-pub fn visible_target(destination: &str) -> &str {
+pub fn visible_mount_target(destination: &str) -> &str {
     let below = destination.strip_prefix(HIDDEN);
     let below = below.and_then(|rest| rest.strip_prefix('/'));
     let target = below.and_then(|rest| rest.get(rest.find('/')?..));

@@ -85,7 +85,7 @@ impl Client {
     }
 
     /// Upgrades a new connection to a raw stream between the client and the container.
-    pub async fn upgrade(&self, target: &str, json: Value) -> Result<Upgraded> {
+    pub async fn upgrade_connection(&self, target: &str, json: Value) -> Result<Upgraded> {
         let mut request = build_request(Method::POST, target, json_body(&json))?;
         let headers = request.headers_mut();
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
@@ -104,7 +104,7 @@ impl Client {
 
     /// Opens a new connection to the engine.
     pub async fn connect(&self) -> Result<UnixStream> {
-        let path = skep_proto::engine_socket::direct_path(self.path());
+        let path = skep_proto::engine_socket::real_engine_socket(self.socket_path());
         let stream = UnixStream::connect(path).await;
         stream.map_err(|e| self.transport_error(&e))
     }
@@ -164,7 +164,7 @@ pub fn stream_body(body: Incoming) -> BoxStream<'static, Result<Piece>> {
 }
 
 /// Streams the output of a terminal or a port.
-pub fn raw_output(
+pub fn stream_raw_output(
     from: impl AsyncRead + Send + Unpin + 'static,
 ) -> BoxStream<'static, Result<Piece>> {
     read_chunks(from, false)
@@ -172,7 +172,7 @@ pub fn raw_output(
 
 /// Streams multiplexed standard output and standard error. Each frame has a header: the stream,
 /// three zero bytes and the length in four bytes.
-pub fn multiplexed_output(
+pub fn stream_multiplexed_output(
     from: impl AsyncRead + Send + Unpin + 'static,
 ) -> BoxStream<'static, Result<Piece>> {
     read_chunks(from, true)
@@ -212,7 +212,7 @@ const STDERR: u8 = 2;
 
 /// Returns a request body that streams what is written to the other end of a pipe.
 pub fn body_from_reader(from: impl AsyncRead + Send + Unpin + 'static) -> Body {
-    let frames = raw_output(from).map(|piece| match piece {
+    let frames = stream_raw_output(from).map(|piece| match piece {
         Ok(piece) => Ok(Frame::data(piece.data)),
         Err(error) => Err(io::Error::other(error)),
     });
@@ -254,7 +254,12 @@ mod tests {
                     .err(),
             );
             is_silent(client.request(Method::HEAD, "/containers/1").await.err());
-            is_silent(client.upgrade("/exec/1/start", Value::Null).await.err());
+            is_silent(
+                client
+                    .upgrade_connection("/exec/1/start", Value::Null)
+                    .await
+                    .err(),
+            );
         };
         let limit = std::time::Duration::from_secs(20);
         tokio::time::timeout(limit, asked)
@@ -279,7 +284,7 @@ mod tests {
                 tokio::task::yield_now().await;
                 near.write_all(&second).await.unwrap();
             });
-            let heard = said(multiplexed_output(far)).await;
+            let heard = said(stream_multiplexed_output(far)).await;
             assert_eq!(heard, ("out more".to_owned(), "err".to_owned()), "{cut}");
         }
     }
@@ -289,6 +294,9 @@ mod tests {
         let (mut near, far) = tokio::io::duplex(64);
         near.write_all(b"\x01\0\0\0\0\0\0\x09rest").await.unwrap();
         drop(near);
-        assert_eq!(said(raw_output(far)).await.0, "\x01\0\0\0\0\0\0\x09rest");
+        assert_eq!(
+            said(stream_raw_output(far)).await.0,
+            "\x01\0\0\0\0\0\0\x09rest"
+        );
     }
 }

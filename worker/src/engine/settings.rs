@@ -90,7 +90,7 @@ impl Settings {
 
     /// Makes a container's logs rotate, unless its spec or the engine sets a driver or a limit. Returns a
     /// warning if the engine does not tell.
-    pub async fn rotate_logs(
+    pub async fn enable_log_rotation(
         &self,
         client: &Client,
         node_id: &str,
@@ -98,7 +98,7 @@ impl Settings {
     ) -> Result<Option<String>> {
         let host = body.host_config.get_or_insert_default();
         let log = host.log_config.get_or_insert_default();
-        if !self.logs_to_json || log.typ.is_some() || has_limit(log) {
+        if !self.logs_to_json || log.typ.is_some() || has_log_limit(log) {
             return Ok(None);
         }
         let sample = || has_default_log_limit(client, node_id, body.image.clone());
@@ -135,7 +135,7 @@ fn remap_owner(file: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
     fs::set_permissions(all, Permissions::from_mode(0o711))
 }
 
-fn has_limit(log: &HostConfigLogConfig) -> bool {
+fn has_log_limit(log: &HostConfigLogConfig) -> bool {
     let mut keys = log.config.iter().flat_map(HashMap::keys);
     keys.any(|key| ROTATION.iter().any(|(limit, _)| key.as_str() == *limit))
 }
@@ -173,7 +173,7 @@ async fn has_default_log_limit(
     let found = client.inspect_container(name).await;
     let _ = remove().await;
     let log = found?.host_config.and_then(|host| host.log_config);
-    Ok(log.as_ref().is_some_and(has_limit))
+    Ok(log.as_ref().is_some_and(has_log_limit))
 }
 
 #[cfg(test)]
@@ -239,7 +239,7 @@ mod tests {
                 config: Some([(option.to_owned(), "1".to_owned())].into()),
             });
             settings
-                .rotate_logs(&client, "n1", &mut body)
+                .enable_log_rotation(&client, "n1", &mut body)
                 .await
                 .unwrap();
             let options = body

@@ -12,9 +12,9 @@ use crate::runtime::{Result, RuntimeError, container_spec};
 
 /// Secrets and configs received from the leader, by id.
 #[derive(Debug, Default)]
-pub struct Contents(BTreeMap<String, Arc<File>>);
+pub struct FileContents(BTreeMap<String, Arc<File>>);
 
-impl Contents {
+impl FileContents {
     /// Adds or replaces a secret or config.
     pub fn put(&mut self, file: File) {
         self.0.insert(file.id.clone(), Arc::new(file));
@@ -85,7 +85,7 @@ pub fn expand_templates(
         configs: by_target(Kind::Config),
         env: task_environment(context)?,
     });
-    let facts = context.facts();
+    let facts = context.placeholder_values();
     let fill = |((kind, reference), file): (&(Kind, &FileReference), &Arc<File>)| {
         if file.templating.is_empty() {
             return Ok(file.data.clone());

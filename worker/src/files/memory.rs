@@ -66,7 +66,7 @@ impl TmpfsDir {
 
     /// Writes one secret or config of a task, with the owner and mode that its container needs.
     /// Returns its path.
-    pub fn write(
+    pub fn write_task_file(
         &self,
         task_id: &str,
         name: &str,
@@ -90,7 +90,7 @@ impl TmpfsDir {
     }
 
     /// Removes a task's secrets and configs.
-    pub fn remove(&self, task_id: &str) {
+    pub fn remove_task_dir(&self, task_id: &str) {
         let removed = self
             .task_dir(task_id)
             .and_then(|folder| ignore_not_found(fs::remove_dir_all(folder)));
@@ -105,7 +105,7 @@ impl TmpfsDir {
 
     /// Removes secrets and configs of tasks that are not `known`; returns the tasks that still have
     /// some.
-    pub fn sweep(&self, known: &BTreeSet<String>) -> BTreeSet<String> {
+    pub fn remove_unknown_tasks(&self, known: &BTreeSet<String>) -> BTreeSet<String> {
         let Ok(entries) = fs::read_dir(&self.folder) else {
             return BTreeSet::new();
         };
@@ -117,7 +117,7 @@ impl TmpfsDir {
             if known.contains(task_id) {
                 placed.insert(id);
             } else {
-                self.remove(&id);
+                self.remove_task_dir(&id);
             }
         }
         placed
@@ -127,7 +127,7 @@ impl TmpfsDir {
     pub fn unmount(&self) {
         let mut ready = self.ready.lock();
         *ready = false;
-        self.sweep(&BTreeSet::new());
+        self.remove_unknown_tasks(&BTreeSet::new());
         if is_tmpfs_mount(&self.folder).unwrap_or(false) {
             let _ = umount2(&self.folder, MntFlags::MNT_DETACH);
         }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use skep_proto::files::FileRefCounts;
 use skep_proto::v1::{Assignment, Assignments, File, FileReference, Kind};
 
-use self::contents::Contents;
+use self::contents::FileContents;
 use self::memory::TmpfsDir;
 use crate::runtime::template::Context;
 use crate::runtime::{
@@ -21,7 +21,7 @@ use crate::runtime::{
 
 /// All secrets and configs of this worker.
 #[derive(Debug)]
-pub struct Files {
+pub struct SecretsAndConfigs {
     owner: Owner,
     architecture: String,
     memory: TmpfsDir,
@@ -31,7 +31,7 @@ pub struct Files {
 #[derive(Debug, Default)]
 struct Inner {
     held: FileRefCounts,
-    contents: Contents,
+    contents: FileContents,
     /// Whether a leader has sent its full state, so that a secret or config missing here does not
     /// exist.
     complete: bool,
@@ -39,12 +39,12 @@ struct Inner {
     placed: BTreeSet<String>,
 }
 
-impl Files {
+impl SecretsAndConfigs {
     /// Starts without contents; tasks' secrets and configs are written below `folder`. Removes
     /// those of tasks that are not `known`, left by an earlier run.
     pub fn new(folder: PathBuf, owner: Owner, known: &BTreeSet<String>) -> Self {
         let memory = TmpfsDir::new(folder);
-        let placed = memory.sweep(known);
+        let placed = memory.remove_unknown_tasks(known);
         Self {
             owner,
             architecture: crate::platform::architecture(),
@@ -102,7 +102,12 @@ impl Files {
         let mut mounts = Vec::new();
         for (n, ((kind, reference), data)) in wanted.into_iter().zip(ready).enumerate() {
             mounts.push(FileMount {
-                source: self.write(&assignment.task_id, &n.to_string(), reference, &data)?,
+                source: self.write_task_file(
+                    &assignment.task_id,
+                    &n.to_string(),
+                    reference,
+                    &data,
+                )?,
                 target: match kind {
                     Kind::Secret => reference.secret_path(),
                     _ => reference.config_path(),
@@ -119,13 +124,13 @@ impl Files {
             ..FileReference::default()
         };
         Ok(FileMount {
-            source: self.write(task_id, RESOLV_CONF_NAME, &reference, text.as_bytes())?,
+            source: self.write_task_file(task_id, RESOLV_CONF_NAME, &reference, text.as_bytes())?,
             target: RESOLV_CONF.to_owned(),
         })
     }
 
     /// Writes one file of a task, and returns its path.
-    fn write(
+    fn write_task_file(
         &self,
         task_id: &str,
         name: &str,
@@ -140,19 +145,19 @@ impl Files {
         };
         self.memory.ensure_mounted().map_err(unusable)?;
         self.inner.lock().placed.insert(task_id.to_owned());
-        let path = self.memory.write(task_id, name, reference, data);
+        let path = self.memory.write_task_file(task_id, name, reference, data);
         Ok(path.map_err(unusable)?.display().to_string())
     }
 
     /// Removes the secrets and configs of a task that has ended.
-    pub fn release(&self, task_id: &str) {
+    pub fn remove_task_files(&self, task_id: &str) {
         if self.inner.lock().placed.remove(task_id) {
-            self.memory.remove(task_id);
+            self.memory.remove_task_dir(task_id);
         }
     }
 
     /// Removes all secrets and configs from this host, because it leaves the swarm.
-    pub fn destroy(&self) {
+    pub fn remove_all(&self) {
         *self.inner.lock() = Inner::default();
         self.memory.unmount();
     }

@@ -6,7 +6,7 @@ use super::*;
 use skep_proto::v1::{ContainerSpec, TaskSpec, TaskState};
 
 struct Host {
-    files: Files,
+    files: SecretsAndConfigs,
     folder: tempfile::TempDir,
 }
 
@@ -18,19 +18,19 @@ impl Host {
         Self { files, folder }
     }
 
-    fn files(folder: &tempfile::TempDir, known: &BTreeSet<String>) -> Files {
+    fn files(folder: &tempfile::TempDir, known: &BTreeSet<String>) -> SecretsAndConfigs {
         let owner = Owner {
             cluster_id: "c".into(),
             node_id: "n1".into(),
             hostname: "host-a".into(),
         };
-        Files::new(folder.path().join("files"), owner, known)
+        SecretsAndConfigs::new(folder.path().join("files"), owner, known)
     }
 }
 
 impl Drop for Host {
     fn drop(&mut self) {
-        self.files.destroy();
+        self.files.remove_all();
     }
 }
 
@@ -114,7 +114,7 @@ fn task_files_match_the_spec_until_the_task_ends() {
         (7, 8, 0o440)
     );
     assert_eq!(host.files.write_task_files(&assignment()).unwrap(), mounts);
-    host.files.release("t1");
+    host.files.remove_task_files("t1");
     assert!(!std::path::Path::new(&mounts[0].source).exists());
 }
 
@@ -190,6 +190,6 @@ fn restarted_daemon_removes_orphaned_files() {
     let next = Host::files(&host.folder, &["t1".to_owned()].into());
     assert!(std::path::Path::new(&stays[0].source).exists());
     assert!(!std::path::Path::new(&goes[0].source).exists());
-    next.release("t1");
+    next.remove_task_files("t1");
     assert!(!std::path::Path::new(&stays[0].source).exists());
 }

@@ -77,7 +77,7 @@ impl CertificateFiles {
         // one may need them. Key and certificate share one file, so that one rename replaces both.
         replace(&directory.join(ROOT), &self.root_pem, CERT_MODE)?;
         let key_pem = match wrap {
-            Some(wrap) => key_wrap::wrap(&self.key_pem, wrap)?,
+            Some(wrap) => key_wrap::encrypt_private_key(&self.key_pem, wrap)?,
             None => self.key_pem.clone(),
         };
         let both = [key_pem, self.cert_pem.clone()].concat();
@@ -118,7 +118,7 @@ impl CertificateFiles {
             let why = format!("{key} does not contain a private key and its certificate");
             Error::internal(why).hint("restore it, or move the certificates away and join again")
         })?;
-        let (key_pem, wrap) = key_wrap::unwrap(key_pem, wraps, &key)?;
+        let (key_pem, wrap) = key_wrap::decrypt_private_key(key_pem, wraps, &key)?;
         let files = Self {
             cert_pem,
             key_pem,

@@ -13,7 +13,7 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::files::CertificateFiles;
-use super::request::KeyRequest;
+use super::request::KeyAndCsr;
 
 /// Initial pause before all addresses are tried again.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -56,7 +56,7 @@ pub async fn join(
         );
     }
     let checked = JoinToken::parse(token)?;
-    let key = KeyRequest::generate()?;
+    let key = KeyAndCsr::generate()?;
     let request = IssueRequest {
         request_id: format!("{:032x}", rand::random::<u128>()),
         token: checked.to_string(),
@@ -65,7 +65,7 @@ pub async fn join(
         description: Some(description),
     };
     let addrs = remote_addrs.iter();
-    let mut managers: Vec<Attempt> = addrs.map(|addr| (with_port(addr), None)).collect();
+    let mut managers: Vec<JoinAttempt> = addrs.map(|addr| (with_port(addr), None)).collect();
     let may_retry = |error: &Option<Error>| error.as_ref().is_none_or(is_transient);
     let mut pause = PAUSE;
     loop {
@@ -89,7 +89,7 @@ pub async fn join(
 }
 
 /// Address of a manager, and its last error.
-type Attempt = (String, Option<Error>);
+type JoinAttempt = (String, Option<Error>);
 
 /// Scope of a failure: the whole swarm, so that every other manager would refuse too, or a single
 /// address.
@@ -116,7 +116,7 @@ async fn request_certificate(
         connect_timeout: CONNECT_TIMEOUT.min(left()),
         ..DialOptions::default()
     };
-    let root_pem = fetch_root(addr, digest, &options, CALL_TIMEOUT.min(left()))
+    let root_pem = fetch_root_certificate(addr, digest, &options, CALL_TIMEOUT.min(left()))
         .await
         .map_err(JoinFailure::Address)?;
     let channel = dial(addr, &Trust::Root(root_pem), &options)
@@ -135,7 +135,7 @@ async fn request_certificate(
 }
 
 /// Fetches the root certificate of the swarm at `addr` and verifies it against the token's digest.
-async fn fetch_root(
+async fn fetch_root_certificate(
     addr: &str,
     digest: &str,
     options: &DialOptions,
@@ -168,7 +168,7 @@ fn timeout_error() -> Error {
     Error::new(Code::Timeout, why)
 }
 
-fn complete_join(key: &KeyRequest, response: IssueResponse) -> Result<Joined> {
+fn complete_join(key: &KeyAndCsr, response: IssueResponse) -> Result<Joined> {
     let files = key.to_certificate_files(&response)?;
     Ok(Joined {
         role: response.role(),
@@ -180,7 +180,7 @@ fn complete_join(key: &KeyRequest, response: IssueResponse) -> Result<Joined> {
 }
 
 /// Combines the failures of all addresses into one error; a single failure keeps its code.
-fn combine_failures(managers: Vec<Attempt>) -> Error {
+fn combine_failures(managers: Vec<JoinAttempt>) -> Error {
     let mut failures = Vec::with_capacity(managers.len());
     for (addr, error) in managers {
         let mut error = error.unwrap_or_else(timeout_error);
@@ -189,7 +189,7 @@ fn combine_failures(managers: Vec<Attempt>) -> Error {
             error.message = format!("{addr}: {}", error.message);
         }
         if error.hint.is_empty() {
-            error.hint = hint_for(&error).to_owned();
+            error.hint = hint_for_error(&error).to_owned();
         }
         failures.push(error);
     }
@@ -205,7 +205,7 @@ fn combine_failures(managers: Vec<Attempt>) -> Error {
 const REACH: &str = "use the address of a running manager, and check that its port (2377/tcp) is reachable from \
      this host";
 
-fn hint_for(error: &Error) -> &'static str {
+fn hint_for_error(error: &Error) -> &'static str {
     let about = |what: &str| error.message.contains(what);
     if about("not valid yet") || about("certificate expired") {
         "this host's clock differs from the manager's by more than an hour, or the manager's \

@@ -15,13 +15,17 @@ const END: &str = "-----END SKEP LOCKED KEY-----";
 const PLACE: &[u8] = b"node's private key";
 
 /// Encrypts a private key with `wrap`.
-pub fn wrap(key_pem: &[u8], wrap: &Key) -> Result<Vec<u8>> {
+pub fn encrypt_private_key(key_pem: &[u8], wrap: &Key) -> Result<Vec<u8>> {
     let sealed = STANDARD.encode(wrap.seal(PLACE, key_pem)?);
     Ok(format!("{BEGIN}\n{sealed}\n{END}\n").into_bytes())
 }
 
 /// Returns the private key in `block`, decrypted if necessary, and the key that had encrypted it.
-pub fn unwrap(block: Vec<u8>, wraps: &[Key], path: &Path) -> Result<(Vec<u8>, Option<Key>)> {
+pub fn decrypt_private_key(
+    block: Vec<u8>,
+    wraps: &[Key],
+    path: &Path,
+) -> Result<(Vec<u8>, Option<Key>)> {
     let text = String::from_utf8_lossy(&block);
     let after_begin = text.split_once(BEGIN);
     let Some((inside, _)) = after_begin.and_then(|(_, rest)| rest.split_once(END)) else {

@@ -26,7 +26,7 @@ impl From<watch::Receiver<Vec<ManagerPeer>>> for Managers {
 impl Managers {
     /// Returns each address once, in the order in which to ask. It is random among equals, so that the
     /// nodes of a swarm ask different managers. `was_off`: the certificate expired before it was renewed.
-    pub(super) fn in_order(&self, was_off: bool) -> Vec<String> {
+    pub(super) fn addrs_to_try(&self, was_off: bool) -> Vec<String> {
         let peers = self.listed.borrow().clone();
         let listed = peers.into_iter().map(|peer| peer.addr).collect();
         let mut groups: [Vec<String>; 2] = [listed, self.given.clone()];
@@ -62,14 +62,14 @@ mod tests {
             listed,
             given: vec!["name:1".to_owned()],
         };
-        let order = managers.in_order(false);
+        let order = managers.addrs_to_try(false);
         assert_eq!((order.len(), order[2].as_str()), (3, "name:1"));
-        assert_eq!(managers.in_order(true)[0], "name:1");
+        assert_eq!(managers.addrs_to_try(true)[0], "name:1");
 
         let given = vec!["b:1".to_owned()];
         let known = Managers { given, ..managers };
         assert_eq!(
-            known.in_order(true),
+            known.addrs_to_try(true),
             ["b:1", "a:1"],
             "nobody is asked twice"
         );

@@ -17,9 +17,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::keeper::Keeper;
 use super::managers::Managers;
-use super::request::KeyRequest;
+use super::request::KeyAndCsr;
 use crate::clock::now_ns;
-use crate::publish::publish;
+use crate::publish::send_if_changed;
 
 /// Start of the renewal window, as a fraction of the certificate's lifetime. The time within the
 /// window is random, so that nodes which joined together do not renew together.
@@ -266,7 +266,7 @@ impl RenewalLoop {
     }
 
     fn report_failure(&self, error: &Error) {
-        if !publish(&self.trouble, Some(error.clone())) {
+        if !send_if_changed(&self.trouble, Some(error.clone())) {
             tracing::debug!(%error, "cannot renew this node's certificate yet");
         } else if self.has_expired() {
             tracing::error!(%error, hint = error.hint,
@@ -283,8 +283,8 @@ impl RenewalLoop {
         let has_expired = !is_new && self.has_expired();
         let mut failed =
             Error::unavailable("cannot request a certificate: no manager address is known");
-        for addr in self.managers.in_order(is_new || has_expired) {
-            let key = KeyRequest::generate()?;
+        for addr in self.managers.addrs_to_try(is_new || has_expired) {
+            let key = KeyAndCsr::generate()?;
             match self.request_certificate(&addr, &key, has_expired).await {
                 Ok(response) => {
                     let role = self.install_certificate(&key, &response)?;
@@ -302,7 +302,7 @@ impl RenewalLoop {
             }
         }
         if has_expired {
-            let key = KeyRequest::generate()?;
+            let key = KeyAndCsr::generate()?;
             if let Some(response) = (self.own)(&key.csr_pem, asked_for) {
                 let role = self.install_certificate(&key, &response?)?;
                 tracing::warn!(
@@ -322,7 +322,7 @@ impl RenewalLoop {
     async fn request_certificate(
         &self,
         addr: &str,
-        key: &KeyRequest,
+        key: &KeyAndCsr,
         has_expired: bool,
     ) -> Result<IssueResponse> {
         let options = DialOptions::default();
@@ -355,7 +355,7 @@ impl RenewalLoop {
     }
 
     /// Saves and uses the certificate that was issued for `key`.
-    fn install_certificate(&mut self, key: &KeyRequest, response: &IssueResponse) -> Result<Role> {
+    fn install_certificate(&mut self, key: &KeyAndCsr, response: &IssueResponse) -> Result<Role> {
         let files = key.to_certificate_files(response)?;
         // A certificate that cannot be saved still serves this process. The one on disk is older
         // but valid, and the next renewal tries to save again.
@@ -365,7 +365,7 @@ impl RenewalLoop {
             .map_err(|e| Error::internal(format!("cannot use the new certificate: {e}")))?;
         let role = response.role();
         tracing::info!(?role, "renewed this node's certificate");
-        publish(&self.role, role);
+        send_if_changed(&self.role, role);
         saved?;
         self.saved_trust = root_digest(&files.root_pem);
         Ok(role)

@@ -7,13 +7,13 @@ use skep_proto::{Error, Result};
 use super::files::CertificateFiles;
 
 /// New ECDSA P-256 private key, and a CSR signed with it.
-pub(super) struct KeyRequest {
+pub(super) struct KeyAndCsr {
     key_pem: Vec<u8>,
     /// CSR as sent to the manager: PKCS#10 in PEM.
     pub csr_pem: Vec<u8>,
 }
 
-impl KeyRequest {
+impl KeyAndCsr {
     pub fn generate() -> Result<Self> {
         let failed =
             |e: rcgen::Error| Error::internal(format!("failed to generate a private key: {e}"));

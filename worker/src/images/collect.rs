@@ -35,14 +35,14 @@ type TrackedImages = BTreeMap<String, TrackedImage>;
 
 /// Records which images were brought here, and removes those that are unused.
 #[derive(Debug)]
-pub struct Collector {
+pub struct ImageCollector {
     client: Arc<Client>,
     file: PathBuf,
     after: Duration,
     tracked: Mutex<TrackedImages>,
 }
 
-impl Collector {
+impl ImageCollector {
     /// Opens the list of images in `file`. Each is removed `after` it was last needed.
     pub fn open(client: Arc<Client>, file: PathBuf, after: Duration) -> Self {
         let text = std::fs::read(&file).unwrap_or_default();
@@ -63,7 +63,7 @@ impl Collector {
 
     /// Records that the image of this name was pulled or fetched for a task.
     pub async fn track_image(&self, name: &str) -> Result<()> {
-        let Some(id) = engine::id_of(&self.client, name).await? else {
+        let Some(id) = engine::find_image_id(&self.client, name).await? else {
             return Ok(());
         };
         self.update_and_save(|tracked| {
@@ -92,7 +92,7 @@ impl Collector {
         let mut due = Vec::new();
         self.update_and_save(|tracked| due = expired_images(tracked, needed, now_ns(), after_ns));
         for (id, brought) in due {
-            match self.remove(&id, &brought).await {
+            match self.remove_image(&id, &brought).await {
                 Ok(()) => {
                     tracing::info!(
                         image = %id,
@@ -109,7 +109,7 @@ impl Collector {
         }
     }
 
-    async fn remove(&self, id: &str, brought: &TrackedImage) -> Result<()> {
+    async fn remove_image(&self, id: &str, brought: &TrackedImage) -> Result<()> {
         let Some(image) = engine::inspect(&self.client, id).await? else {
             return Ok(());
         };

@@ -47,7 +47,7 @@ pub async fn inspect(client: &Client, reference: &str) -> Result<Option<ImageIns
 }
 
 /// Returns the id of the image, if the engine has it.
-pub async fn id_of(client: &Client, reference: &str) -> Result<Option<Digest>> {
+pub async fn find_image_id(client: &Client, reference: &str) -> Result<Option<Digest>> {
     let image = inspect(client, reference).await?;
     Ok(image.and_then(|i| Digest::parse(&i.id?)))
 }
@@ -56,7 +56,7 @@ pub async fn id_of(client: &Client, reference: &str) -> Result<Option<Digest>> {
 pub async fn list_images(client: &Client, reference: &str) -> Result<Vec<HeldImage>> {
     let id = match reference {
         "" => None,
-        reference => match id_of(client, reference).await? {
+        reference => match find_image_id(client, reference).await? {
             Some(id) => Some(id.to_string()),
             None => return Ok(Vec::new()),
         },
@@ -83,8 +83,8 @@ pub async fn list_images(client: &Client, reference: &str) -> Result<Vec<HeldIma
 }
 
 /// Tags an image; moves the tag if another image has it.
-pub async fn tag(client: &Client, id: &Digest, name: &str) -> Result<()> {
-    let Some((repo, tag)) = repo_and_tag(name) else {
+pub async fn tag_image(client: &Client, id: &Digest, name: &str) -> Result<()> {
+    let Some((repo, tag)) = split_repo_and_tag(name) else {
         return Ok(());
     };
     let options = TagImageOptionsBuilder::default()
@@ -97,7 +97,7 @@ pub async fn tag(client: &Client, id: &Digest, name: &str) -> Result<()> {
 }
 
 /// Splits a name into repository and tag; `None` for a digest or an id, which are no tags.
-fn repo_and_tag(name: &str) -> Option<(&str, &str)> {
+fn split_repo_and_tag(name: &str) -> Option<(&str, &str)> {
     if name.contains('@') || Digest::parse(name).is_some() {
         return None;
     }
@@ -141,7 +141,7 @@ pub fn is_in_containerd(image: &ImageInspect) -> bool {
 
 /// Exports an image, and puts its blobs into the spool. `ids`: the engine's id of the image, and
 /// the requested one.
-pub async fn export(client: &Client, ids: [Digest; 2], spool: Arc<Spool>) -> Result<()> {
+pub async fn export_image(client: &Client, ids: [Digest; 2], spool: Arc<Spool>) -> Result<()> {
     let [id, _] = &ids;
     let Some(image) = inspect(client, &id.to_string()).await? else {
         return Err(RuntimeError::NoSuchImage(format!("no such image: {id}")));
@@ -208,10 +208,10 @@ fn extract_blobs(
             continue;
         }
         let is_blob = all_blobs && entry.path_bytes().starts_with(BLOBS.as_bytes());
-        let (path, mut file) = spool.create_draft()?;
+        let (path, mut file) = spool.create_temp_file()?;
         match copy_and_hash(&mut entry, &mut file).map(|(hasher, _)| hasher.finish()) {
             Ok(digest) if wanted.remove(&digest) || is_blob => {
-                spool.commit_draft(&path, &digest, entry.size())?;
+                spool.commit_temp_file(&path, &digest, entry.size())?;
                 images
                     .iter()
                     .for_each(|image| spool.link_to_image(&digest, image));
@@ -246,7 +246,7 @@ impl Read for ChunkReader {
 }
 
 /// An image to import, in the archive format that every kind of engine reads.
-pub struct Archive {
+pub struct ImageArchive {
     /// Digest and text of the configuration.
     pub config: (Digest, Bytes),
     /// Index and manifest, first the one by which the image was requested; empty if it was
@@ -258,7 +258,7 @@ pub struct Archive {
 
 /// Imports an image into the engine while its blobs are still arriving. Returns the engine's id of
 /// the image.
-pub async fn load(client: &Client, id: &Digest, archive: Archive) -> Result<Digest> {
+pub async fn load_image(client: &Client, id: &Digest, archive: ImageArchive) -> Result<Digest> {
     let docker = client.docker().await?;
     let (chunks, waiting) = mpsc::channel(WAITING_MAX);
     let body = tokio_stream::wrappers::ReceiverStream::new(waiting);
@@ -270,7 +270,7 @@ pub async fn load(client: &Client, id: &Digest, archive: Archive) -> Result<Dige
     let packing = async {
         if let Some(chunks) = &open {
             let pause_max = SILENCE_MAX;
-            pack(archive, &RequestBody { chunks, pause_max }).await?;
+            write_archive(archive, &RequestBody { chunks, pause_max }).await?;
         }
         open = None;
         Ok(())
@@ -331,8 +331,8 @@ struct RequestBody<'a> {
     pause_max: Duration,
 }
 
-async fn pack(archive: Archive, body: &RequestBody<'_>) -> io::Result<()> {
-    let Archive {
+async fn write_archive(archive: ImageArchive, body: &RequestBody<'_>) -> io::Result<()> {
+    let ImageArchive {
         config: (config_digest, config),
         mut manifests,
         layers,
@@ -423,7 +423,7 @@ mod tests {
             ("r:5000/team/web:2", Some(("r:5000/team/web", "2"))),
             ("web@sha256:00", None),
         ] {
-            assert_eq!(repo_and_tag(name), parts, "{name}");
+            assert_eq!(split_repo_and_tag(name), parts, "{name}");
         }
     }
 
@@ -483,9 +483,9 @@ mod tests {
         };
         let (layer, config) = (vec![3; 70_000], Bytes::from_static(b"{}"));
         let (id, layer_id) = (digest(&config), digest(&layer));
-        let (path, mut file) = spool.create_draft().unwrap();
+        let (path, mut file) = spool.create_temp_file().unwrap();
         file.write_all(&layer).unwrap();
-        spool.commit_draft(&path, &layer_id, 70_000).unwrap();
+        spool.commit_temp_file(&path, &layer_id, 70_000).unwrap();
         let part = spool.get(&layer_id);
         let (body, waiting) = mpsc::channel(WAITING_MAX);
         let other = tempfile::tempdir().unwrap();
@@ -494,7 +494,7 @@ mod tests {
         let spool = there.clone();
         let taken =
             tokio::task::spawn_blocking(move || extract_blobs(waiting, wanted, false, &[], &spool));
-        let archive = Archive {
+        let archive = ImageArchive {
             config: (id.clone(), config),
             manifests: Vec::new(),
             layers: vec![(digest(b"held"), None), (layer_id.clone(), part)],
@@ -503,7 +503,7 @@ mod tests {
             chunks: &body,
             pause_max: SILENCE_MAX,
         };
-        pack(archive, &chunks).await.unwrap();
+        write_archive(archive, &chunks).await.unwrap();
         drop(body);
         let missing = taken.await.unwrap().unwrap();
         assert_eq!(missing, BTreeSet::from([digest(b"absent")]));

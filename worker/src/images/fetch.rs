@@ -18,11 +18,11 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 
 use super::digest::Digest;
-use super::engine::{self, Archive};
+use super::engine::{self, ImageArchive};
 use super::ids::IdAliases;
 use super::in_flight::Progress;
-use super::manifest::Description;
-use super::spool::{Spool, SpooledBlob, WriteClaim, Writer};
+use super::manifest::ImageDescription;
+use super::spool::{BlobWriter, Spool, SpooledBlob, WriteClaim};
 use crate::engine::Client;
 use crate::platform::architecture;
 use crate::runtime::{Result, RuntimeError};
@@ -78,12 +78,12 @@ pub async fn fetch(
     if means.ids.local_id(&means.client, &id).await?.is_some() {
         return Ok(());
     }
-    let mut sources = Sources::new(&sources, &means.credentials);
+    let mut sources = SourceNodes::new(&sources, &means.credentials);
     let mut again = SHARED_ATTEMPTS;
     let mut form = LayerDigestKind::Stored;
     loop {
         match try_fetch(&means, &id, (form, native), &sources, &progress).await {
-            Err(FetchError::Wrong(who, why)) if sources.exclude_hosts(&who) => {
+            Err(ImageFetchError::Wrong(who, why)) if sources.exclude_hosts(&who) => {
                 tracing::warn!(
                     image = %id,
                     %who,
@@ -91,20 +91,22 @@ pub async fn fetch(
                     "a node sent an image blob with the wrong digest; fetching it from other nodes"
                 );
             }
-            Err(FetchError::Wrong(who, why)) => {
+            Err(ImageFetchError::Wrong(who, why)) => {
                 return Err(RuntimeError::Refused(format!(
                     "{who} sent an invalid image blob: {why}"
                 )));
             }
-            Err(FetchError::NotStored) => form = LayerDigestKind::Plain,
-            Err(FetchError::Others(_)) if again > 0 => again -= 1,
-            Err(FetchError::Other(error) | FetchError::Others(error)) => return Err(error),
+            Err(ImageFetchError::NotStored) => form = LayerDigestKind::Plain,
+            Err(ImageFetchError::Others(_)) if again > 0 => again -= 1,
+            Err(ImageFetchError::Other(error) | ImageFetchError::Others(error)) => {
+                return Err(error);
+            }
             Ok(()) => return Ok(()),
         }
     }
 }
 
-enum FetchError {
+enum ImageFetchError {
     /// Hostnames of the sources that sent a blob with a wrong digest, and the error.
     Wrong(String, String),
     Other(RuntimeError),
@@ -115,7 +117,7 @@ enum FetchError {
     Others(RuntimeError),
 }
 
-impl From<RuntimeError> for FetchError {
+impl From<RuntimeError> for ImageFetchError {
     fn from(error: RuntimeError) -> Self {
         Self::Other(error)
     }
@@ -125,12 +127,12 @@ async fn try_fetch(
     means: &FetchContext,
     id: &Digest,
     (form, native): (LayerDigestKind, bool),
-    sources: &Sources,
+    sources: &SourceNodes,
     progress: &watch::Sender<Progress>,
-) -> Result<(), FetchError> {
+) -> Result<(), ImageFetchError> {
     let refused = |why: String| RuntimeError::Refused(format!("image {id}: {why}"));
     let mut image = fetch_description(means, id, sources).await?;
-    if native && !image.is_for(&architecture()) {
+    if native && !image.supports_architecture(&architecture()) {
         let other = &image.architecture;
         let why = format!("image {id} is for another architecture: {other}");
         return Err(RuntimeError::NoSuchImage(why).into());
@@ -152,7 +154,7 @@ async fn try_fetch(
         if parts.contains_key(layer) {
             continue;
         }
-        let (part, claim) = means.spool.claim(layer);
+        let (part, claim) = means.spool.claim_blob(layer);
         for image in [id, &config.0] {
             means.spool.link_to_image(layer, image);
         }
@@ -166,7 +168,7 @@ async fn try_fetch(
         let part = parts.get(&layer).filter(|_| at >= shared).cloned();
         (layer, part)
     });
-    let archive = Archive {
+    let archive = ImageArchive {
         config: config.clone(),
         layers: layers.collect(),
         manifests,
@@ -182,12 +184,12 @@ async fn try_fetch(
         .try_collect::<()>();
     // If either fails, the other is cancelled, because a truncated archive cannot be imported.
     let taking = async {
-        let taken = engine::load(&means.client, id, archive).await;
+        let taken = engine::load_image(&means.client, id, archive).await;
         taken.map_err(|error| {
             if all_ours {
-                FetchError::Other(error)
+                ImageFetchError::Other(error)
             } else {
-                FetchError::Others(error)
+                ImageFetchError::Others(error)
             }
         })
     };
@@ -205,7 +207,9 @@ async fn try_fetch(
     };
     publish_progress(&needed, progress);
     let engine_id = engine_id.map_err(|failure| match failure {
-        FetchError::Other(RuntimeError::NoSuchImage(_)) if by_manifest => FetchError::NotStored,
+        ImageFetchError::Other(RuntimeError::NoSuchImage(_)) if by_manifest => {
+            ImageFetchError::NotStored
+        }
         other => other,
     })?;
     image.config = Some(config);
@@ -217,17 +221,17 @@ async fn try_fetch(
 async fn fetch_description(
     means: &FetchContext,
     id: &Digest,
-    sources: &Sources,
-) -> Result<Description, FetchError> {
+    sources: &SourceNodes,
+) -> Result<ImageDescription, ImageFetchError> {
     let refused = |why: String| RuntimeError::Refused(format!("image {id}: {why}"));
     let machine = architecture();
-    let mut image = Description::default();
+    let mut image = ImageDescription::default();
     let mut next = Some(id.clone());
     while let Some(digest) = next {
-        let data = match means.ids.document(&digest) {
+        let data = match means.ids.cached_manifest(&digest) {
             Some(data) => data,
             None => {
-                let (part, claim) = means.spool.claim(&digest);
+                let (part, claim) = means.spool.claim_blob(&digest);
                 means.spool.link_to_image(&digest, id);
                 if let Some(claim) = claim {
                     let obtained = sources.download_blob(id, &digest, 0, claim, CONFIG_BYTES_MAX);
@@ -247,7 +251,7 @@ async fn fetch_description(
 /// Records the other ids of an image that was just exported, because other nodes may know it by one
 /// of them.
 pub async fn record_aliases(means: &FetchContext, engine_id: &Digest) {
-    let nobody = Sources(Vec::new());
+    let nobody = SourceNodes(Vec::new());
     if let Ok(image) = fetch_description(means, engine_id, &nobody).await {
         means.ids.record_image(&image, engine_id);
     }
@@ -257,7 +261,7 @@ pub async fn record_aliases(means: &FetchContext, engine_id: &Digest) {
 fn publish_progress(parts: &[Arc<SpooledBlob>], progress: &watch::Sender<Progress>) {
     let (mut done_bytes, mut total_bytes) = (0, 0);
     for part in parts {
-        let state = part.state();
+        let state = part.watch_progress();
         let state = state.borrow();
         done_bytes += state.written;
         total_bytes += state.size.unwrap_or_default();
@@ -281,7 +285,7 @@ async fn read_to_end(part: &Arc<SpooledBlob>) -> io::Result<Bytes> {
     Ok(chunks.concat().into())
 }
 
-struct Source {
+struct SourceNode {
     hostname: String,
     relay: bool,
     /// The source timed out or was busy, so it is tried last for other blobs.
@@ -290,9 +294,9 @@ struct Source {
 }
 
 /// The nodes that may have the image, with one connection each.
-struct Sources(Vec<Source>);
+struct SourceNodes(Vec<SourceNode>);
 
-impl Sources {
+impl SourceNodes {
     fn new(sources: &[ImageSource], credentials: &Credentials) -> Self {
         let source = |source: &ImageSource| {
             let options = DialOptions {
@@ -302,7 +306,7 @@ impl Sources {
                 ..DialOptions::default()
             };
             let trust = Trust::Credentials(credentials.clone());
-            Source {
+            SourceNode {
                 hostname: source.hostname.clone(),
                 relay: source.relay,
                 late: AtomicBool::new(false),
@@ -323,8 +327,8 @@ impl Sources {
     /// Returns the sources in the order in which to try them for blob number `at`. Relays come
     /// first, so that a holder sends the image only once. Holders are rotated, so that several send
     /// in parallel.
-    fn order_for_blob(&self, at: usize) -> Vec<&Source> {
-        let (relays, mut holders): (Vec<&Source>, Vec<&Source>) =
+    fn order_for_blob(&self, at: usize) -> Vec<&SourceNode> {
+        let (relays, mut holders): (Vec<&SourceNode>, Vec<&SourceNode>) =
             self.0.iter().partition(|source| source.relay);
         let turn = at.checked_rem(holders.len()).unwrap_or(0);
         holders.rotate_left(turn);
@@ -342,7 +346,7 @@ impl Sources {
         at: usize,
         claim: WriteClaim,
         most: u64,
-    ) -> Result<(), FetchError> {
+    ) -> Result<(), ImageFetchError> {
         let broken = |error: io::Error| {
             RuntimeError::Refused(format!(
                 "cannot store image blob {digest} on this host: {error}"
@@ -357,7 +361,8 @@ impl Sources {
             for source in self.order_for_blob(at) {
                 let before = writer.bytes_written();
                 let came =
-                    download_from(source.client.clone(), (id, digest), &mut writer, most).await;
+                    download_from_node(source.client.clone(), (id, digest), &mut writer, most)
+                        .await;
                 if writer.bytes_written() > before {
                     gave.push(&source.hostname);
                     give_up_at = Instant::now() + ROUNDS_MAX;
@@ -369,7 +374,7 @@ impl Sources {
                         if gave.is_empty() {
                             broken(error).into()
                         } else {
-                            FetchError::Wrong(who, error.to_string())
+                            ImageFetchError::Wrong(who, error.to_string())
                         }
                     });
                 };
@@ -399,10 +404,10 @@ impl Sources {
     }
 }
 
-async fn download_from(
+async fn download_from_node(
     mut client: ImagePeerClient<Channel>,
     (id, digest): (&Digest, &Digest),
-    writer: &mut Writer,
+    writer: &mut BlobWriter,
     most: u64,
 ) -> skep_proto::Result<()> {
     let late =
@@ -468,7 +473,7 @@ mod tests {
 
     #[tokio::test]
     async fn holders_take_turns_and_a_relay_is_asked_first() {
-        let source = |name: &str, relay| Source {
+        let source = |name: &str, relay| SourceNode {
             hostname: name.to_owned(),
             relay,
             late: AtomicBool::new(false),
@@ -476,11 +481,11 @@ mod tests {
                 tonic::transport::Endpoint::from_static("http://x").connect_lazy(),
             ),
         };
-        let names = |sources: &Sources, at| -> Vec<String> {
+        let names = |sources: &SourceNodes, at| -> Vec<String> {
             let order = sources.order_for_blob(at).into_iter();
             order.map(|s| s.hostname.clone()).collect()
         };
-        let mut sources = Sources(vec![source("a", false), source("b", false)]);
+        let mut sources = SourceNodes(vec![source("a", false), source("b", false)]);
         assert_eq!(names(&sources, 0), ["a", "b"]);
         assert_eq!(names(&sources, 3), ["b", "a"]);
         sources.0.push(source("r", true));

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::digest::Digest;
 use super::engine;
-use super::manifest::Description;
+use super::manifest::ImageDescription;
 use crate::clock::now_ns;
 use crate::engine::Client;
 use crate::runtime::Result;
@@ -23,7 +23,7 @@ const IDS_MAX: usize = 1024;
 const DOCUMENT_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct Entry {
+struct AliasEntry {
     /// The engine's own id of the image.
     engine_id: String,
     /// Copy of the index or manifest with this digest, because engines without the containerd image
@@ -33,7 +33,7 @@ struct Entry {
     noted_at_ns: i64,
 }
 
-type AliasTable = BTreeMap<String, Entry>;
+type AliasTable = BTreeMap<String, AliasEntry>;
 
 /// Cache of the ids of one engine's images, persisted in a file.
 #[derive(Debug)]
@@ -55,13 +55,13 @@ impl IdAliases {
 
     /// Returns the engine's own id of the image `id`, if the engine has it.
     pub async fn local_id(&self, client: &Client, id: &Digest) -> Result<Option<Digest>> {
-        if let Some(id) = engine::id_of(client, &id.to_string()).await? {
+        if let Some(id) = engine::find_image_id(client, &id.to_string()).await? {
             return Ok(Some(id));
         }
         let key = id.to_string();
         let other = self.table.lock().get(&key).map(|e| e.engine_id.clone());
         match other {
-            Some(other) => engine::id_of(client, &other).await,
+            Some(other) => engine::find_image_id(client, &other).await,
             None => Ok(None),
         }
     }
@@ -99,14 +99,14 @@ impl IdAliases {
     }
 
     /// Returns the index or manifest with this digest.
-    pub fn document(&self, digest: &Digest) -> Option<Bytes> {
+    pub fn cached_manifest(&self, digest: &Digest) -> Option<Bytes> {
         let table = self.table.lock();
         let entry = table.get(&digest.to_string())?;
         (!entry.document.is_empty()).then(|| Bytes::from(entry.document.clone()))
     }
 
     /// Records that the engine has the image as `engine_id`.
-    pub fn record_image(&self, image: &Description, engine_id: &Digest) {
+    pub fn record_image(&self, image: &ImageDescription, engine_id: &Digest) {
         let manifests = image.manifests.iter().map(|(id, data)| (id, &data[..]));
         let config = image.config.iter().map(|(id, _)| (id, &[][..]));
         let all = manifests.chain(config);
@@ -118,7 +118,7 @@ impl IdAliases {
         for (digest, document) in others {
             let fits = |text: &&str| text.len() <= DOCUMENT_BYTES_MAX;
             let document = str::from_utf8(document).ok().filter(fits);
-            let entry = Entry {
+            let entry = AliasEntry {
                 engine_id: engine_id.to_string(),
                 document: document.unwrap_or_default().to_owned(),
                 noted_at_ns: now_ns(),
@@ -149,10 +149,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("ids.json");
         let [manifest, config, registry] = ["1", "2", "3"].map(digest);
-        let described = Description {
+        let described = ImageDescription {
             manifests: vec![(manifest.clone(), Bytes::from_static(b"{}"))],
             config: Some((config.clone(), Bytes::from_static(b"{\"rootfs\": 0}"))),
-            ..Description::default()
+            ..ImageDescription::default()
         };
         IdAliases::open(file.clone()).record_image(&described, &config);
         let ids = IdAliases::open(file);
@@ -172,7 +172,7 @@ mod tests {
             (all.clone(), all)
         );
         assert_eq!(ids.all_ids(&registry).len(), 1);
-        assert_eq!(ids.document(&manifest).unwrap(), "{}");
-        assert_eq!(ids.document(&config), None);
+        assert_eq!(ids.cached_manifest(&manifest).unwrap(), "{}");
+        assert_eq!(ids.cached_manifest(&config), None);
     }
 }

@@ -26,9 +26,9 @@ type Sender = Arc<watch::Sender<Progress>>;
 
 /// Fetches or exports in progress, by image.
 #[derive(Debug, Default, Clone)]
-pub struct InFlight(Arc<Mutex<BTreeMap<Digest, Sender>>>);
+pub struct InFlightTransfers(Arc<Mutex<BTreeMap<Digest, Sender>>>);
 
-impl InFlight {
+impl InFlightTransfers {
     /// Subscribes to the fetch or export of this image, if one is in progress.
     pub fn subscribe(&self, id: &Digest) -> Option<watch::Receiver<Progress>> {
         self.0.lock().get(id).map(|sender| sender.subscribe())
@@ -79,7 +79,7 @@ impl InFlight {
 
 /// Removes a fetch or export from the map when it ends, even by a panic or a cancellation.
 struct InFlightGuard {
-    flights: InFlight,
+    flights: InFlightTransfers,
     id: Digest,
     sender: Sender,
 }

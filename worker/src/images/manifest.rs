@@ -17,7 +17,7 @@ const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const DOCUMENTS_MAX: usize = 3;
 
 #[derive(Deserialize)]
-struct Document {
+struct ManifestDocument {
     manifests: Option<Vec<Descriptor>>,
     layers: Option<Vec<Descriptor>>,
     rootfs: Option<RootFs>,
@@ -58,7 +58,7 @@ struct RootFs {
 
 /// An image as its documents describe it.
 #[derive(Debug, Default)]
-pub struct Description {
+pub struct ImageDescription {
     /// The index and the manifest, if the image was named by one of them.
     pub manifests: Vec<(Digest, Bytes)>,
     /// The configuration, once it has been read.
@@ -73,7 +73,7 @@ pub struct Description {
     pub sizes: BTreeMap<Digest, u64>,
 }
 
-impl Description {
+impl ImageDescription {
     /// Reads the next document. Returns the digest of the one that follows; `None` after the last.
     /// `machine` is the kernel's name (`uname -m`) for the architecture that runs the image.
     pub fn add_document(
@@ -85,7 +85,7 @@ impl Description {
         if self.manifests.len() >= DOCUMENTS_MAX {
             return Err("the image's manifests form a cycle".to_owned());
         }
-        let read: Document = serde_json::from_slice(&data)
+        let read: ManifestDocument = serde_json::from_slice(&data)
             .map_err(|e| format!("cannot parse manifest or config {digest}: {e}"))?;
         let unnamed =
             || format!("manifest or config {digest} references a blob without a sha256 digest");
@@ -120,7 +120,7 @@ impl Description {
     }
 
     /// Whether a kernel of architecture `machine` runs the image's programs natively.
-    pub fn is_for(&self, machine: &str) -> bool {
+    pub fn supports_architecture(&self, machine: &str) -> bool {
         let (own, _) = oci_architecture(machine);
         let wanted = self.architecture.as_str();
         wanted.is_empty() || wanted == own || (own, wanted) == ("amd64", "386")
@@ -225,8 +225,8 @@ mod tests {
         all: &[(Digest, Bytes)],
         id: &Digest,
         machine: &str,
-    ) -> Result<Description, String> {
-        let mut image = Description::default();
+    ) -> Result<ImageDescription, String> {
+        let mut image = ImageDescription::default();
         let mut next = Some(id.clone());
         while let Some(digest) = next {
             let (_, data) = all.iter().find(|(d, _)| *d == digest).unwrap();
@@ -271,8 +271,8 @@ mod tests {
             (&index.0, "aarch64", &arm.0, 2),
         ] {
             let image = describe(&all, id, machine).unwrap();
-            assert!(image.is_for(machine));
-            assert!(!image.is_for("riscv64"));
+            assert!(image.supports_architecture(machine));
+            assert!(!image.supports_architecture("riscv64"));
             assert_eq!(image.config.unwrap().0, *config);
             assert_eq!(image.manifests.len(), manifests);
             let sizes: Vec<u64> = image.sizes.into_values().collect();
@@ -310,7 +310,7 @@ mod tests {
             let (digest, data) = named(&format!(
                 r#"{{"config": {settings}, "rootfs": {{"diff_ids": []}}}}"#
             ));
-            let mut image = Description::default();
+            let mut image = ImageDescription::default();
             assert_eq!(
                 image.add_document(digest, data, "x86_64"),
                 Ok(None),
@@ -330,7 +330,7 @@ mod tests {
             r#"{"layers": []}"#,
         ] {
             let (digest, data) = named(bad);
-            let mut image = Description::default();
+            let mut image = ImageDescription::default();
             assert!(image.add_document(digest, data, "x86_64").is_err(), "{bad}");
         }
     }

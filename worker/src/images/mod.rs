@@ -37,16 +37,16 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use self::collect::Collector;
+use self::collect::ImageCollector;
 use self::digest::Digest;
 use self::fetch::FetchContext;
 use self::ids::IdAliases;
-use self::in_flight::{InFlight, Progress, wait_for_result};
-use self::permit::Permits;
+use self::in_flight::{InFlightTransfers, Progress, wait_for_result};
+use self::permit::ReadPermits;
 use self::spool::Spool;
 use crate::engine::Client;
 use crate::runtime::{Result, RuntimeError};
-use crate::session::{SessionState, options};
+use crate::session::{SessionState, dial_options};
 use crate::volumes::VolumePeers;
 
 /// Timeout for a manager's answer about images.
@@ -79,26 +79,26 @@ impl ClusterView {
 }
 
 /// Transfers of images to and from this host.
-pub struct Images {
+pub struct ImageDistributor {
     means: FetchContext,
-    fetches: InFlight,
-    exports: InFlight,
-    permits: Permits,
+    fetches: InFlightTransfers,
+    exports: InFlightTransfers,
+    permits: ReadPermits,
     hostname: String,
     heard: OnceLock<ClusterView>,
     /// Garbage collector of unused images, if enabled.
-    collector: Option<Collector>,
+    collector: Option<ImageCollector>,
     /// Image ids by name, for names with a digest, because the engine cannot tag images with those.
     known: Mutex<BTreeMap<String, Digest>>,
 }
 
-impl std::fmt::Debug for Images {
+impl std::fmt::Debug for ImageDistributor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Images").finish_non_exhaustive()
     }
 }
 
-impl Images {
+impl ImageDistributor {
     /// Serves the images of this engine; `folder` is the spool for blobs in transit.
     pub fn new(
         client: Arc<Client>,
@@ -109,7 +109,7 @@ impl Images {
     ) -> Arc<Self> {
         let state_file = folder.with_extension("json");
         let collector =
-            remove_after.map(|after| Collector::open(client.clone(), state_file, after));
+            remove_after.map(|after| ImageCollector::open(client.clone(), state_file, after));
         Arc::new(Self {
             means: FetchContext {
                 client,
@@ -117,9 +117,9 @@ impl Images {
                 spool: Spool::open(folder),
                 credentials,
             },
-            fetches: InFlight::default(),
-            exports: InFlight::default(),
-            permits: Permits::default(),
+            fetches: InFlightTransfers::default(),
+            exports: InFlightTransfers::default(),
+            permits: ReadPermits::default(),
             hostname,
             heard: OnceLock::new(),
             collector,
@@ -211,7 +211,7 @@ impl Images {
             Some(id) => (id, None),
             None => {
                 let heard = self.heard.get().cloned();
-                let found = locate(heard, &self.means.credentials, asked.clone()).await;
+                let found = locate_image(heard, &self.means.credentials, asked.clone()).await;
                 match found.map(|found| (Digest::parse(&found.image_id), found.sources)) {
                     Some((Some(id), sources)) => (id, Some(sources)),
                     _ => return Ok(false),
@@ -227,9 +227,12 @@ impl Images {
         }
         came?;
         // Tags the image so that users find it by name, unless the name is taken.
-        if engine::id_of(&self.means.client, name).await?.is_none() {
+        if engine::find_image_id(&self.means.client, name)
+            .await?
+            .is_none()
+        {
             self.tag(&id, name).await?;
-            self.cache_id(name, id);
+            self.cache_image_id(name, id);
         }
         Ok(true)
     }
@@ -238,7 +241,7 @@ impl Images {
     async fn tag(&self, id: &Digest, name: &str) -> Result<()> {
         let FetchContext { client, ids, .. } = &self.means;
         match ids.local_id(client, id).await? {
-            Some(engine_id) => engine::tag(client, &engine_id, name).await,
+            Some(engine_id) => engine::tag_image(client, &engine_id, name).await,
             None => Err(RuntimeError::NoSuchImage(format!("no such image: {id}"))),
         }
     }
@@ -257,7 +260,7 @@ impl Images {
             async move {
                 let sources = match sources {
                     Some(sources) => sources,
-                    None => locate(heard, &means.credentials, asked)
+                    None => locate_image(heard, &means.credentials, asked)
                         .await
                         .map(|found| found.sources)
                         .unwrap_or_default(),
@@ -269,7 +272,7 @@ impl Images {
 
     /// Returns the reference by which the engine finds exactly the container's image: its name if
     /// that refers to this image, otherwise the id.
-    pub async fn reference(&self, container: &ContainerSpec) -> Result<String> {
+    pub async fn engine_reference(&self, container: &ContainerSpec) -> Result<String> {
         let FetchContext { client, ids, .. } = &self.means;
         let name = &container.image;
         let found = engine::inspect(client, name).await?;
@@ -317,7 +320,7 @@ impl Images {
         Ok(images)
     }
 
-    fn cache_id(&self, name: &str, id: Digest) {
+    fn cache_image_id(&self, name: &str, id: Digest) {
         if !name.contains('@') {
             return;
         }
@@ -330,7 +333,7 @@ impl Images {
     }
 }
 
-async fn locate(
+async fn locate_image(
     heard: Option<ClusterView>,
     credentials: &Credentials,
     asked: LocateImageRequest,
@@ -355,7 +358,7 @@ async fn query_managers<T, F: Future<Output = Result<Response<T>, Status>>>(
     addrs.retain(|addr| Some(addr) != leader.as_ref());
     for addr in leader.into_iter().chain(addrs) {
         let trust = Trust::Credentials(credentials.clone());
-        let client = ImagesClient::new(dial_lazy(&addr, &trust, &options()));
+        let client = ImagesClient::new(dial_lazy(&addr, &trust, &dial_options()));
         match tokio::time::timeout(ASK_TIMEOUT, ask(client)).await {
             Ok(Ok(answer)) => return Some(answer.into_inner()),
             Ok(Err(error)) => {
@@ -378,7 +381,7 @@ fn progress_message(name: &str, progress: &Progress) -> String {
 }
 
 /// Listens for other nodes on `addr`, or on a free port if that one is taken.
-pub fn bind(addr: SocketAddr) -> std::io::Result<TcpListener> {
+pub fn bind_peer_listener(addr: SocketAddr) -> std::io::Result<TcpListener> {
     listen(addr).or_else(|error| {
         let free = listen(SocketAddr::new(addr.ip(), 0))?;
         tracing::warn!(
@@ -392,5 +395,5 @@ pub fn bind(addr: SocketAddr) -> std::io::Result<TcpListener> {
 
 /// Whether the engine has the image with this id.
 pub async fn engine_has_image(client: &Client, id: &str) -> Result<bool> {
-    Ok(engine::id_of(client, id).await?.is_some())
+    Ok(engine::find_image_id(client, id).await?.is_some())
 }

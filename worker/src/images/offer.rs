@@ -13,7 +13,7 @@ use super::digest::Digest;
 use super::fetch::{self, FetchContext};
 use super::in_flight::{Progress, wait_for_result};
 use super::spool::SpooledBlob;
-use super::{Images, engine};
+use super::{ImageDistributor, engine};
 use crate::engine::to_peer_error;
 use crate::runtime::RuntimeError;
 
@@ -27,7 +27,7 @@ pub enum BlobSource {
     Export(watch::Receiver<Progress>),
 }
 
-impl Images {
+impl ImageDistributor {
     /// Chooses the source of the blob for the node `reader`.
     pub(super) fn choose_source(
         &self,
@@ -39,9 +39,9 @@ impl Images {
         let all = ids.all_ids(id);
         if all.contains(digest)
             && spool.get(digest).is_none()
-            && let Some(document) = ids.document(digest)
+            && let Some(document) = ids.cached_manifest(digest)
         {
-            spool.put(digest, &document).map_err(|e| {
+            spool.put_blob(digest, &document).map_err(|e| {
                 Error::unavailable(format!("cannot write image blob {digest}: {e}"))
             })?;
         }
@@ -50,9 +50,9 @@ impl Images {
             return Ok(BlobSource::Ready(part));
         }
         match self.fetches.subscribe(id) {
-            Some(_) if !self.may_wait(reader) => Err(still_downloading(id)),
+            Some(_) if !self.may_reader_wait(reader) => Err(still_downloading_error(id)),
             Some(fetch) => Ok(BlobSource::Arriving(fetch)),
-            None => Ok(BlobSource::Export(self.export(id))),
+            None => Ok(BlobSource::Export(self.export_to_spool(id))),
         }
     }
 
@@ -82,9 +82,9 @@ impl Images {
                 if self.fetches.subscribe(id).is_some() {
                     // The engine already had this layer, so it can be exported once the whole image
                     // is here.
-                    return Err(still_downloading(id));
+                    return Err(still_downloading_error(id));
                 }
-                self.export(id)
+                self.export_to_spool(id)
             }
         };
         let exported = tokio::select! {
@@ -93,19 +93,19 @@ impl Images {
         };
         // The blob may also be arriving for another image that contains it.
         match (spool.find_in_image(&ids.all_ids(id), digest), exported) {
-            (Some(part), _) if part.is_complete() || self.may_wait(reader) => Ok(part),
-            (Some(_), _) => Err(still_downloading(id)),
+            (Some(part), _) if part.is_complete() || self.may_reader_wait(reader) => Ok(part),
+            (Some(_), _) => Err(still_downloading_error(id)),
             (None, Ok(())) => Err(absent()),
             (None, Err(error)) => Err(to_peer_error(error)),
         }
     }
 
-    fn may_wait(&self, reader: &str) -> bool {
+    fn may_reader_wait(&self, reader: &str) -> bool {
         reader > self.means.credentials.peer().node_id.as_str()
     }
 
     /// Exports the image into the spool, or joins an export in progress.
-    fn export(&self, id: &Digest) -> watch::Receiver<Progress> {
+    fn export_to_spool(&self, id: &Digest) -> watch::Receiver<Progress> {
         let (means, exported) = (self.means.clone(), id.clone());
         self.exports.join(id, |open| async move {
             // Keeps the export running to its end, although each reader waits only for its own
@@ -116,7 +116,7 @@ impl Images {
                 return Err(RuntimeError::NoSuchImage(why));
             };
             let ids = [engine_id.clone(), exported];
-            engine::export(&means.client, ids, means.spool.clone()).await?;
+            engine::export_image(&means.client, ids, means.spool.clone()).await?;
             fetch::record_aliases(&means, &engine_id).await;
             Ok(())
         })
@@ -124,7 +124,7 @@ impl Images {
 }
 
 /// Error that tells the reader to ask another node.
-fn still_downloading(id: &Digest) -> Error {
+fn still_downloading_error(id: &Digest) -> Error {
     let text = format!("this node is still downloading image {id}");
     Error::new(Code::Exhausted, text)
 }

@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response};
 
 use super::digest::Digest;
-use super::{Images, query_managers};
+use super::{ImageDistributor, query_managers};
 
 /// Lifetime of a read permission; long, because a large image takes many requests.
 const HOLDS: Duration = Duration::from_secs(600);
@@ -22,9 +22,9 @@ const PERMITS_MAX: usize = 4_096;
 
 /// Expiry of each read permission, by reading node and image id.
 #[derive(Debug, Default)]
-pub struct Permits(Mutex<BTreeMap<(NodeId, Digest), Instant>>);
+pub struct ReadPermits(Mutex<BTreeMap<(NodeId, Digest), Instant>>);
 
-impl Permits {
+impl ReadPermits {
     fn is_granted(&self, reader: &str, id: &Digest, now: Instant) -> bool {
         let permits = self.0.lock();
         let until = permits.get(&(NodeId::from(reader), id.clone()));
@@ -42,7 +42,7 @@ impl Permits {
     }
 }
 
-impl Images {
+impl ImageDistributor {
     /// Returns an error unless a manager permits the node `reader` to read the image. Managers may
     /// read every image. A manager of an older version, which lacks this call, does not object.
     pub(super) async fn authorise_read(&self, reader: &str, id: &Digest) -> Result<()> {
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn permit_is_for_one_reader_and_image_and_expires() {
         let id = |digit: &str| Digest::parse(&format!("sha256:{}", digit.repeat(64))).unwrap();
-        let (permits, now) = (Permits::default(), Instant::now());
+        let (permits, now) = (ReadPermits::default(), Instant::now());
         permits.grant("a", &id("1"), now);
         assert!(permits.is_granted("a", &id("1"), now));
         assert!(!permits.is_granted("b", &id("1"), now));

@@ -18,7 +18,7 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
 const FURTHER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Resolves a name in this engine and, unless the image was never in a registry, in its registry.
-pub async fn resolve(
+pub async fn resolve_image(
     means: &FetchContext,
     reference: &str,
     ask_registry: bool,
@@ -34,7 +34,7 @@ pub async fn resolve(
     let name = reference.split('@').next().unwrap_or(reference);
     // An image without a digest for that repository was only tagged with its name, never pulled
     // from or pushed to it.
-    let own = familiar_name(repository(name));
+    let own = familiar_name(strip_tag(name));
     digests.retain(|digest| digest.split('@').next().map(familiar_name) == Some(own));
     let is_only_here = !resolved.image_id.is_empty() && digests.is_empty();
     let mut found = None;
@@ -61,7 +61,7 @@ pub async fn resolve(
         // The containerd image store also gives a digest to images that were never in a registry.
         // Only if the registry knows that digest has the tag moved; otherwise the registry has an
         // unrelated image of the same name.
-        let own = format!("{}@{}", repository(reference), resolved.image_id);
+        let own = format!("{}@{}", strip_tag(reference), resolved.image_id);
         if let Err(error) = query_registry(client, &own, credentials, FURTHER_TIMEOUT).await {
             tracing::info!(
                 image = reference,
@@ -143,7 +143,7 @@ async fn query_registry(
 }
 
 /// Strips the tag from a name.
-fn repository(reference: &str) -> &str {
+fn strip_tag(reference: &str) -> &str {
     let last = reference.rfind('/').map_or(0, |at| at + 1);
     let colon = reference.get(last..).and_then(|name| name.find(':'));
     colon
@@ -240,7 +240,7 @@ mod tests {
             ("r:5000/team/web", "r:5000/team/web"),
             ("r:5000/team/web:2", "r:5000/team/web"),
         ] {
-            assert_eq!(repository(reference), name);
+            assert_eq!(strip_tag(reference), name);
         }
         assert_eq!(familiar_name("docker.io/library/web"), "web");
         assert_eq!(familiar_name("r:5000/library/web"), "r:5000/library/web");

@@ -17,11 +17,11 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-use super::Images;
+use super::ImageDistributor;
 use super::digest::Digest;
 use super::in_flight::wait_for_result;
 use super::offer::BlobSource;
-use super::resolve::resolve;
+use super::resolve::resolve_image;
 use crate::engine::{parse_credentials, to_peer_error};
 use crate::runtime::RuntimeError;
 use crate::volumes::VolumePeers;
@@ -41,7 +41,7 @@ type RpcResult<T> = Result<Response<T>, Status>;
 type RpcStream<T> = BoxStream<'static, Result<T, Status>>;
 
 /// Serves requests for images and volumes until the Tokio task is aborted.
-pub async fn serve(images: Arc<Images>, peers: &VolumePeers, listener: TcpListener) {
+pub async fn serve(images: Arc<ImageDistributor>, peers: &VolumePeers, listener: TcpListener) {
     let options = AcceptOptions {
         pending_max: 1_024,
         // Callers without a certificate get no answer on this port.
@@ -53,7 +53,7 @@ pub async fn serve(images: Arc<Images>, peers: &VolumePeers, listener: TcpListen
     let own = images.clone();
     let access = AccessLayer::new(move |peer| own.check_peer(peer));
     let volumes = peers.server(images.means.client.clone());
-    let service = Service {
+    let service = ImagePeerService {
         images,
         reads: Arc::new(Semaphore::new(READS_MAX)),
     };
@@ -70,22 +70,22 @@ pub async fn serve(images: Arc<Images>, peers: &VolumePeers, listener: TcpListen
     }
 }
 
-struct Service {
-    images: Arc<Images>,
+struct ImagePeerService {
+    images: Arc<ImageDistributor>,
     reads: Arc<Semaphore>,
 }
 
-impl Service {
+impl ImagePeerService {
     /// Admits nodes with one of `roles`; returns the node's id.
-    fn admit<T>(&self, request: &Request<T>, roles: &[PeerRole]) -> Result<String> {
+    fn authorise_peer<T>(&self, request: &Request<T>, roles: &[PeerRole]) -> Result<String> {
         let caller = caller(request)?;
         Ok(caller.require(roles)?.node_id.clone())
     }
 
     /// Admits current managers only, because a certificate outlives a demotion and a removal, and
     /// managers are trusted to say which image a name refers to.
-    fn admit_manager<T>(&self, request: &Request<T>) -> Result<()> {
-        let node_id = self.admit(request, &[PeerRole::Manager])?;
+    fn authorise_manager<T>(&self, request: &Request<T>) -> Result<()> {
+        let node_id = self.authorise_peer(request, &[PeerRole::Manager])?;
         if self.images.is_manager(&node_id) {
             return Ok(());
         }
@@ -105,7 +105,7 @@ fn to_status(error: RuntimeError) -> Status {
 }
 
 #[tonic::async_trait]
-impl ImagePeer for Service {
+impl ImagePeer for ImagePeerService {
     type ReadPartStream = RpcStream<PartChunk>;
     type TakeStream = RpcStream<TakenImage>;
 
@@ -113,7 +113,7 @@ impl ImagePeer for Service {
         &self,
         request: Request<ReadPartRequest>,
     ) -> RpcResult<Self::ReadPartStream> {
-        let reader = self.admit(&request, &[PeerRole::Worker, PeerRole::Manager])?;
+        let reader = self.authorise_peer(&request, &[PeerRole::Worker, PeerRole::Manager])?;
         let asked = request.into_inner();
         let id = parse_digest("image_id", &asked.image_id)?;
         let part = parse_digest("digest", &asked.digest)?;
@@ -138,7 +138,7 @@ impl ImagePeer for Service {
     }
 
     async fn held(&self, request: Request<HeldRequest>) -> RpcResult<NodeImages> {
-        self.admit_manager(&request)?;
+        self.authorise_manager(&request)?;
         let held = self.images.list_images(&request.get_ref().reference);
         Ok(Response::new(NodeImages {
             images: held.await.map_err(to_status)?,
@@ -148,11 +148,11 @@ impl ImagePeer for Service {
     }
 
     async fn lookup(&self, request: Request<ResolveImageRequest>) -> RpcResult<ResolvedImage> {
-        self.admit_manager(&request)?;
+        self.authorise_manager(&request)?;
         let asked = request.into_inner();
         let credentials = parse_credentials(&asked.registry_auth).map_err(to_status)?;
         let means = &self.images.means;
-        let resolved = resolve(means, &asked.reference, !asked.local, credentials);
+        let resolved = resolve_image(means, &asked.reference, !asked.local, credentials);
         Ok(Response::new(ResolvedImage {
             hostname: self.images.hostname.clone(),
             ..resolved.await.map_err(to_status)?
@@ -160,7 +160,7 @@ impl ImagePeer for Service {
     }
 
     async fn take(&self, request: Request<TakeImageRequest>) -> RpcResult<Self::TakeStream> {
-        self.admit_manager(&request)?;
+        self.authorise_manager(&request)?;
         let asked = request.into_inner();
         let id = parse_digest("image_id", &asked.image_id)?;
         let client = self.images.means.client.clone();
@@ -202,7 +202,7 @@ impl ImagePeer for Service {
 type ChunkSender = Writer<Result<PartChunk, Status>>;
 
 async fn send_blob(
-    images: &Images,
+    images: &ImageDistributor,
     reader: &str,
     id: &Digest,
     digest: &Digest,

@@ -59,29 +59,34 @@ impl SpooledBlob {
     }
 
     /// Subscribes to the blob's progress.
-    pub fn state(&self) -> watch::Receiver<WriteProgress> {
+    pub fn watch_progress(&self) -> watch::Receiver<WriteProgress> {
         self.state.subscribe()
     }
 
     /// Waits until the blob's size is known.
     pub async fn size(&self) -> io::Result<u64> {
-        let mut state = self.state();
+        let mut state = self.watch_progress();
         let known = state.wait_for(|s| s.size.is_some() || matches!(s.end, Some(Err(_))));
-        let known = known.await.map_err(|_| gone_error())?;
+        let known = known.await.map_err(|_| blob_missing_error())?;
         match &known.end {
             Some(Err(why)) => Err(io::Error::other(why.clone())),
-            _ => known.size.ok_or_else(gone_error),
+            _ => known.size.ok_or_else(blob_missing_error),
         }
     }
 
     /// Streams the blob from `offset` to the end, following the writer while it grows.
     pub fn read(self: &Arc<Self>, offset: u64) -> impl Stream<Item = io::Result<Bytes>> + use<> {
-        let start = (self.clone(), self.state(), None::<Arc<File>>, offset);
+        let start = (
+            self.clone(),
+            self.watch_progress(),
+            None::<Arc<File>>,
+            offset,
+        );
         try_unfold(start, |(part, mut state, file, offset)| async move {
             let now = state
                 .wait_for(|s| s.written > offset || s.end.is_some())
                 .await
-                .map_err(|_| gone_error())?
+                .map_err(|_| blob_missing_error())?
                 .clone();
             if let Some(Err(why)) = now.end {
                 return Err(io::Error::other(why));
@@ -101,22 +106,22 @@ impl SpooledBlob {
                 Ok((file, data.into()))
             });
             let (file, data) = read.await.map_err(io::Error::other)??;
-            let next = offset + len(&data);
+            let next = offset + len_as_u64(&data);
             Ok(Some((data, (part, state, Some(file), next))))
         })
     }
 }
 
-fn gone_error() -> io::Error {
+fn blob_missing_error() -> io::Error {
     io::Error::other("the image blob no longer exists")
 }
 
-fn len(data: &[u8]) -> u64 {
+fn len_as_u64(data: &[u8]) -> u64 {
     u64::try_from(data.len()).unwrap_or(u64::MAX)
 }
 
 #[derive(Debug)]
-struct Entry {
+struct SpoolEntry {
     part: Arc<SpooledBlob>,
     /// Images that contain the blob; other nodes may read it only as part of one of them.
     images: BTreeSet<Digest>,
@@ -127,7 +132,7 @@ struct Entry {
 #[derive(Debug)]
 pub struct Spool {
     folder: PathBuf,
-    parts: Mutex<BTreeMap<Digest, Entry>>,
+    parts: Mutex<BTreeMap<Digest, SpoolEntry>>,
     /// Incremented for every blob that is added.
     added: watch::Sender<u64>,
 }
@@ -183,7 +188,7 @@ impl Spool {
         digest: &Digest,
     ) -> Option<Arc<SpooledBlob>> {
         let is_id = ids.contains(digest);
-        let is_part = |entry: &Entry| is_id || !entry.images.is_disjoint(ids);
+        let is_part = |entry: &SpoolEntry| is_id || !entry.images.is_disjoint(ids);
         let known = self.parts.lock().get(digest).is_some_and(is_part);
         known.then(|| self.get(digest)).flatten()
     }
@@ -223,7 +228,7 @@ impl Spool {
     fn insert(&self, digest: &Digest, part: &Arc<SpooledBlob>) {
         let mut parts = self.parts.lock();
         let before = parts.remove(digest);
-        let entry = Entry {
+        let entry = SpoolEntry {
             part: part.clone(),
             images: before.map(|entry| entry.images).unwrap_or_default(),
             used: Instant::now(),
@@ -234,7 +239,7 @@ impl Spool {
     }
 
     /// Returns the blob's spool file, and the sole right to write it if this call created it.
-    pub fn claim(self: &Arc<Self>, digest: &Digest) -> (Arc<SpooledBlob>, Option<WriteClaim>) {
+    pub fn claim_blob(self: &Arc<Self>, digest: &Digest) -> (Arc<SpooledBlob>, Option<WriteClaim>) {
         if let Some(part) = self.get(digest) {
             return (part, None);
         }
@@ -249,7 +254,7 @@ impl Spool {
     }
 
     /// Creates a file for a blob whose digest is only known at its end.
-    pub fn create_draft(&self) -> io::Result<(PathBuf, File)> {
+    pub fn create_temp_file(&self) -> io::Result<(PathBuf, File)> {
         std::fs::create_dir_all(&self.folder)?;
         let name = format!("draft-{:016x}", rand::random::<u64>());
         let path = self.folder.join(name);
@@ -259,7 +264,7 @@ impl Spool {
 
     /// Turns a draft into the blob with this digest. Replaces a blob that is still arriving, so
     /// that no reader waits for data that this host already has.
-    pub fn commit_draft(&self, draft: &Path, digest: &Digest, size: u64) -> io::Result<()> {
+    pub fn commit_temp_file(&self, draft: &Path, digest: &Digest, size: u64) -> io::Result<()> {
         if self.get(digest).is_some_and(|part| part.is_complete()) {
             return std::fs::remove_file(draft);
         }
@@ -275,10 +280,10 @@ impl Spool {
     }
 
     /// Adds a small blob whose content is known.
-    pub fn put(&self, digest: &Digest, data: &[u8]) -> io::Result<()> {
-        let (path, mut file) = self.create_draft()?;
+    pub fn put_blob(&self, digest: &Digest, data: &[u8]) -> io::Result<()> {
+        let (path, mut file) = self.create_temp_file()?;
         file.write_all(data)?;
-        self.commit_draft(&path, digest, len(data))
+        self.commit_temp_file(&path, digest, len_as_u64(data))
     }
 
     /// Removes unused blobs periodically, until it is aborted.
@@ -340,13 +345,13 @@ impl WriteClaim {
     }
 
     /// Opens the blob's file, to append to the data of an earlier attempt.
-    pub async fn open(self) -> io::Result<Writer> {
+    pub async fn open(self) -> io::Result<BlobWriter> {
         let path = self.part.path.clone();
         let opened = tokio::task::spawn_blocking(move || {
             if let Some(folder) = path.parent() {
                 std::fs::create_dir_all(folder)?;
             }
-            reopen(&path)
+            reopen_partial_blob(&path)
         });
         let (mut file, mut hasher, written) = opened.await.map_err(io::Error::other)??;
         let (chunks, mut waiting) = mpsc::channel::<Bytes>(WAITING_MAX);
@@ -356,11 +361,12 @@ impl WriteClaim {
             while let Some(data) = waiting.blocking_recv() {
                 file.write_all(&data)?;
                 hasher.update(&data);
-                part.state.send_modify(|state| state.written += len(&data));
+                part.state
+                    .send_modify(|state| state.written += len_as_u64(&data));
             }
             Ok(hasher.finish())
         });
-        Ok(Writer {
+        Ok(BlobWriter {
             claim: self,
             written,
             chunks,
@@ -375,7 +381,7 @@ fn free_space(folder: &Path) -> io::Result<u64> {
     Ok(disk.blocks_available().saturating_mul(disk.fragment_size()))
 }
 
-fn reopen(path: &Path) -> io::Result<(File, Hasher, u64)> {
+fn reopen_partial_blob(path: &Path) -> io::Result<(File, Hasher, u64)> {
     let mut file = OpenOptions::new()
         .create(true)
         .truncate(false)
@@ -397,19 +403,19 @@ pub fn copy_and_hash(from: &mut impl Read, to: &mut impl Write) -> io::Result<(H
         };
         to.write_all(data)?;
         hasher.update(data);
-        size += len(data);
+        size += len_as_u64(data);
     }
 }
 
 /// Writes and hashes a blob on its own thread.
-pub struct Writer {
+pub struct BlobWriter {
     claim: WriteClaim,
     written: u64,
     chunks: mpsc::Sender<Bytes>,
     thread: JoinHandle<io::Result<Digest>>,
 }
 
-impl Writer {
+impl BlobWriter {
     /// Returns the number of bytes written, including those of earlier attempts.
     pub fn bytes_written(&self) -> u64 {
         self.written
@@ -438,7 +444,7 @@ impl Writer {
     /// Writes the next bytes; waits if the disk is too slow (backpressure).
     pub async fn write(&mut self, data: Bytes) -> io::Result<()> {
         let size = self.claim.part.state.borrow().size.unwrap_or(u64::MAX);
-        self.written += len(&data);
+        self.written += len_as_u64(&data);
         if self.written > size {
             return Err(io::Error::other("received more image data than expected"));
         }

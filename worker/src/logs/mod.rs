@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::runtime::Runtime;
 use crate::task::StatusBoard;
 
-pub use publish::{Client, client};
+pub use publish::{Client, create_log_client};
 
 /// Maximum concurrent log subscriptions per host.
 const SUBSCRIPTIONS_MAX: usize = 64;
@@ -29,7 +29,7 @@ struct ActiveSubscription {
 
 /// Active log subscriptions of this host.
 #[derive(Clone)]
-pub struct Publishers {
+pub struct LogPublishers {
     credentials: Credentials,
     open: Arc<Mutex<BTreeMap<String, ActiveSubscription>>>,
     start: Arc<SpawnPublisher>,
@@ -37,7 +37,7 @@ pub struct Publishers {
 
 type SpawnPublisher = dyn Fn(&str, LogSubscription) -> AbortOnDropHandle<()> + Send + Sync;
 
-impl std::fmt::Debug for Publishers {
+impl std::fmt::Debug for LogPublishers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Publishers")
             .field(&self.open.lock().len())
@@ -45,7 +45,7 @@ impl std::fmt::Debug for Publishers {
     }
 }
 
-impl Publishers {
+impl LogPublishers {
     /// Starts without log subscriptions; reads logs from `runtime`.
     pub fn new<R: Runtime>(
         runtime: Arc<R>,
@@ -55,7 +55,7 @@ impl Publishers {
         let trust = credentials.clone();
         let start = move |addr: &str, subscription: LogSubscription| {
             let (runtime, board) = (runtime.clone(), board.clone());
-            let client = publish::client(addr, &trust);
+            let client = publish::create_log_client(addr, &trust);
             let publisher = publish::publish(runtime, board, client, subscription);
             AbortOnDropHandle::new(tokio::spawn(publisher))
         };
@@ -69,13 +69,13 @@ impl Publishers {
     /// Serves a subscription of the manager at `addr`, over a separate connection, so that a
     /// slow reader delays no others. If the subscription is already served, only its new tasks
     /// are added.
-    pub fn open(&self, addr: &str, mut subscription: LogSubscription) {
+    pub fn start_subscription(&self, addr: &str, mut subscription: LogSubscription) {
         let mut open = self.open.lock();
         open.retain(|_, o| o.publishers.iter().any(|p| !p.is_finished()));
         if open.len() >= SUBSCRIPTIONS_MAX && !open.contains_key(&subscription.id) {
             tracing::warn!(id = %subscription.id, "refused a log subscription: too many are open");
             tokio::spawn(publish::reject_subscription(
-                publish::client(addr, &self.credentials),
+                publish::create_log_client(addr, &self.credentials),
                 subscription.id,
                 format!("this host is already serving {SUBSCRIPTIONS_MAX} log streams; close some"),
             ));
@@ -93,7 +93,7 @@ impl Publishers {
     }
 
     /// Ends a log subscription.
-    pub fn close(&self, id: &str) {
+    pub fn stop_subscription(&self, id: &str) {
         self.open.lock().remove(id);
     }
 

@@ -53,7 +53,7 @@ pub type Client = DispatchClient<Channel>;
 
 /// Creates a client with its own connection to the manager at `addr`, dialled at the first
 /// call.
-pub fn client(addr: &str, credentials: &Credentials) -> Client {
+pub fn create_log_client(addr: &str, credentials: &Credentials) -> Client {
     let trust = Trust::Credentials(credentials.clone());
     DispatchClient::new(dial_lazy(addr, &trust, &DialOptions::default()))
 }
@@ -163,7 +163,7 @@ async fn stream_logs<R: Runtime>(
                     since = Instant::now();
                 }
                 let size = line_size(&line);
-                if let Some(until) = rate.spend(size, Instant::now()) {
+                if let Some(until) = rate.record_bytes(size, Instant::now()) {
                     tokio::time::sleep_until(until).await;
                 }
                 bytes += size;
@@ -264,7 +264,7 @@ async fn next_line<R: Runtime>(
 /// Returns the task's container; with `follow`, waits until it is started.
 async fn find_container(board: &StatusBoard, task_id: &str, follow: bool) -> Option<String> {
     loop {
-        let (container, state) = board.container(task_id)?;
+        let (container, state) = board.container_and_state(task_id)?;
         if state >= TaskState::Starting {
             return (state != TaskState::Rejected).then_some(container);
         }
@@ -290,7 +290,7 @@ impl RateLimiter {
     }
 
     /// Counts `bytes` sent at `now`; returns the end of the pause if the limit is exceeded.
-    fn spend(&mut self, bytes: usize, now: Instant) -> Option<Instant> {
+    fn record_bytes(&mut self, bytes: usize, now: Instant) -> Option<Instant> {
         let end = self.start + Duration::from_secs(1);
         if now >= end {
             (self.start, self.spent) = (now, 0);
@@ -317,7 +317,7 @@ mod tests {
             state: TaskState::Complete.into(),
             ..TaskStatus::default()
         };
-        board.publish("t1", &ended, "removed");
+        board.publish_status("t1", &ended, "removed");
         let subscription = LogSubscription {
             task_ids: vec!["t1".into()],
             ..LogSubscription::default()
@@ -365,7 +365,7 @@ mod tests {
         let mut rate = RateLimiter::new();
         let mut now = start;
         for _ in 0..30 * RATE_BYTES / (1 << 20) {
-            now = rate.spend(1 << 20, now).unwrap_or(now).max(now);
+            now = rate.record_bytes(1 << 20, now).unwrap_or(now).max(now);
         }
         let taken = now - start;
         assert!(taken >= Duration::from_secs(25), "{taken:?}");

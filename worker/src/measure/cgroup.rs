@@ -17,13 +17,13 @@ const ID_LEN_MIN: usize = 12;
 
 /// A mounted cgroup hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Mount {
+struct CgroupMount {
     /// Cgroup that is at the mount point.
     root: String,
     point: PathBuf,
 }
 
-impl Mount {
+impl CgroupMount {
     /// Returns the folder of a cgroup, if it is below the mount point.
     fn folder(&self, cgroup: &str) -> Option<PathBuf> {
         let below = cgroup.strip_prefix(self.root.trim_end_matches('/'))?;
@@ -36,13 +36,13 @@ impl Mount {
 
 /// The cgroup hierarchies that this process sees.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Mounts {
-    unified: Option<Mount>,
+pub struct CgroupMounts {
+    unified: Option<CgroupMount>,
     /// Hierarchies of cgroup v1, by controller.
-    controllers: BTreeMap<String, Mount>,
+    controllers: BTreeMap<String, CgroupMount>,
 }
 
-impl Mounts {
+impl CgroupMounts {
     /// Parses `/proc/self/mountinfo`.
     pub fn parse(mountinfo: &str) -> Self {
         let mut mounts = Self::default();
@@ -56,12 +56,12 @@ impl Mounts {
             };
             let mut kind = filesystem.split(' ');
             let (name, options) = (kind.next(), kind.nth(1).unwrap_or_default());
-            let found = Mount {
+            let found = CgroupMount {
                 root: root.to_owned(),
                 point: PathBuf::from(unescape_path(point)),
             };
             // A hierarchy can be mounted more than once. The mount of its root has all cgroups.
-            let is_better = |known: Option<&Mount>| {
+            let is_better = |known: Option<&CgroupMount>| {
                 known.is_none_or(|known| found.root.len() < known.root.len())
             };
             match name {
@@ -160,9 +160,9 @@ pub enum Cgroup {
 
 impl Cgroup {
     /// Reads the container's current resource use; `None` if it is gone.
-    pub fn read(&self, files: &mut FileReader) -> Option<TaskLoad> {
+    pub fn read_usage(&self, files: &mut FileReader) -> Option<TaskLoad> {
         match self {
-            Self::V2(folder) => read_v2(folder, files),
+            Self::V2(folder) => read_v2_usage(folder, files),
             Self::V1 {
                 cpuacct,
                 cpu,
@@ -170,30 +170,33 @@ impl Cgroup {
                 pids,
                 blkio,
             } => {
-                let cpu_ns = parse::number(files.text(cpuacct, "cpuacct.usage")?)?;
+                let cpu_ns = parse::single_number(files.try_read(cpuacct, "cpuacct.usage")?)?;
                 let mut load = TaskLoad {
                     cpu_ns,
                     ..TaskLoad::default()
                 };
-                if let Some(text) = cpu.as_ref().and_then(|cpu| files.text(cpu, "cpu.stat")) {
-                    load.throttled_ns = parse::value(text, "throttled_time").unwrap_or(0);
+                if let Some(text) = cpu.as_ref().and_then(|cpu| files.try_read(cpu, "cpu.stat")) {
+                    load.throttled_ns = parse::value_for_key(text, "throttled_time").unwrap_or(0);
                 }
                 if let Some(memory) = memory {
-                    let usage = files.read(memory, "memory.usage_in_bytes");
-                    load.memory_usage_bytes = parse::number(usage).unwrap_or(0);
-                    let limit = files.read(memory, "memory.limit_in_bytes");
-                    load.memory_limit_bytes = parse::limit(limit);
-                    let stat = files.read(memory, "memory.stat");
-                    let cache = parse::value(stat, "total_inactive_file").unwrap_or(0);
+                    let usage = files.read_or_empty(memory, "memory.usage_in_bytes");
+                    load.memory_usage_bytes = parse::single_number(usage).unwrap_or(0);
+                    let limit = files.read_or_empty(memory, "memory.limit_in_bytes");
+                    load.memory_limit_bytes = parse::limit_bytes(limit);
+                    let stat = files.read_or_empty(memory, "memory.stat");
+                    let cache = parse::value_for_key(stat, "total_inactive_file").unwrap_or(0);
                     load.memory_bytes = load.memory_usage_bytes.saturating_sub(cache);
-                    load.memory_rss_bytes = parse::value(stat, "total_rss").unwrap_or(0);
+                    load.memory_rss_bytes = parse::value_for_key(stat, "total_rss").unwrap_or(0);
                 }
-                if let Some(text) = pids.as_ref().and_then(|p| files.text(p, "pids.current")) {
+                if let Some(text) = pids
+                    .as_ref()
+                    .and_then(|p| files.try_read(p, "pids.current"))
+                {
                     load.pids = parse_count(text);
                 }
                 let file = "blkio.throttle.io_service_bytes";
-                if let Some(text) = blkio.as_ref().and_then(|blkio| files.text(blkio, file)) {
-                    (load.read_bytes, load.written_bytes) = parse::io_v1(text);
+                if let Some(text) = blkio.as_ref().and_then(|blkio| files.try_read(blkio, file)) {
+                    (load.read_bytes, load.written_bytes) = parse::io_bytes_v1(text);
                 }
                 Some(load)
             }
@@ -201,28 +204,29 @@ impl Cgroup {
     }
 }
 
-fn read_v2(folder: &Path, files: &mut FileReader) -> Option<TaskLoad> {
-    let stat = files.text(folder, "cpu.stat")?;
-    let ns = |key| parse::value(stat, key).map(|us| us.saturating_mul(1000));
+fn read_v2_usage(folder: &Path, files: &mut FileReader) -> Option<TaskLoad> {
+    let stat = files.try_read(folder, "cpu.stat")?;
+    let ns = |key| parse::value_for_key(stat, key).map(|us| us.saturating_mul(1000));
     let mut load = TaskLoad {
         cpu_ns: ns("usage_usec")?,
         throttled_ns: ns("throttled_usec").unwrap_or(0),
         ..TaskLoad::default()
     };
-    let usage = files.read(folder, "memory.current");
-    load.memory_usage_bytes = parse::number(usage).unwrap_or(0);
-    load.memory_limit_bytes = parse::limit(files.read(folder, "memory.max"));
-    let stat = files.read(folder, "memory.stat");
-    let cache = parse::value(stat, "inactive_file").unwrap_or(0);
+    let usage = files.read_or_empty(folder, "memory.current");
+    load.memory_usage_bytes = parse::single_number(usage).unwrap_or(0);
+    load.memory_limit_bytes = parse::limit_bytes(files.read_or_empty(folder, "memory.max"));
+    let stat = files.read_or_empty(folder, "memory.stat");
+    let cache = parse::value_for_key(stat, "inactive_file").unwrap_or(0);
     load.memory_bytes = load.memory_usage_bytes.saturating_sub(cache);
-    load.memory_rss_bytes = parse::value(stat, "anon").unwrap_or(0);
-    load.pids = parse_count(files.read(folder, "pids.current"));
-    (load.read_bytes, load.written_bytes) = parse::io_v2(files.read(folder, "io.stat"));
+    load.memory_rss_bytes = parse::value_for_key(stat, "anon").unwrap_or(0);
+    load.pids = parse_count(files.read_or_empty(folder, "pids.current"));
+    (load.read_bytes, load.written_bytes) =
+        parse::io_bytes_v2(files.read_or_empty(folder, "io.stat"));
     Some(load)
 }
 
 fn parse_count(text: &str) -> u32 {
-    let number = parse::number(text).unwrap_or(0);
+    let number = parse::single_number(text).unwrap_or(0);
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
@@ -233,7 +237,7 @@ pub struct FileReader(String);
 
 impl FileReader {
     /// Returns the text of a file in a folder, if it can be read.
-    pub fn text(&mut self, folder: &Path, name: &str) -> Option<&str> {
+    pub fn try_read(&mut self, folder: &Path, name: &str) -> Option<&str> {
         self.0.clear();
         let file = File::open(folder.join(name)).ok()?;
         let read = file.take(FILE_BYTES_MAX).read_to_string(&mut self.0);
@@ -241,8 +245,8 @@ impl FileReader {
     }
 
     /// Returns the text of a file, or an empty one if it cannot be read.
-    pub fn read(&mut self, folder: &Path, name: &str) -> &str {
-        self.text(folder, name).unwrap_or_default()
+    pub fn read_or_empty(&mut self, folder: &Path, name: &str) -> &str {
+        self.try_read(folder, name).unwrap_or_default()
     }
 }
 
@@ -258,7 +262,7 @@ mod tests {
 
     #[test]
     fn both_cgroup_drivers_are_found_in_v2() {
-        let mounts = Mounts::parse(
+        let mounts = CgroupMounts::parse(
             "22 28 0:21 / /proc rw,nosuid - proc proc rw\n\
              29 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n",
         );
@@ -279,7 +283,7 @@ mod tests {
 
     #[test]
     fn in_v1_each_controller_has_a_hierarchy() {
-        let mounts = Mounts::parse(
+        let mounts = CgroupMounts::parse(
             "31 30 0:27 / /sys/fs/cgroup/systemd rw - cgroup cgroup rw,xattr,name=systemd\n\
              32 30 0:28 / /sys/fs/cgroup/cpu,cpuacct rw - cgroup cgroup rw,cpu,cpuacct\n\
              33 30 0:29 / /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory\n\
@@ -303,12 +307,12 @@ mod tests {
     #[test]
     fn containerised_host_sees_its_own_cgroup_subtree() {
         let nested = "40 35 0:26 /docker/outer /sys/fs/cgroup\\040x ro - cgroup2 cgroup rw\n";
-        let mounts = Mounts::parse(nested);
+        let mounts = CgroupMounts::parse(nested);
         let cgroup = format!("0::/docker/outer/docker/{ID}\n");
         let found = mounts.container_cgroup(&cgroup, ID);
         assert_eq!(found, v2(&format!("/sys/fs/cgroup x/docker/{ID}")));
         // Cgroups outside this process's cgroup namespace cannot be read.
-        let whole = Mounts::parse("40 35 0:26 / /sys/fs/cgroup ro - cgroup2 cgroup rw\n");
+        let whole = CgroupMounts::parse("40 35 0:26 / /sys/fs/cgroup ro - cgroup2 cgroup rw\n");
         assert_eq!(whole.container_cgroup(&format!("0::/../{ID}\n"), ID), None);
         assert_eq!(
             mounts.container_cgroup(&format!("0::/docker/outermost/{ID}\n"), ID),
@@ -320,7 +324,7 @@ mod tests {
     fn mount_with_all_cgroups_is_preferred() {
         let part = "41 35 0:26 /docker/x /var/lib/x/cgroup ro - cgroup2 cgroup rw\n";
         let all = "40 35 0:26 / /sys/fs/cgroup ro - cgroup2 cgroup rw\n";
-        let found = |text: String| Mounts::parse(&text).unified.unwrap().point;
+        let found = |text: String| CgroupMounts::parse(&text).unified.unwrap().point;
         assert_eq!(
             found(format!("{part}{all}")),
             PathBuf::from("/sys/fs/cgroup")
@@ -367,9 +371,13 @@ mod tests {
             written_bytes: 20,
             ..TaskLoad::default()
         };
-        assert_eq!(cgroup.read(&mut FileReader::default()), Some(wanted));
+        assert_eq!(cgroup.read_usage(&mut FileReader::default()), Some(wanted));
         drop(folder);
-        assert_eq!(cgroup.read(&mut FileReader::default()), None, "it is gone");
+        assert_eq!(
+            cgroup.read_usage(&mut FileReader::default()),
+            None,
+            "it is gone"
+        );
     }
 
     #[test]
@@ -391,7 +399,7 @@ mod tests {
             pids: None,
             blkio: None,
         };
-        let load = cgroup.read(&mut FileReader::default()).unwrap();
+        let load = cgroup.read_usage(&mut FileReader::default()).unwrap();
         assert_eq!((load.cpu_ns, load.throttled_ns), (1_500_000, 0));
         assert_eq!((load.memory_bytes, load.memory_rss_bytes), (700_000, 5));
         assert_eq!((load.memory_limit_bytes, load.pids), (64 << 20, 0));

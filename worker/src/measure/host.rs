@@ -10,16 +10,20 @@ use super::parse;
 
 /// Reads the host's resource use; values that the kernel does not provide are 0. `folder` is on the
 /// disk to measure.
-pub fn read(folder: &Path, files: &mut FileReader) -> HostLoad {
+pub fn read_host_load(folder: &Path, files: &mut FileReader) -> HostLoad {
     let mut host = HostLoad::default();
     let proc = Path::new("/proc");
-    parse::stat(files.read(proc, "stat"), &mut host);
-    parse::meminfo(files.read(proc, "meminfo"), &mut host);
-    parse::loadavg(files.read(proc, "loadavg"), &mut host);
+    parse::fill_cpu_usage(files.read_or_empty(proc, "stat"), &mut host);
+    parse::fill_memory_usage(files.read_or_empty(proc, "meminfo"), &mut host);
+    parse::fill_load_averages(files.read_or_empty(proc, "loadavg"), &mut host);
     let stalled = proc.join("pressure");
-    if let Some(cpu) = files.text(&stalled, "cpu").map(str::to_owned) {
-        let memory = files.read(&stalled, "memory").to_owned();
-        host.pressure = Some(parse::pressure(&cpu, &memory, files.read(&stalled, "io")));
+    if let Some(cpu) = files.try_read(&stalled, "cpu").map(str::to_owned) {
+        let memory = files.read_or_empty(&stalled, "memory").to_owned();
+        host.pressure = Some(parse::pressure_stalls(
+            &cpu,
+            &memory,
+            files.read_or_empty(&stalled, "io"),
+        ));
     }
     if let Ok(disk) = statvfs(folder) {
         let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());

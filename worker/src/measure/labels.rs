@@ -44,11 +44,11 @@ impl From<&Assignment> for Named {
 
 /// Names of all tasks on this host, by task id.
 #[derive(Debug, Default)]
-pub struct Labels(RwLock<BTreeMap<TaskId, Arc<Named>>>);
+pub struct TaskLabels(RwLock<BTreeMap<TaskId, Arc<Named>>>);
 
-impl Labels {
+impl TaskLabels {
     /// Adds the names of tasks that were restored after a restart.
-    pub fn add_restored<'a>(&self, assignments: impl Iterator<Item = &'a Assignment>) {
+    pub fn add_restored_tasks<'a>(&self, assignments: impl Iterator<Item = &'a Assignment>) {
         let mut held = self.0.write();
         held.extend(assignments.map(|a| (TaskId::from(&a.task_id), Arc::new(a.into()))));
     }

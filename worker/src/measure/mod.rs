@@ -24,8 +24,8 @@ use skep_proto::v1::{ConnectionCount, LoadBatch, LoadReading, TaskLoad, TaskRepo
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::cgroup::{Cgroup, FileReader, Mounts};
-pub use self::labels::{Labels, Named};
+use self::cgroup::{Cgroup, CgroupMounts, FileReader};
+pub use self::labels::{Named, TaskLabels};
 use self::traffic::TrafficMeter;
 use crate::network::Networks;
 use crate::network::tables::Tables;
@@ -51,7 +51,7 @@ pub struct Loads {
     run: u64,
     start: Instant,
     /// Names of the tasks.
-    pub labels: Labels,
+    pub labels: TaskLabels,
     interval: watch::Sender<Duration>,
     /// Number of load readings taken; the newest one's sequence number.
     taken: watch::Sender<u64>,
@@ -63,7 +63,7 @@ impl Default for Loads {
         Self {
             run: rand::random(),
             start: Instant::now(),
-            labels: Labels::default(),
+            labels: TaskLabels::default(),
             interval: watch::Sender::new(INTERVAL_MIN),
             taken: watch::Sender::default(),
             kept: Mutex::default(),
@@ -134,7 +134,7 @@ pub async fn run<R: Runtime>(
     networks: Arc<Networks>,
     folder: PathBuf,
 ) {
-    let mut kernel = KernelMeter::new(folder);
+    let mut kernel = KernelUsageReader::new(folder);
     // Starts at a random time, so that hosts that start together do not report together.
     let mut wait = INTERVAL_MIN.mul_f64(rand::random());
     loop {
@@ -145,7 +145,7 @@ pub async fn run<R: Runtime>(
         let mut reading = match runtime.meter() {
             Meter::Simulated(simulated) => LoadReading {
                 count: Some(ConnectionCount {
-                    forwarded: traffic::forwarded_services(&tables).collect(),
+                    forwarded: traffic::active_scale_to_zero_services(&tables).collect(),
                     ..ConnectionCount::default()
                 }),
                 ..simulated.read(&tasks, loads.start.elapsed())
@@ -154,7 +154,7 @@ pub async fn run<R: Runtime>(
                 let is_applied = networks.report().borrow().revision >= tables.revision;
                 // Reads on a blocking thread, because the kernel may sum the counters of many CPUs.
                 let read = skep_proto::host::spawn_blocking(move || {
-                    let reading = kernel.read(&tasks, &tables, is_applied);
+                    let reading = kernel.read_usage(&tasks, &tables, is_applied);
                     (kernel, reading)
                 });
                 let Ok((again, reading)) = read.await else {
@@ -219,16 +219,16 @@ impl SimulatedMeter {
 
 /// Reads the kernel's counters, and caches the cgroups of tasks.
 #[derive(Debug, Default)]
-struct KernelMeter {
+struct KernelUsageReader {
     folder: PathBuf,
-    mounts: Mounts,
+    mounts: CgroupMounts,
     files: FileReader,
     /// Each task's first process and cgroups.
     cgroups: BTreeMap<String, (i64, Cgroup)>,
     traffic: TrafficMeter,
 }
 
-impl KernelMeter {
+impl KernelUsageReader {
     fn new(folder: PathBuf) -> Self {
         Self {
             folder,
@@ -236,7 +236,7 @@ impl KernelMeter {
         }
     }
 
-    fn read(
+    fn read_usage(
         &mut self,
         running: &[RunningContainer],
         tables: &Tables,
@@ -250,19 +250,19 @@ impl KernelMeter {
             let Some(cgroup) = known.or_else(|| self.find_cgroup(task)) else {
                 continue;
             };
-            if let Some(mut load) = cgroup.read(&mut self.files) {
+            if let Some(mut load) = cgroup.read_usage(&mut self.files) {
                 let process = PathBuf::from(format!("/proc/{}", task.pid));
                 load.task_id.clone_from(&task.task_id);
                 load.life = task.pid.unsigned_abs();
                 (load.received_bytes, load.sent_bytes) =
-                    parse::net_dev(self.files.read(&process, "net/dev"));
+                    parse::network_bytes(self.files.read_or_empty(&process, "net/dev"));
                 self.cgroups
                     .insert(task.task_id.clone(), (task.pid, cgroup));
                 tasks.push(load);
             }
         }
         LoadReading {
-            host: Some(host::read(&self.folder, &mut self.files)),
+            host: Some(host::read_host_load(&self.folder, &mut self.files)),
             tasks,
             traffic: self.traffic.read(tables, is_applied),
             count: self.traffic.last_count(),
@@ -271,12 +271,12 @@ impl KernelMeter {
     }
 
     fn find_cgroup(&mut self, task: &RunningContainer) -> Option<Cgroup> {
-        if self.mounts == Mounts::default() {
+        if self.mounts == CgroupMounts::default() {
             let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-            self.mounts = Mounts::parse(&mounts);
+            self.mounts = CgroupMounts::parse(&mounts);
         }
         let process = PathBuf::from(format!("/proc/{}", task.pid));
-        let cgroup = self.files.text(&process, "cgroup")?;
+        let cgroup = self.files.try_read(&process, "cgroup")?;
         self.mounts.container_cgroup(cgroup, &task.container_id)
     }
 }

@@ -8,23 +8,23 @@ const TICK_NS: u64 = 10_000_000;
 const LIMIT_NONE: u64 = 1 << 60;
 
 /// Returns the number after `key` in a file with lines of the form `key value`.
-pub fn value(text: &str, key: &str) -> Option<u64> {
+pub fn value_for_key(text: &str, key: &str) -> Option<u64> {
     text.lines()
-        .find_map(|line| number(line.strip_prefix(key)?.strip_prefix(' ')?))
+        .find_map(|line| single_number(line.strip_prefix(key)?.strip_prefix(' ')?))
 }
 
 /// Parses a file that contains a single number.
-pub fn number(text: &str) -> Option<u64> {
+pub fn single_number(text: &str) -> Option<u64> {
     text.trim().parse().ok()
 }
 
 /// Returns a limit in bytes; 0 if there is none.
-pub fn limit(text: &str) -> u64 {
-    number(text).filter(|n| *n < LIMIT_NONE).unwrap_or(0)
+pub fn limit_bytes(text: &str) -> u64 {
+    single_number(text).filter(|n| *n < LIMIT_NONE).unwrap_or(0)
 }
 
 /// Returns the bytes read and written, over all devices, from `io.stat` of cgroup v2.
-pub fn io_v2(text: &str) -> (u64, u64) {
+pub fn io_bytes_v2(text: &str) -> (u64, u64) {
     let sum = |key: &str| {
         let words = text.split_ascii_whitespace();
         let bytes = words.filter_map(|word| word.strip_prefix(key)?.parse::<u64>().ok());
@@ -35,7 +35,7 @@ pub fn io_v2(text: &str) -> (u64, u64) {
 
 /// Returns the bytes read and written, over all devices, from `blkio.throttle.io_service_bytes` of
 /// cgroup v1.
-pub fn io_v1(text: &str) -> (u64, u64) {
+pub fn io_bytes_v1(text: &str) -> (u64, u64) {
     let sum = |wanted: &str| {
         let bytes = text.lines().filter_map(|line| {
             let mut words = line.split(' ');
@@ -49,7 +49,7 @@ pub fn io_v1(text: &str) -> (u64, u64) {
 
 /// Returns the bytes received and sent, over all devices but the loopback one, from
 /// `/proc/PID/net/dev`.
-pub fn net_dev(text: &str) -> (u64, u64) {
+pub fn network_bytes(text: &str) -> (u64, u64) {
     let devices = text.lines().filter_map(|line| line.split_once(':'));
     let devices = devices.filter(|(name, _)| name.trim() != "lo");
     devices.fold((0, 0), |(received, sent), (_, numbers)| {
@@ -65,7 +65,7 @@ pub fn net_dev(text: &str) -> (u64, u64) {
 }
 
 /// Fills in the CPUs from `/proc/stat`.
-pub fn stat(text: &str, host: &mut HostLoad) {
+pub fn fill_cpu_usage(text: &str, host: &mut HostLoad) {
     let mut lines = text.lines().take_while(|line| line.starts_with("cpu"));
     let all = lines.next().unwrap_or_default();
     host.cpus = u32::try_from(lines.count()).unwrap_or(u32::MAX);
@@ -80,7 +80,7 @@ pub fn stat(text: &str, host: &mut HostLoad) {
 }
 
 /// Fills in the memory from `/proc/meminfo`.
-pub fn meminfo(text: &str, host: &mut HostLoad) {
+pub fn fill_memory_usage(text: &str, host: &mut HostLoad) {
     let bytes = |key: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(key))?;
         let number = line.split_ascii_whitespace().next()?.parse::<u64>().ok()?;
@@ -91,7 +91,7 @@ pub fn meminfo(text: &str, host: &mut HostLoad) {
 }
 
 /// Fills in the load averages from `/proc/loadavg`.
-pub fn loadavg(text: &str, host: &mut HostLoad) {
+pub fn fill_load_averages(text: &str, host: &mut HostLoad) {
     let averages = text.split(' ').map(|n| n.parse::<f64>().unwrap_or(0.0));
     let mut milli = averages.map(|average| (average * 1000.0).round() as u32);
     host.load1_milli = milli.next().unwrap_or(0);
@@ -100,11 +100,11 @@ pub fn loadavg(text: &str, host: &mut HostLoad) {
 }
 
 /// Returns the stall times from `/proc/pressure/cpu`, `memory` and `io`.
-pub fn pressure(cpu: &str, memory: &str, io: &str) -> Pressure {
+pub fn pressure_stalls(cpu: &str, memory: &str, io: &str) -> Pressure {
     let total = |text: &str, who: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(who))?;
         let (_, microseconds) = line.split_once("total=")?;
-        Some(number(microseconds)?.saturating_mul(1000))
+        Some(single_number(microseconds)?.saturating_mul(1000))
     };
     let total = |text, who| total(text, who).unwrap_or(0);
     Pressure {
@@ -123,28 +123,28 @@ mod tests {
     #[test]
     fn a_key_is_matched_as_a_whole() {
         let text = "anon 4096\nanon_thp 0\ninactive_file 8192\n";
-        assert_eq!(value(text, "anon"), Some(4096));
-        assert_eq!(value(text, "inactive_file"), Some(8192));
-        assert_eq!(value(text, "inactive"), None);
-        assert_eq!(value("usage_usec x\n", "usage_usec"), None);
+        assert_eq!(value_for_key(text, "anon"), Some(4096));
+        assert_eq!(value_for_key(text, "inactive_file"), Some(8192));
+        assert_eq!(value_for_key(text, "inactive"), None);
+        assert_eq!(value_for_key("usage_usec x\n", "usage_usec"), None);
     }
 
     #[test]
     fn unlimited_reads_as_zero_in_v1_and_v2() {
-        assert_eq!(limit("max\n"), 0);
-        assert_eq!(limit("9223372036854771712\n"), 0);
-        assert_eq!(limit("67108864\n"), 64 << 20);
+        assert_eq!(limit_bytes("max\n"), 0);
+        assert_eq!(limit_bytes("9223372036854771712\n"), 0);
+        assert_eq!(limit_bytes("67108864\n"), 64 << 20);
     }
 
     #[test]
     fn disks_are_summed() {
         let v2 = "8:16 rbytes=1459200 wbytes=314773504 rios=192 wios=353 dbytes=0 dios=0\n\
                   8:0 rbytes=800 wbytes=4 rios=1 wios=1 dbytes=5 dios=1\n";
-        assert_eq!(io_v2(v2), (1_460_000, 314_773_508));
+        assert_eq!(io_bytes_v2(v2), (1_460_000, 314_773_508));
         let v1 = "8:16 Read 4096\n8:16 Write 512\n8:16 Sync 512\n8:16 Async 4096\n\
                   8:16 Total 4608\n8:0 Read 4\nTotal 4612\n";
-        assert_eq!(io_v1(v1), (4100, 512));
-        assert_eq!((io_v1(""), io_v2("")), ((0, 0), (0, 0)));
+        assert_eq!(io_bytes_v1(v1), (4100, 512));
+        assert_eq!((io_bytes_v1(""), io_bytes_v2("")), ((0, 0), (0, 0)));
     }
 
     #[test]
@@ -154,25 +154,25 @@ mod tests {
                lo: 9999999    1    0    0    0     0          0         0  9999999    1    0    0\n \
              eth0:1296    16    0    0    0     0          0         0      126    3    0    0\n \
              eth1: 4    16    0    0    0     0          0         0      6    3    0    0\n";
-        assert_eq!(net_dev(text), (1300, 132));
+        assert_eq!(network_bytes(text), (1300, 132));
     }
 
     #[test]
     fn a_host_is_read_from_its_files() {
         let mut host = HostLoad::default();
-        stat(
+        fill_cpu_usage(
             "cpu  100 1 10 5000 700 2 3 4 50 0\ncpu0 50 0 5 2500 350 1 1 2 0 0\n\
              cpu1 50 1 5 2500 350 1 2 2 0 0\nintr 5 5\nctxt 7\n",
             &mut host,
         );
         assert_eq!((host.cpus, host.cpu_ns), (2, 120 * TICK_NS));
-        meminfo(
+        fill_memory_usage(
             "MemTotal:       24683888 kB\nMemFree:         1 kB\nMemAvailable:   1024 kB\n",
             &mut host,
         );
         assert_eq!(host.memory_total_bytes, 24_683_888 << 10);
         assert_eq!(host.memory_available_bytes, 1 << 20);
-        loadavg("0.52 1.00 12.25 2/345 6789\n", &mut host);
+        fill_load_averages("0.52 1.00 12.25 2/345 6789\n", &mut host);
         let loads = (host.load1_milli, host.load5_milli, host.load15_milli);
         assert_eq!(loads, (520, 1000, 12_250));
     }
@@ -182,7 +182,7 @@ mod tests {
         let line = |total: u64| format!("avg10=91.44 avg60=92.80 avg300=85.23 total={total}\n");
         let cpu = format!("some {}", line(7));
         let memory = format!("some {}full {}", line(5), line(3));
-        let read = pressure(&cpu, &memory, "");
+        let read = pressure_stalls(&cpu, &memory, "");
         assert_eq!((read.cpu_some_ns, read.io_full_ns), (7000, 0));
         assert_eq!((read.memory_some_ns, read.memory_full_ns), (5000, 3000));
     }
@@ -191,10 +191,10 @@ mod tests {
     fn malformed_files_read_as_zero() {
         let mut host = HostLoad::default();
         for text in ["", "cpu", "x y z", "\n\n", "cpu a b"] {
-            stat(text, &mut host);
-            meminfo(text, &mut host);
-            loadavg(text, &mut host);
-            assert_eq!(net_dev(text), (0, 0));
+            fill_cpu_usage(text, &mut host);
+            fill_memory_usage(text, &mut host);
+            fill_load_averages(text, &mut host);
+            assert_eq!(network_bytes(text), (0, 0));
         }
         assert_eq!(host, HostLoad::default());
     }

@@ -108,13 +108,13 @@ fn only_running_containers_are_measured() {
 
 #[test]
 fn this_host_is_measured_and_a_foreign_process_is_not() {
-    let mut kernel = KernelMeter::new("/".into());
+    let mut kernel = KernelUsageReader::new("/".into());
     let stranger = RunningContainer {
         task_id: "t".into(),
         container_id: "0123456789abcdef".into(),
         pid: i64::from(std::process::id()),
     };
-    let reading = kernel.read(&[stranger], &Tables::default(), true);
+    let reading = kernel.read_usage(&[stranger], &Tables::default(), true);
     let host = reading.host.unwrap();
     assert!(host.cpus > 0 && host.cpu_ns > 0, "{host:?}");
     assert!(host.memory_total_bytes > host.memory_available_bytes);

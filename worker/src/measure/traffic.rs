@@ -81,11 +81,13 @@ impl ServiceAddresses {
                 .get(&connection.answering?)
                 .map(ServiceId::as_str)
         };
-        self.find(connection).map(|(id, _)| id).or_else(direct)
+        self.find_service_port(connection)
+            .map(|(id, _)| id)
+            .or_else(direct)
     }
 
     /// Returns the service and port for which this host has chosen the connection's task.
-    fn find(&self, connection: &Connection) -> Option<(&str, Port)> {
+    fn find_service_port(&self, connection: &Connection) -> Option<(&str, Port)> {
         if !connection.is_translated {
             return None;
         }
@@ -148,7 +150,7 @@ struct TrafficCounters {
 impl TrafficCounters {
     /// Counts the current connections. Those of the first count do not count as new, because they
     /// may have begun long before.
-    fn count(
+    fn count_connections(
         &mut self,
         addresses: &ServiceAddresses,
         connections: impl IntoIterator<Item = Connection>,
@@ -168,7 +170,7 @@ impl TrafficCounters {
             if connection.is_open || !before.contains_key(&connection.id) {
                 used.insert(service_id);
             }
-            let Some((_, port)) = addresses.find(&connection) else {
+            let Some((_, port)) = addresses.find_service_port(&connection) else {
                 continue;
             };
             let key = (ServiceId::from(service_id), port);
@@ -215,7 +217,7 @@ pub struct TrafficMeter {
 }
 
 /// Returns the services that scale to zero, and to which these tables forward new connections.
-pub fn forwarded_services(tables: &Tables) -> impl Iterator<Item = String> {
+pub fn active_scale_to_zero_services(tables: &Tables) -> impl Iterator<Item = String> {
     let groups = tables.backends.iter();
     groups
         .filter(|(_, group)| group.service.hold_ns > 0)
@@ -239,7 +241,7 @@ impl TrafficMeter {
         }
         if !self.is_accounting {
             self.is_accounting = true;
-            if let Err(error) = enable_accounting() {
+            if let Err(error) = enable_conntrack_accounting() {
                 tracing::debug!(%error, "cannot enable conntrack byte counters");
             }
         }
@@ -251,7 +253,7 @@ impl TrafficMeter {
             });
             match listed {
                 Ok(()) => {
-                    self.tally.count(&self.addresses, connections);
+                    self.tally.count_connections(&self.addresses, connections);
                     self.record_count(start, tables, is_applied);
                 }
                 Err(error) => tracing::debug!(%error, "cannot list conntrack entries"),
@@ -267,7 +269,7 @@ impl TrafficMeter {
         if is_applied {
             self.forwarded.clear();
         }
-        self.forwarded.extend(forwarded_services(tables));
+        self.forwarded.extend(active_scale_to_zero_services(tables));
     }
 
     /// Returns the result of the last count, with its age.
@@ -282,7 +284,7 @@ impl TrafficMeter {
 }
 
 /// Makes the kernel count the bytes of connections that begin from now on.
-fn enable_accounting() -> std::io::Result<()> {
+fn enable_conntrack_accounting() -> std::io::Result<()> {
     match std::fs::read_to_string(ACCOUNTING)?.trim() {
         "0" => std::fs::write(ACCOUNTING, "1"),
         _ => Ok(()),
@@ -357,7 +359,7 @@ mod tests {
         let places = ServiceAddresses::from_tables(&tables());
         let mut tally = TrafficCounters::default();
         let count = |tally: &mut TrafficCounters, connections: &[Connection]| {
-            tally.count(&places, connections.iter().copied());
+            tally.count_connections(&places, connections.iter().copied());
             let counters = tally.counters.values();
             let of = |load: &TrafficLoad| {
                 let port = load.published_port;
@@ -386,7 +388,7 @@ mod tests {
             count(&mut tally, &[]),
             [(0, 0, 1, 10, 1), (8080, 0, 1, 10, 205)]
         );
-        tally.count(&ServiceAddresses::default(), []);
+        tally.count_connections(&ServiceAddresses::default(), []);
         assert!(tally.counters.is_empty(), "the service is gone");
     }
 
@@ -401,7 +403,7 @@ mod tests {
                 is_open,
                 ..connection(id, "10.0.1.7", 8080, 0)
             };
-            tally.count(&places, [direct]);
+            tally.count_connections(&places, [direct]);
             assert!(tally.counters.is_empty(), "another host may count it");
             tally.used.contains("web")
         };

@@ -12,7 +12,7 @@ use crate::network::plan::items::bridge_name;
 const CHANGES: u64 = 21;
 
 /// Returns the services `from` to `to` with ten tasks each.
-fn services(network: &str, from: u16, to: u16) -> Vec<Backends> {
+fn generate_services(network: &str, from: u16, to: u16) -> Vec<Backends> {
     let service = |number: u16| {
         let (block, low) = (
             u8::try_from(number / 250).unwrap(),
@@ -62,7 +62,7 @@ fn time_change(host: &Host, change: NetworkTables) -> f64 {
 /// Measures updates of one task that becomes ready and unready in turn.
 fn time_single_updates(host: &Host, revision: &mut u64) -> Vec<f64> {
     let change = |revision: u64| {
-        let mut service = services("big", 0, 1).remove(0);
+        let mut service = generate_services("big", 0, 1).remove(0);
         service.partial = true;
         service.endpoints.truncate(1);
         service.endpoints[0].ready = revision.is_multiple_of(2);
@@ -102,7 +102,7 @@ fn bench_large_tables() {
             }],
             ..HostNetwork::default()
         }],
-        backends: services("big", 0, 1),
+        backends: generate_services("big", 0, 1),
         peers: vec![Peer {
             node_id: host.addr.clone(),
             addr: host.addr.clone(),
@@ -118,7 +118,7 @@ fn bench_large_tables() {
         &host,
         NetworkTables {
             revision,
-            backends: services("big", 1, 1000),
+            backends: generate_services("big", 1, 1000),
             ..NetworkTables::default()
         },
     );

@@ -44,12 +44,12 @@ pub use kernel::own_addrs::{is_of_engine, own_addresses};
 pub use reconciler::{follow, leave};
 pub use wireguard::Keys;
 
-pub(crate) use self::kernel::conntrack::{dump, nested_attribute, reply_source};
+pub(crate) use self::kernel::conntrack::{nested_attribute, netlink_dump, reply_source};
 pub(crate) use self::kernel::namespace;
 pub(crate) use self::plan::service::protocol_number;
 
 use self::kernel::ipv6;
-use self::names::relay::Containers;
+use self::names::relay::RelayRegistry;
 use self::names::{Faults, Nameservers};
 use self::plan::{family, items};
 use self::tables::{Held, Tables};
@@ -71,7 +71,7 @@ pub struct Networks {
     /// Containers on swarm networks that are not tasks; `None` until the engine was queried.
     attached: watch::Sender<Option<AttachedContainers>>,
     /// Containers that may need a DNS relay, and the failures of their relays.
-    pub(crate) containers: Arc<Containers>,
+    pub(crate) containers: Arc<RelayRegistry>,
     /// Why the engine cannot be on the swarm's networks.
     engine_fault: watch::Sender<Option<String>>,
     /// Failures of the networks' DNS servers.
@@ -104,7 +104,7 @@ impl Networks {
         })
     }
 
-    fn wireguard(&self) -> wireguard::Wireguard {
+    fn new_wireguard(&self) -> wireguard::Wireguard {
         let keys = self.keys.lock().take();
         wireguard::Wireguard::new(&self.node_id, keys, self.encryption.clone())
     }
@@ -147,7 +147,7 @@ impl Networks {
         let _ = self.journal.set(journal);
     }
 
-    fn planner(&self) -> plan::Planner {
+    fn new_planner(&self) -> plan::Planner {
         let mut planner = plan::Planner::new(&self.node_id);
         planner.ipv6 = ipv6::has_ipv6();
         planner
@@ -169,11 +169,11 @@ impl Networks {
     }
 
     /// Returns the MTU for containers on a network.
-    async fn mtu(&self, network: &HostNetwork) -> Result<u32, String> {
+    async fn container_mtu(&self, network: &HostNetwork) -> Result<u32, String> {
         let tables = self.tables().borrow().clone();
         let found = kernel::ObservedState::read().await?;
         let with_ipv6 = family::Family::V6.subnet_of(network).is_some();
-        let mtu = found.mtu(&self.planner().local_host(&tables), with_ipv6);
+        let mtu = found.container_mtu(&self.new_planner().local_host(&tables), with_ipv6);
         let least = if with_ipv6 { ipv6::MTU_MIN } else { 0 };
         Ok(if network.encrypted {
             mtu.saturating_sub(wireguard::BYTES).max(least)

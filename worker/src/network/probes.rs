@@ -24,7 +24,7 @@ use crate::network::plan::family::Family;
 use crate::network::plan::routes::TUNNEL;
 use crate::network::plan::tunnel_addr::source_addr;
 use crate::network::tables::Tables;
-use crate::publish::publish;
+use crate::publish::send_if_changed;
 
 /// Interval between probes of a host, and timeout of its answers.
 const ROUND: Duration = Duration::from_secs(2);
@@ -123,9 +123,9 @@ async fn exchange_probes(networks: &Networks, here: IpAddr) -> io::Result<()> {
                         link.or_insert_with(|| (host, ProbeState::default()));
                     }
                 }
-                let open = links.iter_mut().filter(|(_, (_, link))| link.is_open());
+                let open = links.iter_mut().filter(|(_, (_, link))| link.is_probe_due());
                 for (addr, (_, link)) in open.take(ASKED_MAX) {
-                    link.record_probe();
+                    link.record_probe_sent();
                     for bytes in [SMALL_BYTES, whole] {
                         let question = vec![QUESTION; bytes];
                         // A failure to send counts as a missing answer.
@@ -133,9 +133,9 @@ async fn exchange_probes(networks: &Networks, here: IpAddr) -> io::Result<()> {
                     }
                 }
                 let unheard: Vec<Unheard> = links.values().filter_map(failure_report).collect();
-                publish(&networks.unheard, unheard);
+                send_if_changed(&networks.unheard, unheard);
                 round_at = Instant::now() + ROUND;
-                if links.values().all(|(_, link)| !link.is_open()) {
+                if links.values().all(|(_, link)| !link.is_probe_due()) {
                     // No host is due for a probe until the network tables change or `AGAIN` has
                     // passed.
                     round_at = Instant::now() + AGAIN;
@@ -153,18 +153,18 @@ async fn exchange_probes(networks: &Networks, here: IpAddr) -> io::Result<()> {
 }
 
 impl ProbeState {
-    fn is_open(&self) -> bool {
+    fn is_probe_due(&self) -> bool {
         self.heard_at.is_none_or(|at| at.elapsed() > AGAIN)
     }
 
-    fn record_probe(&mut self) {
+    fn record_probe_sent(&mut self) {
         (self.small, self.whole) = (false, false);
         self.misses += 1;
     }
 
     /// Evaluates the last probe: answers to both packets reset the count of failures.
     fn evaluate_probe(&mut self) {
-        if self.small && self.whole && self.is_open() {
+        if self.small && self.whole && self.is_probe_due() {
             self.misses = 0;
             self.heard_at = Some(Instant::now());
         }
@@ -196,9 +196,9 @@ mod tests {
     fn host_is_unreachable_after_missed_probes_until_a_reply() {
         let mut known = (IpAddr::from([10, 78, 0, 12]), ProbeState::default());
         for _ in 0..=MISSES_MAX {
-            assert!(known.1.is_open() && failure_report(&known).is_none());
+            assert!(known.1.is_probe_due() && failure_report(&known).is_none());
             known.1.evaluate_probe();
-            known.1.record_probe();
+            known.1.record_probe_sent();
         }
         assert!(!failure_report(&known).unwrap().small);
         known.1.small = true;
@@ -206,6 +206,6 @@ mod tests {
         assert!(failure_report(&known).unwrap().small, "large ones are lost");
         known.1.whole = true;
         known.1.evaluate_probe();
-        assert!(failure_report(&known).is_none() && !known.1.is_open());
+        assert!(failure_report(&known).is_none() && !known.1.is_probe_due());
     }
 }

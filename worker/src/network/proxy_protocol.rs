@@ -45,7 +45,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// State that all proxied connections share.
-struct Shared {
+struct ProxyState {
     /// Published ports with the PROXY protocol, by service.
     ways: RwLock<BTreeMap<Key, BTreeMap<u16, Arc<PortBackends>>>>,
     turn: AtomicUsize,
@@ -59,7 +59,7 @@ type PortBackends = (bool, Vec<ProxyBackend>);
 /// on.
 pub async fn run(networks: Arc<Networks>) {
     let mut tables = networks.tables();
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(ProxyState {
         ways: RwLock::default(),
         turn: AtomicUsize::new(0),
         room: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
@@ -96,7 +96,7 @@ pub async fn run(networks: Arc<Networks>) {
     }
 }
 
-async fn listen(addr: IpAddr, shared: Arc<Shared>) {
+async fn listen(addr: IpAddr, shared: Arc<ProxyState>) {
     let listener = loop {
         match bind(addr) {
             Ok(listener) => break listener,
@@ -152,9 +152,9 @@ async fn proxy_connection(
     mut client: TcpStream,
     from: SocketAddr,
     asked: SocketAddr,
-    shared: &Shared,
+    shared: &ProxyState,
 ) -> io::Result<()> {
-    let (mut task, version) = connect(from.ip(), asked.port(), shared).await?;
+    let (mut task, version) = connect_to_backend(from.ip(), asked.port(), shared).await?;
     for side in [&client, &task] {
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
         SockRef::from(side).set_tcp_keepalive(&keepalive)?;
@@ -168,7 +168,11 @@ async fn proxy_connection(
 /// Connects to a task behind a published port. Returns the version of the PROXY protocol that it
 /// expects, too. The list of tasks is released on return, because a connection may stay open for
 /// days after it has changed.
-async fn connect(client: IpAddr, port: u16, shared: &Shared) -> io::Result<(TcpStream, u32)> {
+async fn connect_to_backend(
+    client: IpAddr,
+    port: u16,
+    shared: &ProxyState,
+) -> io::Result<(TcpStream, u32)> {
     let ways = {
         let all = shared.ways.read();
         all.values().find_map(|ports| ports.get(&port).cloned())
@@ -261,7 +265,7 @@ mod tests {
         };
         let ways = Arc::new((false, vec![ProxyBackend { target, version: 1 }]));
         let ports = BTreeMap::from([(80, ways.clone())]);
-        let shared = Shared {
+        let shared = ProxyState {
             ways: RwLock::new(BTreeMap::from([(Key::default(), ports)])),
             turn: AtomicUsize::new(0),
             room: Arc::new(Semaphore::new(1)),

@@ -10,15 +10,15 @@ use skep_proto::v1::NetworkReport;
 use tokio::time::Instant;
 
 use super::requirements::check_nft_version;
-use crate::network::kernel::conntrack::{self, StaleFilter};
+use crate::network::kernel::conntrack::{self, StaleConnectionFilter};
 use crate::network::kernel::notifications::ChangeMonitor;
 use crate::network::kernel::{self, ObservedState, firewall, ipv6};
 use crate::network::plan::items::bridge_name;
 use crate::network::plan::routes::TUNNEL;
-use crate::network::plan::{KernelState, Marks, Planner};
+use crate::network::plan::{FirewallMarks, KernelState, Planner};
 use crate::network::tables::Tables;
 use crate::network::{Bridges, Networks, hold, probes, proxy_protocol, wireguard};
-use crate::publish::publish;
+use crate::publish::send_if_changed;
 
 /// Interval between full reconciliations when no notification arrives.
 const LOOK_INTERVAL: Duration = Duration::from_secs(30);
@@ -49,18 +49,18 @@ pub async fn follow(networks: Arc<Networks>, bridges: Arc<Bridges>) {
         proxy_protocol::run(networks.clone()),
         hold::run(networks.clone()),
         bridges.keep_clean(),
-        bridges.follow_containers(),
-        bridges.watch_starts()
+        bridges.watch_containers(),
+        bridges.watch_container_starts()
     );
 }
 
 pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
     let mut keeper = Reconciler {
-        planner: networks.planner(),
-        wireguard: networks.wireguard(),
+        planner: networks.new_planner(),
+        wireguard: networks.new_wireguard(),
         networks: networks.clone(),
         applied: Tables::default(),
-        stale: StaleFilter::default(),
+        stale: StaleConnectionFilter::default(),
         faults: Vec::new(),
         outdated_nft: check_nft_version().await.unwrap_or_default(),
         hairpin_fault: None,
@@ -123,7 +123,7 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
         };
         let now = tables.borrow_and_update().clone();
         // Until a leader has sent network tables, the kernel keeps the state of an earlier run.
-        let step = async { now.revision == 0 || keeper.step(&now, is_look).await };
+        let step = async { now.revision == 0 || keeper.apply_tables(&now, is_look).await };
         let (is_done, was_disturbed) = run_watching_changes(notices.as_ref(), step).await;
         if is_look || !is_done {
             looked_at = Instant::now();
@@ -180,7 +180,7 @@ pub async fn leave(bridges: &Bridges, folder: &Path) {
     if let Err(error) = bridges.leave().await {
         tracing::warn!(%error, "cannot remove all networks from the engine");
     }
-    if let Err(error) = kernel::clear().await {
+    if let Err(error) = kernel::clear_state().await {
         tracing::warn!(%error, "cannot remove all network rules from this host's kernel");
     }
 }
@@ -192,7 +192,7 @@ struct Reconciler {
     /// Network tables that the kernel is known to have applied; revision 0: unknown.
     applied: Tables,
     /// Tracked connections that are still to be deleted.
-    stale: StaleFilter,
+    stale: StaleConnectionFilter,
     /// Reasons why parts of the network tables could not be applied.
     faults: Vec<String>,
     outdated_nft: Option<String>,
@@ -208,7 +208,7 @@ struct Reconciler {
 impl Reconciler {
     /// Applies the network tables `now` to the kernel, incrementally where possible; `false` when
     /// that failed.
-    async fn step(&mut self, now: &Tables, is_look: bool) -> bool {
+    async fn apply_tables(&mut self, now: &Tables, is_look: bool) -> bool {
         if is_look && self.outdated_nft.is_some() {
             self.outdated_nft = check_nft_version().await.unwrap_or_default();
         }
@@ -222,12 +222,12 @@ impl Reconciler {
             && self.planner.local_host(&self.applied) == here;
         let mut is_done = false;
         if is_small {
-            let (mut old, mut new) = self.planner.changes(&self.applied, now);
+            let (mut old, mut new) = self.planner.plan_changes(&self.applied, now);
             ipv6::drop_missing_bridges(&mut old);
             ipv6::drop_missing_bridges(&mut new);
             let changed = kernel::apply_diff(&old, &new).await;
             // Also after a failure, because the rules may have been applied before it.
-            self.stale.opened.add(&old.rules, &new.rules);
+            self.stale.opened.add_from_diff(&old.rules, &new.rules);
             is_done = changed.is_ok();
             if let Err(error) = changed {
                 tracing::debug!(
@@ -243,8 +243,8 @@ impl Reconciler {
         }
         self.faults = self.planner.faults(now);
         self.faults.extend(self.networks.encryption_faults(now));
-        self.faults.extend(hold::log::fault());
-        if !is_done && let Err(error) = self.repair(now).await {
+        self.faults.extend(hold::log::unsupported_fault());
+        if !is_done && let Err(error) = self.repair_drift(now).await {
             tracing::warn!(%error, "cannot apply the network configuration; retrying");
             self.faults.insert(0, error);
             self.applied = Tables::default();
@@ -278,11 +278,11 @@ impl Reconciler {
             repaired: u64::try_from(self.repaired).unwrap_or(u64::MAX),
             unheard: self.networks.unheard.borrow().clone(),
         };
-        publish(&self.networks.report, report);
+        send_if_changed(&self.networks.report, report);
     }
 
     /// Reads the whole kernel state, and corrects what differs from `now`.
-    async fn repair(&mut self, now: &Tables) -> Result<(), String> {
+    async fn repair_drift(&mut self, now: &Tables) -> Result<(), String> {
         let is_news = self.applied.revision != now.revision;
         let is_wanted = !now.backends.is_empty() || now.networks.values().any(|n| !n.ingress);
         if !self.is_in_use && !is_wanted && self.applied.revision != 0 {
@@ -296,7 +296,7 @@ impl Reconciler {
         if self.planner.marks.is_empty()
             && let Some(rules) = &found.rules
         {
-            self.planner.marks = Marks::from_ruleset(rules);
+            self.planner.marks = FirewallMarks::from_ruleset(rules);
         }
         let here = self.planner.local_host(now);
         found.configure_devices(&here).await?;
@@ -309,9 +309,9 @@ impl Reconciler {
         };
         let changes = has.count_differences(&want);
         // Before the change, because it may fail after the rules have been applied.
-        self.stale.opened.add(&has.rules, &want.rules);
+        self.stale.opened.add_from_diff(&has.rules, &want.rules);
         if !are_there || kernel::apply_diff(&has, &want).await.is_err() {
-            kernel::replace(&has, &want).await?;
+            kernel::replace_state(&has, &want).await?;
         }
         // The firewall comes last, so that one that does not answer delays nothing else.
         let mut networks = now.networks.values();
@@ -329,7 +329,7 @@ impl Reconciler {
             );
         }
         self.is_untidy = false;
-        publish(&self.networks.tunnel, if_nametoindex(TUNNEL).unwrap_or(0));
+        send_if_changed(&self.networks.tunnel, if_nametoindex(TUNNEL).unwrap_or(0));
         self.hairpin_fault = admitted?;
         Ok(())
     }
@@ -337,7 +337,8 @@ impl Reconciler {
     /// Deletes connection tracking entries that keep clients from a service.
     async fn delete_stale_connections(&mut self) {
         let stale = std::mem::take(&mut self.stale);
-        let forgotten = tokio::task::spawn_blocking(move || conntrack::delete_stale(&stale)).await;
+        let forgotten =
+            tokio::task::spawn_blocking(move || conntrack::delete_stale_entries(&stale)).await;
         match forgotten {
             Ok(Ok(count)) => tracing::debug!(count, "deleted stale conntrack entries"),
             Ok(Err(error)) => tracing::warn!(%error, "{UNFORGOTTEN}"),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::kernel::run;
+use super::kernel::run_program;
 use crate::engine::Client;
 
 /// Oldest version of nftables that parses our rules.
@@ -38,7 +38,9 @@ pub(crate) fn rootless_fault(client: &Client) -> String {
 
 /// Returns the fault if `nft` is too old; an error if it cannot be run.
 pub(crate) async fn check_nft_version() -> Result<Option<String>, String> {
-    Ok(nft_version_fault(&run("nft", &["--version"], "").await?))
+    Ok(nft_version_fault(
+        &run_program("nft", &["--version"], "").await?,
+    ))
 }
 
 /// Judges the output of `nft --version`. A version that cannot be read gets the benefit of the doubt.

@@ -58,7 +58,7 @@ impl Tables {
         for id in change.remove_networks {
             let gone: Vec<Key> = next.services_on(&id).map(|(key, _)| key.clone()).collect();
             for key in gone {
-                next.remove(&key);
+                next.remove_service(&key);
             }
             next.networks.remove(&id);
         }
@@ -66,10 +66,10 @@ impl Tables {
             next.networks.insert(network.id.clone(), Arc::new(network));
         }
         for key in change.remove_backends {
-            next.remove(&to_key(key));
+            next.remove_service(&to_key(key));
         }
         for backends in change.backends {
-            next.put(backends)?;
+            next.put_service(backends)?;
         }
         for node_id in change.remove_peers {
             next.peers.remove(&node_id);
@@ -117,14 +117,14 @@ impl Tables {
             .take_while(move |((network, _), _)| *network == network_id)
     }
 
-    fn put(&mut self, mut service: Backends) -> Result<(), String> {
+    fn put_service(&mut self, mut service: Backends) -> Result<(), String> {
         let Some(key) = service.key.clone().map(to_key) else {
             let name = &service.service_name;
             return Err(format!(
                 "no network specified for the tasks of service {name}"
             ));
         };
-        let before = self.remove(&key).filter(|_| service.partial);
+        let before = self.remove_service(&key).filter(|_| service.partial);
         let mut tasks = before.map(|group| group.tasks).unwrap_or_default();
         for task_id in std::mem::take(&mut service.remove_endpoints) {
             tasks.remove(&task_id);
@@ -139,7 +139,7 @@ impl Tables {
         Ok(())
     }
 
-    fn remove(&mut self, key: &Key) -> Option<Group> {
+    fn remove_service(&mut self, key: &Key) -> Option<Group> {
         let group = self.backends.remove(key)?;
         self.endpoints -= group.tasks.len();
         Some(group)

@@ -45,7 +45,7 @@ impl ContainerAccess {
         Self(Arc::new(move |addr: &str, order: ReachOrder| {
             let (runtime, board) = (runtime.clone(), board.clone());
             let permit = room.clone().try_acquire_owned().ok();
-            let client = crate::logs::client(addr, &credentials);
+            let client = crate::logs::create_log_client(addr, &credentials);
             tokio::spawn(async move {
                 let contact = connect_to_target(runtime.as_ref(), &board, &order, permit.is_some());
                 relay::relay_connection(client, order.id.clone(), contact).await;
@@ -55,7 +55,7 @@ impl ContainerAccess {
     }
 
     /// Opens the connection that the leader at `addr` requests.
-    pub fn open(&self, addr: &str, order: ReachOrder) {
+    pub fn open_connection(&self, addr: &str, order: ReachOrder) {
         (self.0)(addr, order);
     }
 }
@@ -94,7 +94,7 @@ async fn connect_to_target<R: Runtime>(
         return contact.map_err(|error| error.to_string());
     }
     let (container, state) = board
-        .container(&order.task_id)
+        .container_and_state(&order.task_id)
         .ok_or("the task no longer exists on its node")?;
     if state != TaskState::Running {
         return Err(match companions::split(&order.task_id).1 {

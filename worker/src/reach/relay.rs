@@ -64,7 +64,7 @@ pub async fn relay_connection(
                 () = out.closed() => None,
             }
         }
-        Err(error) => Some(error_end(&error)),
+        Err(error) => Some(error_to_end_message(&error)),
     };
     if let Some(end) = end {
         let _ = send_item(&out, Item::End(end)).await;
@@ -113,7 +113,7 @@ async fn copy_streams(
                     let (stderr, data) = (piece.stderr, piece.data);
                     send_item(out, Item::Data(ReachData { stderr, data })).await?;
                 }
-                Err(error) => return Some(error_end(&error)),
+                Err(error) => return Some(error_to_end_message(&error)),
             }
         }
         Some(match exit.await {
@@ -121,7 +121,7 @@ async fn copy_streams(
                 exit_code,
                 error: String::new(),
             },
-            Err(error) => error_end(&error),
+            Err(error) => error_to_end_message(&error),
         })
     };
     tokio::select! {
@@ -130,7 +130,7 @@ async fn copy_streams(
     }
 }
 
-fn error_end(error: &impl ToString) -> ReachEnd {
+fn error_to_end_message(error: &impl ToString) -> ReachEnd {
     ReachEnd {
         exit_code: 0,
         error: error.to_string(),

@@ -358,10 +358,10 @@ pub fn container_name(assignment: &Assignment) -> String {
 /// Returns the name of the task, which its main container has.
 pub(crate) fn task_name(assignment: &Assignment) -> String {
     let (task_id, _) = companions::split(&assignment.task_id);
-    format!("{}.{task_id}", short_name(assignment))
+    format!("{}.{task_id}", task_name_without_id(assignment))
 }
 
-pub(crate) fn short_name(assignment: &Assignment) -> String {
+pub(crate) fn task_name_without_id(assignment: &Assignment) -> String {
     if assignment.slot == 0 {
         format!("{}.{}", assignment.service_name, assignment.node_id)
     } else {

@@ -63,16 +63,16 @@ impl Default for Behaviour {
 }
 
 #[derive(Debug, Default)]
-struct Engine {
+struct EngineState {
     behaviour: Behaviour,
     /// Containers by name.
     containers: BTreeMap<String, View>,
     created: u64,
 }
 
-impl Engine {
+impl EngineState {
     /// Returns the name and the state of the container with this name or id.
-    fn find(&mut self, reference: &str) -> Option<(String, &mut View)> {
+    fn find_container(&mut self, reference: &str) -> Option<(String, &mut View)> {
         let name = if self.containers.contains_key(reference) {
             reference.to_owned()
         } else {
@@ -87,16 +87,16 @@ impl Engine {
 /// Simulated engine. Clones share its state.
 #[derive(Debug, Clone)]
 pub struct Simulated {
-    engine: Arc<Mutex<Engine>>,
+    engine: Arc<Mutex<EngineState>>,
     events: broadcast::Sender<Event>,
 }
 
 impl Simulated {
     /// Creates a simulated engine with no containers.
     pub fn new(behaviour: Behaviour) -> Self {
-        let engine = Engine {
+        let engine = EngineState {
             behaviour,
-            ..Engine::default()
+            ..EngineState::default()
         };
         Self {
             engine: Arc::new(Mutex::new(engine)),
@@ -162,7 +162,7 @@ impl Simulated {
     }
 
     /// Returns the simulated engine's state, or an error if it is down.
-    fn lock_if_up(&self) -> Result<MutexGuard<'_, Engine>> {
+    fn lock_if_up(&self) -> Result<MutexGuard<'_, EngineState>> {
         let engine = self.engine.lock();
         if engine.behaviour.is_down {
             return Err(RuntimeError::Unavailable(
@@ -175,7 +175,7 @@ impl Simulated {
     fn with_container<T>(&self, reference: &str, change: impl FnOnce(&mut View) -> T) -> Result<T> {
         let mut engine = self.lock_if_up()?;
         let missing = || RuntimeError::NotFound(format!("no such container: {reference}"));
-        let (_, view) = engine.find(reference).ok_or_else(missing)?;
+        let (_, view) = engine.find_container(reference).ok_or_else(missing)?;
         Ok(change(view))
     }
 }
@@ -287,7 +287,7 @@ impl Runtime for Simulated {
 
     async fn remove(&self, id: &str) -> Result<()> {
         let mut engine = self.lock_if_up()?;
-        if let Some((name, _)) = engine.find(id) {
+        if let Some((name, _)) = engine.find_container(id) {
             engine.containers.remove(&name);
         }
         Ok(())

@@ -20,7 +20,7 @@ pub struct Context<'a> {
 
 impl Context<'_> {
     /// Returns the values of all placeholders.
-    pub fn facts(&self) -> TemplateContext {
+    pub fn placeholder_values(&self) -> TemplateContext {
         let task = self.assignment;
         TemplateContext {
             service_id: task.service_id.clone(),
@@ -45,7 +45,7 @@ pub fn expand(context: Context<'_>, field: &str, text: &str) -> Result<String, R
     if !template::has_placeholder(text) {
         return Ok(text.to_owned());
     }
-    template::expand(text, &context.facts())
+    template::expand(text, &context.placeholder_values())
         .map_err(|fault| RuntimeError::Refused(format!("{field}: {fault}")))
 }
 
@@ -55,7 +55,7 @@ const HOSTNAME_BYTES_MAX: usize = 64;
 /// Expands the placeholders in a container's hostname, and truncates it if it is too long, because
 /// its length depends on the task, which is unknown when the spec is written. `notes` reports the
 /// truncation.
-pub fn hostname(
+pub fn expand_hostname(
     context: Context<'_>,
     text: &str,
     notes: &mut Vec<String>,
@@ -131,10 +131,10 @@ mod tests {
             architecture: "x86_64",
         };
         let mut notes = Vec::new();
-        let short = hostname(context, "{{.Service.Name}}-{{.Task.Slot}}", &mut notes);
+        let short = expand_hostname(context, "{{.Service.Name}}-{{.Task.Slot}}", &mut notes);
         assert_eq!((short.as_deref(), notes.len()), (Ok("warehouse-1"), 0));
         let text = format!("{{{{.Task.ID}}}}.{}.example", "x".repeat(38));
-        let cut = hostname(context, &text, &mut notes).unwrap();
+        let cut = expand_hostname(context, &text, &mut notes).unwrap();
         assert_eq!(cut, format!("{}.{}", "t".repeat(25), "x".repeat(38)));
         assert!(notes[0].contains("longer than 64"), "{notes:?}");
     }

@@ -35,7 +35,7 @@ impl IdentityClaim {
     }
 
     /// Returns a hello with the fields about this process.
-    pub(super) fn hello(&self) -> Hello {
+    pub(super) fn to_hello(&self) -> Hello {
         Hello {
             instance: self.instance,
             age_ns: i64::try_from(self.began.elapsed().as_nanos()).unwrap_or(i64::MAX),
@@ -48,7 +48,7 @@ impl IdentityClaim {
 
 impl Session {
     /// Removes all tasks after the first refusal, because they are the other host's.
-    pub(super) async fn stand_down(&self, known: &mut KnownManagers) {
+    pub(super) async fn yield_to_duplicate_host(&self, known: &mut KnownManagers) {
         if self.claim.is_refused.swap(true, Ordering::Relaxed) {
             return;
         }
@@ -60,6 +60,6 @@ impl Session {
             ..Assignments::default()
         };
         self.files.apply_assignments(&none);
-        self.tasks.assign(none, Vec::new()).await;
+        self.tasks.apply_assignments(none, Vec::new()).await;
     }
 }

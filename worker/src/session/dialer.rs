@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 /// Returns the timeouts and keepalives of a worker's connections. Keepalives are rare, because each
 /// one costs every manager a ping per worker, and heartbeats and parallel calls detect silent
 /// managers sooner.
-pub fn options() -> DialOptions {
+pub fn dial_options() -> DialOptions {
     DialOptions {
         connect_timeout: Duration::from_millis(1500),
         // A manager to which very many workers connect at once does their TLS handshakes in order.
@@ -53,7 +53,7 @@ impl Dialer {
             .entry(addr.to_owned())
             .or_insert_with(|| {
                 let trust = Trust::Credentials(self.credentials.clone());
-                dial_lazy(addr, &trust, &options())
+                dial_lazy(addr, &trust, &dial_options())
             })
             .clone()
     }

@@ -37,13 +37,13 @@ const UNANSWERED_MAX: usize = 256;
 
 /// Manager that receives heartbeats, and the period between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Target {
+struct HeartbeatTarget {
     addr: String,
     period: Duration,
     session: u64,
 }
 
-fn period(period_ns: i64) -> Duration {
+fn clamp_period(period_ns: i64) -> Duration {
     Duration::from_nanos(period_ns.max(0).unsigned_abs()).clamp(PERIOD.0, PERIOD.1)
 }
 
@@ -52,7 +52,7 @@ fn period(period_ns: i64) -> Duration {
 pub struct Heartbeater {
     /// `None` with a thread, which ends by itself when its sender is gone.
     _task: Option<AbortOnDropHandle<()>>,
-    target: watch::Sender<Option<Target>>,
+    target: watch::Sender<Option<HeartbeatTarget>>,
     lost: watch::Receiver<Option<(u64, String)>>,
     session: u64,
 }
@@ -94,12 +94,12 @@ impl Heartbeater {
     pub fn set_target(&mut self, addr: &str, period: Duration) {
         let is_lost =
             matches!(&*self.lost.borrow(), Some((session, _)) if *session == self.session);
-        let goes_on = |now: &Target| now.addr == addr && !is_lost;
+        let goes_on = |now: &HeartbeatTarget| now.addr == addr && !is_lost;
         if self.target.borrow().as_ref().is_some_and(goes_on) {
             return;
         }
         self.session += 1;
-        self.target.send_replace(Some(Target {
+        self.target.send_replace(Some(HeartbeatTarget {
             addr: addr.to_owned(),
             period: period.clamp(PERIOD.0, PERIOD.1),
             session: self.session,
@@ -112,7 +112,7 @@ impl Heartbeater {
     }
 
     /// Waits until the manager stops accepting heartbeats; returns why.
-    pub async fn wait_until_lost(&mut self) -> String {
+    pub async fn wait_until_leader_lost(&mut self) -> String {
         loop {
             if let Some((session, why)) = self.lost.borrow_and_update().clone()
                 && session == self.session
@@ -161,7 +161,7 @@ impl AdaptiveTimeout {
 async fn run(
     credentials: Credentials,
     lease: Arc<Lease>,
-    mut targets: watch::Receiver<Option<Target>>,
+    mut targets: watch::Receiver<Option<HeartbeatTarget>>,
     lost: watch::Sender<Option<(u64, String)>>,
 ) {
     let mut patience = AdaptiveTimeout::for_leader("");
@@ -194,14 +194,14 @@ async fn run(
 async fn send_heartbeats(
     credentials: &Credentials,
     lease: &Lease,
-    target: &Target,
+    target: &HeartbeatTarget,
     patience: &mut AdaptiveTimeout,
 ) -> String {
     let mut sequence = 0;
     let mut failures = 0;
     loop {
         let before = sequence;
-        let error = heartbeat_stream(credentials, lease, target, &mut sequence, patience).await;
+        let error = run_heartbeat_stream(credentials, lease, target, &mut sequence, patience).await;
         if sequence > before + 2 {
             failures = 0;
         }
@@ -213,17 +213,17 @@ async fn send_heartbeats(
     }
 }
 
-async fn heartbeat_stream(
+async fn run_heartbeat_stream(
     credentials: &Credentials,
     lease: &Lease,
-    target: &Target,
+    target: &HeartbeatTarget,
     sequence: &mut u64,
     patience: &mut AdaptiveTimeout,
 ) -> String {
     let trust = Trust::Credentials(credentials.clone());
     // A leader that has just opened a session is alive, and may have many to open; one that
     // fell silent may hang, and gets a shorter timeout.
-    let mut options = dialer::options();
+    let mut options = dialer::dial_options();
     let mut first = FIRST_TIMEOUT.max(patience.silence_limit(target.period));
     if *sequence > 0 {
         first = patience.silence_limit(target.period);
@@ -249,7 +249,7 @@ async fn heartbeat_stream(
     };
     patience.record_response();
     let mut every = target.period;
-    let mut ticks = ticker(every);
+    let mut ticks = new_ticker(every);
     let mut last = Instant::now();
     loop {
         let silent = patience.silence_limit(every);
@@ -265,9 +265,9 @@ async fn heartbeat_stream(
                         lease.renew(at_ns);
                         unanswered.pop_front();
                     }
-                    if reply.period_ns > 0 && period(reply.period_ns) != every {
-                        every = period(reply.period_ns);
-                        ticks = ticker(every);
+                    if reply.period_ns > 0 && clamp_period(reply.period_ns) != every {
+                        every = clamp_period(reply.period_ns);
+                        ticks = new_ticker(every);
                     }
                 }
                 Ok(None) => return "the manager closed the heartbeat stream".to_owned(),
@@ -296,7 +296,7 @@ async fn heartbeat_stream(
     }
 }
 
-fn ticker(every: Duration) -> tokio::time::Interval {
+fn new_ticker(every: Duration) -> tokio::time::Interval {
     let mut ticks = tokio::time::interval_at(Instant::now() + every, every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks

@@ -20,15 +20,15 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::claim::IdentityClaim;
 use self::dialer::Dialer;
-pub use self::dialer::options;
+pub use self::dialer::dial_options;
 use self::heartbeat::Heartbeater;
 use self::leader_search::LeaderSearch;
 use crate::config::Heartbeats;
-use crate::files::Files;
-use crate::logs::Publishers;
+use crate::files::SecretsAndConfigs;
+use crate::logs::LogPublishers;
 use crate::measure::Loads;
 use crate::network::Networks;
-use crate::publish::publish;
+use crate::publish::send_if_changed;
 use crate::reach::ContainerAccess;
 use crate::store::{KnownManagers, Store};
 use crate::task::{Lease, StatusBoard, TasksHandle};
@@ -56,7 +56,7 @@ pub struct Session {
     /// Renewed by the leader's answers.
     pub lease: Arc<Lease>,
     /// Receives secrets and configs from the leader.
-    pub files: Arc<Files>,
+    pub files: Arc<SecretsAndConfigs>,
     /// Receives the network tables, and reports how far the kernel has applied them.
     pub networks: Arc<Networks>,
     /// Measured load of this host and its tasks.
@@ -74,7 +74,7 @@ pub struct Session {
     /// Queue for the leader's notices, such as that this node was removed.
     pub notices: mpsc::Sender<Notice>,
     /// Publishes container logs.
-    pub publishers: Publishers,
+    pub publishers: LogPublishers,
     /// Serves exec, attach, file and port access to containers.
     pub reached: ContainerAccess,
     /// Manager addresses given by the operator.
@@ -115,7 +115,7 @@ impl Session {
                 opened = self.open(&mut dialer, seek, &mut known, &heartbeater) => opened,
                 () = leaving.cancelled() => return,
             };
-            period = opened.period();
+            period = opened.heartbeat_period();
             self.loads.follow(period);
             known.leader = opened.addr.clone();
             known.term = opened.term;
@@ -130,7 +130,7 @@ impl Session {
             let why = self
                 .run_message_loop(opened, &mut known, &mut heartbeater)
                 .await;
-            self.lease.set_session(false);
+            self.lease.set_session_open(false);
             self.publishers.stop_all();
             tracing::info!(%why, "session ended");
             self.state.send_modify(|state| {
@@ -158,8 +158,8 @@ impl Session {
             state.kept.clone_from(&known.kept);
             changed
         });
-        publish(&self.managers, known.managers.clone());
-        publish(&self.removed, known.removed.clone());
+        send_if_changed(&self.managers, known.managers.clone());
+        send_if_changed(&self.removed, known.removed.clone());
     }
 }
 

@@ -10,7 +10,7 @@ pub(super) fn with_placements(
     mut reports: Vec<TaskReport>,
     place: impl Fn(&str) -> Option<TaskPlace>,
 ) -> Vec<TaskReport> {
-    for report in reports.iter_mut().filter(|report| is_live(report)) {
+    for report in reports.iter_mut().filter(|report| is_task_live(report)) {
         report.place = place(&report.task_id);
     }
     reports
@@ -18,7 +18,7 @@ pub(super) fn with_placements(
 
 /// Updates, from a full set of assignments, which tasks run on although no leader knows them.
 /// Returns false if nothing changed.
-pub(super) fn update_kept_tasks(
+pub(super) fn update_unknown_tasks(
     known: &mut KnownManagers,
     change: &Assignments,
     reports: &[TaskReport],
@@ -28,7 +28,7 @@ pub(super) fn update_kept_tasks(
     let may_stay = |id: &String| is_new || known.kept.contains(id);
     let kept: Vec<String> = reports
         .iter()
-        .filter(|report| is_live(report))
+        .filter(|report| is_task_live(report))
         .map(|report| &report.task_id)
         .filter(|id| may_stay(id) && !change.put.iter().any(|put| put.task_id == **id))
         .cloned()
@@ -50,7 +50,7 @@ pub(super) fn update_kept_tasks(
     true
 }
 
-fn is_live(report: &TaskReport) -> bool {
+fn is_task_live(report: &TaskReport) -> bool {
     let state = report.status.as_ref().map(TaskStatus::state);
     state.is_some_and(|state| state <= TaskState::Running)
 }
@@ -94,22 +94,34 @@ mod tests {
             report("c", TaskState::Running),
             report("ended", TaskState::Failed),
         ];
-        assert!(!update_kept_tasks(&mut known, &full(0, &["a"]), &reports));
-        assert!(update_kept_tasks(&mut known, &full(7, &["a"]), &reports));
+        assert!(!update_unknown_tasks(
+            &mut known,
+            &full(0, &["a"]),
+            &reports
+        ));
+        assert!(update_unknown_tasks(&mut known, &full(7, &["a"]), &reports));
         assert_eq!((known.restored_at_ns, known.kept.len()), (7, 2));
         assert_eq!(known.kept, ["b", "c"]);
-        assert!(!update_kept_tasks(&mut known, &full(7, &["a"]), &reports));
+        assert!(!update_unknown_tasks(
+            &mut known,
+            &full(7, &["a"]),
+            &reports
+        ));
         // The leader has removed the task after the restore, so it is not kept.
-        assert!(!update_kept_tasks(&mut known, &full(7, &[]), &reports));
+        assert!(!update_unknown_tasks(&mut known, &full(7, &[]), &reports));
         // A leader of an older version does not say when the state was restored.
-        assert!(!update_kept_tasks(&mut known, &full(0, &["a"]), &reports));
-        assert!(update_kept_tasks(
+        assert!(!update_unknown_tasks(
+            &mut known,
+            &full(0, &["a"]),
+            &reports
+        ));
+        assert!(update_unknown_tasks(
             &mut known,
             &full(7, &["a", "b"]),
             &reports
         ));
         reports[2] = report("c", TaskState::Complete);
-        assert!(update_kept_tasks(
+        assert!(update_unknown_tasks(
             &mut known,
             &full(7, &["a", "b"]),
             &reports
@@ -125,8 +137,8 @@ mod tests {
             rolled_back: true,
             ..full(0, &[])
         };
-        assert!(update_kept_tasks(&mut known, &rolled_back, &reports));
-        assert!(!update_kept_tasks(&mut known, &full(0, &[]), &reports));
+        assert!(update_unknown_tasks(&mut known, &rolled_back, &reports));
+        assert!(!update_unknown_tasks(&mut known, &full(0, &[]), &reports));
         assert_eq!(known.kept, ["a"]);
     }
 

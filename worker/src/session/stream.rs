@@ -25,7 +25,7 @@ use super::claim::DUPLICATE;
 use super::dialer::Dialer;
 use super::heartbeat::Heartbeater;
 use super::leader_search::{LeaderSearch, SessionRefusal};
-use super::restored::{update_kept_tasks, with_placements};
+use super::restored::{update_unknown_tasks, with_placements};
 use crate::clock::uptime_ns;
 use crate::store::KnownManagers;
 
@@ -65,7 +65,7 @@ pub struct OpenSession {
 
 impl OpenSession {
     /// Returns the heartbeat period that the leader asks for.
-    pub fn period(&self) -> Duration {
+    pub fn heartbeat_period(&self) -> Duration {
         match self.welcome.heartbeat_period_ns {
             ..=0 => HEARTBEAT_DEFAULT,
             period_ns => Duration::from_nanos(period_ns.unsigned_abs()),
@@ -98,7 +98,7 @@ impl Session {
         let mut under_way = BTreeSet::new();
         for (addr, wait) in seek.initial_attempts() {
             under_way.insert(addr.clone());
-            asked.push(self.try_manager(dialer.channel(&addr), addr, wait));
+            asked.push(self.try_open_session(dialer.channel(&addr), addr, wait));
         }
         if asked.is_empty() {
             self.report_error("no known managers: join a swarm, or specify a manager");
@@ -138,7 +138,7 @@ impl Session {
             if refused.error.code() == Code::Exists {
                 // They would count as the other host's.
                 heartbeater.stop();
-                self.stand_down(known).await;
+                self.yield_to_duplicate_host(known).await;
             }
             if self.claim.is_refused.load(Ordering::Relaxed) {
                 self.report_error(DUPLICATE)
@@ -160,12 +160,12 @@ impl Session {
                 && seek.should_follow_hint(&hint)
             {
                 under_way.insert(hint.clone());
-                asked.push(self.try_manager(dialer.channel(&hint), hint, Duration::ZERO));
+                asked.push(self.try_open_session(dialer.channel(&hint), hint, Duration::ZERO));
             }
             if let Some(wait) = seek.retry_delay(&addr, answer, start.elapsed())
                 && under_way.insert(addr.clone())
             {
-                asked.push(self.try_manager(dialer.channel(&addr), addr, wait));
+                asked.push(self.try_open_session(dialer.channel(&addr), addr, wait));
             }
         }
     }
@@ -191,7 +191,7 @@ impl Session {
         });
     }
 
-    async fn try_manager(
+    async fn try_open_session(
         &self,
         channel: Channel,
         addr: String,
@@ -221,10 +221,10 @@ impl Session {
         let sent_ns = uptime_ns();
         let hello = Hello {
             description: Some(description.clone()),
-            tasks: with_placements(self.board.all_reports(), |id| self.store.placement(id)),
+            tasks: with_placements(self.board.all_reports(), |id| self.store.task_placement(id)),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             term: self.state.borrow().term,
-            ..self.claim.hello()
+            ..self.claim.to_hello()
         };
         let message = Some(Up::Hello(hello));
         let _ = up.send(WorkerMessage { message }).await;
@@ -273,7 +273,7 @@ impl Session {
         known: &mut KnownManagers,
         heartbeater: &mut Heartbeater,
     ) -> String {
-        let period = opened.period();
+        let period = opened.heartbeat_period();
         let OpenSession {
             addr,
             up,
@@ -283,7 +283,7 @@ impl Session {
             sent_ns,
             description,
         } = opened;
-        self.lease.set_session(true);
+        self.lease.set_session_open(true);
         // The hello counts as a heartbeat, because assignments may arrive before the first reply.
         self.lease.renew(sent_ns);
         if let Some(managers) = welcome.managers
@@ -396,7 +396,7 @@ impl Session {
                     let _ = tokio::time::timeout(SEND_TIMEOUT, heard).await;
                     return "this host is leaving the swarm".to_owned();
                 }
-                why = heartbeater.wait_until_lost() => return format!("manager {addr}: {why}"),
+                why = heartbeater.wait_until_leader_lost() => return format!("manager {addr}: {why}"),
             }
         }
     }
@@ -422,15 +422,19 @@ impl Session {
                 self.files.apply_assignments(&change);
                 self.networks.nameservers.apply_assignments(&change);
                 self.loads.labels.apply_assignments(&change);
-                if change.full && update_kept_tasks(known, &change, &self.board.all_reports()) {
+                if change.full && update_unknown_tasks(known, &change, &self.board.all_reports()) {
                     self.save_managers(known);
                 }
-                if !self.tasks.assign(change, known.kept.clone()).await {
+                if !self
+                    .tasks
+                    .apply_assignments(change, known.kept.clone())
+                    .await
+                {
                     return Err("the worker is stopping".into());
                 }
             }
             Down::Unlisted(unlisted) => {
-                if !self.tasks.mark_unlisted(unlisted.task_ids).await {
+                if !self.tasks.mark_out_of_rotation(unlisted.task_ids).await {
                     return Err("the worker is stopping".into());
                 }
             }
@@ -441,9 +445,9 @@ impl Session {
                 self.save_managers(known);
             }
             Down::Notice(notice) => self.handle_notice(notice),
-            Down::Logs(subscription) => self.publishers.open(addr, subscription),
-            Down::Reach(order) => self.reached.open(addr, order),
-            Down::StopLogs(stop) => self.publishers.close(&stop.id),
+            Down::Logs(subscription) => self.publishers.start_subscription(addr, subscription),
+            Down::Reach(order) => self.reached.open_connection(addr, order),
+            Down::StopLogs(stop) => self.publishers.stop_subscription(&stop.id),
             Down::Files(files) => self.files.store_contents(files.files),
             Down::Networks(tables) => self.networks.apply_change(tables)?,
             Down::Managers(_) | Down::Welcome(_) | Down::Probe(_) => {}

@@ -49,10 +49,10 @@ pub fn read_tasks(folder: &Path) -> io::Result<Vec<StoredTask>> {
         }
         let is_its =
             |task: &StoredTask| task.assignment.as_ref().is_some_and(|a| a.task_id == name);
-        match read::<StoredTask>(&path) {
+        match read_checksummed::<StoredTask>(&path) {
             Ok(stored) if is_its(&stored) => tasks.push(stored),
-            Ok(_) => quarantine(folder, &path, "the file belongs to another task"),
-            Err(error) => quarantine(folder, &path, &error.to_string()),
+            Ok(_) => quarantine_file(folder, &path, "the file belongs to another task"),
+            Err(error) => quarantine_file(folder, &path, &error.to_string()),
         }
     }
     Ok(tasks)
@@ -61,9 +61,9 @@ pub fn read_tasks(folder: &Path) -> io::Result<Vec<StoredTask>> {
 /// Reads the file of known managers; returns the default if it cannot be read.
 pub fn read_managers(folder: &Path) -> KnownManagers {
     let path = folder.join(KNOWN);
-    read(&path).unwrap_or_else(|error| {
+    read_checksummed(&path).unwrap_or_else(|error| {
         if error.kind() != ErrorKind::NotFound {
-            quarantine(folder, &path, &error.to_string());
+            quarantine_file(folder, &path, &error.to_string());
         }
         KnownManagers::default()
     })
@@ -71,12 +71,12 @@ pub fn read_managers(folder: &Path) -> KnownManagers {
 
 /// Replaces a task's file atomically.
 pub fn write_task(folder: &Path, task_id: &str, bytes: &[u8]) -> io::Result<()> {
-    write(&task_path(folder, task_id)?, bytes, false)
+    write_checksummed(&task_path(folder, task_id)?, bytes, false)
 }
 
 /// Replaces the file of known managers atomically, also across a power loss.
 pub fn write_managers(folder: &Path, bytes: &[u8]) -> io::Result<()> {
-    write(&folder.join(KNOWN), bytes, true)
+    write_checksummed(&folder.join(KNOWN), bytes, true)
 }
 
 /// Removes a task's file. Idempotent.
@@ -85,7 +85,7 @@ pub fn remove_task(folder: &Path, task_id: &str) -> io::Result<()> {
 }
 
 /// Removes all files of the worker from its folder.
-pub fn destroy(folder: &Path) -> io::Result<()> {
+pub fn remove_all_files(folder: &Path) -> io::Result<()> {
     ignore_missing(fs::remove_dir_all(folder.join(TASKS)))?;
     ignore_missing(fs::remove_dir_all(folder.join(DAMAGED)))?;
     ignore_missing(fs::remove_file(folder.join(KNOWN)))
@@ -99,7 +99,7 @@ pub(crate) fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
     }
 }
 
-fn read<M: Message + Default>(path: &Path) -> io::Result<M> {
+fn read_checksummed<M: Message + Default>(path: &Path) -> io::Result<M> {
     let bytes = fs::read(path)?;
     let damaged = || io::Error::new(ErrorKind::InvalidData, "the file is truncated or corrupt");
     let (sum, message) = bytes.split_first_chunk::<8>().ok_or_else(damaged)?;
@@ -110,7 +110,7 @@ fn read<M: Message + Default>(path: &Path) -> io::Result<M> {
     }
 }
 
-fn write(path: &Path, message: &[u8], sync: bool) -> io::Result<()> {
+fn write_checksummed(path: &Path, message: &[u8], sync: bool) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(TEMPORARY);
     let temporary = PathBuf::from(temporary);
@@ -136,7 +136,7 @@ pub(super) fn checksum(bytes: &[u8]) -> u64 {
     })
 }
 
-fn quarantine(folder: &Path, path: &Path, why: &str) {
+fn quarantine_file(folder: &Path, path: &Path, why: &str) {
     tracing::warn!(
         file = %path.display(),
         why,

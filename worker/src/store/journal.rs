@@ -163,7 +163,7 @@ impl Journal {
 }
 
 /// Removes the journal file. Idempotent.
-pub fn destroy(folder: &Path) -> io::Result<()> {
+pub fn remove_journal(folder: &Path) -> io::Result<()> {
     ignore_missing(fs::remove_file(folder.join(FILE)))
 }
 
@@ -275,7 +275,7 @@ mod tests {
         host.tell(full());
         host.flush();
         assert_eq!(host.reopened(), apply_all(vec![full()]));
-        destroy(host.0.path()).unwrap();
+        remove_journal(host.0.path()).unwrap();
         assert_eq!(host.reopened(), Tables::default());
     }
 

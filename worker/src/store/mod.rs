@@ -150,7 +150,7 @@ impl Store {
     }
 
     /// Returns the service, slot and addresses in the last assignment of a task.
-    pub fn placement(&self, task_id: &str) -> Option<TaskPlace> {
+    pub fn task_placement(&self, task_id: &str) -> Option<TaskPlace> {
         let pending = self.pending.lock();
         let assignment = pending.last.get(task_id)?.assignment.as_ref()?;
         Some(TaskPlace {
@@ -226,11 +226,11 @@ impl Store {
     /// Removes all persisted state, because this host has left the swarm.
     pub fn destroy(&self) -> std::io::Result<()> {
         *self.pending.lock() = PendingChanges::default();
-        journal::destroy(&self.folder)?;
+        journal::remove_journal(&self.folder)?;
         // Most workers have none, and one that stays has lapsed soon.
         let _ = std::fs::remove_file(self.folder.join(LEASE));
         format::remove_marker(&self.folder)?;
-        files::destroy(&self.folder)
+        files::remove_all_files(&self.folder)
     }
 }
 
@@ -278,8 +278,8 @@ mod tests {
             slot: 3,
             ..TaskPlace::default()
         };
-        assert_eq!(store.placement("a"), Some(place));
-        assert_eq!(store.placement("b"), None);
+        assert_eq!(store.task_placement("a"), Some(place));
+        assert_eq!(store.task_placement("b"), None);
     }
 
     #[test]

@@ -22,7 +22,7 @@ const STEP_DELAY: Duration = Duration::from_millis(20);
 const NEWS_DELAY: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
-struct Entry {
+struct StatusEntry {
     status: TaskStatus,
     container: String,
     /// Incremented with each change of status.
@@ -35,7 +35,7 @@ struct Entry {
 
 #[derive(Debug, Default)]
 struct Inner {
-    entries: BTreeMap<TaskId, Entry>,
+    entries: BTreeMap<TaskId, StatusEntry>,
     /// Containers of companions with their states, by `TASK/NAME`. Their statuses are a part of the
     /// task's.
     companions: BTreeMap<String, (String, TaskState)>,
@@ -51,7 +51,7 @@ pub struct StatusBoard {
 
 impl StatusBoard {
     /// Sets a task's newest status, and the name or id of its container.
-    pub fn publish(&self, task_id: &str, status: &TaskStatus, container: &str) {
+    pub fn publish_status(&self, task_id: &str, status: &TaskStatus, container: &str) {
         let mut inner = self.inner.lock();
         let entry = inner.entries.entry(task_id.into()).or_default();
         entry.container = container.to_owned();
@@ -85,7 +85,7 @@ impl StatusBoard {
     }
 
     /// Returns the container and the state of a task, or of a companion (`TASK/NAME`).
-    pub fn container(&self, id: &str) -> Option<(String, TaskState)> {
+    pub fn container_and_state(&self, id: &str) -> Option<(String, TaskState)> {
         let inner = self.inner.lock();
         let task = inner.entries.get(id);
         task.map(|e| (e.container.clone(), e.status.state()))
@@ -116,7 +116,7 @@ impl StatusBoard {
     pub async fn wait_for_batch(&self) {
         loop {
             let changed = self.changed.notified();
-            match self.pending_urgency() {
+            match self.is_pending_batch_urgent() {
                 Some(true) => return tokio::time::sleep(NEWS_DELAY).await,
                 Some(false) => {
                     tokio::select! {
@@ -131,7 +131,7 @@ impl StatusBoard {
 
     /// Returns `None` if there is nothing to send or too much is in flight, otherwise whether a
     /// running or final status is among what is pending.
-    fn pending_urgency(&self) -> Option<bool> {
+    fn is_pending_batch_urgent(&self) -> Option<bool> {
         let inner = self.inner.lock();
         if inner.in_flight.len() >= IN_FLIGHT_MAX {
             return None;
@@ -186,21 +186,25 @@ impl StatusBoard {
     }
 }
 
-fn to_report(task_id: &str, entry: &Entry) -> TaskReport {
+fn to_report(task_id: &str, entry: &StatusEntry) -> TaskReport {
     let status = &entry.status;
     TaskReport {
         task_id: task_id.to_owned(),
         status: Some(TaskStatus {
             message: truncate_text(&status.message),
             error: truncate_text(&status.error),
-            companions: status.companions.iter().map(truncate_companion).collect(),
+            companions: status
+                .companions
+                .iter()
+                .map(truncate_companion_status)
+                .collect(),
             ..status.clone()
         }),
         place: None,
     }
 }
 
-fn truncate_companion(status: &CompanionStatus) -> CompanionStatus {
+fn truncate_companion_status(status: &CompanionStatus) -> CompanionStatus {
     CompanionStatus {
         message: truncate_text(&status.message),
         error: truncate_text(&status.error),
@@ -237,21 +241,21 @@ mod tests {
     #[test]
     fn only_the_newest_status_is_sent_and_only_once() {
         let board = StatusBoard::default();
-        board.publish("t", &status(TaskState::Accepted), "c");
-        board.publish("t", &status(TaskState::Preparing), "c");
+        board.publish_status("t", &status(TaskState::Accepted), "c");
+        board.publish_status("t", &status(TaskState::Preparing), "c");
         assert_eq!(states(&board.take_batch(1)), [TaskState::Preparing]);
         assert!(board.take_batch(2).is_empty());
-        board.publish("t", &status(TaskState::Preparing), "c");
+        board.publish_status("t", &status(TaskState::Preparing), "c");
         assert!(board.take_batch(2).is_empty(), "nothing changed");
     }
 
     #[test]
     fn unacknowledged_statuses_are_resent_on_a_new_session() {
         let board = StatusBoard::default();
-        board.publish("a", &status(TaskState::Running), "c");
-        board.publish("b", &status(TaskState::Running), "c");
+        board.publish_status("a", &status(TaskState::Running), "c");
+        board.publish_status("b", &status(TaskState::Running), "c");
         assert_eq!(board.take_batch(1).len(), 2);
-        board.publish("b", &status(TaskState::Failed), "c");
+        board.publish_status("b", &status(TaskState::Failed), "c");
         board.acknowledge(1);
         assert!(!board.is_settled());
         assert_eq!(states(&board.take_batch(2)), [TaskState::Failed]);
@@ -268,7 +272,7 @@ mod tests {
     #[test]
     fn stale_session_ack_does_not_settle_newer_statuses() {
         let board = StatusBoard::default();
-        board.publish("a", &status(TaskState::Running), "c");
+        board.publish_status("a", &status(TaskState::Running), "c");
         board.take_batch(1);
         board.start_session();
         board.acknowledge(1);
@@ -278,12 +282,12 @@ mod tests {
     #[tokio::test]
     async fn progress_is_batched_and_key_states_are_sent_promptly() {
         let board = StatusBoard::default();
-        board.publish("a", &status(TaskState::Preparing), "c");
+        board.publish_status("a", &status(TaskState::Preparing), "c");
         let start = tokio::time::Instant::now();
         board.wait_for_batch().await;
         assert!(start.elapsed() >= STEP_DELAY);
-        board.publish("a", &status(TaskState::Running), "c");
-        assert_eq!(board.pending_urgency(), Some(true), "it is news");
+        board.publish_status("a", &status(TaskState::Running), "c");
+        assert_eq!(board.is_pending_batch_urgent(), Some(true), "it is news");
         board.wait_for_batch().await;
     }
 }

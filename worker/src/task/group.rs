@@ -141,7 +141,7 @@ fn companion_assignment(task: &Assignment, companion: &Companion) -> Assignment 
 
 /// Tells each container of a task whether it may start, has to end or starts again. `members` are
 /// in the order of the spec. Returns when the next sidecar starts again.
-pub fn coordinate(
+pub fn coordinate_companions(
     main: &mut TaskMachine,
     members: &mut [(&mut TaskMachine, &mut CompanionRole)],
     now_ns: i64,
@@ -152,9 +152,11 @@ pub fn coordinate(
         }
         return None;
     }
-    if main.is_before_start()
-        && !main.is_unwanted()
-        && let Some((machine, role)) = members.iter().find(|(m, role)| blocks_main(m, role))
+    if main.has_not_started()
+        && !main.should_stop()
+        && let Some((machine, role)) = members
+            .iter()
+            .find(|(m, role)| blocks_main_container(m, role))
     {
         let status = machine.status().clone();
         let title = role.display_name();
@@ -166,25 +168,25 @@ pub fn coordinate(
             NOT_STARTED => NOT_STARTED.to_owned(),
             _ => format!("{title} ended"),
         };
-        main.end(status.state(), &message, error, now_ns);
+        main.set_final_state(status.state(), &message, error, now_ns);
         return None;
     }
     let mut is_next = true;
     for (machine, _) in members.iter_mut().filter(|(_, role)| role.is_init()) {
-        machine.set_held(!(is_next && main.is_before_start()));
+        machine.set_start_blocked(!(is_next && main.has_not_started()));
         is_next &= machine.status().state() == TaskState::Complete;
     }
     let mut states = members.iter().map(|(machine, _)| machine.status().state());
     let are_made = states.all(|state| state >= TaskState::Ready);
-    main.set_held(!(is_next && are_made));
+    main.set_start_blocked(!(is_next && are_made));
     let mut wake: Option<i64> = None;
     for (machine, role) in members.iter_mut().filter(|(_, role)| !role.is_init()) {
-        machine.set_held(!main.is_up());
+        machine.set_start_blocked(!main.is_process_running());
         if machine.status().state() == TaskState::Running {
             role.has_run = true;
             role.running_since_ns = machine.status().at_ns;
         }
-        if main.is_up() && !main.is_unwanted() && machine.has_ended() {
+        if main.is_process_running() && !main.should_stop() && machine.has_ended() {
             let due = restart_sidecar(main, machine, role, now_ns);
             wake = wake.into_iter().chain(due).min();
         }
@@ -193,7 +195,7 @@ pub fn coordinate(
 }
 
 /// Whether a companion keeps the main container from starting.
-fn blocks_main(machine: &TaskMachine, role: &CompanionRole) -> bool {
+fn blocks_main_container(machine: &TaskMachine, role: &CompanionRole) -> bool {
     let state = machine.status().state();
     state > TaskState::Running && !(role.is_init() && state == TaskState::Complete)
 }
@@ -287,14 +289,16 @@ pub fn combined_status(
                 status.set_state(TaskState::Starting);
                 let about = format!("waiting for {}", role.display_name());
                 set_companion_message(&mut status, about, own);
-            } else if let Some((own, role)) = all().find(|(own, role)| is_down(own, role)) {
+            } else if let Some((own, role)) =
+                all().find(|(own, role)| is_stopped_sidecar(own, role))
+            {
                 set_companion_message(&mut status, format!("{} ended", role.display_name()), own);
             }
         }
         TaskState::Ready => {
             let is_unmade = |own: &TaskStatus| own.state() < TaskState::Ready;
             let is_busy = |own: &TaskStatus, role: &CompanionRole| {
-                role.is_init() && own.state() >= TaskState::Starting && !is_done(own)
+                role.is_init() && own.state() >= TaskState::Starting && !has_completed(own)
             };
             let mut all = all();
             if let Some((own, role)) = all.find(|(own, r)| is_unmade(own) || is_busy(own, r)) {
@@ -306,11 +310,11 @@ pub fn combined_status(
     status
 }
 
-fn is_done(own: &TaskStatus) -> bool {
+fn has_completed(own: &TaskStatus) -> bool {
     own.state() == TaskState::Complete
 }
 
-fn is_down(own: &TaskStatus, role: &CompanionRole) -> bool {
+fn is_stopped_sidecar(own: &TaskStatus, role: &CompanionRole) -> bool {
     !role.is_init() && own.state() > TaskState::Running
 }
 

@@ -16,7 +16,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sets `last_line` of a container that failed without a cause known to the engine. Left empty
 /// if the logging driver does not support reading.
-pub async fn add_to_view<R: Runtime>(runtime: &R, view: &mut View) {
+pub async fn attach_last_log_line<R: Runtime>(runtime: &R, view: &mut View) {
     let says_why = !view.error.is_empty() || view.oom_killed || view.with_engine;
     if view.phase != Phase::Exited || view.exit_code == 0 || says_why {
         return;

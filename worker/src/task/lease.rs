@@ -41,7 +41,7 @@ impl Lease {
 
     /// Records whether a session is open. Without one a leader takes the node for down after a while,
     /// even if it answers its heartbeats.
-    pub fn set_session(&self, is_open: bool) {
+    pub fn set_session_open(&self, is_open: bool) {
         self.has_session.store(is_open, Ordering::Relaxed);
     }
 
@@ -81,7 +81,7 @@ mod tests {
         let lease = Lease::open(folder.path());
         lease.renew(uptime_ns());
         assert!(lease.has_lapsed(i64::MAX), "there was no session");
-        lease.set_session(true);
+        lease.set_session_open(true);
         lease.renew(uptime_ns() - SECOND);
         lease.renew(1);
         lease.save().unwrap();

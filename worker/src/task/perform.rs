@@ -8,19 +8,19 @@ use skep_proto::v1::{Assignment, TaskSpec};
 use tokio::sync::mpsc;
 
 use super::machine::{Operation, Outcome};
-use super::set::Input;
-use crate::files::Files;
+use super::set::TaskLoopInput;
+use crate::files::SecretsAndConfigs;
 use crate::runtime::{Created, Result, Runtime, RuntimeError, container_spec};
 
 /// Runs the operation on the container `reference`. The progress of a pull goes to `inputs`.
-pub async fn perform<R: Runtime>(
+pub async fn perform_operation<R: Runtime>(
     runtime: &R,
-    files: Arc<Files>,
+    files: Arc<SecretsAndConfigs>,
     operation: Operation,
     assignment: &Assignment,
     reference: &str,
     grace_ns: i64,
-    inputs: mpsc::Sender<Input>,
+    inputs: mpsc::Sender<TaskLoopInput>,
 ) -> Outcome {
     let done = |()| Outcome::Done;
     let outcome = match operation {
@@ -29,24 +29,26 @@ pub async fn perform<R: Runtime>(
             let task_id = assignment.task_id.clone();
             // Progress that finds the queue full is dropped; newer progress follows.
             let progress = Box::new(move |text| {
-                let _ = inputs.try_send(Input::Progress(task_id.clone(), text));
+                let _ = inputs.try_send(TaskLoopInput::Progress(task_id.clone(), text));
             });
             runtime.pull(assignment, progress).await.map(done)
         }
-        Operation::Create => create(runtime, files, assignment)
+        Operation::Create => create_container(runtime, files, assignment)
             .await
             .map(Outcome::Created),
         Operation::Start => runtime.start(reference, assignment).await.map(done),
         Operation::Stop => runtime.stop(reference, grace_ns).await.map(done),
-        Operation::Remove => remove(runtime, assignment, reference).await.map(done),
+        Operation::Remove => remove_container(runtime, assignment, reference)
+            .await
+            .map(done),
     };
     outcome.unwrap_or_else(Outcome::Failed)
 }
 
 /// Creates the container, after writing the secrets and configs that it mounts.
-async fn create<R: Runtime>(
+async fn create_container<R: Runtime>(
     runtime: &R,
-    files: Arc<Files>,
+    files: Arc<SecretsAndConfigs>,
     assignment: &Assignment,
 ) -> Result<Created> {
     let has_files = container_spec(assignment).is_some_and(|c| c.files().next().is_some());
@@ -69,7 +71,11 @@ async fn create<R: Runtime>(
 }
 
 /// Removes the container, and the volumes that the task's containers shared with the last of these.
-async fn remove<R: Runtime>(runtime: &R, assignment: &Assignment, reference: &str) -> Result<()> {
+async fn remove_container<R: Runtime>(
+    runtime: &R,
+    assignment: &Assignment,
+    reference: &str,
+) -> Result<()> {
     runtime.remove(reference).await?;
     let mounts = assignment.spec.iter().flat_map(TaskSpec::containers);
     let mut mounts = mounts.flat_map(|container| &container.mounts);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use tokio::sync::mpsc;
 
-use super::set::Input;
+use super::set::TaskLoopInput;
 use crate::runtime::Runtime;
 
 /// First and longest backoff before reconnecting to an unreachable engine.
@@ -15,20 +15,20 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_s
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reports the engine's events and failures, until the receiver of `inputs` is dropped.
-pub async fn watch_engine<R: Runtime>(runtime: Arc<R>, inputs: mpsc::Sender<Input>) {
+pub async fn watch_engine<R: Runtime>(runtime: Arc<R>, inputs: mpsc::Sender<TaskLoopInput>) {
     let mut wait = RETRY.0;
     loop {
         let why = match runtime.events().await {
             Ok(mut events) => {
                 wait = RETRY.0;
                 // The engine does not repeat earlier events, so every container is inspected once.
-                if inputs.send(Input::Engine(None)).await.is_err() {
+                if inputs.send(TaskLoopInput::Engine(None)).await.is_err() {
                     return;
                 }
                 loop {
                     match tokio::time::timeout(PING_INTERVAL, events.next()).await {
                         Ok(Some(event)) => {
-                            if inputs.send(Input::Event(event)).await.is_err() {
+                            if inputs.send(TaskLoopInput::Event(event)).await.is_err() {
                                 return;
                             }
                         }
@@ -43,7 +43,7 @@ pub async fn watch_engine<R: Runtime>(runtime: Arc<R>, inputs: mpsc::Sender<Inpu
             }
             Err(error) => error.to_string(),
         };
-        if inputs.send(Input::Engine(Some(why))).await.is_err() {
+        if inputs.send(TaskLoopInput::Engine(Some(why))).await.is_err() {
             return;
         }
         tokio::select! {

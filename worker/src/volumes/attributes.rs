@@ -55,7 +55,7 @@ fn strip_escape(text: &[u8]) -> Option<(u8, &[u8])> {
 
 /// Escapes the name of an attribute. A `%` that cannot be mistaken for an escape stays, so that
 /// versions without escapes still read such a name.
-fn escape(mut name: &[u8]) -> Vec<u8> {
+fn escape_xattr_name(mut name: &[u8]) -> Vec<u8> {
     let mut escaped = Vec::new();
     while let Some((first, rest)) = name.split_first() {
         let is_plain = *first == b'%' && strip_escape(name).is_none();
@@ -68,7 +68,7 @@ fn escape(mut name: &[u8]) -> Vec<u8> {
     escaped
 }
 
-fn unescape(mut text: &[u8]) -> Vec<u8> {
+fn unescape_xattr_name(mut text: &[u8]) -> Vec<u8> {
     let mut name = Vec::new();
     while let Some((first, rest)) = text.split_first() {
         let (byte, rest) = strip_escape(text).unwrap_or((*first, rest));
@@ -88,7 +88,7 @@ pub fn mtime_records(meta: &Metadata) -> PaxRecords {
 }
 
 /// Returns the record of a file whose data is left out.
-pub fn unchanged_record(meta: &Metadata) -> (Vec<u8>, Vec<u8>) {
+pub fn unchanged_file_record(meta: &Metadata) -> (Vec<u8>, Vec<u8>) {
     (SAME.to_owned(), meta.size().to_string().into())
 }
 
@@ -110,7 +110,7 @@ impl Default for XattrReader {
 
 impl XattrReader {
     /// Returns the records of a file's or folder's extended attributes.
-    pub fn records(&mut self, file: &File) -> io::Result<PaxRecords> {
+    pub fn read_from_file(&mut self, file: &File) -> io::Result<PaxRecords> {
         self.read(
             |names| flistxattr(file, names),
             |name, value| fgetxattr(file, name, value),
@@ -118,7 +118,7 @@ impl XattrReader {
     }
 
     /// Returns the records of a link, pipe or device, which must not be opened.
-    pub fn records_at(&mut self, path: &Path) -> io::Result<PaxRecords> {
+    pub fn read_from_path(&mut self, path: &Path) -> io::Result<PaxRecords> {
         self.read(
             |names| llistxattr(path, names),
             |name, value| lgetxattr(path, name, value),
@@ -154,7 +154,7 @@ impl XattrReader {
             } else {
                 (XATTR, value.to_vec())
             };
-            let key = [prefix, &escape(name)].concat();
+            let key = [prefix, &escape_xattr_name(name)].concat();
             let size = u64::try_from(LENGTH_BYTES_MAX + key.len() + value.len());
             let left = size.ok().and_then(|size| room.checked_sub(size));
             room = left.ok_or_else(|| {
@@ -185,7 +185,11 @@ impl Attributes {
         entry: &mut tar::Entry<'_, impl io::Read>,
         escaped: bool,
     ) -> io::Result<Self> {
-        let decode_name: fn(&[u8]) -> Vec<u8> = if escaped { unescape } else { <[u8]>::to_vec };
+        let decode_name: fn(&[u8]) -> Vec<u8> = if escaped {
+            unescape_xattr_name
+        } else {
+            <[u8]>::to_vec
+        };
         let header = entry.header();
         let id = |id: u64| u32::try_from(id).map_err(io::Error::other);
         let mut found = Self {

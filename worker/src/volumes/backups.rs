@@ -24,10 +24,10 @@ const ENCRYPTED: &[u8] = b"age-encryption.org/v1\n";
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Streams the file of a volume's scheduled backup.
-pub async fn read(asked: ReadBackup) -> Result<Contact> {
+pub async fn stream_backup(asked: ReadBackup) -> Result<Contact> {
     let path = PathBuf::from(&asked.path);
     let failed = move |error: io::Error| RuntimeError::Refused(format!("{}: {error}", asked.path));
-    let file = disk::run_with_timeout(move || open(&path))
+    let file = disk::run_with_timeout(move || open_backup_file(&path))
         .await?
         .map_err(&failed)?;
     let (out, pieces) = mpsc::channel(PIECES_MAX);
@@ -44,7 +44,7 @@ pub async fn read(asked: ReadBackup) -> Result<Contact> {
 }
 
 /// Opens a regular file that is named as a volume's scheduled backup and is encrypted, and no other.
-fn open(path: &Path) -> io::Result<File> {
+fn open_backup_file(path: &Path) -> io::Result<File> {
     let other = || io::Error::other("the file is not a scheduled volume backup");
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_named = path.is_absolute() && name.starts_with("volume-") && name.ends_with(".backup");
@@ -134,7 +134,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         let read = |name: &str| {
-            read(ReadBackup {
+            stream_backup(ReadBackup {
                 path: at(name).display().to_string(),
                 ..ReadBackup::default()
             })

@@ -19,22 +19,22 @@ static THREADS: Semaphore = Semaphore::const_new(THREADS_MAX);
 
 /// Runs `work` on a thread that may wait for a disk, for as long as it takes.
 pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    run_on(&THREADS, work).await
+    run_in_pool(&THREADS, work).await
 }
 
 /// Runs `work` that takes only a moment; fails if the disk does not answer.
 pub async fn run_with_timeout<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
-    run_on_with_timeout(&THREADS, LOOK_TIMEOUT, work).await
+    run_in_pool_with_timeout(&THREADS, LOOK_TIMEOUT, work).await
 }
 
-async fn run_on_with_timeout<T: Send + 'static>(
+async fn run_in_pool_with_timeout<T: Send + 'static>(
     threads: &'static Semaphore,
     limit: Duration,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
-    let looked = tokio::time::timeout(limit, run_on(threads, work)).await;
+    let looked = tokio::time::timeout(limit, run_in_pool(threads, work)).await;
     looked.unwrap_or_else(|_| {
         Err(RuntimeError::Unavailable(format!(
             "the volume's disk has not responded for {limit:?}: is it on an unreachable host?"
@@ -42,7 +42,7 @@ async fn run_on_with_timeout<T: Send + 'static>(
     })
 }
 
-async fn run_on<T: Send + 'static>(
+async fn run_in_pool<T: Send + 'static>(
     threads: &'static Semaphore,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
@@ -73,15 +73,15 @@ mod tests {
         static ONE: Semaphore = Semaphore::const_new(1);
         let moment = Duration::from_millis(50);
         let (revive, dead) = mpsc::channel::<()>();
-        let stuck = run_on_with_timeout(&ONE, moment, move || dead.recv().is_err()).await;
+        let stuck = run_in_pool_with_timeout(&ONE, moment, move || dead.recv().is_err()).await;
         let why = stuck.unwrap_err().to_string();
         assert!(why.contains("has not responded"), "{why}");
-        let why = run_on(&ONE, || ()).await.unwrap_err().to_string();
+        let why = run_in_pool(&ONE, || ()).await.unwrap_err().to_string();
         assert!(why.contains("too many volumes"), "{why}");
 
         drop(revive);
         let free = tokio::time::timeout(Duration::from_secs(20), ONE.acquire());
         drop(free.await.expect("the thread has ended"));
-        assert_eq!(run_on(&ONE, || 1).await, Ok(1));
+        assert_eq!(run_in_pool(&ONE, || 1).await, Ok(1));
     }
 }

@@ -10,7 +10,7 @@ use bollard::query_parameters::{
 use skep_proto::v1::{Volume, VolumeUse};
 use skep_proto::volumes::COPY_LABEL;
 
-use crate::engine::{Client, LABEL_TASK, visible_target};
+use crate::engine::{Client, LABEL_TASK, visible_mount_target};
 use crate::runtime::{Result, RuntimeError};
 
 /// Timeout of a query.
@@ -37,7 +37,7 @@ pub async fn list(client: &Client, name: &str) -> Result<Vec<Volume>> {
             None => return Ok(Vec::new()),
         }
     };
-    let mut uses = uses_by_volume(client).await?;
+    let mut uses = container_uses_by_volume(client).await?;
     let volume = |found: bollard::models::Volume| Volume {
         uses: uses.remove(&found.name).unwrap_or_default(),
         name: found.name,
@@ -56,7 +56,7 @@ pub async fn list(client: &Client, name: &str) -> Result<Vec<Volume>> {
 pub async fn inspect(client: &Client, name: &str) -> Result<Option<bollard::models::Volume>> {
     let ask = |docker: bollard::Docker| async move { docker.inspect_volume(name).await };
     match client.call(ASK_TIMEOUT, ask).await {
-        Err(error) if is_missing(&error) => Ok(None),
+        Err(error) if is_no_such_volume(&error) => Ok(None),
         found => found.map(Some),
     }
 }
@@ -67,18 +67,18 @@ pub async fn find(client: &Client, name: &str) -> Result<Option<Volume>> {
 }
 
 /// Returns the containers that mount each volume, in any state.
-async fn uses_by_volume(client: &Client) -> Result<HashMap<String, Vec<VolumeUse>>> {
+async fn container_uses_by_volume(client: &Client) -> Result<HashMap<String, Vec<VolumeUse>>> {
     let options = ListContainersOptionsBuilder::default().all(true).build();
     let mut uses: HashMap<String, Vec<VolumeUse>> = HashMap::new();
     for container in client.list_containers(ASK_TIMEOUT, options).await? {
-        for (volume, used) in container_uses(container) {
+        for (volume, used) in container_volume_uses(container) {
             uses.entry(volume).or_default().push(used);
         }
     }
     Ok(uses)
 }
 
-fn container_uses(container: ContainerSummary) -> Vec<(String, VolumeUse)> {
+fn container_volume_uses(container: ContainerSummary) -> Vec<(String, VolumeUse)> {
     use ContainerSummaryStateEnum as S;
     let state = container.state.unwrap_or(S::EMPTY);
     let names = container.names.unwrap_or_default();
@@ -95,7 +95,7 @@ fn container_uses(container: ContainerSummary) -> Vec<(String, VolumeUse)> {
     mounts
         .filter(|mount| mount.typ.as_deref() == Some("volume"))
         .filter_map(|mount| {
-            let target = visible_target(&mount.destination.unwrap_or_default()).to_owned();
+            let target = visible_mount_target(&mount.destination.unwrap_or_default()).to_owned();
             let used = VolumeUse {
                 target,
                 ..used.clone()
@@ -130,15 +130,15 @@ pub async fn remove(client: &Client, name: &str, force: bool) -> Result<()> {
     let ask =
         |docker: bollard::Docker| async move { docker.remove_volume(name, Some(options)).await };
     match client.call(REMOVE_TIMEOUT, ask).await {
-        Err(error) if force && is_missing(&error) => Ok(()),
-        Err(error) if is_missing(&error) => {
+        Err(error) if force && is_no_such_volume(&error) => Ok(()),
+        Err(error) if is_no_such_volume(&error) => {
             Err(RuntimeError::NotFound(format!("no such volume: {name}")))
         }
         removed => removed,
     }
 }
 
-fn is_missing(error: &RuntimeError) -> bool {
+fn is_no_such_volume(error: &RuntimeError) -> bool {
     matches!(error, RuntimeError::Refused(message) | RuntimeError::NotFound(message)
         if message.to_ascii_lowercase().contains(MISSING))
 }

@@ -20,7 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use super::{PIECES_MAX, last_checkpoint, unpack_from};
+use super::{PIECES_MAX, last_checkpoint, restore_from_archive};
 use crate::engine::Client;
 use crate::runtime::reached::{Contact, Piece};
 use crate::runtime::{Result, RuntimeError};
@@ -130,7 +130,7 @@ impl IncomingArchive {
     /// Unpacks the archive. Returns the last message to the manager.
     fn unpack(mut self, client: &Client, write: &WriteVolume) -> Result<Piece> {
         let runtime = self.runtime.clone();
-        let unpacked = unpack_from(client, &runtime, write, &mut self);
+        let unpacked = restore_from_archive(client, &runtime, write, &mut self);
         match self.failure {
             Some(error) if error.is_retryable() => self.fetched.broken = error.message,
             Some(error) => return Err(RuntimeError::Refused(error.message)),

@@ -12,7 +12,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with, syncfs};
 use skep_proto::v1::Volume;
 
 use super::error_chain;
-use super::remove::remove;
+use super::remove::remove_tree;
 
 /// Name of the folder with a volume's content.
 const DATA: &str = "_data";
@@ -123,7 +123,7 @@ impl VolumeFolder {
     }
 
     /// Locks the volume against other writers, and makes an empty folder for its new content.
-    pub fn begin_replace(self) -> Result<Replacement, String> {
+    pub fn begin_replace(self) -> Result<ContentReplacement, String> {
         let folder = File::open(&self.0).map_err(|error| error_chain(&error))?;
         folder.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => "the volume is already being written".to_owned(),
@@ -131,10 +131,10 @@ impl VolumeFolder {
         })?;
         let new = self.0.join(NEW);
         // Left over by a crash.
-        remove(&new)
+        remove_tree(&new)
             .and_then(|()| fs::create_dir(&new))
             .map_err(|error| error_chain(&error))?;
-        Ok(Replacement {
+        Ok(ContentReplacement {
             place: self,
             folder,
         })
@@ -143,20 +143,20 @@ impl VolumeFolder {
 
 /// New content for a volume. It is deleted unless it is [committed](Self::commit).
 #[derive(Debug)]
-pub struct Replacement {
+pub struct ContentReplacement {
     place: VolumeFolder,
     /// Holds the lock.
     folder: File,
 }
 
-impl Replacement {
+impl ContentReplacement {
     /// Returns the folder for the new content.
-    pub fn new_content(&self) -> PathBuf {
+    pub fn new_content_path(&self) -> PathBuf {
         self.place.0.join(NEW)
     }
 
     /// Returns the folder with the present content.
-    pub fn current_content(&self) -> PathBuf {
+    pub fn current_content_path(&self) -> PathBuf {
         self.place.data_path()
     }
 
@@ -180,7 +180,7 @@ impl Replacement {
             None if before.is_some() => fs::remove_file(&note)?,
             None => {}
         }
-        let (new, data) = (self.new_content(), self.place.data_path());
+        let (new, data) = (self.new_content_path(), self.place.data_path());
         renameat_with(CWD, &new, CWD, &data, RenameFlags::EXCHANGE)?;
         if let Some(pass) = pass {
             pass.write(&note)?;
@@ -190,10 +190,10 @@ impl Replacement {
     }
 }
 
-impl Drop for Replacement {
+impl Drop for ContentReplacement {
     fn drop(&mut self) {
-        if let Err(error) = remove(&self.new_content()) {
-            tracing::warn!(%error, folder = %self.new_content().display(),
+        if let Err(error) = remove_tree(&self.new_content_path()) {
+            tracing::warn!(%error, folder = %self.new_content_path().display(),
                 "failed to remove a temporary folder");
         }
         // Closing the file is not enough: a child process that was just forked still has it open.

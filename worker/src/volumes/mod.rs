@@ -43,10 +43,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use self::head::ArchiveHeader;
-use self::layout::{CopyPass, Replacement, VolumeFolder};
+use self::layout::{ContentReplacement, CopyPass, VolumeFolder};
 use self::mark::Checkpoint;
 pub use self::serve::VolumePeers;
-use self::unpack::Folders;
+use self::unpack::UnpackDirs;
 use crate::engine::Client;
 use crate::runtime::reached::{Contact, Piece};
 use crate::runtime::{Result, RuntimeError};
@@ -76,7 +76,7 @@ pub async fn handle_request(
         What::ListVolumes(asked) => {
             let mut volumes = engine::list(client, &asked.name).await?;
             if asked.sizes {
-                volumes = size::measure(volumes).await;
+                volumes = size::measure_volumes(volumes).await;
             }
             let data = VolumeList { volumes }.encode_to_vec();
             // In chunks, because a message of the stream has a maximum size.
@@ -94,11 +94,11 @@ pub async fn handle_request(
                 stream::once(remove).filter_map(|removed| async { removed.err().map(Err) });
             Ok(Contact::from_output(failed))
         }
-        What::ReadVolume(asked) => read(client, asked).await,
-        What::WriteVolume(asked) => write(client, asked).await,
-        What::ReadBackup(asked) => backups::read(asked).await,
+        What::ReadVolume(asked) => read_volume(client, asked).await,
+        What::WriteVolume(asked) => write_volume(client, asked).await,
+        What::ReadBackup(asked) => backups::stream_backup(asked).await,
         What::TryBackupDestination(asked) => Ok(backups::check_destination(asked).await),
-        What::OfferVolume(asked) => Ok(peers()?.offer(asked)),
+        What::OfferVolume(asked) => Ok(peers()?.offer_volume(asked)),
         What::FetchVolume(asked) => fetch::fetch(client, &peers()?.credentials, asked).await,
         _ => Err(RuntimeError::Refused(
             "this request must target a task, not a node".to_owned(),
@@ -136,7 +136,7 @@ fn ensure_not_in_use(volume: &Volume) -> Result<(), String> {
     }
 }
 
-async fn read(client: &Arc<Client>, asked: ReadVolume) -> Result<Contact> {
+async fn read_volume(client: &Arc<Client>, asked: ReadVolume) -> Result<Contact> {
     let volume = require_volume(client, &asked.name).await?;
     if asked.still {
         ensure_not_in_use(&volume).map_err(RuntimeError::Refused)?;
@@ -152,7 +152,7 @@ async fn read(client: &Arc<Client>, asked: ReadVolume) -> Result<Contact> {
     tokio::spawn(async move {
         let gather = ChunkWriter(out.clone());
         let pass = asked.clone();
-        let packed = disk::run(move || pack_into(&volume, root, &pass, gather)).await;
+        let packed = disk::run(move || write_volume_archive(&volume, root, &pass, gather)).await;
         let packed = match packed {
             Ok(packed) => packed.map_err(|error| error_chain(&error)),
             Err(error) => Err(error.to_string()),
@@ -183,7 +183,7 @@ async fn read(client: &Arc<Client>, asked: ReadVolume) -> Result<Contact> {
 }
 
 /// Writes the volume's archive. Returns how many files changed meanwhile.
-fn pack_into(
+fn write_volume_archive(
     volume: &Volume,
     root: PathBuf,
     asked: &ReadVolume,
@@ -232,7 +232,7 @@ async fn last_checkpoint(client: &Client, asked: &WriteVolume) -> Result<Option<
     })
 }
 
-async fn write(client: &Arc<Client>, asked: WriteVolume) -> Result<Contact> {
+async fn write_volume(client: &Arc<Client>, asked: WriteVolume) -> Result<Contact> {
     let first = last_checkpoint(client, &asked).await?;
     let first = first.map(|mark| Piece::stdout(mark.into()));
     let (near, far) = duplex(BUFFER_BYTES);
@@ -244,7 +244,7 @@ async fn write(client: &Arc<Client>, asked: WriteVolume) -> Result<Contact> {
             from: far,
         };
         let written = tokio::task::spawn_blocking(move || {
-            unpack_from(&client, &runtime, &asked, input).map_err(RuntimeError::Refused)
+            restore_from_archive(&client, &runtime, &asked, input).map_err(RuntimeError::Refused)
         });
         let broken = |_| RuntimeError::Unavailable("failed to write the volume".to_owned());
         written.await.map_err(broken).flatten()
@@ -259,13 +259,13 @@ async fn write(client: &Arc<Client>, asked: WriteVolume) -> Result<Contact> {
 }
 
 /// Replaces the volume's content by that of an archive.
-fn unpack_from(
+fn restore_from_archive(
     client: &Client,
     runtime: &Handle,
     asked: &WriteVolume,
     input: impl Read,
 ) -> Result<(), String> {
-    let mut begun: Option<Replacement> = None;
+    let mut begun: Option<ContentReplacement> = None;
     let present = || {
         let volume = runtime.block_on(require_volume(client, &asked.name));
         let volume = volume.map_err(|error| error.to_string())?;
@@ -282,9 +282,9 @@ fn unpack_from(
             );
         }
         let replacing = begun.insert(place.begin_replace()?);
-        Ok(Folders {
-            into: replacing.new_content(),
-            base: Some(replacing.current_content()).filter(|_| !head.since.is_empty()),
+        Ok(UnpackDirs {
+            into: replacing.new_content_path(),
+            base: Some(replacing.current_content_path()).filter(|_| !head.since.is_empty()),
         })
     })?;
     present()?;

@@ -15,7 +15,7 @@ const HOLDS: Duration = Duration::from_secs(60);
 
 /// Offers that nobody has read yet, by their ids. There are no more than connections of managers.
 #[derive(Debug, Default)]
-pub struct Offers(Mutex<BTreeMap<String, Offer>>);
+pub struct VolumeOffers(Mutex<BTreeMap<String, Offer>>);
 
 #[derive(Debug)]
 struct Offer {
@@ -31,7 +31,7 @@ struct Offer {
 pub struct OfferGuard {
     /// Names the offer. It is of no use to other nodes than the reader.
     pub id: String,
-    offers: Arc<Offers>,
+    offers: Arc<VolumeOffers>,
     _withdraws: DropGuard,
 }
 
@@ -41,7 +41,7 @@ impl Drop for OfferGuard {
     }
 }
 
-impl Offers {
+impl VolumeOffers {
     /// Offers a volume until the returned value is dropped.
     pub fn create(self: &Arc<Self>, asked: OfferVolume, now: Instant) -> OfferGuard {
         let id = format!("{:032x}", rand::random::<u128>());
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn offer_is_for_one_node_and_one_read_and_expires() {
-        let (offers, now) = (Arc::new(Offers::default()), Instant::now());
+        let (offers, now) = (Arc::new(VolumeOffers::default()), Instant::now());
         let make = || {
             let read = ReadVolume {
                 name: "data".into(),

@@ -96,7 +96,7 @@ fn open_nofollow(path: &Path, flag: OFlag) -> io::Result<File> {
 }
 
 /// Whether the error means that a file was removed or replaced since it was listed.
-fn is_gone(error: &io::Error) -> bool {
+fn is_file_gone(error: &io::Error) -> bool {
     let errno = error.raw_os_error().map(Errno::from_raw);
     matches!(
         errno,
@@ -114,7 +114,7 @@ fn path_too_long_error(first: &OsStr, bytes_max: usize) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidFilename, text)
 }
 
-fn header(meta: &Metadata, kind: EntryType) -> Header {
+fn build_tar_header(meta: &Metadata, kind: EntryType) -> Header {
     let mut header = Header::new_gnu();
     header.set_entry_type(kind);
     header.set_size(0);
@@ -153,7 +153,7 @@ impl<W: Write> Packer<W> {
                 Err(error) => Err(error),
             };
             match packed {
-                Err(error) if is_gone(&error) => self.changed += 1,
+                Err(error) if is_file_gone(&error) => self.changed += 1,
                 Err(error) => {
                     let text = format!("{}: {error}", path.display());
                     return Err(io::Error::new(error.kind(), text));
@@ -166,14 +166,14 @@ impl<W: Write> Packer<W> {
 
     fn write_folder(&mut self, folder: &Folder) -> io::Result<()> {
         let meta = folder.file.metadata()?;
-        let mut records = self.reader.records(&folder.file)?;
+        let mut records = self.reader.read_from_file(&folder.file)?;
         records.extend(attributes::mtime_records(&meta));
         let path = if folder.path.as_os_str().is_empty() {
             Path::new(".")
         } else {
             &folder.path
         };
-        let header = header(&meta, EntryType::Directory);
+        let header = build_tar_header(&meta, EntryType::Directory);
         self.append(records, header, path, io::empty())
     }
 
@@ -186,13 +186,13 @@ impl<W: Write> Packer<W> {
         if self.try_write_hard_link(path, &meta)? {
             return Ok(());
         }
-        let mut header = header(&meta, EntryType::Regular);
-        let mut records = self.reader.records(&file)?;
+        let mut header = build_tar_header(&meta, EntryType::Regular);
+        let mut records = self.reader.read_from_file(&file)?;
         records.extend(attributes::mtime_records(&meta));
         let is_same =
             |since: &Checkpoint| since.is_unchanged(&meta) && meta.nlink() == 1 && meta.size() > 0;
         if self.since.as_ref().is_some_and(is_same) {
-            records.push(attributes::unchanged_record(&meta));
+            records.push(attributes::unchanged_file_record(&meta));
             return self.append(records, header, path, io::empty());
         }
         let (list, mut data) =
@@ -217,7 +217,7 @@ impl<W: Write> Packer<W> {
             self.first.insert(key, path.to_owned());
             return Ok(false);
         };
-        let header = header(meta, EntryType::Link);
+        let header = build_tar_header(meta, EntryType::Link);
         self.write_link(header, path, &first, attributes::mtime_records(meta))?;
         Ok(true)
     }
@@ -237,13 +237,13 @@ impl<W: Write> Packer<W> {
             // A socket belongs to the process that listens on it, which makes it again.
             return Ok(());
         };
-        let mut records = self.reader.records_at(at)?;
+        let mut records = self.reader.read_from_path(at)?;
         records.extend(attributes::mtime_records(meta));
         let target = kind.is_symlink().then(|| fs::read_link(at)).transpose()?;
         if self.try_write_hard_link(path, meta)? {
             return Ok(());
         }
-        let mut header = header(meta, entry);
+        let mut header = build_tar_header(meta, entry);
         if let Some(target) = target {
             return self.write_link(header, path, &target, records);
         }

@@ -18,12 +18,12 @@ const LEVELS_MAX: usize = 64;
 
 /// Removes a folder with its content, if there is one. Uses the path with `.deep` at its end for
 /// what lies deep in it, and removes that too if it was left over by a crash.
-pub fn remove(folder: &Path) -> io::Result<()> {
+pub fn remove_tree(folder: &Path) -> io::Result<()> {
     let mut deep = folder.as_os_str().to_owned();
     deep.push(".deep");
     let deep = Path::new(&deep);
     loop {
-        remove_in(CWD, folder, LEVELS_MAX, deep)?;
+        remove_entry_at(CWD, folder, LEVELS_MAX, deep)?;
         match fs::rename(deep, folder) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             moved => moved?,
@@ -32,7 +32,7 @@ pub fn remove(folder: &Path) -> io::Result<()> {
 }
 
 /// Removes a file or folder, which may be gone already. Moves folders `levels` below it to `deep`.
-fn remove_in(
+fn remove_entry_at(
     parent: impl AsFd,
     name: impl rustix::path::Arg + Copy,
     levels: usize,
@@ -56,7 +56,7 @@ fn remove_in(
                     let entry = entry?;
                     let name = entry.file_name();
                     if ![c".", c".."].contains(&name) {
-                        remove_in(&folder, name, levels - 1, deep)?;
+                        remove_entry_at(&folder, name, levels - 1, deep)?;
                     }
                 }
                 unlinkat(parent, name, AtFlags::REMOVEDIR)
@@ -92,8 +92,8 @@ mod tests {
                 symlink(at("other"), folder.join("link")).unwrap();
             }
         }
-        remove(&at("old")).unwrap();
-        remove(&at("old")).unwrap();
+        remove_tree(&at("old")).unwrap();
+        remove_tree(&at("old")).unwrap();
         let left = fs::read_dir(place.path()).unwrap().count();
         assert_eq!(
             (left, fs::read(at("other/file")).unwrap()),

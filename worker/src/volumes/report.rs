@@ -42,7 +42,7 @@ const ENTRY_BYTES: usize = 3;
 
 /// Returns the report for a worker's first session, if the engine answers promptly.
 pub async fn initial_report(client: &Client) -> Option<ReportedVolumes> {
-    let listed = tokio::time::timeout(FIRST_TIMEOUT, list(client, &mut None)).await;
+    let listed = tokio::time::timeout(FIRST_TIMEOUT, list_named_volumes(client, &mut None)).await;
     listed.ok()?.ok()
 }
 
@@ -52,7 +52,7 @@ pub async fn run(client: Arc<Client>, description: watch::Sender<NodeDescription
         description.send_if_modified(|held| replace(&mut held.volumes, volumes) != held.volumes);
     };
     loop {
-        if let Err(error) = follow(&client, &publish).await {
+        if let Err(error) = watch_volumes(&client, &publish).await {
             tracing::debug!(%error, "cannot list the engine's volumes");
         }
         publish(None);
@@ -61,7 +61,7 @@ pub async fn run(client: Arc<Client>, description: watch::Sender<NodeDescription
 }
 
 /// Publishes a report after every change, until the engine goes away.
-async fn follow(client: &Client, publish: impl Fn(Option<ReportedVolumes>)) -> Result<()> {
+async fn watch_volumes(client: &Client, publish: impl Fn(Option<ReportedVolumes>)) -> Result<()> {
     let filters = HashMap::from([
         ("type", vec!["volume"]),
         ("event", vec!["create", "destroy", "prune"]),
@@ -77,7 +77,7 @@ async fn follow(client: &Client, publish: impl Fn(Option<ReportedVolumes>)) -> R
     let mut events = events.boxed().fuse();
     let mut engine_id = None;
     loop {
-        publish(Some(list(client, &mut engine_id).await?));
+        publish(Some(list_named_volumes(client, &mut engine_id).await?));
         if let Ok(None) = tokio::time::timeout(POLL_INTERVAL, events.next()).await {
             return Ok(());
         }
@@ -87,11 +87,14 @@ async fn follow(client: &Client, publish: impl Fn(Option<ReportedVolumes>)) -> R
 }
 
 /// Lists the named volumes. `engine_id` is filled in when a volume first needs it.
-async fn list(client: &Client, engine_id: &mut Option<String>) -> Result<ReportedVolumes> {
+async fn list_named_volumes(
+    client: &Client,
+    engine_id: &mut Option<String>,
+) -> Result<ReportedVolumes> {
     let listed = list_all(client).await?;
     let mut volumes = listed.volumes.unwrap_or_default();
     volumes.retain(is_named);
-    if engine_id.is_none() && volumes.iter().any(|volume| copy_label(volume).is_none()) {
+    if engine_id.is_none() && volumes.iter().any(|volume| copy_id_label(volume).is_none()) {
         *engine_id = client.info(ASK_TIMEOUT).await?.id;
     }
     let mut report = build_report(volumes, engine_id.as_deref().unwrap_or_default());
@@ -108,19 +111,19 @@ fn is_named(volume: &Volume) -> bool {
 }
 
 /// Returns the id with which a worker has labelled the volume.
-fn copy_label(volume: &Volume) -> Option<&String> {
+fn copy_id_label(volume: &Volume) -> Option<&String> {
     let id = volume.labels.get(COPY_LABEL);
     id.filter(|id| (1..=ID_BYTES_MAX).contains(&id.len()))
 }
 
 /// Returns as many volumes as a node may report, those that workers have created first.
 fn build_report(mut volumes: Vec<Volume>, engine_id: &str) -> ReportedVolumes {
-    volumes.sort_by_cached_key(|volume| (copy_label(volume).is_none(), volume.name.clone()));
+    volumes.sort_by_cached_key(|volume| (copy_id_label(volume).is_none(), volume.name.clone()));
     let mut report = ReportedVolumes::default();
     // Leaves room for the field `truncated`.
     let mut bytes = ENTRY_BYTES;
     for volume in volumes {
-        let id = copy_label(&volume).cloned();
+        let id = copy_id_label(&volume).cloned();
         let reported = ReportedVolume {
             id: id.unwrap_or_else(|| format!("{UNLABELLED_PREFIX}{engine_id}")),
             shared: is_shared(&volume.driver, &volume.options.into_iter().collect()),

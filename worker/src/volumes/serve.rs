@@ -14,7 +14,7 @@ use skep_proto::v1::{OfferVolume, ReadOfferedVolume, ReadVolume, VolumeChunk};
 use tonic::{Request, Response, Status};
 
 use super::PIECES_MAX;
-use super::offers::Offers;
+use super::offers::VolumeOffers;
 use crate::engine::{Client, to_peer_error};
 use crate::runtime::Result as RuntimeResult;
 use crate::runtime::reached::{Contact, Piece};
@@ -29,7 +29,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(900);
 /// Gives volumes to other nodes and gets them from there, as managers say.
 pub struct VolumePeers {
     pub(super) credentials: Credentials,
-    offers: Arc<Offers>,
+    offers: Arc<VolumeOffers>,
 }
 
 impl std::fmt::Debug for VolumePeers {
@@ -48,13 +48,13 @@ impl VolumePeers {
     }
 
     /// Returns the gRPC service for the other nodes.
-    pub fn server(&self, client: Arc<Client>) -> VolumePeerServer<Service> {
+    pub fn server(&self, client: Arc<Client>) -> VolumePeerServer<VolumePeerService> {
         let offers = self.offers.clone();
-        VolumePeerServer::new(Service { client, offers })
+        VolumePeerServer::new(VolumePeerService { client, offers })
     }
 
     /// Offers a volume for as long as the manager keeps the stream open.
-    pub(super) fn offer(&self, asked: OfferVolume) -> Contact {
+    pub(super) fn offer_volume(&self, asked: OfferVolume) -> Contact {
         let held = self.offers.create(asked, Instant::now());
         let id = Ok(Piece::stdout(held.id.clone().into()));
         let kept = stream::once(async move {
@@ -68,13 +68,13 @@ impl VolumePeers {
 type ChunkSender = Writer<Result<VolumeChunk, Status>>;
 
 /// Gives the volumes of this host's engine to the nodes that they are offered to.
-pub struct Service {
+pub struct VolumePeerService {
     pub client: Arc<Client>,
-    pub offers: Arc<Offers>,
+    pub offers: Arc<VolumeOffers>,
 }
 
 #[tonic::async_trait]
-impl VolumePeer for Service {
+impl VolumePeer for VolumePeerService {
     type ReadStream = BoxStream<'static, Result<VolumeChunk, Status>>;
 
     async fn read(
@@ -100,7 +100,7 @@ impl VolumePeer for Service {
             since: asked.since.clone(),
             ..read
         };
-        let contact = super::read(&self.client, read)
+        let contact = super::read_volume(&self.client, read)
             .await
             .map_err(to_peer_error)?;
         let (chunks, answer) = queue(PIECES_MAX, PAUSE_MAX);
@@ -108,7 +108,7 @@ impl VolumePeer for Service {
         let end = fail_if_incomplete(is_whole.clone());
         tokio::spawn(async move {
             let sent = tokio::select! {
-                sent = send(contact.output, &chunks) => sent,
+                sent = send_volume_data(contact.output, &chunks) => sent,
                 () = chunks.closed() => false,
                 () = withdrawn.cancelled() => {
                     let error = Error::unavailable("the manager cancelled the volume move");
@@ -134,7 +134,10 @@ fn fail_if_incomplete(
 }
 
 /// Sends the volume's data, and the error if reading it fails. Returns false if the reader has stopped.
-async fn send(mut pieces: BoxStream<'static, RuntimeResult<Piece>>, chunks: &ChunkSender) -> bool {
+async fn send_volume_data(
+    mut pieces: BoxStream<'static, RuntimeResult<Piece>>,
+    chunks: &ChunkSender,
+) -> bool {
     loop {
         let chunk = match tokio::time::timeout(PATIENCE, pieces.next()).await {
             Err(_) => Ok(VolumeChunk::default()),
@@ -169,7 +172,7 @@ mod tests {
             Ok(Piece::stdout(Bytes::from_static(b"data")))
         });
         let (chunks, mut unread) = queue(PIECES_MAX, Duration::from_millis(10));
-        let sent = send(pieces.boxed(), &chunks);
+        let sent = send_volume_data(pieces.boxed(), &chunks);
         let sent = tokio::time::timeout(Duration::from_secs(30), sent).await;
         assert!(!sent.expect("a reader is not waited for forever"));
         assert_eq!(Arc::strong_count(&open), 1);
@@ -185,7 +188,7 @@ mod tests {
 
     #[tokio::test]
     async fn reading_a_volume_requires_an_offer() {
-        let service = Service {
+        let service = VolumePeerService {
             client: Arc::new(Client::new("/nowhere/docker.sock")),
             offers: Arc::default(),
         };

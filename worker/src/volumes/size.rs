@@ -29,11 +29,11 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 static STALLED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// Returns the volumes with their sizes, as far as they are mounted and their disks answer.
-pub async fn measure(volumes: Vec<Volume>) -> Vec<Volume> {
+pub async fn measure_volumes(volumes: Vec<Volume>) -> Vec<Volume> {
     let measured = stream::iter(volumes).map(|mut volume| async move {
         let same = volume.clone();
         let walk =
-            move |progress: &Progress| disk_usage(&layout::content_path(&same).ok()?, progress);
+            move |progress: &WalkProgress| disk_usage(&layout::content_path(&same).ok()?, progress);
         volume.size_bytes = run_with_watchdog(&volume.mountpoint, STALL_TIMEOUT, walk).await;
         volume
     });
@@ -41,11 +41,11 @@ pub async fn measure(volumes: Vec<Volume>) -> Vec<Volume> {
 }
 
 /// Tells the task that waits for a measurement that it advances.
-struct Progress(Weak<AtomicBool>);
+struct WalkProgress(Weak<AtomicBool>);
 
-impl Progress {
+impl WalkProgress {
     /// Reports an answer of the disk; `None` if nobody waits for the size any more.
-    fn step(&self) -> Option<()> {
+    fn report_progress(&self) -> Option<()> {
         self.0.upgrade()?.store(true, Ordering::Relaxed);
         Some(())
     }
@@ -55,17 +55,20 @@ impl Progress {
 async fn run_with_watchdog(
     folder: &str,
     limit: Duration,
-    walk: impl FnOnce(&Progress) -> Option<i64> + Send + 'static,
+    walk: impl FnOnce(&WalkProgress) -> Option<i64> + Send + 'static,
 ) -> Option<i64> {
     if STALLED.lock().contains(folder) {
         return None;
     }
     let has_advanced = Arc::new(AtomicBool::new(false));
-    let (progress, own) = (Progress(Arc::downgrade(&has_advanced)), folder.to_owned());
+    let (progress, own) = (
+        WalkProgress(Arc::downgrade(&has_advanced)),
+        folder.to_owned(),
+    );
     let mut walked = pin!(disk::run(move || {
         let size = walk(&progress);
         // A step first, or a folder that is given up just now would stay in the set.
-        progress.step();
+        progress.report_progress();
         STALLED.lock().remove(&own);
         size
     }));
@@ -89,17 +92,17 @@ async fn run_with_watchdog(
 
 /// Returns the disk space of all files below `root`, bytes. Files that vanish meanwhile, and other
 /// file systems below it, do not count.
-fn disk_usage(root: &Path, progress: &Progress) -> Option<i64> {
+fn disk_usage(root: &Path, progress: &WalkProgress) -> Option<i64> {
     let Ok(device) = std::fs::symlink_metadata(root).map(|meta| meta.dev()) else {
         return Some(0);
     };
     let (mut total, mut seen) = (0_u64, HashSet::new());
     let mut folders: Vec<PathBuf> = vec![root.to_owned()];
     while let Some(folder) = folders.pop() {
-        progress.step()?;
+        progress.report_progress()?;
         let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
         for entry in entries {
-            progress.step()?;
+            progress.report_progress()?;
             // Does not follow links.
             let Ok(meta) = entry.metadata() else { continue };
             if meta.is_dir() && meta.dev() == device {
@@ -126,7 +129,7 @@ mod tests {
     #[tokio::test]
     async fn dead_disk_times_out_once_and_is_measured_on_recovery() {
         let (revive, dead) = mpsc::channel::<()>();
-        let stuck = move |_: &Progress| dead.recv().err().map(|_| 1);
+        let stuck = move |_: &WalkProgress| dead.recv().err().map(|_| 1);
         assert_eq!(
             run_with_watchdog("/dead", Duration::from_millis(50), stuck).await,
             None
@@ -151,10 +154,10 @@ mod tests {
     #[tokio::test]
     async fn a_slow_disk_is_waited_for() {
         let limit = Duration::from_secs(1);
-        let slow = move |progress: &Progress| {
+        let slow = move |progress: &WalkProgress| {
             let start = Instant::now();
             while start.elapsed() < limit * 5 / 2 {
-                progress.step()?;
+                progress.report_progress()?;
                 std::thread::sleep(Duration::from_millis(10));
             }
             Some(7)
@@ -171,10 +174,10 @@ mod tests {
             mountpoint: folder.path().display().to_string(),
             ..Volume::default()
         };
-        let measured = measure(vec![volume("remote"), volume("local")]).await;
+        let measured = measure_volumes(vec![volume("remote"), volume("local")]).await;
         assert_eq!(measured[0].size_bytes, None);
         assert!(measured[1].size_bytes.is_some_and(|size| size > 0));
         // Nor is a volume read on for a client that has left.
-        assert_eq!(disk_usage(folder.path(), &Progress(Weak::new())), None);
+        assert_eq!(disk_usage(folder.path(), &WalkProgress(Weak::new())), None);
     }
 }

@@ -32,7 +32,7 @@ fn head() -> ArchiveHeader {
 
 fn unpacked(archive: &[u8], into: &Path, base: Option<&Path>) -> Result<ArchiveHeader, String> {
     unpack::unpack(archive, |_| {
-        Ok(Folders {
+        Ok(UnpackDirs {
             into: into.to_owned(),
             base: base.map(Path::to_owned),
         })
@@ -284,7 +284,7 @@ fn file_with_too_many_attributes_is_rejected() {
             return eprintln!("NOT RUN: cannot set the attributes: {error}");
         }
     }
-    let error = XattrReader::default().records(&file).unwrap_err();
+    let error = XattrReader::default().read_from_file(&file).unwrap_err();
     assert!(error.to_string().contains("16 MiB"), "{error}");
 }
 
@@ -386,7 +386,7 @@ fn content_is_replaced_atomically() {
         .unwrap()
         .begin_replace()
         .unwrap();
-    fs::write(replacing.new_content().join("new"), "2").unwrap();
+    fs::write(replacing.new_content_path().join("new"), "2").unwrap();
     let busy = VolumeFolder::for_volume(&volume)
         .unwrap()
         .begin_replace()
@@ -409,7 +409,7 @@ fn content_is_replaced_atomically() {
         .unwrap()
         .begin_replace()
         .unwrap();
-    fs::write(replacing.new_content().join("new"), "2").unwrap();
+    fs::write(replacing.new_content_path().join("new"), "2").unwrap();
     let pass = |is_last| CopyPass {
         copy: "c".into(),
         mark: "mark".into(),

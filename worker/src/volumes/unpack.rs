@@ -18,7 +18,7 @@ use super::head::ArchiveHeader;
 
 /// Folders that an archive is unpacked with.
 #[derive(Debug, Default)]
-pub struct Folders {
+pub struct UnpackDirs {
     /// Empty folder to unpack into.
     pub into: PathBuf,
     /// Earlier pass of the same copy, which has the files whose data is left out.
@@ -29,7 +29,7 @@ pub struct Folders {
 /// complete.
 pub fn unpack(
     archive: impl Read,
-    open: impl FnOnce(&ArchiveHeader) -> Result<Folders, String>,
+    open: impl FnOnce(&ArchiveHeader) -> Result<UnpackDirs, String>,
 ) -> Result<ArchiveHeader, String> {
     let damaged = |why: String| format!("the backup is damaged or incomplete: {why}");
     let broken = |error: io::Error| damaged(error_chain(&error));
@@ -81,7 +81,7 @@ impl<R: Read> Read for ArchiveReader<R> {
 }
 
 struct Unpacker {
-    folders: Folders,
+    folders: UnpackDirs,
     /// Parent of the last entry, which is known to be a folder within `into`.
     known: PathBuf,
     has_root: bool,
@@ -146,7 +146,7 @@ impl Unpacker {
             }
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 if attributes.same.is_some() {
-                    return self.link_earlier(&attributes, path, &place);
+                    return self.link_from_earlier_pass(&attributes, path, &place);
                 }
                 entry.unpack(&place)?;
             }
@@ -175,7 +175,12 @@ impl Unpacker {
     }
 
     /// Takes over a file from the earlier pass, with its attributes, which are unchanged too.
-    fn link_earlier(&self, attributes: &Attributes, path: &Path, place: &Path) -> io::Result<()> {
+    fn link_from_earlier_pass(
+        &self,
+        attributes: &Attributes,
+        path: &Path,
+        place: &Path,
+    ) -> io::Result<()> {
         let base = self.folders.base.as_ref().ok_or(ErrorKind::InvalidData)?;
         let earlier = base.join(path);
         // A link in place of a folder would lead to any file of the host.

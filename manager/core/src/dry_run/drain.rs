@@ -7,11 +7,11 @@ use skep_proto::v1::{
 
 use super::Foresee;
 use crate::resolve::node_name;
-use crate::state::volume::{only_copies, owner};
+use crate::state::volume::{owning_service, volumes_current_on_node};
 use crate::state::{Nanos, Seed, World};
 use crate::verbs;
 
-pub(super) fn plan(
+pub(super) fn plan_node_change(
     world: &World,
     request: &WriteRequest,
     now: Nanos,
@@ -25,7 +25,7 @@ pub(super) fn plan(
     let is_drained = after
         .node(id)
         .is_some_and(|node| node.availability() == Availability::Drain);
-    let volumes = only_copies(&after, id).filter_map(|volume| {
+    let volumes = volumes_current_on_node(&after, id).filter_map(|volume| {
         let moving = volume.r#move.as_ref();
         let moving = moving.filter(|m| m.from_node_id == *id && m.stage() != Stage::Done);
         let mut planned = PlannedVolume {
@@ -41,7 +41,7 @@ pub(super) fn plan(
             None if after.node(id)?.state() != NodeState::Ready => {
                 "the node is not connected".clone_into(&mut planned.reason);
             }
-            None if owner(&after, volume).is_some() => {
+            None if owning_service(&after, volume).is_some() => {
                 "the volume will be moved later, or when a task needs it"
                     .clone_into(&mut planned.reason);
             }

@@ -38,7 +38,7 @@ pub fn plan(
     foresee: Foresee,
 ) -> Result<PlanResponse> {
     if let Some(Verb::UpdateNode(_)) = &request.verb {
-        return drain::plan(world, request, now, seed, foresee);
+        return drain::plan_node_change(world, request, now, seed, foresee);
     }
     let of_service = matches!(
         request.verb,

@@ -6,7 +6,7 @@ use crate::state::{Nanos, World, backup};
 use crate::text::format_duration;
 
 /// Returns the problem of the swarm's backups; `None` if there is none.
-pub(super) fn problem(world: &World, now: Nanos) -> Option<Problem> {
+pub(super) fn swarm_backup_problem(world: &World, now: Nanos) -> Option<Problem> {
     let status = world.cluster()?.backup.as_ref()?;
     let late = || {
         let late = backup::overdue_ns(status, now)?;

@@ -8,13 +8,13 @@ use skep_proto::v1::{Explanation, Problem, Service, Task, TaskState, update_stat
 use super::node::{node_problem, outdated_state_problem, removal_notes};
 use super::note::{Note, merge_notes, plain_note};
 use super::service::{
-    finished_notes, live_tasks, summarise_service, update_notes, wake_failure_note,
+    finished_slot_notes, live_tasks, summarise_service, update_progress_notes, wake_failure_note,
 };
 use super::task::{crash_loop_note, failures_in_a_row, not_running_note};
 use super::{backups, node, quotas, volume, volume_backups};
 use crate::planner::backoff::PATIENT;
 use crate::state::{Nanos, World};
-use crate::text::{count, pluralise};
+use crate::text::{count_u64, pluralise};
 
 /// Maximum problems listed; the others are counted.
 const PROBLEMS_MAX: usize = 100;
@@ -24,10 +24,10 @@ const CAUSES_MAX: usize = 5;
 /// Returns all problems of the swarm's nodes and services. The headline is left to the caller,
 /// because the replicated state does not tell whether the managers reach each other.
 pub(super) fn explain_swarm(world: &World, now: Nanos) -> Explanation {
-    let backups = backups::problem(world, now).into_iter();
-    let backups = backups.chain(volume_backups::problems(world, now));
+    let backups = backups::swarm_backup_problem(world, now).into_iter();
+    let backups = backups.chain(volume_backups::volume_backup_problems(world, now));
     let volumes = world.volumes();
-    let volumes = volumes.filter_map(|volume| volume::problem(world, volume, now));
+    let volumes = volumes.filter_map(|volume| volume::volume_problem(world, volume, now));
     let nodes = world
         .nodes()
         .filter_map(|n| Some((n, node_problem(n, now)?)));
@@ -43,8 +43,8 @@ pub(super) fn explain_swarm(world: &World, now: Nanos) -> Explanation {
     let services = services.filter_map(|service| service_problem(world, service, now));
     let looked_at = format!(
         "checked {}, {}",
-        pluralise(count(world.services()), "service"),
-        pluralise(count(world.nodes()), "node")
+        pluralise(count_u64(world.services()), "service"),
+        pluralise(count_u64(world.nodes()), "node")
     );
     let problems = outdated_state_problem(world).into_iter().chain(backups);
     let problems = problems.chain(nodes).chain(volumes).chain(services);
@@ -58,7 +58,7 @@ pub(super) fn explain_swarm(world: &World, now: Nanos) -> Explanation {
 /// Returns the problems of a stack's services; `None` when there is no such stack.
 pub(super) fn explain_stack(world: &World, name: &str, now: Nanos) -> Option<Explanation> {
     let services: Vec<_> = world.services_owned_by(name).collect();
-    let notes = quotas::notes(world, name);
+    let notes = quotas::stack_quota_notes(world, name);
     if services.is_empty() && notes.is_empty() {
         return None;
     }
@@ -68,7 +68,7 @@ pub(super) fn explain_stack(world: &World, name: &str, now: Nanos) -> Option<Exp
     let mut problems: Vec<Problem> = wrong.collect();
     let (well, all) = (services.len() - problems.len(), services.len());
     let its = world.volumes().filter(|volume| volume.stack == name);
-    problems.extend(its.filter_map(|volume| volume::problem(world, volume, now)));
+    problems.extend(its.filter_map(|volume| volume::volume_problem(world, volume, now)));
     Some(Explanation {
         headline: format!("{name}: {well} of {all} services are healthy"),
         problems: truncate_problems(problems),
@@ -124,12 +124,12 @@ fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<
     }
     let mut notes: Vec<Note> = Vec::new();
     if has_failed {
-        notes.extend(update_notes(service, &live));
+        notes.extend(update_progress_notes(service, &live));
     }
     notes.extend(failure.map(plain_note));
     if lacks {
         notes.extend(live.iter().filter_map(|task| not_running_note(world, task)));
-        notes.extend(finished_notes(world, service, now));
+        notes.extend(finished_slot_notes(world, service, now));
     }
     notes.extend(crashes);
     let name = service.name();

@@ -3,7 +3,7 @@
 use skep_proto::image::followed_tag;
 use skep_proto::v1::{Service, update_status::State};
 
-use crate::planner::follow_image::{current_digest, has_failed};
+use crate::planner::follow_image::{current_digest, has_image_failed};
 use crate::state::Nanos;
 use crate::text::format_duration;
 
@@ -11,7 +11,7 @@ use crate::text::format_duration;
 const DIGEST_LEN: usize = 19;
 
 /// Returns sentences on the image that a service follows; none if it follows none.
-pub(super) fn notes(service: &Service, now: Nanos) -> Vec<String> {
+pub(super) fn followed_image_notes(service: &Service, now: Nanos) -> Vec<String> {
     let spec = service.spec.as_ref().filter(|s| s.follow_image_ns > 0);
     let Some((spec, container)) = spec.and_then(|spec| Some((spec, spec.container()?))) else {
         return Vec::new();
@@ -56,7 +56,7 @@ pub(super) fn notes(service: &Service, now: Nanos) -> Vec<String> {
         0 => format!("an update to {digest} was rolled back {ago} ago{why}"),
         _ => format!("{tag} moved to {digest} {ago} ago, but the update was rolled back{why}"),
     };
-    let or = if has_failed(&last) {
+    let or = if has_image_failed(&last) {
         " or the tasks' settings change"
     } else {
         ""

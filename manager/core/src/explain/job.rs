@@ -7,10 +7,10 @@ use skep_proto::v1::{JobRun, Service, Task, TaskState};
 use crate::planner::jobs::slot::may_retry;
 use crate::state::service::job;
 use crate::state::{Nanos, World};
-use crate::text::{count, describe_outcome, format_duration};
+use crate::text::{count_u64, describe_outcome, format_duration};
 
 /// Formats the headline of a job: `backup: run 3: 1 running, 2 of 5 completed`.
-pub(super) fn headline(world: &World, service: &Service) -> String {
+pub(super) fn format_headline(world: &World, service: &Service) -> String {
     let name = service.name();
     let Some(iteration) = service.job_status.as_ref().map(|j| j.iteration) else {
         return format!("{name}: has not run yet");
@@ -19,10 +19,10 @@ pub(super) fn headline(world: &World, service: &Service) -> String {
         let tasks = world.tasks_of_service(service.id());
         tasks.filter(move |t| t.job_iteration == iteration)
     };
-    let running = count(of_run().filter(|t| t.state() == TaskState::Running && t.is_live()));
-    let completed = count(of_run().filter(|t| t.state() == TaskState::Complete));
+    let running = count_u64(of_run().filter(|t| t.state() == TaskState::Running && t.is_live()));
+    let completed = count_u64(of_run().filter(|t| t.state() == TaskState::Complete));
     let total = match &service.spec {
-        Some(spec) if spec.is_global() => completed + count(of_run().filter(|t| t.is_live())),
+        Some(spec) if spec.is_global() => completed + count_u64(of_run().filter(|t| t.is_live())),
         Some(spec) => spec.total_completions(),
         None => 0,
     };
@@ -30,7 +30,7 @@ pub(super) fn headline(world: &World, service: &Service) -> String {
 }
 
 /// Returns notes on the runs of a job.
-pub(super) fn notes(world: &World, service: &Service, now: Nanos) -> Vec<String> {
+pub(super) fn job_run_notes(world: &World, service: &Service, now: Nanos) -> Vec<String> {
     let mut notes = Vec::new();
     let status = service.schedule_status.clone().unwrap_or_default();
     for run in status.runs.iter().filter(|r| r.ended_at_ns == 0) {

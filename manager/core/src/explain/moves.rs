@@ -8,14 +8,15 @@ use skep_proto::v1::{Node, NodeState, Service, Task, TaskState};
 
 use crate::planner::Because;
 use crate::planner::depart::{
-    defers_replacement, reason_to_leave, stops_first, successor_overlaps, unavailable_budget,
+    defers_replacement, reason_to_leave, stops_before_successor, successor_overlaps,
+    unavailable_budget,
 };
 use crate::planner::disconnect::{ReplacementTime, replacement_time};
 use crate::planner::fit::probe::VerdictProbe;
 use crate::planner::lookup::node_name_or;
-use crate::planner::task_records::records;
+use crate::planner::task_records::records_in_slot;
 use crate::state::{Nanos, SECOND_NS, SlotKey, World};
-use crate::text::{count, display_name};
+use crate::text::{count_u64, node_display_name};
 
 /// Returns a note on why `task` has to leave its node, or may be replaced; `None` if neither.
 pub(super) fn move_note(
@@ -29,8 +30,8 @@ pub(super) fn move_note(
         return Some(disconnect_note(service, task, node, now));
     }
     let because = reason_to_leave(world, service, task)?;
-    let name = display_name(node);
-    let records = records(world, &SlotKey::for_task(task));
+    let name = node_display_name(node);
+    let records = records_in_slot(world, &SlotKey::for_task(task));
     let next = records.iter().rfind(|t| t.is_live() && t.id() != task.id());
     let why = match because {
         Because::Rebalanced => task.verdict.as_ref().map_or_else(
@@ -47,7 +48,7 @@ pub(super) fn move_note(
         Some(next) => format!(
             "it keeps running until its replacement on {} {} (currently {})",
             node_name_or(world, &next.node_id, &next.node_id),
-            if stops_first(world, service, task) {
+            if stops_before_successor(world, service, task) {
                 "is created"
             } else {
                 "is running"
@@ -69,7 +70,7 @@ pub(super) fn move_note(
 
 fn disconnect_note(service: &Service, task: &Task, node: &Node, now: Nanos) -> String {
     let since = node.status.as_ref().map_or(now, |s| s.since_ns);
-    let name = display_name(node);
+    let name = node_display_name(node);
     let absence = format_compact_duration(now.saturating_sub(since));
     let silent = format!("{name} has been unreachable for {absence}");
     let task = task.short_name();
@@ -90,10 +91,13 @@ fn disconnect_note(service: &Service, task: &Task, node: &Node, now: Nanos) -> S
 fn format_missing_replicas(world: &World, service: &Service) -> String {
     let up = |key: &&SlotKey| {
         let live: Vec<_> = world.tasks_in_slot(key).filter(|t| t.is_live()).collect();
-        let stops = live.len() > 1 && live.iter().any(|t| stops_first(world, service, t));
+        let stops = live.len() > 1
+            && live
+                .iter()
+                .any(|t| stops_before_successor(world, service, t));
         !stops && live.iter().any(|t| t.state() == TaskState::Running)
     };
-    let up = count(world.slots_of_service(service.id()).filter(up));
+    let up = count_u64(world.slots_of_service(service.id()).filter(up));
     match service.replicas().saturating_sub(up) {
         1 => "1 replica is".to_owned(),
         more => format!("{more} replicas are"),

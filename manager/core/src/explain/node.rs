@@ -9,26 +9,26 @@ use skep_proto::v1::{Availability, Explanation, Node, NodeState, Problem, Task, 
 
 use super::note::{NAMED_MAX, Note, plain_note};
 use super::volume::notes_for_node;
-use crate::planner::absent::{current_watch, down_since, mass_outage_size};
-use crate::planner::settings::{is_absent, removal_timeout};
-use crate::state::node::{LEADER_IN_DOUBT, newer_term};
+use crate::planner::absent::{current_leader_watch, down_since, mass_outage_size};
+use crate::planner::settings::{is_down_worker, node_removal_timeout};
+use crate::state::node::{LEADER_IN_DOUBT, reported_newer_term};
 use crate::state::service::has_homes;
-use crate::state::volume::only_copies;
+use crate::state::volume::volumes_current_on_node;
 use crate::state::{Nanos, World};
 use crate::text::{
-    count, display_name, format_duration, format_volume_names, free_disk_hint, join_names,
+    count_u64, format_duration, format_volume_names, free_disk_hint, join_names, node_display_name,
     pluralise, restart_engine_hint,
 };
 
 /// Whether the task was last reported as running, by an engine that no longer answers.
-pub(super) fn is_unconfirmed(world: &World, task: &Task) -> bool {
+pub(super) fn is_task_unconfirmed(world: &World, task: &Task) -> bool {
     let node = world.node(&task.node_id);
     task.state() == TaskState::Running
         && node.is_some_and(|n| n.state() != NodeState::Down && n.is_engine_unavailable())
 }
 
 /// Returns the leader's warning about a ready node, which is that a second host has its identity.
-fn duplicate_warning(node: &Node) -> Option<&str> {
+fn duplicate_identity_warning(node: &Node) -> Option<&str> {
     let status = node.status.as_ref()?;
     let is_warning = status.state() == NodeState::Ready && !status.message.is_empty();
     is_warning.then_some(status.message.as_str())
@@ -42,7 +42,7 @@ pub(super) fn engine_fault(node: &Node) -> Option<String> {
 
 /// Returns all problems of a ready node, as one sentence; `None` if it has none.
 pub(super) fn describe_faults(node: &Node) -> Option<String> {
-    let duplicate = duplicate_warning(node).map(str::to_owned);
+    let duplicate = duplicate_identity_warning(node).map(str::to_owned);
     let faults: Vec<String> = engine_fault(node).into_iter().chain(duplicate).collect();
     (!faults.is_empty()).then(|| faults.join("; "))
 }
@@ -53,7 +53,7 @@ pub(super) fn fault_notes(node: &Node) -> Vec<String> {
     if node.state() != NodeState::Ready {
         return notes;
     }
-    let name = display_name(node);
+    let name = node_display_name(node);
     if node.is_engine_unavailable() {
         notes.extend([
             "the node gets no new tasks; any that may still be running are left alone".to_owned(),
@@ -68,7 +68,7 @@ pub(super) fn fault_notes(node: &Node) -> Vec<String> {
             format!("try: {}", free_disk_hint(&name)),
         ]);
     }
-    if duplicate_warning(node).is_some() {
+    if duplicate_identity_warning(node).is_some() {
         notes.push(
             "try: run skep swarm leave on the rejected host, then join it as a separate node"
                 .to_owned(),
@@ -79,7 +79,7 @@ pub(super) fn fault_notes(node: &Node) -> Vec<String> {
 
 /// Returns the problem that nodes refuse the leader, because they have seen a newer term than its own.
 pub fn outdated_state_problem(world: &World) -> Option<Problem> {
-    let ahead = count(world.nodes().filter_map(|node| newer_term(node)));
+    let ahead = count_u64(world.nodes().filter_map(|node| reported_newer_term(node)));
     (ahead > 0).then(|| Problem {
         about: "managers".to_owned(),
         what: format!(
@@ -99,17 +99,17 @@ pub fn outdated_state_problem(world: &World) -> Option<Problem> {
 pub(super) fn node_notes(world: &World, live: &[Arc<Task>], now: Nanos) -> Vec<Note> {
     let nodes = nodes_of_tasks(world, live);
     let notes = nodes.iter().filter_map(|node| {
-        let name = display_name(node);
+        let name = node_display_name(node);
         Some(plain_note(match node.state() {
             NodeState::Ready => format!("{name}: {}", engine_fault(node)?),
-            _ => format!("{name} {}", node_note(node, now)?),
+            _ => format!("{name} {}", uncertain_state_note(node, now)?),
         }))
     });
     notes.collect()
 }
 
 /// Returns a note on a node whose state is uncertain.
-pub(super) fn node_note(node: &Node, now: Nanos) -> Option<String> {
+pub(super) fn uncertain_state_note(node: &Node, now: Nanos) -> Option<String> {
     let since = node.status.as_ref().map_or(now, |s| s.since_ns);
     let ago = format_duration(now.saturating_sub(since));
     match node.state() {
@@ -118,7 +118,7 @@ pub(super) fn node_note(node: &Node, now: Nanos) -> Option<String> {
              it stalled or most nodes went silent at once"
                 .to_owned(),
         ),
-        NodeState::Unknown if newer_term(node).is_some() => {
+        NodeState::Unknown if reported_newer_term(node).is_some() => {
             Some("rejects the managers' state as outdated: its tasks are left alone".to_owned())
         }
         NodeState::Suspect => Some(format!(
@@ -144,11 +144,11 @@ pub(super) fn nodes_of_tasks(world: &World, tasks: &[Arc<Task>]) -> Vec<Node> {
 pub(super) fn explain_node(world: &World, node: &Arc<Node>, now: Nanos) -> Explanation {
     let live = world.tasks_on_node(node.id()).filter(|task| task.is_live());
     let tasks: Vec<Task> = live.map(|task| (**task).clone()).collect();
-    let name = display_name(node);
+    let name = node_display_name(node);
     let well = tasks
         .iter()
-        .filter(|task| task.state() == task.target_state() && !is_unconfirmed(world, task));
-    let (running, desired) = (count(well), count(tasks.iter()));
+        .filter(|task| task.state() == task.target_state() && !is_task_unconfirmed(world, task));
+    let (running, desired) = (count_u64(well), count_u64(tasks.iter()));
     let mut notes = Vec::new();
     if let Some(problem) = node_problem(node, now) {
         notes.push(problem.what);
@@ -188,10 +188,10 @@ pub(super) fn node_problem(node: &Node, now: Nanos) -> Option<Problem> {
             format!("has been down for {ago}: it is not responding to the managers")
         }
         NodeState::Ready => describe_faults(node)?,
-        NodeState::Suspect | NodeState::Unknown => node_note(node, now)?,
+        NodeState::Suspect | NodeState::Unknown => uncertain_state_note(node, now)?,
     };
     Some(Problem {
-        about: format!("node {}", display_name(node)),
+        about: format!("node {}", node_display_name(node)),
         what,
         notes: Vec::new(),
     })
@@ -200,12 +200,12 @@ pub(super) fn node_problem(node: &Node, now: Nanos) -> Option<Problem> {
 /// Explains when a worker that is down is removed, or why it is not.
 pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<String> {
     let cluster = world.cluster();
-    let limit = removal_timeout(cluster.and_then(|cluster| cluster.spec.as_ref()));
-    let Some(limit) = limit.filter(|_| is_absent(node)) else {
+    let limit = node_removal_timeout(cluster.and_then(|cluster| cluster.spec.as_ref()));
+    let Some(limit) = limit.filter(|_| is_down_worker(node)) else {
         return Vec::new();
     };
-    let name = display_name(node);
-    let copies: Vec<&str> = only_copies(world, node.id())
+    let name = node_display_name(node);
+    let copies: Vec<&str> = volumes_current_on_node(world, node.id())
         .map(|v| v.name.as_str())
         .collect();
     let remove_hint = format!("try: skep node rm {name} if it is gone for good");
@@ -240,7 +240,7 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
         return vec![note, remove_hint];
     }
     let from = cluster
-        .and_then(|cluster| current_watch(cluster, now))
+        .and_then(|cluster| current_leader_watch(cluster, now))
         .map_or(now, |watch| watch.since_ns);
     let seen = now.saturating_sub(down_since(node).max(from));
     let left = format_duration(limit.saturating_sub(seen));

@@ -6,8 +6,10 @@ use skep_proto::v1::Service;
 use crate::state::World;
 
 /// Returns a note on each quota of a stack.
-pub(super) fn notes(world: &World, stack: &str) -> Vec<String> {
-    quota_usage(world, stack).map(|(note, _)| note).collect()
+pub(super) fn stack_quota_notes(world: &World, stack: &str) -> Vec<String> {
+    describe_quota_usage(world, stack)
+        .map(|(note, _)| note)
+        .collect()
 }
 
 /// Iterates over notes on the quotas that keep deployers from adding a task to a service.
@@ -15,11 +17,11 @@ pub(super) fn exhausted_quota_notes(
     world: &World,
     service: &Service,
 ) -> impl Iterator<Item = String> {
-    let usage = quota_usage(world, service.owner_stack());
+    let usage = describe_quota_usage(world, service.owner_stack());
     usage.filter_map(|(note, is_reached)| is_reached.then_some(note))
 }
 
-fn quota_usage(world: &World, owner: &str) -> impl Iterator<Item = (String, bool)> {
+fn describe_quota_usage(world: &World, owner: &str) -> impl Iterator<Item = (String, bool)> {
     let (stack, grant) = (grant_name(owner), world.grant(owner));
     Quota::ALL.into_iter().filter_map(move |quota| {
         let (name, limit) = (quota.name(), quota.limit(&grant)?);

@@ -7,7 +7,7 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Explanation, NodeState, Service, Task, TaskState, update_status::State};
 
-use super::node::{is_unconfirmed, node_notes, nodes_of_tasks};
+use super::node::{is_task_unconfirmed, node_notes, nodes_of_tasks};
 use super::note::{Note, merge_notes, plain_note, task_note};
 use super::quotas::exhausted_quota_notes;
 use super::task::{not_running_note, task_notes};
@@ -17,12 +17,12 @@ use crate::planner::backoff::delays_placement;
 use crate::planner::fit::is_eligible_node;
 use crate::planner::fit::probe::VerdictProbe;
 use crate::planner::order;
-use crate::planner::restart_policy::{may_restart, policy};
-use crate::planner::task_records::{occupies_slot, records};
+use crate::planner::restart_policy::{current_restart_policy, may_restart};
+use crate::planner::task_records::{occupies_slot, records_in_slot};
 use crate::state::service::sleep::{self, is_asleep};
-use crate::state::update_phase::is_canary;
+use crate::state::update_phase::is_awaiting_promotion;
 use crate::state::{Nanos, SECOND_NS, World, update_phase};
-use crate::text::{count, format_duration};
+use crate::text::{count_u64, format_duration};
 
 /// Running and desired tasks of a service, as numbers and as a headline.
 pub(super) struct ServiceSummary {
@@ -47,8 +47,8 @@ pub(super) fn summarise_service(
         node.is_some_and(|n| n.state() == NodeState::Down)
     };
     let runs = |t: &&Arc<Task>| t.state() == TaskState::Running && !is_down(&t.node_id);
-    let unconfirmed = count(live.iter().filter(|t| is_unconfirmed(world, t)));
-    let running = count(live.iter().filter(runs)).saturating_sub(unconfirmed);
+    let unconfirmed = count_u64(live.iter().filter(|t| is_task_unconfirmed(world, t)));
+    let running = count_u64(live.iter().filter(runs)).saturating_sub(unconfirmed);
     let desired = if service.is_stopped() {
         0
     } else if let Some(spec) = &service.spec
@@ -58,12 +58,12 @@ pub(super) fn summarise_service(
         spec.max_concurrent().min(spec.total_completions())
     } else if service.is_global() {
         let nodes = world.nodes();
-        count(nodes.filter(|n| is_eligible_node(world, service, n)))
+        count_u64(nodes.filter(|n| is_eligible_node(world, service, n)))
     } else {
         service.replicas()
     };
     let mut headline = if service.is_job() {
-        job::headline(world, service)
+        job::format_headline(world, service)
     } else {
         format!("{}: {running} of {desired} running", service.name())
     };
@@ -96,19 +96,27 @@ pub(super) fn summarise_service(
 pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos) -> Explanation {
     let live = live_tasks(world, service);
     let sum = summarise_service(world, service, &live);
-    let mut notes = update_notes(service, &live);
+    let mut notes = update_progress_notes(service, &live);
     notes.extend(stopped_note(service));
     notes.extend(standby_note(service));
     notes.extend(hold_notes(service, now).map(plain_note));
-    notes.extend(image::notes(service, now).into_iter().map(plain_note));
+    notes.extend(
+        image::followed_image_notes(service, now)
+            .into_iter()
+            .map(plain_note),
+    );
     notes.extend(autoscaling_note(service, now));
-    let backups = volume_backups::notes(world, service, now);
+    let backups = volume_backups::volume_backup_notes(world, service, now);
     notes.extend(backups.into_iter().map(plain_note));
     notes.extend(wake_failure_note(service, now).map(plain_note));
     notes.extend(idle_note(service));
     notes.extend(exhausted_quota_notes(world, service).map(plain_note));
     if service.is_job() {
-        notes.extend(job::notes(world, service, now).into_iter().map(plain_note));
+        notes.extend(
+            job::job_run_notes(world, service, now)
+                .into_iter()
+                .map(plain_note),
+        );
     }
     let mut probe = VerdictProbe::new(world, service, now);
     let missing = OnceCell::new();
@@ -118,7 +126,7 @@ pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos)
     let of_volumes = notes_for_service(world, service, &live, now);
     notes.extend(of_volumes.into_iter().map(plain_note));
     notes = merge_notes(notes);
-    notes.extend(finished_notes(world, service, now));
+    notes.extend(finished_slot_notes(world, service, now));
     notes.extend(node_notes(world, &live, now));
     Explanation {
         service: Some((**service).clone()),
@@ -193,7 +201,7 @@ fn is_starting(task: &Task) -> bool {
         && task.desired() == task.target_state()
 }
 
-pub(super) fn update_notes(service: &Service, live: &[Arc<Task>]) -> Vec<Note> {
+pub(super) fn update_progress_notes(service: &Service, live: &[Arc<Task>]) -> Vec<Note> {
     let Some(status) = &service.update_status else {
         return Vec::new();
     };
@@ -207,7 +215,7 @@ pub(super) fn update_notes(service: &Service, live: &[Arc<Task>]) -> Vec<Note> {
             )),
         ];
     }
-    if is_canary(service) {
+    if is_awaiting_promotion(service) {
         return vec![plain_note(status.message.clone())];
     }
     if status.state() == State::RollbackCompleted && !status.first_failure.is_empty() {
@@ -230,15 +238,15 @@ pub(super) fn update_notes(service: &Service, live: &[Arc<Task>]) -> Vec<Note> {
 }
 
 /// Returns notes on slots whose task has ended and is not restarted.
-pub(super) fn finished_notes(world: &World, service: &Service, now: Nanos) -> Vec<Note> {
-    let policy = policy(service);
+pub(super) fn finished_slot_notes(world: &World, service: &Service, now: Nanos) -> Vec<Note> {
+    let policy = current_restart_policy(service);
     let mut notes = Vec::new();
     // Jobs have notes per run instead.
     if service.is_job() {
         return notes;
     }
     for key in world.slots_of_service(service.id()) {
-        let records = records(world, key);
+        let records = records_in_slot(world, key);
         let is_idle = !records.iter().any(|t| t.is_live());
         let Some(last) = records
             .last()
@@ -262,13 +270,13 @@ pub(super) fn finished_notes(world: &World, service: &Service, now: Nanos) -> Ve
 }
 
 /// Returns why no task of the service is ready; `None` if one is.
-pub(crate) fn why_none_is_ready(world: &World, service: &Service, now: Nanos) -> Option<String> {
+pub(crate) fn no_ready_task_reason(world: &World, service: &Service, now: Nanos) -> Option<String> {
     let live = live_tasks(world, service);
     if live.iter().any(|task| task.state() == TaskState::Running) {
         return None;
     }
     let note = live.iter().find_map(|task| not_running_note(world, task));
-    let note = note.or_else(|| finished_notes(world, service, now).pop());
+    let note = note.or_else(|| finished_slot_notes(world, service, now).pop());
     Some(note.map_or_else(|| "no task became ready".to_owned(), |note| note.text))
 }
 

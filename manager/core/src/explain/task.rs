@@ -9,18 +9,18 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Explanation, RestartHistory, Service, Task, TaskState, Verdict};
 
 use super::moves::move_note;
-use super::node::{is_unconfirmed, node_notes, nodes_of_tasks};
+use super::node::{is_task_unconfirmed, node_notes, nodes_of_tasks};
 use super::note::{Note, plain_note, task_note};
 use super::volume;
 use crate::planner::backoff::{PATIENT, delays_placement, is_on_probation};
 use crate::planner::fit::probe::VerdictProbe;
 use crate::planner::lookup::node_name_or;
-use crate::planner::restart_policy::policy;
-use crate::planner::task_records::records;
-use crate::planner::volumes::fence::predecessor;
+use crate::planner::restart_policy::current_restart_policy;
+use crate::planner::task_records::records_in_slot;
+use crate::planner::volumes::fence::blocking_predecessor;
 use crate::planner::{depart, order, restart};
 use crate::state::{Nanos, SlotKey, World};
-use crate::text::{describe_outcome, display_name, format_duration};
+use crate::text::{describe_outcome, format_duration, node_display_name};
 
 pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Explanation {
     let service = world.service(&task.service_id);
@@ -28,7 +28,7 @@ pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Expla
     let error = task.status.as_ref().map_or("", |s| s.error.as_str());
     let mut headline = format!("{} is {}", task.short_name(), task.state().word());
     if let Some(node) = world.node(&task.node_id) {
-        headline.push_str(&format!(" on {}", display_name(node)));
+        headline.push_str(&format!(" on {}", node_display_name(node)));
     }
     if !error.is_empty() {
         headline.push_str(&format!(": {error}"));
@@ -39,12 +39,14 @@ pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Expla
             let mut probe = VerdictProbe::new(world, service, now);
             notes.extend(task_notes(&mut probe, &OnceCell::new(), task));
             let mounted = world.volumes_of_task(task);
-            let texts = mounted.flat_map(|v| volume::notes(world, v, now));
+            let texts = mounted.flat_map(|v| volume::notes_for_volume(world, v, now));
             notes.extend(texts.map(plain_note));
         }
         Some(service) => {
             let key = SlotKey::for_task(task);
-            let next = records(world, &key).into_iter().rfind(|t| t.is_live());
+            let next = records_in_slot(world, &key)
+                .into_iter()
+                .rfind(|t| t.is_live());
             notes.push(plain_note(match next {
                 Some(next) => {
                     let (id, state) = (next.id(), next.state().word());
@@ -61,7 +63,7 @@ pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Expla
         nodes: nodes_of_tasks(world, &tasks),
         tasks: vec![(**task).clone()],
         desired: 1,
-        running: u64::from(task.state() == TaskState::Running && !is_unconfirmed(world, task)),
+        running: u64::from(task.state() == TaskState::Running && !is_task_unconfirmed(world, task)),
         notes: notes.into_iter().map(|n| n.text).collect(),
         headline,
         ..Explanation::default()
@@ -79,7 +81,7 @@ pub(super) fn task_notes(
     if let Some(message) = order::dependency_wait_message(task) {
         notes.push(task_note(task, message.to_owned()));
     } else if task.state() < TaskState::Assigned && !delays_placement(task) {
-        match probe.verdict(task) {
+        match probe.verdict_for(task) {
             Some(verdict) => notes.extend(verdict_notes(task, &verdict)),
             None => notes.push(task_note(task, "is about to be scheduled".to_owned())),
         }
@@ -89,14 +91,14 @@ pub(super) fn task_notes(
     if let Some(text) = fence_note(world, service, task, now) {
         notes.push(task_note(task, text));
     } else if task.desired() == TaskState::Ready {
-        let records = records(world, &SlotKey::for_task(task));
+        let records = records_in_slot(world, &SlotKey::for_task(task));
         // If the old task has to stop first, its own note explains that.
-        let stops_first = |t: &Arc<Task>| depart::stops_first(world, service, t);
+        let stops_first = |t: &Arc<Task>| depart::stops_before_successor(world, service, t);
         let before = records
             .iter()
             .rfind(|t| t.id() != task.id() && !t.is_live());
         if let Some(before) = before.filter(|_| !records.iter().any(stops_first)) {
-            let text = describe_wait(world, service, task, before, now);
+            let text = describe_start_delay(world, service, task, before, now);
             notes.push(task_note(task, text));
         }
     }
@@ -132,7 +134,7 @@ pub(super) fn failures_in_a_row(task: &Task) -> u64 {
     history.map_or(0, RestartHistory::consecutive_failures)
 }
 
-fn describe_wait(
+fn describe_start_delay(
     world: &World,
     service: &Service,
     task: &Task,
@@ -152,7 +154,7 @@ fn describe_wait(
         };
     }
     let node = node_name_or(world, &before.node_id, &before.node_id);
-    let latest = restart::predecessor_deadline(service, task, before);
+    let latest = restart::predecessor_stop_deadline(service, task, before);
     let wait = format_duration(latest.saturating_sub(now));
     format!("starts when the previous task has stopped on {node}, in {wait} at the latest")
 }
@@ -169,7 +171,7 @@ fn verdict_notes(task: &Task, verdict: &Verdict) -> Vec<Note> {
 pub(super) fn not_running_note(world: &World, task: &Task) -> Option<Note> {
     if task.state() == TaskState::Running {
         let text = "may still be running, but its engine is not responding";
-        return is_unconfirmed(world, task).then(|| task_note(task, text.to_owned()));
+        return is_task_unconfirmed(world, task).then(|| task_note(task, text.to_owned()));
     }
     if let Some(message) = order::dependency_wait_message(task) {
         return Some(task_note(task, message.to_owned()));
@@ -180,7 +182,7 @@ pub(super) fn not_running_note(world: &World, task: &Task) -> Option<Note> {
     };
     let verdict = task.verdict.as_ref().map(|v| v.summary.clone());
     let before = || {
-        let records = records(world, &SlotKey::for_task(task));
+        let records = records_in_slot(world, &SlotKey::for_task(task));
         let last = records.into_iter().rfind(|t| !t.is_live())?;
         Some(format!("{}: {}", last.state().word(), error(&last)?))
     };
@@ -200,11 +202,11 @@ pub(super) fn crash_loop_note(
     let is_in_loop = task.state() == TaskState::Running
         && times >= PATIENT
         && !service.is_job()
-        && is_on_probation(&policy(service), task, now);
+        && is_on_probation(&current_restart_policy(service), task, now);
     if !is_in_loop {
         return None;
     }
-    let records = records(world, &SlotKey::for_task(task));
+    let records = records_in_slot(world, &SlotKey::for_task(task));
     // The task history may be too short to have it.
     let last = records.iter().rfind(|t| !t.is_live());
     let last = last.map_or_else(String::new, |last| {
@@ -221,7 +223,7 @@ pub(super) fn fence_note(
     task: &Task,
     now: Nanos,
 ) -> Option<String> {
-    let (at, old) = predecessor(world, service, task)?;
+    let (at, old) = blocking_predecessor(world, service, task)?;
     if at <= now || task.desired() != TaskState::Ready {
         return None;
     }

@@ -13,9 +13,11 @@ use skep_proto::v1::{
 use crate::planner::lookup::node_name_or;
 use crate::planner::settings::ignores_plain_volumes;
 use crate::state::service::is_singleton;
-use crate::state::volume::{current_node_id, only_copies, owner, unavailable_reason};
+use crate::state::volume::{
+    current_node_id, owning_service, unavailable_reason, volumes_current_on_node,
+};
 use crate::state::{Nanos, World};
-use crate::text::{display_name, format_duration, format_volume_names};
+use crate::text::{format_duration, format_volume_names, node_display_name};
 
 /// Maximum copies of one volume that get a note.
 const COPIES_MAX: usize = 10;
@@ -43,13 +45,13 @@ fn recovery_options(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<Stri
         ],
     };
     let is_usable = |node: &&Arc<Node>| {
-        let copy = volume.copy_on(node.id());
+        let copy = volume.copy_on_node(node.id());
         node.state() == NodeState::Ready
             && copy.is_none_or(|copy| !matches!(copy.state(), State::Incoming | State::Discarded))
     };
-    let others = world.nodes_reporting(name).filter(is_usable);
+    let others = world.nodes_reporting_volume(name).filter(is_usable);
     notes.extend(others.take(COPIES_MAX).map(|node| {
-        let node = display_name(node);
+        let node = node_display_name(node);
         format!(
             "try: skep volume recover --from {node} {name} continues with the other copy on {node}"
         )
@@ -93,9 +95,12 @@ fn describe_move(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<(Str
 }
 
 /// Returns the problem of a volume that a service needs: it is lost, or cannot leave a drained node.
-pub(super) fn problem(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<Problem> {
+pub(super) fn volume_problem(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<Problem> {
     let is_needed = || {
-        world.tasks_mounting(&volume.name).any(|t| t.is_live()) || owner(world, volume).is_some()
+        world
+            .tasks_mounting_volume(&volume.name)
+            .any(|t| t.is_live())
+            || owning_service(world, volume).is_some()
     };
     let is_stuck = volume.r#move.as_ref().is_some_and(|moving| {
         moving.automatic && matches!(moving.stage(), Stage::Failed | Stage::Blocked)
@@ -113,7 +118,7 @@ pub(super) fn problem(world: &World, volume: &SwarmVolume, now: Nanos) -> Option
 }
 
 /// Returns everything that is unusual about a volume.
-pub(super) fn notes(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<String> {
+pub(super) fn notes_for_volume(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<String> {
     let name = &volume.name;
     let mut notes = Vec::new();
     if let Some((what, advice)) = describe_move(world, volume, now) {
@@ -142,13 +147,13 @@ pub(super) fn notes_for_service(
 ) -> Vec<String> {
     let owned = world
         .volumes_of_service(service.id())
-        .filter(|v| owner(world, v).is_some());
+        .filter(|v| owning_service(world, v).is_some());
     let mounted = live.iter().flat_map(|task| &task.volumes);
     let names: BTreeSet<&String> = owned.map(|v| &v.name).chain(mounted).collect();
     let is_alone = service.spec.as_ref().is_some_and(is_singleton);
     let volumes = names.into_iter().filter_map(|name| world.volume(name));
     let each = volumes.map(|volume| {
-        let mut notes = notes(world, volume, now);
+        let mut notes = notes_for_volume(world, volume, now);
         if is_alone
             && volume.kind() == VolumeKind::PerNode
             && !volume.declared
@@ -168,11 +173,13 @@ pub(super) fn notes_for_service(
 
 /// Returns notes on the volumes whose data is on a node.
 pub(super) fn notes_for_node(world: &World, node: &Node, now: Nanos) -> Vec<String> {
-    let volumes: Vec<&Arc<SwarmVolume>> = only_copies(world, node.id()).collect();
+    let volumes: Vec<&Arc<SwarmVolume>> = volumes_current_on_node(world, node.id()).collect();
     let names: Vec<&str> = volumes.iter().map(|volume| volume.name.as_str()).collect();
     let held = (!names.is_empty())
         .then(|| format!("it has the only copy of {}", format_volume_names(&names)));
-    let each = volumes.iter().map(|volume| notes(world, volume, now));
+    let each = volumes
+        .iter()
+        .map(|volume| notes_for_volume(world, volume, now));
     let unusual = each.filter(|notes| !notes.is_empty());
     let unusual = unusual.take(EXPLAINED_MAX).flatten();
     held.into_iter().chain(unusual).collect()
@@ -181,20 +188,20 @@ pub(super) fn notes_for_node(world: &World, node: &Node, now: Nanos) -> Vec<Stri
 /// Explains one volume.
 pub(super) fn explain_volume(world: &World, volume: &SwarmVolume, now: Nanos) -> Explanation {
     let name = &volume.name;
-    let headline = match (volume.kind(), volume.current()) {
+    let headline = match (volume.kind(), volume.current_copy()) {
         (_, Some(copy)) => format!("volume {name} has a single copy, on {}", copy.hostname),
         (VolumeKind::Single | VolumeKind::Unspecified, None) => {
             format!("volume {name} has no data yet")
         }
         (kind, None) => format!("volume {name} is {}", kind.word()),
     };
-    let mut problems = Vec::from_iter(problem(world, volume, now));
+    let mut problems = Vec::from_iter(volume_problem(world, volume, now));
     for problem in &mut problems {
         problem.notes.clear();
     }
     Explanation {
         headline,
-        notes: notes(world, volume, now),
+        notes: notes_for_volume(world, volume, now),
         problems,
         ..Explanation::default()
     }

@@ -89,7 +89,7 @@ fn current_over_limit_message(world: &World, service: &Service) -> Option<String
 }
 
 /// Returns the problems of the swarm's volume backups, one for each reason.
-pub(super) fn problems(world: &World, now: Nanos) -> Vec<Problem> {
+pub(super) fn volume_backup_problems(world: &World, now: Nanos) -> Vec<Problem> {
     let asks = |service: &&Arc<Service>| !service.volume_backups.is_empty();
     let services: Vec<&str> = world.services().filter(asks).map(|s| s.name()).collect();
     if lacks_destination(world, !services.is_empty()) {
@@ -126,7 +126,11 @@ pub(super) fn problems(world: &World, now: Nanos) -> Vec<Problem> {
 }
 
 /// Returns notes on the backups of a service's volumes: failures, and warnings about complete ones.
-pub(super) fn notes(world: &World, service: &Arc<Service>, now: Nanos) -> Vec<String> {
+pub(super) fn volume_backup_notes(
+    world: &World,
+    service: &Arc<Service>,
+    now: Nanos,
+) -> Vec<String> {
     if lacks_destination(world, !service.volume_backups.is_empty()) {
         let specs = service.spec.iter();
         return specs.filter_map(|spec| warning(world, spec)).collect();

@@ -30,9 +30,9 @@ pub use crate::compat::level::*;
 const FIELDS: &str = include_str!("fields.txt");
 
 static LEVELS: LazyLock<BTreeMap<(&str, &str), u32>> =
-    LazyLock::new(|| parse_rows(FIELDS).collect());
+    LazyLock::new(|| parse_level_table(FIELDS).collect());
 
-fn parse_rows(table: &str) -> impl Iterator<Item = ((&str, &str), u32)> {
+fn parse_level_table(table: &str) -> impl Iterator<Item = ((&str, &str), u32)> {
     let lines = table.lines().filter(|line| !line.starts_with('#'));
     lines
         .filter_map(|line| {
@@ -55,7 +55,7 @@ fn field_level(field: &FieldDescriptor) -> u32 {
 
 /// Returns the level that a text needs in a field called `cron`: older managers would never run a
 /// schedule of several expressions.
-fn cron_level(text: &[u8]) -> u32 {
+fn required_level_for_cron(text: &[u8]) -> u32 {
     if text.contains(&b';') { 3 } else { 1 }
 }
 
@@ -81,7 +81,7 @@ pub fn required_level(request: &WriteRequest, level: u32) -> Option<NewerField> 
             path: String::new(),
         });
     }
-    if is_report(verb) {
+    if is_report_verb(verb) {
         return None;
     }
     let (_, newer) = without_newer_fields("WriteRequest", request, level)?;
@@ -90,7 +90,7 @@ pub fn required_level(request: &WriteRequest, level: u32) -> Option<NewerField> 
 
 /// Whether a verb is recorded without its newer fields, and raises nothing: reports of facts, and a
 /// manager's new address, without which that manager cannot be asked what it knows.
-fn is_report(verb: &Verb) -> bool {
+fn is_report_verb(verb: &Verb) -> bool {
     matches!(
         verb,
         Verb::RegisterNode(_)
@@ -111,7 +111,7 @@ pub fn downgrade_changes(mut changes: Vec<Change>, level: u32) -> (Vec<Change>, 
     if level < kube::LEVEL {
         for change in &mut changes {
             if let Some(change::Change::Put(object)) = &mut change.change {
-                label_form::to_labels(object);
+                label_form::to_label_form(object);
             }
         }
     }
@@ -159,7 +159,7 @@ fn remove_newer_fields(
         if field.name() == "cron"
             && let Some(text) = message.get_field(&field).as_str()
         {
-            level = level.max(cron_level(text.as_bytes()));
+            level = level.max(required_level_for_cron(text.as_bytes()));
         }
         if level > above {
             message.clear_field(&field);

@@ -6,10 +6,10 @@ use std::sync::LazyLock;
 
 use prost_reflect::{Kind, MessageDescriptor};
 
-use super::{cron_level, field_level};
+use super::{field_level, required_level_for_cron};
 use crate::descriptors::POOL;
 
-struct Field {
+struct FieldLevelInfo {
     level: u32,
     is_cron: bool,
     /// Name of the message that the field holds.
@@ -17,7 +17,7 @@ struct Field {
 }
 
 /// Fields by number, by the full name of their message.
-static MESSAGES: LazyLock<BTreeMap<String, BTreeMap<u64, Field>>> = LazyLock::new(|| {
+static MESSAGES: LazyLock<BTreeMap<String, BTreeMap<u64, FieldLevelInfo>>> = LazyLock::new(|| {
     let pool = POOL.as_ref();
     let messages = pool.into_iter().flat_map(|pool| pool.all_messages());
     messages
@@ -25,13 +25,13 @@ static MESSAGES: LazyLock<BTreeMap<String, BTreeMap<u64, Field>>> = LazyLock::ne
         .collect()
 });
 
-fn fields_by_number(message: &MessageDescriptor) -> BTreeMap<u64, Field> {
+fn fields_by_number(message: &MessageDescriptor) -> BTreeMap<u64, FieldLevelInfo> {
     let field = |field: prost_reflect::FieldDescriptor| {
         let inner = match field.kind() {
             Kind::Message(inner) => Some(inner.full_name().to_owned()),
             _ => None,
         };
-        let known = Field {
+        let known = FieldLevelInfo {
             // The entries of a map are messages of their own, and as old as the map.
             level: if message.is_map_entry() {
                 1
@@ -68,7 +68,7 @@ pub fn highest_level(message: &str, mut bytes: &[u8]) -> Option<u32> {
         let (content, rest) = bytes.split_at_checked(length)?;
         bytes = rest;
         if field.is_cron {
-            highest = highest.max(cron_level(content));
+            highest = highest.max(required_level_for_cron(content));
         }
         if let Some(inner) = &field.message {
             highest = highest.max(self::highest_level(inner, content)?);

@@ -51,7 +51,7 @@ fn every_field_has_a_level() {
     let known: BTreeSet<(&str, &str)> = LEVELS.keys().copied().collect();
     assert_eq!(
         known.len(),
-        parse_rows(FIELDS).count(),
+        parse_level_table(FIELDS).count(),
         "a field has two levels"
     );
     let all = fields();

@@ -14,15 +14,15 @@ use skep_proto::v1::{Cluster, Node, NodeState, Watch};
 
 use super::dirty::TimerTarget;
 use super::draft::Draft;
-use super::settings::{is_absent, removal_timeout};
+use super::settings::{is_down_worker, node_removal_timeout};
 use super::{Planner, Reason};
 use crate::state::change::put;
 use crate::state::node::LEFT;
 use crate::state::node_removal::removal_changes;
 use crate::state::service::has_homes;
-use crate::state::volume::only_copies;
+use crate::state::volume::volumes_current_on_node;
 use crate::state::{Nanos, SECOND_NS, World};
-use crate::text::{display_name, format_duration};
+use crate::text::{format_duration, node_display_name};
 
 const MINUTE_NS: Nanos = 60 * SECOND_NS;
 /// Interval at which a leader notes that it watches. Nodes are removed at these times only.
@@ -37,7 +37,7 @@ pub(crate) fn down_since(node: &Node) -> Nanos {
 }
 
 /// Returns the last note, unless a gap has followed it.
-pub(crate) fn current_watch(cluster: &Cluster, now: Nanos) -> Option<&Watch> {
+pub(crate) fn current_leader_watch(cluster: &Cluster, now: Nanos) -> Option<&Watch> {
     let watch = cluster.watch.as_ref()?;
     let gap = now.saturating_sub(watch.at_ns);
     (0..=GAP_NS_MAX).contains(&gap).then_some(watch)
@@ -65,7 +65,7 @@ pub(crate) fn mass_outage_size(world: &World) -> usize {
 }
 
 /// Returns the nodes that have the only volumes of a slot.
-fn home_nodes(world: &World) -> BTreeSet<&str> {
+fn slot_home_node_ids(world: &World) -> BTreeSet<&str> {
     let services = world.services().filter(|service| has_homes(service));
     let homes = services.flat_map(|service| &service.homes);
     homes.map(|home| home.node_id.as_str()).collect()
@@ -76,17 +76,18 @@ impl Planner {
     pub(super) fn remove_absent_nodes(&mut self, draft: &mut Draft) {
         self.dirty.cancel_timer(&TimerTarget::Absent);
         let now = draft.now;
-        let (Some(limit), Some(cluster)) =
-            (removal_timeout(draft.cluster()), draft.world.cluster())
-        else {
+        let (Some(limit), Some(cluster)) = (
+            node_removal_timeout(draft.cluster_spec()),
+            draft.world.cluster(),
+        ) else {
             return;
         };
-        let absent = draft.world.nodes().filter(|node| is_absent(node));
+        let absent = draft.world.nodes().filter(|node| is_down_worker(node));
         let absent: Vec<Arc<Node>> = absent.cloned().collect();
         if absent.is_empty() {
             return;
         }
-        let from = match current_watch(cluster, now) {
+        let from = match current_leader_watch(cluster, now) {
             Some(watch) if now < watch.at_ns.saturating_add(NOTE_EVERY_NS) => {
                 let next = watch.at_ns.saturating_add(NOTE_EVERY_NS);
                 return self.dirty.set_timer(next, TimerTarget::Absent);
@@ -94,12 +95,14 @@ impl Planner {
             Some(watch) if mass_outage_size(&draft.world) == 0 => watch.since_ns,
             _ => now,
         };
-        let homes = home_nodes(&draft.world);
+        let homes = slot_home_node_ids(&draft.world);
         let is_due = |node: &&Arc<Node>| {
             let seen = now.saturating_sub(down_since(node).max(from));
             seen >= limit
                 && !homes.contains(node.id())
-                && only_copies(&draft.world, node.id()).next().is_none()
+                && volumes_current_on_node(&draft.world, node.id())
+                    .next()
+                    .is_none()
         };
         let due: Vec<&Arc<Node>> = absent.iter().filter(is_due).collect();
         for node in due {
@@ -115,7 +118,7 @@ impl Planner {
             for change in removal_changes(&draft.world, node, now, &why) {
                 self.observe(&draft.apply_change(change));
             }
-            let node = display_name(node);
+            let node = node_display_name(node);
             draft.reasons.push(Reason::NodeForgotten { node, why });
         }
         let Some(cluster) = draft.world.cluster() else {

@@ -18,7 +18,9 @@ use skep_proto::v1::{
 use super::Planner;
 use super::draft::Draft;
 use super::fit::filter::Requirements;
-use super::fit::networks::{dynamic_networks, exhausted_verdict, slot_address, task_networks};
+use super::fit::networks::{
+    dynamically_addressed_networks, free_static_address, no_address_verdict, task_networks,
+};
 use super::fit::usage::host_port_key;
 use super::lookup::current_task_spec;
 use super::schedule::TaskGroup;
@@ -43,7 +45,7 @@ pub(super) struct AddressAllocator {
 
 impl AddressAllocator {
     /// Returns the next free address of a network, and advances the cursor.
-    fn next_free(&mut self, world: &World, network_id: &str) -> Option<NetworkAddress> {
+    fn next_free_address(&mut self, world: &World, network_id: &str) -> Option<NetworkAddress> {
         let (range, next) = self.range_and_cursor(world, network_id)?;
         let addr = world.addresses().next_free(range, *next)?;
         *next = addr + 1;
@@ -84,7 +86,7 @@ pub(super) fn has_address_on(addresses: &[NetworkAddress], network_id: &str) -> 
 }
 
 /// Whether a task of a service has an address on a network.
-pub(super) fn has_task_on(world: &World, service_id: &str, network_id: &str) -> bool {
+pub(super) fn has_task_on_network(world: &World, service_id: &str, network_id: &str) -> bool {
     let mut tasks = world.tasks_of_service(service_id);
     tasks.any(|task| has_address_on(task.held_addresses(), network_id))
 }
@@ -106,8 +108,10 @@ impl Planner {
         slot: u64,
     ) -> Option<Vec<NetworkAddress>> {
         let address = |id: &str| match wants.chosen.get(id) {
-            Some(chosen) => static_address(world, id, &slot_address(world, chosen, slot).ok()?),
-            None => self.addresses.next_free(world, id),
+            Some(chosen) => {
+                static_address(world, id, &free_static_address(world, chosen, slot).ok()?)
+            }
+            None => self.addresses.next_free_address(world, id),
         };
         task_networks(world, wants).map(address).collect()
     }
@@ -121,14 +125,14 @@ impl Planner {
         tasks: usize,
         now: Nanos,
     ) -> Option<(usize, Verdict)> {
-        let (free, id) = dynamic_networks(world, wants)
+        let (free, id) = dynamically_addressed_networks(world, wants)
             .map(|id| {
                 let range = self.addresses.range_and_cursor(world, id);
                 let free = range.map_or(0, |(range, _)| world.addresses().count_free(range, tasks));
                 (free, id)
             })
             .min()?;
-        (free < tasks).then(|| (free, exhausted_verdict(world, wants, id, now)))
+        (free < tasks).then(|| (free, no_address_verdict(world, wants, id, now)))
     }
 
     /// Returns the virtual address that a service should have on a network,
@@ -158,10 +162,10 @@ impl Planner {
         }
         let (range, _) = self.addresses.range_and_cursor(world, id)?;
         let spare = world.addresses().count_free(range, 2);
-        if spare < 2 && !has_task_on(world, service.id(), id) {
+        if spare < 2 && !has_task_on_network(world, service.id(), id) {
             return None;
         }
-        self.addresses.next_free(world, id)
+        self.addresses.next_free_address(world, id)
     }
 
     /// Retries all tasks and services that wait for an address after some were released, and

@@ -47,11 +47,11 @@ pub(crate) fn delays_placement(task: &Task) -> bool {
 /// Returns the delay before the next start, given the restart history.
 pub(super) fn next_start_delay_ns(policy: &RestartPolicy, history: &RestartHistory) -> Nanos {
     match history.unstarted {
-        0 => delay_ns(policy, history.in_a_row),
+        0 => backoff_delay_ns(policy, history.in_a_row),
         tries => {
             let longest = base_delay_ns(policy).max(TRY_NS_MAX);
             let least = if tries > PATIENT { GROWS_FROM_NS } else { 0 };
-            delay_ns(policy, tries).min(longest).max(least)
+            backoff_delay_ns(policy, tries).min(longest).max(least)
         }
     }
 }
@@ -62,7 +62,7 @@ pub(super) fn base_delay_ns(policy: &RestartPolicy) -> Nanos {
 }
 
 /// Returns the delay after this many consecutive failures.
-fn delay_ns(policy: &RestartPolicy, in_a_row: u64) -> Nanos {
+fn backoff_delay_ns(policy: &RestartPolicy, in_a_row: u64) -> Nanos {
     let base = base_delay_ns(policy);
     let limit = policy.max_delay_ns.unwrap_or(RESTART_MAX_DELAY_NS_DEFAULT);
     let Some(doublings) = in_a_row.checked_sub(PATIENT).filter(|n| *n > 0) else {
@@ -113,14 +113,16 @@ mod tests {
     const SECOND: Nanos = 1_000_000_000;
 
     fn delays(policy: &RestartPolicy) -> Vec<Nanos> {
-        (1..=10).map(|n| delay_ns(policy, n) / SECOND).collect()
+        (1..=10)
+            .map(|n| backoff_delay_ns(policy, n) / SECOND)
+            .collect()
     }
 
     #[test]
     fn delay_is_constant_then_doubles_up_to_five_minutes() {
         let policy = RestartPolicy::default();
         assert_eq!(delays(&policy), [5, 5, 5, 10, 20, 40, 80, 160, 300, 300]);
-        assert_eq!(delay_ns(&policy, u64::MAX), 300 * SECOND);
+        assert_eq!(backoff_delay_ns(&policy, u64::MAX), 300 * SECOND);
     }
 
     #[test]
@@ -146,7 +148,11 @@ mod tests {
             delay_ns: Some(3_600 * SECOND),
             ..RestartPolicy::default()
         };
-        assert_eq!(delay_ns(&long, 9), 3_600 * SECOND, "never below the delay");
+        assert_eq!(
+            backoff_delay_ns(&long, 9),
+            3_600 * SECOND,
+            "never below the delay"
+        );
     }
 
     #[test]

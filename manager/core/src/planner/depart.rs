@@ -11,8 +11,8 @@ use skep_proto::v1::{Availability, Node, NodeState, Service, Task, TaskState, Up
 
 use super::dirty::TimerTarget;
 use super::draft::Draft;
-use super::restart_policy::{may_restart, policy};
-use super::task_records::{NewTask, age_key, ended_on_its_own, occupies_slot};
+use super::restart_policy::{current_restart_policy, may_restart};
+use super::task_records::{NewTask, age_sort_key, ended_on_its_own, occupies_slot};
 use super::template_choice::template_for_restart;
 use super::{Because, Planner, disconnect, home, volumes};
 use crate::state::service::addresses::has_static_addrs;
@@ -22,7 +22,7 @@ use crate::state::{Nanos, SECOND_NS, SlotKey, World};
 pub(super) const PREPARE_WAIT_NS_MAX: Nanos = 60 * SECOND_NS;
 
 /// Whether the service starts a task's successor before it stops the task.
-pub(super) fn starts_first(service: &Service) -> bool {
+pub(super) fn uses_start_first(service: &Service) -> bool {
     let update = service.spec.as_ref().and_then(|s| s.update.as_ref());
     update.is_some_and(|u| u.order() == UpdateOrder::StartFirst)
 }
@@ -30,7 +30,7 @@ pub(super) fn starts_first(service: &Service) -> bool {
 /// Whether a leaving task's successor runs beside it. It does not if the task's data is on its node:
 /// the task stops, and the slot waits for that node.
 pub(crate) fn successor_overlaps(world: &World, service: &Service, task: &Task) -> bool {
-    starts_first(service)
+    uses_start_first(service)
         && home::slot_home(service, task.slot).is_none()
         && !volumes::has_data_on_node(world, task)
 }
@@ -40,7 +40,7 @@ fn drains_gracefully(world: &World, service: &Service, task: &Task) -> bool {
     let followed = || {
         successor_overlaps(world, service, task)
             || unavailable_budget(service).is_some()
-            || may_restart(&policy(service), task, 0)
+            || may_restart(&current_restart_policy(service), task, 0)
     };
     // The successor cannot get a chosen address before this task has ended.
     let has_own_address = service.spec.as_ref().is_some_and(has_static_addrs);
@@ -53,7 +53,7 @@ fn drains_gracefully(world: &World, service: &Service, task: &Task) -> bool {
 
 /// Whether `task` runs on a drained node only until its
 /// successor is prepared, and stops before that one starts.
-pub(crate) fn stops_first(world: &World, service: &Service, task: &Task) -> bool {
+pub(crate) fn stops_before_successor(world: &World, service: &Service, task: &Task) -> bool {
     reason_to_leave(world, service, task) == Some(Because::NodeDrained)
         && !successor_overlaps(world, service, task)
 }
@@ -141,7 +141,8 @@ impl Departure {
             up: live.iter().any(|t| t.state() == TaskState::Running),
             waits: live.len() == 1 && leaver.is_some_and(|t| !failed(t)),
             moves: live.len() > 1 && leaver.is_some(),
-            stops: live.len() > 1 && leaver.is_some_and(|t| stops_first(world, service, t)),
+            stops: live.len() > 1
+                && leaver.is_some_and(|t| stops_before_successor(world, service, t)),
         }
     }
 }
@@ -199,8 +200,9 @@ impl Planner {
         let records = draft.slot_records(key);
         let task = records
             .iter()
-            .find(|t| stops_first(&draft.world, &service, t))?;
-        let follows = |t: &&Arc<Task>| occupies_slot(&service, t) && age_key(t) > age_key(task);
+            .find(|t| stops_before_successor(&draft.world, &service, t))?;
+        let follows =
+            |t: &&Arc<Task>| occupies_slot(&service, t) && age_sort_key(t) > age_sort_key(task);
         let next = records.iter().rfind(follows)?;
         if !next.is_live() && !ended_on_its_own(next) {
             // The successor lost its own node, so another one is created.
@@ -228,7 +230,7 @@ impl Planner {
             t.id() != task.id()
                 && t.desired() != TaskState::Remove
                 && t.meta().created_at_ns >= since
-                && age_key(t) > age_key(&task)
+                && age_sort_key(t) > age_sort_key(&task)
         };
         let Some(next) = records.iter().rfind(made_for_it).cloned() else {
             return;

@@ -7,11 +7,13 @@ use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, NodeState, Service, Task, TaskState};
 
-use super::hold::{changed_slots, held_slots};
-use super::lookup::applied_at;
-use super::settings::{history_limit, is_absent, rebalance_settings, removal_timeout};
+use super::hold::{held_slots, slots_with_changed_holds};
+use super::lookup::status_applied_at;
+use super::settings::{
+    configured_history_limit, is_down_worker, node_removal_timeout, rebalance_settings,
+};
 use crate::state::service::{is_singleton, sleep};
-use crate::state::volume::{current_node_id, reported_changes, same_except_volumes};
+use crate::state::volume::{changed_volume_names, current_node_id, same_except_volumes};
 use crate::state::{Applied, Changed, Id, Nanos, SlotKey, World, backup, update_phase};
 
 /// Object that is re-evaluated when its timer is due.
@@ -126,12 +128,12 @@ impl DirtySet {
     }
 
     fn observe_cluster(&mut self, before: Option<&Cluster>, after: Option<&Cluster>) {
-        let limit = |c: Option<&Cluster>| c.map(history_limit);
+        let limit = |c: Option<&Cluster>| c.map(configured_history_limit);
         let placing = |c: Option<&Cluster>| {
             let spec = c.and_then(|c| c.spec.as_ref());
             spec.map(|s| (s.strategy, s.preemption, s.ignore_volumes))
         };
-        let forgets = |c: Option<&Cluster>| removal_timeout(c.and_then(|c| c.spec.as_ref()));
+        let forgets = |c: Option<&Cluster>| node_removal_timeout(c.and_then(|c| c.spec.as_ref()));
         self.absent |= forgets(before) != forgets(after);
         let evens = rebalance_settings;
         let backs_up = |c: Option<&Cluster>| c.and_then(backup::schedule).is_some();
@@ -147,8 +149,8 @@ impl DirtySet {
 
     fn observe_node(&mut self, before: Option<&Node>, after: Option<&Node>) {
         let Some(node) = after.or(before) else { return };
-        self.absent |= before.is_some_and(is_absent) != after.is_some_and(is_absent);
-        let reported = reported_changes(before, after);
+        self.absent |= before.is_some_and(is_down_worker) != after.is_some_and(is_down_worker);
+        let reported = changed_volume_names(before, after);
         self.touched
             .extend(reported.map(|name| (name.to_owned(), String::new())));
         if before
@@ -175,7 +177,7 @@ impl DirtySet {
             !before.virtual_addresses.is_empty() && before.virtual_addresses != now
         });
         if let (Some(before), Some(after)) = (before, after) {
-            self.slots.extend(changed_slots(before, after));
+            self.slots.extend(slots_with_changed_holds(before, after));
         }
         let began = update_phase::started_at;
         let task = |s: &'_ Service| s.spec.as_ref().map(|spec| spec.task.clone());
@@ -214,7 +216,8 @@ impl DirtySet {
             && before.state() == TaskState::Running
             && after.is_terminal()
         {
-            self.ran_since.insert(after.id().into(), applied_at(before));
+            self.ran_since
+                .insert(after.id().into(), status_applied_at(before));
         }
     }
 
@@ -267,7 +270,7 @@ impl DirtySet {
     }
 
     /// Clears the marks that are only valid for the current decision.
-    pub fn clear_transient(&mut self) {
+    pub fn clear_transient_marks(&mut self) {
         if self.slots.is_empty() {
             self.returned.clear();
             self.unfit.clear();

@@ -6,7 +6,7 @@ use skep_proto::v1::{DisconnectPolicy, Node, Service, Task, TaskState, WhenBack}
 use super::lookup::went_down_at;
 use crate::state::Nanos;
 
-fn policy(service: &Service) -> Option<DisconnectPolicy> {
+fn disconnect_policy(service: &Service) -> Option<DisconnectPolicy> {
     service.spec.as_ref().and_then(|s| s.disconnect)
 }
 
@@ -20,7 +20,7 @@ pub(crate) enum ReplacementTime {
 /// Returns when tasks on `node` are replaced; `None` while it is not down.
 pub(crate) fn replacement_time(service: &Service, node: &Node) -> Option<ReplacementTime> {
     let down_at = went_down_at(node)?;
-    let policy = policy(service).unwrap_or_default();
+    let policy = disconnect_policy(service).unwrap_or_default();
     if policy.never_replace {
         return Some(ReplacementTime::Never);
     }
@@ -38,13 +38,13 @@ pub(super) fn delays_replacement(service: &Service, node: &Node, now: Nanos) -> 
 }
 
 /// Whether the policy has already delayed the replacement, so that no restart delay is added.
-pub(super) fn has_waited(service: &Service) -> bool {
-    policy(service).is_some_and(|p| p.replace_after_ns.unwrap_or(0) > 0)
+pub(super) fn has_delayed_replacement(service: &Service) -> bool {
+    disconnect_policy(service).is_some_and(|p| p.replace_after_ns.unwrap_or(0) > 0)
 }
 
 /// Whether `new`, the replacement of a task whose node is back, gives the slot back to that task.
 pub(super) fn yields_to_original(service: &Service, new: &Task) -> bool {
-    match policy(service).map(|p| p.when_back()) {
+    match disconnect_policy(service).map(|p| p.when_back()) {
         Some(WhenBack::KeepOld) => true,
         Some(WhenBack::KeepNew) => new.state() < TaskState::Assigned,
         // By default the old task keeps the slot, unless its replacement already runs.

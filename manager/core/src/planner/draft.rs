@@ -92,8 +92,8 @@ impl Draft {
 
     /// Returns the slot's current task records, oldest first.
     pub fn slot_records(&self, key: &SlotKey) -> Vec<Arc<Task>> {
-        let records = self.recent.borrow_mut().records(&self.world, key);
-        debug_assert_eq!(records, task_records::records(&self.world, key));
+        let records = self.recent.borrow_mut().slot_records(&self.world, key);
+        debug_assert_eq!(records, task_records::records_in_slot(&self.world, key));
         records
     }
 
@@ -138,7 +138,7 @@ impl Draft {
         }
         let key = (Kind::Service, Id::from(service.id()));
         let put = put(service);
-        let applied = self.apply(&put);
+        let applied = self.apply_to_world(&put);
         self.record_change(key, PlannedChange::Change(put));
         applied
     }
@@ -153,7 +153,7 @@ impl Draft {
             Some(PlannedChange::Patch(earlier)) => merge_patches(earlier, patch),
             // No patch is needed: the whole task is written at the end, or it was removed.
             Some(PlannedChange::Task(_) | PlannedChange::Change(_)) => {}
-            None => self.push(key, PlannedChange::Patch(Box::new(patch))),
+            None => self.push_change(key, PlannedChange::Patch(Box::new(patch))),
         }
         applied
     }
@@ -163,8 +163,8 @@ impl Draft {
     pub fn remove_object(&mut self, removal: Removal) -> Applied {
         let key = (removal.kind(), Id::from(removal.id.as_str()));
         let change = remove(removal.kind(), &removal.id);
-        let applied = self.apply(&change);
-        self.push(key, PlannedChange::Change(change));
+        let applied = self.apply_to_world(&change);
+        self.push_change(key, PlannedChange::Change(change));
         applied
     }
 
@@ -175,7 +175,7 @@ impl Draft {
             Some(change::Change::Remove(removal)) => self.remove_object(removal),
             other => {
                 let change = Change { change: other };
-                let applied = self.apply(&change);
+                let applied = self.apply_to_world(&change);
                 let key = applied.changed.first().map(Changed::key);
                 if let Some((kind, id)) = key {
                     self.record_change((kind, id.into()), PlannedChange::Change(change));
@@ -187,12 +187,12 @@ impl Draft {
 
     pub fn remove_task(&mut self, id: &str) -> Applied {
         let removal = remove(Kind::Task, id);
-        let applied = self.apply(&removal);
+        let applied = self.apply_to_world(&removal);
         let key = (Kind::Task, Id::from(id));
         let place = self.at.remove(&key).and_then(|i| self.changes.get_mut(i));
         let created_here = matches!(place.and_then(Option::take), Some(PlannedChange::Task(_)));
         if !created_here {
-            self.push(key, PlannedChange::Change(removal));
+            self.push_change(key, PlannedChange::Change(removal));
         }
         applied
     }
@@ -226,23 +226,23 @@ impl Draft {
     fn record_change(&mut self, key: (Kind, Id), planned: PlannedChange) {
         match self.at.get(&key).and_then(|i| self.changes.get_mut(i)) {
             Some(place) => *place = Some(planned),
-            None => self.push(key, planned),
+            None => self.push_change(key, planned),
         }
     }
 
-    fn push(&mut self, key: (Kind, Id), planned: PlannedChange) {
+    fn push_change(&mut self, key: (Kind, Id), planned: PlannedChange) {
         self.at.insert(key, self.changes.len());
         self.changes.push(Some(planned));
     }
 
-    fn apply(&mut self, change: &Change) -> Applied {
+    fn apply_to_world(&mut self, change: &Change) -> Applied {
         let applied = self.world.apply_change(change, self.now);
         self.recent.get_mut().observe(&applied);
         applied
     }
 
     /// Returns the cluster's spec with the planned changes.
-    pub fn cluster(&self) -> Option<&ClusterSpec> {
+    pub fn cluster_spec(&self) -> Option<&ClusterSpec> {
         self.world.cluster().and_then(|c| c.spec.as_ref())
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Service, SlotHold, Task};
 
-use super::task_records::slot_key_on;
+use super::task_records::slot_key_on_node;
 use crate::state::{Nanos, SlotKey, World};
 
 /// Returns the last hold of a slot, which may have ended.
@@ -28,7 +28,7 @@ pub(super) fn predates_hold(service: &Service, task: &Task) -> bool {
 }
 
 /// Returns the node on which the slot was held until this task.
-pub(super) fn held_node(world: &World, service: &Service, task: &Task) -> Option<Arc<Node>> {
+pub(super) fn held_slot_node(world: &World, service: &Service, task: &Task) -> Option<Arc<Node>> {
     let hold = last_hold(service, task.slot, &task.node_id)?;
     let others = world.tasks_in_slot(&SlotKey::for_task(task));
     let placed = others.filter(|other| other.id() != task.id() && other.is_placed());
@@ -40,16 +40,16 @@ pub(super) fn held_node(world: &World, service: &Service, task: &Task) -> Option
 /// Returns the slots that are or were held.
 pub(super) fn held_slots(service: &Service) -> impl Iterator<Item = SlotKey> {
     let holds = service.holds.iter();
-    holds.map(|hold| slot_key_on(service.id(), hold.slot, &hold.node_id))
+    holds.map(|hold| slot_key_on_node(service.id(), hold.slot, &hold.node_id))
 }
 
 /// Returns the slots whose holds differ.
-pub(super) fn changed_slots(before: &Service, after: &Service) -> Vec<SlotKey> {
+pub(super) fn slots_with_changed_holds(before: &Service, after: &Service) -> Vec<SlotKey> {
     let both = [(before, after), (after, before)];
     let only = both.into_iter().flat_map(|(one, other)| {
         let holds = one.holds.iter();
         holds.filter(|hold| !other.holds.contains(hold))
     });
-    only.map(|hold| slot_key_on(after.id(), hold.slot, &hold.node_id))
+    only.map(|hold| slot_key_on_node(after.id(), hold.slot, &hold.node_id))
         .collect()
 }

@@ -61,7 +61,7 @@ pub(super) fn home_from_records(world: &World, records: &[Arc<Task>]) -> Option<
 
 impl Planner {
     /// Marks the services with a home node that was removed, so that they drop it.
-    pub(super) fn mark_removed_home(&mut self, draft: &Draft, node_id: &str) {
+    pub(super) fn mark_services_homed_on(&mut self, draft: &Draft, node_id: &str) {
         if draft.world.node(node_id).is_some() {
             return;
         }
@@ -72,7 +72,7 @@ impl Planner {
     }
 
     /// Stores the home nodes of a service's slots, and drops those of removed slots and nodes.
-    pub(super) fn record_homes(&mut self, draft: &mut Draft, service: &Service) {
+    pub(super) fn record_home_nodes(&mut self, draft: &mut Draft, service: &Service) {
         let keeps = has_homes(service);
         if !keeps && service.homes.is_empty() {
             return;
@@ -80,7 +80,7 @@ impl Planner {
         let mut homes: BTreeMap<u64, String> = BTreeMap::new();
         if keeps && let Some(fleet) = self.slot_indexes.get(&service.id().into()) {
             let stopped = service.spec.as_ref().is_some_and(|s| s.stopped);
-            let taken: std::collections::BTreeSet<u64> = fleet.occupied_numbers().collect();
+            let taken: std::collections::BTreeSet<u64> = fleet.occupied_slot_numbers().collect();
             for home in &service.homes {
                 let exists = draft.world.node(&home.node_id).is_some();
                 if exists && (stopped || taken.contains(&home.slot)) {

@@ -3,7 +3,7 @@
 use skep_proto::v1::{Availability, Node, NodeState, Placement, Service, Task, TaskSpec};
 
 use crate::state::{Nanos, World};
-use crate::text::display_name;
+use crate::text::node_display_name;
 
 /// Returns the task settings in a service's spec.
 pub(crate) fn current_task_spec(service: &Service) -> Option<&TaskSpec> {
@@ -21,7 +21,7 @@ pub(crate) fn template_spec<'a>(service: &'a Service, task: &Task) -> Option<&'a
 }
 
 /// Returns when the leader stored the task's status; 0 if it has none.
-pub(crate) fn applied_at(task: &Task) -> Nanos {
+pub(crate) fn status_applied_at(task: &Task) -> Nanos {
     task.status.as_ref().map_or(0, |s| s.applied_at_ns)
 }
 
@@ -44,5 +44,5 @@ pub(crate) fn went_down_at(node: &Node) -> Option<Nanos> {
 /// Returns the display name of the node with this id, or `fallback` if it was removed.
 pub(crate) fn node_name_or(world: &World, id: &str, fallback: &str) -> String {
     let node = world.node(id);
-    node.map_or_else(|| fallback.to_owned(), |node| display_name(node))
+    node.map_or_else(|| fallback.to_owned(), |node| node_display_name(node))
 }

@@ -78,7 +78,7 @@ pub use crate::compat::planner::*;
 pub use fit::probe::unfit_reason;
 pub use foresee::{Forecast, foresee};
 pub use home::with_slot_home;
-pub use order::{dependency_wait_message, is_awaited};
+pub use order::{dependency_wait_message, has_waiting_dependents};
 pub use reason::{Because, Reason};
 
 /// Maximum changes per decision, which keeps a log entry below 2 MB. If there

@@ -12,7 +12,7 @@ use crate::state::file::unreferenced;
 
 impl Planner {
     /// Takes the steps for one service.
-    pub(super) fn orchestrate(&mut self, draft: &mut Draft, service_id: &str) {
+    pub(super) fn orchestrate_service(&mut self, draft: &mut Draft, service_id: &str) {
         self.dirty
             .cancel_timer(&TimerTarget::Service(service_id.into()));
         self.forget_failed_start(draft, service_id);
@@ -23,7 +23,7 @@ impl Planner {
         if service.is_job() {
             self.orchestrate_job(draft, &service);
         } else if !service.is_global() {
-            self.scale(draft, &service);
+            self.scale_service(draft, &service);
         }
         if !self.dirty.slots.is_empty() {
             // The rest follows once all dirty slots are evaluated.
@@ -33,19 +33,19 @@ impl Planner {
         // A job has no rolling update; that of a stopped service waits until it is started.
         if !service.is_job() && !service.is_stopped() {
             self.advance_update(draft, &service);
-            self.if_settled(draft, service_id, Self::record_homes);
-            self.if_settled(draft, service_id, Self::start_departures);
-            self.if_settled(draft, service_id, Self::rebalance_service);
+            self.run_step_if_settled(draft, service_id, Self::record_home_nodes);
+            self.run_step_if_settled(draft, service_id, Self::start_departures);
+            self.run_step_if_settled(draft, service_id, Self::rebalance_service);
         } else if draft.world.supports_volumes() {
-            self.if_settled(draft, service_id, Self::record_homes);
+            self.run_step_if_settled(draft, service_id, Self::record_home_nodes);
         }
         self.reconcile_endpoint(draft, service_id);
         self.plan_volume_backups(draft, service_id);
-        self.if_settled(draft, service_id, Self::drop_unused_templates);
+        self.run_step_if_settled(draft, service_id, Self::drop_unused_templates);
     }
 
     /// Takes a step with the service as it is now, unless an earlier step has left slots to evaluate.
-    fn if_settled(
+    fn run_step_if_settled(
         &mut self,
         draft: &mut Draft,
         service_id: &str,

@@ -9,11 +9,11 @@ use skep_proto::v1::{Node, Resources, Task, TaskState};
 use super::Planner;
 use super::dirty::TimerTarget;
 use super::draft::Draft;
-use super::fit::generic::{HeldByKind, adjust_held, is_still_available};
+use super::fit::generic::{HeldByKind, adjust_held_resources, is_still_available};
 use super::lookup::is_active_node;
 use super::settings::rebalance_settings;
 use super::slot::orphan_deadline;
-use super::task_records::slot_key_on;
+use super::task_records::slot_key_on_node;
 use crate::state::SlotKey;
 
 impl Planner {
@@ -22,7 +22,7 @@ impl Planner {
     pub(super) fn handle_service_change(&mut self, draft: &mut Draft, service_id: &str) {
         let slots = draft.world.slots_of_service(service_id);
         self.dirty.slots.extend(slots.cloned());
-        for freed in self.affinities.sync(&draft.world, service_id) {
+        for freed in self.affinities.sync_service(&draft.world, service_id) {
             self.queue.retry_service(&freed);
             self.queue.retry_pinned_tasks(&draft.world, &freed);
         }
@@ -42,7 +42,7 @@ impl Planner {
             Some(service) if service.is_global() => {
                 self.globals.insert(service_id.into());
                 let nodes = draft.world.nodes();
-                let keys = nodes.map(|n| slot_key_on(service_id, 0, n.id()));
+                let keys = nodes.map(|n| slot_key_on_node(service_id, 0, n.id()));
                 self.dirty.slots.extend(keys);
             }
             Some(_) => {}
@@ -60,7 +60,10 @@ impl Planner {
         self.dirty.cancel_timer(&TimerTarget::Node(node_id.into()));
         let tasks: Vec<Arc<Task>> = draft.world.tasks_on_node(node_id).cloned().collect();
         let own = tasks.iter().map(|t| SlotKey::for_task(t));
-        let global = self.globals.iter().map(|id| slot_key_on(id, 0, node_id));
+        let global = self
+            .globals
+            .iter()
+            .map(|id| slot_key_on_node(id, 0, node_id));
         self.dirty.slots.extend(own.chain(global));
         if let Some(at) = draft.world.node(node_id).and_then(|n| orphan_deadline(n))
             && at > draft.now
@@ -68,7 +71,7 @@ impl Planner {
             self.dirty.set_timer(at, TimerTarget::Node(node_id.into()));
         }
         self.mark_all_for_rebalance(draft);
-        self.mark_removed_home(draft, node_id);
+        self.mark_services_homed_on(draft, node_id);
         self.mark_volumes_of_node(draft, node_id);
         if let Some(node) = draft.world.node(node_id)
             && is_active_node(node)
@@ -105,7 +108,7 @@ impl Planner {
             {
                 unfit.push(task.id().into());
             } else {
-                adjust_held(&mut taken, &task.generic, 1);
+                adjust_held_resources(&mut taken, &task.generic, 1);
                 (used.nano_cpus, used.memory_bytes) = (cpus, memory);
             }
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task};
 
-use super::task_records::{age_key, records};
+use super::task_records::{age_sort_key, records_in_slot};
 use crate::state::{Applied, Changed, SlotKey, World};
 
 /// The last service and the last slot that were read.
@@ -25,11 +25,11 @@ impl ReadCache {
     }
 
     /// Returns the task records of a slot, oldest first.
-    pub fn records(&mut self, world: &World, key: &SlotKey) -> Vec<Arc<Task>> {
+    pub fn slot_records(&mut self, world: &World, key: &SlotKey) -> Vec<Arc<Task>> {
         match &self.slot {
             Some((last, records)) if last == key => records.clone(),
             _ => {
-                let records = records(world, key);
+                let records = records_in_slot(world, key);
                 self.slot = Some((key.clone(), records.clone()));
                 records
             }
@@ -55,7 +55,7 @@ impl ReadCache {
         {
             records.retain(|t| t.id() != task.id());
             records.extend(after.cloned());
-            records.sort_by(|a, b| age_key(a).cmp(&age_key(b)));
+            records.sort_by(|a, b| age_sort_key(a).cmp(&age_sort_key(b)));
         }
     }
 }

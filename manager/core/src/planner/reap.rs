@@ -8,7 +8,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task, TaskState};
 
 use super::draft::Draft;
-use super::settings::history_limit_of;
+use super::settings::effective_history_limit;
 use super::task_records::{is_finished, is_from_earlier_epoch};
 use super::{Planner, Reason, hold};
 use crate::state::service::sleep::is_asleep;
@@ -16,7 +16,7 @@ use crate::state::{SlotKey, World};
 
 /// Whether the task record is from before its service was stopped or asleep, and the service runs
 /// again with fewer slots.
-fn is_left_over(world: &World, task: &Task) -> bool {
+fn is_leftover_task(world: &World, task: &Task) -> bool {
     world.service(&task.service_id).is_some_and(|s| {
         let runs = !s.is_stopped() && !is_asleep(s);
         task.slot > s.replicas() && runs && is_from_earlier_epoch(s, task) && is_finished(task)
@@ -34,16 +34,16 @@ pub(super) fn is_obsolete(world: &World, task: &Task) -> bool {
 
 impl Planner {
     /// Deletes the task records that the slot does not need.
-    pub(super) fn reap(&mut self, draft: &mut Draft, key: &SlotKey) {
+    pub(super) fn reap_slot(&mut self, draft: &mut Draft, key: &SlotKey) {
         let mut kept: Vec<Arc<Task>> = Vec::new();
         for task in draft.slot_records(key) {
-            if is_obsolete(&draft.world, &task) || is_left_over(&draft.world, &task) {
-                self.delete_record(draft, &task);
+            if is_obsolete(&draft.world, &task) || is_leftover_task(&draft.world, &task) {
+                self.delete_task_record(draft, &task);
             } else {
                 kept.push(task);
             }
         }
-        let Some(limit) = history_limit_of(&draft.world) else {
+        let Some(limit) = effective_history_limit(&draft.world) else {
             return;
         };
         // At least one task record stays, because it marks the slot as taken.
@@ -56,13 +56,13 @@ impl Planner {
         let mut excess = kept.len().saturating_sub(limit);
         for task in &kept {
             if excess > 0 && is_finished(task) && !task.wants_to_run() {
-                self.delete_record(draft, task);
+                self.delete_task_record(draft, task);
                 excess -= 1;
             }
         }
     }
 
-    pub(super) fn delete_record(&mut self, draft: &mut Draft, task: &Task) {
+    pub(super) fn delete_task_record(&mut self, draft: &mut Draft, task: &Task) {
         self.observe(&draft.remove_task(task.id()));
         draft.reasons.push(Reason::Forgotten {
             task: task.short_name(),

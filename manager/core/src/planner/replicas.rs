@@ -8,7 +8,7 @@ use skep_proto::v1::{RestartPolicy, Service, Task, TaskState};
 
 use super::backoff::is_on_probation;
 use super::draft::Draft;
-use super::restart_policy::policy;
+use super::restart_policy::current_restart_policy;
 use super::task_records::{NewTask, slot_key};
 use super::template_choice::template_for_new_slot;
 use super::{Because, Planner};
@@ -18,7 +18,7 @@ use crate::state::service::has_homes;
 
 impl Planner {
     /// Creates or removes slots until the service has one per replica.
-    pub(super) fn scale(&mut self, draft: &mut Draft, service: &Arc<Service>) {
+    pub(super) fn scale_service(&mut self, draft: &mut Draft, service: &Arc<Service>) {
         let fleet = self.slot_indexes.get_or_default(&service.id().into());
         let occupied = u64::try_from(fleet.occupied).unwrap_or(u64::MAX);
         let replicas = if service.is_stopped() {
@@ -27,7 +27,7 @@ impl Planner {
             service.replicas()
         };
         if occupied < replicas && service.current_template().is_some() {
-            let taken: Vec<u64> = fleet.occupied_numbers().collect();
+            let taken: Vec<u64> = fleet.occupied_slot_numbers().collect();
             let wanted = usize::try_from(replicas - occupied).unwrap_or(usize::MAX);
             let free = (1..).filter(|slot| taken.binary_search(slot).is_err());
             for slot in free.take(wanted) {
@@ -44,7 +44,7 @@ impl Planner {
         } else if occupied > replicas {
             let keep = usize::try_from(replicas).unwrap_or(usize::MAX);
             let key = |slot| slot_key(service.id(), slot);
-            let keys: Vec<SlotKey> = fleet.occupied_numbers().map(key).collect();
+            let keys: Vec<SlotKey> = fleet.occupied_slot_numbers().map(key).collect();
             let are_chosen = service.spec.as_ref().is_some_and(has_static_addrs);
             let has_own_data = has_homes(service) && draft.world.supports_volumes();
             let victims = if are_chosen || has_own_data {
@@ -52,7 +52,7 @@ impl Planner {
                 // volumes, because these are the slots that come back after a stop.
                 keys.into_iter().skip(keep).collect()
             } else {
-                slots_to_remove(draft, &policy(service), keys, keep)
+                slots_to_remove(draft, &current_restart_policy(service), keys, keep)
             };
             for key in victims {
                 if draft.is_full() {

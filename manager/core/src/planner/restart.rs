@@ -8,14 +8,16 @@ use skep_proto::v1::{
     Availability, Node, NodeState, RestartHistory, Service, Task, TaskSpec, TaskState, TaskStatus,
 };
 
-use super::depart::{PREPARE_WAIT_NS_MAX, defers_replacement, reason_to_leave, stops_first};
+use super::depart::{
+    PREPARE_WAIT_NS_MAX, defers_replacement, reason_to_leave, stops_before_successor,
+};
 use super::dirty::TimerTarget;
-use super::disconnect::{ReplacementTime, has_waited, replacement_time};
+use super::disconnect::{ReplacementTime, has_delayed_replacement, replacement_time};
 use super::draft::Draft;
 use super::fit::filter::Requirements;
 use super::fit::{is_outdated, is_slot_wanted};
 use super::lookup::template_spec;
-use super::restart_policy::{ended_at, may_restart, policy, successor_history};
+use super::restart_policy::{current_restart_policy, ended_at, may_restart, successor_history};
 use super::task_records::{NewTask, ended_on_its_own, occupies_slot};
 use super::template_choice::{template_for_new_slot, template_for_restart};
 use super::{Because, Planner, Reason, backoff, update};
@@ -29,7 +31,7 @@ const KILL_WAIT_NS_MAX: Nanos = 30 * SECOND_NS;
 
 /// Returns until when `task` waits for `before` to stop. `before` was told to stop
 /// when `task` was created or, at the latest, when its preparation ended or timed out.
-pub(crate) fn predecessor_deadline(service: &Service, task: &Task, before: &Task) -> Nanos {
+pub(crate) fn predecessor_stop_deadline(service: &Service, task: &Task, before: &Task) -> Nanos {
     let spec = template_spec(service, before);
     let container = spec.and_then(|spec| spec.container.as_ref());
     let drain = container.map_or(0, |c| c.drain_period_ns.max(0));
@@ -44,7 +46,7 @@ pub(crate) fn predecessor_deadline(service: &Service, task: &Task, before: &Task
 }
 
 /// Returns why a task that is meant to run cannot continue; `None` if it can.
-pub(super) fn loss_reason(
+pub(super) fn task_loss_reason(
     task: &Task,
     node: Option<&Node>,
     service: &Service,
@@ -96,7 +98,7 @@ impl Planner {
                 continue;
             }
             let unfit = self.dirty.unfit.remove(task.id());
-            let Some(because) = loss_reason(&task, node.as_deref(), &service, unfit) else {
+            let Some(because) = task_loss_reason(&task, node.as_deref(), &service, unfit) else {
                 continue;
             };
             newest = Some(because);
@@ -105,7 +107,7 @@ impl Planner {
                 update::count_failure(draft, &service, &task, since);
             }
             if because == Because::NodeUnfit {
-                self.record_unfit_status(draft, &task);
+                self.record_constraint_rejection(draft, &task);
             }
             self.stop_task(draft, &task, TaskState::Shutdown, because);
         }
@@ -113,7 +115,7 @@ impl Planner {
     }
 
     /// Records why the task has to stop. Its state is unchanged until the node has stopped it.
-    fn record_unfit_status(&mut self, draft: &mut Draft, task: &Task) {
+    fn record_constraint_rejection(&mut self, draft: &mut Draft, task: &Task) {
         let status = TaskStatus {
             message: "task rejected by constraint enforcer".to_owned(),
             error: "assigned node no longer meets constraints".to_owned(),
@@ -129,7 +131,12 @@ impl Planner {
     }
 
     /// Creates another task in a slot without an up-to-date one.
-    pub(super) fn restart(&mut self, draft: &mut Draft, key: &SlotKey, ended: Option<Because>) {
+    pub(super) fn restart_slot(
+        &mut self,
+        draft: &mut Draft,
+        key: &SlotKey,
+        ended: Option<Because>,
+    ) {
         let Some(service) = draft.service(&key.service_id) else {
             return;
         };
@@ -165,7 +172,7 @@ impl Planner {
         if beside && !(by_itself && last.template_version == service.template_version) {
             return;
         }
-        let policy = policy(&service);
+        let policy = current_restart_policy(&service);
         let template = if beside {
             service.template_version
         } else {
@@ -188,7 +195,7 @@ impl Planner {
         let moved = matches!(
             because,
             Because::NodeDrained | Because::NodeUnfit | Because::NodeJoined | Because::Preempted
-        ) || (because == Because::NodeDown && has_waited(&service));
+        ) || (because == Because::NodeDown && has_delayed_replacement(&service));
         let node = draft.world.node(&last.node_id);
         let drained = node.is_some_and(|n| n.availability() == Availability::Drain);
         let ran_ns = self.run_time_ns(last);
@@ -225,7 +232,7 @@ impl Planner {
         }
         let records = draft.slot_records(key);
         // The old task has to stop first, and was not told to yet.
-        let stays = |t: &std::sync::Arc<Task>| stops_first(&draft.world, &service, t);
+        let stays = |t: &std::sync::Arc<Task>| stops_before_successor(&draft.world, &service, t);
         if records.iter().any(stays) {
             return;
         }
@@ -237,7 +244,7 @@ impl Planner {
                 other.id() != task.id() && Self::is_stopping(draft, other)
             };
             let held_up = records.iter().filter(holds_up);
-            let deadlines = held_up.map(|t| predecessor_deadline(&service, task, t));
+            let deadlines = held_up.map(|t| predecessor_stop_deadline(&service, task, t));
             let at = deadlines.fold(task.start_at_ns, Nanos::max);
             let at = at.max(self.await_fence(draft, &service, task));
             if at > draft.now {

@@ -9,7 +9,7 @@ use super::task_records::ended_on_its_own;
 use crate::state::Nanos;
 
 /// Returns the service's current restart policy, which applies to tasks of every template.
-pub(crate) fn policy(service: &Service) -> RestartPolicy {
+pub(crate) fn current_restart_policy(service: &Service) -> RestartPolicy {
     let task = current_task_spec(service);
     task.and_then(|t| t.restart).unwrap_or_default()
 }

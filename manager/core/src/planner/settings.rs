@@ -6,13 +6,13 @@ use crate::state::node::wanted_role;
 use crate::state::{Nanos, World};
 
 /// Returns how long a worker may be down before it is removed; `None`: for ever.
-pub(crate) fn removal_timeout(spec: Option<&ClusterSpec>) -> Option<Nanos> {
+pub(crate) fn node_removal_timeout(spec: Option<&ClusterSpec>) -> Option<Nanos> {
     spec.map(|spec| spec.forget_nodes_after_ns)
         .filter(|ns| *ns > 0)
 }
 
 /// Whether the node is a worker that is down, and so may be gone for good.
-pub(crate) fn is_absent(node: &Node) -> bool {
+pub(crate) fn is_down_worker(node: &Node) -> bool {
     node.state() == NodeState::Down && wanted_role(node) == Role::Worker
 }
 
@@ -20,15 +20,15 @@ pub(crate) fn is_absent(node: &Node) -> bool {
 const HISTORY_DEFAULT: i64 = 5;
 
 /// Returns how many task records are kept per slot; negative if all are.
-pub(super) fn history_limit(cluster: &Cluster) -> i64 {
+pub(super) fn configured_history_limit(cluster: &Cluster) -> i64 {
     let spec = cluster.spec.as_ref();
     spec.and_then(|s| s.task_history_limit)
         .unwrap_or(HISTORY_DEFAULT)
 }
 
 /// Returns how many task records are kept per slot; `None` if all are.
-pub(super) fn history_limit_of(world: &World) -> Option<usize> {
-    let limit = world.cluster().map(|c| history_limit(c));
+pub(super) fn effective_history_limit(world: &World) -> Option<usize> {
+    let limit = world.cluster().map(|c| configured_history_limit(c));
     usize::try_from(limit.unwrap_or(HISTORY_DEFAULT)).ok()
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Meta, Node, Service, Task, TaskPatch, TaskState};
 
-use super::depart::{defers_replacement, reason_to_leave, starts_first};
+use super::depart::{defers_replacement, reason_to_leave, uses_start_first};
 use super::dirty::TimerTarget;
 use super::draft::Draft;
 use super::fit::is_outdated;
@@ -68,7 +68,7 @@ impl Planner {
         }
         // A job keeps its records by run.
         if !service.is_some_and(|service| service.is_job()) {
-            self.reap(draft, key);
+            self.reap_slot(draft, key);
         }
         self.summarise_slot(draft, key);
     }
@@ -82,7 +82,7 @@ impl Planner {
         self.stop_surplus_tasks(draft, key);
         self.fall_back_to_stop_first(draft, key);
         let drained = self.stop_drained_task(draft, key);
-        self.restart(draft, key, drained.or(lost));
+        self.restart_slot(draft, key, drained.or(lost));
         self.start_prepared_task(draft, key);
     }
 
@@ -276,7 +276,7 @@ impl Planner {
         key: &SlotKey,
     ) -> TaskState {
         let stopping = |t: &Arc<Task>| Self::is_stopping(draft, t);
-        if !starts_first(service) && draft.slot_records(key).iter().any(stopping) {
+        if !uses_start_first(service) && draft.slot_records(key).iter().any(stopping) {
             TaskState::Ready
         } else {
             TaskState::Running

@@ -14,7 +14,7 @@ use super::draft::Draft;
 use super::fit::filter::Requirements;
 use super::fit::{is_outdated, is_slot_wanted};
 use super::home::home_from_records;
-use super::lookup::applied_at;
+use super::lookup::status_applied_at;
 use super::settings::rebalance_settings;
 use super::task_records::{ended_on_its_own, occupies_slot};
 use super::{Planner, disconnect, hold, home, volumes};
@@ -36,7 +36,7 @@ struct SlotSummary {
 
 impl SlotSummary {
     /// Returns the slot's membership in the sets of [`SlotIndex`], in the order of `recount`.
-    fn set_memberships(&self) -> [bool; 5] {
+    fn membership_flags(&self) -> [bool; 5] {
         [
             self.turn == SlotUpdateState::Outdated,
             self.turn == SlotUpdateState::Unreachable,
@@ -94,7 +94,7 @@ pub(super) type SlotIndexes = ById<SlotIndex>;
 
 impl SlotIndex {
     /// Returns the numbers of the slots that count as replicas, in order.
-    pub fn occupied_numbers(&self) -> impl Iterator<Item = u64> {
+    pub fn occupied_slot_numbers(&self) -> impl Iterator<Item = u64> {
         let occupied = self.summaries.iter().filter(|(_, s)| s.occupied);
         occupied.map(|((slot, _), _)| *slot)
     }
@@ -115,11 +115,16 @@ impl SlotIndex {
             Some(new) => self.summaries.insert(seat, new.clone()),
             None => self.summaries.remove(&seat),
         };
-        self.recount(key, old.as_ref(), new.as_ref());
+        self.reindex_slot(key, old.as_ref(), new.as_ref());
         true
     }
 
-    fn recount(&mut self, key: &SlotKey, old: Option<&SlotSummary>, new: Option<&SlotSummary>) {
+    fn reindex_slot(
+        &mut self,
+        key: &SlotKey,
+        old: Option<&SlotSummary>,
+        new: Option<&SlotSummary>,
+    ) {
         let count = |of: Option<&SlotSummary>, is: fn(&SlotSummary) -> bool| {
             usize::from(of.is_some_and(is))
         };
@@ -128,7 +133,7 @@ impl SlotIndex {
         };
         self.occupied = adjust(self.occupied, |s| s.occupied);
         self.up = adjust(self.up, |s| s.leave.up);
-        let marks = |of: Option<&SlotSummary>| of.map_or([false; 5], SlotSummary::set_memberships);
+        let marks = |of: Option<&SlotSummary>| of.map_or([false; 5], SlotSummary::membership_flags);
         let sets = [
             &mut self.outdated,
             &mut self.unreachable,
@@ -272,7 +277,7 @@ fn slot_update_state(
                 && t.meta().created_at_ns >= began
                 && occupies_slot(service, t)
         };
-        let at = |t: &Arc<Task>| applied_at(t);
+        let at = |t: &Arc<Task>| status_applied_at(t);
         // If the task was stopped before it ran, because its node was lost, the turn goes on.
         let through = |t: &&Arc<Task>| {
             ended_on_its_own(t) || (t.state() == TaskState::Running && t.wants_to_run())

@@ -8,7 +8,7 @@ use skep_proto::v1::{Service, Task, Verdict};
 
 use super::draft::Draft;
 use super::fit::filter::Requirements;
-use super::fit::networks::{address_in_use, address_in_use_verdict, full_networks};
+use super::fit::networks::{address_in_use_verdict, find_address_in_use, full_networks};
 use super::schedule::TaskGroup;
 use super::{Planner, addresses};
 
@@ -26,7 +26,7 @@ impl Planner {
             return tasks;
         }
         let before = tasks.len();
-        tasks.retain(|task| address_in_use(&draft.world, wants, task.slot).is_none());
+        tasks.retain(|task| find_address_in_use(&draft.world, wants, task.slot).is_none());
         if tasks.len() < before {
             self.addresses.waiting_groups.insert(group.clone());
             self.queue.unplaced.insert(group.clone());
@@ -78,7 +78,7 @@ impl Planner {
         let mut makes_way: Vec<String> = full.map(str::to_owned).collect();
         makes_way.retain(|id| {
             addresses::static_vip_on(service, id).is_none()
-                && !addresses::has_task_on(&draft.world, service.id(), id)
+                && !addresses::has_task_on_network(&draft.world, service.id(), id)
                 && addresses::has_address_on(&service.virtual_addresses, id)
         });
         if makes_way.is_empty() {

@@ -21,11 +21,11 @@ impl Planner {
     pub fn decide(&mut self, world: &World, now: Nanos, seed: Seed) -> Decision {
         let mut draft = Draft::new(world, now, seed);
         self.dirty.fire_timers(now);
-        let is_complete = self.take_all_steps(&mut draft);
+        let is_complete = self.run_all_steps(&mut draft);
         // If the decision was cut short, failures may be counted but not stored yet. They would be lost
         // with the draft.
         self.store_update_failures(&mut draft);
-        self.dirty.clear_transient();
+        self.dirty.clear_transient_marks();
         let wake_at = if is_complete {
             self.dirty.next_timer()
         } else {
@@ -41,7 +41,7 @@ impl Planner {
 
     /// Takes the first step that has work; returns `false` if none has. The list starts over after
     /// each step, so a step sees only objects that the steps above it have settled.
-    fn take_step(&mut self, draft: &mut Draft) -> bool {
+    fn run_next_step(&mut self, draft: &mut Draft) -> bool {
         self.propagate_swarm_settings(draft)
             || self.check_absent_nodes(draft)
             || self.propagate_next_node(draft)
@@ -52,17 +52,17 @@ impl Planner {
             || self.index_changed_tasks(draft)
             || self.reconcile_next_volume(draft)
             || self.reuse_released_addresses(draft)
-            || self.check_next_gate(draft)
+            || self.check_next_dependency_gate(draft)
             || self.schedule(draft)
     }
 
     /// Takes steps until none has work; returns `false` if a limit is reached first.
-    fn take_all_steps(&mut self, draft: &mut Draft) -> bool {
+    fn run_all_steps(&mut self, draft: &mut Draft) -> bool {
         for _ in 0..STEPS_PER_DECISION_MAX {
             if draft.is_full() {
                 return false;
             }
-            if !self.take_step(draft) {
+            if !self.run_next_step(draft) {
                 return true;
             }
         }
@@ -114,7 +114,8 @@ impl Planner {
 
     fn orchestrate_next_service(&mut self, draft: &mut Draft) -> bool {
         let next = self.dirty.services.pop_first();
-        next.inspect(|id| self.orchestrate(draft, id)).is_some()
+        next.inspect(|id| self.orchestrate_service(draft, id))
+            .is_some()
     }
 
     fn index_changed_tasks(&mut self, draft: &Draft) -> bool {
@@ -136,8 +137,10 @@ impl Planner {
     /// Updates resource usage, start order and queue for a task; `None` when its record was
     /// deleted.
     pub(super) fn sync_task_record(&mut self, draft: &Draft, id: &Id, task: Option<&Task>) {
-        self.usage.sync(id, task, draft.now);
-        let held = self.order.sync(&draft.world, id, task) || task.is_some_and(delays_placement);
-        self.queue.sync(&draft.world, id, task.filter(|_| !held));
+        self.usage.sync_task(id, task, draft.now);
+        let held =
+            self.order.sync_task(&draft.world, id, task) || task.is_some_and(delays_placement);
+        self.queue
+            .sync_task(&draft.world, id, task.filter(|_| !held));
     }
 }

@@ -10,14 +10,14 @@ use crate::state::service::sleep;
 use crate::state::{Nanos, SlotKey, World};
 
 /// Returns the task records of a slot, oldest first.
-pub(crate) fn records(world: &World, key: &SlotKey) -> Vec<Arc<Task>> {
+pub(crate) fn records_in_slot(world: &World, key: &SlotKey) -> Vec<Arc<Task>> {
     let mut records: Vec<Arc<Task>> = world.tasks_in_slot(key).cloned().collect();
-    records.sort_by(|a, b| age_key(a).cmp(&age_key(b)));
+    records.sort_by(|a, b| age_sort_key(a).cmp(&age_sort_key(b)));
     records
 }
 
 /// Sort key for the task records of a slot, oldest first.
-pub(super) fn age_key(task: &Task) -> (Nanos, u64, &str) {
+pub(super) fn age_sort_key(task: &Task) -> (Nanos, u64, &str) {
     let meta = task.meta();
     (meta.created_at_ns, meta.version, task.id())
 }
@@ -100,7 +100,7 @@ pub(super) fn new_status(state: TaskState, message: &str, now: Nanos) -> TaskSta
 }
 
 /// Returns the key of a slot. `node_id` is empty unless the service is global.
-pub(super) fn slot_key_on(service_id: &str, slot: u64, node_id: &str) -> SlotKey {
+pub(super) fn slot_key_on_node(service_id: &str, slot: u64, node_id: &str) -> SlotKey {
     SlotKey {
         service_id: service_id.into(),
         slot,
@@ -109,7 +109,7 @@ pub(super) fn slot_key_on(service_id: &str, slot: u64, node_id: &str) -> SlotKey
 }
 
 pub(super) fn slot_key(service_id: &str, slot: u64) -> SlotKey {
-    slot_key_on(service_id, slot, "")
+    slot_key_on_node(service_id, slot, "")
 }
 
 /// Whether the task has ended, or will never start.

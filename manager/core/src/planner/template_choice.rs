@@ -24,11 +24,11 @@ fn previous_template(service: &Service) -> Option<u64> {
 /// of their secrets and configs was removed.
 pub(super) fn startable_previous_template(world: &World, service: &Service) -> Option<u64> {
     let previous = service.previous_spec.as_ref()?;
-    previous_template(service).filter(|_| file::first_missing(world, previous).is_none())
+    previous_template(service).filter(|_| file::first_missing_reference(world, previous).is_none())
 }
 
 /// Whether the update is paused because too many of its tasks failed.
-fn has_failed(service: &Service) -> bool {
+fn is_paused_by_failures(service: &Service) -> bool {
     let by_operator = |s: &UpdateStatus| s.by_operator;
     state(service) == Some(State::Paused)
         && !service.update_status.as_ref().is_some_and(by_operator)
@@ -41,7 +41,7 @@ pub(in crate::planner) fn template_for_restart(
     task: &Task,
 ) -> u64 {
     let is_new = task.template_version == service.template_version;
-    if is_new && ended_on_its_own(task) && has_failed(service) {
+    if is_new && ended_on_its_own(task) && is_paused_by_failures(service) {
         return startable_previous_template(world, service).unwrap_or(service.template_version);
     }
     let is_held = is_paused(service) || is_in_canary_phase(service);
@@ -55,7 +55,7 @@ pub(in crate::planner) fn template_for_restart(
 /// Returns the task template for a new slot. While canaries are watched, or after the update has
 /// failed, that is the previous one.
 pub(in crate::planner) fn template_for_new_slot(world: &World, service: &Service) -> u64 {
-    let held = if has_failed(service) {
+    let held = if is_paused_by_failures(service) {
         startable_previous_template(world, service)
     } else if is_in_canary_phase(service) {
         previous_template(service)

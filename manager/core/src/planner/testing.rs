@@ -233,18 +233,18 @@ impl Lab {
     }
 }
 
-pub(super) fn global(spec: &mut ServiceSpec) {
+pub(super) fn make_global(spec: &mut ServiceSpec) {
     spec.mode = Some(Mode::Global(Global {}));
 }
 
-pub(super) fn placement(spec: &mut ServiceSpec) -> &mut Placement {
+pub(super) fn placement_mut(spec: &mut ServiceSpec) -> &mut Placement {
     spec.task
         .get_or_insert_default()
         .placement
         .get_or_insert_default()
 }
 
-pub(super) fn policy(spec: &mut ServiceSpec) -> &mut RestartPolicy {
+pub(super) fn restart_policy_mut(spec: &mut ServiceSpec) -> &mut RestartPolicy {
     spec.task
         .get_or_insert_default()
         .restart

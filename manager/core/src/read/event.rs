@@ -145,8 +145,12 @@ fn event_for_change(applied: &Applied, changed: &Changed) -> Option<FilterableEv
         Changed::Node(before, after) => node_event(before.as_deref(), after.as_deref()),
         Changed::Service(before, after) => service_event(before.as_deref(), after.as_deref()),
         Changed::Task(before, after) => task_event(before.as_deref(), after.as_deref()),
-        Changed::Secret(before, after) => file_event(before.as_deref(), after.as_deref()),
-        Changed::Config(before, after) => file_event(before.as_deref(), after.as_deref()),
+        Changed::Secret(before, after) => {
+            secret_or_config_event(before.as_deref(), after.as_deref())
+        }
+        Changed::Config(before, after) => {
+            secret_or_config_event(before.as_deref(), after.as_deref())
+        }
         Changed::Network(before, after) => network_event(before.as_deref(), after.as_deref()),
         // Docker's clients take events of this type for their engine's.
         Changed::Volume(..) => None,
@@ -180,7 +184,7 @@ pub fn leader_events(world: &World, old: &str, new: &str, at_ns: Nanos) -> Vec<F
     let one = |id: &str, leads: bool| {
         let node = world.node(id)?;
         let mut attributes = Attributes::new();
-        add_change(&mut attributes, "leader", !leads, leads);
+        add_changed_attribute(&mut attributes, "leader", !leads, leads);
         let mut happened = new_node_event(node, Action::Update, attributes);
         happened.event.id = id.to_owned();
         happened.event.kind = Kind::Node.into();
@@ -204,7 +208,7 @@ fn action_name(action: Action) -> &'static str {
 }
 
 /// Adds the old and the new value of `what`, if they differ.
-fn add_change<T: ToString>(attributes: &mut Attributes, what: &str, old: T, new: T) {
+fn add_changed_attribute<T: ToString>(attributes: &mut Attributes, what: &str, old: T, new: T) {
     let (old, new) = (old.to_string(), new.to_string());
     if old != new {
         attributes.insert(format!("{what}.old"), old);
@@ -264,10 +268,10 @@ fn node_event(before: Option<&Node>, after: Option<&Node>) -> Option<FilterableE
     if let Some(old) = old {
         let role = |n: &Node| n.spec.as_ref().map_or(Role::Worker, NodeSpec::role).word();
         let (before, after) = (old.availability().word(), node.availability().word());
-        add_change(&mut attributes, "availability", before, after);
-        add_change(&mut attributes, "role", role(old), role(node));
+        add_changed_attribute(&mut attributes, "availability", before, after);
+        add_changed_attribute(&mut attributes, "role", role(old), role(node));
         let (before, after) = (old.state().word(), node.state().word());
-        add_change(&mut attributes, "state", before, after);
+        add_changed_attribute(&mut attributes, "state", before, after);
         let same = old.spec == node.spec
             && same_except_volumes(old, node)
             && old.manager == node.manager
@@ -290,7 +294,10 @@ fn new_node_event(node: &Node, action: Action, mut attributes: Attributes) -> Fi
 
 /// Returns the event of a secret or config. A superseded revision has none, because the new
 /// revision has its own.
-fn file_event<T: SecretOrConfig>(before: Option<&T>, after: Option<&T>) -> Option<FilterableEvent> {
+fn secret_or_config_event<T: SecretOrConfig>(
+    before: Option<&T>,
+    after: Option<&T>,
+) -> Option<FilterableEvent> {
     let (action, file, old) = classify_change(before, after)?;
     if old.is_some_and(|old| old.file() == file.file()) {
         return None;
@@ -321,8 +328,8 @@ fn service_event(before: Option<&Service>, after: Option<&Service>) -> Option<Fi
             container.map_or("", |c| c.image.as_str()).to_owned()
         };
         let update = |s: &Service| update_phase::state(s).map_or("", Words::word);
-        add_change(&mut attributes, "image", image(old), image(service));
-        add_change(
+        add_changed_attribute(&mut attributes, "image", image(old), image(service));
+        add_changed_attribute(
             &mut attributes,
             "replicas",
             old.replicas(),
@@ -346,9 +353,9 @@ fn service_event(before: Option<&Service>, after: Option<&Service>) -> Option<Fi
             let cause = format!("its tag moved to {digest}");
             attributes.insert("updatecause".to_owned(), cause);
         }
-        add_change(&mut attributes, "updatestate", update(old), update(service));
+        add_changed_attribute(&mut attributes, "updatestate", update(old), update(service));
         let run = |s: &Service| s.job_status.map_or(0, |j| j.iteration);
-        add_change(&mut attributes, "run", run(old), run(service));
+        add_changed_attribute(&mut attributes, "run", run(old), run(service));
         let outcome = |s: &Service| match job::last_run(s) {
             Some(run) if run.ended_at_ns == 0 => "running",
             Some(run) if run.succeeded => "succeeded",
@@ -356,7 +363,7 @@ fn service_event(before: Option<&Service>, after: Option<&Service>) -> Option<Fi
             None => "",
         };
         let (before, after) = (outcome(old), outcome(service));
-        add_change(&mut attributes, "runstate", before, after);
+        add_changed_attribute(&mut attributes, "runstate", before, after);
         // The removal of unused task templates alone makes no event.
         let same_run = old.job_status == service.job_status && before == after;
         let waited = |s: &Service| s.scaled.as_ref().map_or(0, |last| last.waited_ns);
@@ -384,11 +391,11 @@ fn task_event(before: Option<&Task>, after: Option<&Task>) -> Option<FilterableE
                 .to_owned()
         };
         let (before, after) = (old.state().word(), task.state().word());
-        add_change(&mut attributes, "state", before, after);
+        add_changed_attribute(&mut attributes, "state", before, after);
         let (before, after) = (old.desired().word(), task.desired().word());
-        add_change(&mut attributes, "desired", before, after);
-        add_change(&mut attributes, "node", &old.node_id, &task.node_id);
-        add_change(&mut attributes, "error", error(old), error(task));
+        add_changed_attribute(&mut attributes, "desired", before, after);
+        add_changed_attribute(&mut attributes, "node", &old.node_id, &task.node_id);
+        add_changed_attribute(&mut attributes, "error", error(old), error(task));
         if attributes.is_empty() && old.status == task.status && old.verdict == task.verdict {
             return None;
         }

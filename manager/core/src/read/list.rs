@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_proto::id::{NodeId, ServiceId};
-use skep_proto::kube::label_form::{self, Selection};
+use skep_proto::kube::label_form::{self, KubeSelection};
 use skep_proto::names::Words;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
@@ -14,7 +14,7 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::View;
-use super::brief::brief_service;
+use super::brief::to_brief_service;
 use super::filter::FilterTerms;
 use crate::state::World;
 use crate::state::network::in_use;
@@ -26,17 +26,17 @@ const SELF: &str = "self";
 pub fn get(world: &World, view: &View, request: &GetRequest) -> Result<Object> {
     let reference = request.reference.as_str();
     Ok(match parse_kind(request.kind)? {
-        Kind::Cluster => view.present_object((**require_cluster(world)?).clone()),
-        Kind::Node => view.present_object((**resolve_node(world, view, reference)?).clone()),
-        Kind::Service => view.present_object((**resolve::service(world, reference)?).clone()),
-        Kind::Task => view.present_object((**resolve::task(world, reference)?).clone()),
-        Kind::Secret => view.present_object((**resolve::secret(world, reference)?).clone()),
+        Kind::Cluster => view.to_response_object((**require_cluster(world)?).clone()),
+        Kind::Node => view.to_response_object((**resolve_node(world, view, reference)?).clone()),
+        Kind::Service => view.to_response_object((**resolve::service(world, reference)?).clone()),
+        Kind::Task => view.to_response_object((**resolve::task(world, reference)?).clone()),
+        Kind::Secret => view.to_response_object((**resolve::secret(world, reference)?).clone()),
         Kind::Config => {
-            let config = resolve::any_config(world, reference)?;
-            view.present_object(Arc::unwrap_or_clone(config))
+            let config = resolve::config_or_kube_object(world, reference)?;
+            view.to_response_object(Arc::unwrap_or_clone(config))
         }
-        Kind::Network => view.present_object((**resolve::network(world, reference)?).clone()),
-        Kind::Volume => view.present_object((**resolve::volume(world, reference)?).clone()),
+        Kind::Network => view.to_response_object((**resolve::network(world, reference)?).clone()),
+        Kind::Volume => view.to_response_object((**resolve::volume(world, reference)?).clone()),
         Kind::Unspecified => return Err(invalid_kind_error()),
     })
 }
@@ -56,27 +56,29 @@ pub fn list(world: &World, view: &View, request: &ListRequest) -> Result<ListRes
     let objects: Vec<Object> = match parse_kind(request.kind)? {
         Kind::Cluster => {
             FilterTerms::new(&request.filters, &[])?;
-            vec![view.present_object((**require_cluster(world)?).clone())]
+            vec![view.to_response_object((**require_cluster(world)?).clone())]
         }
         Kind::Node => filter_nodes(world, request)?
-            .map(|n| view.present_object((**n).clone()))
+            .map(|n| view.to_response_object((**n).clone()))
             .collect(),
         Kind::Service => filter_services(world, request)?
             .map(|s| {
                 if request.brief {
-                    view.present_object(brief_service(s))
+                    view.to_response_object(to_brief_service(s))
                 } else {
-                    view.present_object((**s).clone())
+                    view.to_response_object((**s).clone())
                 }
             })
             .collect(),
         Kind::Task => filter_tasks(world, view, request)?
             .into_iter()
-            .map(|t| view.present_object((**t).clone()))
+            .map(|t| view.to_response_object((**t).clone()))
             .collect(),
         Kind::Secret => {
             let terms = FilterTerms::new(&request.filters, FILE_FILTERS)?;
-            let secrets = world.secrets().filter(|s| is_listed(&terms, s.as_ref()));
+            let secrets = world
+                .secrets()
+                .filter(|s| matches_secret_or_config(&terms, s.as_ref()));
             let secrets = secrets.map(|s| Secret {
                 meta: s.meta.clone(),
                 spec: s.spec.as_ref().map(redact::without_data),
@@ -88,13 +90,13 @@ pub fn list(world: &World, view: &View, request: &ListRequest) -> Result<ListRes
         Kind::Config => list_configs(world, request)?,
         Kind::Network => filter_networks(world, request)?
             .into_iter()
-            .map(|n| view.present_object((**n).clone()))
+            .map(|n| view.to_response_object((**n).clone()))
             .collect(),
         Kind::Volume => {
             FilterTerms::new(&request.filters, &[])?;
             let volumes = world.volumes();
             volumes
-                .map(|v| view.present_object((**v).clone()))
+                .map(|v| view.to_response_object((**v).clone()))
                 .collect()
         }
         Kind::Unspecified => return Err(invalid_kind_error()),
@@ -157,7 +159,7 @@ fn filter_nodes<'a>(
 const FILE_FILTERS: &[&str] = &["id", "name", "label"];
 
 /// Whether a secret or config matches the filters. Superseded revisions are not listed.
-fn is_listed(terms: &FilterTerms, file: &impl SecretOrConfig) -> bool {
+fn matches_secret_or_config(terms: &FilterTerms, file: &impl SecretOrConfig) -> bool {
     file.superseded_by().is_empty()
         && terms.matches_prefix("id", file.id())
         && terms.matches_prefix("name", file.name())
@@ -167,18 +169,20 @@ fn is_listed(terms: &FilterTerms, file: &impl SecretOrConfig) -> bool {
 /// Lists configs without their data, and Kubernetes objects if a filter asks for them.
 fn list_configs(world: &World, request: &ListRequest) -> Result<Vec<Object>> {
     let terms = FilterTerms::new(&request.filters, FILE_FILTERS)?;
-    let configs = world.configs().filter(|c| is_listed(&terms, c.as_ref()));
+    let configs = world
+        .configs()
+        .filter(|c| matches_secret_or_config(&terms, c.as_ref()));
     let configs = configs.map(|c| Config {
         meta: c.meta.clone(),
         spec: c.spec.as_ref().map(redact::without_data),
         revision: c.revision,
         superseded_by: c.superseded_by.clone(),
     });
-    let kube = Selection::from_filters(terms.values("label"))
+    let kube = KubeSelection::from_filters(terms.values("label"))
         .into_iter()
         .flat_map(|selection| world.kube_objects(selection))
         .map(|object| label_form::to_config_without_data(object))
-        .filter(|config| is_listed(&terms, config));
+        .filter(|config| matches_secret_or_config(&terms, config));
     let mut all: Vec<Config> = configs.chain(kube).collect();
     all.sort_by(|a, b| a.id().cmp(b.id()));
     Ok(all.into_iter().map(Object::from).collect())

@@ -36,7 +36,7 @@ pub struct View {
 
 impl View {
     /// Returns the object as callers may see it: without secrets, and with the observed state.
-    pub fn present_object(&self, object: impl Into<Object>) -> Object {
+    pub fn to_response_object(&self, object: impl Into<Object>) -> Object {
         let mut object = redact::object(object.into());
         if let Some(object::Object::Node(node)) = &mut object.object {
             self.node(node);

@@ -14,8 +14,8 @@ use super::filter::FilterTerms;
 pub use crate::compat::read_volumes::*;
 use crate::planner::volume_backups;
 use crate::state::World;
-use crate::state::service::{has_homes, is_per_slot, volume_name_on};
-use crate::state::volume::owner;
+use crate::state::service::{has_homes, is_per_slot, volume_name_on_node};
+use crate::state::volume::owning_service;
 
 /// Label that Docker Engine 23 and later set on volumes without a name of their own.
 const ANONYMOUS: &str = "com.docker.volume.anonymous";
@@ -69,16 +69,19 @@ impl VolumeFilter {
 /// Whether the volume belongs to a service, or has data that the swarm keeps for one.
 fn is_retained(volume: &Volume) -> bool {
     let record = volume.record.as_ref();
-    let has_copy = record.is_some_and(|record| record.current().is_some());
+    let has_copy = record.is_some_and(|record| record.current_copy().is_some());
     has_copy || !matches!(volume.owner(), VolumeOwner::None | VolumeOwner::Removed)
 }
 
 /// Returns the state of the service that a volume belongs to.
 fn owner_state(world: &World, volume: &SwarmVolume) -> VolumeOwner {
-    if world.tasks_mounting(&volume.name).any(|t| t.is_live()) {
+    if world
+        .tasks_mounting_volume(&volume.name)
+        .any(|t| t.is_live())
+    {
         return VolumeOwner::Active;
     }
-    match owner(world, volume) {
+    match owning_service(world, volume) {
         Some(service) if service.is_stopped() => VolumeOwner::Stopped,
         Some(_) => VolumeOwner::Idle,
         None if volume.service_name.is_empty() => VolumeOwner::None,
@@ -86,7 +89,7 @@ fn owner_state(world: &World, volume: &SwarmVolume) -> VolumeOwner {
     }
 }
 
-fn add_record(world: &World, volume: &mut Volume) {
+fn annotate_from_record(world: &World, volume: &mut Volume) {
     if let Some(record) = world.volume(&volume.name) {
         volume.set_owner(owner_state(world, record));
         volume.record = Some(SwarmVolume::clone(record));
@@ -106,14 +109,14 @@ pub fn recorded_volumes(world: &World, node_id: &str) -> Vec<Volume> {
             scope: "local".to_owned(),
             ..Volume::default()
         };
-        add_record(world, &mut volume);
+        annotate_from_record(world, &mut volume);
         volume
     });
     each.collect()
 }
 
 /// Returns the ids and names of removed nodes on which copies are recorded.
-pub fn removed_holders(world: &World) -> BTreeMap<String, String> {
+pub fn removed_nodes_with_copies(world: &World) -> BTreeMap<String, String> {
     let copies = world.volumes().flat_map(|volume| &volume.copies);
     let stranded = copies.filter(|copy| world.node(&copy.node_id).is_none());
     stranded
@@ -143,7 +146,7 @@ pub fn slot_volumes_on(world: &World, node: &Node) -> BTreeMap<String, VolumeUse
 
 /// Returns the slot's own volumes, by name, as they are called on this node.
 pub fn slot_volumes(service: &Service, slot: u64, node: &Node) -> BTreeMap<String, VolumeUse> {
-    let own = mounts(service.current_template()).filter(|mount| is_per_slot(mount));
+    let own = template_mounts(service.current_template()).filter(|mount| is_per_slot(mount));
     own.filter_map(|mount| mount_usage(service, slot, node, mount))
         .collect()
 }
@@ -157,14 +160,14 @@ fn task_volumes(world: &World, node: &Node) -> Vec<(String, VolumeUse)> {
         let Some(service) = service.filter(|_| !task.is_terminal()) else {
             continue;
         };
-        let mounts = mounts(service.template(task.template_version));
+        let mounts = template_mounts(service.template(task.template_version));
         let volumes = mounts.filter(|mount| mount.r#type() == MountType::Volume);
         found.extend(volumes.filter_map(|mount| mount_usage(service, task.slot, node, mount)));
     }
     found
 }
 
-fn mounts(template: Option<&Template>) -> impl Iterator<Item = &Mount> {
+fn template_mounts(template: Option<&Template>) -> impl Iterator<Item = &Mount> {
     let task = template.and_then(|t| t.task.as_ref());
     let containers = task.into_iter().flat_map(TaskSpec::containers);
     containers.flat_map(|c| &c.mounts)
@@ -184,7 +187,10 @@ fn mount_usage(
         slot,
         ..VolumeUse::default()
     };
-    Some((volume_name_on(service, slot, node, &mount.source)?, used))
+    Some((
+        volume_name_on_node(service, slot, node, &mount.source)?,
+        used,
+    ))
 }
 
 /// Adds the services and slots, the records and the scheduled backups to the volumes that a node reports.
@@ -197,7 +203,7 @@ pub fn annotate(world: &World, node: &Node, volumes: &mut [Volume]) {
     let here = volume_backups::scheduled_on_node(world, Some(node.id()));
     let backups: BTreeMap<String, &BackupStatus> = here.map(|of| (of.volume, of.status)).collect();
     for volume in volumes {
-        add_record(world, volume);
+        annotate_from_record(world, volume);
         volume.backup = backups.get(&volume.name).map(|status| (*status).clone());
         for used in &mut volume.uses {
             if let Some(task) = world.task(&used.task_id) {

@@ -28,7 +28,8 @@ impl AuditedRead {
             }
             object::Object::Config(config) => {
                 let file = config.file();
-                label_form::key(&file.labels).filter(|object| object.is_secret())?;
+                label_form::kube_key_from_labels(&file.labels)
+                    .filter(|object| object.is_secret())?;
                 ("secret inspect", kube::display_name(file), String::new())
             }
             object::Object::Service(service) => {

@@ -6,7 +6,7 @@ use skep_proto::v1::FileSpec;
 /// Returns the name of a secret or config for messages. For one that stands for a Kubernetes object, it
 /// has the object's kind, namespace and name, such as `Secret shop/key`.
 pub(super) fn display_name(file: &FileSpec) -> String {
-    let Some(key) = label_form::key(&file.labels) else {
+    let Some(key) = label_form::kube_key_from_labels(&file.labels) else {
         return file.name.clone();
     };
     let name = match key.name {
@@ -160,7 +160,7 @@ mod tests {
             ("missing", true),
         ] {
             assert_eq!(may("", name).is_ok(), allowed, "{name}");
-            if let Some(config) = swarm.world.any_config_named(name) {
+            if let Some(config) = swarm.world.config_or_kube_view_named(name) {
                 assert_eq!(may(config.id(), "").is_ok(), allowed, "{name} by its id");
             }
         }

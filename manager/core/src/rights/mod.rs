@@ -36,7 +36,7 @@ use skep_proto::v1::{Asker, Change, Cluster, ContextRole, Object, Service, Task,
 use skep_proto::{Error, Result};
 
 pub use audited_read::AuditedRead;
-pub use write_action::{WriteAction, container_access};
+pub use write_action::{WriteAction, describe_container_access};
 
 pub use crate::compat::rights::*;
 use crate::state::World;
@@ -56,7 +56,7 @@ pub(crate) fn check_outcome(world: &World, asker: &Asker, changes: &[Change]) ->
     if rights.role >= ContextRole::Operator {
         return Ok(());
     }
-    outcome::check(&rights, &table::FIELDS, world, changes)
+    outcome::check_deployer_changes(&rights, &table::FIELDS, world, changes)
 }
 
 /// Rights of one caller.
@@ -155,10 +155,10 @@ impl Rights {
         if self.role >= ContextRole::Operator {
             return Ok(());
         }
-        scope::check_target(self, world, verb)?;
+        scope::check_target_in_scope(self, world, verb)?;
         // The leader judges the outcome again, unless it runs an older version.
         match simulate() {
-            Some(changes) => outcome::check(self, &table::FIELDS, world, &changes),
+            Some(changes) => outcome::check_deployer_changes(self, &table::FIELDS, world, &changes),
             // The write itself reports what else is wrong with it.
             None => Ok(()),
         }
@@ -171,14 +171,14 @@ impl Rights {
             return Err(Error::permission("only managers may send this request"));
         }
         let is_short = self.role < deed.least && deed.least == ContextRole::Deployer;
-        if is_short && outcome::needs_operator(world, verb) {
+        if is_short && outcome::requires_operator_role(world, verb) {
             return self.require(ContextRole::Operator, deed.action);
         }
         self.require(deed.least, deed.action)
     }
 
     /// Whether the command lines of a task's processes may be shown. They may contain its secrets.
-    pub fn may_see_arguments(&self, world: &World, task: &Task) -> bool {
+    pub fn may_see_command_lines(&self, world: &World, task: &Task) -> bool {
         let Some(service) = world.service(&task.service_id) else {
             return self.role >= ContextRole::Operator;
         };
@@ -204,7 +204,7 @@ impl Rights {
 
     /// Refuses a connection to a container that the role does not allow.
     pub fn check_container_access(&self, what: Option<&What>) -> Result<()> {
-        let (least, action, _) = container_access(what);
+        let (least, action, _) = describe_container_access(what);
         self.require(least, action)
     }
 
@@ -215,7 +215,8 @@ impl Rights {
             return Ok(());
         };
         let file = config.file();
-        let is_secret = label_form::key(&file.labels).is_some_and(KubeKey::is_secret);
+        let is_secret =
+            label_form::kube_key_from_labels(&file.labels).is_some_and(KubeKey::is_secret);
         if !is_secret || self.role >= ContextRole::Operator {
             return Ok(());
         }

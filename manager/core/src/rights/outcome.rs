@@ -11,22 +11,22 @@ use skep_proto::{Error, Result};
 
 use super::Rights;
 use super::rules::{self, ProposedSpec};
-use super::table::{FIELDS, FieldTable, NEEDS_OPERATOR};
+use super::table::{FIELDS, FieldAccessTable, NEEDS_OPERATOR};
 use crate::state::file;
 use crate::state::{Changed, World};
 
 /// The states before and after a write, and who makes it.
 struct WriteOutcome<'a> {
     rights: &'a Rights,
-    table: &'a FieldTable<'a>,
+    table: &'a FieldAccessTable<'a>,
     before: &'a World,
     after: &'a World,
 }
 
 /// Refuses changes that leave the scope, the table or the grant.
-pub(super) fn check(
+pub(super) fn check_deployer_changes(
     rights: &Rights,
-    table: &FieldTable<'_>,
+    table: &FieldAccessTable<'_>,
     world: &World,
     changes: &[Change],
 ) -> Result<()> {
@@ -48,7 +48,7 @@ pub(super) fn check(
 }
 
 /// Whether a request has a spec that no deployer may write, whatever its scope and grant.
-pub(super) fn needs_operator(world: &World, verb: &Verb) -> bool {
+pub(super) fn requires_operator_role(world: &World, verb: &Verb) -> bool {
     let spec = match verb {
         Verb::CreateService(verb) => &verb.spec,
         Verb::UpdateService(verb) => &verb.spec,
@@ -189,7 +189,11 @@ impl WriteOutcome<'_> {
         new: Option<&T>,
     ) -> Result<()> {
         let (rights, world) = (self.rights, self.before);
-        if old.into_iter().chain(new).any(|file| is_quota(file.file())) {
+        if old
+            .into_iter()
+            .chain(new)
+            .any(|file| is_resource_quota(file.file()))
+        {
             let message = "a deployer cannot change a ResourceQuota";
             return Err(Error::permission(message).hint("this needs the role administrator"));
         }
@@ -197,8 +201,8 @@ impl WriteOutcome<'_> {
             return new.map_or(Ok(()), |new| {
                 self.table.rules_for("FileSpec", new.file())?;
                 // A new revision is judged with the one that it supersedes.
-                match file::by_name(world, kind, new.name()) {
-                    Some(earlier) => check_same_object(earlier.file(), new.file()),
+                match file::find_by_name(world, kind, new.name()) {
+                    Some(earlier) => check_same_kube_object(earlier.file(), new.file()),
                     None => rights.check_new_file(world, kind, new.file()),
                 }
             });
@@ -212,13 +216,13 @@ impl WriteOutcome<'_> {
         };
         rights.check_file_scope(world, kind, old.id())?;
         check_same_owner(old, new)?;
-        check_same_object(old.file(), new.file())?;
+        check_same_kube_object(old.file(), new.file())?;
         if old.superseded_by() == new.superseded_by() {
             return Ok(());
         }
         // New content reaches the services that use the file, now or with their next update.
         for service in world.services_keeping(old.id()) {
-            if file::refers_to(service.spec.as_ref(), old.id()) {
+            if file::spec_refers_to(service.spec.as_ref(), old.id()) {
                 rights.check_service_scope(service)?;
                 let about = format!("service {}", service.name());
                 self.check_spec(Some(service), service)
@@ -233,7 +237,7 @@ impl WriteOutcome<'_> {
         self.rights
             .check_new_name(self.before, "network", new.name(), new.owner_stack())?;
         let mut found = self.table.rules_for("NetworkSpec", spec)?.into_iter();
-        found.try_for_each(|rule| rules::apply_to_network(rule, self.before, spec))
+        found.try_for_each(|rule| rules::apply_network_rule(rule, self.before, spec))
     }
 }
 
@@ -250,8 +254,11 @@ fn check_same_owner<T: Owned>(old: &T, new: &T) -> Result<()> {
 }
 
 /// Refuses to turn a config into an object of Kubernetes' API, or into another one.
-fn check_same_object(old: &FileSpec, new: &FileSpec) -> Result<()> {
-    match (label_form::key(&old.labels), label_form::key(&new.labels)) {
+fn check_same_kube_object(old: &FileSpec, new: &FileSpec) -> Result<()> {
+    match (
+        label_form::kube_key_from_labels(&old.labels),
+        label_form::kube_key_from_labels(&new.labels),
+    ) {
         (None, None) => Ok(()),
         (Some(old), Some(new)) if old.is_same_as(new) => Ok(()),
         _ => Err(Error::permission(format!(
@@ -262,8 +269,8 @@ fn check_same_object(old: &FileSpec, new: &FileSpec) -> Result<()> {
     }
 }
 
-pub(super) fn is_quota(file: &FileSpec) -> bool {
-    label_form::key(&file.labels).is_some_and(KubeKey::is_quota)
+pub(super) fn is_resource_quota(file: &FileSpec) -> bool {
+    label_form::kube_key_from_labels(&file.labels).is_some_and(KubeKey::is_quota)
 }
 
 /// Returns a service's spec without what scaling, stopping and restarting change.
@@ -281,6 +288,7 @@ fn unmet_quota_requirement(quota: Quota, service: &Service) -> Option<String> {
     if schedule.is_some_and(|s| s.concurrency() == Concurrency::Allow) {
         return Some("job runs do not overlap".to_owned());
     }
-    let is_unset = quota != Quota::Replicas && quota.per_container(spec).any(|amount| amount == 0);
+    let is_unset =
+        quota != Quota::Replicas && quota.container_amounts(spec).any(|amount| amount == 0);
     is_unset.then(|| format!("every container sets --{}", quota.name()))
 }

@@ -5,14 +5,14 @@ use prost::Message;
 use prost_reflect::{DynamicMessage, Value};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng};
-use skep_proto::kube::label_form::Selection;
+use skep_proto::kube::label_form::KubeSelection;
 use skep_proto::names::{
     KUBE_LABEL, KUBE_NAME_LABEL, KUBE_OBJECT_LABEL, KUBE_SPACE_LABEL, STACK_LABEL,
 };
 use skep_proto::objects::Identified;
 use skep_proto::v1::*;
 
-use super::table::{FIELDS, FieldAccess, FieldTable};
+use super::table::{FIELDS, FieldAccess, FieldAccessTable};
 use super::tests::{each_of, of_stack, rights};
 use super::*;
 use crate::descriptors::POOL;
@@ -157,7 +157,7 @@ impl Dice {
                 version: match kind {
                     Kind::Secret => world.secret_named(&name).map_or(1, |s| s.meta().version),
                     _ => world
-                        .any_config_named(&name)
+                        .config_or_kube_view_named(&name)
                         .map_or(1, |c| c.meta().version),
                 },
                 reference: name,
@@ -316,7 +316,7 @@ fn offence(world: &World, after: &World, changed: &Changed, own: &str) -> Option
     let configs = container
         .configs
         .iter()
-        .filter_map(|file| after.any_config(&file.id));
+        .filter_map(|file| after.config_or_kube_view(&file.id));
     let configs: Vec<_> = configs.collect();
     let configs = configs
         .iter()
@@ -344,7 +344,7 @@ fn offence(world: &World, after: &World, changed: &Changed, own: &str) -> Option
 fn leak(world: &World, rights: &Rights, own: &str) -> Option<String> {
     let services = world.services().map(|s| (Kind::Service, s.id()));
     let secrets = world.secrets().map(|s| (Kind::Secret, s.id()));
-    let configs = world.kube_objects(Selection::default());
+    let configs = world.kube_objects(KubeSelection::default());
     let mut all = services
         .chain(secrets)
         .chain(configs.map(|c| (Kind::Config, c.id())));
@@ -366,7 +366,7 @@ fn leak(world: &World, rights: &Rights, own: &str) -> Option<String> {
 }
 
 /// Runs one history with this table. Returns the number of deployers' writes that changed something.
-fn run(seed: u64, table: &FieldTable<'_>) -> std::result::Result<usize, String> {
+fn run(seed: u64, table: &FieldAccessTable<'_>) -> std::result::Result<usize, String> {
     let (mut swarm, mut dice) = (swarm(), Dice(ChaCha8Rng::seed_from_u64(seed)));
     let mut all: Vec<(String, WriteRequest)> = each_of("skep.v1.WriteRequest", "verb");
     all.retain(|(_, request)| {
@@ -394,7 +394,7 @@ fn run(seed: u64, table: &FieldTable<'_>) -> std::result::Result<usize, String> 
             continue;
         };
         if !caller.is_full() {
-            if outcome::check(&caller, table, &world, &changes).is_err() {
+            if outcome::check_deployer_changes(&caller, table, &world, &changes).is_err() {
                 continue;
             }
             let mut after = world.clone();

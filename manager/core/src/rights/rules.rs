@@ -65,11 +65,11 @@ fn published_ports(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfig> {
     spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports)
 }
 
-fn attachments(spec: &ServiceSpec) -> impl Iterator<Item = &NetworkAttachment> {
+fn network_attachments(spec: &ServiceSpec) -> impl Iterator<Item = &NetworkAttachment> {
     spec.task.iter().flat_map(|task| &task.networks)
 }
 
-fn priority(spec: &ServiceSpec) -> i32 {
+fn placement_priority(spec: &ServiceSpec) -> i32 {
     let placement = spec.task.as_ref().and_then(|task| task.placement.as_ref());
     placement.map_or(0, |placement| placement.priority)
 }
@@ -102,11 +102,11 @@ impl ProposedSpec<'_> {
             "labels" => self.check_labels(),
             "logging" => self.check_logging(),
             "mounts" => self.check_mounts(),
-            "networks" => attachments(self.spec).try_for_each(|on| self.check_network(on)),
+            "networks" => network_attachments(self.spec).try_for_each(|on| self.check_network(on)),
             "oom" => self.check_oom_score(),
             "ports" => self.check_ports(),
             "priority" => self.check_priority(),
-            "prometheus" => self.check_prometheus(),
+            "prometheus" => self.check_prometheus_url(),
             "secrets" => self.check_secrets(),
             _ => Err(unknown_rule_error(rule)),
         }
@@ -231,15 +231,19 @@ impl ProposedSpec<'_> {
     }
 
     fn check_priority(&self) -> Result<()> {
-        let wanted = priority(self.spec);
-        if wanted <= self.grant.priority || self.old.is_some_and(|old| wanted <= priority(old)) {
+        let wanted = placement_priority(self.spec);
+        if wanted <= self.grant.priority
+            || self
+                .old
+                .is_some_and(|old| wanted <= placement_priority(old))
+        {
             return Ok(());
         }
         let what = format!("a priority above {}", self.grant.priority);
         Err(self.not_granted_error(&what, &format!("--priority {wanted}")))
     }
 
-    fn check_prometheus(&self) -> Result<()> {
+    fn check_prometheus_url(&self) -> Result<()> {
         let Some(url) = prometheus_url(self.spec) else {
             return Ok(());
         };
@@ -289,7 +293,7 @@ impl ProposedSpec<'_> {
         if self.rights.is_in_scope(name, network.owner_stack()) {
             return Ok(());
         }
-        let mut old = self.old.into_iter().flat_map(attachments);
+        let mut old = self.old.into_iter().flat_map(network_attachments);
         let old = old.find(|on| on.network == attachment.network);
         let granted = self.grant.networks.as_ref();
         if old.is_none()
@@ -327,14 +331,14 @@ impl ProposedSpec<'_> {
     fn service_using_name(&self, network: &Network, name: &str) -> Option<&str> {
         let owner = network.owner_stack();
         let hosts = self.world.services_owned_by(owner).filter(|service| {
-            let on = service.spec.iter().flat_map(attachments);
+            let on = service.spec.iter().flat_map(network_attachments);
             let mut aliases = on
                 .filter(|on| on.network == network.id())
                 .flat_map(|on| &on.aliases);
             !owner.is_empty() && aliases.any(|alias| alias.eq_ignore_ascii_case(name))
         });
         let named = self.world.service_named(name).filter(|service| {
-            let mut on = service.spec.iter().flat_map(attachments);
+            let mut on = service.spec.iter().flat_map(network_attachments);
             on.any(|on| on.network == network.id())
         });
         let mut users = named.into_iter().chain(hosts);
@@ -365,7 +369,7 @@ fn host_port_conflict(world: &World, protocol: PortProtocol, number: u32) -> Opt
 }
 
 /// Applies the rule of this name to a new network.
-pub(super) fn apply_to_network(rule: &str, world: &World, spec: &NetworkSpec) -> Result<()> {
+pub(super) fn apply_network_rule(rule: &str, world: &World, spec: &NetworkSpec) -> Result<()> {
     if rule != "subnets" {
         return Err(unknown_rule_error(rule));
     }

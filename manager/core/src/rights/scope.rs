@@ -1,6 +1,6 @@
 //! Scope of a deployer: objects that certain stacks own, and objects with certain names.
 
-use skep_proto::grants::{Owned, config_stack, labelled_stack};
+use skep_proto::grants::{Owned, stack_from_config_labels, stack_from_labels};
 use skep_proto::kube::label_form;
 use skep_proto::names::Words;
 use skep_proto::objects::SecretOrConfig;
@@ -14,11 +14,16 @@ use crate::state::World;
 use crate::state::owner::is_named_after;
 
 /// Refuses a request whose target is outside the scope, even if it would change nothing.
-pub(super) fn check_target(rights: &Rights, world: &World, verb: &Verb) -> Result<()> {
+pub(super) fn check_target_in_scope(rights: &Rights, world: &World, verb: &Verb) -> Result<()> {
     let service = |reference: &str| rights.check_service_scope(resolve::service(world, reference)?);
     match verb {
         Verb::CreateService(verb) => verb.spec.as_ref().map_or(Ok(()), |spec| {
-            rights.check_new_name(world, "service", &spec.name, labelled_stack(&spec.labels))
+            rights.check_new_name(
+                world,
+                "service",
+                &spec.name,
+                stack_from_labels(&spec.labels),
+            )
         }),
         Verb::UpdateService(verb) => service(&verb.service),
         Verb::ScaleService(verb) => service(&verb.service),
@@ -38,9 +43,12 @@ pub(super) fn check_target(rights: &Rights, world: &World, verb: &Verb) -> Resul
         Verb::CreateNetwork(verb) => match &verb.spec {
             // Clients create the network of their services if it is missing. If it exists, the
             // write says so and changes nothing.
-            Some(spec) if world.network_named(&spec.name).is_none() => {
-                rights.check_new_name(world, "network", &spec.name, labelled_stack(&spec.labels))
-            }
+            Some(spec) if world.network_named(&spec.name).is_none() => rights.check_new_name(
+                world,
+                "network",
+                &spec.name,
+                stack_from_labels(&spec.labels),
+            ),
             _ => Ok(()),
         },
         Verb::RemoveNetwork(verb) => {
@@ -90,7 +98,7 @@ impl Rights {
     /// Refuses a config outside the scope. One that holds an object of Kubernetes' API goes by the
     /// name of that object.
     fn check_config_spec_scope(&self, config: &FileSpec, owner: &str) -> Result<()> {
-        match label_form::key(&config.labels) {
+        match label_form::kube_key_from_labels(&config.labels) {
             None => self.check_scope(Kind::Config.word(), &config.name, owner),
             Some(object) if self.is_in_scope(&object.full_name(), owner) => Ok(()),
             Some(_) => Err(self.out_of_scope_error(&kube::display_name(config), owner)),
@@ -108,7 +116,7 @@ impl Rights {
             let found = resolve::secret(world, reference)?;
             return self.check_scope("secret", found.name(), found.owner_stack());
         }
-        self.check_config_scope(resolve::any_config(world, reference)?.as_ref())
+        self.check_config_scope(resolve::config_or_kube_object(world, reference)?.as_ref())
     }
 
     /// Refuses a new object that would be outside the scope, or have a name of another stack.
@@ -133,11 +141,11 @@ impl Rights {
     }
 
     pub(super) fn check_new_file(&self, world: &World, kind: Kind, spec: &FileSpec) -> Result<()> {
-        let labelled = labelled_stack(&spec.labels);
-        if kind == Kind::Secret || label_form::key(&spec.labels).is_none() {
+        let labelled = stack_from_labels(&spec.labels);
+        if kind == Kind::Secret || label_form::kube_key_from_labels(&spec.labels).is_none() {
             return self.check_new_name(world, kind.word(), &spec.name, labelled);
         }
-        let owner = config_stack(&spec.labels);
+        let owner = stack_from_config_labels(&spec.labels);
         if ![owner, ""].contains(&labelled) {
             return Err(self.out_of_scope_error(&kube::display_name(spec), labelled));
         }

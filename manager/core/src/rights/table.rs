@@ -11,7 +11,8 @@ use crate::descriptors::POOL;
 
 pub(super) const TEXT: &str = include_str!("fields.txt");
 
-pub(super) static FIELDS: LazyLock<FieldTable<'static>> = LazyLock::new(|| FieldTable::parse(TEXT));
+pub(super) static FIELDS: LazyLock<FieldAccessTable<'static>> =
+    LazyLock::new(|| FieldAccessTable::parse(TEXT));
 
 /// Callers that may set a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +26,7 @@ pub(super) enum FieldAccess<'a> {
 
 /// A line of the table.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct FieldRow<'a> {
+pub(super) struct FieldAccessRow<'a> {
     pub message: &'a str,
     /// Separated by blanks.
     pub fields: &'a str,
@@ -34,12 +35,12 @@ pub(super) struct FieldRow<'a> {
 }
 
 /// Iterates over the lines of a table.
-pub(super) fn parse_rows(table: &str) -> impl Iterator<Item = FieldRow<'_>> {
+pub(super) fn parse_rows(table: &str) -> impl Iterator<Item = FieldAccessRow<'_>> {
     let lines = table.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| {
         let (message, rest) = line.split_once(':')?;
         let mut columns = rest.splitn(3, '|').map(str::trim);
-        Some(FieldRow {
+        Some(FieldAccessRow {
             message,
             fields: columns.next()?,
             class: columns.next().unwrap_or_default(),
@@ -50,9 +51,9 @@ pub(super) fn parse_rows(table: &str) -> impl Iterator<Item = FieldRow<'_>> {
 
 /// Classes by message and field.
 #[derive(Debug, Clone)]
-pub(super) struct FieldTable<'a>(pub BTreeMap<(&'a str, &'a str), FieldAccess<'a>>);
+pub(super) struct FieldAccessTable<'a>(pub BTreeMap<(&'a str, &'a str), FieldAccess<'a>>);
 
-impl<'a> FieldTable<'a> {
+impl<'a> FieldAccessTable<'a> {
     pub fn parse(text: &'a str) -> Self {
         let entries = parse_rows(text).flat_map(|row| {
             let class = match row.class {

@@ -55,7 +55,7 @@ pub(super) fn env_secret_names(spec: &ServiceSpec) -> Vec<String> {
     };
     let space = spec.labels.get(STACK_LABEL);
     let space = space.map_or(KUBE_DEFAULT_SPACE, String::as_str);
-    let names = containers(&pod).flat_map(|container| {
+    let names = pod_containers(&pod).flat_map(|container| {
         let whole =
             array_items(container, "envFrom").map(|from| string_at(from, "/secretRef/name"));
         let single = array_items(container, "env");
@@ -104,7 +104,7 @@ fn redact_spec(spec: &mut ServiceSpec) {
         redact_container(container, array_items(&pod, "containers").next());
     }
     for companion in &mut task.companions {
-        let written = containers(&pod).find(|c| string_at(c, "/name") == companion.name);
+        let written = pod_containers(&pod).find(|c| string_at(c, "/name") == companion.name);
         if let Some(container) = &mut companion.container {
             redact_container(container, written);
         }
@@ -202,7 +202,7 @@ fn original_pod_spec(spec: &ServiceSpec) -> Option<Value> {
     Some(pod.cloned().unwrap_or_default())
 }
 
-fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
+fn pod_containers(pod: &Value) -> impl Iterator<Item = &Value> {
     array_items(pod, "containers").chain(array_items(pod, "initContainers"))
 }
 

@@ -8,7 +8,7 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ContextRole, Kind, UpdateCluster};
 
 use super::kube;
-use super::outcome::is_quota;
+use super::outcome::is_resource_quota;
 use crate::resolve;
 use crate::state::{World, cluster};
 use ContextRole::{Administrator, Deployer, Operator, Unspecified, Viewer};
@@ -42,7 +42,8 @@ impl WriteAction {
                 Kind::Secret => {
                     resolve::secret(world, reference).map(|s| kube::display_name(s.file()))
                 }
-                _ => resolve::any_config(world, reference).map(|c| kube::display_name(c.file())),
+                _ => resolve::config_or_kube_object(world, reference)
+                    .map(|c| kube::display_name(c.file())),
             };
             name.unwrap_or_else(|_| reference.clone())
         };
@@ -88,7 +89,7 @@ impl WriteAction {
             Verb::RebalanceService(verb) => (Deployer, "service rebalance", service(&verb.service)),
             Verb::HoldSlot(verb) => (Operator, "volume hold", service(&verb.service)),
             Verb::ChangeVolume(verb) => {
-                let (least, action) = volume_action(verb.action.as_ref());
+                let (least, action) = describe_volume_action(verb.action.as_ref());
                 (least, action, verb.name.clone())
             }
             Verb::RunBackup(verb) if verb.volume.is_empty() => {
@@ -98,26 +99,26 @@ impl WriteAction {
             Verb::CreateFile(verb) => {
                 let spec = verb.spec.as_ref();
                 let name = spec.map(kube::display_name).unwrap_or_default();
-                if spec.is_some_and(is_quota) {
+                if spec.is_some_and(is_resource_quota) {
                     (Administrator, "stack grant", name)
                 } else {
-                    let action = file_action(verb.kind(), ["secret create", "config create"]);
+                    let action = file_action_name(verb.kind(), ["secret create", "config create"]);
                     (Deployer, action, name)
                 }
             }
             Verb::UpdateFile(verb) => (
                 Deployer,
-                file_action(verb.kind(), ["secret update", "config update"]),
+                file_action_name(verb.kind(), ["secret update", "config update"]),
                 file(verb.kind(), &verb.reference),
             ),
             Verb::RemoveFile(verb) => (
                 Deployer,
-                file_action(verb.kind(), ["secret rm", "config rm"]),
+                file_action_name(verb.kind(), ["secret rm", "config rm"]),
                 file(verb.kind(), &verb.reference),
             ),
             Verb::PruneFiles(verb) => (
                 Operator,
-                file_action(verb.kind(), ["secret prune", "config prune"]),
+                file_action_name(verb.kind(), ["secret prune", "config prune"]),
                 String::new(),
             ),
             Verb::CreateNetwork(verb) => {
@@ -140,7 +141,7 @@ impl WriteAction {
                 (Administrator, "swarm join-token rm", id)
             }
             Verb::UpdateCluster(verb) => {
-                let (least, action) = cluster_action(world, verb);
+                let (least, action) = describe_cluster_update(world, verb);
                 (least, action, String::new())
             }
             Verb::RotateRootCa(_) => (Administrator, "swarm ca --rotate", String::new()),
@@ -175,7 +176,7 @@ impl WriteAction {
     }
 }
 
-fn volume_action(action: Option<&VolumeAction>) -> (ContextRole, &'static str) {
+fn describe_volume_action(action: Option<&VolumeAction>) -> (ContextRole, &'static str) {
     match action {
         // Deleting a claim of Kubernetes' API, which a deployer may do in its stacks.
         Some(VolumeAction::Discard(discard)) if discard.when_unused && discard.node.is_empty() => {
@@ -193,7 +194,7 @@ fn volume_action(action: Option<&VolumeAction>) -> (ContextRole, &'static str) {
     }
 }
 
-fn file_action(kind: Kind, [secret, config]: [&'static str; 2]) -> &'static str {
+fn file_action_name(kind: Kind, [secret, config]: [&'static str; 2]) -> &'static str {
     match kind {
         Kind::Secret => secret,
         _ => config,
@@ -202,7 +203,7 @@ fn file_action(kind: Kind, [secret, config]: [&'static str; 2]) -> &'static str 
 
 /// Settings are an operator's; join tokens, the unlock key and certificates an administrator's, and
 /// so are backups, which have all of these, and whose command runs on managers.
-fn cluster_action(world: &World, verb: &UpdateCluster) -> (ContextRole, &'static str) {
+fn describe_cluster_update(world: &World, verb: &UpdateCluster) -> (ContextRole, &'static str) {
     if verb.rotate_worker_token || verb.rotate_manager_token {
         return (Administrator, "swarm join-token --rotate");
     }
@@ -230,7 +231,7 @@ fn cluster_action(world: &World, verb: &UpdateCluster) -> (ContextRole, &'static
 
 /// Returns the least role for a connection to a container, its name, and the program that it runs.
 /// The program's arguments and variables may contain secrets, and are left out.
-pub fn container_access(what: Option<&What>) -> (ContextRole, &'static str, &str) {
+pub fn describe_container_access(what: Option<&What>) -> (ContextRole, &'static str, &str) {
     match what {
         Some(What::Exec(exec)) => {
             let program = exec.command.first().map_or("", String::as_str);

@@ -54,21 +54,21 @@ pub enum Changed {
 impl Changed {
     /// Returns the kind and id of the changed object.
     pub fn key(&self) -> (Kind, &str) {
-        fn id_of_either<'a, T: Identified>(
+        fn changed_object_id<'a, T: Identified>(
             b: &'a Option<Arc<T>>,
             a: &'a Option<Arc<T>>,
         ) -> &'a str {
             a.as_ref().or(b.as_ref()).map_or("", |o| o.id())
         }
         match self {
-            Self::Cluster(b, a) => (Kind::Cluster, id_of_either(b, a)),
-            Self::Node(b, a) => (Kind::Node, id_of_either(b, a)),
-            Self::Service(b, a) => (Kind::Service, id_of_either(b, a)),
-            Self::Task(b, a) => (Kind::Task, id_of_either(b, a)),
-            Self::Secret(b, a) => (Kind::Secret, id_of_either(b, a)),
-            Self::Config(b, a) => (Kind::Config, id_of_either(b, a)),
-            Self::Network(b, a) => (Kind::Network, id_of_either(b, a)),
-            Self::Volume(b, a) => (Kind::Volume, id_of_either(b, a)),
+            Self::Cluster(b, a) => (Kind::Cluster, changed_object_id(b, a)),
+            Self::Node(b, a) => (Kind::Node, changed_object_id(b, a)),
+            Self::Service(b, a) => (Kind::Service, changed_object_id(b, a)),
+            Self::Task(b, a) => (Kind::Task, changed_object_id(b, a)),
+            Self::Secret(b, a) => (Kind::Secret, changed_object_id(b, a)),
+            Self::Config(b, a) => (Kind::Config, changed_object_id(b, a)),
+            Self::Network(b, a) => (Kind::Network, changed_object_id(b, a)),
+            Self::Volume(b, a) => (Kind::Volume, changed_object_id(b, a)),
         }
     }
 
@@ -144,13 +144,13 @@ impl World {
             applied.changed.extend(shifted);
             return;
         }
-        let superseded = self.supersede(change, applied.at_ns);
+        let superseded = self.supersede_old_revision(change, applied.at_ns);
         applied.changed.extend(superseded);
-        let changed = self.apply_one(change, applied.at_ns);
+        let changed = self.apply_to_tables(change, applied.at_ns);
         applied.changed.extend(changed);
     }
 
-    fn apply_one(&mut self, change: &Change, at_ns: i64) -> Option<Changed> {
+    fn apply_to_tables(&mut self, change: &Change, at_ns: i64) -> Option<Changed> {
         match change.change.as_ref()? {
             change::Change::Put(object) => self.apply_put(object, at_ns),
             change::Change::Remove(removal) => self.apply_remove(removal),
@@ -167,7 +167,7 @@ impl World {
 
     /// Marks a secret or config as superseded when a new revision takes over its name. Done
     /// here so that the transaction need not repeat the old revision, which may be large.
-    fn supersede(&mut self, change: &Change, at_ns: i64) -> Option<Changed> {
+    fn supersede_old_revision(&mut self, change: &Change, at_ns: i64) -> Option<Changed> {
         let change::Change::Put(object) = change.change.as_ref()? else {
             return None;
         };
@@ -177,7 +177,7 @@ impl World {
                 self.mark_superseded(&before, new.id(), at_ns, |old| &mut old.superseded_by)
             }
             object::Object::Config(new) if new.superseded_by.is_empty() => {
-                let before = self.any_config_named(new.name())?;
+                let before = self.config_or_kube_view_named(new.name())?;
                 self.mark_superseded(&before, new.id(), at_ns, |old| &mut old.superseded_by)
             }
             _ => None,
@@ -197,7 +197,7 @@ impl World {
         let mut old = (**before).clone();
         by.clone_into(superseded_by(&mut old));
         touch_meta(old.meta_mut(), self.version, at_ns);
-        Some(self.replace(old))
+        Some(self.upsert_object(old))
     }
 
     fn apply_put(&mut self, object: &Object, at_ns: i64) -> Option<Changed> {
@@ -229,7 +229,7 @@ impl World {
             meta.owner.clone_from(&new.meta().owner);
         }
         *new.meta_mut() = Some(meta);
-        self.replace(new)
+        self.upsert_object(new)
     }
 
     /// Returns the metadata of an object to store. The spec's version changes only if
@@ -258,13 +258,13 @@ impl World {
 
     fn apply_remove(&mut self, removal: &Removal) -> Option<Changed> {
         match removal.kind() {
-            Kind::Node => self.take::<Node>(&removal.id),
-            Kind::Service => self.take::<Service>(&removal.id),
-            Kind::Task => self.take::<Task>(&removal.id),
-            Kind::Secret => self.take::<Secret>(&removal.id),
-            Kind::Config => self.take::<Config>(&removal.id),
-            Kind::Network => self.take::<Network>(&removal.id),
-            Kind::Volume => self.take::<SwarmVolume>(&removal.id),
+            Kind::Node => self.remove_object::<Node>(&removal.id),
+            Kind::Service => self.remove_object::<Service>(&removal.id),
+            Kind::Task => self.remove_object::<Task>(&removal.id),
+            Kind::Secret => self.remove_object::<Secret>(&removal.id),
+            Kind::Config => self.remove_object::<Config>(&removal.id),
+            Kind::Network => self.remove_object::<Network>(&removal.id),
+            Kind::Volume => self.remove_object::<SwarmVolume>(&removal.id),
             Kind::Cluster | Kind::Unspecified => None,
         }
     }
@@ -274,11 +274,11 @@ impl World {
         let place = self.tasks.get_mut(&Id::from(patch.id.as_str()))?;
         let mut task = Task::clone(place);
         touch_meta(&mut task.meta, version, at_ns);
-        assign(&mut task.desired, patch.desired);
-        assign(&mut task.node_id, patch.node_id.clone());
-        assign(&mut task.start_at_ns, patch.start_at_ns);
-        assign(&mut task.priority, patch.priority);
-        assign(&mut task.fence_after_ns, patch.fence_after_ns);
+        assign_if_some(&mut task.desired, patch.desired);
+        assign_if_some(&mut task.node_id, patch.node_id.clone());
+        assign_if_some(&mut task.start_at_ns, patch.start_at_ns);
+        assign_if_some(&mut task.priority, patch.priority);
+        assign_if_some(&mut task.fence_after_ns, patch.fence_after_ns);
         assign_unless_empty(&mut task.host_ports, &patch.host_ports);
         assign_unless_empty(&mut task.generic, &patch.generic);
         assign_unless_empty(&mut task.addresses, &patch.addresses);
@@ -293,30 +293,30 @@ impl World {
         // as much as the rest of the patch.
         let after = Arc::new(task);
         let before = std::mem::replace(place, after.clone());
-        self.index.task(Some(&before), Some(&after));
+        self.index.reindex_task(Some(&before), Some(&after));
         Some(Changed::Task(Some(before), Some(after)))
     }
 
     fn patch_node(&mut self, patch: &NodePatch, at_ns: i64) -> Option<Changed> {
         let mut node = (**self.nodes.get(&Id::from(patch.id.as_str()))?).clone();
         touch_meta(&mut node.meta, self.version, at_ns);
-        assign(&mut node.role, patch.role);
-        assign(&mut node.cert_not_after_ns, patch.cert_not_after_ns);
-        assign(&mut node.cert_trust, patch.cert_trust.clone());
-        assign(&mut node.newest_cert_at_ns, patch.newest_cert_at_ns);
-        assign(&mut node.number, patch.number);
+        assign_if_some(&mut node.role, patch.role);
+        assign_if_some(&mut node.cert_not_after_ns, patch.cert_not_after_ns);
+        assign_if_some(&mut node.cert_trust, patch.cert_trust.clone());
+        assign_if_some(&mut node.newest_cert_at_ns, patch.newest_cert_at_ns);
+        assign_if_some(&mut node.number, patch.number);
         node.status = patch.status.clone().or(node.status);
         node.description = patch.description.clone().or(node.description);
         node.manager = patch.manager.clone().or(node.manager);
         if patch.clear_manager {
             node.manager = None;
         }
-        Some(self.replace(node))
+        Some(self.upsert_object(node))
     }
 }
 
 /// Sets a field, if a patch has a value for it.
-fn assign<T>(field: &mut T, value: Option<T>) {
+fn assign_if_some<T>(field: &mut T, value: Option<T>) {
     if let Some(value) = value {
         *field = value;
     }

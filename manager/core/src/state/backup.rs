@@ -11,7 +11,7 @@ use skep_proto::v1::{BackupOutcome, BackupSchedule, BackupStatus, Cluster};
 use skep_proto::{Error, Result, bech32};
 
 use super::service::KEEP_MAX;
-use super::service::job::{canonical_time, parse_timetable};
+use super::service::job::{canonicalize_cron, parse_timetable};
 use super::{Nanos, SECOND_NS, check};
 
 pub use crate::compat::state_backup::*;
@@ -43,9 +43,9 @@ pub fn validate(field: &str, schedule: &BackupSchedule) -> Result<()> {
     }
     parse_timetable(field, &schedule.cron, &schedule.timezone)?;
     validate_recipients(&format!("{field}.recipients"), &schedule.recipients)?;
-    check::text(&format!("{field}.command"), &schedule.command)?;
+    check::valid_text(&format!("{field}.command"), &schedule.command)?;
     let at = format!("{field}.directory");
-    check::text(&at, &schedule.directory)?;
+    check::valid_text(&at, &schedule.directory)?;
     match (schedule.directory.as_str(), schedule.command.trim()) {
         ("", "") => Err(
             Error::invalid(at, "is missing: backups need a destination").hint(
@@ -71,7 +71,7 @@ pub fn validate(field: &str, schedule: &BackupSchedule) -> Result<()> {
             )),
             _ => Ok(()),
         },
-        _ => Err(check::conflict(
+        _ => Err(check::conflict_error(
             &at,
             &format!("{field}.command"),
             "sets the backup destination",
@@ -86,7 +86,7 @@ fn validate_recipients(field: &str, keys: &[String]) -> Result<()> {
         let message = "is empty: backups need a public key to encrypt to";
         return Err(Error::invalid(field, message).hint(hint));
     }
-    check::count(field, "keys", keys.len(), RECIPIENTS_MAX)?;
+    check::max_count(field, "keys", keys.len(), RECIPIENTS_MAX)?;
     let is_key = |text: &String| {
         let bytes = bech32::decode("age", text.trim());
         bytes.is_some_and(|bytes| bytes.len() == KEY_BYTES)
@@ -105,7 +105,7 @@ fn validate_recipients(field: &str, keys: &[String]) -> Result<()> {
 /// Returns the schedule as it is stored.
 pub fn canonical(schedule: &BackupSchedule) -> BackupSchedule {
     let mut stored = schedule.clone();
-    canonical_time(&mut stored.cron, &mut stored.timezone);
+    canonicalize_cron(&mut stored.cron, &mut stored.timezone);
     for key in &mut stored.recipients {
         *key = key.trim().to_ascii_lowercase();
     }
@@ -120,7 +120,7 @@ pub fn schedule(cluster: &Cluster) -> Option<&BackupSchedule> {
     cluster.spec.as_ref().and_then(|spec| spec.backup.as_ref())
 }
 
-fn next_after(schedule: &BackupSchedule, after: Nanos) -> Nanos {
+fn next_due_after(schedule: &BackupSchedule, after: Nanos) -> Nanos {
     next_due(&schedule.cron, &schedule.timezone, after)
 }
 
@@ -145,7 +145,7 @@ pub fn reschedule(cluster: &mut Cluster, before: Option<&BackupSchedule>, now: N
     status.retry_at_ns = 0;
     status.failures = 0;
     if status.due_at_ns == 0 || status.due_at_ns > now {
-        status.due_at_ns = next_after(&new, now);
+        status.due_at_ns = next_due_after(&new, now);
     }
 }
 
@@ -156,12 +156,12 @@ pub(super) fn shift_schedule(cluster: &mut Cluster, by: Nanos, now: Nanos) {
         return;
     };
     if let Some(status) = &mut cluster.backup {
-        shift_due(status, by, now, |after| next_after(&schedule, after));
+        shift_due_time(status, by, now, |after| next_due_after(&schedule, after));
     }
 }
 
 /// Corrects a due time, as [`shift_schedule`] does. `next` returns the first one after another time.
-pub(super) fn shift_due(
+pub(super) fn shift_due_time(
     status: &mut BackupStatus,
     by: Nanos,
     now: Nanos,
@@ -201,7 +201,7 @@ pub fn record(cluster: &mut Cluster, due_at_ns: Nanos, outcome: BackupOutcome, n
     };
     let status = cluster.backup.get_or_insert_default();
     record_in(status, due_at_ns, outcome, now, |after| {
-        next_after(&schedule, after)
+        next_due_after(&schedule, after)
     });
 }
 
@@ -265,23 +265,25 @@ fn format_file_name(what: &str, cluster_id: &str, of: &str, at: Nanos) -> String
 /// same swarm or volume, except the newest, so that `keep` remain with `written`, and what crashes
 /// have left of unfinished ones before these. All other files are somebody else's.
 pub fn obsolete_files(names: &[String], written: &str, keep: u64) -> Vec<String> {
-    obsolete_with_aliases(names, written, &[], keep)
+    obsolete_files_with_aliases(names, written, &[], keep)
 }
 
 /// Does as [`obsolete_files`] does, for a series of backups whose earlier files may be named like `aliases`.
-pub fn obsolete_with_aliases(
+pub fn obsolete_files_with_aliases(
     names: &[String],
     written: &str,
     aliases: &[String],
     keep: u64,
 ) -> Vec<String> {
-    let Some((own, now)) = split_time(written) else {
+    let Some((own, now)) = split_off_timestamp(written) else {
         return Vec::new();
     };
-    let aliases = aliases.iter().filter_map(|alias| split_time(alias));
+    let aliases = aliases
+        .iter()
+        .filter_map(|alias| split_off_timestamp(alias));
     let series: BTreeSet<&str> = aliases.map(|(of, _)| of).chain([own]).collect();
     let time_of =
-        |name| split_time(name).and_then(|(of, time)| series.contains(of).then_some(time));
+        |name| split_off_timestamp(name).and_then(|(of, time)| series.contains(of).then_some(time));
     let earlier = names.iter().filter(|name| name.as_str() != written);
     let mut complete: Vec<(&str, &String)> = earlier
         .filter_map(|name| Some((time_of(name.as_str())?, name)))
@@ -301,7 +303,7 @@ pub fn obsolete_with_aliases(
 }
 
 /// Splits the name of a backup's file into what it is of, and its time.
-fn split_time(name: &str) -> Option<(&str, &str)> {
+fn split_off_timestamp(name: &str) -> Option<(&str, &str)> {
     let (of, time) = name.strip_suffix(NAME_END)?.rsplit_once('-')?;
     let shape = time
         .chars()

@@ -18,13 +18,13 @@ pub const LABELS_MAX: usize = 1_000;
 pub const DURATION_NS_MAX: Nanos = 365 * 24 * 3_600 * SECOND_NS;
 
 /// Creates an error about two fields whose values exclude each other.
-pub(super) fn conflict(field: &str, other: &str, what: impl AsRef<str>) -> Error {
+pub(super) fn conflict_error(field: &str, other: &str, what: impl AsRef<str>) -> Error {
     Error::invalid(field, format!("{}, as does {other}", what.as_ref()))
         .hint("change or remove one of them")
 }
 
 /// Creates an error about a `field` that cannot take effect together with `other`.
-pub(super) fn contradiction(field: &str, other: &str, what: &str) -> Error {
+pub(super) fn contradiction_error(field: &str, other: &str, what: &str) -> Error {
     Error::invalid(field, format!("{what}; conflicts with {other}"))
         .hint(format!("change or remove either {other} or {field}"))
 }
@@ -35,7 +35,7 @@ pub(crate) fn required<T>(field: &str, value: Option<T>) -> Result<T> {
 }
 
 /// Checks how many entries, bytes or other `units` a field has.
-pub(crate) fn count(field: &str, units: &str, has: usize, max: usize) -> Result<()> {
+pub(crate) fn max_count(field: &str, units: &str, has: usize, max: usize) -> Result<()> {
     if has > max {
         let message = format!("has {has} {units}; at most {max} are allowed");
         return Err(Error::invalid(field, message));
@@ -61,7 +61,7 @@ pub(super) fn parse_enum<E: Words + TryFrom<i32>>(field: &str, value: i32) -> Re
 }
 
 /// Checks a string: no NUL, and of bounded length.
-pub(crate) fn text(field: &str, value: &str) -> Result<()> {
+pub(crate) fn valid_text(field: &str, value: &str) -> Result<()> {
     if value.contains('\0') {
         return Err(Error::invalid(field, "contains a NUL character"));
     }
@@ -72,8 +72,8 @@ pub(crate) fn text(field: &str, value: &str) -> Result<()> {
 }
 
 /// Checks a string that must not be empty or contain whitespace or control characters.
-pub(crate) fn word(field: &str, value: &str) -> Result<()> {
-    text(field, value)?;
+pub(crate) fn no_whitespace(field: &str, value: &str) -> Result<()> {
+    valid_text(field, value)?;
     if value.is_empty() {
         return Err(Error::invalid(field, "is empty"));
     }
@@ -85,7 +85,7 @@ pub(crate) fn word(field: &str, value: &str) -> Result<()> {
 }
 
 /// Checks a duration: neither negative nor longer than a year.
-pub(super) fn duration(field: &str, value: Nanos) -> Result<()> {
+pub(super) fn valid_duration(field: &str, value: Nanos) -> Result<()> {
     if value < 0 {
         return Err(Error::invalid(field, "must not be negative"));
     }
@@ -98,7 +98,7 @@ pub(super) fn duration(field: &str, value: Nanos) -> Result<()> {
 
 /// Checks a duration that is 0 (the default) or at least `least_ns`.
 pub(super) fn duration_at_least(field: &str, value: Nanos, least_ns: Nanos) -> Result<()> {
-    duration(field, value)?;
+    valid_duration(field, value)?;
     if value != 0 && value < least_ns {
         let message = format!(
             "must be 0 or at least {} ms, got {value} ns",
@@ -110,8 +110,8 @@ pub(super) fn duration_at_least(field: &str, value: Nanos, least_ns: Nanos) -> R
 }
 
 /// Checks labels, whose keys must fit the form `key=value`.
-pub(super) fn labels(field: &str, labels: &BTreeMap<String, String>) -> Result<()> {
-    count(field, "labels", labels.len(), LABELS_MAX)?;
+pub(super) fn valid_labels(field: &str, labels: &BTreeMap<String, String>) -> Result<()> {
+    max_count(field, "labels", labels.len(), LABELS_MAX)?;
     for (key, value) in labels {
         let at = format!("{field}[{key:?}]");
         if key.is_empty() {
@@ -121,8 +121,8 @@ pub(super) fn labels(field: &str, labels: &BTreeMap<String, String>) -> Result<(
             let message = "a label key must not contain = or control characters";
             return Err(Error::invalid(at, message));
         }
-        text(&at, key)?;
-        text(&at, value)?;
+        valid_text(&at, key)?;
+        valid_text(&at, value)?;
     }
     Ok(())
 }
@@ -155,7 +155,7 @@ pub(crate) fn dns_name(field: &str, value: &str) -> Result<()> {
 
 /// Checks an absolute path without `..`.
 pub(super) fn absolute_path(field: &str, value: &str) -> Result<()> {
-    text(field, value)?;
+    valid_text(field, value)?;
     if !value.starts_with('/') {
         let message = format!("{value:?} is not an absolute path");
         return Err(Error::invalid(field, message));

@@ -55,7 +55,7 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
         );
         return Err(Error::invalid("name", message).hint(format!("keep the name {NAME:?}")));
     }
-    check::labels("labels", &spec.labels)?;
+    check::valid_labels("labels", &spec.labels)?;
     if let Some(limit) = spec.task_history_limit
         && limit > TASK_HISTORY_LIMIT_MAX
     {
@@ -75,14 +75,14 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
     }
     check::parse_enum::<PlacementStrategy>("strategy", spec.strategy)?;
     if let Some(expiry) = spec.node_cert_expiry_ns {
-        check::duration("node_cert_expiry_ns", expiry)?;
+        check::valid_duration("node_cert_expiry_ns", expiry)?;
         if expiry < NODE_CERT_EXPIRY_NS_MIN {
             let message = "minimum certificate expiry time is: 1h0m0s";
             return Err(Error::invalid("node_cert_expiry_ns", message));
         }
     }
     let forget_after = spec.forget_nodes_after_ns;
-    check::duration("forget_nodes_after_ns", forget_after)?;
+    check::valid_duration("forget_nodes_after_ns", forget_after)?;
     if (1..FORGET_NODES_AFTER_NS_MIN).contains(&forget_after) {
         return Err(Error::invalid(
             "forget_nodes_after_ns",
@@ -101,7 +101,7 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
 
 fn validate_rebalance(rebalance: &Rebalance) -> Result<()> {
     if let Some(cool_down) = rebalance.cool_down_ns {
-        check::duration("rebalance.cool_down_ns", cool_down)?;
+        check::valid_duration("rebalance.cool_down_ns", cool_down)?;
         if cool_down < REBALANCE_COOL_DOWN_NS_MIN {
             let message = format!("must be at least 1 s, got {cool_down} ns");
             return Err(Error::invalid("rebalance.cool_down_ns", message));
@@ -234,7 +234,7 @@ pub fn validate_tokens(root: &RootCa, tokens: &JoinTokens) -> Result<()> {
     validate_token("join_tokens.worker", &root.digest, &tokens.worker)?;
     validate_token("join_tokens.manager", &root.digest, &tokens.manager)?;
     if tokens.worker == tokens.manager {
-        return Err(check::conflict(
+        return Err(check::conflict_error(
             "join_tokens.manager",
             "join_tokens.worker",
             "has the same token",

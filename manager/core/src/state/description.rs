@@ -34,7 +34,7 @@ const KEY_BYTES: usize = 32;
 /// a network; any other value that a working node cannot report is an error.
 pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<NodeDescription> {
     let at = |field: &str| format!("description.{field}");
-    check::count("description", "bytes", said.encoded_len(), BYTES_MAX)?;
+    check::max_count("description", "bytes", said.encoded_len(), BYTES_MAX)?;
     check_name(&at("hostname"), &said.hostname, HOSTNAME_LEN_MAX)?;
     check_name(&at("skep_version"), &said.skep_version, NAME_LEN_MAX)?;
     if let Some(platform) = &said.platform {
@@ -43,13 +43,13 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
         check_name(&at("platform.architecture"), architecture, NAME_LEN_MAX)?;
     }
     let resources = said.resources.unwrap_or_default();
-    check_amount(&at("resources.nano_cpus"), resources.nano_cpus)?;
-    check_amount(&at("resources.memory_bytes"), resources.memory_bytes)?;
+    check_resource_quantity(&at("resources.nano_cpus"), resources.nano_cpus)?;
+    check_resource_quantity(&at("resources.memory_bytes"), resources.memory_bytes)?;
     check_generic_resources(&at("generic"), &said.generic)?;
     if let Some(engine) = &said.engine {
         check_engine(&at("engine"), engine)?;
     }
-    check::count(&at("addrs"), "addresses", said.addrs.len(), ADDRS_MAX)?;
+    check::max_count(&at("addrs"), "addresses", said.addrs.len(), ADDRS_MAX)?;
     for addr in &said.addrs {
         check_host_addr(&at("addrs"), addr)?;
     }
@@ -68,7 +68,7 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
             }
         }
         let bytes = encryption.error.len();
-        check::count(&at("encryption.error"), "bytes", bytes, REASON_LEN_MAX)?;
+        check::max_count(&at("encryption.error"), "bytes", bytes, REASON_LEN_MAX)?;
     }
     let mut accepted = said.clone();
     if !world.supports_volumes() {
@@ -79,12 +79,12 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
     }
     if let Some(used) = &mut accepted.host_use {
         let routes = at("host_use.routes");
-        check::count(&routes, "routes", used.routes.len(), ENTRIES_MAX)?;
+        check::max_count(&routes, "routes", used.routes.len(), ENTRIES_MAX)?;
         for route in &used.routes {
             check_name(&routes, route, NAME_LEN_MAX)?;
         }
         for ports in [&mut used.tcp_ports, &mut used.udp_ports] {
-            check::count(&at("host_use"), "ports", ports.len(), ENTRIES_MAX)?;
+            check::max_count(&at("host_use"), "ports", ports.len(), ENTRIES_MAX)?;
             ports.sort_unstable();
         }
     }
@@ -94,13 +94,13 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
         volumes.volumes.dedup_by(|a, b| a.name == b.name);
     }
     if let Some(attached) = &mut accepted.attached {
-        *attached = attached::filter_report(world, number, attached);
+        *attached = attached::sanitize_container_report(world, number, attached);
     }
     Ok(accepted)
 }
 
 fn check_volumes(at: &str, reported: &ReportedVolumes) -> Result<()> {
-    check::count(at, "volumes", reported.volumes.len(), volumes::REPORTED_MAX)?;
+    check::max_count(at, "volumes", reported.volumes.len(), volumes::REPORTED_MAX)?;
     for volume in &reported.volumes {
         check_name(at, &volume.name, volumes::NAME_BYTES_MAX)?;
         check_name(at, &volume.id, NAME_LEN_MAX)?;
@@ -111,17 +111,17 @@ fn check_volumes(at: &str, reported: &ReportedVolumes) -> Result<()> {
 fn check_engine(at: &str, engine: &EngineDescription) -> Result<()> {
     check_name(&format!("{at}.version"), &engine.version, NAME_LEN_MAX)?;
     let error = &engine.error;
-    check::count(&format!("{at}.error"), "bytes", error.len(), REASON_LEN_MAX)?;
+    check::max_count(&format!("{at}.error"), "bytes", error.len(), REASON_LEN_MAX)?;
     let labels = format!("{at}.labels");
-    check::count(&labels, "labels", engine.labels.len(), ENTRIES_MAX)?;
+    check::max_count(&labels, "labels", engine.labels.len(), ENTRIES_MAX)?;
     let plugins = format!("{at}.plugins");
-    check::count(&plugins, "plugins", engine.plugins.len(), ENTRIES_MAX)?;
+    check::max_count(&plugins, "plugins", engine.plugins.len(), ENTRIES_MAX)?;
     for plugin in &engine.plugins {
         check_name(&plugins, &plugin.r#type, NAME_LEN_MAX)?;
         check_name(&plugins, &plugin.name, NAME_LEN_MAX)?;
     }
     let devices = format!("{at}.cdi_devices");
-    check::count(&devices, "devices", engine.cdi_devices.len(), ENTRIES_MAX)?;
+    check::max_count(&devices, "devices", engine.cdi_devices.len(), ENTRIES_MAX)?;
     for device in &engine.cdi_devices {
         check_name(&devices, device, NAME_LEN_MAX)?;
     }
@@ -131,10 +131,10 @@ fn check_engine(at: &str, engine: &EngineDescription) -> Result<()> {
 fn check_generic_resources(at: &str, resources: &[GenericResource]) -> Result<()> {
     let names = resources.iter().map(|resource| resource.names.len());
     let entries = resources.len() + names.sum::<usize>();
-    check::count(at, "entries", entries, ENTRIES_MAX)?;
+    check::max_count(at, "entries", entries, ENTRIES_MAX)?;
     for resource in resources {
         check_name(at, &resource.kind, NAME_LEN_MAX)?;
-        check_amount(at, resource.count)?;
+        check_resource_quantity(at, resource.count)?;
         for one in &resource.names {
             check_name(at, one, NAME_LEN_MAX)?;
         }
@@ -143,14 +143,14 @@ fn check_generic_resources(at: &str, resources: &[GenericResource]) -> Result<()
 }
 
 fn check_name(field: &str, value: &str, max: usize) -> Result<()> {
-    check::count(field, "bytes", value.len(), max)?;
+    check::max_count(field, "bytes", value.len(), max)?;
     if value.chars().any(char::is_control) {
         return Err(Error::invalid(field, "contains a control character"));
     }
     Ok(())
 }
 
-fn check_amount(field: &str, value: i64) -> Result<()> {
+fn check_resource_quantity(field: &str, value: i64) -> Result<()> {
     if !(0..=AMOUNT_MAX).contains(&value) {
         let message = format!("{value} is not a valid resource quantity");
         return Err(Error::invalid(field, message));

@@ -66,7 +66,7 @@ pub fn validate(kind: Kind, spec: &FileSpec) -> Result<()> {
 
 /// Validates labels.
 pub fn validate_labels(spec: &FileSpec) -> Result<()> {
-    check::labels("spec.labels", &spec.labels)?;
+    check::valid_labels("spec.labels", &spec.labels)?;
     let bytes: usize = spec.labels.iter().map(|(k, v)| k.len() + v.len()).sum();
     if bytes > LABELS_BYTES_MAX {
         let message = format!("must total at most {LABELS_BYTES_MAX} bytes, got {bytes}");
@@ -110,7 +110,7 @@ pub fn used_by(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
 }
 
 /// Whether `spec` refers to the secret or config with this id.
-pub(crate) fn refers_to(spec: Option<&ServiceSpec>, id: &str) -> bool {
+pub(crate) fn spec_refers_to(spec: Option<&ServiceSpec>, id: &str) -> bool {
     spec.is_some_and(|spec| used_by(spec).any(|used| used == id))
 }
 
@@ -128,17 +128,22 @@ pub fn kept_by(service: &Service) -> BTreeSet<&str> {
 }
 
 /// Returns the first reference in `spec` whose secret or config was removed.
-pub fn first_missing<'a>(world: &World, spec: &'a ServiceSpec) -> Option<&'a FileReference> {
+pub fn first_missing_reference<'a>(
+    world: &World,
+    spec: &'a ServiceSpec,
+) -> Option<&'a FileReference> {
     let mut files = spec.containers().flat_map(ContainerSpec::files);
     files.find(|file| by_id(world, &file.id).is_none())
 }
 
 /// Returns the names of services that would need the secret or
 /// config again if their update in progress failed and rolled back.
-pub fn rollback_users(world: &World, id: &str) -> BTreeSet<String> {
+pub fn services_needing_for_rollback(world: &World, id: &str) -> BTreeSet<String> {
     world
         .services_keeping(id)
-        .filter(|service| may_roll_back(service) && refers_to(service.previous_spec.as_ref(), id))
+        .filter(|service| {
+            may_roll_back(service) && spec_refers_to(service.previous_spec.as_ref(), id)
+        })
         .map(|service| service.name().to_owned())
         .collect()
 }
@@ -147,7 +152,7 @@ pub fn rollback_users(world: &World, id: &str) -> BTreeSet<String> {
 pub fn users(world: &World, id: &str) -> BTreeSet<String> {
     world
         .services_keeping(id)
-        .filter(|service| refers_to(service.spec.as_ref(), id))
+        .filter(|service| spec_refers_to(service.spec.as_ref(), id))
         .map(|service| service.name().to_owned())
         .collect()
 }
@@ -155,15 +160,19 @@ pub fn users(world: &World, id: &str) -> BTreeSet<String> {
 /// Returns the secret or config with this id.
 pub fn by_id(world: &World, id: &str) -> Option<(Kind, File)> {
     let secret = world.secret(id).map(|s| (Kind::Secret, s.clone() as File));
-    secret.or_else(|| world.any_config(id).map(|c| (Kind::Config, c as File)))
+    secret.or_else(|| {
+        world
+            .config_or_kube_view(id)
+            .map(|c| (Kind::Config, c as File))
+    })
 }
 
 /// Returns the newest secret or config with this name, ignoring case.
-pub(crate) fn by_name(world: &World, kind: Kind, name: &str) -> Option<File> {
+pub(crate) fn find_by_name(world: &World, kind: Kind, name: &str) -> Option<File> {
     if kind == Kind::Secret {
         world.secret_named(name).map(|s| s.clone() as File)
     } else {
-        world.any_config_named(name).map(|c| c as File)
+        world.config_or_kube_view_named(name).map(|c| c as File)
     }
 }
 
@@ -174,7 +183,8 @@ pub fn revisions(world: &World, kind: Kind, name: &str) -> Vec<File> {
         let all = world.secrets().map(|s| s.clone() as File);
         all.filter(named).collect()
     } else {
-        let all = world.any_configs(|_, config| config.name().eq_ignore_ascii_case(name));
+        let all =
+            world.configs_and_kube_views(|_, config| config.name().eq_ignore_ascii_case(name));
         all.into_iter().map(|c| c as File).collect()
     }
 }

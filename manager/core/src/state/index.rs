@@ -19,7 +19,7 @@ use super::network::Addresses;
 use super::network::attached::AttachmentIndex;
 use super::network::static_addresses;
 use super::service::{PublishedPort, owned_ports};
-use super::volume::{has_pending_work, reported_changes};
+use super::volume::{changed_volume_names, has_pending_work};
 
 /// Maps look-up keys to ids. Sets are ordered by id.
 #[derive(Debug, Clone, Default)]
@@ -150,13 +150,13 @@ impl SlotRecords {
 }
 
 impl Index {
-    pub fn cluster(&mut self, before: Option<&Arc<Cluster>>, after: Option<&Arc<Cluster>>) {
+    pub fn reindex_cluster(&mut self, before: Option<&Arc<Cluster>>, after: Option<&Arc<Cluster>>) {
         if !removed_node_ids(before).eq(removed_node_ids(after)) {
             self.removed = removed_node_ids(after).map(Id::from).collect();
         }
     }
 
-    pub fn service(&mut self, before: Option<&Arc<Service>>, after: Option<&Arc<Service>>) {
+    pub fn reindex_service(&mut self, before: Option<&Arc<Service>>, after: Option<&Arc<Service>>) {
         if let Some(service) = before {
             self.service_by_name.remove(&service.name().to_lowercase());
         }
@@ -174,25 +174,25 @@ impl Index {
         let owners = (before.map(owner), after.map(owner));
         if owners.0 != owners.1 {
             if let Some(owner) = &owners.0 {
-                remove(&mut self.services_by_owner, owner, &id);
+                remove_id(&mut self.services_by_owner, owner, &id);
             }
             if let Some(owner) = owners.1 {
-                insert(&mut self.services_by_owner, owner, &id);
+                insert_id(&mut self.services_by_owner, owner, &id);
             }
         }
         for file in old.difference(&new) {
-            remove(&mut self.services_by_file, file, &id);
+            remove_id(&mut self.services_by_file, file, &id);
         }
         for file in new.difference(&old) {
-            insert(&mut self.services_by_file, file.clone(), &id);
+            insert_id(&mut self.services_by_file, file.clone(), &id);
         }
         let old = before.map(|s| owned_ports(s)).unwrap_or_default();
         let new = after.map(|s| owned_ports(s)).unwrap_or_default();
         for port in old.difference(&new) {
-            remove(&mut self.publishers, port, &id);
+            remove_id(&mut self.publishers, port, &id);
         }
         for port in new.difference(&old) {
-            insert(&mut self.publishers, *port, &id);
+            insert_id(&mut self.publishers, *port, &id);
         }
         let reserved = |service: &Arc<Service>| static_addresses::reserved_addresses(service);
         let old = before.map(reserved).unwrap_or_default();
@@ -245,29 +245,29 @@ impl Index {
         }
     }
 
-    pub fn secret(&mut self, before: Option<&Arc<Secret>>, after: Option<&Arc<Secret>>) {
+    pub fn reindex_secret(&mut self, before: Option<&Arc<Secret>>, after: Option<&Arc<Secret>>) {
         index_file_name(&mut self.secret_by_name, before, after);
     }
 
-    pub fn config(&mut self, before: Option<&Arc<Config>>, after: Option<&Arc<Config>>) {
+    pub fn reindex_config(&mut self, before: Option<&Arc<Config>>, after: Option<&Arc<Config>>) {
         index_file_name(&mut self.config_by_name, before, after);
     }
 
-    pub fn kube_object(
+    pub fn reindex_kube_object(
         &mut self,
         before: Option<&Arc<KubeObject>>,
         after: Option<&Arc<KubeObject>>,
     ) {
         let key = |object: &KubeObject| (object.kind.clone(), object.namespace().to_owned());
         if let Some(old) = before {
-            remove(&mut self.kube_objects_by_kind, &key(old), &old.id().into());
+            remove_id(&mut self.kube_objects_by_kind, &key(old), &old.id().into());
         }
         if let Some(new) = after {
-            insert(&mut self.kube_objects_by_kind, key(new), &new.id().into());
+            insert_id(&mut self.kube_objects_by_kind, key(new), &new.id().into());
         }
     }
 
-    pub fn network(&mut self, before: Option<&Arc<Network>>, after: Option<&Arc<Network>>) {
+    pub fn reindex_network(&mut self, before: Option<&Arc<Network>>, after: Option<&Arc<Network>>) {
         self.attached
             .update_network(before.map(AsRef::as_ref), after.map(AsRef::as_ref));
         if let Some(old) = before {
@@ -291,57 +291,61 @@ impl Index {
         }
     }
 
-    pub fn volume(&mut self, before: Option<&Arc<SwarmVolume>>, after: Option<&Arc<SwarmVolume>>) {
+    pub fn reindex_volume(
+        &mut self,
+        before: Option<&Arc<SwarmVolume>>,
+        after: Option<&Arc<SwarmVolume>>,
+    ) {
         if let Some(old) = before {
             let id = Id::from(old.id());
             for copy in &old.copies {
                 let node = copy.node_id.as_str().into();
-                remove(&mut self.volumes_by_node, &node, &id);
+                remove_id(&mut self.volumes_by_node, &node, &id);
             }
             let owner = old.service_id.as_str().into();
-            remove(&mut self.volumes_by_service, &owner, &id);
+            remove_id(&mut self.volumes_by_service, &owner, &id);
             self.busy_volumes.remove(&id);
         }
         if let Some(new) = after {
             let id = Id::from(new.id());
             for copy in &new.copies {
-                insert(&mut self.volumes_by_node, copy.node_id.as_str().into(), &id);
+                insert_id(&mut self.volumes_by_node, copy.node_id.as_str().into(), &id);
             }
             let owner = new.service_id.as_str().into();
-            insert(&mut self.volumes_by_service, owner, &id);
+            insert_id(&mut self.volumes_by_service, owner, &id);
             if has_pending_work(new) {
                 self.busy_volumes.insert(id);
             }
         }
     }
 
-    pub fn node(&mut self, before: Option<&Arc<Node>>, after: Option<&Arc<Node>>) {
+    pub fn reindex_node(&mut self, before: Option<&Arc<Node>>, after: Option<&Arc<Node>>) {
         let id = Id::from(after.or(before).map_or("", |node| node.id()));
-        for name in reported_changes(before.map(AsRef::as_ref), after.map(AsRef::as_ref)) {
-            remove(&mut self.nodes_by_volume, &name.into(), &id);
+        for name in changed_volume_names(before.map(AsRef::as_ref), after.map(AsRef::as_ref)) {
+            remove_id(&mut self.nodes_by_volume, &name.into(), &id);
             if after.is_some_and(|node| node.volume(name).is_some()) {
-                insert(&mut self.nodes_by_volume, name.into(), &id);
+                insert_id(&mut self.nodes_by_volume, name.into(), &id);
             }
         }
         self.attached
             .update_node(before.map(AsRef::as_ref), after.map(AsRef::as_ref));
         if let Some(node) = before {
             let hostname = node.hostname().to_lowercase();
-            remove(&mut self.nodes_by_hostname, &hostname, &id);
+            remove_id(&mut self.nodes_by_hostname, &hostname, &id);
             if node.manager.is_some() {
                 self.managers.remove(&id);
             }
         }
         if let Some(node) = after {
             let hostname = node.hostname().to_lowercase();
-            insert(&mut self.nodes_by_hostname, hostname, &id);
+            insert_id(&mut self.nodes_by_hostname, hostname, &id);
             if node.manager.is_some() {
                 self.managers.insert(id);
             }
         }
     }
 
-    pub fn task(&mut self, before: Option<&Arc<Task>>, after: Option<&Arc<Task>>) {
+    pub fn reindex_task(&mut self, before: Option<&Arc<Task>>, after: Option<&Arc<Task>>) {
         let old = before.map_or(&[][..], |t| t.held_addresses());
         let new = after.map_or(&[][..], |t| t.held_addresses());
         if let Some(task) = after.or(before)
@@ -367,13 +371,13 @@ impl Index {
                 self.remove_from_slot(&SlotKey::for_task(task), &id);
             }
             if !task.node_id.is_empty() {
-                remove(&mut self.tasks_by_node, &task.node_id.as_str().into(), &id);
+                remove_id(&mut self.tasks_by_node, &task.node_id.as_str().into(), &id);
             }
         }
         if let Some(task) = after {
             let id: Id = task.id().into();
             if !task.node_id.is_empty() {
-                insert(&mut self.tasks_by_node, task.node_id.as_str().into(), &id);
+                insert_id(&mut self.tasks_by_node, task.node_id.as_str().into(), &id);
             }
             if !same_slot {
                 let key = SlotKey::for_task(task);
@@ -407,10 +411,10 @@ fn index_mounts(
     };
     let id = task.id().into();
     for name in old {
-        remove(index, &name.as_str().into(), &id);
+        remove_id(index, &name.as_str().into(), &id);
     }
     for name in new {
-        insert(index, name.as_str().into(), &id);
+        insert_id(index, name.as_str().into(), &id);
     }
 }
 
@@ -439,14 +443,14 @@ fn index_file_name<T: SecretOrConfig>(
     }
 }
 
-fn insert<K: Ord + Clone>(index: &mut OrdMap<K, OrdSet<Id>>, key: K, id: &Id) {
+fn insert_id<K: Ord + Clone>(index: &mut OrdMap<K, OrdSet<Id>>, key: K, id: &Id) {
     match index.get_mut(&key) {
         Some(ids) => drop(ids.insert(id.clone())),
         None => drop(index.insert(key, OrdSet::unit(id.clone()))),
     }
 }
 
-fn remove<K: Ord + Clone>(index: &mut OrdMap<K, OrdSet<Id>>, key: &K, id: &Id) {
+fn remove_id<K: Ord + Clone>(index: &mut OrdMap<K, OrdSet<Id>>, key: &K, id: &Id) {
     if let Some(ids) = index.get_mut(key) {
         ids.remove(id);
         if ids.is_empty() {

@@ -13,7 +13,7 @@ mod tests;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use skep_proto::kube::label_form::{self, Selection};
+use skep_proto::kube::label_form::{self, KubeSelection};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Config, KubeObject, Meta, Object};
 
@@ -27,9 +27,9 @@ impl World {
     /// Returns an object in the form that stores, snapshots and backups have at the state's level.
     pub fn stored_form(&self, mut object: Object) -> Object {
         if self.level() >= LEVEL {
-            label_form::to_typed(&mut object);
+            label_form::to_typed_form(&mut object);
         } else {
-            label_form::to_labels(&mut object);
+            label_form::to_label_form(&mut object);
         }
         object
     }
@@ -42,7 +42,7 @@ impl World {
     /// Iterates over the selected objects of Kubernetes' API, superseded ones included.
     pub(crate) fn kube_objects<'a>(
         &'a self,
-        selection: Selection<'a>,
+        selection: KubeSelection<'a>,
     ) -> impl Iterator<Item = &'a Arc<KubeObject>> {
         let groups = self.index.kube_objects_by_kind.iter();
         groups
@@ -55,19 +55,22 @@ impl World {
     }
 
     /// Returns the config with this id, or the view of the Kubernetes object that has it.
-    pub(crate) fn any_config(&self, id: &str) -> Option<Arc<Config>> {
+    pub(crate) fn config_or_kube_view(&self, id: &str) -> Option<Arc<Config>> {
         let config = self.config(id).cloned();
         config.or_else(|| self.kube_object(id).map(config_view))
     }
 
-    /// Like [`Self::any_config`], for the newest revision with this name, ignoring case.
-    pub(crate) fn any_config_named(&self, name: &str) -> Option<Arc<Config>> {
-        self.any_config(self.index.config_by_name.get(&name.to_lowercase())?)
+    /// Like [`Self::config_or_kube_view`], for the newest revision with this name, ignoring case.
+    pub(crate) fn config_or_kube_view_named(&self, name: &str) -> Option<Arc<Config>> {
+        self.config_or_kube_view(self.index.config_by_name.get(&name.to_lowercase())?)
     }
 
     /// Returns the configs and views of Kubernetes objects that `filter` accepts, ordered by id. It
     /// gets the id, and a config that has at least its name and revision.
-    pub(crate) fn any_configs(&self, filter: impl Fn(&str, &Config) -> bool) -> Vec<Arc<Config>> {
+    pub(crate) fn configs_and_kube_views(
+        &self,
+        filter: impl Fn(&str, &Config) -> bool,
+    ) -> Vec<Arc<Config>> {
         let objects = self.kube_objects.values();
         let objects = objects.filter(|o| o.config.as_ref().is_some_and(|c| filter(o.id(), c)));
         let configs = self.configs().filter(|c| filter(c.id(), c)).cloned();
@@ -94,15 +97,15 @@ impl Row for Config {
         let old_object = world.kube_objects.remove(&id);
         let before = world.configs.remove(&id);
         let before = before.or_else(|| old_object.as_ref().map(config_view));
-        world.index.config(before.as_ref(), new.as_ref());
+        world.index.reindex_config(before.as_ref(), new.as_ref());
         let new_object = new.as_deref().and_then(|config| {
             // Spares other configs the copy.
-            label_form::key(&config.spec.as_ref()?.labels)?;
+            label_form::kube_key_from_labels(&config.spec.as_ref()?.labels)?;
             label_form::take_object(&mut config.clone()).map(Arc::new)
         });
         world
             .index
-            .kube_object(old_object.as_ref(), new_object.as_ref());
+            .reindex_kube_object(old_object.as_ref(), new_object.as_ref());
         if let Some(object) = new_object {
             world.kube_objects.insert(id, object);
         } else if let Some(config) = new {

@@ -17,7 +17,7 @@ pub const LEADER_IN_DOUBT: &str = "silent, but the fault may be the leader's";
 pub const NEWER_TERM: &str = "it refuses the managers, because it has seen term ";
 
 /// Returns the term that a node has reported, if it refuses the leader's as outdated.
-pub fn newer_term(node: &Node) -> Option<u64> {
+pub fn reported_newer_term(node: &Node) -> Option<u64> {
     let message = &node.status.as_ref()?.message;
     message.strip_prefix(NEWER_TERM)?.parse().ok()
 }
@@ -27,7 +27,7 @@ pub fn validate(spec: &NodeSpec) -> Result<()> {
     if !spec.name.is_empty() {
         check::dns_name("name", &spec.name)?;
     }
-    check::labels("labels", &spec.labels)?;
+    check::valid_labels("labels", &spec.labels)?;
     check::parse_enum::<Role>("role", spec.role)?;
     check::parse_enum::<Availability>("availability", spec.availability)?;
     Ok(())

@@ -85,7 +85,7 @@ fn shift_service(service: &mut Service, by: Nanos, now: Nanos) {
         let settings = of.settings.clone().unwrap_or_default();
         let next = |after| backup::next_due(&settings.cron, &settings.timezone, after);
         for status in of.slots.iter_mut().filter_map(|slot| slot.status.as_mut()) {
-            backup::shift_due(status, by, now, next);
+            backup::shift_due_time(status, by, now, next);
             shift_backup_status(status, by);
         }
     }
@@ -145,7 +145,7 @@ impl World {
         let services: Vec<Arc<Service>> = self.services().cloned().collect();
         let tasks: Vec<Arc<Task>> = self.tasks().cloned().collect();
         let secrets: Vec<Arc<Secret>> = self.secrets().cloned().collect();
-        let configs: Vec<Arc<Config>> = self.any_configs(|_, _| true);
+        let configs: Vec<Arc<Config>> = self.configs_and_kube_views(|_, _| true);
         let networks: Vec<Arc<Network>> = self.networks().cloned().collect();
         let volumes: Vec<Arc<SwarmVolume>> = self.volumes().cloned().collect();
         self.shift_objects(clusters, by, |c| shift_cluster(c, by, now), &mut changed);
@@ -170,7 +170,7 @@ impl World {
             let mut new = Arc::unwrap_or_clone(old);
             shift_meta(new.meta_mut(), by);
             rest(&mut new);
-            changed.push(self.replace(new));
+            changed.push(self.upsert_object(new));
         }
     }
 }

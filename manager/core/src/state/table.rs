@@ -63,14 +63,14 @@ macro_rules! row {
     };
 }
 
-row!(Node in nodes, indexed by node, |a, b| a.spec == b.spec);
-row!(Service in services, indexed by service, |a, b| a.spec == b.spec);
+row!(Node in nodes, indexed by reindex_node, |a, b| a.spec == b.spec);
+row!(Service in services, indexed by reindex_service, |a, b| a.spec == b.spec);
 // Tasks have no spec of their own.
-row!(Task in tasks, indexed by task, |_, _| true);
-row!(Secret in secrets, indexed by secret, |a, b| a.spec == b.spec);
-row!(Network in networks, indexed by network, |a, b| a.spec == b.spec);
+row!(Task in tasks, indexed by reindex_task, |_, _| true);
+row!(Secret in secrets, indexed by reindex_secret, |a, b| a.spec == b.spec);
+row!(Network in networks, indexed by reindex_network, |a, b| a.spec == b.spec);
 // Volumes are specified by the mounts of services.
-row!(SwarmVolume as Volume in volumes, indexed by volume, |_, _| true);
+row!(SwarmVolume as Volume in volumes, indexed by reindex_volume, |_, _| true);
 
 /// There is only one cluster object, so its id is ignored.
 impl Row for Cluster {
@@ -80,7 +80,9 @@ impl Row for Cluster {
 
     fn swap(world: &mut World, _: &str, new: Option<Arc<Self>>) -> Option<Arc<Self>> {
         let before = std::mem::replace(&mut world.cluster, new);
-        world.index.cluster(before.as_ref(), world.cluster.as_ref());
+        world
+            .index
+            .reindex_cluster(before.as_ref(), world.cluster.as_ref());
         before
     }
 
@@ -99,14 +101,14 @@ impl Row for Cluster {
 
 impl World {
     /// Inserts an object, or replaces the one with its id.
-    pub(super) fn replace<T: Row>(&mut self, new: T) -> Changed {
+    pub(super) fn upsert_object<T: Row>(&mut self, new: T) -> Changed {
         let new = Arc::new(new);
         let before = T::swap(self, new.id(), Some(new.clone()));
         T::changed(before, Some(new))
     }
 
     /// Removes an object. Returns `None` if there is none with this id.
-    pub(super) fn take<T: Row>(&mut self, id: &str) -> Option<Changed> {
+    pub(super) fn remove_object<T: Row>(&mut self, id: &str) -> Option<Changed> {
         let before = T::swap(self, id, None)?;
         Some(T::changed(Some(before), None))
     }

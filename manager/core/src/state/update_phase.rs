@@ -24,12 +24,12 @@ pub(crate) fn is_paused(service: &Service) -> bool {
 }
 
 /// Whether the canaries are updated, and the other slots wait for their promotion.
-pub(crate) fn is_canary(service: &Service) -> bool {
+pub(crate) fn is_awaiting_promotion(service: &Service) -> bool {
     state(service) == Some(State::Canary)
 }
 
 /// Returns the settings of the current update or rollback.
-pub(crate) fn config(service: &Service) -> UpdateConfig {
+pub(crate) fn active_config(service: &Service) -> UpdateConfig {
     let back = matches!(
         state(service),
         Some(State::RollbackStarted | State::RollbackPaused)
@@ -50,7 +50,7 @@ pub(crate) fn is_in_canary_phase(service: &Service) -> bool {
     let promoted = service.update_status.as_ref().is_some_and(|s| s.promoted);
     match state(service) {
         Some(State::Canary) => true,
-        Some(State::Updating | State::Paused) => !promoted && config(service).canary > 0,
+        Some(State::Updating | State::Paused) => !promoted && active_config(service).canary > 0,
         _ => false,
     }
 }
@@ -70,7 +70,7 @@ pub(crate) fn may_roll_back(service: &Service) -> bool {
 }
 
 /// Iterates over the service's spec and, if a failing update may roll back to it, the previous one.
-pub(crate) fn possible_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
+pub(crate) fn current_and_rollback_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
     let previous = service.previous_spec.as_ref();
     service
         .spec

@@ -29,8 +29,8 @@ pub(crate) fn new_volume(name: &str) -> SwarmVolume {
 }
 
 /// Sets the state of the node's copy, which is added if it has none.
-pub(crate) fn set_copy(volume: &mut SwarmVolume, node: &Node, state: State) {
-    let known = volume.copy_on(node.id()).filter(|copy| !copy.missing);
+pub(crate) fn set_copy_state(volume: &mut SwarmVolume, node: &Node, state: State) {
+    let known = volume.copy_on_node(node.id()).filter(|copy| !copy.missing);
     let reported = node.volume(&volume.name).map(|reported| &reported.id);
     let id = reported.or(known.map(|copy| &copy.id));
     let copy = VolumeCopy {
@@ -46,7 +46,7 @@ pub(crate) fn set_copy(volume: &mut SwarmVolume, node: &Node, state: State) {
 }
 
 /// Changes the state of all copies that are in the state `from`.
-pub(crate) fn change_copies(volume: &mut SwarmVolume, from: State, to: State) {
+pub(crate) fn change_copy_states(volume: &mut SwarmVolume, from: State, to: State) {
     for copy in volume.copies.iter_mut().filter(|c| c.state() == from) {
         copy.set_state(to);
         copy.missing = false;
@@ -54,24 +54,24 @@ pub(crate) fn change_copies(volume: &mut SwarmVolume, from: State, to: State) {
 }
 
 /// Makes the node's copy the current one. The one that was current gets the state `old`.
-pub(crate) fn make_current(volume: &mut SwarmVolume, node: &Node, old: State) {
-    change_copies(volume, State::Current, old);
-    set_copy(volume, node, State::Current);
+pub(crate) fn make_copy_current(volume: &mut SwarmVolume, node: &Node, old: State) {
+    change_copy_states(volume, State::Current, old);
+    set_copy_state(volume, node, State::Current);
 }
 
 /// Whether all tasks that mount the volume run on one node.
-pub(crate) fn is_single(volume: &SwarmVolume) -> bool {
+pub(crate) fn is_single_copy(volume: &SwarmVolume) -> bool {
     volume.kind() == VolumeKind::Single
 }
 
 /// Returns the id of the node with the current copy, which may have been removed.
 pub(crate) fn current_node_id(volume: &SwarmVolume) -> Option<&str> {
-    volume.current().map(|copy| copy.node_id.as_str())
+    volume.current_copy().map(|copy| copy.node_id.as_str())
 }
 
 /// Returns why the current copy cannot be used; `None` if it can, or there is none.
 pub(crate) fn unavailable_reason(world: &World, volume: &SwarmVolume) -> Option<String> {
-    let copy = volume.current()?;
+    let copy = volume.current_copy()?;
     let host = &copy.hostname;
     match world.node(&copy.node_id) {
         None => Some(format!(
@@ -88,7 +88,10 @@ pub(crate) fn unavailable_reason(world: &World, volume: &SwarmVolume) -> Option<
 }
 
 /// Returns the service that owns the volume, if it exists and still mounts it.
-pub(crate) fn owner<'a>(world: &'a World, volume: &SwarmVolume) -> Option<&'a Arc<Service>> {
+pub(crate) fn owning_service<'a>(
+    world: &'a World,
+    volume: &SwarmVolume,
+) -> Option<&'a Arc<Service>> {
     let service = world.service_named(&volume.service_name)?;
     let mut mounted = current_volumes(service, volume.slot.max(1));
     mounted
@@ -115,11 +118,12 @@ pub(crate) fn has_started(task: &Task) -> bool {
 /// Whether the volume has an unfinished move or a discarded copy.
 pub(super) fn has_pending_work(volume: &SwarmVolume) -> bool {
     let mut moves = volume.r#move.iter();
-    moves.any(|moving| moving.stage() != Stage::Done) || volume.copy_in(State::Discarded).is_some()
+    moves.any(|moving| moving.stage() != Stage::Done)
+        || volume.copy_in_state(State::Discarded).is_some()
 }
 
 /// Iterates over the names of the volumes that a node reports differently than before.
-pub(crate) fn reported_changes<'a>(
+pub(crate) fn changed_volume_names<'a>(
     before: Option<&'a Node>,
     after: Option<&'a Node>,
 ) -> impl Iterator<Item = &'a str> {
@@ -162,7 +166,7 @@ impl World {
     }
 
     /// Returns the level to which the state has to rise because a service mounts a named volume.
-    pub fn level_for_volumes(&self) -> Option<u32> {
+    pub fn level_needed_for_volumes(&self) -> Option<u32> {
         if self.supports_volumes() {
             return None;
         }
@@ -207,13 +211,13 @@ impl World {
     }
 
     /// Iterates over the volumes with an unfinished move or a discarded copy.
-    pub fn busy_volumes(&self) -> impl Iterator<Item = &Arc<SwarmVolume>> {
+    pub fn volumes_with_pending_work(&self) -> impl Iterator<Item = &Arc<SwarmVolume>> {
         let names = self.index.busy_volumes.iter();
         names.filter_map(|name| self.volumes.get(name))
     }
 
     /// Iterates over all task records that mount a volume, old ones included.
-    pub fn tasks_mounting<'a>(
+    pub fn tasks_mounting_volume<'a>(
         &'a self,
         volume: &str,
     ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
@@ -221,7 +225,7 @@ impl World {
     }
 
     /// Iterates over the tasks that mount a volume, have a node and have not ended.
-    pub fn tasks_holding<'a>(
+    pub fn tasks_using_volume<'a>(
         &'a self,
         volume: &str,
     ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
@@ -229,7 +233,7 @@ impl World {
     }
 
     /// Iterates over the nodes that report a volume of this name.
-    pub fn nodes_reporting<'a>(
+    pub fn nodes_reporting_volume<'a>(
         &'a self,
         volume: &str,
     ) -> impl Iterator<Item = &'a Arc<Node>> + use<'a> {
@@ -238,7 +242,7 @@ impl World {
 }
 
 /// Iterates over the volumes whose current copy is on the node.
-pub(crate) fn only_copies<'a>(
+pub(crate) fn volumes_current_on_node<'a>(
     world: &'a World,
     node_id: &'a str,
 ) -> impl Iterator<Item = &'a Arc<SwarmVolume>> {

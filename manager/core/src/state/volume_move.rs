@@ -9,7 +9,7 @@ use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{Change, Node, SwarmVolume, VolumeMove};
 
 use super::change::put;
-use super::volume::{change_copies, current_node_id, make_current, set_copy};
+use super::volume::{change_copy_states, current_node_id, make_copy_current, set_copy_state};
 use super::{Nanos, SECOND_NS, World};
 
 /// Delay before a drain retries a failed move. Doubles with each further failure.
@@ -69,28 +69,31 @@ impl Move {
     }
 
     /// Whether all current copies are on this node.
-    pub fn is_on(&self, node_id: &str) -> bool {
+    pub fn is_current_on_node(&self, node_id: &str) -> bool {
         let is_there = |volume: &SwarmVolume| current_node_id(volume) == Some(node_id);
         self.volumes.len() == self.state.volumes.len() && self.volumes.iter().all(is_there)
     }
 
     /// Whether the node has a copy of every volume in this state.
-    pub fn has_copies(&self, node_id: &str, state: State) -> bool {
-        let mut copies = self.volumes.iter().map(|volume| volume.copy_on(node_id));
+    pub fn has_copies_in_state(&self, node_id: &str, state: State) -> bool {
+        let mut copies = self
+            .volumes
+            .iter()
+            .map(|volume| volume.copy_on_node(node_id));
         copies.all(|copy| copy.is_some_and(|copy| copy.state() == state && !copy.missing))
     }
 
     /// Records that the target is about to get copies.
     pub fn begin_copies(&mut self, target: &Node) {
         for volume in &mut self.volumes {
-            set_copy(volume, target, State::Incoming);
+            set_copy_state(volume, target, State::Incoming);
         }
     }
 
     /// Makes the target's copies current. The source's stay until the tasks have proved them.
     pub fn switch_to_target(&mut self, target: &Node, now: Nanos) {
         for volume in &mut self.volumes {
-            make_current(volume, target, State::Previous);
+            make_copy_current(volume, target, State::Previous);
         }
         self.set_reason("", String::new());
         self.enter_stage(Stage::Starting, now);
@@ -99,7 +102,7 @@ impl Move {
     /// Ends the move and discards the source's copies.
     pub fn complete(&mut self, now: Nanos) {
         for volume in &mut self.volumes {
-            change_copies(volume, State::Previous, State::Discarded);
+            change_copy_states(volume, State::Previous, State::Discarded);
         }
         self.set_reason("", String::new());
         self.state.failures = 0;
@@ -107,10 +110,10 @@ impl Move {
     }
 
     /// Makes the source's copies current again. The target's get the state `target`.
-    pub fn switch_back(&mut self, source: &Node, target: State) {
-        debug_assert!(self.has_copies(source.id(), State::Previous));
+    pub fn switch_back_to_source(&mut self, source: &Node, target: State) {
+        debug_assert!(self.has_copies_in_state(source.id(), State::Previous));
         for volume in &mut self.volumes {
-            make_current(volume, source, target);
+            make_copy_current(volume, source, target);
         }
     }
 
@@ -118,7 +121,7 @@ impl Move {
     /// are discarded, complete ones kept.
     pub fn fail(&mut self, error: &str, hint: String, now: Nanos) {
         for volume in &mut self.volumes {
-            change_copies(volume, State::Previous, State::Outdated);
+            change_copy_states(volume, State::Previous, State::Outdated);
             let is_target = |node_id: &str| node_id == self.state.to_node_id;
             for copy in &mut volume.copies {
                 if copy.state() == State::Incoming && is_target(&copy.node_id) {

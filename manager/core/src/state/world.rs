@@ -199,7 +199,7 @@ impl World {
     }
 
     /// Returns the service whose spec reserves this address, for itself or for a task.
-    pub fn service_reserving(&self, addr: Ipv4Addr) -> Option<&Arc<Service>> {
+    pub fn service_reserving_addr(&self, addr: Ipv4Addr) -> Option<&Arc<Service>> {
         self.services.get(self.index.chosen.get(&u32::from(addr))?)
     }
 
@@ -251,7 +251,7 @@ impl World {
     }
 
     /// Iterates over the slots of a service and their task records.
-    fn records_of_service<'a>(
+    fn task_records_by_slot<'a>(
         &'a self,
         service_id: &str,
     ) -> impl Iterator<Item = (&'a SlotKey, &'a SlotRecords)> + use<'a> {
@@ -270,7 +270,7 @@ impl World {
         &'a self,
         service_id: &str,
     ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
-        self.records_of_service(service_id)
+        self.task_records_by_slot(service_id)
             .flat_map(|(_, records)| records.iter())
             .filter_map(|id| self.tasks.get(id))
     }
@@ -301,7 +301,7 @@ impl World {
         &'a self,
         service_id: &str,
     ) -> impl Iterator<Item = &'a SlotKey> + use<'a> {
-        self.records_of_service(service_id).map(|(key, _)| key)
+        self.task_records_by_slot(service_id).map(|(key, _)| key)
     }
 
     /// Returns the remembered response to a request, if there is one.
@@ -311,21 +311,21 @@ impl World {
 
     /// Iterates over all objects in their [stored form](Self::stored_form), ordered by table and id.
     pub fn objects(&self) -> impl Iterator<Item = Object> + '_ {
-        fn copies<T: Clone + Into<Object>>(
+        fn cloned_objects<T: Clone + Into<Object>>(
             table: &OrdMap<Id, Arc<T>>,
         ) -> impl Iterator<Item = Object> {
             table.values().map(|row| T::clone(row).into())
         }
         let cluster = self.cluster.iter().map(|c| Object::from((**c).clone()));
         cluster
-            .chain(copies(&self.nodes))
-            .chain(copies(&self.services))
-            .chain(copies(&self.tasks))
-            .chain(copies(&self.secrets))
-            .chain(copies(&self.configs))
-            .chain(copies(&self.kube_objects))
-            .chain(copies(&self.networks))
-            .chain(copies(&self.volumes))
+            .chain(cloned_objects(&self.nodes))
+            .chain(cloned_objects(&self.services))
+            .chain(cloned_objects(&self.tasks))
+            .chain(cloned_objects(&self.secrets))
+            .chain(cloned_objects(&self.configs))
+            .chain(cloned_objects(&self.kube_objects))
+            .chain(cloned_objects(&self.networks))
+            .chain(cloned_objects(&self.volumes))
             .map(|object| self.stored_form(object))
     }
 
@@ -333,18 +333,18 @@ impl World {
     pub(super) fn put(&mut self, object: Object) -> Option<Changed> {
         use skep_proto::v1::object::Object as O;
         Some(match object.object? {
-            O::Cluster(new) => self.replace(new),
-            O::Node(new) => self.replace(new),
+            O::Cluster(new) => self.upsert_object(new),
+            O::Node(new) => self.upsert_object(new),
             O::Service(mut new) => {
                 label_form::service_to_typed(&mut new);
-                self.replace(new)
+                self.upsert_object(new)
             }
-            O::Task(new) => self.replace(new),
-            O::Secret(new) => self.replace(new),
-            O::Config(new) => self.replace(new),
-            O::Network(new) => self.replace(new),
-            O::Volume(new) => self.replace(new),
-            O::KubeObject(new) => self.replace(label_form::to_config(&new)),
+            O::Task(new) => self.upsert_object(new),
+            O::Secret(new) => self.upsert_object(new),
+            O::Config(new) => self.upsert_object(new),
+            O::Network(new) => self.upsert_object(new),
+            O::Volume(new) => self.upsert_object(new),
+            O::KubeObject(new) => self.upsert_object(label_form::to_config(&new)),
         })
     }
 

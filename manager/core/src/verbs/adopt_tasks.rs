@@ -15,7 +15,7 @@ use skep_proto::v1::{
 
 use super::session::sanitize_status;
 use super::{Context, patch_task, put};
-use crate::state::volume::make_current;
+use crate::state::volume::make_copy_current;
 use crate::state::{SlotKey, World};
 
 /// Returns the changes that adopt tasks among `reports` of `node_id` that the state lacks.
@@ -59,7 +59,7 @@ pub(super) fn adopt_tasks(
                 applied_at_ns: context.now,
                 ..sanitize_status(status)
             }),
-            addresses: free_addresses(&after, &place.addresses),
+            addresses: unassigned_addresses(&after, &place.addresses),
             generic: place.generic.clone(),
             verdict: None,
             ..Task::clone(&before)
@@ -68,10 +68,12 @@ pub(super) fn adopt_tasks(
         changes.push(task);
         // The task has its data with it, wherever that was when the backup was made.
         for found in after.clone().volumes_of_task(&before) {
-            let elsewhere = found.current().is_some_and(|copy| copy.node_id != node_id);
+            let elsewhere = found
+                .current_copy()
+                .is_some_and(|copy| copy.node_id != node_id);
             if let Some(node) = context.world.node(node_id).filter(|_| elsewhere) {
                 let mut volume = SwarmVolume::clone(found);
-                make_current(&mut volume, node, State::Outdated);
+                make_copy_current(&mut volume, node, State::Outdated);
                 let change = put(volume);
                 after.apply_change(&change, context.now);
                 changes.push(change);
@@ -110,7 +112,7 @@ fn replaced_task_patch(context: &Context<'_>, task: &Task) -> TaskPatch {
 }
 
 /// Returns the addresses on existing networks that are not assigned to anything else.
-fn free_addresses(world: &World, addresses: &[NetworkAddress]) -> Vec<NetworkAddress> {
+fn unassigned_addresses(world: &World, addresses: &[NetworkAddress]) -> Vec<NetworkAddress> {
     let is_free = |addr: &String| {
         addr.parse::<Ipv4Addr>()
             .map_or(true, |addr| !world.addresses().is_allocated(addr.into()))

@@ -22,7 +22,7 @@ use crate::state::{Nanos, SECOND_NS, backup, check};
 const RETRY_STOPPED_NS_MIN: Nanos = 600 * SECOND_NS;
 
 /// Makes a backup due now. The response has the swarm, or the service whose schedule it is.
-pub(super) fn run(context: &Context<'_>, verb: &RunBackup) -> Result<Execution> {
+pub(super) fn trigger_backup(context: &Context<'_>, verb: &RunBackup) -> Result<Execution> {
     let found = require_cluster(context)?;
     if backup::schedule(found).is_none() {
         return Err(Error::precondition("the swarm has no scheduled backups")
@@ -33,10 +33,10 @@ pub(super) fn run(context: &Context<'_>, verb: &RunBackup) -> Result<Execution> 
         next.backup.get_or_insert_default().request(context.now);
         return Ok(context.respond(Kind::Cluster, found.id(), vec![put(next)], Vec::new()));
     }
-    let (service, places) = volume_backups::resolve_request(context.world, &verb.volume)?;
+    let (service, places) = volume_backups::resolve_backup_request(context.world, &verb.volume)?;
     let mut next = Service::clone(service);
     for place in &places {
-        if let Some((_, status)) = status_of(&mut next, place) {
+        if let Some((_, status)) = volume_backup_status(&mut next, place) {
             status.request(context.now);
         }
     }
@@ -44,7 +44,7 @@ pub(super) fn run(context: &Context<'_>, verb: &RunBackup) -> Result<Execution> 
 }
 
 /// Records an outcome. That of a volume names its file with the directory, if it is in one.
-pub(super) fn record(context: &Context<'_>, verb: &RecordBackup) -> Result<Execution> {
+pub(super) fn record_outcome(context: &Context<'_>, verb: &RecordBackup) -> Result<Execution> {
     let found = require_cluster(context)?;
     let mut outcome = check::required("outcome", verb.outcome.clone())?;
     let node = context.world.node(&verb.node_id);
@@ -85,7 +85,8 @@ fn with_latest_backup(
     outcome: &BackupOutcome,
 ) -> Option<SwarmVolume> {
     let service = context.world.service(&place.service_id)?;
-    let volume = volume_backups::record_of(context.world, service, place.slot, &place.volume)?;
+    let volume =
+        volume_backups::find_volume_record(context.world, service, place.slot, &place.volume)?;
     // A time in the future is from a client's wrong clock.
     let is_newer = |file: &VolumeBackupFile| (outcome.at_ns..=context.now).contains(&file.at_ns);
     if !outcome.error.is_empty() || volume.backup.as_ref().is_some_and(is_newer) {
@@ -104,7 +105,7 @@ fn with_latest_backup(
 }
 
 /// Returns the settings and the status of the backups of a slot's volume.
-fn status_of<'a>(
+fn volume_backup_status<'a>(
     service: &'a mut Service,
     place: &SlotVolume,
 ) -> Option<(&'a VolumeBackup, &'a mut BackupStatus)> {
@@ -124,7 +125,7 @@ fn record_for_volume(
     due_at_ns: Nanos,
     outcome: BackupOutcome,
 ) {
-    let Some((settings, status)) = status_of(service, volume) else {
+    let Some((settings, status)) = volume_backup_status(service, volume) else {
         return;
     };
     backup::record_in(status, due_at_ns, outcome, context.now, |after| {

@@ -49,13 +49,13 @@ pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Executio
     };
     backup::reschedule(&mut founded, None, context.now);
     cluster::update_unlock_key(&mut founded, false, &asked.unlock_key)?;
-    let manager = first_manager(context, first, node_spec);
+    let manager = build_first_manager(context, first, node_spec);
     let ingress = network::initial_ingress(context, &founded, &manager)?;
     let changes = vec![put(founded), put(manager), put(ingress)];
     Ok(context.respond(Kind::Cluster, asked.id(), changes, Vec::new()))
 }
 
-fn first_manager(context: &Context<'_>, first: &Node, spec: NodeSpec) -> Node {
+fn build_first_manager(context: &Context<'_>, first: &Node, spec: NodeSpec) -> Node {
     let mut manager = first.manager.clone();
     if let Some(manager) = &mut manager {
         manager.leader = false;
@@ -105,7 +105,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Exec
     }
     let mut changes = Vec::new();
     if backup::schedule(&next) != backup::schedule(found) {
-        changes.extend(volume_backups::reschedule_failed(context.world).map(put));
+        changes.extend(volume_backups::reschedule_failed_backups(context.world).map(put));
     }
     changes.extend(put_if_changed(Some(found), next));
     Ok(context.respond(Kind::Cluster, found.id(), changes, Vec::new()))
@@ -138,7 +138,7 @@ pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Resu
 }
 
 /// Raises the state's level. Whether all managers know it is for the caller to check.
-pub(super) fn raise_level(context: &Context<'_>, verb: &RaiseLevel) -> Result<Execution> {
+pub(super) fn raise_schema_level(context: &Context<'_>, verb: &RaiseLevel) -> Result<Execution> {
     let found = require_cluster(context)?;
     if verb.level > LEVEL {
         let message = format!(

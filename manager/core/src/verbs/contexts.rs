@@ -50,7 +50,7 @@ pub fn validate(grant: &ContextGrant) -> Result<()> {
         _ => {}
     }
     for (field, names) in [("stacks", &grant.stacks), ("prefixes", &grant.prefixes)] {
-        check::count(field, "entries", names.len(), SCOPE_MAX)?;
+        check::max_count(field, "entries", names.len(), SCOPE_MAX)?;
         let is_bad = |name: &&String| {
             name.is_empty() || name.len() > SCOPE_NAME_LEN_MAX || !name.chars().all(allowed)
         };
@@ -65,7 +65,7 @@ pub fn validate(grant: &ContextGrant) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn record(context: &Context<'_>, verb: &RecordContext) -> Result<Execution> {
+pub(super) fn record_context(context: &Context<'_>, verb: &RecordContext) -> Result<Execution> {
     let grant = check::required("grant", verb.grant.as_ref())?;
     validate(grant)?;
     let about = format!("context {}", grant.name);

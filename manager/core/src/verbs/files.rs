@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use skep_proto::grants::{config_stack, grant_name, labelled_stack};
+use skep_proto::grants::{grant_name, stack_from_config_labels, stack_from_labels};
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
@@ -28,7 +28,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateFile) -> Result<Executi
     let spec = check::required("spec", verb.spec.as_ref())?;
     let word = kind.word();
     file::validate(kind, spec).map_err(|e| e.on(format!("{word} {}", spec.name)))?;
-    if let Some(other) = file::by_name(context.world, kind, &spec.name) {
+    if let Some(other) = file::find_by_name(context.world, kind, &spec.name) {
         let name = other.name();
         return Err(Error::new(Code::Exists, format!("{word} {name} already exists"))
             .at("spec.name")
@@ -65,9 +65,9 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Executi
         return Err(Error::invalid("spec.name", message).on(about).hint(hint));
     }
     let old = found.file();
-    let spec = next_spec(old, given);
+    let spec = merge_spec(old, given);
     file::validate_labels(&spec).map_err(|e| e.on(about.as_str()))?;
-    let revision = revision(context, kind, found.id());
+    let revision = revision_number(context, kind, found.id());
     let renews = spec.data != old.data || spec.templating != old.templating;
     if renews {
         check_same_stack(kind, old, &spec).map_err(|e| e.on(about.as_str()))?;
@@ -90,9 +90,9 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Executi
 /// Refuses to overwrite the content of one stack's file on behalf of another, whoever asks.
 fn check_same_stack(kind: Kind, old: &FileSpec, new: &FileSpec) -> Result<()> {
     let stack = if kind == Kind::Secret {
-        labelled_stack
+        stack_from_labels
     } else {
-        config_stack
+        stack_from_config_labels
     };
     let owner = grant_name(stack(&old.labels));
     let writer = grant_name(stack(&new.labels));
@@ -109,7 +109,7 @@ fn check_same_stack(kind: Kind, old: &FileSpec, new: &FileSpec) -> Result<()> {
 }
 
 /// Merges the given spec into the old one: without data, the old data is kept.
-fn next_spec(old: &FileSpec, given: &FileSpec) -> FileSpec {
+fn merge_spec(old: &FileSpec, given: &FileSpec) -> FileSpec {
     let content = if given.data.is_empty() { old } else { given };
     FileSpec {
         name: old.name.clone(),
@@ -144,7 +144,7 @@ fn update_services(
     }
     let renewed = (found.id() != new).then(|| found.id());
     let pairs = moved.iter().map(|(b, a)| (&**b, Some(a)));
-    let unused = references::drop_unused(context, pairs, renewed);
+    let unused = references::remove_unused_revisions(context, pairs, renewed);
     let mut names: Vec<String> = moved.iter().map(|(b, _)| b.name().to_owned()).collect();
     names.sort();
     changes.extend(moved.into_iter().map(|(_, after)| put(after)));
@@ -158,7 +158,7 @@ fn services_using(context: &Context<'_>, ids: &[&str]) -> Vec<Arc<Service>> {
     let mut services = BTreeMap::new();
     for id in ids {
         for service in context.world.services_keeping(id) {
-            if file::refers_to(service.spec.as_ref(), id) {
+            if file::spec_refers_to(service.spec.as_ref(), id) {
                 services.insert(service.id(), service.clone());
             }
         }
@@ -183,7 +183,10 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
     let mut keepers = BTreeSet::new();
     for revision in &going {
         users.extend(file::users(context.world, revision.id()));
-        fallen_back_on.extend(file::rollback_users(context.world, revision.id()));
+        fallen_back_on.extend(file::services_needing_for_rollback(
+            context.world,
+            revision.id(),
+        ));
         let keeping = context.world.services_keeping(revision.id());
         keepers.extend(keeping.map(|s| s.name().to_owned()));
     }
@@ -242,8 +245,9 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Executio
     } else {
         // Of Kubernetes objects, only superseded revisions are pruned.
         let world = context.world;
-        let configs =
-            world.any_configs(|id, c| world.config(id).is_some() || !c.superseded_by.is_empty());
+        let configs = world.configs_and_kube_views(|id, c| {
+            world.config(id).is_some() || !c.superseded_by.is_empty()
+        });
         configs.into_iter().map(|c| c as File).collect()
     };
     let is_kept = |file: &File| context.world.services_keeping(file.id()).next().is_some();
@@ -269,7 +273,7 @@ fn resolve_file(context: &Context<'_>, kind: Kind, reference: &str) -> Result<Fi
     Ok(if kind == Kind::Secret {
         resolve::secret(context.world, reference)?.clone() as File
     } else {
-        resolve::any_config(context.world, reference)? as File
+        resolve::config_or_kube_object(context.world, reference)? as File
     })
 }
 
@@ -282,10 +286,13 @@ fn new_id(context: &Context<'_>, kind: Kind, name: &str) -> Result<String> {
     Ok(id)
 }
 
-fn revision(context: &Context<'_>, kind: Kind, id: &str) -> u64 {
+fn revision_number(context: &Context<'_>, kind: Kind, id: &str) -> u64 {
     match kind {
         Kind::Secret => context.world.secret(id).map_or(1, |s| s.revision),
-        _ => context.world.any_config(id).map_or(1, |c| c.revision),
+        _ => context
+            .world
+            .config_or_kube_view(id)
+            .map_or(1, |c| c.revision),
     }
 }
 

@@ -13,7 +13,10 @@ use crate::planner::follow_image::followed_by;
 use crate::resolve;
 use crate::state::service::canonical;
 
-pub(super) fn follow(context: &Context<'_>, verb: &FollowImage) -> Result<Execution> {
+pub(super) fn update_to_latest_image(
+    context: &Context<'_>,
+    verb: &FollowImage,
+) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
     let spec = found.spec.clone().unwrap_or_default();
     let image = spec.container().map_or("", |c| c.image.as_str());

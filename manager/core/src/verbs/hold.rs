@@ -11,14 +11,14 @@ use crate::planner::fit::probe::unfit_reason;
 use crate::planner::home::with_slot_home;
 use crate::resolve;
 use crate::state::service::has_homes;
-use crate::state::volume::make_current;
+use crate::state::volume::make_copy_current;
 use crate::state::{Nanos, SECOND_NS, SlotKey};
 
 /// Maximum duration of a hold without renewal: how long a slot stays empty if its holder dies.
 const FOR_NS_MAX: Nanos = 300 * SECOND_NS;
 
 /// Begins, renews or ends a hold.
-pub(super) fn hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> {
+pub(super) fn hold_slot(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
     let key = SlotKey {
         service_id: found.id().into(),
@@ -32,7 +32,7 @@ pub(super) fn hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> 
         },
         key,
     };
-    slot.check(context, found, verb)?;
+    slot.check_hold_request(context, found, verb)?;
     let mut service = (**found).clone();
     let place = |h: &SlotHold| h.slot == verb.slot && h.node_id == verb.node_id;
     let held = service.holds.iter().position(place);
@@ -58,11 +58,11 @@ pub(super) fn hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> 
         });
     } else if let Some(hold) = &active {
         if !verb.home.is_empty() {
-            service = slot.with_new_home(context, &service, &verb.home)?;
+            service = slot.rebind_to_node(context, &service, &verb.home)?;
             let node = resolve::node(context.world, &verb.home)?;
-            for found in home::own_volumes(context.world, found, verb.slot) {
+            for found in home::slot_volumes(context.world, found, verb.slot) {
                 let mut volume = SwarmVolume::clone(found);
-                make_current(&mut volume, node, State::Outdated);
+                make_copy_current(&mut volume, node, State::Outdated);
                 patches.push(put(volume));
             }
             // Their containers would keep the old copy of the volumes in use.
@@ -85,7 +85,7 @@ pub(super) fn hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> 
         service.holds.extend(current);
     }
     let holds = &mut service.holds;
-    holds.retain(|hold| is_needed(context, found.id(), hold));
+    holds.retain(|hold| is_hold_needed(context, found.id(), hold));
     holds.sort_by(|a, b| (a.slot, &a.node_id).cmp(&(b.slot, &b.node_id)));
     let mut changes = put_if_changed(Some(found), service);
     changes.extend(patches);
@@ -93,7 +93,7 @@ pub(super) fn hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> 
 }
 
 /// Whether a hold still keeps its slot empty, or tells which records are history only.
-fn is_needed(context: &Context<'_>, service_id: &str, hold: &SlotHold) -> bool {
+fn is_hold_needed(context: &Context<'_>, service_id: &str, hold: &SlotHold) -> bool {
     let key = SlotKey {
         service_id: service_id.into(),
         slot: hold.slot,
@@ -110,7 +110,12 @@ struct HeldSlot {
 }
 
 impl HeldSlot {
-    fn check(&self, context: &Context<'_>, service: &Service, verb: &HoldSlot) -> Result<()> {
+    fn check_hold_request(
+        &self,
+        context: &Context<'_>,
+        service: &Service,
+        verb: &HoldSlot,
+    ) -> Result<()> {
         if verb.holder.is_empty() || verb.for_ns < 0 {
             let message = "a volume hold requires a holder and a duration";
             return Err(Error::invalid("holder", message));
@@ -148,7 +153,7 @@ impl HeldSlot {
     }
 
     /// Returns the service with the slot's new home.
-    fn with_new_home(
+    fn rebind_to_node(
         &self,
         context: &Context<'_>,
         service: &Service,

@@ -14,7 +14,7 @@ use crate::state::service::{current_volumes, is_per_slot};
 use crate::state::{SlotKey, World};
 
 /// Returns the slot's own volumes that have a current copy.
-pub(super) fn own_volumes<'a>(
+pub(super) fn slot_volumes<'a>(
     world: &'a World,
     service: &Service,
     slot: u64,
@@ -22,12 +22,12 @@ pub(super) fn own_volumes<'a>(
     let own = current_volumes(service, slot).filter(|(_, mount)| is_per_slot(mount));
     let volumes = own.filter_map(|(name, _)| world.volume(&name));
     volumes
-        .filter(|volume| volume.current().is_some())
+        .filter(|volume| volume.current_copy().is_some())
         .collect()
 }
 
 /// Unbinds `slots` of the service from their home nodes. Returns their volumes, abandoned.
-pub(super) fn reset(
+pub(super) fn unbind_slots(
     context: &Context<'_>,
     service: &mut Service,
     slots: &[u64],
@@ -37,7 +37,7 @@ pub(super) fn reset(
     let mut abandoned = Vec::new();
     for (i, slot) in slots.iter().enumerate() {
         let at = format!("reset_homes[{i}]");
-        let own = own_volumes(context.world, service, *slot);
+        let own = slot_volumes(context.world, service, *slot);
         if !own.is_empty() && unbound.insert(*slot) {
             for found in own {
                 let volume = volume::abandon_data(context, found);

@@ -32,10 +32,10 @@ const NAME_BYTES_MAX: usize = 255;
 const LIST_BYTES_MAX: usize = 8 << 10;
 
 /// Limit on a part of a spec: its field, the maximum, the unit, and the function that measures it.
-type Limit = (&'static str, usize, &'static str, fn(&ServiceSpec) -> usize);
+type SpecLimit = (&'static str, usize, &'static str, fn(&ServiceSpec) -> usize);
 
 /// Limits on what each service adds to tasks, hosts or the log.
-const LIMITS: &[Limit] = &[
+const LIMITS: &[SpecLimit] = &[
     // Each of these costs something on every host that runs a task.
     (
         "task.container.mounts",
@@ -118,7 +118,7 @@ const LIMITS: &[Limit] = &[
         "replicated.replicas",
         HOMES_MAX,
         "slots with volumes of their own",
-        slots_with_volumes,
+        count_slots_with_volumes,
     ),
     // Each task lists its volumes, and each of these may have a record.
     (
@@ -165,7 +165,7 @@ fn joined_len(texts: &[impl AsRef<str>]) -> usize {
 }
 
 /// Returns how many slots the service has, or may get by load, if each has a volume of its own.
-pub(super) fn slots_with_volumes(spec: &ServiceSpec) -> usize {
+pub(super) fn count_slots_with_volumes(spec: &ServiceSpec) -> usize {
     if !spec.containers().any(has_volume_per_slot) {
         return 0;
     }
@@ -175,13 +175,13 @@ pub(super) fn slots_with_volumes(spec: &ServiceSpec) -> usize {
 
 /// Fails on changes that give a service too much, or that fit into no log entry. If proposed, such a
 /// change would fail together with all others in its entry, and the leader would have to start again.
-pub(super) fn check(world: &World, changes: &[Change]) -> Result<()> {
+pub(super) fn check_changes(world: &World, changes: &[Change]) -> Result<()> {
     for change in changes {
         if let Some(service) = stored_service(change) {
             let before = world.service(service.id()).map(|s| &**s);
             check_growth(before, service)?;
             check_backup_count(before, service)?;
-            size_budget::check(world, service)?;
+            size_budget::check_service_fits(world, service)?;
             continue;
         }
         let bytes = change.encoded_len();

@@ -94,12 +94,12 @@ pub fn execute(world: &World, request: &WriteRequest, now: Nanos, seed: Seed) ->
     let context = Context { world, now, seed };
     let execution =
         size_budget::shrink_to_fit(&context, dispatch_verb(&context, verb, request.renew)?);
-    limits::check(world, &execution.changes)?;
+    limits::check_changes(world, &execution.changes)?;
     if let Some(asker) = &request.asker {
         rights::check_outcome(world, asker, &execution.changes)?;
     }
     Ok(match updated_kind(verb) {
-        Some(kind) if request.renew && !has_older_manager(world) => {
+        Some(kind) if request.renew && !has_outdated_manager(world) => {
             with_version_bump(&context, kind, execution)
         }
         _ => execution,
@@ -124,7 +124,7 @@ impl rights::Rights {
 /// Returns whether a manager runs an old version of Skep that ignores version bumps without a
 /// change of the spec, so that its replica would differ from the others'. Old versions do not
 /// report their version.
-fn has_older_manager(world: &World) -> bool {
+fn has_outdated_manager(world: &World) -> bool {
     let managers = world.nodes().filter(|node| node.manager.is_some());
     managers
         .filter_map(|node| node.description.as_ref())
@@ -172,15 +172,15 @@ fn dispatch_verb(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Exec
         Verb::UpdateService(verb) => update_service::update(context, verb, renew),
         Verb::ScaleService(verb) => update_service::scale(context, verb),
         Verb::ScaleByLoad(verb) => scale_by_load::scale(context, verb),
-        Verb::FollowImage(verb) => follow_image::follow(context, verb),
+        Verb::FollowImage(verb) => follow_image::update_to_latest_image(context, verb),
         Verb::RemoveService(verb) => service::remove(context, verb),
-        Verb::RunService(verb) => run_service::run(context, verb),
+        Verb::RunService(verb) => run_service::run_job(context, verb),
         Verb::RestartService(verb) => run_service::restart(context, verb),
         Verb::ReplaceTask(verb) => replace_task::replace(context, verb),
         Verb::SetStopped(verb) => run_service::set_stopped(context, verb),
-        Verb::SteerUpdate(verb) => steer_update::steer(context, verb),
+        Verb::SteerUpdate(verb) => steer_update::control_update(context, verb),
         Verb::RebalanceService(verb) => rebalance::rebalance(context, verb),
-        Verb::HoldSlot(verb) => hold::hold(context, verb),
+        Verb::HoldSlot(verb) => hold::hold_slot(context, verb),
         Verb::CreateFile(verb) => files::create(context, verb),
         Verb::UpdateFile(verb) => files::update(context, verb),
         Verb::RemoveFile(verb) => files::remove(context, verb),
@@ -190,23 +190,23 @@ fn dispatch_verb(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Exec
         Verb::PruneNetworks(verb) => network::prune(context, verb),
         Verb::UpdateNode(verb) => node::update(context, verb),
         Verb::RemoveNode(verb) => remove_node::remove(context, verb),
-        Verb::MoveManager(verb) => move_manager::move_manager(context, verb),
+        Verb::MoveManager(verb) => move_manager::change_manager_addr(context, verb),
         Verb::CreateJoinToken(verb) => join_token::create(context, verb),
         Verb::RemoveJoinToken(verb) => join_token::remove(context, verb),
         Verb::RegisterNode(verb) => node::register(context, verb),
-        Verb::SetManager(verb) => node::set_manager(context, verb),
+        Verb::SetManager(verb) => node::set_manager_status(context, verb),
         Verb::CertificateIssued(verb) => node::record_certificate(context, verb),
         Verb::UpdateCluster(verb) => cluster::update(context, verb),
         Verb::InitCluster(verb) => cluster::init(context, verb),
         Verb::RotateRootCa(verb) => cluster::rotate_root_ca(context, verb),
-        Verb::RunBackup(verb) => backup::run(context, verb),
-        Verb::RecordContext(verb) => contexts::record(context, verb),
+        Verb::RunBackup(verb) => backup::trigger_backup(context, verb),
+        Verb::RecordContext(verb) => contexts::record_context(context, verb),
         Verb::RevokeContext(verb) => contexts::revoke(context, verb),
-        Verb::RecordBackup(verb) => backup::record(context, verb),
-        Verb::ChangeVolume(verb) => volume::change(context, verb),
-        Verb::ReportVolume(verb) => volume_report::report(context, verb),
-        Verb::RaiseLevel(verb) => cluster::raise_level(context, verb),
-        Verb::SetOwner(verb) => owners::transfer(context, verb),
+        Verb::RecordBackup(verb) => backup::record_outcome(context, verb),
+        Verb::ChangeVolume(verb) => volume::change_volume(context, verb),
+        Verb::ReportVolume(verb) => volume_report::record_report(context, verb),
+        Verb::RaiseLevel(verb) => cluster::raise_schema_level(context, verb),
+        Verb::SetOwner(verb) => owners::transfer_ownership(context, verb),
         Verb::SetGrant(verb) => owners::set_grant(context, verb),
         Verb::NodeSeen(verb) => session::mark_node_ready(context, verb),
         Verb::NodeLost(verb) => session::mark_nodes_lost(context, verb),
@@ -290,7 +290,7 @@ fn stored_object(world: &World, kind: Kind, id: &str) -> Option<Object> {
         Kind::Service => (**world.service(id)?).clone().into(),
         Kind::Task => (**world.task(id)?).clone().into(),
         Kind::Secret => (**world.secret(id)?).clone().into(),
-        Kind::Config => Arc::unwrap_or_clone(world.any_config(id)?).into(),
+        Kind::Config => Arc::unwrap_or_clone(world.config_or_kube_view(id)?).into(),
         Kind::Network => (**world.network(id)?).clone().into(),
         Kind::Volume => (**world.volume(id)?).clone().into(),
         Kind::Unspecified => return None,
@@ -298,7 +298,7 @@ fn stored_object(world: &World, kind: Kind, id: &str) -> Option<Object> {
 }
 
 /// Returns the current object for the response to a repeated request.
-pub fn replayed_object(world: &World, id: &str) -> Option<Object> {
+pub fn object_for_replayed_request(world: &World, id: &str) -> Option<Object> {
     let is_cluster = world.cluster().is_some_and(|cluster| cluster.id() == id);
     let kinds = [
         (Kind::Cluster, is_cluster),

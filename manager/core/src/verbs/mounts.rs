@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_proto::grants::labelled_stack;
+use skep_proto::grants::stack_from_labels;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Mount, Service, ServiceSpec, SwarmVolume, VolumeKind};
@@ -22,7 +22,7 @@ const WARNINGS_MAX: usize = 10;
 
 /// Refuses mounts that contradict an existing volume. Returns warnings. `before`: the service as it is,
 /// unless it is new.
-pub(super) fn check(
+pub(super) fn check_against_volumes(
     world: &World,
     before: Option<&Service>,
     spec: &ServiceSpec,
@@ -73,7 +73,7 @@ pub(super) fn check(
 /// Fails if the stack's own name for a volume is taken by a stack with a shorter name: `data` of
 /// `shop_eu` and `eu_data` of `shop` would be one volume.
 fn check_owner(volume: &SwarmVolume, spec: &ServiceSpec) -> Result<()> {
-    let (name, owner, stack) = (&volume.name, &volume.stack, labelled_stack(&spec.labels));
+    let (name, owner, stack) = (&volume.name, &volume.stack, stack_from_labels(&spec.labels));
     if !(is_named_after(name, stack) && is_named_after(stack, owner)) {
         return Ok(());
     }
@@ -87,19 +87,19 @@ fn check_owner(volume: &SwarmVolume, spec: &ServiceSpec) -> Result<()> {
 /// Fails if the mount asks for another driver or other options than the volume has: engines apply them
 /// only when they create a volume.
 fn check_driver(world: &World, volume: &SwarmVolume, mount: &Mount) -> Result<()> {
-    fn driver(name: &str) -> &str {
+    fn driver_or_default(name: &str) -> &str {
         if name.is_empty() { "local" } else { name }
     }
     let name = &volume.name;
     let asks = !mount.volume_driver.is_empty() || !mount.volume_options.is_empty();
-    let is_same = driver(&mount.volume_driver) == driver(&volume.driver)
+    let is_same = driver_or_default(&mount.volume_driver) == driver_or_default(&volume.driver)
         && mount.volume_options == volume.options;
     // A volume that was created by hand has options that only its node knows, and checks.
     let is_unknown =
         volume.kind() == VolumeKind::Shared && !is_shared(&volume.driver, &volume.options);
-    let reporting = world.nodes_reporting(name);
+    let reporting = world.nodes_reporting_volume(name);
     let mut hosts: Vec<&str> = reporting.map(|node| node_name(node)).collect();
-    hosts.extend(volume.current().map(|copy| copy.hostname.as_str()));
+    hosts.extend(volume.current_copy().map(|copy| copy.hostname.as_str()));
     hosts.sort_unstable();
     hosts.dedup();
     if !asks || is_same || is_unknown || volume.service_name.is_empty() || hosts.is_empty() {
@@ -112,7 +112,7 @@ fn check_driver(world: &World, volume: &SwarmVolume, mount: &Mount) -> Result<()
     keys.dedup();
     // The values are left out, because they may contain passwords.
     let what = if keys.is_empty() {
-        format!("the driver {}", driver(&volume.driver))
+        format!("the driver {}", driver_or_default(&volume.driver))
     } else {
         format!("different driver options ({})", keys.join(", "))
     };
@@ -137,7 +137,7 @@ fn ambiguous_copy_warning(
     mount: &Mount,
 ) -> Option<String> {
     let local = world
-        .nodes_reporting(name)
+        .nodes_reporting_volume(name)
         .filter(|node| node.volume(name).is_some_and(|v| !v.shared));
     let hosts: Vec<&str> = local
         .take(WARNINGS_MAX)
@@ -181,7 +181,7 @@ fn multi_task_warning(
              for a copy on each node, set task.container.mounts.volume_kind to per-node; for a \
              volume per replica, name it {name}-{{{{.Task.Slot}}}}",
             volume
-                .current()
+                .current_copy()
                 .map_or(String::new(), |copy| format!(", on {}", copy.hostname))
         )),
         _ if is_new => None,
@@ -224,7 +224,7 @@ fn location_warning(
             )
         });
     }
-    let mut placed = world.tasks_holding(name).filter(|task| task.is_live());
+    let mut placed = world.tasks_using_volume(name).filter(|task| task.is_live());
     let first = placed
         .next()
         .filter(|_| volume.kind() == VolumeKind::PerNode)?;

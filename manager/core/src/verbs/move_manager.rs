@@ -10,7 +10,7 @@ use crate::state::node::manager_addr;
 
 /// Stores the new address. The leader then takes it over into the Raft group, once the manager
 /// answers there.
-pub(super) fn move_manager(context: &Context<'_>, verb: &MoveManager) -> Result<Execution> {
+pub(super) fn change_manager_addr(context: &Context<'_>, verb: &MoveManager) -> Result<Execution> {
     let found = resolve::node(context.world, &verb.node)?;
     let name = resolve::node_name(found);
     let object = format!("node {name}");

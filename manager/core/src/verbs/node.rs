@@ -107,7 +107,7 @@ pub(super) fn register(context: &Context<'_>, verb: &RegisterNode) -> Result<Exe
 }
 
 /// Records that a node entered or left the Raft group.
-pub(super) fn set_manager(context: &Context<'_>, verb: &SetManager) -> Result<Execution> {
+pub(super) fn set_manager_status(context: &Context<'_>, verb: &SetManager) -> Result<Execution> {
     let id = &verb.node_id;
     let Some(node) = context.world.node(id) else {
         return match &verb.manager {

@@ -43,7 +43,7 @@ pub(super) fn record_owners(world: &World, changes: &mut [Change]) {
             Some(object::Object::Network(new)) => resolve_owner(world.network(new.id()), new),
             Some(object::Object::Secret(new)) => resolve_owner(world.secret(new.id()), new),
             Some(object::Object::Config(new)) => {
-                resolve_owner(world.any_config(new.id()).as_ref(), new)
+                resolve_owner(world.config_or_kube_view(new.id()).as_ref(), new)
             }
             _ => continue,
         };
@@ -54,7 +54,7 @@ pub(super) fn record_owners(world: &World, changes: &mut [Change]) {
 }
 
 /// Transfers an object to a stack, or takes it out of its stack.
-pub(super) fn transfer(context: &Context<'_>, verb: &SetOwner) -> Result<Execution> {
+pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Result<Execution> {
     let (world, stack) = (context.world, verb.stack.as_str());
     let stack = if stack == KUBE_DEFAULT_SPACE {
         ""
@@ -95,7 +95,8 @@ pub(super) fn transfer(context: &Context<'_>, verb: &SetOwner) -> Result<Executi
             secret.into()
         }
         Kind::Config => {
-            let mut config = Arc::unwrap_or_clone(resolve::any_config(world, &verb.reference)?);
+            let mut config =
+                Arc::unwrap_or_clone(resolve::config_or_kube_object(world, &verb.reference)?);
             if world.kube_object(config.id()).is_some() {
                 let message =
                     "a Kubernetes object cannot be transferred: it belongs to its namespace";
@@ -123,7 +124,7 @@ pub(super) fn transfer(context: &Context<'_>, verb: &SetOwner) -> Result<Executi
 /// Replaces the grant of a stack. Services that exceed it keep running.
 pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execution> {
     let grant = check::required("grant", verb.grant.as_ref())?;
-    validate(grant).map_err(|error| error.on(format!("stack {}", grant.stack)))?;
+    validate_grant(grant).map_err(|error| error.on(format!("stack {}", grant.stack)))?;
     let found = require_cluster(context)?;
     let replaced = verb.replaces.as_ref();
     if replaced.is_some_and(|old| *old != found.grant(&grant.stack)) {
@@ -161,13 +162,13 @@ pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execut
     Ok(context.acknowledge(&grant.stack, changes, warnings))
 }
 
-fn validate(grant: &StackGrant) -> Result<()> {
+fn validate_grant(grant: &StackGrant) -> Result<()> {
     check::dns_name("stack", &grant.stack)?;
     let ranges = grant.ports.as_ref().map_or(&[][..], |list| &list.ranges);
     let networks = grant.networks.as_ref().map_or(&[][..], |list| &list.names);
-    check::count("ports", "entries", ranges.len(), ENTRIES_MAX)?;
-    check::count("networks", "entries", networks.len(), ENTRIES_MAX)?;
-    check::count("prometheus", "entries", grant.prometheus.len(), ENTRIES_MAX)?;
+    check::max_count("ports", "entries", ranges.len(), ENTRIES_MAX)?;
+    check::max_count("networks", "entries", networks.len(), ENTRIES_MAX)?;
+    check::max_count("prometheus", "entries", grant.prometheus.len(), ENTRIES_MAX)?;
     for range in ranges {
         if range.first == 0 || range.first > range.last || u16::try_from(range.last).is_err() {
             let message = format!("{range} is not a port range within 1 to 65535");
@@ -178,7 +179,7 @@ fn validate(grant: &StackGrant) -> Result<()> {
         check::dns_name("networks", name)?;
     }
     for url in &grant.prometheus {
-        check::word("prometheus", url)?;
+        check::no_whitespace("prometheus", url)?;
         if !url.starts_with("http://") && !url.starts_with("https://") {
             let message = "must begin with http:// or https://";
             return Err(Error::invalid("prometheus", message));

@@ -7,7 +7,7 @@ use skep_proto::{Code, Error, Result};
 
 use super::{Context, remove};
 use crate::resolve as find;
-use crate::state::network::{first_missing, is_predefined};
+use crate::state::network::{first_missing_network, is_predefined};
 use crate::state::{World, file};
 
 /// Fills in the id of each reference; a name alone refers to the newest revision.
@@ -138,7 +138,7 @@ fn resolve_file(
     if reference.id.is_empty() {
         let (id, name) = match kind {
             Kind::Secret => id_and_name(world.secret_named(&reference.name)),
-            _ => id_and_name(world.any_config_named(&reference.name).as_ref()),
+            _ => id_and_name(world.config_or_kube_view_named(&reference.name).as_ref()),
         }
         .ok_or_else(|| missing(&reference.name))?;
         (reference.id, reference.name) = (id, name);
@@ -172,9 +172,10 @@ fn id_and_name<T: SecretOrConfig>(found: Option<&std::sync::Arc<T>>) -> Option<(
 }
 
 /// Fails a rollback to a spec whose secrets, configs or networks were removed.
-pub(super) fn check_still_exist(world: &World, previous: &ServiceSpec) -> Result<()> {
-    let file = file::first_missing(world, previous).map(|reference| reference.name.clone());
-    let network = || first_missing(world, previous).map(|id| format!("network {id}"));
+pub(super) fn check_references_exist(world: &World, previous: &ServiceSpec) -> Result<()> {
+    let file =
+        file::first_missing_reference(world, previous).map(|reference| reference.name.clone());
+    let network = || first_missing_network(world, previous).map(|id| format!("network {id}"));
     let Some(gone) = file.or_else(network) else {
         return Ok(());
     };
@@ -186,7 +187,7 @@ pub(super) fn check_still_exist(world: &World, previous: &ServiceSpec) -> Result
 }
 
 /// Removes superseded revisions whose last references these changes drop.
-pub(super) fn drop_unused<'a>(
+pub(super) fn remove_unused_revisions<'a>(
     context: &Context<'_>,
     changes: impl IntoIterator<Item = (&'a Service, Option<&'a Service>)>,
     renewed: Option<&str>,

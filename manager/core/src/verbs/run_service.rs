@@ -10,7 +10,7 @@ use crate::resolve;
 use crate::state::service::job;
 
 /// Starts another run of a job.
-pub(super) fn run(context: &Context<'_>, verb: &RunService) -> Result<Execution> {
+pub(super) fn run_job(context: &Context<'_>, verb: &RunService) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
     let name = found.name();
     let object = format!("service {name}");

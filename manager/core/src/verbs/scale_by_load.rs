@@ -9,7 +9,7 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::{Context, Execution, put};
-use crate::explain::service::why_none_is_ready;
+use crate::explain::service::no_ready_task_reason;
 use crate::resolve;
 use crate::state::service::{REPLICAS_MAX, addresses, sleep};
 
@@ -24,7 +24,7 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleByLoad) -> Result<Executi
         .spec
         .as_ref()
         .filter(|spec| spec.scaling.is_some() && !spec.stopped && spec.replicas() == verb.from);
-    let is_reopened = verb.step() == Step::Sleep && !sleep::is_closing(found);
+    let is_reopened = verb.step() == Step::Sleep && !sleep::is_about_to_sleep(found);
     if spec.is_none() || verb.replicas > REPLICAS_MAX || is_reopened {
         let message = format!("service {} was changed in the meantime", found.name());
         return Err(Error::precondition(message));
@@ -40,7 +40,7 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleByLoad) -> Result<Executi
             service.sleep = Some(Sleep {
                 closing: false,
                 at_ns: now,
-                failure: why_none_is_ready(context.world, found, now).unwrap_or_default(),
+                failure: no_ready_task_reason(context.world, found, now).unwrap_or_default(),
             });
         }
     }

@@ -20,7 +20,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
     warnings.extend(service::depend::check_order(context.world, &spec)?);
     warnings.extend(volume_backups::warning(context.world, &spec));
     warnings.extend(volume_backups::over_limit_warning(context.world, &spec));
-    warnings.extend(mounts::check(context.world, None, &spec)?);
+    warnings.extend(mounts::check_against_volumes(context.world, None, &spec)?);
     service::check_ports_free(context.world, "", &spec)
         .map_err(|e| e.on(format!("service {}", spec.name)))?;
     network::static_addresses::check_available(context.world, "", &spec)
@@ -53,7 +53,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
         }),
         ..Service::default()
     };
-    template::set_initial(context, &mut new, &spec);
+    template::set_initial_template(context, &mut new, &spec);
     new.wording = service::original_spec(written, &spec);
     new.spec = Some(spec);
     service::job::start(&mut new, context.now);
@@ -65,7 +65,11 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveService) -> Result<Exec
     let found = resolve::service(context.world, &verb.service)?;
     let id = found.id().to_owned();
     let mut changes = vec![removal(Kind::Service, &id)];
-    changes.extend(references::drop_unused(context, [(&**found, None)], None));
+    changes.extend(references::remove_unused_revisions(
+        context,
+        [(&**found, None)],
+        None,
+    ));
     Ok(context.acknowledge(&id, changes, Vec::new()))
 }
 

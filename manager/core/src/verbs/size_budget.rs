@@ -9,7 +9,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Change, Kind, Object, Service, Template};
 use skep_proto::{Code, Error, Result};
 
-use super::limits::{CHANGE_BYTES_MAX, slots_with_volumes, stored_service};
+use super::limits::{CHANGE_BYTES_MAX, count_slots_with_volumes, stored_service};
 use super::{Context, Execution, put, references};
 use crate::state::update_phase::may_roll_back;
 use crate::state::{SERVICE_BYTES_MAX, World};
@@ -52,7 +52,7 @@ pub(super) fn shrink_to_fit(context: &Context<'_>, execution: Execution) -> Exec
     // What the services let go of may have had the last reference to a revision of a secret or config.
     let after = changes.iter().filter_map(stored_service);
     let both = after.filter_map(|after| Some((&**world.service(after.id())?, Some(after))));
-    let mut unused = references::drop_unused(context, both, None);
+    let mut unused = references::remove_unused_revisions(context, both, None);
     unused.retain(|removal| !changes.contains(removal));
     changes.extend(unused);
     if response.object.as_ref().and_then(Object::kind) != Some(Kind::Service) {
@@ -63,7 +63,7 @@ pub(super) fn shrink_to_fit(context: &Context<'_>, execution: Execution) -> Exec
 }
 
 /// Fails if there is no room for the service.
-pub(super) fn check(world: &World, service: &Service) -> Result<()> {
+pub(super) fn check_service_fits(world: &World, service: &Service) -> Result<()> {
     if fits_in_log(world, service) {
         return Ok(());
     }
@@ -143,7 +143,7 @@ fn planned_size(service: &Service) -> usize {
     let own = service
         .encoded_len()
         .saturating_sub(repeated_field_size(&service.ports));
-    let slots = spec.map_or(0, slots_with_volumes);
+    let slots = spec.map_or(0, count_slots_with_volumes);
     let homes = slots.saturating_sub(service.homes.len());
     (own + repeated_field_size(ports) + open * NUMBER_BYTES)
         .saturating_add(homes.saturating_mul(HOME_BYTES))

@@ -11,7 +11,7 @@ use crate::planner::follow_image;
 use crate::resolve;
 use crate::state::Nanos;
 
-pub(super) fn steer(context: &Context<'_>, verb: &SteerUpdate) -> Result<Execution> {
+pub(super) fn control_update(context: &Context<'_>, verb: &SteerUpdate) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
     let action = Action::try_from(verb.action)
         .map_err(|_| Error::invalid("action", format!("unknown action {}", verb.action)))?;

@@ -10,7 +10,11 @@ use super::Context;
 use crate::state::service::replaces_tasks;
 
 /// Sets the first task template of a new service.
-pub(super) fn set_initial(context: &Context<'_>, service: &mut Service, spec: &ServiceSpec) {
+pub(super) fn set_initial_template(
+    context: &Context<'_>,
+    service: &mut Service,
+    spec: &ServiceSpec,
+) {
     let task = with_log_driver(spec.task.as_ref(), default_log_driver(context));
     service.template_version = context.next_version();
     service.templates = vec![new_template(service.template_version, task, spec)];
@@ -23,7 +27,11 @@ pub(super) fn set_initial(context: &Context<'_>, service: &mut Service, spec: &S
 /// `service.spec` is still the old one. A service without a log driver keeps
 /// the swarm's default from when its template was made until its tasks are
 /// replaced anyway, so that a change of the default alone restarts nothing.
-pub(super) fn set_current(context: &Context<'_>, service: &mut Service, spec: &ServiceSpec) {
+pub(super) fn set_current_template(
+    context: &Context<'_>,
+    service: &mut Service,
+    spec: &ServiceSpec,
+) {
     let names_none = |spec: Option<&ServiceSpec>| {
         let task = spec.and_then(|s| s.task.as_ref());
         task.is_none_or(|t| t.log_driver.is_none())

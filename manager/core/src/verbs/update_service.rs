@@ -63,7 +63,7 @@ pub(super) fn update(
     warnings.extend(check_order(context.world, &spec)?);
     warnings.extend(volume_backups::warning(context.world, &spec));
     warnings.extend(volume_backups::over_limit_warning(context.world, &spec));
-    let of_volumes = mounts::check(context.world, Some(found), &spec)?;
+    let of_volumes = mounts::check_against_volumes(context.world, Some(found), &spec)?;
     if verb.reset_homes.is_empty() {
         warnings.extend(of_volumes);
     }
@@ -91,7 +91,7 @@ pub(super) fn update(
     let is_changed = old != meant;
     let mut service = replace_spec(context, found, old, meant.clone());
     if is_changed {
-        service.followed_image = follow_image::retained_image(found, &service);
+        service.followed_image = follow_image::last_tried_image_to_keep(found, &service);
     } else if renew && !is_updating(found) {
         service.previous_spec.clone_from(&found.spec);
         service.previous_wording.clone_from(&found.wording);
@@ -101,7 +101,7 @@ pub(super) fn update(
         spec = keep_original_form(found, spec);
     }
     service.wording = original_spec(spec, &meant);
-    let abandoned = home::reset(context, &mut service, &verb.reset_homes)?;
+    let abandoned = home::unbind_slots(context, &mut service, &verb.reset_homes)?;
     let mut changes = build_response(context, found, service).changes;
     changes.extend(abandoned.into_iter().map(put));
     Ok(context.respond(Kind::Service, found.id(), changes, warnings))
@@ -160,7 +160,11 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
         )
     });
     let warnings = warnings.chain(volume_backups::over_limit_warning(context.world, &spec));
-    let warnings = warnings.chain(mounts::check(context.world, Some(found), &spec)?);
+    let warnings = warnings.chain(mounts::check_against_volumes(
+        context.world,
+        Some(found),
+        &spec,
+    )?);
     let warnings = warnings.collect();
     let before = spec.schedule.clone();
     set_mode(&mut service.wording, mode);
@@ -191,7 +195,7 @@ pub(super) fn replace_spec(
         job::handle_update(&mut service, before.as_ref(), context.now);
         return service;
     }
-    template::set_current(context, &mut service, &new);
+    template::set_current_template(context, &mut service, &new);
     if is_updating(found) && service.template_version == found.template_version {
         service.update_status = service.update_status.map(resumed);
         let wording = service.previous_wording.as_deref_mut();
@@ -222,13 +226,13 @@ pub(super) fn roll_back(context: &Context<'_>, found: &Service, message: &str) -
     let before = found.spec.as_ref().and_then(|s| s.schedule.clone());
     // A service that was stopped in between stays stopped.
     previous.stopped = found.spec.as_ref().is_some_and(|s| s.stopped);
-    references::check_still_exist(context.world, &previous)?;
+    references::check_references_exist(context.world, &previous)?;
     check_ports_free(context.world, found.id(), &previous).map_err(|e| e.on(&object))?;
     static_addresses::check_available(context.world, found.id(), &previous)
         .map_err(|e| e.on(&object))?;
     if found.spec.as_ref() != Some(&previous) {
         follow_image::record_rollback(&mut service, message, context.now);
-        template::set_current(context, &mut service, &previous);
+        template::set_current_template(context, &mut service, &previous);
     }
     if let Some(wording) = &mut service.previous_wording {
         wording.stopped = previous.stopped;
@@ -257,7 +261,7 @@ pub(super) fn build_response(
     let changes = if service == *found {
         Vec::new()
     } else {
-        let unused = references::drop_unused(context, [(found, Some(&service))], None);
+        let unused = references::remove_unused_revisions(context, [(found, Some(&service))], None);
         let mut changes = vec![put(service)];
         changes.extend(unused);
         changes

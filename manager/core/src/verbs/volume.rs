@@ -14,11 +14,11 @@ use skep_proto::volumes::NAME_BYTES_MAX;
 use skep_proto::{Error, Result};
 
 use super::{Context, Execution, put, put_if_changed};
-use crate::planner::volumes::target::{Obstacle, VolumeGroup};
+use crate::planner::volumes::target::{MoveObstacle, VolumeGroup};
 use crate::resolve::{self, node_name};
 use crate::state::volume::{
-    change_copies, current_node_id, has_started, is_single, make_current, new_volume, owner,
-    set_copy, unavailable_reason,
+    change_copy_states, current_node_id, has_started, is_single_copy, make_copy_current,
+    new_volume, owning_service, set_copy_state, unavailable_reason,
 };
 use crate::state::volume_move::Move;
 use crate::state::{World, check};
@@ -28,7 +28,7 @@ const MOVE_ID_LEN_MAX: usize = 64;
 /// Maximum length of the path of a backup and of its host's name together, in bytes.
 const BACKUP_BYTES_MAX: usize = 4_400;
 
-pub(super) fn change(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution> {
+pub(super) fn change_volume(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution> {
     let about = |error: Error| {
         if error.object.is_empty() {
             error.on(format!("volume {}", verb.name))
@@ -59,9 +59,9 @@ fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution>
         Some(Action::Adopt(asked)) => adopt_copy(world, name, asked)?,
         // A claim's volume has no record if no task has mounted it since an upgrade.
         Some(Action::Discard(asked))
-            if asked.when_unused && world.nodes_reporting(name).next().is_some() =>
+            if asked.when_unused && world.nodes_reporting_volume(name).next().is_some() =>
         {
-            discard_copies(context, &existing_or_new(world, name)?, asked)?
+            discard_copies(context, &existing_or_new_volume(world, name)?, asked)?
         }
         Some(Action::Discard(asked)) => discard_copies(context, found()?, asked)?,
         Some(Action::NoteBackup(backup)) => with_backup(context, found()?, backup)?,
@@ -72,16 +72,16 @@ fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution>
 }
 
 /// Returns a task that uses, or is about to use, the volume on a node that is not down.
-fn task_using_on<'a>(world: &'a World, name: &str, node_id: &str) -> Option<&'a Arc<Task>> {
+fn task_using_volume_on<'a>(world: &'a World, name: &str, node_id: &str) -> Option<&'a Arc<Task>> {
     let node = world.node(node_id)?;
-    let mut tasks = world.tasks_holding(name);
+    let mut tasks = world.tasks_using_volume(name);
     tasks.find(|task| task.node_id == node_id && node.state() != NodeState::Down)
 }
 
 /// Fails if a task runs with the current copy, or the volume is being copied.
 fn check_idle(world: &World, volume: &SwarmVolume) -> Result<()> {
     let name = &volume.name;
-    if !is_single(volume) {
+    if !is_single_copy(volume) {
         return Err(Error::precondition(format!(
             "volume {name} is not a single-copy volume: its tasks may run on any node"
         ))
@@ -94,13 +94,13 @@ fn check_idle(world: &World, volume: &SwarmVolume) -> Result<()> {
     {
         return Err(being_moved_error(name));
     }
-    let Some(copy) = volume.current() else {
+    let Some(copy) = volume.current_copy() else {
         return Ok(());
     };
     let is_up = world
         .node(&copy.node_id)
         .is_some_and(|n| n.state() != NodeState::Down);
-    let mut tasks = world.tasks_holding(name);
+    let mut tasks = world.tasks_using_volume(name);
     match tasks.find(|task| is_up && task.node_id == copy.node_id && has_started(task)) {
         Some(task) => Err(Error::precondition(format!(
             "task {} is running on {}, the node that holds volume {name}",
@@ -125,13 +125,13 @@ fn being_moved_error(name: &str) -> Error {
 pub(super) fn abandon_data(context: &Context<'_>, found: &SwarmVolume) -> Result<SwarmVolume> {
     check_idle(context.world, found)?;
     let mut volume = found.clone();
-    if volume.current().is_none() {
+    if volume.current_copy().is_none() {
         return Ok(volume);
     }
-    change_copies(&mut volume, State::Current, State::Outdated);
-    for node in context.world.nodes_reporting(&found.name) {
-        if found.copy_on(node.id()).is_none() {
-            set_copy(&mut volume, node, State::Outdated);
+    change_copy_states(&mut volume, State::Current, State::Outdated);
+    for node in context.world.nodes_reporting_volume(&found.name) {
+        if found.copy_on_node(node.id()).is_none() {
+            set_copy_state(&mut volume, node, State::Outdated);
         }
     }
     volume.emptied_at_ns = context.now;
@@ -157,12 +157,12 @@ fn begin_recovery(
     }
     check_idle(world, found)?;
     let group = VolumeGroup::for_lost_volume(world, found);
-    let refused = |node: &str, obstacle: &Obstacle| {
+    let refused = |node: &str, obstacle: &MoveObstacle| {
         let (why, hint) = obstacle.explain(node);
         Error::precondition(format!("cannot recover volume {name}: {why}")).hint(hint)
     };
     let begun = found
-        .copy_in(State::Incoming)
+        .copy_in_state(State::Incoming)
         .and_then(|copy| world.node(&copy.node_id));
     let begun = begun.filter(|node| group.obstacle_on(world, node, context.now).is_none());
     let node = if !reference.is_empty() {
@@ -183,7 +183,7 @@ fn begin_recovery(
                 }
             })?
     };
-    let earlier = found.copy_on(node.id());
+    let earlier = found.copy_on_node(node.id());
     if earlier.is_some_and(|copy| copy.state() == State::Discarded) {
         return Err(Error::precondition(format!(
             "an earlier copy of the volume on {} is still being deleted",
@@ -200,7 +200,7 @@ fn begin_recovery(
                 "lost".clone_into(&mut copy.id);
             }
         }
-        _ => set_copy(&mut volume, node, State::Incoming),
+        _ => set_copy_state(&mut volume, node, State::Incoming),
     }
     Ok((volume, node.id().to_owned()))
 }
@@ -209,7 +209,7 @@ fn begin_recovery(
 fn with_current_copy(world: &World, found: &SwarmVolume, reference: &str) -> Result<SwarmVolume> {
     let node = resolve::node(world, reference)?;
     let (name, host) = (&found.name, node_name(node));
-    let copy = found.copy_on(node.id());
+    let copy = found.copy_on_node(node.id());
     let mut volume = found.clone();
     if copy.is_some_and(|copy| copy.state() == State::Current && !copy.missing) {
         return Ok(volume);
@@ -228,15 +228,15 @@ fn with_current_copy(world: &World, found: &SwarmVolume, reference: &str) -> Res
     if found.active_move().is_some() && copy.is_some_and(|copy| copy.state() == State::Incoming) {
         return Err(being_moved_error(name));
     }
-    make_current(&mut volume, node, State::Outdated);
+    make_copy_current(&mut volume, node, State::Outdated);
     Ok(volume)
 }
 
 /// Returns the volume with the node as its holder, unless it has one.
 fn adopt_copy(world: &World, name: &str, asked: &AdoptVolume) -> Result<SwarmVolume> {
     let node = resolve::node(world, &asked.node)?;
-    let mut volume = existing_or_new(world, name)?;
-    check::text("stack", &asked.stack)?;
+    let mut volume = existing_or_new_volume(world, name)?;
+    check::valid_text("stack", &asked.stack)?;
     if asked.stack.len() > NAME_BYTES_MAX {
         let message = format!("has more than {NAME_BYTES_MAX} bytes");
         return Err(Error::invalid("stack", message));
@@ -244,20 +244,20 @@ fn adopt_copy(world: &World, name: &str, asked: &AdoptVolume) -> Result<SwarmVol
     if volume.stack.is_empty() {
         volume.stack.clone_from(&asked.stack);
     }
-    let is_free = match volume.current() {
+    let is_free = match volume.current_copy() {
         Some(copy) => copy.missing && copy.node_id == node.id(),
         None => volume
-            .copy_on(node.id())
+            .copy_on_node(node.id())
             .is_none_or(|copy| copy.state() != State::Discarded),
     };
-    if is_single(&volume) && is_free && !volume.removing {
-        set_copy(&mut volume, node, State::Current);
+    if is_single_copy(&volume) && is_free && !volume.removing {
+        set_copy_state(&mut volume, node, State::Current);
     }
     Ok(volume)
 }
 
 /// Returns the record of a volume. A new one has a single copy unless its first service needs more.
-fn existing_or_new(world: &World, name: &str) -> Result<SwarmVolume> {
+fn existing_or_new_volume(world: &World, name: &str) -> Result<SwarmVolume> {
     if let Some(volume) = world.volume(name) {
         return Ok(SwarmVolume::clone(volume));
     }
@@ -287,7 +287,9 @@ fn discard_copies(
             ),
         )
     };
-    let waiting = world.tasks_mounting(name).find(|task| task.is_live());
+    let waiting = world
+        .tasks_mounting_volume(name)
+        .find(|task| task.is_live());
     let mut volume = found.clone();
     if asked.node.is_empty() {
         if let Some(task) = waiting.filter(|_| !asked.when_unused) {
@@ -310,11 +312,12 @@ fn discard_copies(
         return Err(being_moved_error(name));
     }
     let is_current = current_node_id(found) == Some(node_id);
-    let using = task_using_on(world, name, node_id).filter(|task| task.is_live());
+    let using = task_using_volume_on(world, name, node_id).filter(|task| task.is_live());
     if let Some(task) = using.or(waiting.filter(|_| is_current)) {
         return Err(in_use(task));
     }
-    if let Some(service) = owner(world, found).filter(|service| is_current && service.is_stopped())
+    if let Some(service) =
+        owning_service(world, found).filter(|service| is_current && service.is_stopped())
     {
         return Err(Error::precondition(format!(
             "volume {name} belongs to the stopped service {}",
@@ -325,7 +328,7 @@ fn discard_copies(
         )));
     }
     match world.node(node_id) {
-        Some(node) => set_copy(&mut volume, node, State::Discarded),
+        Some(node) => set_copy_state(&mut volume, node, State::Discarded),
         None => volume.copies.retain(|copy| copy.node_id != node_id),
     }
     if is_current {
@@ -340,8 +343,8 @@ fn with_backup(
     found: &SwarmVolume,
     backup: &VolumeBackupFile,
 ) -> Result<SwarmVolume> {
-    check::text("path", &backup.path)?;
-    check::text("host", &backup.host)?;
+    check::valid_text("path", &backup.path)?;
+    check::valid_text("host", &backup.host)?;
     if backup.path.len() + backup.host.len() > BACKUP_BYTES_MAX {
         let message = format!("has more than {BACKUP_BYTES_MAX} bytes");
         return Err(Error::invalid("path", message));
@@ -364,7 +367,7 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
         let message = "must be 1 to 64 letters, digits and hyphens";
         return Err(Error::invalid("id", message));
     }
-    let mut volume = existing_or_new(context.world, name)?;
+    let mut volume = existing_or_new_volume(context.world, name)?;
     if volume.r#move.as_ref().is_some_and(|m| m.id == asked.id) {
         return Ok(context.respond(Kind::Volume, name, Vec::new(), Vec::new()));
     }
@@ -375,8 +378,12 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
         let message = format!("volume {name} is already on {target}");
         return Err(Error::precondition(message));
     }
-    if !is_single(&volume) {
-        if let Some(task) = context.world.tasks_mounting(name).find(|t| t.is_live()) {
+    if !is_single_copy(&volume) {
+        if let Some(task) = context
+            .world
+            .tasks_mounting_volume(name)
+            .find(|t| t.is_live())
+        {
             return Err(Error::precondition(format!(
                 "volume {name} is not a single-copy volume, and task {} mounts it",
                 task.short_name()
@@ -390,8 +397,8 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
         volume.set_kind(VolumeKind::Single);
         volume.was_per_node = true;
     }
-    if volume.current().is_none() && volume.copy_on(from.id()).is_none() {
-        set_copy(&mut volume, from, State::Current);
+    if volume.current_copy().is_none() && volume.copy_on_node(from.id()).is_none() {
+        set_copy_state(&mut volume, from, State::Current);
     }
     if current_node_id(&volume) != Some(from.id()) {
         let message = format!("the copy of volume {name} on {source} is not the current one");
@@ -420,11 +427,11 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
             &group.task
         };
         return Err(match &obstacle {
-            Obstacle::Copy(_) => {
+            MoveObstacle::Copy(_) => {
                 let (why, hint) = obstacle.explain(target);
                 Error::precondition(why).hint(hint)
             }
-            Obstacle::Busy(why) | Obstacle::Unsuitable(why) => {
+            MoveObstacle::Busy(why) | MoveObstacle::Unsuitable(why) => {
                 Error::precondition(format!("{subject} cannot run on {target}: {why}"))
                     .hint("nothing was copied")
             }

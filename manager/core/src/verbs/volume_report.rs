@@ -10,12 +10,12 @@ use skep_proto::v1::{Change, NodePatch, ReportVolume, SwarmVolume, Task};
 use skep_proto::{Error, Result};
 
 use super::{Context, Execution, patch_node, put};
-use crate::planner::volumes::target::{Obstacle, VolumeGroup};
+use crate::planner::volumes::target::{MoveObstacle, VolumeGroup};
 use crate::resolve::{self, node_name};
 use crate::state::volume::current_node_id;
 use crate::state::volume_move::Move;
 
-pub(super) fn report(context: &Context<'_>, verb: &ReportVolume) -> Result<Execution> {
+pub(super) fn record_report(context: &Context<'_>, verb: &ReportVolume) -> Result<Execution> {
     let changes = match verb.event() {
         Event::Deleted => record_deletion(context, verb),
         _ => record_move_step(context, verb)?,
@@ -68,7 +68,7 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
     match (verb.event(), state.stage()) {
         (Event::Began, Stage::Copying) => {
             let is_taken = |volume: &SwarmVolume| {
-                let copy = volume.copy_on(target.id());
+                let copy = volume.copy_on_node(target.id());
                 copy.is_some_and(|copy| copy.state() != State::Incoming)
             };
             if moving.volumes.iter().any(is_taken) {
@@ -90,7 +90,7 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
                 moving.set_reason("", why);
             } else if !is_same {
                 moving.fail("its tasks now mount additional volumes", stays(), now);
-            } else if let Some(obstacle @ (Obstacle::Busy(_) | Obstacle::Unsuitable(_))) =
+            } else if let Some(obstacle @ (MoveObstacle::Busy(_) | MoveObstacle::Unsuitable(_))) =
                 group.obstacle_on(world, target, now)
             {
                 moving.fail(&obstacle.explain(node_name(target)).0, stays(), now);
@@ -101,8 +101,8 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
             }
         }
         (Event::Finished, Stage::Finishing) => {
-            if moving.has_copies(source.id(), State::Current)
-                && moving.has_copies(target.id(), State::Incoming)
+            if moving.has_copies_in_state(source.id(), State::Current)
+                && moving.has_copies_in_state(target.id(), State::Incoming)
             {
                 moving.switch_to_target(target, now);
             } else {
@@ -120,7 +120,7 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
 fn reason_to_wait(context: &Context<'_>, moving: &Move, group: &VolumeGroup) -> Option<String> {
     let world = context.world;
     let names = moving.state.volumes.iter();
-    let mut tasks = names.flat_map(|name| world.tasks_holding(name));
+    let mut tasks = names.flat_map(|name| world.tasks_using_volume(name));
     if let Some(job) = tasks.find(|task: &&Arc<Task>| task.job_iteration != 0 && task.is_live()) {
         return Some(format!(
             "the move is waiting for job task {} to finish",
@@ -144,7 +144,7 @@ fn reason_to_wait(context: &Context<'_>, moving: &Move, group: &VolumeGroup) -> 
                 })
         };
         let budget = service.spec.as_ref().and_then(|spec| spec.max_unavailable);
-        let down = world.busy_volumes().filter(is_down).count() as u64;
+        let down = world.volumes_with_pending_work().filter(is_down).count() as u64;
         if down >= budget.unwrap_or(1).max(1) {
             return Some(format!(
                 "the move is waiting for another task of service {} to finish moving",

@@ -69,7 +69,7 @@ impl Oracle {
                 self.give_up(&volume.name);
                 continue;
             }
-            let running = world.tasks_mounting(&volume.name).filter(|task| {
+            let running = world.tasks_mounting_volume(&volume.name).filter(|task| {
                 let node = world.node(&task.node_id);
                 task.is_live()
                     && task.state() == TaskState::Running

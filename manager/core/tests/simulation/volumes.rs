@@ -77,7 +77,7 @@ pub fn confine(world: &World, service: &Service) -> bool {
     mounts.any(|mount| {
         world
             .volume(&mount.source)
-            .is_some_and(|v| v.current().is_some())
+            .is_some_and(|v| v.current_copy().is_some())
     })
 }
 
@@ -100,7 +100,9 @@ fn discard(volume: &SwarmVolume, node: &str) -> Verb {
 pub fn given_up(world: &World, verb: &Verb) -> Vec<String> {
     match verb {
         Verb::ChangeVolume(verb) => {
-            let current = world.volume(&verb.name).and_then(|volume| volume.current());
+            let current = world
+                .volume(&verb.name)
+                .and_then(|volume| volume.current_copy());
             let gives_up = match &verb.action {
                 Some(Action::Abandon(_) | Action::UseCopy(_)) => true,
                 Some(Action::Discard(discard)) => {
@@ -139,7 +141,7 @@ pub fn act(world: &World, workers: &mut Workers, dice: &mut Dice) -> Option<Verb
     let volume = dice.pick(&volumes)?;
     let node = dice.pick(&nodes)?.id().to_owned();
     if let Some(copy) = volume
-        .copy_in(State::Incoming)
+        .copy_in_state(State::Incoming)
         .filter(|_| volume.active_move().is_none())
     {
         // A backup, which is older than anything acknowledged, has been written.
@@ -156,12 +158,12 @@ pub fn act(world: &World, workers: &mut Workers, dice: &mut Dice) -> Option<Verb
             Action::Move(MoveVolumeRequest {
                 id: format!("move{}", world.version()),
                 name: volume.name.clone(),
-                from: volume.current()?.node_id.clone(),
+                from: volume.current_copy()?.node_id.clone(),
                 to: node,
             }),
         ),
         7..11 => {
-            let node = world.node(&volume.current()?.node_id)?;
+            let node = world.node(&volume.current_copy()?.node_id)?;
             let mut spec = node.spec.clone()?;
             spec.set_availability(Availability::Drain);
             Verb::UpdateNode(UpdateNode {
@@ -200,7 +202,7 @@ pub fn act(world: &World, workers: &mut Workers, dice: &mut Dice) -> Option<Verb
 /// steps that fail.
 pub fn lead(world: &World, workers: &mut Workers, dice: &mut Dice, failing: u32) -> Vec<Verb> {
     let mut reports = Vec::new();
-    for volume in world.busy_volumes() {
+    for volume in world.volumes_with_pending_work() {
         let report = |event: Event| ReportVolume {
             name: volume.name.clone(),
             event: event.into(),
@@ -235,7 +237,7 @@ pub fn lead(world: &World, workers: &mut Workers, dice: &mut Dice, failing: u32)
             let copies = moving
                 .volumes
                 .iter()
-                .map(|name| world.volume(name)?.copy_on(to));
+                .map(|name| world.volume(name)?.copy_on_node(to));
             copies
                 .filter(|copy| copy.is_some_and(|copy| copy.state() == state))
                 .count()
@@ -288,7 +290,7 @@ pub fn tidy(world: &World) -> Vec<Verb> {
         .filter(|volume| volume.active_move().is_none())
     {
         let users = world
-            .tasks_holding(&volume.name)
+            .tasks_using_volume(&volume.name)
             .filter(|task| volume.removing && task.is_live());
         verbs.extend(users.map(|task| {
             Verb::ReplaceTask(ReplaceTask {

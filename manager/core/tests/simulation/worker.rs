@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_core::state::service::volume_name_on;
+use skep_core::state::service::volume_name_on_node;
 use skep_core::state::{Nanos, World};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskReport, TaskState, TaskStatus};
@@ -25,7 +25,7 @@ fn mounted(world: &World, task: &Task) -> Vec<String> {
         .flat_map(|spec| spec.containers())
         .flat_map(|c| &c.mounts);
     mounts
-        .filter_map(|mount| volume_name_on(service, task.slot, node, &mount.source))
+        .filter_map(|mount| volume_name_on_node(service, task.slot, node, &mount.source))
         .collect()
 }
 
@@ -72,7 +72,7 @@ impl Worker {
             container.desired = task.desired();
             container.volumes = mounted(world, task);
             let volumes = world.volumes_of_task(task);
-            let here = volumes.filter(|v| v.current().is_some_and(|c| c.node_id == node_id));
+            let here = volumes.filter(|v| v.current_copy().is_some_and(|c| c.node_id == node_id));
             container.existing = here.map(|volume| volume.name.clone()).collect();
         }
     }

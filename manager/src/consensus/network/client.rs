@@ -24,10 +24,10 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::heartbeats::HeartbeatStream;
-use super::{Peers, TrafficClass};
-use crate::consensus::abstain::Eligibility;
+use super::{PeerConnections, TrafficClass};
+use crate::consensus::abstain::VotingEligibility;
 use crate::consensus::convert::{
-    append_result_from_proto, append_to_proto, log_id_from_proto, log_id_to_proto, required_vote,
+    append_result_from_proto, append_to_proto, log_id_from_proto, log_id_to_proto, require_vote,
     vote_to_proto,
 };
 use crate::consensus::evidence::PeerEvidence;
@@ -44,9 +44,9 @@ type RpcError = RPCError<TypeConfig>;
 /// Factory for the clients that Raft asks for.
 #[derive(Clone)]
 pub(in crate::consensus) struct Network {
-    pub(in crate::consensus) peers: Arc<Peers>,
+    pub(in crate::consensus) peers: Arc<PeerConnections>,
     pub(in crate::consensus) evidence: Arc<PeerEvidence>,
-    pub(in crate::consensus) eligibility: Arc<Eligibility>,
+    pub(in crate::consensus) eligibility: Arc<VotingEligibility>,
     pub(in crate::consensus) published: Arc<Published>,
 }
 
@@ -61,7 +61,7 @@ pub(in crate::consensus) struct PeerClient {
 }
 
 impl Network {
-    fn peer(&self, target: RaftId, member: &Member, lane: TrafficClass) -> PeerClient {
+    fn peer_client(&self, target: RaftId, member: &Member, lane: TrafficClass) -> PeerClient {
         PeerClient {
             network: self.clone(),
             target,
@@ -76,11 +76,11 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: RaftId, node: &Member) -> PeerClient {
-        self.peer(target, node, TrafficClass::Log)
+        self.peer_client(target, node, TrafficClass::Log)
     }
 
     async fn new_heartbeat_client(&mut self, target: RaftId, node: &Member) -> PeerClient {
-        self.peer(target, node, TrafficClass::Control)
+        self.peer_client(target, node, TrafficClass::Control)
     }
 }
 
@@ -92,16 +92,16 @@ impl PeerClient {
     /// Refuses to send the state to a manager of an older version, which would lose parts of it: one
     /// that was away when the state's level was raised. Asks a manager without an open link, because
     /// its process may be another than the last known one.
-    async fn check_level(&self, client: &mut RaftClient<Channel>) -> Result<(), RpcError> {
+    async fn check_schema_level(&self, client: &mut RaftClient<Channel>) -> Result<(), RpcError> {
         let (network, target, addr) = (&self.network, self.target, &self.addr);
         let needed = network.published.world.load().level();
         if needed <= 1 {
             return Ok(());
         }
-        let known = match network.evidence.level(target) {
+        let known = match network.evidence.schema_level(target) {
             Some(level) if network.evidence.is_up(target) => level,
             _ => {
-                call(OPEN_TIMEOUT, client.hello(RaftHelloRequest {}))
+                call_with_timeout(OPEN_TIMEOUT, client.hello(RaftHelloRequest {}))
                     .await?
                     .level
             }
@@ -121,7 +121,7 @@ impl PeerClient {
             vote: Some(vote_to_proto(&request.vote)),
             last: request.last_log_id.as_ref().map(log_id_to_proto),
             leadership_transfer: request.leadership_transfer,
-            acknowledged: self.network.eligibility.acknowledged(self.target),
+            acknowledged: self.network.eligibility.acknowledged_log_id(self.target),
         }
     }
 
@@ -140,7 +140,7 @@ impl PeerClient {
         let acknowledged = response.acknowledged.as_ref().map(log_id_from_proto);
         let counts = eligibility.may_count_votes(acknowledged, request.last_log_id);
         Ok(VoteResponse {
-            vote: required_vote(response.vote.as_ref()).map_err(decode_error)?,
+            vote: require_vote(response.vote.as_ref()).map_err(decode_error)?,
             vote_granted: response.granted && counts,
             last_log_id: response.last.as_ref().map(log_id_from_proto),
         })
@@ -164,7 +164,7 @@ fn decode_error(error: io::Error) -> RpcError {
 }
 
 /// Waits up to `patience` for the response to a call.
-async fn call<T>(
+async fn call_with_timeout<T>(
     patience: Duration,
     answer: impl Future<Output = Result<tonic::Response<T>, Status>>,
 ) -> Result<T, RpcError> {
@@ -216,16 +216,16 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 // A heartbeat is a single request.
                 let pause = option.hard_ttl() / 2;
                 let request = append_to_proto(target, &first);
-                let answer = self.beats.exchange(client, request, pause).await;
+                let answer = self.beats.exchange_heartbeat(client, request, pause).await;
                 let answer = answer.map_err(status_to_rpc_error)?;
                 let answer = append_result_from_proto(&answer).map_err(decode_error)?;
                 return Ok(futures_util::stream::iter([Ok(answer)]).boxed());
             }
-            self.check_level(&mut client).await?;
+            self.check_schema_level(&mut client).await?;
             let requests = futures_util::stream::iter([first])
                 .chain(input)
                 .map(move |request| append_to_proto(target, &request));
-            let answers = call(OPEN_TIMEOUT, client.append(requests)).await?;
+            let answers = call_with_timeout(OPEN_TIMEOUT, client.append(requests)).await?;
             let answers = answers.map(|answer| match answer {
                 Ok(answer) => append_result_from_proto(&answer).map_err(decode_error),
                 Err(status) => Err(status_to_rpc_error(status)),
@@ -241,7 +241,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let message = self.vote_request_to_proto(&request);
         let mut client = self.client(TrafficClass::Control);
-        let ask = call(option.hard_ttl(), client.vote(message));
+        let ask = call_with_timeout(option.hard_ttl(), client.vote(message));
         self.request_vote(&request, ask).await
     }
 
@@ -252,7 +252,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let message = self.vote_request_to_proto(&request);
         let mut client = self.client(TrafficClass::Control);
-        let ask = call(option.hard_ttl(), client.pre_vote(message));
+        let ask = call_with_timeout(option.hard_ttl(), client.pre_vote(message));
         self.request_vote(&request, ask).await
     }
 
@@ -264,13 +264,13 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut client = self.client(TrafficClass::Bulk);
-        self.check_level(&mut client).await?;
+        self.check_schema_level(&mut client).await?;
         let chunks = snapshot_chunks(self.target, vote, snapshot.snapshot);
-        let sent = call(option.hard_ttl(), client.install_snapshot(chunks));
+        let sent = call_with_timeout(option.hard_ttl(), client.install_snapshot(chunks));
         tokio::select! {
             answer = sent => {
                 let answer = answer?;
-                let vote = required_vote(answer.vote.as_ref()).map_err(decode_error)?;
+                let vote = require_vote(answer.vote.as_ref()).map_err(decode_error)?;
                 Ok(SnapshotResponse::new(vote))
             }
             closed = cancel => Err(StreamingError::Closed(closed)),
@@ -292,7 +292,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             last: request.last_log_id().map(log_id_to_proto),
         };
         let mut client = self.client(TrafficClass::Control);
-        let answer = call(option.hard_ttl(), client.transfer_leader(message)).await?;
+        let answer = call_with_timeout(option.hard_ttl(), client.transfer_leader(message)).await?;
         if answer.refused.is_empty() {
             return Ok(Ok(()));
         }

@@ -28,7 +28,7 @@ impl HeartbeatStream {
     /// Sends one heartbeat and waits for its answer. After a failure the next attempt waits for
     /// `pause`, because without a quorum Raft requests a heartbeat with each read, even to a dead
     /// manager. Cancel-safe.
-    pub async fn exchange(
+    pub async fn exchange_heartbeat(
         &mut self,
         client: RaftClient<Channel>,
         beat: RaftAppend,
@@ -46,12 +46,16 @@ impl HeartbeatStream {
                     open.requests
                         .send(beat)
                         .await
-                        .map_err(|_| closed_status())?;
+                        .map_err(|_| stream_closed_status())?;
                     open
                 }
                 None => OpenStream::connect(client, beat).await?,
             };
-            let answer = open.answers.message().await?.ok_or_else(closed_status)?;
+            let answer = open
+                .answers
+                .message()
+                .await?
+                .ok_or_else(stream_closed_status)?;
             // The other side closes the stream after a refusal.
             let goes_on = matches!(answer.result, Some(Answer::Matched(_)));
             Ok::<_, Status>((goes_on.then_some(open), answer))
@@ -73,7 +77,12 @@ impl OpenStream {
     async fn connect(mut client: RaftClient<Channel>, first: RaftAppend) -> Result<Self, Status> {
         let (requests, stream) = mpsc::channel(1);
         let opening = client.append(ReceiverStream::new(stream));
-        let sent = async { requests.send(first).await.map_err(|_| closed_status()) };
+        let sent = async {
+            requests
+                .send(first)
+                .await
+                .map_err(|_| stream_closed_status())
+        };
         let (response, ()) = futures_util::future::try_join(opening, sent).await?;
         Ok(Self {
             requests,
@@ -82,6 +91,6 @@ impl OpenStream {
     }
 }
 
-fn closed_status() -> Status {
+fn stream_closed_status() -> Status {
     Status::unavailable("heartbeat stream closed")
 }

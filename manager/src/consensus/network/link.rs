@@ -26,7 +26,7 @@ const KNOCK_TIMEOUT: Duration = Duration::from_millis(300);
 const PAUSES_MS: [u64; 9] = [1, 2, 5, 10, 20, 50, 100, 200, 400];
 
 /// Keeps a failure detection stream to every other manager open until consensus stops.
-pub(in crate::consensus) async fn maintain_links(core: Arc<Core>) {
+pub(in crate::consensus) async fn maintain_peer_links(core: Arc<Core>) {
     let (mut members, stop) = (core.members.subscribe(), &core.stop);
     let mut kept: BTreeMap<RaftId, (Member, CancellationToken)> = BTreeMap::new();
     let mut tasks = JoinSet::new();
@@ -36,9 +36,9 @@ pub(in crate::consensus) async fn maintain_links(core: Arc<Core>) {
             let keep = now.get(id) == Some(member);
             if !keep {
                 stop.cancel();
-                core.peers.forget(*id);
-                core.evidence.forget(*id);
-                core.forget_report(*id);
+                core.peers.forget_peer(*id);
+                core.evidence.forget_peer(*id);
+                core.forget_health_report(*id);
             }
             keep
         });
@@ -48,7 +48,7 @@ pub(in crate::consensus) async fn maintain_links(core: Arc<Core>) {
             }
             let stop = stop.child_token();
             kept.insert(id, (member.clone(), stop.clone()));
-            let keeper = LinkMonitor {
+            let keeper = PeerLinkMonitor {
                 core: core.clone(),
                 id,
                 addr: member.addr,
@@ -66,23 +66,23 @@ pub(in crate::consensus) async fn maintain_links(core: Arc<Core>) {
     tasks.shutdown().await;
 }
 
-struct LinkMonitor {
+struct PeerLinkMonitor {
     core: Arc<Core>,
     id: RaftId,
     addr: String,
 }
 
-impl LinkMonitor {
+impl PeerLinkMonitor {
     async fn run(self) {
         let mut failures = 0usize;
         loop {
             // Warns only once, because another process at this address is likely to stay there.
-            if self.read_link(failures == 0).await {
+            if self.read_until_closed(failures == 0).await {
                 failures = 0;
-                self.core.evidence.link_down(self.id);
+                self.core.evidence.record_disconnected(self.id);
             }
             if self.is_connection_refused().await {
-                self.core.evidence.record_refused(self.id);
+                self.core.evidence.record_connection_refused(self.id);
             }
             let pause = PAUSES_MS.get(failures).or(PAUSES_MS.last());
             tokio::time::sleep(Duration::from_millis(pause.copied().unwrap_or(400))).await;
@@ -91,10 +91,11 @@ impl LinkMonitor {
     }
 
     /// Reads a failure detection stream to its end. Returns whether it could be opened.
-    async fn read_link(&self, is_news: bool) -> bool {
-        let mut client = self.core.peers.control(self.id, &self.addr);
-        let hello = futures_util::stream::once(futures_util::future::ready(self.core.link_beat()))
-            .chain(futures_util::future::pending().into_stream());
+    async fn read_until_closed(&self, is_news: bool) -> bool {
+        let mut client = self.core.peers.control_client(self.id, &self.addr);
+        let hello =
+            futures_util::stream::once(futures_util::future::ready(self.core.link_heartbeat()))
+                .chain(futures_util::future::pending().into_stream());
         let opened = tokio::time::timeout(OPEN_TIMEOUT, async {
             let mut beats = client.link(hello).await?.into_inner();
             let first = beats.message().await?;
@@ -102,11 +103,11 @@ impl LinkMonitor {
         });
         let mut beats = match opened.await {
             Ok(Ok((beats, Some(first)))) if first.raft_id == self.id => {
-                self.core.evidence.record_level(self.id, first.level);
-                if !self.fetch_report(first).await {
+                self.core.evidence.record_schema_level(self.id, first.level);
+                if !self.fetch_health_report(first).await {
                     return false;
                 }
-                self.core.evidence.link_up(self.id, first.boot);
+                self.core.evidence.record_connected(self.id, first.boot);
                 tracing::debug!(
                     raft_id = self.id,
                     addr = self.addr,
@@ -139,7 +140,7 @@ impl LinkMonitor {
         let until_it_ends = async {
             loop {
                 match beats.message().await {
-                    Ok(Some(beat)) if self.fetch_report(beat).await => {}
+                    Ok(Some(beat)) if self.fetch_health_report(beat).await => {}
                     Ok(_) => break,
                     Err(error) => {
                         tracing::debug!(
@@ -152,28 +153,28 @@ impl LinkMonitor {
                 }
             }
         };
-        futures_util::future::join(until_it_ends, self.preconnect()).await;
+        futures_util::future::join(until_it_ends, self.preconnect_replication()).await;
         true
     }
 
     /// Takes in the report that a beat announces. Returns false if it cannot be had.
-    async fn fetch_report(&self, beat: RaftLinkBeat) -> bool {
+    async fn fetch_health_report(&self, beat: RaftLinkBeat) -> bool {
         let mut report = None;
         if beat.has_report {
-            let mut client = self.core.peers.control(self.id, &self.addr);
+            let mut client = self.core.peers.control_client(self.id, &self.addr);
             let asked = client.report(RaftReportRequest { to: self.id });
             let Ok(Ok(answer)) = tokio::time::timeout(OPEN_TIMEOUT, asked).await else {
                 return false;
             };
             report = Some(answer.into_inner());
         }
-        self.core.receive_report(self.id, report).await;
+        self.core.receive_health_report(self.id, report).await;
         true
     }
 
     /// Opens the connection for log entries ahead of time, because a new leader is effective only
     /// once others have its first entry.
-    async fn preconnect(&self) {
+    async fn preconnect_replication(&self) {
         let (peers, addr) = (&self.core.peers, &self.addr);
         let mut client = peers.client(self.id, addr, TrafficClass::Log);
         let hello = tokio::time::timeout(OPEN_TIMEOUT, client.hello(RaftHelloRequest {}));

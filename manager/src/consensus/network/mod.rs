@@ -10,8 +10,8 @@ mod server;
 pub(super) use client::Network;
 #[cfg(test)]
 pub(super) use heartbeats::HeartbeatStream;
-pub(super) use link::maintain_links;
-pub(super) use peers::{Peers, TrafficClass};
+pub(super) use link::maintain_peer_links;
+pub(super) use peers::{PeerConnections, TrafficClass};
 pub use server::RaftService;
 
 /// Maximum message size, sent or received: about a MiB of entries, one entry of any size beyond

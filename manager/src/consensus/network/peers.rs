@@ -31,7 +31,7 @@ struct Connection {
 }
 
 /// Connection cache of this manager.
-pub(in crate::consensus) struct Peers {
+pub(in crate::consensus) struct PeerConnections {
     credentials: Credentials,
     runtime: Handle,
     connections: Mutex<BTreeMap<(RaftId, TrafficClass), Connection>>,
@@ -40,7 +40,7 @@ pub(in crate::consensus) struct Peers {
     addrs: Mutex<BTreeMap<RaftId, String>>,
 }
 
-impl Peers {
+impl PeerConnections {
     pub(in crate::consensus) fn new(credentials: Credentials, runtime: Handle) -> Self {
         Self {
             credentials,
@@ -74,7 +74,7 @@ impl Peers {
         {
             return known.client.clone();
         }
-        let client = self.dial_for(lane, addr);
+        let client = self.dial_for_class(lane, addr);
         let connection = Connection {
             addr: addr.to_owned(),
             certificate,
@@ -85,16 +85,20 @@ impl Peers {
     }
 
     /// Returns the [`Self::client`] for control traffic.
-    pub(in crate::consensus) fn control(&self, id: RaftId, addr: &str) -> RaftClient<Channel> {
+    pub(in crate::consensus) fn control_client(
+        &self,
+        id: RaftId,
+        addr: &str,
+    ) -> RaftClient<Channel> {
         self.client(id, addr, TrafficClass::Control)
     }
 
     /// Returns a client on a separate, uncached connection.
     pub(in crate::consensus) fn dial(&self, addr: &str) -> RaftClient<Channel> {
-        self.dial_for(TrafficClass::Control, addr)
+        self.dial_for_class(TrafficClass::Control, addr)
     }
 
-    fn dial_for(&self, lane: TrafficClass, addr: &str) -> RaftClient<Channel> {
+    fn dial_for_class(&self, lane: TrafficClass, addr: &str) -> RaftClient<Channel> {
         // The connection's Tokio tasks must run on consensus' own threads, whoever calls this.
         let _inside = self.runtime.enter();
         let keepalive_interval = match lane {
@@ -116,7 +120,7 @@ impl Peers {
     }
 
     /// Closes the connections to a removed manager.
-    pub(in crate::consensus) fn forget(&self, id: RaftId) {
+    pub(in crate::consensus) fn forget_peer(&self, id: RaftId) {
         self.connections.lock().retain(|(known, _), _| *known != id);
     }
 }

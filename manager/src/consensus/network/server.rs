@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::consensus::convert::{
     append_from_proto, append_result_to_proto, log_id_from_proto, log_id_to_proto,
-    member_from_proto, required_vote, vote_to_proto,
+    member_from_proto, require_vote, vote_to_proto,
 };
 use crate::consensus::core::Core;
 use crate::consensus::health::Problem;
@@ -55,13 +55,17 @@ impl RaftService {
     }
 
     /// Returns the message of a manager, if the addressee that `to` reads from it is this one.
-    fn admit<T>(&self, request: Request<T>, to: impl Fn(&T) -> RaftId) -> Result<T, Status> {
+    fn authorize_message<T>(
+        &self,
+        request: Request<T>,
+        to: impl Fn(&T) -> RaftId,
+    ) -> Result<T, Status> {
         self.authorize_manager(&request)?;
-        self.check_target(to(request.get_ref()))?;
+        self.check_recipient(to(request.get_ref()))?;
         Ok(request.into_inner())
     }
 
-    fn check_target(&self, to: RaftId) -> Result<(), Status> {
+    fn check_recipient(&self, to: RaftId) -> Result<(), Status> {
         let me = self.0.me.raft_id;
         if to == me {
             return Ok(());
@@ -94,25 +98,26 @@ impl RaftService {
         decision: impl Future<Output = Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>>>,
     ) -> RpcResult<RaftVoteResponse> {
         let (core, eligibility) = (&self.0, &self.0.eligibility);
-        core.check_log(request.acknowledged.as_ref()).await?;
+        core.check_for_lost_entries(request.acknowledged.as_ref())
+            .await?;
         let response = if eligibility.is_abstaining() {
             let (vote, last) = core.vote_and_last_log_id().await?;
             VoteResponse::new(vote, last, false)
         } else {
-            decision.await.map_err(stopped_status)?
+            decision.await.map_err(consensus_stopped_status)?
         };
         let candidate = request.vote.as_ref().map(|vote| vote.node);
         Ok(Response::new(RaftVoteResponse {
             vote: Some(vote_to_proto(&response.vote)),
             granted: response.vote_granted,
             last: response.last_log_id.as_ref().map(log_id_to_proto),
-            acknowledged: candidate.and_then(|id| eligibility.acknowledged(id)),
+            acknowledged: candidate.and_then(|id| eligibility.acknowledged_log_id(id)),
         }))
     }
 
     /// Refuses a leader that this manager is known to have helped to replace.
-    fn check_leader(&self, leader: &Vote) -> Result<(), Status> {
-        if self.0.eligibility.is_deposed(leader) {
+    fn reject_deposed_leader(&self, leader: &Vote) -> Result<(), Status> {
+        if self.0.eligibility.is_deposed_leader(leader) {
             Err(Error::precondition("a newer leader has been elected").into())
         } else {
             Ok(())
@@ -122,17 +127,14 @@ impl RaftService {
 
 fn vote_request_from_proto(request: &RaftVoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
     let last = request.last.as_ref().map(log_id_from_proto);
-    Ok(VoteRequest::new(
-        required_vote(request.vote.as_ref())?,
-        last,
-    ))
+    Ok(VoteRequest::new(require_vote(request.vote.as_ref())?, last))
 }
 
-fn stopped_status(error: impl std::fmt::Display) -> Status {
+fn consensus_stopped_status(error: impl std::fmt::Display) -> Status {
     Error::unavailable(format!("consensus has stopped on this manager: {error}")).into()
 }
 
-fn deadline(from_now_ns: i64) -> Instant {
+fn deadline_after(from_now_ns: i64) -> Instant {
     let patience = Duration::from_nanos(from_now_ns.max(0).unsigned_abs());
     Instant::now() + patience.min(CHANGE_MAX)
 }
@@ -154,12 +156,12 @@ impl RaftRpc for RaftService {
             .into_inner()
             .map(move |message| {
                 let message = message?;
-                service.check_target(message.to)?;
+                service.check_recipient(message.to)?;
                 let world = service.0.published.world.load();
                 authorize_member(&world, &caller)?;
                 let request = append_from_proto(message)
                     .map_err(|error| Status::from(Error::invalid("append", error.to_string())))?;
-                service.check_leader(&request.vote)?;
+                service.reject_deposed_leader(&request.vote)?;
                 Ok(request)
             })
             .scan((), move |(), request: Result<_, Status>| {
@@ -171,7 +173,7 @@ impl RaftRpc for RaftService {
         let answers = self.0.raft.stream_append(requests);
         let answers = answers.map(|answer| match answer {
             Ok(answer) => Ok(append_result_to_proto(&answer)),
-            Err(fatal) => Err(stopped_status(fatal)),
+            Err(fatal) => Err(consensus_stopped_status(fatal)),
         });
         let last = futures_util::stream::once(async move { refusal.get().cloned() })
             .filter_map(|refusal| futures_util::future::ready(refusal.map(Err)));
@@ -182,14 +184,14 @@ impl RaftRpc for RaftService {
     }
 
     async fn vote(&self, request: Request<RaftVoteRequest>) -> RpcResult<RaftVoteResponse> {
-        let message = self.admit(request, |message| message.to)?;
+        let message = self.authorize_message(request, |message| message.to)?;
         let mut vote = vote_request_from_proto(&message)?;
         vote.leadership_transfer = self.may_ignore_lease(&message).await;
         self.respond_to_vote(&message, self.0.raft.vote(vote)).await
     }
 
     async fn pre_vote(&self, request: Request<RaftVoteRequest>) -> RpcResult<RaftVoteResponse> {
-        let message = self.admit(request, |message| message.to)?;
+        let message = self.authorize_message(request, |message| message.to)?;
         let vote = vote_request_from_proto(&message)?;
         self.respond_to_vote(&message, self.0.raft.pre_vote(vote))
             .await
@@ -201,8 +203,8 @@ impl RaftRpc for RaftService {
     ) -> RpcResult<RaftTransferResponse> {
         let peer = self.authorize_manager(&request)?;
         let message = request.into_inner();
-        self.check_target(message.to)?;
-        let vote = required_vote(message.from_leader.as_ref())?;
+        self.check_recipient(message.to)?;
+        let vote = require_vote(message.from_leader.as_ref())?;
         let leader = self.0.member(vote.leader_id.node_id);
         if leader.is_none_or(|leader| leader.node_id != peer.node_id) {
             return Err(Error::permission("only the leader can transfer leadership").into());
@@ -215,7 +217,7 @@ impl RaftRpc for RaftService {
         let last = message.last.as_ref().map(log_id_from_proto);
         let request = TransferLeaderRequest::new(vote, message.successor, last);
         let answer = self.0.raft.handle_transfer_leader(request).await;
-        let refused = match answer.map_err(stopped_status)? {
+        let refused = match answer.map_err(consensus_stopped_status)? {
             Ok(()) => String::new(),
             Err(error) => error.to_string(),
         };
@@ -228,9 +230,9 @@ impl RaftRpc for RaftService {
     ) -> RpcResult<RaftSnapshotResponse> {
         self.authorize_manager(&request)?;
         let (vote, snapshot) = self.receive_snapshot(request.into_inner()).await?;
-        self.check_leader(&vote)?;
+        self.reject_deposed_leader(&vote)?;
         let installed = self.0.raft.install_full_snapshot(vote, snapshot).await;
-        let installed = installed.map_err(stopped_status)?;
+        let installed = installed.map_err(consensus_stopped_status)?;
         Ok(Response::new(RaftSnapshotResponse {
             vote: Some(vote_to_proto(&installed.vote)),
         }))
@@ -240,10 +242,10 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<RaftConfirmRequest>,
     ) -> RpcResult<RaftConfirmResponse> {
-        let message = self.admit(request, |message| message.to)?;
-        let leader = required_vote(message.leader.as_ref())?.leader_id;
+        let message = self.authorize_message(request, |message| message.to)?;
+        let leader = require_vote(message.leader.as_ref())?.leader_id;
         Ok(Response::new(RaftConfirmResponse {
-            follows: self.0.vote().await?.leader_id == leader
+            follows: self.0.current_vote().await?.leader_id == leader
                 && !self.0.eligibility.is_abstaining(),
         }))
     }
@@ -254,10 +256,10 @@ impl RaftRpc for RaftService {
     ) -> RpcResult<RaftReadIndexResponse> {
         let peer = self.authorize_manager(&request)?;
         let message = request.into_inner();
-        self.check_target(message.to)?;
+        self.check_recipient(message.to)?;
         let member = self.0.member(message.from);
         let is_member = member.is_some_and(|member| member.node_id == peer.node_id);
-        let follows = required_vote(message.leader.as_ref())?;
+        let follows = require_vote(message.leader.as_ref())?;
         let asker = is_member.then_some((message.from, follows));
         let log_id = self.0.read_index_as_leader(asker).await?;
         Ok(Response::new(RaftReadIndexResponse {
@@ -269,9 +271,11 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<RaftEvidenceRequest>,
     ) -> RpcResult<RaftEvidenceResponse> {
-        let message = self.admit(request, |message| message.to)?;
+        let message = self.authorize_message(request, |message| message.to)?;
         let evidence = &self.0.evidence;
-        let gone = evidence.wait_gone(message.leader, EVIDENCE_PATIENCE).await;
+        let gone = evidence
+            .wait_until_gone(message.leader, EVIDENCE_PATIENCE)
+            .await;
         let (vote, last) = self.0.vote_and_last_log_id().await?;
         Ok(Response::new(RaftEvidenceResponse {
             // A takeover must neither count on this manager nor wait for it.
@@ -291,7 +295,7 @@ impl RaftRpc for RaftService {
         let until_theirs_ends = async move { while let Ok(Some(_)) = theirs.message().await {} };
         let mut reports = self.0.report.subscribe();
         reports.mark_changed();
-        let beat = self.0.link_beat();
+        let beat = self.0.link_heartbeat();
         let beats = futures_util::stream::unfold(reports, move |mut reports| async move {
             reports.changed().await.ok()?;
             Some((Ok(beat), reports))
@@ -312,12 +316,12 @@ impl RaftRpc for RaftService {
     }
 
     async fn report(&self, request: Request<RaftReportRequest>) -> RpcResult<RaftReport> {
-        self.admit(request, |message| message.to)?;
+        self.authorize_message(request, |message| message.to)?;
         Ok(Response::new(self.0.report.borrow().clone()))
     }
 
     async fn probe(&self, request: Request<RaftProbeRequest>) -> RpcResult<RaftProbeResponse> {
-        self.admit(request, |message| message.to)?;
+        self.authorize_message(request, |message| message.to)?;
         let problem = self.0.probe_local_disk().await.unwrap_or_default();
         Ok(Response::new(RaftProbeResponse { problem }))
     }
@@ -326,12 +330,12 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<RaftAddMemberRequest>,
     ) -> RpcResult<RaftMemberResponse> {
-        let message = self.admit(request, |message| message.to)?;
+        let message = self.authorize_message(request, |message| message.to)?;
         let member = message.member.map(member_from_proto);
         let (raft_id, member) = member.ok_or_else(|| Error::invalid("member", "is missing"))?;
-        let by = deadline(message.deadline_ns);
+        let by = deadline_after(message.deadline_ns);
         let change = MembershipChange::Add(raft_id, member);
-        self.0.change_as_leader(&change, by).await?;
+        self.0.change_members_as_leader(&change, by).await?;
         Ok(Response::new(RaftMemberResponse {}))
     }
 
@@ -339,10 +343,10 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<RaftRemoveMemberRequest>,
     ) -> RpcResult<RaftMemberResponse> {
-        let message = self.admit(request, |message| message.to)?;
-        let by = deadline(message.deadline_ns);
+        let message = self.authorize_message(request, |message| message.to)?;
+        let by = deadline_after(message.deadline_ns);
         let change = MembershipChange::Remove(message.raft_id);
-        self.0.change_as_leader(&change, by).await?;
+        self.0.change_members_as_leader(&change, by).await?;
         Ok(Response::new(RaftMemberResponse {}))
     }
 
@@ -350,8 +354,8 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<RaftStepDownRequest>,
     ) -> RpcResult<RaftStepDownResponse> {
-        let message = self.admit(request, |message| message.to)?;
-        let by = deadline(message.deadline_ns);
+        let message = self.authorize_message(request, |message| message.to)?;
+        let by = deadline_after(message.deadline_ns);
         self.0.transfer_leadership(by).await?;
         Ok(Response::new(RaftStepDownResponse {}))
     }
@@ -366,8 +370,8 @@ impl RaftService {
         let first = next_chunk(&mut chunks)
             .await?
             .ok_or_else(|| Error::invalid("snapshot", "is empty"))?;
-        self.check_target(first.to)?;
-        let vote = required_vote(first.vote.as_ref())?;
+        self.check_recipient(first.to)?;
+        let vote = require_vote(first.vote.as_ref())?;
         let total = first.total_bytes;
         if total > SNAPSHOT_BYTES_MAX {
             let text = format!("snapshot is too large: {total} bytes");

@@ -4,7 +4,7 @@ use std::io;
 
 use rocksdb::WriteBatch;
 
-use super::{Store, associated_data};
+use super::{Store, aead_associated_data};
 
 /// Changes that are written atomically.
 #[derive(Debug, Default)]
@@ -57,12 +57,12 @@ impl Batch {
         for change in self.changes {
             match change {
                 BatchOp::Put(family, key, value) => {
-                    let value = sealer.seal(&associated_data(family, &key), &value)?;
-                    batch.put_cf(store.family(family)?, key, value);
+                    let value = sealer.seal(&aead_associated_data(family, &key), &value)?;
+                    batch.put_cf(store.column_family(family)?, key, value);
                 }
-                BatchOp::Delete(family, key) => batch.delete_cf(store.family(family)?, key),
+                BatchOp::Delete(family, key) => batch.delete_cf(store.column_family(family)?, key),
                 BatchOp::DeleteRange(family, from, to) => {
-                    batch.delete_range_cf(store.family(family)?, from, to);
+                    batch.delete_range_cf(store.column_family(family)?, from, to);
                 }
             }
         }

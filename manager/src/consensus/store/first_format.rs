@@ -98,7 +98,7 @@ async fn a_store_of_the_first_version_opens_object_by_object() {
 
     // The store takes new writes, and the older version may still open it.
     let before = fs::read(&path).unwrap();
-    opened.store.record_level(&world).unwrap();
+    opened.store.record_schema_level(&world).unwrap();
     assert_eq!(fs::read(&path).unwrap(), before);
     let place = opened.store.location().clone();
     drop(opened);

@@ -22,7 +22,7 @@ impl Flusher {
     pub fn start(store: Store) -> io::Result<Self> {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
         host::spawn_consumer("skep-flush", receiver, WAITING_MAX, move |waiting| {
-            flush(&store, waiting);
+            flush_and_notify(&store, waiting);
         })?;
         Ok(Self(sender))
     }
@@ -32,25 +32,25 @@ impl Flusher {
         match self.0.send(callback).await {
             Ok(()) => Ok(()),
             Err(refused) => {
-                refused.0.io_completed(Err(closed_error()));
-                Err(closed_error())
+                refused.0.io_completed(Err(store_closed_error()));
+                Err(store_closed_error())
             }
         }
     }
 
     /// Waits until everything written so far is on disk.
-    pub async fn wait(&self) -> io::Result<()> {
+    pub async fn wait_until_flushed(&self) -> io::Result<()> {
         let (sender, receiver) = TypeConfig::oneshot();
         self.notify_when_flushed(IOFlushed::signal(sender)).await?;
-        receiver.await.unwrap_or_else(|_| Err(closed_error()))
+        receiver.await.unwrap_or_else(|_| Err(store_closed_error()))
     }
 }
 
-fn closed_error() -> io::Error {
+fn store_closed_error() -> io::Error {
     io::Error::other("the Raft store is closed")
 }
 
-fn flush(store: &Store, waiting: Vec<IOFlushed<TypeConfig>>) {
+fn flush_and_notify(store: &Store, waiting: Vec<IOFlushed<TypeConfig>>) {
     let result = store.flush();
     for callback in waiting {
         callback.io_completed(match &result {

@@ -12,7 +12,7 @@ use rocksdb::{Direction, IteratorMode, ReadOptions};
 use skep_proto::v1::RaftEntry;
 
 use super::flusher::Flusher;
-use super::meta::{put_purged, put_vote};
+use super::meta::{put_last_purged, put_vote};
 use super::{Batch, LOG, Store};
 use crate::consensus::convert::{entry_from_proto, entry_to_proto, malformed_error};
 use crate::consensus::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
@@ -46,7 +46,7 @@ impl LogStore {
 
 impl Store {
     /// Rejects a log in which entries are missing, in the middle or after the purged ones.
-    pub(super) fn check_log(&self) -> io::Result<()> {
+    pub(super) fn check_log_has_no_gaps(&self) -> io::Result<()> {
         let first = self.last_purged()?.map_or(0, |id| id.index + 1);
         for (next, item) in (first..).zip(self.log_range(first, None)?) {
             if item?.0 != next {
@@ -69,19 +69,23 @@ impl Store {
         }
         let from = start.to_be_bytes();
         let mode = IteratorMode::From(&from, Direction::Forward);
-        let iterator = self.db().iterator_cf_opt(self.family(LOG)?, options, mode);
+        let iterator = self
+            .db()
+            .iterator_cf_opt(self.column_family(LOG)?, options, mode);
         Ok(iterator.map(|item| {
-            let (key, value) = item.map_err(|error| self.io_error("read", error))?;
+            let (key, value) = item.map_err(|error| self.to_io_error("read", error))?;
             Ok((index_from_key(&key)?, value))
         }))
     }
 
     pub(super) fn last_entry(&self) -> io::Result<Option<Entry>> {
-        let mut backwards = self.db().iterator_cf(self.family(LOG)?, IteratorMode::End);
+        let mut backwards = self
+            .db()
+            .iterator_cf(self.column_family(LOG)?, IteratorMode::End);
         let Some(item) = backwards.next() else {
             return Ok(None);
         };
-        let (key, value) = item.map_err(|error| self.io_error("read", error))?;
+        let (key, value) = item.map_err(|error| self.to_io_error("read", error))?;
         self.decode_entry(&key, &value).map(Some)
     }
 
@@ -100,7 +104,7 @@ impl Store {
         entry_from_proto(entry)
     }
 
-    pub(super) fn entries(
+    pub(super) fn read_entries(
         &self,
         start: u64,
         end: Option<u64>,
@@ -148,7 +152,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
         if end.is_some_and(|end| end <= start) {
             return Ok(Vec::new());
         }
-        self.0.entries(start, end, usize::MAX)
+        self.0.read_entries(start, end, usize::MAX)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -159,7 +163,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
         if end <= start {
             return Ok(Vec::new());
         }
-        self.0.entries(start, Some(end), READ_BYTES_MAX)
+        self.0.read_entries(start, Some(end), READ_BYTES_MAX)
     }
 }
 
@@ -187,7 +191,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         }
         self.voted = None;
-        self.flusher.wait().await?;
+        self.flusher.wait_until_flushed().await?;
         self.voted = Some(vote.leader_id);
         Ok(())
     }
@@ -215,13 +219,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut batch = Batch::default();
         batch.delete_range(LOG, from.to_be_bytes(), u64::MAX.to_be_bytes());
         self.store.write(batch)?;
-        self.flusher.wait().await
+        self.flusher.wait_until_flushed().await
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         // No flush is needed, because a purged entry that reappears after a crash is harmless.
         let mut batch = Batch::default();
-        put_purged(&mut batch, &log_id);
+        put_last_purged(&mut batch, &log_id);
         batch.delete_range(LOG, 0u64.to_be_bytes(), (log_id.index + 1).to_be_bytes());
         self.store.write(batch)
     }

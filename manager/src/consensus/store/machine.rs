@@ -12,7 +12,7 @@ use skep_core::state::{Applied, World};
 use skep_proto::host;
 use tokio::sync::{broadcast, watch};
 
-use super::meta::put_applied;
+use super::meta::put_last_applied;
 use super::state::put_changes;
 use super::{Batch, SnapshotFile, Store, snapshot};
 use crate::consensus::convert::malformed_error;
@@ -103,8 +103,8 @@ impl Machine {
             };
             done.push((applied, responder));
         }
-        put_applied(&mut batch, &self.at);
-        self.store.record_level(&self.world)?;
+        put_last_applied(&mut batch, &self.at);
+        self.store.record_schema_level(&self.world)?;
         self.store.write(batch)?;
         self.publish();
         for (applied, responder) in done {
@@ -194,7 +194,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 ));
             }
             let world = store.install_snapshot(&at, &snapshot)?;
-            let file = snapshot::adopt(store.location(), &snapshot, &at)?;
+            let file = snapshot::move_into_place(store.location(), &snapshot, &at)?;
             Ok((world, file))
         })
         .await?;

@@ -7,8 +7,8 @@ use skep_proto::v1::{RaftLinkBeat, RaftLogId, RaftSnapshotHeader, RaftVote};
 
 use super::{Batch, META, Store};
 use crate::consensus::convert::{
-    header_from_proto, header_to_proto, log_id_from_proto, log_id_to_proto, malformed_error,
-    vote_from_proto, vote_to_proto,
+    log_id_from_proto, log_id_to_proto, malformed_error, snapshot_meta_from_proto,
+    snapshot_meta_to_proto, vote_from_proto, vote_to_proto,
 };
 use crate::consensus::types::{LogId, RaftId, SnapshotMeta, Vote};
 
@@ -55,14 +55,14 @@ impl Store {
     /// Returns the log position and membership that the stored state corresponds to.
     pub(super) fn last_applied(&self) -> io::Result<SnapshotMeta> {
         match self.read_meta::<RaftSnapshotHeader>(APPLIED)? {
-            Some(header) => header_from_proto(header),
+            Some(header) => snapshot_meta_from_proto(header),
             None => Ok(SnapshotMeta::default()),
         }
     }
 
     fn read_meta<M: Message + Default>(&self, key: &[u8]) -> io::Result<Option<M>> {
-        let value = self.db().get_pinned_cf(self.family(META)?, key);
-        let Some(sealed) = value.map_err(|error| self.io_error("read", error))? else {
+        let value = self.db().get_pinned_cf(self.column_family(META)?, key);
+        let Some(sealed) = value.map_err(|error| self.to_io_error("read", error))? else {
             return Ok(None);
         };
         let bytes = self.decrypt_value(META, key, &sealed)?;
@@ -76,10 +76,14 @@ pub(super) fn put_vote(batch: &mut Batch, vote: &Vote) {
     batch.put(META, VOTE, vote_to_proto(vote).encode_to_vec());
 }
 
-pub(super) fn put_purged(batch: &mut Batch, log_id: &LogId) {
+pub(super) fn put_last_purged(batch: &mut Batch, log_id: &LogId) {
     batch.put(META, PURGED, log_id_to_proto(log_id).encode_to_vec());
 }
 
-pub(super) fn put_applied(batch: &mut Batch, applied: &SnapshotMeta) {
-    batch.put(META, APPLIED, header_to_proto(applied).encode_to_vec());
+pub(super) fn put_last_applied(batch: &mut Batch, applied: &SnapshotMeta) {
+    batch.put(
+        META,
+        APPLIED,
+        snapshot_meta_to_proto(applied).encode_to_vec(),
+    );
 }

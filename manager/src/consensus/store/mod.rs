@@ -49,7 +49,7 @@ use self::watermark::Watermark;
 pub use log::LogStore;
 pub use machine::{Machine, Published};
 pub(super) use open::{OpenedStore, open};
-pub(super) use restored::create;
+pub(super) use restored::create_store;
 pub use sealed_file::SealedWriter;
 pub use sealer::Sealer;
 pub use snapshot::{SNAPSHOT_BYTES_MAX, SnapshotFile};
@@ -163,7 +163,7 @@ impl StoreLocation {
 
 /// Returns the associated data of a value's encryption. It binds the value to its key and column
 /// family, so that a copy elsewhere cannot be decrypted.
-fn associated_data(family: &str, key: &[u8]) -> Vec<u8> {
+fn aead_associated_data(family: &str, key: &[u8]) -> Vec<u8> {
     [family.as_bytes(), b"/", key].concat()
 }
 
@@ -211,7 +211,7 @@ impl Store {
         &self.database.db
     }
 
-    fn family(&self, name: &str) -> io::Result<&ColumnFamily> {
+    fn column_family(&self, name: &str) -> io::Result<&ColumnFamily> {
         self.db().cf_handle(name).ok_or_else(|| {
             let dir = self.place.dir.display();
             let text = format!("column family {name} is missing in {dir}");
@@ -235,7 +235,7 @@ impl Store {
     fn decrypt_value(&self, family: &str, key: &[u8], value: &[u8]) -> io::Result<Vec<u8>> {
         self.place
             .sealer
-            .open(&associated_data(family, key), value)
+            .open(&aead_associated_data(family, key), value)
             .map_err(|why| malformed_error(format!("{} {why}", describe_key(family, key))))
     }
 
@@ -265,10 +265,10 @@ impl Store {
 
     fn mark_broken(&self, verb: &str, error: rocksdb::Error) -> io::Error {
         self.place.broken.get_or_init(|| error.to_string());
-        self.io_error(verb, error)
+        self.to_io_error(verb, error)
     }
 
-    fn io_error(&self, verb: &str, error: rocksdb::Error) -> io::Error {
+    fn to_io_error(&self, verb: &str, error: rocksdb::Error) -> io::Error {
         let dir = self.place.dir.display();
         io::Error::other(format!("cannot {verb} {dir}: {error}"))
     }

@@ -59,24 +59,24 @@ pub fn open(
     force: bool,
 ) -> Result<OpenedStore> {
     let store = open_database(dir, keys, force)?;
-    store
-        .reencrypt_all(&|| false)
-        .map_err(|error| unusable_error(dir, "cannot encrypt it with its newest key", &error))?;
+    store.reencrypt_all(&|| false).map_err(|error| {
+        unusable_store_error(dir, "cannot encrypt it with its newest key", &error)
+    })?;
     let snapshot = snapshot::find_latest(store.location())
-        .map_err(|error| unreadable_error(dir, "its snapshots cannot be read", error))?;
+        .map_err(|error| unreadable_store_error(dir, "its snapshots cannot be read", error))?;
     store
-        .check_log()
-        .map_err(|error| unusable_error(dir, "its log cannot be read", &error))?;
-    let snapshot = store
-        .recover(snapshot)
-        .map_err(|error| unreadable_error(dir, "its state and log cannot be reconciled", error))?;
+        .check_log_has_no_gaps()
+        .map_err(|error| unusable_store_error(dir, "its log cannot be read", &error))?;
+    let snapshot = store.recover(snapshot).map_err(|error| {
+        unreadable_store_error(dir, "its state and log cannot be reconciled", error)
+    })?;
     let lost_writes =
-        watermark::has_lost_writes(dir).map_err(|error| unwritable_error(dir, &error))?;
+        watermark::has_lost_writes(dir).map_err(|error| unwritable_store_error(dir, &error))?;
     if lost_writes && !force {
         require_other_voters(&store)?;
     }
     let machine = Machine::load(store.clone(), published, snapshot)
-        .map_err(|error| unusable_error(dir, "its state cannot be read", &error))?;
+        .map_err(|error| unusable_store_error(dir, "its state cannot be read", &error))?;
     let flusher = Flusher::start(store.clone()).map_err(|error| {
         Error::internal(format!("cannot start the disk flushing thread: {error}"))
     })?;
@@ -90,11 +90,12 @@ pub fn open(
 
 pub(super) fn open_database(dir: &Path, keys: Arc<ManagerKeys>, force: bool) -> Result<Store> {
     FORMAT.open(dir)?;
-    let unwritable = |error: std::io::Error| unwritable_error(dir, &error);
+    let unwritable = |error: std::io::Error| unwritable_store_error(dir, &error);
     fs::create_dir_all(dir.join("snapshots")).map_err(unwritable)?;
     let path = dir.join("db");
-    let refused = |error: rocksdb::Error| open_error(dir, &path, &error);
-    let families = || FAMILIES.map(|name| ColumnFamilyDescriptor::new(name, family_options()));
+    let refused = |error: rocksdb::Error| database_open_error(dir, &path, &error);
+    let families =
+        || FAMILIES.map(|name| ColumnFamilyDescriptor::new(name, column_family_options()));
     let flushed = Watermark::read(dir).map_err(unwritable)?;
     let mut options = database_options();
     // With a watermark, replay may stop at the first bad record, because it shows whether that
@@ -128,7 +129,7 @@ fn require_other_voters(store: &Store) -> Result<()> {
     let dir = store.location().dir();
     let has_others = store
         .has_other_voters()
-        .map_err(|error| unusable_error(dir, "its log cannot be read", &error))?;
+        .map_err(|error| unusable_store_error(dir, "its log cannot be read", &error))?;
     if has_others {
         return Ok(());
     }
@@ -145,12 +146,12 @@ fn require_other_voters(store: &Store) -> Result<()> {
     ))
 }
 
-fn unwritable_error(dir: &Path, error: &std::io::Error) -> Error {
+fn unwritable_store_error(dir: &Path, error: &std::io::Error) -> Error {
     Error::precondition(format!("cannot use {}: {error}", dir.display()))
         .hint("the folder must exist on a writable disk and belong to the daemon's user")
 }
 
-fn open_error(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error {
+fn database_open_error(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error {
     let text = error.as_ref().to_lowercase();
     if text.contains("lock") && error.kind() == rocksdb::ErrorKind::IOError {
         return Error::precondition(format!("another skep daemon is using {}", dir.display()))
@@ -165,7 +166,7 @@ fn open_error(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error {
     ) || text.contains("no such file")
         || text.contains("truncat");
     if corrupt {
-        return unusable_error(dir, "its database is damaged", error);
+        return unusable_store_error(dir, "its database is damaged", error);
     }
     Error::precondition(format!("cannot open {}: {error}", path.display())).hint(
         "the folder must be on a writable disk with free space and belong to the daemon's user",
@@ -174,13 +175,13 @@ fn open_error(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error {
 
 /// Returns an error about data that cannot be read. One with its own remedy is passed on, because data
 /// of a newer version must not be given up.
-fn unreadable_error(dir: &Path, what: &str, error: std::io::Error) -> Error {
+fn unreadable_store_error(dir: &Path, what: &str, error: std::io::Error) -> Error {
     error
         .downcast::<Error>()
-        .unwrap_or_else(|error| unusable_error(dir, what, &error))
+        .unwrap_or_else(|error| unusable_store_error(dir, what, &error))
 }
 
-fn unusable_error(dir: &Path, what: &str, error: &dyn std::fmt::Display) -> Error {
+fn unusable_store_error(dir: &Path, what: &str, error: &dyn std::fmt::Display) -> Error {
     Error::internal(format!("{} cannot be used, {what}: {error}", dir.display())).hint(format!(
         "move {} aside, remove this manager from the swarm with `skep node rm --force` on another \
          manager, and join again; if it is the only manager, restore the folder from a backup",
@@ -206,7 +207,7 @@ fn database_options() -> Options {
     options
 }
 
-fn family_options() -> Options {
+fn column_family_options() -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
     blocks.set_cache_index_and_filter_blocks(true);

@@ -6,7 +6,7 @@ use std::io;
 use openraft::EntryPayload;
 use skep_core::state::World;
 
-use super::meta::{put_applied, put_purged, put_vote};
+use super::meta::{put_last_applied, put_last_purged, put_vote};
 use super::state::put_world;
 use super::{Batch, LOG, SnapshotFile, Store};
 use crate::consensus::types::{SnapshotMeta, Vote};
@@ -21,8 +21,8 @@ impl Store {
         let world = snapshot.world()?;
         let mut batch = Batch::default();
         put_world(&mut batch, &world);
-        put_applied(&mut batch, at);
-        self.record_level(&world)?;
+        put_last_applied(&mut batch, at);
+        self.record_schema_level(&world)?;
         self.write(batch)?;
         self.flush()?;
         Ok(world)
@@ -49,7 +49,7 @@ impl Store {
         let Some(applied) = self.last_applied()?.last_log_id else {
             return Ok(());
         };
-        let logged = self.entries(applied.index, Some(applied.index + 1), usize::MAX)?;
+        let logged = self.read_entries(applied.index, Some(applied.index + 1), usize::MAX)?;
         if Some(applied) <= self.last_purged()?
             || logged.iter().any(|entry| entry.log_id == applied)
         {
@@ -57,7 +57,7 @@ impl Store {
         }
         let mut batch = Batch::default();
         batch.delete_range(LOG, 0u64.to_be_bytes(), u64::MAX.to_be_bytes());
-        put_purged(&mut batch, &applied);
+        put_last_purged(&mut batch, &applied);
         // Raft expects a vote that is not older than the log.
         let leader = applied.leader_id;
         if self.vote()?.is_none_or(|vote| vote.leader_id < leader) {
@@ -75,7 +75,7 @@ impl Store {
         let applied = self.last_applied()?;
         let next = applied.last_log_id.map_or(0, |id| id.index + 1);
         let mut group = applied.last_membership.membership().clone();
-        for entry in self.entries(next, None, usize::MAX)? {
+        for entry in self.read_entries(next, None, usize::MAX)? {
             if let EntryPayload::Membership(newer) = entry.payload {
                 group = newer;
             }

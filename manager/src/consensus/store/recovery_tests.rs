@@ -12,7 +12,7 @@ use skep_core::state::World;
 use skep_core::testing::{self as fixtures, meta, put};
 use skep_proto::v1::{Config, Kind, Network, Secret, SwarmVolume, Transaction};
 
-use super::suite::{TestDisk, append, entries};
+use super::suite::{TestDisk, append_entries, test_entries};
 use super::{Batch, Published, SnapshotFile, open, snapshot};
 use crate::consensus::types::{LeaderId, LogId, Member, SnapshotMeta};
 
@@ -24,15 +24,15 @@ async fn crashed(voters: &[u64]) -> (TestDisk, usize) {
     opened.store.load_or_init_raft_id(1).unwrap();
     let members: BTreeMap<_, _> = voters.iter().map(|id| (*id, Member::default())).collect();
     let voters: BTreeSet<u64> = members.keys().copied().collect();
-    let mut first = entries(0, 1);
+    let mut first = test_entries(0, 1);
     first[0].payload = EntryPayload::Membership(Membership::new(vec![voters], members).unwrap());
-    append(&mut opened.log, first).await;
+    append_entries(&mut opened.log, first).await;
     for index in 1..50 {
-        append(&mut opened.log, entries(index, index + 1)).await;
+        append_entries(&mut opened.log, test_entries(index, index + 1)).await;
     }
     let flushed = fs::read(wal(&disk)).unwrap().len();
     let mut batch = Batch::default();
-    super::log::put_entry(&mut batch, &entries(50, 51)[0]);
+    super::log::put_entry(&mut batch, &test_entries(50, 51)[0]);
     opened.store.write(batch).unwrap();
     drop(opened);
     disk.wait_closed();
@@ -196,7 +196,7 @@ async fn a_crash_during_a_snapshot_installation_is_repaired() {
         for (has_state, has_file) in [(true, false), (true, true), (false, true)] {
             let mut disk = TestDisk::new();
             let mut opened = disk.open().unwrap();
-            append(&mut opened.log, entries(0, 10)).await;
+            append_entries(&mut opened.log, test_entries(0, 10)).await;
             let place = opened.store.location();
             snapshot::write(place, &SnapshotMeta::default(), &World::default()).unwrap();
             let file = received(&disk, &at, "a");
@@ -204,7 +204,7 @@ async fn a_crash_during_a_snapshot_installation_is_repaired() {
                 opened.store.install_snapshot(&at, &file).unwrap();
             }
             if has_file {
-                snapshot::adopt(place, &file, &at).unwrap();
+                snapshot::move_into_place(place, &file, &at).unwrap();
             }
             drop(opened);
             disk.wait_closed();

@@ -8,7 +8,7 @@ use rocksdb::{
 };
 use skep_proto::seal::{KeyId, sealed_with};
 
-use super::{FAMILIES, Store, associated_data, snapshot};
+use super::{FAMILIES, Store, aead_associated_data, snapshot};
 
 /// Maximum values re-encrypted per batch, while other writes wait.
 const VALUES_MAX: usize = 256;
@@ -66,9 +66,9 @@ impl Store {
         let (mut batch, mut bytes) = (WriteBatch::default(), 0);
         let mut next = None;
         let mode = IteratorMode::From(from, Direction::Forward);
-        let items = self.db().iterator_cf(self.family(family)?, mode);
+        let items = self.db().iterator_cf(self.column_family(family)?, mode);
         for (seen, item) in items.enumerate() {
-            let (key, value) = item.map_err(|error| self.io_error("read", error))?;
+            let (key, value) = item.map_err(|error| self.to_io_error("read", error))?;
             if seen >= VALUES_MAX || bytes >= BYTES_MAX {
                 next = Some(key.into_vec());
                 break;
@@ -79,8 +79,8 @@ impl Store {
                 _ => self.decrypt_value(family, &key, &value)?,
             };
             bytes += content.len();
-            let sealed = sealer.seal(&associated_data(family, &key), &content)?;
-            batch.put_cf(self.family(family)?, key, sealed);
+            let sealed = sealer.seal(&aead_associated_data(family, &key), &content)?;
+            batch.put_cf(self.column_family(family)?, key, sealed);
         }
         let count = batch.len();
         self.db()
@@ -98,11 +98,11 @@ impl Store {
         compact.set_exclusive_manual_compaction(false);
         for family in FAMILIES {
             self.db()
-                .flush_cf_opt(self.family(family)?, &flush)
-                .map_err(|error| self.io_error("flush", error))?;
+                .flush_cf_opt(self.column_family(family)?, &flush)
+                .map_err(|error| self.to_io_error("flush", error))?;
         }
         for family in FAMILIES {
-            let (family, unbounded) = (self.family(family)?, None::<&[u8]>);
+            let (family, unbounded) = (self.column_family(family)?, None::<&[u8]>);
             self.db()
                 .compact_range_cf_opt(family, unbounded, unbounded, &compact);
         }

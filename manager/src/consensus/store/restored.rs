@@ -9,7 +9,7 @@ use openraft::vote::RaftLeaderId;
 use skep_core::state::World;
 use skep_proto::{Error, Result};
 
-use super::meta::{put_applied, put_purged, put_vote};
+use super::meta::{put_last_applied, put_last_purged, put_vote};
 use super::open::open_database;
 use super::state::put_world;
 use super::{Batch, Store, snapshot};
@@ -18,7 +18,7 @@ use crate::consensus::types::{LeaderId, LogId, SnapshotMeta, StoredGroup, Vote};
 
 /// Creates the store in `config.dir`, which holds none, and closes it. Its log begins after `term`.
 /// Blocks.
-pub fn create(config: &Config, term: u64, world: &World) -> Result<()> {
+pub fn create_store(config: &Config, term: u64, world: &World) -> Result<()> {
     let store = open_database(&config.dir, config.keys.clone(), false)?;
     write_initial_state(&store, config, term, world).map_err(|error| {
         let dir = config.dir.display();
@@ -28,7 +28,7 @@ pub fn create(config: &Config, term: u64, world: &World) -> Result<()> {
 }
 
 fn write_initial_state(store: &Store, config: &Config, term: u64, world: &World) -> io::Result<()> {
-    let (me, member) = (config.raft_id, config.member());
+    let (me, member) = (config.raft_id, config.to_member());
     store.load_or_init_raft_id(me)?;
     let at = LogId::new(LeaderId::new(term, me), 1);
     let group = Membership::new(vec![BTreeSet::from([me])], BTreeMap::from([(me, member)]))
@@ -39,10 +39,10 @@ fn write_initial_state(store: &Store, config: &Config, term: u64, world: &World)
     };
     let mut batch = Batch::default();
     put_world(&mut batch, world);
-    put_applied(&mut batch, &meta);
-    put_purged(&mut batch, &at);
+    put_last_applied(&mut batch, &meta);
+    put_last_purged(&mut batch, &at);
     put_vote(&mut batch, &Vote::new(term, me));
-    store.record_level(world)?;
+    store.record_schema_level(world)?;
     store.write(batch)?;
     store.flush()?;
     // Managers that join need a snapshot, because no log leads to this state.

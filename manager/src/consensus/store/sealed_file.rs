@@ -21,7 +21,7 @@ const SEALED_FRAME_BYTES: usize = FRAME_BYTES + OVERHEAD_BYTES;
 
 type FileId = [u8; ID_BYTES];
 
-fn associated_data(id: &FileId, index: u64, last: bool) -> Vec<u8> {
+fn frame_associated_data(id: &FileId, index: u64, last: bool) -> Vec<u8> {
     let number = index.to_be_bytes();
     [b"file/".as_slice(), id, &number, &[u8::from(last)]].concat()
 }
@@ -54,7 +54,7 @@ impl SealedFile {
         if mark != MARK {
             return Err(wrong("is not encrypted, although the store is"));
         }
-        let key = sealer.key_of(rest).map_err(|why| wrong(&why))?;
+        let key = sealer.decryption_key_for(rest).map_err(|why| wrong(&why))?;
         let body = sealed.saturating_sub(HEAD_BYTES as u64);
         let frames = body.div_ceil(SEALED_FRAME_BYTES as u64);
         let length = body
@@ -89,7 +89,7 @@ impl SealedFile {
         let mut sealed = vec![0; size];
         let at = HEAD_BYTES as u64 + index.saturating_mul(SEALED_FRAME_BYTES as u64);
         self.file.read_exact_at(&mut sealed, at)?;
-        let place = associated_data(&self.id, index, last);
+        let place = frame_associated_data(&self.id, index, last);
         self.key.open(&place, &sealed).ok_or_else(|| {
             let why = "was modified, truncated or damaged: integrity check failed";
             malformed_error(format!("{} {why}", self.path.display()))
@@ -158,7 +158,7 @@ impl SealedWriter {
     }
 
     fn write_frame(&mut self, last: bool) -> io::Result<()> {
-        let place = associated_data(&self.id, self.frames, last);
+        let place = frame_associated_data(&self.id, self.frames, last);
         let sealed = self.key.seal(&place, &self.content);
         let sealed = sealed.map_err(io::Error::other)?;
         self.content.clear();

@@ -45,7 +45,7 @@ impl Sealer {
     }
 
     /// Returns the key with which `sealed` was encrypted.
-    pub(super) fn key_of(&self, sealed: &[u8]) -> Result<Key, String> {
+    pub(super) fn decryption_key_for(&self, sealed: &[u8]) -> Result<Key, String> {
         let keys = self.keys.data_keys();
         let id = sealed_with(sealed).ok_or(
             "is not encrypted, although the store is: it was added from outside or damaged",
@@ -69,7 +69,7 @@ impl Sealer {
 
     /// Decrypts. The error text continues a sentence that begins with the name of the data.
     pub(super) fn open(&self, place: &[u8], sealed: &[u8]) -> Result<Vec<u8>, String> {
-        self.key_of(sealed)?
+        self.decryption_key_for(sealed)?
             .open(place, sealed)
             .ok_or_else(|| "was modified or damaged: integrity check failed".to_owned())
     }

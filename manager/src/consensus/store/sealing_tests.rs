@@ -9,7 +9,7 @@ use rocksdb::{IteratorMode, WriteBatch};
 use skep_core::state::World;
 use skep_proto::v1::{Change, FileSpec, Meta, Secret, Transaction, change};
 
-use super::suite::{TestDisk, append, entries};
+use super::suite::{TestDisk, append_entries, test_entries};
 use super::{FAMILIES, LOG, META, Store, snapshot};
 use crate::consensus::types::{Entry, Proposal, SnapshotMeta};
 use crate::keys::ManagerKeys;
@@ -42,7 +42,7 @@ fn secret() -> Transaction {
 fn unseal(store: &Store) {
     let mut batch = WriteBatch::default();
     for family in FAMILIES {
-        let cf = store.family(family).unwrap();
+        let cf = store.column_family(family).unwrap();
         for item in store.db().iterator_cf(cf, IteratorMode::Start) {
             let (key, value) = item.unwrap();
             batch.put_cf(cf, &key, store.decrypt_value(family, &key, &value).unwrap());
@@ -72,20 +72,20 @@ fn on_disk(disk: &TestDisk, needle: &[u8]) -> bool {
 async fn filled(disk: &mut TestDisk) -> Store {
     let mut opened = disk.open().unwrap();
     let transaction = secret();
-    let entry = entries(0, 1).into_iter().map(|entry| Entry {
+    let entry = test_entries(0, 1).into_iter().map(|entry| Entry {
         payload: EntryPayload::Normal(Proposal(transaction.encode_to_vec().into())),
         ..entry
     });
-    append(&mut opened.log, entry.collect()).await;
+    append_entries(&mut opened.log, entry.collect()).await;
     let mut world = World::default();
     let applied = world.apply(&transaction);
     let at = SnapshotMeta {
-        last_log_id: entries(0, 1).first().map(|entry| entry.log_id),
+        last_log_id: test_entries(0, 1).first().map(|entry| entry.log_id),
         ..SnapshotMeta::default()
     };
     let mut batch = super::Batch::default();
     super::state::put_changes(&mut batch, &world, &applied);
-    super::meta::put_applied(&mut batch, &at);
+    super::meta::put_last_applied(&mut batch, &at);
     opened.store.write(batch).unwrap();
     snapshot::write(opened.store.location(), &at, &world).unwrap();
     opened.store
@@ -130,7 +130,7 @@ async fn tampering_is_reported_with_a_remedy() {
     ] {
         let mut disk = TestDisk::new();
         let store = filled(&mut disk).await;
-        let cf = store.family(family).unwrap();
+        let cf = store.column_family(family).unwrap();
         let mut value = store.db().get_cf(cf, &key).unwrap().unwrap_or_default();
         *value
             .last_mut()
@@ -151,8 +151,8 @@ async fn tampering_is_reported_with_a_remedy() {
 async fn value_moved_to_another_key_is_rejected() {
     let mut disk = TestDisk::new();
     let mut opened = disk.open().unwrap();
-    append(&mut opened.log, entries(0, 3)).await;
-    let cf = opened.store.family(LOG).unwrap();
+    append_entries(&mut opened.log, test_entries(0, 3)).await;
+    let cf = opened.store.column_family(LOG).unwrap();
     let last = opened.store.db().get_cf(cf, 2u64.to_be_bytes()).unwrap();
     opened
         .store
@@ -197,7 +197,7 @@ async fn truncated_or_modified_snapshot_is_reported() {
         world.apply(&transaction);
     }
     let at = SnapshotMeta {
-        last_log_id: entries(0, 1).first().map(|entry| entry.log_id),
+        last_log_id: test_entries(0, 1).first().map(|entry| entry.log_id),
         ..SnapshotMeta::default()
     };
     let place = store.location();

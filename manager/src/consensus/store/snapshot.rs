@@ -18,7 +18,9 @@ use skep_proto::v1::{RaftSnapshotHeader, Record};
 
 use super::sealed_file::{FRAME_BYTES, SealedFile, SealedWriter};
 use super::{Sealer, StoreLocation};
-use crate::consensus::convert::{header_from_proto, header_to_proto, malformed_error};
+use crate::consensus::convert::{
+    malformed_error, snapshot_meta_from_proto, snapshot_meta_to_proto,
+};
 use crate::consensus::types::SnapshotMeta;
 
 /// Magic number, which ends with the format.
@@ -63,7 +65,7 @@ impl SnapshotFile {
         let body = self.body_len()?;
         self.check_magic()?;
         let mut sum = Context::new(&SHA256);
-        let mut reader = self.reader(0, body);
+        let mut reader = self.section_reader(0, body);
         let mut buffer = vec![0; 64 << 10];
         loop {
             let read = reader.read(&mut buffer)?;
@@ -102,7 +104,7 @@ impl SnapshotFile {
             })
     }
 
-    fn reader(&self, from: u64, until: u64) -> BufReader<SectionReader> {
+    fn section_reader(&self, from: u64, until: u64) -> BufReader<SectionReader> {
         let section = SectionReader {
             file: self.file.clone(),
             from,
@@ -134,13 +136,13 @@ impl SnapshotFile {
 
     fn read_header(&self) -> io::Result<(SnapshotMeta, BufReader<SectionReader>)> {
         self.check_magic()?;
-        let mut reader = self.reader(MARK.len() as u64, self.body_len()?);
+        let mut reader = self.section_reader(MARK.len() as u64, self.body_len()?);
         let header = read_delimited(&mut reader)?.ok_or_else(|| {
             malformed_error(format!("snapshot {} is truncated", self.path.display()))
         })?;
         let header = RaftSnapshotHeader::decode(header.as_slice())
             .map_err(|error| malformed_error(format!("snapshot header: {error}")))?;
-        Ok((header_from_proto(header)?, reader))
+        Ok((snapshot_meta_from_proto(header)?, reader))
     }
 }
 
@@ -220,19 +222,19 @@ pub fn write(
         sum: Context::new(&SHA256),
     };
     out.put(MARK)?;
-    out.put(&header_to_proto(meta).encode_length_delimited_to_vec())?;
+    out.put(&snapshot_meta_to_proto(meta).encode_length_delimited_to_vec())?;
     for record in world.records() {
         out.put(&record.encode_length_delimited_to_vec())?;
     }
     out.inner.write_all(out.sum.finish().as_ref())?;
     out.inner.finish()?;
     let whole = SnapshotFile::open(&unfinished, place.sealer())?;
-    adopt(place, &whole, meta)
+    move_into_place(place, &whole, meta)
 }
 
 /// Puts a complete, verified snapshot in place, and removes older ones. A file in this folder is
 /// renamed, unless it is encrypted with a key that is being dropped; any other is copied.
-pub fn adopt(
+pub fn move_into_place(
     place: &StoreLocation,
     whole: &SnapshotFile,
     meta: &SnapshotMeta,
@@ -245,7 +247,11 @@ pub fn adopt(
     if ours && whole.file.key_id() == place.sealer().current_key().id() {
         fs::rename(&whole.path, &path)?;
     } else {
-        write_encrypted(&mut whole.reader(0, whole.length()), &path, place.sealer())?;
+        write_encrypted(
+            &mut whole.section_reader(0, whole.length()),
+            &path,
+            place.sealer(),
+        )?;
     }
     File::open(&folder)?.sync_all()?;
     for entry in fs::read_dir(folder)? {
@@ -287,7 +293,11 @@ pub fn reencrypt_all(place: &StoreLocation, plain: bool) -> io::Result<()> {
         }
         let snapshot = SnapshotFile::open(&path, sealer)?;
         if snapshot.file.key_id() != sealer.current_key().id() {
-            write_encrypted(&mut snapshot.reader(0, snapshot.length()), &path, sealer)?;
+            write_encrypted(
+                &mut snapshot.section_reader(0, snapshot.length()),
+                &path,
+                sealer,
+            )?;
         }
     }
     File::open(&folder)?.sync_all()

@@ -41,7 +41,7 @@ fn encode_record(record: record::Record) -> Vec<u8> {
 impl Store {
     /// Records that the store is about to have a state of this level, if it is a new one. Refuses one
     /// of a newer version.
-    pub(super) fn record_level(&self, world: &World) -> io::Result<()> {
+    pub(super) fn record_schema_level(&self, world: &World) -> io::Result<()> {
         if world.cluster().is_none() {
             return Ok(());
         }
@@ -53,9 +53,9 @@ impl Store {
     /// Loads the replicated state from disk.
     pub(super) fn load_world(&self) -> io::Result<World> {
         let mut world = World::default();
-        let family = self.family(STATE)?;
+        let family = self.column_family(STATE)?;
         for item in self.db().iterator_cf(family, IteratorMode::Start) {
-            let (key, value) = item.map_err(|error| self.io_error("read", error))?;
+            let (key, value) = item.map_err(|error| self.to_io_error("read", error))?;
             let value = self.decrypt_value(STATE, &key, &value)?;
             let record = Record::decode(value.as_slice()).map_err(|error| {
                 malformed_error(format!("record {}: {error}", String::from_utf8_lossy(&key)))

@@ -16,7 +16,7 @@ use super::{LogStore, Machine, OpenedStore, Published, StoreLocation, open};
 use crate::consensus::types::{Entry, LeaderId, LogId, Proposal, TypeConfig};
 use crate::keys::{LoadedKeys, ManagerKeys};
 
-struct Builder;
+struct TestStoreBuilder;
 
 /// Test disk that outlives the stores opened on it.
 pub(super) struct TestDisk(pub TempDir, Vec<StoreLocation>);
@@ -67,7 +67,7 @@ impl Drop for TestDisk {
     }
 }
 
-impl StoreBuilder<TypeConfig, LogStore, Machine, TestDisk> for Builder {
+impl StoreBuilder<TypeConfig, LogStore, Machine, TestDisk> for TestStoreBuilder {
     async fn build(&self) -> Result<(TestDisk, LogStore, Machine), StorageError<TypeConfig>> {
         let mut disk = TestDisk::new();
         let opened = disk.open().unwrap();
@@ -82,7 +82,7 @@ fn the_store_passes_openrafts_suite() {
         .enable_all()
         .build()
         .unwrap();
-    runtime.block_on(async { Suite::test_all(Builder).await.unwrap() });
+    runtime.block_on(async { Suite::test_all(TestStoreBuilder).await.unwrap() });
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn directory_creation_failure_has_a_clear_error() {
     assert!(error.message.contains("cannot use"), "{error}");
 }
 
-pub(super) fn entries(from: u64, to: u64) -> Vec<Entry> {
+pub(super) fn test_entries(from: u64, to: u64) -> Vec<Entry> {
     (from..to)
         .map(|index| {
             let at = LogId::new(LeaderId::new(1, 1), index);
@@ -139,7 +139,7 @@ pub(super) fn entries(from: u64, to: u64) -> Vec<Entry> {
         .collect()
 }
 
-pub(super) async fn append(log: &mut LogStore, entries: Vec<Entry>) {
+pub(super) async fn append_entries(log: &mut LogStore, entries: Vec<Entry>) {
     let (sender, flushed) = TypeConfig::oneshot();
     log.append(entries, IOFlushed::signal(sender))
         .await
@@ -156,7 +156,7 @@ async fn log_batch_is_bounded_but_never_empty() {
         let bytes = vec![7; 700 << 10];
         Entry::new(at, EntryPayload::Normal(Proposal(bytes.into())))
     };
-    append(&mut opened.log, (0..4).map(large).collect()).await;
+    append_entries(&mut opened.log, (0..4).map(large).collect()).await;
     let mut reader = opened.log.get_log_reader().await;
     let first = reader.limited_get_log_entries(0, 4).await.unwrap();
     assert_eq!(first.len(), 1);

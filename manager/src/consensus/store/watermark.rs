@@ -29,7 +29,7 @@ impl Watermark {
             read => read?,
         };
         let sequence = bytes.first_chunk().map_or(0, |b| u64::from_be_bytes(*b));
-        let is_intact = bytes.starts_with(&encode(sequence));
+        let is_intact = bytes.starts_with(&encode_watermark(sequence));
         Ok(Some(if is_intact { sequence } else { 0 }))
     }
 
@@ -44,11 +44,11 @@ impl Watermark {
 
     /// Records that everything up to `sequence` is on disk.
     pub fn set(&self, sequence: u64) -> io::Result<()> {
-        self.0.write_all_at(&encode(sequence), 0)
+        self.0.write_all_at(&encode_watermark(sequence), 0)
     }
 }
 
-fn encode(sequence: u64) -> Vec<u8> {
+fn encode_watermark(sequence: u64) -> Vec<u8> {
     [sequence.to_be_bytes(), (!sequence).to_be_bytes()].concat()
 }
 

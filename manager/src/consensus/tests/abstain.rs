@@ -49,7 +49,8 @@ impl Swarm {
         let written = applied.unwrap().index;
         for manager in swarm.alive.values() {
             let eligibility = &manager.consensus.core.eligibility;
-            let knows = || eligibility.acknowledged(reverted).map(|at| at.index) >= Some(written);
+            let knows =
+                || eligibility.acknowledged_log_id(reverted).map(|at| at.index) >= Some(written);
             if manager.consensus.raft_id() != reverted {
                 until("the others know how far its log has reached", knows).await;
             }

@@ -35,32 +35,39 @@ async fn heartbeat_stream_stays_open_while_acknowledged() {
     let (vote, _) = core.vote_and_last_log_id().await.unwrap();
     let mut beats = HeartbeatStream::default();
     for _ in 0..3 {
-        let answer = beats.exchange(client(), beat(to, vote), PAUSE).await;
+        let answer = beats
+            .exchange_heartbeat(client(), beat(to, vote), PAUSE)
+            .await;
         assert!(matches!(answer.unwrap().result, Some(Answer::Matched(_))));
         assert!(beats.is_open());
     }
 
     // A cancelled heartbeat discards its answer with the stream.
-    let mut given_up = Box::pin(beats.exchange(client(), beat(to, vote), PAUSE));
+    let mut given_up = Box::pin(beats.exchange_heartbeat(client(), beat(to, vote), PAUSE));
     assert!(futures_util::poll!(&mut given_up).is_pending());
     drop(given_up);
     assert!(!beats.is_open());
     let old = beat(to, Vote::new_committed(0, leader));
-    let refused = beats.exchange(client(), old, PAUSE).await.unwrap();
+    let refused = beats
+        .exchange_heartbeat(client(), old, PAUSE)
+        .await
+        .unwrap();
     assert!(matches!(refused.result, Some(Answer::HigherVote(_))));
     assert!(!beats.is_open());
-    let answer = beats.exchange(client(), beat(to, vote), PAUSE).await;
+    let answer = beats
+        .exchange_heartbeat(client(), beat(to, vote), PAUSE)
+        .await;
     assert!(matches!(answer.unwrap().result, Some(Answer::Matched(_))));
 
     // After a failure, the next attempt waits for the pause.
     swarm.kill(to);
     beats
-        .exchange(client(), beat(to, vote), PAUSE)
+        .exchange_heartbeat(client(), beat(to, vote), PAUSE)
         .await
         .unwrap_err();
     let (failed, pause) = (Instant::now(), Duration::from_millis(60));
     beats
-        .exchange(client(), beat(to, vote), pause)
+        .exchange_heartbeat(client(), beat(to, vote), pause)
         .await
         .unwrap_err();
     assert!(failed.elapsed() >= pause - Duration::from_millis(5));

@@ -153,7 +153,7 @@ async fn reads_are_served_by_the_majority_leader() {
     let mut swarm = Swarm::with_members(3).await;
     let (old, _) = swarm.leader().await;
     swarm.write("before").await;
-    let index = |id, asker| swarm.at(id).core.confirmed_index(asker);
+    let index = |id, asker| swarm.at(id).core.confirmed_read_index(asker);
     // The other managers get only some milliseconds to answer, which is too little on a busy
     // machine, so it is retried.
     let confirmed = async |id| {
@@ -166,7 +166,7 @@ async fn reads_are_served_by_the_majority_leader() {
         }
     };
     let before = confirmed(old).await;
-    let old_vote = swarm.at(old).core.vote().await.unwrap();
+    let old_vote = swarm.at(old).core.current_vote().await.unwrap();
     swarm.at(old).transfer_away(by()).await.unwrap();
     let (new, _) = swarm.leader().await;
     let other = swarm.alive.keys().find(|id| ![old, new].contains(id));
@@ -175,10 +175,10 @@ async fn reads_are_served_by_the_majority_leader() {
     assert_eq!(index(old, Some((other, old_vote))).await.unwrap(), None);
     assert!(confirmed(new).await > before);
     // The asking manager counts towards the quorum if it follows the same leader.
-    let vote = swarm.at(new).core.vote().await.unwrap();
+    let vote = swarm.at(new).core.current_vote().await.unwrap();
     swarm.kill(old);
     swarm.kill(other);
-    let index = |asker| swarm.at(new).core.confirmed_index(asker);
+    let index = |asker| swarm.at(new).core.confirmed_read_index(asker);
     assert_eq!(index(None).await.unwrap(), None);
     assert_eq!(index(Some((other, old_vote))).await.unwrap(), None);
     assert_eq!(index(Some((99, vote))).await.unwrap(), None);

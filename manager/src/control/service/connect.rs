@@ -7,7 +7,7 @@ use skep_proto::v1::reach::What;
 use skep_proto::{Result, companions};
 
 use super::ControlService;
-use crate::control::call::Call;
+use crate::control::call::AuthorizedCall;
 use crate::control::pending::PendingAudit;
 use crate::control::reach::{self, Requests, Responses};
 use crate::control::{containers, volumes};
@@ -19,14 +19,14 @@ impl ControlService {
     /// Opens a connection to a task's container, or to the volumes or the engine of a node.
     pub(super) async fn connect(
         &self,
-        call: &Call,
+        call: &AuthorizedCall,
         reach: Reach,
         requests: Requests,
     ) -> Result<Responses> {
         let world = self.fresh_world_for(call).await?;
         let allowed = call.rights.check_container_access(reach.what.as_ref());
-        allowed.inspect_err(|error| self.record_forbidden(call, &reach, error))?;
-        let mut pending = self.pending_audit(call, &reach);
+        allowed.inspect_err(|error| self.record_forbidden_connection(call, &reach, error))?;
+        let mut pending = self.begin_connection_audit(call, &reach);
         let opened = if reach.node.is_empty() {
             self.connect_to_task(call, &world, reach, requests, &mut pending)
                 .await
@@ -38,7 +38,7 @@ impl ControlService {
 
     async fn connect_to_task(
         &self,
-        call: &Call,
+        call: &AuthorizedCall,
         world: &World,
         mut reach: Reach,
         requests: Requests,
@@ -48,10 +48,10 @@ impl ControlService {
         let task = reach::find_running_task(world, reference)?;
         containers::check_task_container(world, task, container)?;
         pending.set_object(companions::reference(&task.short_name(), container));
-        reach::log_access(world, &call.caller, task, &reach);
+        reach::log_container_access(world, &call.caller, task, &reach);
         reach.reference = companions::reference(task.id(), container);
         if let Some(What::Processes(processes)) = &mut reach.what
-            && !call.rights.may_see_arguments(world, task)
+            && !call.rights.may_see_command_lines(world, task)
         {
             WITHOUT_ARGUMENTS.clone_into(&mut processes.arguments);
         }

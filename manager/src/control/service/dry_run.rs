@@ -17,8 +17,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::{ControlService, PLANS_MAX, busy_error};
 use crate::clock::now_ns;
 use crate::consensus::Problems;
-use crate::control::call::Call;
-use crate::control::prepare::{add_secrets, admit, prepare};
+use crate::control::call::AuthorizedCall;
+use crate::control::prepare::{add_generated_secrets, prepare_write, validate_write};
 use crate::control::{check, explanation, managers, volumes};
 
 /// Maximum writes in one check. A stack has one for each of its services, networks, secrets and
@@ -31,7 +31,7 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// them.
 async fn acquire_permit(
     places: &Arc<Semaphore>,
-    call: &Call,
+    call: &AuthorizedCall,
     others: &str,
 ) -> Result<OwnedSemaphorePermit> {
     let place = places.clone().acquire_owned();
@@ -56,9 +56,9 @@ async fn run_blocking<T: Send + 'static>(
 }
 
 impl ControlService {
-    pub(super) async fn explain_checked(
+    pub(super) async fn handle_explain(
         &self,
-        call: Call,
+        call: AuthorizedCall,
         reference: String,
     ) -> Result<Explanation> {
         // Before taking a place, because without a leader this lasts until the deadline.
@@ -81,7 +81,7 @@ impl ControlService {
     /// `found`: problems that the state does not show. `unhealthy`: managers, with the reason.
     fn build_explanation(
         &self,
-        call: &Call,
+        call: &AuthorizedCall,
         world: &World,
         reference: &str,
         found: Vec<Problem>,
@@ -101,10 +101,10 @@ impl ControlService {
         explanation.problems.extend(found);
         if reference.is_empty() {
             let voters = self.parts.members.voters().into_keys().collect();
-            managers::explain_health(&mut explanation, world, &voters, unhealthy);
-            explanation::set_headline(&mut explanation);
+            managers::add_health_to_explanation(&mut explanation, world, &voters, unhealthy);
+            explanation::set_summary_line(&mut explanation);
         }
-        let view = self.view();
+        let view = self.read_view();
         for node in &mut explanation.nodes {
             view.node(node);
         }
@@ -117,9 +117,9 @@ impl ControlService {
 
     /// Computes a write's dry run on this manager, from a linearizable read of the world, to spare
     /// the leader.
-    pub(super) async fn plan_checked(
+    pub(super) async fn handle_plan(
         &self,
-        call: Call,
+        call: AuthorizedCall,
         request: PlanRequest,
     ) -> Result<PlanResponse> {
         let world = self.fresh_world_for(&call).await?;
@@ -129,20 +129,20 @@ impl ControlService {
         let mut write = request.write.ok_or_else(|| {
             Error::invalid("write", "is missing: a dry run needs a write to plan")
         })?;
-        prepare(&mut write, &call, &world, &self.parts.node_id)?;
+        prepare_write(&mut write, &call, &world, &self.parts.node_id)?;
         let foresee = self.parts.foresee;
         let plan = move || plan(&world, &write, now_ns(), Seed(rand::random()), foresee);
         let mut planned = run_blocking(place, "plan", plan).await?;
         let deadline = call.deadline.min(Instant::now() + MEASURE_TIMEOUT);
-        volumes::add_sizes(&self.parts, &mut planned.volumes, deadline).await;
+        volumes::add_volume_sizes(&self.parts, &mut planned.volumes, deadline).await;
         Ok(planned)
     }
 
     /// Dry-runs several writes on this manager. Returns and records only the refusals, because a
     /// deploy ends with them.
-    pub(super) async fn check_writes(
+    pub(super) async fn dry_run_writes(
         &self,
-        call: Call,
+        call: AuthorizedCall,
         mut asked: CheckRequest,
     ) -> Result<CheckResponse> {
         let count = asked.writes.len();
@@ -154,7 +154,7 @@ impl ControlService {
             );
         }
         for write in &mut asked.writes {
-            admit(write, &call, &self.parts.node_id)?;
+            validate_write(write, &call, &self.parts.node_id)?;
         }
         self.fresh_world_for(&call).await?;
         let place = acquire_permit(&self.plans, &call, "plans").await?;
@@ -180,7 +180,7 @@ impl ControlService {
                 asked.writes.into_iter().map(in_time),
                 now_ns(),
                 Seed(rand::random()),
-                |world, verb| add_secrets(world, verb, call.from_manager),
+                |world, verb| add_generated_secrets(world, verb, call.from_manager),
             )?;
             Ok(CheckResponse { refused })
         };
@@ -195,16 +195,16 @@ impl ControlService {
     }
 
     /// Returns why the caller's rights do not allow something; `None` if they do.
-    pub(super) async fn rights_refusal(
+    pub(super) async fn permission_denial(
         &self,
-        call: &Call,
+        call: &AuthorizedCall,
         asked: &CheckRightsRequest,
     ) -> Result<Option<Error>> {
         let world = self.fresh_world_for(call).await?;
         let allowed = match &asked.deed {
             Some(Deed::Write(write)) => match &write.verb {
                 Some(verb) => call
-                    .check_verb(verb)
+                    .check_verb_allowed(verb)
                     .and_then(|()| call.rights.check_write(&world, verb)),
                 None => Err(Error::invalid(
                     "write.verb",
@@ -227,7 +227,7 @@ impl ControlService {
         if asked.begins
             && let Some(Deed::Reach(reach)) = &asked.deed
         {
-            self.record_forbidden(call, reach, &refused);
+            self.record_forbidden_connection(call, reach, &refused);
         }
         Ok(Some(refused))
     }

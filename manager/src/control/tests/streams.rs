@@ -4,7 +4,7 @@ use skep_proto::transport::Caller;
 use tokio::sync::Semaphore;
 
 use super::*;
-use crate::control::stream::{StreamTerminator, stream_until};
+use crate::control::stream::{StreamTerminator, stream_until_terminated};
 
 /// Streams the items to this caller, as the service does.
 fn streamed<T: Send + 'static>(
@@ -18,7 +18,7 @@ fn streamed<T: Send + 'static>(
         shutdown: lab.shutdown.clone(),
     };
     let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-    stream_until(items, ending, slot)
+    stream_until_terminated(items, ending, slot)
 }
 
 async fn next(events: &mut tonic::Streaming<Event>) -> Event {

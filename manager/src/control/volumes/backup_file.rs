@@ -18,7 +18,11 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Streams the file that the volume's record names; clients choose neither node nor path. If the
 /// manager that wrote it does not have it, the others are asked, which may share its directory.
-pub(super) async fn open(parts: &Parts, world: &World, volume: &str) -> Result<Responses> {
+pub(super) async fn open_latest_backup(
+    parts: &Parts,
+    world: &World,
+    volume: &str,
+) -> Result<Responses> {
     let file = world.volume(volume).and_then(|v| v.backup.as_ref());
     let file = file.filter(|file| !file.node_id.is_empty() && file.path.starts_with('/'));
     let file = file.ok_or_else(|| {
@@ -36,7 +40,12 @@ pub(super) async fn open(parts: &Parts, world: &World, volume: &str) -> Result<R
     let nodes: Vec<&Arc<Node>> = nodes.filter(is_ready).collect();
     let mut reason = format!("{} is not responding", file.host);
     for node in nodes {
-        match tokio::time::timeout(OPEN_TIMEOUT, open_on(parts, node, asked.clone())).await {
+        match tokio::time::timeout(
+            OPEN_TIMEOUT,
+            open_backup_on_node(parts, node, asked.clone()),
+        )
+        .await
+        {
             Ok(Ok(responses)) => return Ok(responses),
             Ok(Err(error)) if node.id() == file.node_id => reason = error.message,
             Ok(Err(_)) | Err(_) => {}
@@ -45,7 +54,7 @@ pub(super) async fn open(parts: &Parts, world: &World, volume: &str) -> Result<R
     Err(Error::precondition(reason))
 }
 
-async fn open_on(parts: &Parts, node: &Node, asked: ReadBackup) -> Result<Responses> {
+async fn open_backup_on_node(parts: &Parts, node: &Node, asked: ReadBackup) -> Result<Responses> {
     let reach = Reach {
         node: node.id().to_owned(),
         what: Some(What::ReadBackup(asked)),

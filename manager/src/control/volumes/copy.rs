@@ -22,7 +22,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Copies volumes from one node to another, in passes that build on each other.
-pub(super) struct Copier<'a> {
+pub(super) struct VolumeCopier<'a> {
     parts: &'a Parts,
     /// Id of the move, by which the target recognises its earlier passes.
     id: String,
@@ -34,7 +34,7 @@ pub(super) struct Copier<'a> {
     carries: AtomicBool,
 }
 
-impl<'a> Copier<'a> {
+impl<'a> VolumeCopier<'a> {
     pub fn new(parts: &'a Parts, id: &str, from: Arc<Node>, to: Arc<Node>, sent: u64) -> Self {
         Self {
             parts,

@@ -27,16 +27,16 @@ const REASON_CHARS_MAX: usize = 200;
 
 /// The last trial of the destination.
 #[derive(Default)]
-pub(in crate::control) struct DestinationChecker(Mutex<Option<DestinationCheck>>);
+pub(in crate::control) struct BackupDestinationChecker(Mutex<Option<BackupDestinationCheck>>);
 
-struct DestinationCheck {
+struct BackupDestinationCheck {
     asked: TryBackupDestination,
     node_ids: Vec<String>,
     valid_until: Instant,
     problems: Vec<Problem>,
 }
 
-impl DestinationChecker {
+impl BackupDestinationChecker {
     /// Returns a problem for each reason why managers cannot write backups. Those that do not answer
     /// are left out. Gives up half-way to `deadline`.
     pub async fn problems(&self, parts: &Parts, world: &World, deadline: Instant) -> Vec<Problem> {
@@ -65,7 +65,7 @@ impl DestinationChecker {
         }
         let reasons: Vec<_> = node_ids
             .iter()
-            .map(|id| failure_reason(parts, id, &asked))
+            .map(|id| probe_destination_on_node(parts, id, &asked))
             .collect();
         let mut failed = BTreeMap::<String, Vec<&str>>::new();
         for (reason, node) in join_all(reasons).await.into_iter().zip(nodes) {
@@ -82,7 +82,7 @@ impl DestinationChecker {
             .into_iter()
             .map(|(why, on)| destination_problem(&asked, on, &why));
         let problems: Vec<Problem> = problems.collect();
-        *last = Some(DestinationCheck {
+        *last = Some(BackupDestinationCheck {
             asked,
             node_ids,
             valid_until: Instant::now() + valid,
@@ -93,7 +93,7 @@ impl DestinationChecker {
 }
 
 /// Returns why a node cannot write backups; `None` if it can, or does not say.
-async fn failure_reason(
+async fn probe_destination_on_node(
     parts: &Parts,
     node_id: &str,
     asked: &TryBackupDestination,

@@ -9,7 +9,7 @@ use skep_proto::v1::reach::What;
 use skep_proto::v1::{FetchVolume, FetchedVolume, Node, OfferVolume, ReadVolume, WriteVolume};
 use skep_proto::{Code, Error, Result};
 
-use super::node_stream::{Receiver, VolumeStream};
+use super::node_stream::{VolumeReceiver, VolumeStream};
 use crate::control::parts::Parts;
 use crate::images::peer_addr;
 
@@ -47,7 +47,7 @@ impl DirectTransfer {
                 reader: to.id().to_owned(),
             };
             let mut offer = VolumeStream::open(parts, from.id(), What::OfferVolume(offer)).await?;
-            let id = first_response(&mut offer.from).await?;
+            let id = receive_first_response(&mut offer.from).await?;
             let fetch = FetchVolume {
                 write: Some(write),
                 offer: String::from_utf8_lossy(&id).into_owned(),
@@ -57,7 +57,7 @@ impl DirectTransfer {
             };
             let mut fetched = VolumeStream::open(parts, to.id(), What::FetchVolume(fetch)).await?;
             let had_earlier =
-                decode_progress(&first_response(&mut fetched.from).await?)?.had_earlier;
+                decode_progress(&receive_first_response(&mut fetched.from).await?)?.had_earlier;
             Ok::<_, Error>(Self {
                 _offer: offer,
                 fetched,
@@ -92,7 +92,7 @@ impl DirectTransfer {
     }
 }
 
-async fn first_response(from: &mut Receiver) -> Result<bytes::Bytes> {
+async fn receive_first_response(from: &mut VolumeReceiver) -> Result<bytes::Bytes> {
     let data = from.next(BEGIN_TIMEOUT).await?;
     let data = data.ok_or_else(|| Error::new(Code::Internal, "the node sent an empty response"))?;
     Ok(data.data)

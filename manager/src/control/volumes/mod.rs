@@ -25,15 +25,17 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-pub(super) use self::destination::DestinationChecker;
+pub(super) use self::destination::BackupDestinationChecker;
 pub(super) use self::mover::run_mover;
 use self::node_stream::VolumeStream;
 pub(super) use self::progress::start_move;
-use skep_core::read::volumes::{VolumeFilter, annotate, recorded_volumes, removed_holders};
+use skep_core::read::volumes::{
+    VolumeFilter, annotate, recorded_volumes, removed_nodes_with_copies,
+};
 use skep_core::resolve;
 use skep_core::state::World;
 
-use self::removal::record_deleted;
+use self::removal::record_copy_deleted;
 use super::parts::Parts;
 use super::reach::{Requests, Responses, describe_caller, describe_request, with_node_names};
 use crate::images::node_timeout_error;
@@ -50,14 +52,14 @@ const LIST_BYTES_MAX: usize = 16 << 20;
 /// Timeout for a write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 
-async fn write(parts: &Parts, verb: Verb) -> Result<()> {
+async fn commit_verb(parts: &Parts, verb: Verb) -> Result<()> {
     let deadline = Instant::now() + WRITE_TIMEOUT;
     parts.write.write(request_for(verb), deadline).await?;
     Ok(())
 }
 
 /// Lists the volumes of each node, as soon as it has answered.
-pub(super) fn list(
+pub(super) fn list_volumes(
     parts: &Arc<Parts>,
     world: Arc<World>,
     asked: VolumesRequest,
@@ -70,7 +72,7 @@ pub(super) fn list(
     };
     let mut removed = Vec::new();
     if asked.nodes.is_empty() {
-        for (node_id, hostname) in removed_holders(&world) {
+        for (node_id, hostname) in removed_nodes_with_copies(&world) {
             let mut volumes = recorded_volumes(&world, &node_id);
             volumes.retain(|volume| matches_request(&ask, volume) && filter.fits(volume));
             removed.extend((!volumes.is_empty()).then(|| NodeVolumes {
@@ -97,7 +99,10 @@ pub(super) fn list(
             }
             // Copies that cannot be reached, or that the engine has lost, are listed all the same.
             let is_unlisted = |volume: &Volume| {
-                let copy = volume.record.as_ref().and_then(|r| r.copy_on(node.id()));
+                let copy = volume
+                    .record
+                    .as_ref()
+                    .and_then(|r| r.copy_on_node(node.id()));
                 let is_lost =
                     || copy.is_some_and(|copy| copy.missing) && node.volume(&volume.name).is_none();
                 matches_request(&ask, volume) && (!answer.error.is_empty() || is_lost())
@@ -121,10 +126,14 @@ fn matches_request(ask: &ListVolumes, volume: &Volume) -> bool {
 }
 
 /// Adds the sizes to the volumes of a drain's plan, as far as their node measures them by `deadline`.
-pub(super) async fn add_sizes(parts: &Parts, planned: &mut [PlannedVolume], deadline: Instant) {
+pub(super) async fn add_volume_sizes(
+    parts: &Parts,
+    planned: &mut [PlannedVolume],
+    deadline: Instant,
+) {
     let world = parts.follow.world();
     let sizes = stream::iter(planned).for_each_concurrent(4, |planned| async {
-        let copy = world.volume(&planned.name).and_then(|v| v.current());
+        let copy = world.volume(&planned.name).and_then(|v| v.current_copy());
         let Some(node) = copy.and_then(|copy| world.node(&copy.node_id)) else {
             return;
         };
@@ -189,7 +198,7 @@ pub(super) async fn connect_to_node(
             return Err(Error::permission(text).hint("use skep volume move"));
         }
         Some(What::ReadBackup(asked)) => {
-            return backup_file::open(parts, world, &asked.volume).await;
+            return backup_file::open_latest_backup(parts, world, &asked.volume).await;
         }
         Some(What::TryBackupDestination(_)) => {
             let text = "only managers may test the backup destination";
@@ -218,8 +227,12 @@ pub(super) async fn connect_to_node(
     reach.node = node.id().to_owned();
     let mut responses = parts.reach.reach(reach, requests, false).await?;
     if let Some(volume) = removed.filter(|_| world.supports_volumes()) {
-        responses =
-            removal::record_on_success(parts.clone(), volume, node.id().to_owned(), responses);
+        responses = removal::record_removal_on_success(
+            parts.clone(),
+            volume,
+            node.id().to_owned(),
+            responses,
+        );
     }
     Ok(with_node_names(responses, node))
 }

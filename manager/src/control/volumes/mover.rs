@@ -21,9 +21,9 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::copy::Copier;
+use super::copy::VolumeCopier;
 use super::node_stream::VolumeStream;
-use super::{WRITE_TIMEOUT, list_on_node, write};
+use super::{WRITE_TIMEOUT, commit_verb, list_on_node};
 use crate::control::parts::Parts;
 use crate::seam::wait_for_change;
 
@@ -48,7 +48,7 @@ const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const LEVEL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Job {
+enum VolumeJob {
     /// Carries out the move with this id; `volume` is its first.
     Move {
         volume: String,
@@ -61,19 +61,19 @@ enum Job {
 }
 
 /// Returns the work that the state asks for.
-fn pending_jobs(world: &World) -> BTreeSet<Job> {
+fn pending_jobs(world: &World) -> BTreeSet<VolumeJob> {
     let mut jobs = BTreeSet::new();
-    for volume in world.busy_volumes() {
+    for volume in world.volumes_with_pending_work() {
         let moving = volume.active_move().filter(|m| m.stage() < Stage::Starting);
         jobs.extend(moving.and_then(|moving| {
             let (volume, id) = (moving.volumes.first()?.clone(), moving.id.clone());
-            Some(Job::Move { volume, id })
+            Some(VolumeJob::Move { volume, id })
         }));
         let discarded = volume.copies.iter().filter(|copy| {
             let node = world.node(&copy.node_id);
             copy.state() == State::Discarded && node.is_some_and(|n| n.state() == NodeState::Ready)
         });
-        jobs.extend(discarded.map(|copy| Job::Delete {
+        jobs.extend(discarded.map(|copy| VolumeJob::Delete {
             volume: volume.name.clone(),
             node_id: copy.node_id.clone(),
         }));
@@ -87,7 +87,7 @@ pub(in crate::control) async fn run_mover(parts: Arc<Parts>) {
     let mut applied = parts.follow.applied();
     let copies = Arc::new(Semaphore::new(AT_ONCE));
     let deletions = Arc::new(Semaphore::new(AT_ONCE));
-    let mut running: BTreeMap<Job, AbortOnDropHandle<()>> = BTreeMap::new();
+    let mut running: BTreeMap<VolumeJob, AbortOnDropHandle<()>> = BTreeMap::new();
     loop {
         let leads = leadership.borrow_and_update().is_self;
         let world = parts.follow.world();
@@ -102,9 +102,11 @@ pub(in crate::control) async fn run_mover(parts: Arc<Parts>) {
                 let (parts, copies, deletions) = (parts.clone(), copies.clone(), deletions.clone());
                 AbortOnDropHandle::new(tokio::spawn(async move {
                     match job {
-                        Job::Move { volume, id } => run_move(&parts, &copies, &volume, &id).await,
-                        Job::Delete { volume, node_id } => {
-                            delete_copy(&parts, &deletions, &volume, &node_id).await
+                        VolumeJob::Move { volume, id } => {
+                            run_move(&parts, &copies, &volume, &id).await
+                        }
+                        VolumeJob::Delete { volume, node_id } => {
+                            delete_discarded_copy(&parts, &deletions, &volume, &node_id).await
                         }
                     }
                 }))
@@ -112,7 +114,7 @@ pub(in crate::control) async fn run_mover(parts: Arc<Parts>) {
         }
         let is_behind = leads && !world.supports_volumes();
         if is_behind {
-            raise_level(&parts, &world).await;
+            raise_schema_level(&parts, &world).await;
         }
         drop(world);
         tokio::select! {
@@ -134,12 +136,15 @@ pub(super) fn affects_volumes(changed: &Changed) -> bool {
 
 /// Raises the state's level once a service mounts a named volume or a deployer exists, and every manager
 /// knows the level. The planner then adopts the volumes, and nodes report what their hosts use.
-async fn raise_level(parts: &Parts, world: &World) {
-    let Some(level) = world.level_for_volumes().or(world.level_for_owners()) else {
+async fn raise_schema_level(parts: &Parts, world: &World) {
+    let Some(level) = world
+        .level_needed_for_volumes()
+        .or(world.level_needed_for_owners())
+    else {
         return;
     };
     if level::outdated_managers(world, &parts.follow.levels(), level).is_empty() {
-        match write(parts, Verb::RaiseLevel(RaiseLevel { level })).await {
+        match commit_verb(parts, Verb::RaiseLevel(RaiseLevel { level })).await {
             Ok(()) => tracing::info!(
                 level,
                 "raised the state's schema level to track volumes and owners"
@@ -150,13 +155,13 @@ async fn raise_level(parts: &Parts, world: &World) {
 }
 
 /// Deletes a discarded copy. Tries again for as long as a container holds it.
-async fn delete_copy(parts: &Parts, permits: &Semaphore, name: &str, node_id: &str) {
+async fn delete_discarded_copy(parts: &Parts, permits: &Semaphore, name: &str, node_id: &str) {
     let attempt = || async {
         let _permit = permits.acquire().await;
         // A leader that was deposed must not delete a copy that has become current since.
         let deadline = Instant::now() + WRITE_TIMEOUT;
         let world = parts.follow.fresh_world(deadline).await?;
-        let copy = world.volume(name).and_then(|v| v.copy_on(node_id));
+        let copy = world.volume(name).and_then(|v| v.copy_on_node(node_id));
         if copy.is_none_or(|copy| copy.state() != State::Discarded) {
             return Ok(());
         }
@@ -166,7 +171,7 @@ async fn delete_copy(parts: &Parts, permits: &Semaphore, name: &str, node_id: &s
         };
         let mut line = VolumeStream::open(parts, node_id, What::RemoveVolume(remove)).await?;
         while line.from.next(DELETE_TIMEOUT).await?.is_some() {}
-        super::record_deleted(parts, name, node_id).await
+        super::record_copy_deleted(parts, name, node_id).await
     };
     let mut pause = RETRY_PAUSE;
     while let Err(error) = attempt().await {
@@ -194,8 +199,8 @@ async fn run_move(parts: &Parts, permits: &Semaphore, volume: &str, id: &str) {
         to = to.hostname(),
         "moving a volume"
     );
-    let mover = Mover {
-        copier: Copier::new(parts, id, from.clone(), to.clone(), state.bytes),
+    let mover = VolumeMover {
+        copier: VolumeCopier::new(parts, id, from.clone(), to.clone(), state.bytes),
         parts,
         volume,
         state,
@@ -208,19 +213,19 @@ async fn run_move(parts: &Parts, permits: &Semaphore, volume: &str, id: &str) {
     if let Some(error) = failed {
         tracing::warn!(%error, volume, "volume move failed");
         // If this is lost, the move is tried again.
-        let _ = mover.report(Event::Failed, error.message).await;
+        let _ = mover.report_event(Event::Failed, error.message).await;
     }
 }
 
-struct Mover<'a> {
+struct VolumeMover<'a> {
     parts: &'a Parts,
     volume: &'a str,
     /// The move as it was when this leader took it up.
     state: VolumeMove,
-    copier: Copier<'a>,
+    copier: VolumeCopier<'a>,
 }
 
-impl Mover<'_> {
+impl VolumeMover<'_> {
     fn stage(&self) -> Option<Stage> {
         let world = self.parts.follow.world();
         let moving = world.volume(self.volume)?.active_move()?;
@@ -234,11 +239,11 @@ impl Mover<'_> {
                 Some(Stage::Copying) => {
                     if copied_at.is_none_or(|at| at.elapsed() > REFRESH_INTERVAL) {
                         let _permit = permits.acquire().await;
-                        self.claim_target().await?;
+                        self.claim_target_copies().await?;
                         self.copy_while_running().await?;
                         copied_at = Some(Instant::now());
                     }
-                    self.report(Event::Copied, String::new()).await?;
+                    self.report_event(Event::Copied, String::new()).await?;
                     if self.stage() == Some(Stage::Copying) {
                         sleep(RETRY_PAUSE).await;
                     }
@@ -246,7 +251,7 @@ impl Mover<'_> {
                 Some(Stage::Stopping) => sleep(STOP_POLL_INTERVAL).await,
                 Some(Stage::Finishing) => {
                     self.copier.copy_all(&self.state.volumes, true).await?;
-                    return self.report(Event::Finished, String::new()).await;
+                    return self.report_event(Event::Finished, String::new()).await;
                 }
                 _ => return Ok(()),
             }
@@ -255,25 +260,25 @@ impl Mover<'_> {
 
     /// Records the target's copies as this move's, once it is certain that they replace nothing: those
     /// of a move that fails are deleted.
-    async fn claim_target(&self) -> Result<()> {
+    async fn claim_target_copies(&self) -> Result<()> {
         let deadline = Instant::now() + DELETE_TIMEOUT;
         for name in &self.state.volumes {
-            while let Err(error) = self.check_target(name).await {
+            while let Err(error) = self.check_no_conflict_on_target(name).await {
                 if !error.is_retryable() || Instant::now() > deadline {
                     return Err(error);
                 }
                 sleep(RETRY_PAUSE).await;
             }
         }
-        self.report(Event::Began, String::new()).await
+        self.report_event(Event::Began, String::new()).await
     }
 
-    async fn check_target(&self, name: &str) -> Result<()> {
+    async fn check_no_conflict_on_target(&self, name: &str) -> Result<()> {
         let world = self.parts.follow.world();
         let target = resolve::node(&world, &self.state.to_node_id)?;
         let host = resolve::node_name(target);
         let volume = world.volume(name);
-        let copy = volume.and_then(|v| v.copy_on(&self.state.to_node_id));
+        let copy = volume.and_then(|v| v.copy_on_node(&self.state.to_node_id));
         match copy.map(|copy| copy.state()) {
             Some(State::Incoming) => return Ok(()),
             Some(State::Discarded) => {
@@ -316,14 +321,19 @@ impl Mover<'_> {
         loop {
             sleep(PROGRESS_INTERVAL).await;
             let sent = self.copier.sent.load(Ordering::Relaxed);
-            if sent != recorded && self.report(Event::Progress, String::new()).await.is_ok() {
+            if sent != recorded
+                && self
+                    .report_event(Event::Progress, String::new())
+                    .await
+                    .is_ok()
+            {
                 recorded = sent;
             }
         }
     }
 
     /// Records an event. Tries again while the outcome is unknown, because a repetition is harmless.
-    async fn report(&self, event: Event, error: String) -> Result<()> {
+    async fn report_event(&self, event: Event, error: String) -> Result<()> {
         let report = ReportVolume {
             name: self.volume.to_owned(),
             event: event.into(),
@@ -333,7 +343,7 @@ impl Mover<'_> {
             ..ReportVolume::default()
         };
         loop {
-            match write(self.parts, Verb::ReportVolume(report.clone())).await {
+            match commit_verb(self.parts, Verb::ReportVolume(report.clone())).await {
                 Err(error) if error.code() == Code::Timeout => {}
                 written => return written,
             }

@@ -18,13 +18,13 @@ const WAITING_MAX: usize = 4;
 
 /// An open stream. Dropping both halves closes it.
 pub struct VolumeStream {
-    pub to: Sender,
-    pub from: Receiver,
+    pub to: VolumeSender,
+    pub from: VolumeReceiver,
 }
 
-pub struct Sender(mpsc::Sender<ReachRequest>);
+pub struct VolumeSender(mpsc::Sender<ReachRequest>);
 
-pub struct Receiver(Responses);
+pub struct VolumeReceiver(Responses);
 
 impl VolumeStream {
     /// Opens a stream to a node; `what` is about volumes.
@@ -38,13 +38,13 @@ impl VolumeStream {
         let requests = ReceiverStream::new(requests).map(Ok).boxed();
         let from = parts.reach.reach(reach, requests, false).await?;
         Ok(Self {
-            to: Sender(to),
-            from: Receiver(from),
+            to: VolumeSender(to),
+            from: VolumeReceiver(from),
         })
     }
 }
 
-impl Sender {
+impl VolumeSender {
     /// Sends data or marks its end; waits while the node is slow.
     pub async fn send(&self, item: reach_request::Item) -> Result<()> {
         let request = ReachRequest { item: Some(item) };
@@ -53,7 +53,7 @@ impl Sender {
     }
 }
 
-impl Receiver {
+impl VolumeReceiver {
     /// Returns the next data; `None` at the end. Fails with the node's error, or when nothing
     /// arrives for `limit`.
     pub async fn next(&mut self, limit: Duration) -> Result<Option<ReachData>> {

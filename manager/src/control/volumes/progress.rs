@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::mover::affects_volumes;
-use super::{WRITE_TIMEOUT, list_on_node, write};
+use super::{WRITE_TIMEOUT, commit_verb, list_on_node};
 use crate::control::parts::Parts;
 use crate::control::reach::describe_caller;
 use crate::control::stream::shutdown_error;
@@ -58,7 +58,7 @@ pub async fn start_move(
         name: name.clone(),
         action: Some(Action::Move(asked)),
     };
-    write(parts, Verb::ChangeVolume(change)).await?;
+    commit_verb(parts, Verb::ChangeVolume(change)).await?;
     let deadline = Instant::now() + WRITE_TIMEOUT;
     parts.follow.fresh_world(deadline).await?;
     let (sender, receiver) = mpsc::channel(4);

@@ -16,7 +16,7 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ChangeVolume, DiscardVolume, Node, RemoveVolume, ReportVolume};
 use skep_proto::{Error, Result};
 
-use super::write;
+use super::commit_verb;
 use crate::clock::now_ns;
 use crate::control::parts::Parts;
 use crate::control::reach::Responses;
@@ -51,23 +51,23 @@ pub(super) fn check_removable(world: &World, node: &Node, asked: &mut RemoveVolu
         action: Some(Action::Discard(discard)),
     }));
     execute(world, &request, now_ns(), Seed(0))?;
-    asked.force |= record.copy_on(node.id()).is_some();
+    asked.force |= record.copy_on_node(node.id()).is_some();
     Ok(())
 }
 
 /// Records that a node's engine no longer has the volume.
-pub(super) async fn record_deleted(parts: &Parts, name: &str, node_id: &str) -> Result<()> {
+pub(super) async fn record_copy_deleted(parts: &Parts, name: &str, node_id: &str) -> Result<()> {
     let report = ReportVolume {
         name: name.to_owned(),
         event: Event::Deleted.into(),
         node_id: node_id.to_owned(),
         ..ReportVolume::default()
     };
-    write(parts, Verb::ReportVolume(report)).await
+    commit_verb(parts, Verb::ReportVolume(report)).await
 }
 
 /// Passes the node's responses on, and records the removal before the one that confirms it.
-pub(super) fn record_on_success(
+pub(super) fn record_removal_on_success(
     parts: Arc<Parts>,
     name: String,
     node_id: String,
@@ -78,7 +78,7 @@ pub(super) fn record_on_success(
         async move {
             let response = response?;
             if matches!(&response.item, Some(Item::End(end)) if end.error.is_empty()) {
-                record_deleted(&parts, &name, &node_id).await?;
+                record_copy_deleted(&parts, &name, &node_id).await?;
             }
             Ok(response)
         }

@@ -31,7 +31,7 @@ impl Broker {
     }
 
     /// Makes log subscriptions of these services, whose tasks were placed or removed, check again.
-    pub fn refresh(&self, services: &BTreeSet<ServiceId>) {
+    pub fn refresh_for_services(&self, services: &BTreeSet<ServiceId>) {
         if services.is_empty() {
             return;
         }
@@ -46,7 +46,7 @@ impl Broker {
     }
 
     /// Returns the subscription that a node's request belongs to. Its id is `term.serial.part`.
-    pub fn find(&self, part: &str) -> Option<Arc<Subscription>> {
+    pub fn find_subscription(&self, part: &str) -> Option<Arc<Subscription>> {
         let serial = part.split('.').nth(1)?.parse().ok()?;
         self.0.lock().get(&serial).cloned()
     }
@@ -72,7 +72,7 @@ pub(super) fn subscribe(
     }
     let term = term.clone();
     tokio::spawn(async move {
-        subscription::drive(&term, &subscription).await;
+        subscription::run_subscription(&term, &subscription).await;
         term.logs.0.lock().remove(&serial);
     });
     Ok(responses)

@@ -15,7 +15,7 @@ mod subscription;
 mod tracker;
 
 pub(super) use broker::Broker;
-pub(super) use publish::publish;
+pub(super) use publish::relay_node_logs;
 pub use stream::LogStream;
 
 use std::collections::BTreeMap;

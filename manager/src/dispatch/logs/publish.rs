@@ -19,7 +19,7 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// Relays a node's lines at the reader's pace. Returns `Ok` when the reader is gone.
-pub async fn publish(
+pub async fn relay_node_logs(
     term: &Arc<LeadershipTerm>,
     node_id: &str,
     mut inbound: Streaming<LogsPublished>,
@@ -31,7 +31,7 @@ pub async fn publish(
         return Ok(());
     };
     let part = message.subscription_id.clone();
-    let Some(subscription) = term.logs.find(&part) else {
+    let Some(subscription) = term.logs.find_subscription(&part) else {
         return Ok(());
     };
     if !subscription.tracker().mark_streaming(&part, node_id) {
@@ -79,11 +79,13 @@ async fn relay_message(
     message: LogsPublished,
 ) -> bool {
     if !message.error.is_empty() {
-        subscription.tracker().record_problem(part, &message.error);
+        subscription
+            .tracker()
+            .record_missing_reason(part, &message.error);
         subscription.changed.notify_one();
     }
     let world = term.world();
-    let read = subscription.relay(&world, part, message.lines).await;
+    let read = subscription.relay_lines(&world, part, message.lines).await;
     !read || message.end || !subscription.tracker().is_active(part)
 }
 

@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::broker::{WAITING_MAX, subscribe};
 use crate::control::Logs;
-use crate::dispatch::lead::{LeaderLocation, forwarded_request, retry_until_leader};
+use crate::dispatch::lead::{LeaderLocation, forwarded_request, retry_until_leader_responds};
 use crate::dispatch::{Dispatcher, MESSAGE_BYTES_MAX};
 
 /// How far a request to a new leader reaches back before the newest relayed line. Older lines were
@@ -42,7 +42,7 @@ impl Stream for LogStream {
     }
 }
 
-type Source = BoxStream<'static, Result<LogsResponse>>;
+type LeaderLogStream = BoxStream<'static, Result<LogsResponse>>;
 
 impl Dispatcher {
     /// Streams the logs of a service or task, on any manager. `forwarded`: another manager sent the
@@ -52,9 +52,9 @@ impl Dispatcher {
     /// The reference is unknown or ambiguous, neither stdout nor stderr is requested, or no leader
     /// was found in 10 s.
     pub async fn stream_logs(&self, request: LogsRequest, forwarded: bool) -> Result<LogStream> {
-        let source = self.find_source(&request, forwarded).await?;
+        let source = self.open_log_source_with_retry(&request, forwarded).await?;
         let (out, responses) = mpsc::channel(WAITING_MAX);
-        let reader = Reader {
+        let reader = ResumingLogReader {
             dispatcher: self.clone(),
             forwarded,
             resume: ResumeState::new(request),
@@ -71,12 +71,20 @@ impl Dispatcher {
     }
 
     /// Retries until some manager leads and answers.
-    async fn find_source(&self, request: &LogsRequest, forwarded: bool) -> Result<Source> {
-        retry_until_leader(forwarded, || self.open_source(request, forwarded)).await
+    async fn open_log_source_with_retry(
+        &self,
+        request: &LogsRequest,
+        forwarded: bool,
+    ) -> Result<LeaderLogStream> {
+        retry_until_leader_responds(forwarded, || self.open_log_source(request, forwarded)).await
     }
 
-    async fn open_source(&self, request: &LogsRequest, forwarded: bool) -> Result<Source> {
-        let channel = match self.leader(forwarded).await? {
+    async fn open_log_source(
+        &self,
+        request: &LogsRequest,
+        forwarded: bool,
+    ) -> Result<LeaderLogStream> {
+        let channel = match self.locate_leader(forwarded).await? {
             LeaderLocation::Us(term) => {
                 return Ok(ReceiverStream::new(subscribe(&term, request.clone())?).boxed());
             }
@@ -101,14 +109,14 @@ impl Logs for Dispatcher {
     }
 }
 
-struct Reader {
+struct ResumingLogReader {
     dispatcher: Dispatcher,
     forwarded: bool,
     resume: ResumeState,
 }
 
-impl Reader {
-    async fn run(mut self, mut source: Source, out: &mpsc::Sender<Result<LogsResponse>>) {
+impl ResumingLogReader {
+    async fn run(mut self, mut source: LeaderLogStream, out: &mpsc::Sender<Result<LogsResponse>>) {
         // A manager that forwarded the call here finds the next leader itself.
         let resumes = self.resume.request.follow && !self.forwarded;
         while let Some(response) = source.next().await {
@@ -122,8 +130,10 @@ impl Reader {
                     continue;
                 }
                 Err(error) if error.is_retryable() && resumes => {
-                    let request = self.resume.request();
-                    self.dispatcher.find_source(&request, false).await
+                    let request = self.resume.resume_request();
+                    self.dispatcher
+                        .open_log_source_with_retry(&request, false)
+                        .await
                 }
                 Err(error) => Err(error),
             };
@@ -160,7 +170,7 @@ impl ResumeState {
     }
 
     /// Returns the log request for the next leader.
-    fn request(&mut self) -> LogsRequest {
+    fn resume_request(&mut self) -> LogsRequest {
         self.before = self.relayed.clone();
         let mut request = self.request.clone();
         if let Some(newest) = self.relayed.values().copied().max() {
@@ -186,7 +196,7 @@ impl ResumeState {
                         }
                     }
                 }
-                self.forget_old();
+                self.forget_old_tasks();
                 (!batch.lines.is_empty()).then_some(response)
             }
             logs_response::Item::Source(source) => self
@@ -199,7 +209,7 @@ impl ResumeState {
 
     /// Forgets tasks whose last lines no leader will be asked for again: while logs are followed, new
     /// tasks may come forever.
-    fn forget_old(&mut self) {
+    fn forget_old_tasks(&mut self) {
         if self.relayed.len() < self.tasks_max {
             return;
         }
@@ -239,14 +249,14 @@ mod tests {
             tail: Some(3),
             ..LogsRequest::default()
         });
-        assert_eq!(resume.request().tail, Some(3));
+        assert_eq!(resume.resume_request().tail, Some(3));
         let now = 100 * OVERLAP_NS;
         assert!(
             resume
                 .drop_duplicates(batch(&[("t1", now), ("t1", now), ("t2", now - 5)]))
                 .is_some()
         );
-        let request = resume.request();
+        let request = resume.resume_request();
         assert_eq!((request.tail, request.since_ns), (None, now - OVERLAP_NS));
         assert!(
             resume
@@ -277,7 +287,7 @@ mod tests {
         }
         assert!(resume.relayed.len() <= TASKS_MAX);
         assert!(resume.introduced.len() <= TASKS_MAX);
-        let since_ns = resume.request().since_ns;
+        let since_ns = resume.resume_request().since_ns;
         assert_eq!(since_ns, 19_999 * second_ns - OVERLAP_NS);
         for at_s in 19_989..20_000 {
             let again = batch(&[(&format!("t{at_s}"), at_s * second_ns)]);

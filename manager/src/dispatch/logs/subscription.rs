@@ -65,7 +65,7 @@ impl Subscription {
 
     /// Relays a node's lines, once no other node has older ones and the reader has room. Returns
     /// false when the reader is gone.
-    pub async fn relay(&self, world: &World, part: &str, lines: Vec<LogLine>) -> bool {
+    pub async fn relay_lines(&self, world: &World, part: &str, lines: Vec<LogLine>) -> bool {
         let lines = self.tracker().filter_new_lines(part, lines);
         let mut lines = lines.into_iter().peekable();
         while let Some(at_ns) = lines.peek().map(|line| line.at_ns) {
@@ -97,7 +97,7 @@ impl Subscription {
         }
         // Lines count as relayed only now, because they are requested again if the stream breaks
         // earlier.
-        self.tracker().record_relayed(newest);
+        self.tracker().record_relayed_positions(newest);
         true
     }
 
@@ -128,7 +128,7 @@ fn hostname(world: &World, node_id: &str) -> String {
 }
 
 /// Runs a log subscription until it is complete or its reader is gone.
-pub(super) async fn drive(term: &LeadershipTerm, subscription: &Subscription) {
+pub(super) async fn run_subscription(term: &LeadershipTerm, subscription: &Subscription) {
     let lost = tokio::select! {
         biased;
         () = term.token.cancelled() => true,
@@ -138,7 +138,7 @@ pub(super) async fn drive(term: &LeadershipTerm, subscription: &Subscription) {
     subscription.done.cancel();
     for (part, node_id) in subscription.tracker().active_requests() {
         if let Some(session) = term.roster.session(&node_id) {
-            session.mailbox.unsubscribe(&part);
+            session.mailbox.unsubscribe_logs(&part);
         }
     }
     if lost {
@@ -175,13 +175,13 @@ async fn reconcile_requests(term: &LeadershipTerm, subscription: &Subscription) 
         }
         for (part, node_id) in &next.stop {
             if let Some(session) = term.roster.session(node_id) {
-                session.mailbox.unsubscribe(part);
+                session.mailbox.unsubscribe_logs(part);
             }
         }
         for (node_id, serial, ask) in next.ask {
             let part = ask.id.clone();
             let session = term.roster.session(&node_id);
-            if !session.is_some_and(|s| s.serial == serial && s.mailbox.subscribe(ask)) {
+            if !session.is_some_and(|s| s.serial == serial && s.mailbox.subscribe_logs(ask)) {
                 let outcome =
                     StreamOutcome::Missing("the log request could not be sent to it".to_owned());
                 subscription.tracker().mark_ended(&part, outcome, now_ns);
@@ -241,7 +241,7 @@ mod tests {
             let part = &parts[n].0;
             assert!(
                 subscription
-                    .relay(&world, part, lines(task_id, times))
+                    .relay_lines(&world, part, lines(task_id, times))
                     .await
             );
             subscription.turns.leave(part);

@@ -137,12 +137,12 @@ impl RequestTracker {
         now_ns: u64,
     ) -> NextActions {
         let mut next = NextActions::default();
-        self.forget_removed(wanted, &mut next);
+        self.forget_removed_tasks(wanted, &mut next);
         self.drop_silent_nodes(&session_of, now_ns, &mut next);
         for (node_id, task_ids) in self.unrequested_tasks(wanted, &session_of, now_ns) {
             match session_of(&node_id) {
                 Some(session) => self.request_logs(&node_id, session, task_ids, now_ns, &mut next),
-                None => self.mark_missing(&node_id, "it is not connected to the leader"),
+                None => self.mark_node_missing(&node_id, "it is not connected to the leader"),
             }
         }
         for (node_id, (reason, said)) in &mut self.missing {
@@ -187,14 +187,14 @@ impl RequestTracker {
         };
         if let StreamOutcome::Missing(reason) = outcome {
             let node_id = part.node_id.clone();
-            self.mark_missing(&node_id, &reason);
+            self.mark_node_missing(&node_id, &reason);
         }
     }
 
     /// Records why a node's lines are missing while others still arrive.
-    pub fn record_problem(&mut self, id: &str, reason: &str) {
+    pub fn record_missing_reason(&mut self, id: &str, reason: &str) {
         if let Some(node_id) = self.parts.get(id).map(|p| p.node_id.clone()) {
-            self.mark_missing(&node_id, reason);
+            self.mark_node_missing(&node_id, reason);
         }
     }
 
@@ -216,7 +216,7 @@ impl RequestTracker {
     }
 
     /// Records relayed lines. `newest`: time of each task's last one.
-    pub fn record_relayed(&mut self, newest: BTreeMap<String, i64>) {
+    pub fn record_relayed_positions(&mut self, newest: BTreeMap<String, i64>) {
         for (task_id, at_ns) in newest {
             let seen = self.relayed.entry(task_id).or_insert(at_ns);
             *seen = at_ns.max(*seen);
@@ -237,7 +237,7 @@ impl RequestTracker {
         self.parts.get(id).is_some_and(NodeRequest::is_active)
     }
 
-    fn mark_missing(&mut self, node_id: &str, reason: &str) {
+    fn mark_node_missing(&mut self, node_id: &str, reason: &str) {
         self.missing
             .entry(node_id.to_owned())
             .or_insert_with(|| (reason.to_owned(), false));
@@ -245,7 +245,7 @@ impl RequestTracker {
 
     /// Drops tasks without a task record. No log lines follow, because records outlive tasks by
     /// far.
-    fn forget_removed(&mut self, wanted: &[RequestedTask], next: &mut NextActions) {
+    fn forget_removed_tasks(&mut self, wanted: &[RequestedTask], next: &mut NextActions) {
         let kept: BTreeSet<&str> = wanted.iter().map(|w| w.task_id.as_str()).collect();
         self.parts.retain(|id, part| {
             part.tasks.retain(|task_id| kept.contains(task_id.as_str()));
@@ -282,7 +282,7 @@ impl RequestTracker {
             }
         }
         for (node_id, reason) in lost {
-            self.mark_missing(&node_id, reason);
+            self.mark_node_missing(&node_id, reason);
         }
     }
 
@@ -320,7 +320,7 @@ impl RequestTracker {
         if !self.request.follow {
             let attempts = self.attempts.entry(node_id.to_owned()).or_default();
             if *attempts >= ATTEMPTS_MAX {
-                self.mark_missing(node_id, "its log stream keeps failing");
+                self.mark_node_missing(node_id, "its log stream keeps failing");
                 return;
             }
             *attempts += 1;
@@ -469,7 +469,7 @@ mod tests {
                 .len(),
             1
         );
-        tracker.record_relayed([("t1".to_owned(), 10)].into());
+        tracker.record_relayed_positions([("t1".to_owned(), 10)].into());
         let next = tracker.reconcile(&tasks, |_| None, 1);
         assert_eq!(next.gaps.len(), 1);
         let next = tracker.reconcile(&tasks, |_| Some(2), 2);
@@ -511,8 +511,8 @@ mod tests {
             .id
             .clone();
         assert!(tracker.mark_streaming(&id, "n1"));
-        tracker.record_problem(&id, "no such container");
-        tracker.record_problem(&id, "no such container");
+        tracker.record_missing_reason(&id, "no such container");
+        tracker.record_missing_reason(&id, "no such container");
         assert_eq!(tracker.reconcile(&tasks, |_| Some(1), 1).gaps.len(), 1);
         assert!(tracker.is_active(&id));
     }

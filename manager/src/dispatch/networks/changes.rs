@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_core::state::World;
 use skep_core::state::network::attached;
 use skep_core::state::service::scaling::hold_ns;
-use skep_core::state::service::sleep::is_closing;
+use skep_core::state::service::sleep::is_about_to_sleep;
 use skep_proto::grants::Owned;
 use skep_proto::id::{NodeId, TaskId};
 use skep_proto::objects::Identified;
@@ -13,7 +13,7 @@ use skep_proto::v1::{
     AttachedContainer, Network, NetworkAddress, Node, NodeState, Service, Task, TaskState,
 };
 
-use super::tables::{encryption, host_addr, own_addrs, supports_ipv6};
+use super::tables::{data_path_addr, node_encryption_keys, reported_addrs, supports_ipv6};
 
 /// Ids of network and service; or of network and node, for containers that are not tasks.
 pub type Key = (String, String);
@@ -56,7 +56,7 @@ impl Changes {
         on.chain(self.came_or_went.iter().map(String::as_str))
     }
 
-    pub fn record_task(&mut self, before: Option<&Task>, after: Option<&Task>) {
+    pub fn record_task_change(&mut self, before: Option<&Task>, after: Option<&Task>) {
         let held = |task: Option<&'_ Task>| task.is_some_and(|t| !t.held_addresses().is_empty());
         if !held(before) && !held(after) {
             return;
@@ -79,11 +79,11 @@ impl Changes {
             self.leaving.push(place);
         }
         for task in [before, after].into_iter().flatten() {
-            self.mark_task(task);
+            self.mark_task_changed(task);
         }
     }
 
-    fn mark_task(&mut self, task: &Task) {
+    fn mark_task_changed(&mut self, task: &Task) {
         for address in task.held_addresses() {
             let key = (address.network_id.clone(), task.service_id.clone());
             let which = self.members.entry(key);
@@ -96,17 +96,17 @@ impl Changes {
         }
     }
 
-    pub fn record_service(
+    pub fn record_service_change(
         &mut self,
         world: &World,
         before: Option<&Service>,
         after: Option<&Service>,
     ) {
         if let (Some(before), Some(after)) = (before, after)
-            && is_closing(before) != is_closing(after)
+            && is_about_to_sleep(before) != is_about_to_sleep(after)
         {
             for task in world.tasks_of_service(after.id()) {
-                self.mark_task(task);
+                self.mark_task_changed(task);
             }
         }
         let own = |s: Option<&'_ Service>| -> Vec<NetworkAddress> {
@@ -141,28 +141,36 @@ impl Changes {
         }
     }
 
-    pub fn record_node(&mut self, world: &World, before: Option<&Node>, after: Option<&Node>) {
+    pub fn record_node_change(
+        &mut self,
+        world: &World,
+        before: Option<&Node>,
+        after: Option<&Node>,
+    ) {
         let Some(node) = after.or(before) else { return };
-        let addr = |node: Option<&Node>| node.and_then(host_addr).map(str::to_owned);
+        let addr = |node: Option<&Node>| node.and_then(data_path_addr).map(str::to_owned);
         let moved = addr(before) != addr(after);
         let is_up = |node: Option<&Node>| node.is_some_and(|n| n.state() != NodeState::Down);
         // Hosts choose between the keys of nodes with one address by which of them is up.
-        let keys = (before.and_then(encryption), after.and_then(encryption));
+        let keys = (
+            before.and_then(node_encryption_keys),
+            after.and_then(node_encryption_keys),
+        );
         if moved || keys.0 != keys.1 || (keys.1.is_some() && is_up(before) != is_up(after)) {
             self.peers.insert(node.id().into());
         }
         // Node properties that are part of each task's entry.
         let reached = |node: Option<&Node>| {
-            let addrs = node.map(|n| own_addrs(n).to_vec());
+            let addrs = node.map(|n| reported_addrs(n).to_vec());
             (is_up(node), node.is_some_and(supports_ipv6), addrs)
         };
         if moved || reached(before) != reached(after) {
             for task in world.tasks_on_node(node.id()) {
-                self.mark_task(task);
+                self.mark_task_changed(task);
             }
         }
         let has = |node: Option<&Node>| -> Vec<AttachedContainer> {
-            node.map(|n| attached::containers_on(n).cloned().collect())
+            node.map(|n| attached::standalone_containers_on(n).cloned().collect())
                 .unwrap_or_default()
         };
         let (old, new) = (has(before), has(after));
@@ -177,7 +185,7 @@ impl Changes {
         }
     }
 
-    pub fn record_network(&mut self, before: Option<&Network>, after: Option<&Network>) {
+    pub fn record_network_change(&mut self, before: Option<&Network>, after: Option<&Network>) {
         if before.is_some() != after.is_some()
             && let Some(network) = after.or(before)
         {

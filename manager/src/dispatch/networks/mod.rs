@@ -3,7 +3,7 @@
 //! The router collects the changes of a batch of transactions ([`Changes`]) and hands them to the
 //! sessions of the affected nodes ([`NetworkSubscriptions`]); a session builds tables from them and the newest
 //! state ([`tables`]), of which it shares with other sessions what is the same for all hosts
-//! ([`PartCache`]). A swarm whose services use no networks collects nothing.
+//! ([`EncodedPartCache`]). A swarm whose services use no networks collects nothing.
 
 mod changes;
 mod parts;
@@ -13,7 +13,7 @@ pub(super) mod tables;
 mod tests;
 
 pub(super) use changes::Changes;
-pub use parts::PartCache;
+pub use parts::EncodedPartCache;
 pub use tables::SentEntries;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +45,7 @@ impl NetworkSubscriptions {
     }
 
     /// Unsubscribes the node from a network on which it has no tasks left.
-    pub fn drop_network(&self, node_id: &str, network: &str) {
+    pub fn unsubscribe_from_network(&self, node_id: &str, network: &str) {
         let mut wanted = self.0.lock();
         if let Some(nodes) = wanted.networks.get_mut(network) {
             nodes.remove(node_id);
@@ -56,7 +56,7 @@ impl NetworkSubscriptions {
     }
 
     /// Subscribes the node to changes of all other hosts.
-    pub fn add_peers(&self, node_id: &str) {
+    pub fn subscribe_to_peers(&self, node_id: &str) {
         self.0.lock().peers.insert(node_id.into());
     }
 

@@ -17,7 +17,7 @@ use skep_proto::v1::{LeaderMessage, NetworkTables};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::timeout;
 
-use super::tables::{all_peers, network_backends};
+use super::tables::{all_peer_entries, network_backends};
 
 /// Size above which sessions take turns, in bytes.
 const LARGE: usize = 256 << 10;
@@ -31,19 +31,19 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Part of the network tables that is the same for every host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TablePart {
+pub enum SharedTablePart {
     /// All members of the network with this id.
     Members(String),
     /// Peer entries of all hosts.
     Peers,
 }
 
-impl TablePart {
+impl SharedTablePart {
     fn encode(&self, world: &World) -> Bytes {
         let mut tables = NetworkTables::default();
         match self {
             Self::Members(network_id) => tables.backends = network_backends(world, network_id),
-            Self::Peers => tables.peers = all_peers(world),
+            Self::Peers => tables.peers = all_peer_entries(world),
         }
         let message = LeaderMessage {
             message: Some(Message::Networks(tables)),
@@ -58,20 +58,20 @@ type CachedEncoding = tokio::sync::Mutex<Option<(u64, Bytes)>>;
 
 /// Encoded parts, for as long as sessions wait for them.
 #[derive(Debug)]
-pub struct PartCache {
-    known: Mutex<BTreeMap<TablePart, Weak<CachedEncoding>>>,
+pub struct EncodedPartCache {
+    known: Mutex<BTreeMap<SharedTablePart, Weak<CachedEncoding>>>,
     turns: Semaphore,
     large: usize,
     taken_timeout: Duration,
 }
 
-impl Default for PartCache {
+impl Default for EncodedPartCache {
     fn default() -> Self {
         Self::with_limits(TURNS, LARGE, TAKEN_TIMEOUT)
     }
 }
 
-impl PartCache {
+impl EncodedPartCache {
     fn with_limits(turns: usize, large: usize, taken_timeout: Duration) -> Self {
         Self {
             known: Mutex::default(),
@@ -83,9 +83,9 @@ impl PartCache {
 
     /// Returns the encodings of these parts, from states that are at least as new as `version`, and
     /// the turn to send them. `newest` returns the newest state.
-    pub async fn acquire(
+    pub async fn acquire_encodings(
         &self,
-        parts: &[TablePart],
+        parts: &[SharedTablePart],
         version: u64,
         newest: impl Fn() -> Arc<World>,
     ) -> (Vec<Bytes>, SendPermit<'_>) {
@@ -104,11 +104,11 @@ impl PartCache {
             }
         }
         drop(known);
-        self.forget(parts);
+        self.evict_unused(parts);
         (encoded, turn)
     }
 
-    fn entry(&self, part: &TablePart) -> Arc<CachedEncoding> {
+    fn entry(&self, part: &SharedTablePart) -> Arc<CachedEncoding> {
         let mut known = self.known.lock();
         let encoded = known.get(part).and_then(Weak::upgrade);
         encoded.unwrap_or_else(|| {
@@ -119,7 +119,7 @@ impl PartCache {
     }
 
     /// Forgets the parts that no session waits for.
-    fn forget(&self, parts: &[TablePart]) {
+    fn evict_unused(&self, parts: &[SharedTablePart]) {
         let mut known = self.known.lock();
         for part in parts {
             if known.get(part).is_some_and(|e| e.strong_count() == 0) {
@@ -132,7 +132,7 @@ impl PartCache {
 /// Returns the known encodings that are new enough. The others are made from the newest state while
 /// further sessions wait, so that they are new enough for all of these.
 async fn fresh_encodings(
-    known: &[(&TablePart, Arc<CachedEncoding>)],
+    known: &[(&SharedTablePart, Arc<CachedEncoding>)],
     version: u64,
     newest: &impl Fn() -> Arc<World>,
 ) -> Vec<Bytes> {
@@ -189,14 +189,16 @@ mod tests {
     #[tokio::test]
     async fn sessions_that_begin_together_share_one_encoding() {
         let mut world = swarm();
-        let parts = PartCache::default();
+        let parts = EncodedPartCache::default();
         let encoded = AtomicUsize::new(0);
         let take = async |of: &World, version: u64| {
             let newest = || {
                 encoded.fetch_add(1, SeqCst);
                 Arc::new(of.clone())
             };
-            let (bytes, turn) = parts.acquire(&[TablePart::Peers], version, newest).await;
+            let (bytes, turn) = parts
+                .acquire_encodings(&[SharedTablePart::Peers], version, newest)
+                .await;
             assert!(turn.0.is_none(), "small parts need no turn");
             bytes[0].as_ptr()
         };
@@ -206,7 +208,7 @@ mod tests {
         assert_eq!(encoded.load(SeqCst), 1);
         assert!(parts.known.lock().is_empty());
 
-        let _waits = parts.entry(&TablePart::Peers);
+        let _waits = parts.entry(&SharedTablePart::Peers);
         let old = take(&world, version).await;
         apply(&mut world, [put(node("n2"))]);
         // The old one lacks changes that a session which begins now is not told any more.
@@ -219,12 +221,12 @@ mod tests {
     #[tokio::test]
     async fn large_parts_reach_all_hosts_a_few_at_a_time() {
         let world = Arc::new(swarm());
-        let parts = PartCache::with_limits(2, 0, LONG);
+        let parts = EncodedPartCache::with_limits(2, 0, LONG);
         let now = AtomicUsize::new(0);
         let most = AtomicUsize::new(0);
         let send = async || {
             let (bytes, turn) = parts
-                .acquire(&[TablePart::Peers], 1, || world.clone())
+                .acquire_encodings(&[SharedTablePart::Peers], 1, || world.clone())
                 .await;
             most.fetch_max(now.fetch_add(1, SeqCst) + 1, SeqCst);
             let connection = async {
@@ -242,9 +244,9 @@ mod tests {
     #[tokio::test]
     async fn stalled_host_blocks_others_only_briefly() {
         let world = Arc::new(swarm());
-        let parts = PartCache::with_limits(1, 0, Duration::from_millis(10));
-        let peers = [TablePart::Peers];
-        let take = || parts.acquire(&peers, 1, || world.clone());
+        let parts = EncodedPartCache::with_limits(1, 0, Duration::from_millis(10));
+        let peers = [SharedTablePart::Peers];
+        let take = || parts.acquire_encodings(&peers, 1, || world.clone());
         let (_unread, turn) = take().await;
         let (_, (_, next)) = tokio::join!(turn.release(), take());
         assert!(next.0.is_some(), "the next host has its turn");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use skep_core::state::World;
 use skep_core::state::network::{DATA_PATH_PORT_DEFAULT, MTU, attached, is_encrypted};
 use skep_core::state::service::scaling::hold_ns;
-use skep_core::state::service::sleep::is_closing;
+use skep_core::state::service::sleep::is_about_to_sleep;
 use skep_proto::grants::Owned;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
@@ -15,7 +15,7 @@ use skep_proto::v1::{
 };
 
 use super::changes::{ChangedTasks, Changes, Key, accepts_connections};
-use super::parts::TablePart;
+use super::parts::SharedTablePart;
 use super::ports::{PortRouting, ingress_ports};
 
 /// Network entries that the worker of one session has been sent.
@@ -36,7 +36,7 @@ pub struct Tables {
     /// Entries for this host alone.
     pub own: NetworkTables,
     /// Further entries, the same for every host.
-    pub shared: Vec<TablePart>,
+    pub shared: Vec<SharedTablePart>,
 }
 
 /// Returns the networks that a host needs: the ingress network, and those of these tasks and of the
@@ -53,7 +53,7 @@ pub fn needed_networks<'a>(
     }
     let through = ingress.is_some_and(|id| ids.contains(id));
     let node = world.node(node_id).into_iter();
-    let containers = node.flat_map(|n| attached::containers_on(n));
+    let containers = node.flat_map(|n| attached::standalone_containers_on(n));
     let on = containers.map(|container| container.network_id.as_str());
     ids.extend(on.filter(|id| world.network(id).is_some()));
     ids.extend(ingress);
@@ -63,7 +63,7 @@ pub fn needed_networks<'a>(
 }
 
 /// Builds the full network tables for a host.
-pub fn full_tables(world: &World, node_id: &str, sent: &mut SentEntries) -> Tables {
+pub fn build_full_tables(world: &World, node_id: &str, sent: &mut SentEntries) -> Tables {
     let (networks, peers) = needed_networks(world, node_id, world.tasks_on_node(node_id));
     let spec = world.cluster().and_then(|c| c.spec.as_ref());
     let port = spec.map(|s| s.data_path_port).filter(|port| *port != 0);
@@ -78,9 +78,9 @@ pub fn full_tables(world: &World, node_id: &str, sent: &mut SentEntries) -> Tabl
         ..SentEntries::default()
     };
     let mut shared = add_networks(world, node_id, &mut tables, sent, &networks);
-    add_attachable(world, node_id, &mut tables, sent);
+    add_attachable_networks(world, node_id, &mut tables, sent);
     if peers {
-        shared.push(TablePart::Peers);
+        shared.push(SharedTablePart::Peers);
     } else {
         let own = world.node(node_id).and_then(|n| peer_entry(n));
         tables.peers.extend(own);
@@ -93,7 +93,7 @@ pub fn full_tables(world: &World, node_id: &str, sent: &mut SentEntries) -> Tabl
 
 /// Builds the delta that brings the host to `revision`; `None` when nothing changed for it.
 /// `tasks`: the host's own tasks that are new to it.
-pub fn delta_tables(
+pub fn build_delta_tables(
     world: &World,
     node_id: &str,
     sent: &mut SentEntries,
@@ -138,10 +138,10 @@ pub fn delta_tables(
     let new = needed.difference(&sent.networks).cloned().collect();
     let mut shared = add_networks(world, node_id, &mut tables, sent, &new);
     if came_or_went || !tables.remove_networks.is_empty() {
-        add_attachable(world, node_id, &mut tables, sent);
+        add_attachable_networks(world, node_id, &mut tables, sent);
     }
     if peers && !sent.peers {
-        shared.push(TablePart::Peers);
+        shared.push(SharedTablePart::Peers);
         sent.peers = true;
     } else {
         for id in changes.iter().flat_map(|c| &c.peers) {
@@ -166,7 +166,7 @@ pub fn delta_tables(
 
 /// Adds the attachable networks, which are on every host because a container may join at any
 /// moment. Their members are sent once a container of the host has joined.
-fn add_attachable(
+fn add_attachable_networks(
     world: &World,
     node_id: &str,
     tables: &mut NetworkTables,
@@ -179,7 +179,7 @@ fn add_attachable(
     for id in open {
         if !sent.networks.contains(id) && sent.open.insert(id.to_owned()) {
             let network = world.network(id);
-            let network = network.map(|n| host_network(world, node_id, n));
+            let network = network.map(|n| build_host_network(world, node_id, n));
             tables.networks.extend(network);
         }
     }
@@ -192,11 +192,13 @@ fn add_networks(
     tables: &mut NetworkTables,
     sent: &mut SentEntries,
     networks: &BTreeSet<String>,
-) -> Vec<TablePart> {
+) -> Vec<SharedTablePart> {
     let mut members = Vec::new();
     for network in networks.iter().filter_map(|id| world.network(id)) {
-        tables.networks.push(host_network(world, node_id, network));
-        members.push(TablePart::Members(network.id().to_owned()));
+        tables
+            .networks
+            .push(build_host_network(world, node_id, network));
+        members.push(SharedTablePart::Members(network.id().to_owned()));
         sent.open.remove(network.id());
         sent.networks.insert(network.id().to_owned());
     }
@@ -213,14 +215,14 @@ pub(super) fn network_backends(world: &World, network_id: &str) -> Vec<Backends>
 }
 
 /// Builds the peer entries of all hosts.
-pub(super) fn all_peers(world: &World) -> Vec<Peer> {
+pub(super) fn all_peer_entries(world: &World) -> Vec<Peer> {
     world.nodes().filter_map(|n| peer_entry(n)).collect()
 }
 
-fn host_network(world: &World, node_id: &str, network: &Network) -> HostNetwork {
+fn build_host_network(world: &World, node_id: &str, network: &Network) -> HostNetwork {
     let spec = network.spec.clone().unwrap_or_default();
     let number = world.node(node_id).map_or(0, |node| node.number);
-    let parts = attached::node_ranges(network, number);
+    let parts = attached::node_address_ranges(network, number);
     let mtu = spec.options.get(MTU).and_then(|mtu| mtu.parse().ok());
     HostNetwork {
         encrypted: is_encrypted(&spec),
@@ -243,12 +245,12 @@ fn service_backends(
     which: &ChangedTasks,
 ) -> Option<Backends> {
     if let Some(node) = world.node(service_id) {
-        return standalone_backends(node, network_id);
+        return standalone_container_backends(node, network_id);
     }
     let service = world.service(service_id);
     let through = world.ingress().is_some_and(|n| n.id() == network_id);
-    let on_it = |task: &&Arc<Task>| address_on(task.held_addresses(), network_id).is_some();
-    let own = service.and_then(|s| address_on(&s.virtual_addresses, network_id));
+    let on_it = |task: &&Arc<Task>| address_on_network(task.held_addresses(), network_id).is_some();
+    let own = service.and_then(|s| address_on_network(&s.virtual_addresses, network_id));
     let any = world.tasks_of_service(service_id).find(on_it);
     if own.is_none() && any.is_none() {
         return None;
@@ -283,7 +285,7 @@ fn service_backends(
             Some(leading) => leading.ports_for_template(task.template_version),
             None => Some(&[][..]),
         };
-        endpoint(world, service, task, (network_id, through), ports)
+        build_task_endpoint(world, service, task, (network_id, through), ports)
     };
     match which {
         ChangedTasks::All => {
@@ -305,8 +307,8 @@ fn service_backends(
 
 /// Builds the entry of a node's containers on a network that are not tasks; `None` when there are
 /// none or the node is down.
-fn standalone_backends(node: &Node, network_id: &str) -> Option<Backends> {
-    let node_addr = host_addr(node).unwrap_or_default();
+fn standalone_container_backends(node: &Node, network_id: &str) -> Option<Backends> {
+    let node_addr = data_path_addr(node).unwrap_or_default();
     let endpoint = |container: &AttachedContainer| Endpoint {
         task_id: container.id.clone(),
         name: container.name.clone(),
@@ -317,7 +319,8 @@ fn standalone_backends(node: &Node, network_id: &str) -> Option<Backends> {
         ready: true,
         ..Endpoint::default()
     };
-    let here = attached::containers_on(node).filter(|container| container.network_id == network_id);
+    let here = attached::standalone_containers_on(node)
+        .filter(|container| container.network_id == network_id);
     let endpoints: Vec<Endpoint> = here.map(endpoint).collect();
     let is_there = node.state() != NodeState::Down && !endpoints.is_empty();
     is_there.then(|| Backends {
@@ -330,14 +333,14 @@ fn standalone_backends(node: &Node, network_id: &str) -> Option<Backends> {
     })
 }
 
-fn endpoint(
+fn build_task_endpoint(
     world: &World,
     service: Option<&Arc<Service>>,
     task: &Arc<Task>,
     (network_id, through): (&str, bool),
     ports: Option<&[PortConfig]>,
 ) -> Option<Endpoint> {
-    let address = address_on(task.held_addresses(), network_id)?;
+    let address = address_on_network(task.held_addresses(), network_id)?;
     let node = world.node(&task.node_id);
     let template = service.and_then(|s| s.template(task.template_version));
     let spec = template.and_then(|t| t.task.as_ref());
@@ -345,10 +348,10 @@ fn endpoint(
     let aliases = attachments
         .filter(|a| a.network == network_id)
         .flat_map(|a| &a.aliases);
-    let node_addr = node.and_then(|n| host_addr(n)).unwrap_or_default();
-    let node_addrs = node.filter(|_| through).map(|n| own_addrs(n).to_vec());
+    let node_addr = node.and_then(|n| data_path_addr(n)).unwrap_or_default();
+    let node_addrs = node.filter(|_| through).map(|n| reported_addrs(n).to_vec());
     let lost = node.is_none_or(|n| n.state() == NodeState::Down);
-    let is_closed = service.is_some_and(|service| is_closing(service));
+    let is_closed = service.is_some_and(|service| is_about_to_sleep(service));
     Some(Endpoint {
         task_id: task.id().to_owned(),
         name: task.short_name(),
@@ -362,7 +365,10 @@ fn endpoint(
     })
 }
 
-fn address_on<'a>(all: &'a [NetworkAddress], network_id: &str) -> Option<&'a NetworkAddress> {
+fn address_on_network<'a>(
+    all: &'a [NetworkAddress],
+    network_id: &str,
+) -> Option<&'a NetworkAddress> {
     all.iter().find(|address| address.network_id == network_id)
 }
 
@@ -378,7 +384,7 @@ pub(super) fn supports_ipv6(node: &Node) -> bool {
 }
 
 /// Returns all addresses that a host reports as its own.
-pub(super) fn own_addrs(node: &Node) -> &[String] {
+pub(super) fn reported_addrs(node: &Node) -> &[String] {
     let description = node.description.as_ref();
     description.map_or(&[], |d| d.addrs.as_slice())
 }
@@ -386,8 +392,8 @@ pub(super) fn own_addrs(node: &Node) -> &[String] {
 fn peer_entry(node: &Node) -> Option<Peer> {
     Some(Peer {
         node_id: node.id().to_owned(),
-        addr: host_addr(node)?.to_owned(),
-        encryption: encryption(node).cloned(),
+        addr: data_path_addr(node)?.to_owned(),
+        encryption: node_encryption_keys(node).cloned(),
         // A node that is down yields its address to any other, also to an older one that is back.
         since_ns: match node.state() {
             NodeState::Down => 0,
@@ -397,13 +403,13 @@ fn peer_entry(node: &Node) -> Option<Peer> {
 }
 
 /// Returns the encryption keys of a host, if it reported any.
-pub(super) fn encryption(node: &Node) -> Option<&Encryption> {
+pub(super) fn node_encryption_keys(node: &Node) -> Option<&Encryption> {
     let description = node.description.as_ref()?;
     description.encryption.as_ref()
 }
 
 /// Returns the address at which a host receives overlay traffic, if known.
-pub fn host_addr(node: &Node) -> Option<&str> {
+pub fn data_path_addr(node: &Node) -> Option<&str> {
     let said = node.description.as_ref().map_or("", |d| &d.data_addr);
     let seen = node.status.as_ref().map_or("", |s| &s.addr);
     [said, seen].into_iter().find(|addr| !addr.is_empty())

@@ -1,6 +1,6 @@
 //! Cloned hosts, and hosts that have seen a newer state.
 
-use skep_core::state::node::newer_term;
+use skep_core::state::node::reported_newer_term;
 use skep_proto::v1::*;
 use skep_proto::{Code, Error};
 
@@ -88,7 +88,7 @@ async fn node_with_newer_term_waits_until_term_is_raised() {
         assert!(worker.end().await.message().contains("outdated term 1"));
     }
     assert_eq!(manager.swarm.verbs().len(), 1);
-    assert_eq!(newer_term(&node(&manager)), Some(5));
+    assert_eq!(reported_newer_term(&node(&manager)), Some(5));
     assert!(node(&manager).is_awaited());
 
     let swarm = Swarm::leading([put(cluster()), put(node(&manager))]);

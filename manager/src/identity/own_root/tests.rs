@@ -61,7 +61,10 @@ fn every_key_type_and_encoding_yields_a_usable_root() {
         let own = parse_custom_root(&asked, now_ns()).unwrap().unwrap();
         let root = own.root_ca().clone();
         assert_eq!(root.digest, root_digest(&root.cert_pem), "{form}");
-        assert!(same_certificate(&root.cert_pem, &asked.ca_cert), "{form}");
+        assert!(
+            is_same_certificate(&root.cert_pem, &asked.ca_cert),
+            "{form}"
+        );
         assert!(
             root.key_pem.starts_with(b"-----BEGIN PRIVATE KEY"),
             "{form}"

@@ -85,13 +85,13 @@ fn manifest_url(image: &str) -> Option<(String, String)> {
 const HUB: &str = "registry-1.docker.io";
 
 /// Whether the image is on Docker Hub, which counts what engines read.
-pub fn is_on_hub(image: &str) -> bool {
+pub fn is_on_docker_hub(image: &str) -> bool {
     manifest_url(image).is_some_and(|(url, _)| url.starts_with(&format!("https://{HUB}/")))
 }
 
 impl RegistryClient {
     /// Returns the digest of an image's tag. `auth`: credentials, as in a container's spec.
-    pub async fn digest(&self, image: &str, auth: &str) -> Result<String, LookupError> {
+    pub async fn look_up_digest(&self, image: &str, auth: &str) -> Result<String, LookupError> {
         let asked =
             tokio::time::timeout(TIMEOUT, self.fetch_digest(image, parse_credentials(auth))).await;
         asked.unwrap_or_else(|_| {
@@ -160,13 +160,13 @@ impl RegistryClient {
     ) -> Result<HeaderValue, LookupError> {
         let denied = |why: &str| LookupError::Denied(why.to_owned());
         if !own.registrytoken.is_empty() {
-            return header_value(format!("Bearer {}", own.registrytoken));
+            return to_header_value(format!("Bearer {}", own.registrytoken));
         }
         let basic = match own.username.as_str() {
             "" => None,
             user => {
                 let pair = STANDARD.encode(format!("{user}:{}", own.password));
-                Some(header_value(format!("Basic {pair}"))?)
+                Some(to_header_value(format!("Basic {pair}"))?)
             }
         };
         let (scheme, parameters) = challenge.split_once(' ').unwrap_or((challenge, ""));
@@ -208,7 +208,7 @@ impl RegistryClient {
         let token: Token = serde_json::from_slice(&body).unwrap_or_default();
         let tokens = [token.token, token.access_token];
         match tokens.iter().find(|token| !token.is_empty()) {
-            Some(token) => header_value(format!("Bearer {token}")),
+            Some(token) => to_header_value(format!("Bearer {token}")),
             None => Err(denied("returned no token")),
         }
     }
@@ -231,7 +231,7 @@ impl RegistryClient {
         let stream = connect(&format!("{host}:{port}")).await;
         let host = host.trim_matches(['[', ']']);
         let stream = stream.map_err(|error| lost(&error))?;
-        let stream = https::handshake(stream, host, self.authorities.as_deref()).await;
+        let stream = https::tls_handshake(stream, host, self.authorities.as_deref()).await;
         let response = send_request(stream.map_err(LookupError::Unreachable)?, request).await;
         let (head, body) = response.map_err(|error| lost(&error))?.into_parts();
         let body = Limited::new(body, TOKEN_BYTES_MAX).collect().await;
@@ -246,7 +246,7 @@ fn rate_limit_error(headers: &HeaderMap) -> LookupError {
     LookupError::Limited(seconds.map(Duration::from_secs))
 }
 
-fn header_value(text: String) -> Result<HeaderValue, LookupError> {
+fn to_header_value(text: String) -> Result<HeaderValue, LookupError> {
     let value = HeaderValue::from_str(&text);
     let mut value = value.map_err(|_| {
         LookupError::Denied("cannot be sent these credentials: invalid characters".to_owned())

@@ -54,7 +54,9 @@ async fn token_uses_credentials_and_lookup_costs_no_pull() {
     ])
     .await;
     let auth = STANDARD.encode(r#"{"username":"u","password":"p"}"#);
-    let found = registries.digest(&format!("{addr}/a/web:1"), &auth).await;
+    let found = registries
+        .look_up_digest(&format!("{addr}/a/web:1"), &auth)
+        .await;
     assert_eq!(found.as_deref(), Ok(DIGEST));
     let asked = asked.await.unwrap();
     assert!(asked[0].starts_with("HEAD /v2/a/web/manifests/1 HTTP/1.1"));
@@ -77,7 +79,9 @@ async fn basic_authentication_and_redirects_are_followed() {
     ])
     .await;
     let auth = URL_SAFE.encode(r#"{"username":"u","password":"p"}"#);
-    let found = registries.digest(&format!("{addr}/web:1"), &auth).await;
+    let found = registries
+        .look_up_digest(&format!("{addr}/web:1"), &auth)
+        .await;
     assert_eq!(found.as_deref(), Ok(DIGEST));
     let asked = asked.await.unwrap();
     assert!(asked[2].starts_with("HEAD /v2/b/web/manifests/1"));
@@ -105,7 +109,9 @@ async fn denial_is_distinguished_from_rate_limit() {
     ];
     for (answers, fault) in cases {
         let (addr, registries, _asked) = registry(answers).await;
-        let found = registries.digest(&format!("{addr}/web:1"), "").await;
+        let found = registries
+            .look_up_digest(&format!("{addr}/web:1"), "")
+            .await;
         assert_eq!(found, Err(fault));
     }
 }
@@ -125,7 +131,7 @@ fn image_resolves_to_its_registry_address() {
     ] {
         assert_eq!(manifest_url(image).unwrap().0, url);
     }
-    assert!(is_on_hub("web:1") && !is_on_hub("r.io/web:1"));
+    assert!(is_on_docker_hub("web:1") && !is_on_docker_hub("r.io/web:1"));
     let from = "https://r.io/v2/".parse().unwrap();
     assert_eq!(redirect_target(&from, "http://r.io/v2/"), None);
 }
@@ -239,17 +245,17 @@ async fn a_real_registry_names_the_digest_of_a_tag() {
         let auth = serde_json::json!({"username": USER, "password": password});
         STANDARD.encode(auth.to_string())
     };
-    let found = registries.digest(&image, &auth(PASSWORD)).await;
+    let found = registries.look_up_digest(&image, &auth(PASSWORD)).await;
     assert_eq!(found, Ok(digest_of(&manifest)));
     for auth in [auth("beeswax"), String::new()] {
-        let refused = registries.digest(&image, &auth).await;
+        let refused = registries.look_up_digest(&image, &auth).await;
         assert!(
             matches!(refused, Err(LookupError::Denied(_))),
             "{refused:?}"
         );
     }
     let other = format!("{addr}/team/web:2");
-    let none = registries.digest(&other, &auth(PASSWORD)).await;
+    let none = registries.look_up_digest(&other, &auth(PASSWORD)).await;
     let why = "has no such image".to_owned();
     assert_eq!(none, Err(LookupError::Unreachable(why)));
 }

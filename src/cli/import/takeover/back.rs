@@ -4,13 +4,13 @@ use std::time::Instant;
 
 use futures_util::future::join_all;
 use serde_json::Value;
-use skep_docker::import::plan::{ExistingNames, text_at};
+use skep_docker::import::plan::{ExistingNames, str_at_pointer};
 use skep_docker::import::takeover::old::{
-    Activity, OldService, OldSwarm, has_ended, is_running, should_run,
+    OldService, OldSwarm, ServiceActivity, has_ended, is_running, should_run,
 };
-use skep_docker::import::takeover::pause::replicas;
-use skep_docker::import::takeover::setup::{convert_services, kept_subnets};
-use skep_docker::import::takeover::{LABEL, NewSwarm, is_pending};
+use skep_docker::import::takeover::pause::replica_count;
+use skep_docker::import::takeover::setup::{convert_services, networks_with_custom_subnets};
+use skep_docker::import::takeover::{LABEL, NewSwarm, is_takeover_pending};
 use skep_docker::import::volumes::node_on_same_host;
 use skep_proto::names::STANDBY_LABEL;
 use skep_proto::objects::Identified;
@@ -18,15 +18,15 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Service, SetStopped, VolumeKind};
 use skep_proto::{Code, Error, Result};
 
-use super::{POLL_INTERVAL, PROXY_WAIT, Takeover, fetch_new_swarm};
-use crate::cli::stack::apply::{remove_network, remove_service};
+use super::{POLL_INTERVAL, PROXY_WAIT, Takeover, fetch_target_swarm};
+use crate::cli::stack::apply::{remove_network_request, remove_service_request};
 use crate::cli::{CommandError, CommandResult, Exit};
 use crate::ui::Ui;
 
 const UNFINISHED: &str =
     "the switch back to the Docker Swarm is incomplete: run the command again with --back";
 
-fn unfinished(error: Error) -> Error {
+fn with_retry_hint(error: Error) -> Error {
     error.hint(UNFINISHED)
 }
 
@@ -39,19 +39,23 @@ impl Takeover<'_> {
         has_started: bool,
     ) -> CommandResult {
         // Nothing is stopped here unless the Docker Swarm answers.
-        let old = self.docker.snapshot().await.map_err(unfinished)?;
+        let old = self
+            .docker
+            .fetch_snapshot()
+            .await
+            .map_err(with_retry_hint)?;
         let current = old
             .services
             .iter()
             .filter(|now| services.iter().any(|s| s.id == now.id));
         let mut current: Vec<OldService> = current.cloned().collect();
-        let is_paused = |service: &OldService| service.activity == Activity::Paused;
+        let is_paused = |service: &OldService| service.activity == ServiceActivity::Paused;
         let any_paused = current.iter().any(is_paused);
         if any_paused {
             ui.status("Switching back to the Docker Swarm");
         }
         match self
-            .withdraw_services(ui, &old, &mut current, has_started)
+            .stop_skep_services(ui, &old, &mut current, has_started)
             .await
         {
             Ok(()) => {}
@@ -96,14 +100,14 @@ impl Takeover<'_> {
     }
 
     /// Stops the services in this swarm, and updates their records with volumes that have moved.
-    async fn withdraw_services(
+    async fn stop_skep_services(
         &self,
         ui: &mut Ui,
         old: &OldSwarm,
         services: &mut [OldService],
         has_started: bool,
     ) -> Result<()> {
-        let new = fetch_new_swarm(&self.client).await?;
+        let new = fetch_target_swarm(&self.client).await?;
         let mut own = Vec::new();
         for service in services.iter_mut() {
             let Some(found) = new.service(&service.name) else {
@@ -111,9 +115,9 @@ impl Takeover<'_> {
             };
             let is_idle = found.is_stopped()
                 || (found.replicas() == 0 && !found.is_global() && !found.is_job());
-            if service.activity == Activity::Paused {
+            if service.activity == ServiceActivity::Paused {
                 self.record_volume_hosts(old, &new, found, service).await?;
-            } else if !is_pending(found) && !is_idle {
+            } else if !is_takeover_pending(found) && !is_idle {
                 ui.warning(&format!(
                     "service {} stays in this swarm because it was not paused by a takeover",
                     service.name
@@ -124,15 +128,16 @@ impl Takeover<'_> {
         }
         self.put_on_standby(&own, has_started).await?;
         let all: Vec<&OldService> = services.iter().collect();
-        let kept = kept_subnets(&convert_services(old, &all, &ExistingNames::default()));
+        let kept =
+            networks_with_custom_subnets(&convert_services(old, &all, &ExistingNames::default()));
         if kept.is_empty() {
             return Ok(());
         }
         // The engines need these subnets for Docker's networks again.
-        let services = own.iter().map(remove_service);
+        let services = own.iter().map(remove_service_request);
         let networks = new.networks.iter();
         let networks = networks.filter(|n| kept.iter().any(|name| name == n.name()));
-        for verb in services.chain(networks.map(remove_network)) {
+        for verb in services.chain(networks.map(remove_network_request)) {
             if let Err(error) = self.client.write(verb).await {
                 ui.warning(&error.to_string());
             }
@@ -148,7 +153,7 @@ impl Takeover<'_> {
         own: &Service,
         service: &mut OldService,
     ) -> Result<()> {
-        let tasks = self.tasks(std::slice::from_ref(own)).await?;
+        let tasks = self.list_skep_tasks(std::slice::from_ref(own)).await?;
         for volume in new
             .volumes
             .iter()
@@ -158,7 +163,7 @@ impl Takeover<'_> {
                 .iter()
                 .filter(|t| t.slot != 0 && t.volumes.contains(&volume.name));
             let slots: Vec<u64> = users.map(|task| task.slot).collect();
-            let (Some(copy), false) = (volume.current(), slots.is_empty()) else {
+            let (Some(copy), false) = (volume.current_copy(), slots.is_empty()) else {
                 continue;
             };
             let name = &volume.name;
@@ -167,7 +172,7 @@ impl Takeover<'_> {
                     .hint("wait for the move to finish"));
             }
             let is_holder = |node: &&Value| {
-                old.is_up(text_at(node, "/ID"))
+                old.is_node_up(str_at_pointer(node, "/ID"))
                     && node_on_same_host(node, &new.nodes).is_some_and(|n| n.id() == copy.node_id)
             };
             let Some(node) = old.objects.nodes.iter().find(is_holder) else {
@@ -182,7 +187,7 @@ impl Takeover<'_> {
             let is_alone = service.record.tasks.len() == 1;
             for task in &mut service.record.tasks {
                 if is_alone || slots.contains(&task.slot) {
-                    text_at(node, "/ID").clone_into(&mut task.node);
+                    str_at_pointer(node, "/ID").clone_into(&mut task.node);
                 }
             }
         }
@@ -219,7 +224,7 @@ impl Takeover<'_> {
         let began = Instant::now();
         loop {
             let tasks = if wait {
-                self.tasks(services).await?
+                self.list_skep_tasks(services).await?
             } else {
                 Vec::new()
             };
@@ -250,12 +255,16 @@ impl Takeover<'_> {
         let (id, record) = (&service.id, &service.record);
         let began = Instant::now();
         let until = async |what: &str, is_done: &dyn Fn(&[Value]) -> bool| loop {
-            let tasks = self.docker.tasks(&[id]).await.map_err(unfinished)?;
+            let tasks = self
+                .docker
+                .list_service_tasks(&[id])
+                .await
+                .map_err(with_retry_hint)?;
             if is_done(&tasks) {
                 return Ok(tasks);
             }
             if began.elapsed() >= self.args.switch_timeout {
-                let errors = tasks.iter().map(|task| text_at(task, "/Status/Err"));
+                let errors = tasks.iter().map(|task| str_at_pointer(task, "/Status/Err"));
                 let error = errors.max().filter(|error| !error.is_empty());
                 let why = error.map(|error| format!(" ({error})")).unwrap_or_default();
                 let what = format!("service {} {what} in the Docker Swarm{why}", service.name);
@@ -263,8 +272,9 @@ impl Takeover<'_> {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        let is_stopping =
-            |t: &Value| !should_run(t) && !has_ended(t) && old.is_up(text_at(t, "/NodeID"));
+        let is_stopping = |t: &Value| {
+            !should_run(t) && !has_ended(t) && old.is_node_up(str_at_pointer(t, "/NodeID"))
+        };
         let are_running = |tasks: &[Value]| {
             tasks.iter().filter(|t| is_running(t)).count() >= record.running_count()
         };
@@ -272,14 +282,14 @@ impl Takeover<'_> {
             // Docker would not let a new task wait for one that the pause is still stopping.
             until("has not stopped", &|tasks| !tasks.iter().any(is_stopping)).await?;
         }
-        let steps = match service.host_claim() {
-            Some(_) => record.resume_specs(&service.spec, &old.objects.nodes),
+        let steps = match service.host_bound_resource() {
+            Some(_) => record.scale_up_specs(&service.spec, &old.objects.nodes),
             None => Vec::new(),
         };
         for step in &steps {
             // An interrupted run may have got further.
             let advance = |spec: &Value| {
-                if replicas(spec) < replicas(step) {
+                if replica_count(spec) < replica_count(step) {
                     step.clone()
                 } else {
                     spec.clone()
@@ -288,10 +298,10 @@ impl Takeover<'_> {
             self.docker
                 .update_service(id, advance)
                 .await
-                .map_err(unfinished)?;
-            let is_placed = |t: &&Value| should_run(t) && !text_at(t, "/NodeID").is_empty();
+                .map_err(with_retry_hint)?;
+            let is_placed = |t: &&Value| should_run(t) && !str_at_pointer(t, "/NodeID").is_empty();
             until("has not been scheduled", &|tasks| {
-                Some(tasks.iter().filter(is_placed).count() as u64) >= replicas(step)
+                Some(tasks.iter().filter(is_placed).count() as u64) >= replica_count(step)
             })
             .await?;
         }
@@ -301,7 +311,7 @@ impl Takeover<'_> {
         self.docker
             .update_service(id, |spec| record.original_spec(spec))
             .await
-            .map_err(unfinished)?;
+            .map_err(with_retry_hint)?;
         let tasks = until("is not running", &are_running).await?;
         let has_slot_volumes = service
             .claims
@@ -313,11 +323,13 @@ impl Takeover<'_> {
         {
             let slot = task.get("Slot").and_then(Value::as_u64).unwrap_or(0);
             let before = record.tasks.iter().find(|placed| placed.slot == slot);
-            if let Some(before) = before.filter(|placed| placed.node != text_at(task, "/NodeID")) {
+            if let Some(before) =
+                before.filter(|placed| placed.node != str_at_pointer(task, "/NodeID"))
+            {
                 let message = format!(
                     "Docker scheduled task {}.{slot} on node {}, but its volume is on node {}",
                     service.name,
-                    old.hostname(text_at(task, "/NodeID")),
+                    old.hostname(str_at_pointer(task, "/NodeID")),
                     old.hostname(&before.node)
                 );
                 let hint = "the data is intact; pause the other nodes with docker node update, and remove that container";

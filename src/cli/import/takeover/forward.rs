@@ -6,10 +6,12 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use serde_json::Value;
-use skep_docker::import::plan::text_at;
+use skep_docker::import::plan::str_at_pointer;
 use skep_docker::import::takeover::LABEL;
-use skep_docker::import::takeover::old::{Activity, OldService, OldSwarm, has_ended, tasks_of};
-use skep_docker::import::takeover::setup::Setup;
+use skep_docker::import::takeover::old::{
+    OldService, OldSwarm, ServiceActivity, has_ended, tasks_of,
+};
+use skep_docker::import::takeover::setup::TakeoverPlan;
 use skep_docker::import::takeover::watch::{ServiceProgress, TaskMonitor};
 use skep_proto::names::STANDBY_LABEL;
 use skep_proto::objects::Identified;
@@ -30,28 +32,28 @@ type ServiceStatuses = BTreeMap<String, ServiceProgress>;
 
 impl Takeover<'_> {
     /// Sets `has_started` before the first new task may start.
-    pub(super) async fn switch_forward(
+    pub(super) async fn switch_to_skep(
         &self,
         ui: &mut Ui,
         signals: &mut InterruptSignals,
         old: &OldSwarm,
-        setup: &Setup<'_>,
+        setup: &TakeoverPlan<'_>,
         has_started: &mut bool,
     ) -> Result<()> {
         self.copy_secrets(ui, signals, setup, old).await?;
         let is_cold = !setup.kept_subnets.is_empty();
         let mut services = Vec::new();
         if !is_cold {
-            services = self.prepare(ui, signals, setup).await?;
+            services = self.prepare_services(ui, signals, setup).await?;
         }
-        self.check_unchanged(setup).await?;
+        self.check_services_unchanged(setup).await?;
         signals.run_interruptible(async {}).await?;
         ui.status("Stopping tasks in the Docker Swarm");
         let paused_at = Instant::now();
         let active = setup
             .members
             .iter()
-            .filter(|m| m.old.activity != Activity::Dormant);
+            .filter(|m| m.old.activity != ServiceActivity::Dormant);
         let pauses = active.map(|m| {
             self.docker
                 .update_service(&m.old.id, |spec| m.old.record.paused_spec(spec))
@@ -63,12 +65,12 @@ impl Takeover<'_> {
                     paused_at,
                     &format!("service {} has not stopped", service.name),
                 )?;
-                signals.tick().await?;
+                signals.wait_for_next_poll().await?;
             }
-            services = self.prepare(ui, signals, setup).await?;
+            services = self.prepare_services(ui, signals, setup).await?;
         }
         let mut progress = ui.progress(false);
-        let mut switch = SwitchState {
+        let mut switch = CutoverState {
             setup,
             services: &services,
             watch: TaskMonitor::new(TaskState::Running, self.args.retry_for),
@@ -84,11 +86,11 @@ impl Takeover<'_> {
 
     /// Creates the objects, and waits until the services' containers exist. Returns the services, in
     /// the order of the members.
-    async fn prepare(
+    async fn prepare_services(
         &self,
         ui: &mut Ui,
         signals: &mut InterruptSignals,
-        setup: &Setup<'_>,
+        setup: &TakeoverPlan<'_>,
     ) -> Result<Vec<Service>> {
         for (node, labels) in &setup.labels {
             ui.status(&format!("node {node}: add labels"));
@@ -107,7 +109,7 @@ impl Takeover<'_> {
                 self.put_on_standby(&[service], true).await?;
             }
             let response = self.client.write(step.verb.clone()).await?;
-            ui.warnings(&response.warnings);
+            ui.print_warnings(&response.warnings);
         }
         let mut services = Vec::new();
         for member in &setup.members {
@@ -116,7 +118,7 @@ impl Takeover<'_> {
         ui.status("Preparing images and containers");
         let mut progress = ui.progress(false);
         let prepared = self
-            .await_prepared(&mut progress, signals, setup, &services)
+            .wait_for_prepared_tasks(&mut progress, signals, setup, &services)
             .await;
         progress.end();
         let tasks = prepared?;
@@ -127,7 +129,7 @@ impl Takeover<'_> {
                     .any(|t| t.is_live() && t.node_id == id)
             };
             if let Some(node) = member.hosts.iter().find(|node| !has_task(node.id()))
-                && let Some(claim) = member.old.host_claim()
+                && let Some(claim) = member.old.host_bound_resource()
             {
                 return Err(Error::precondition(format!(
                     "service {} uses {claim} on node {}, but this swarm did not schedule any of \
@@ -144,17 +146,17 @@ impl Takeover<'_> {
         Ok(services)
     }
 
-    async fn await_prepared(
+    async fn wait_for_prepared_tasks(
         &self,
         progress: &mut Progress<'_>,
         signals: &mut InterruptSignals,
-        setup: &Setup<'_>,
+        setup: &TakeoverPlan<'_>,
         services: &[Service],
     ) -> Result<Vec<Task>> {
         let mut watch = TaskMonitor::new(TaskState::Ready, self.args.retry_for);
         let began = Instant::now();
         loop {
-            let tasks = self.tasks(services).await?;
+            let tasks = self.list_skep_tasks(services).await?;
             let mut statuses = ServiceStatuses::new();
             for (member, service) in setup.members.iter().zip(services) {
                 let status =
@@ -172,7 +174,7 @@ impl Takeover<'_> {
             if !setup.kept_subnets.is_empty() {
                 self.retry_delayed_tasks(&statuses).await;
             }
-            signals.tick().await?;
+            signals.wait_for_next_poll().await?;
         }
     }
 
@@ -200,14 +202,14 @@ impl Takeover<'_> {
                         Error::precondition(fault).hint("skep network check lists all faults")
                     );
                 }
-                Some(_) => signals.tick().await?,
+                Some(_) => signals.wait_for_next_poll().await?,
             }
         }
     }
 
     /// Fails if a service was changed, or its data has got another host, since the takeover was planned.
-    async fn check_unchanged(&self, setup: &Setup<'_>) -> Result<()> {
-        let now = self.docker.snapshot().await?;
+    async fn check_services_unchanged(&self, setup: &TakeoverPlan<'_>) -> Result<()> {
+        let now = self.docker.fetch_snapshot().await?;
         for before in setup.members.iter().map(|member| member.old) {
             let is_same = |now: &OldService| {
                 let places = |s: &OldService| {
@@ -216,7 +218,7 @@ impl Takeover<'_> {
                 now.id == before.id
                     && now.spec == before.spec
                     && now.activity == before.activity
-                    && (before.host_claim().is_none() || places(now) == places(before))
+                    && (before.host_bound_resource().is_none() || places(now) == places(before))
             };
             if !now.services.iter().any(is_same) {
                 let message = format!(
@@ -233,18 +235,18 @@ impl Takeover<'_> {
     async fn running_docker_services<'a>(
         &self,
         old: &OldSwarm,
-        setup: &Setup<'a>,
+        setup: &TakeoverPlan<'a>,
     ) -> Result<Vec<&'a OldService>> {
         let services = setup.members.iter().map(|member| member.old);
         let ids: Vec<&str> = services
             .clone()
             .map(|service| service.id.as_str())
             .collect();
-        let tasks = self.docker.tasks(&ids).await?;
+        let tasks = self.docker.list_service_tasks(&ids).await?;
         // Nodes that were down from the start never report. None of them has a task with a claim.
         let may_run = |task: &Value| {
-            let node = text_at(task, "/NodeID");
-            !has_ended(task) && (node.is_empty() || old.is_up(node))
+            let node = str_at_pointer(task, "/NodeID");
+            !has_ended(task) && (node.is_empty() || old.is_node_up(node))
         };
         Ok(services
             .filter(|service| tasks_of(&service.id, &tasks).any(may_run))
@@ -273,7 +275,7 @@ impl Takeover<'_> {
         progress: &mut Progress<'_>,
         signals: &mut InterruptSignals,
         old: &OldSwarm,
-        switch: &mut SwitchState<'_>,
+        switch: &mut CutoverState<'_>,
     ) -> Result<()> {
         let started = switch
             .services
@@ -286,8 +288,8 @@ impl Takeover<'_> {
         let mut stable: Option<(Instant, usize)> = None;
         let mut is_verified = self.args.verify.is_none();
         loop {
-            let tasks = self.tasks(switch.services).await?;
-            let statuses = switch.observe(&tasks, &started)?;
+            let tasks = self.list_skep_tasks(switch.services).await?;
+            let statuses = switch.update_service_statuses(&tasks, &started)?;
             show_statuses(progress, &statuses);
             self.retry_delayed_tasks(&statuses).await;
 
@@ -310,7 +312,7 @@ impl Takeover<'_> {
             let due = pairs().filter(|(old, service)| {
                 !started.contains(service.id())
                     && (may_proxy || !old.reads_swarm)
-                    && !running.iter().any(|other| old.waits_for(other))
+                    && !running.iter().any(|other| old.must_wait_for(other))
             });
             let due: Vec<&Service> = due.map(|(_, service)| service).collect();
             *switch.has_started |= !due.is_empty();
@@ -344,7 +346,7 @@ impl Takeover<'_> {
                     self.args.monitor
                 ));
             }
-            signals.tick().await?;
+            signals.wait_for_next_poll().await?;
             if !running.is_empty() {
                 running = self.running_docker_services(old, switch.setup).await?;
             }
@@ -380,7 +382,7 @@ impl Takeover<'_> {
     }
 
     /// Marks the takeover as done, and drops the constraints that kept the tasks on their hosts.
-    pub(super) async fn commit(&self, ui: &mut Ui, setup: &Setup<'_>) -> CommandResult {
+    pub(super) async fn commit(&self, ui: &mut Ui, setup: &TakeoverPlan<'_>) -> CommandResult {
         for member in &setup.members {
             let commit = async {
                 let service = self.client.service(&member.old.name).await?;
@@ -408,8 +410,8 @@ impl Takeover<'_> {
 }
 
 /// State of the switch.
-struct SwitchState<'a> {
-    setup: &'a Setup<'a>,
+struct CutoverState<'a> {
+    setup: &'a TakeoverPlan<'a>,
     /// This swarm's services, in the order of `setup.members`. Each has the version that was
     /// prepared, so starting it fails if somebody has updated it since.
     services: &'a [Service],
@@ -418,8 +420,12 @@ struct SwitchState<'a> {
     has_started: &'a mut bool,
 }
 
-impl SwitchState<'_> {
-    fn observe(&mut self, tasks: &[Task], started: &BTreeSet<&str>) -> Result<ServiceStatuses> {
+impl CutoverState<'_> {
+    fn update_service_statuses(
+        &mut self,
+        tasks: &[Task],
+        started: &BTreeSet<&str>,
+    ) -> Result<ServiceStatuses> {
         let mut statuses = ServiceStatuses::new();
         for (member, service) in self.setup.members.iter().zip(self.services) {
             let status = if started.contains(service.id()) {

@@ -11,19 +11,23 @@ mod secrets;
 use std::time::Duration;
 
 use skep_client::{Client, term};
-use skep_docker::import::plan::text_at;
+use skep_docker::import::plan::str_at_pointer;
 use skep_docker::import::takeover::NewSwarm;
-use skep_docker::import::takeover::old::{Activity, OldService, OldSwarm, is_running, tasks_of};
-use skep_docker::import::takeover::setup::{Findings, Setup, check_rollback, create_file};
+use skep_docker::import::takeover::old::{
+    OldService, OldSwarm, ServiceActivity, is_running, tasks_of,
+};
+use skep_docker::import::takeover::setup::{
+    PreflightFindings, TakeoverPlan, check_rollback, create_secret_or_config,
+};
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{FileSpec, Kind, Service, ServiceSpec, Task, VolumesRequest};
 use skep_proto::{Code, Error, Result};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::swarm::DockerSwarm;
+use super::swarm::DockerSwarmClient;
 use crate::cli::service::registry::add_credentials;
-use crate::cli::stack::apply::service_verb;
+use crate::cli::stack::apply::upsert_service_request;
 use crate::cli::values::{join_pairs, parse_duration};
 use crate::cli::{CommandError, CommandResult, Exit, Session};
 use crate::ui::Ui;
@@ -84,7 +88,7 @@ pub struct Args {
 struct Takeover<'a> {
     args: &'a Args,
     client: Client,
-    docker: DockerSwarm,
+    docker: DockerSwarmClient,
 }
 
 /// Signals that ask the command to end.
@@ -115,7 +119,7 @@ impl InterruptSignals {
     }
 
     /// Waits until the next poll is due.
-    async fn tick(&mut self) -> Result<()> {
+    async fn wait_for_next_poll(&mut self) -> Result<()> {
         self.run_interruptible(tokio::time::sleep(POLL_INTERVAL))
             .await
     }
@@ -124,12 +128,12 @@ impl InterruptSignals {
 pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let takeover = Takeover {
         args,
-        docker: DockerSwarm::from_socket(&args.from_docker)?,
+        docker: DockerSwarmClient::from_socket(&args.from_docker)?,
         client: session.client().await?,
     };
     let (old, new) = tokio::try_join!(
-        takeover.docker.snapshot(),
-        fetch_new_swarm(&takeover.client)
+        takeover.docker.fetch_snapshot(),
+        fetch_target_swarm(&takeover.client)
     )?;
     if new.nodes.iter().any(|node| !old.node(node.id()).is_null()) {
         let error = Error::invalid(
@@ -140,16 +144,18 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
             .hint("specify the Docker Engine's own socket on a Docker Swarm manager")
             .into());
     }
-    let selected = old.select(&args.stacks)?;
+    let selected = old.select_services(&args.stacks)?;
     if args.back {
-        takeover.return_services(ui, &old, &selected).await
+        takeover
+            .return_services_to_docker(ui, &old, &selected)
+            .await
     } else {
         takeover.take_over(ui, &old, &new, &selected).await
     }
 }
 
 /// Reads the objects of this swarm.
-pub(super) async fn fetch_new_swarm(client: &Client) -> Result<NewSwarm> {
+pub(super) async fn fetch_target_swarm(client: &Client) -> Result<NewSwarm> {
     let (cluster, nodes, services, mut networks, volumes, names) = tokio::try_join!(
         client.cluster(),
         client.nodes(Vec::new()),
@@ -178,7 +184,7 @@ impl Takeover<'_> {
         new: &NewSwarm,
         selected: &[&OldService],
     ) -> CommandResult {
-        let mut setup = Setup::new(old, new, selected)?;
+        let mut setup = TakeoverPlan::new(old, new, selected)?;
         let members: Vec<&OldService> = setup.members.iter().map(|member| member.old).collect();
         if members.is_empty() && setup.findings.refusals.is_empty() {
             ui.status("There is nothing left to take over.");
@@ -186,7 +192,7 @@ impl Takeover<'_> {
         }
         let is_resumed = members
             .iter()
-            .any(|service| service.activity == Activity::Paused);
+            .any(|service| service.activity == ServiceActivity::Paused);
         if is_resumed {
             ui.status("Resuming an interrupted takeover.");
         }
@@ -206,7 +212,7 @@ impl Takeover<'_> {
         // The services of an earlier run may have containers, whatever their state.
         let mut has_started = members.iter().any(|s| new.service(&s.name).is_some());
         let Err(error) = self
-            .switch_forward(ui, &mut signals, old, &setup, &mut has_started)
+            .switch_to_skep(ui, &mut signals, old, &setup, &mut has_started)
             .await
         else {
             return self.commit(ui, &setup).await;
@@ -216,7 +222,7 @@ impl Takeover<'_> {
         Err(CommandError::already_reported(Exit::Failed))
     }
 
-    async fn return_services(
+    async fn return_services_to_docker(
         &self,
         ui: &mut Ui,
         old: &OldSwarm,
@@ -227,7 +233,10 @@ impl Takeover<'_> {
             return Err(CommandError::already_reported(Exit::Failed));
         }
         if self.args.dry_run {
-            for service in selected.iter().filter(|s| s.activity == Activity::Paused) {
+            for service in selected
+                .iter()
+                .filter(|s| s.activity == ServiceActivity::Paused)
+            {
                 ui.line(&format!(
                     "service {}: stop here, then start in the Docker Swarm",
                     service.name
@@ -245,7 +254,7 @@ impl Takeover<'_> {
         &self,
         ui: &mut Ui,
         old: &OldSwarm,
-        setup: &mut Setup<'_>,
+        setup: &mut TakeoverPlan<'_>,
     ) -> Result<()> {
         if !setup.findings.refusals.is_empty() {
             return Ok(());
@@ -257,7 +266,7 @@ impl Takeover<'_> {
         };
         let secrets = setup.secrets.iter();
         let mut verbs: Vec<Verb> = secrets
-            .map(|s| create_file(Kind::Secret, placeholder(&s.name)))
+            .map(|s| create_secret_or_config(Kind::Secret, placeholder(&s.name)))
             .collect();
         let first_step = verbs.len();
         for step in &mut setup.steps {
@@ -271,7 +280,7 @@ impl Takeover<'_> {
                 // All configs together may exceed the size of a request.
                 Verb::CreateFile(create) => {
                     let name = create.spec.as_ref().map_or("", |spec| &spec.name);
-                    create_file(create.kind(), placeholder(name))
+                    create_secret_or_config(create.kind(), placeholder(name))
                 }
                 verb => verb.clone(),
             });
@@ -293,7 +302,7 @@ impl Takeover<'_> {
         for member in &setup.members {
             let tasks = tasks_of(&member.old.id, &old.tasks).filter(|task| is_running(task));
             let ids: Vec<&str> = tasks
-                .map(|t| text_at(t, "/Status/ContainerStatus/ContainerID"))
+                .map(|t| str_at_pointer(t, "/Status/ContainerStatus/ContainerID"))
                 .collect();
             let mut uses = volumes.iter().flat_map(|held| &held.volume.uses);
             if let Some(used) = uses.find(|used| ids.contains(&used.container_id.as_str())) {
@@ -308,8 +317,8 @@ impl Takeover<'_> {
     }
 
     /// Prints the findings; returns whether the command may go on.
-    fn report_findings(&self, ui: &mut Ui, findings: &Findings) -> bool {
-        ui.warnings(&findings.warnings);
+    fn report_findings(&self, ui: &mut Ui, findings: &PreflightFindings) -> bool {
+        ui.print_warnings(&findings.warnings);
         for risk in &findings.risks {
             if self.args.force {
                 ui.warning(&risk.message)
@@ -326,7 +335,7 @@ impl Takeover<'_> {
     }
 
     /// Lists the tasks of these services of this swarm.
-    async fn tasks(&self, services: &[Service]) -> Result<Vec<Task>> {
+    async fn list_skep_tasks(&self, services: &[Service]) -> Result<Vec<Task>> {
         if services.is_empty() {
             return Ok(Vec::new());
         }
@@ -343,7 +352,7 @@ impl Takeover<'_> {
     ) -> Result<()> {
         let mut spec = service.spec.clone().unwrap_or_default();
         edit(&mut spec);
-        let verb = service_verb(spec, Some(service));
+        let verb = upsert_service_request(spec, Some(service));
         self.client.write(verb).await.map(drop)
     }
 }
@@ -353,7 +362,7 @@ fn timeout_error(what: &str, limit: Duration, flag: &str) -> Error {
         .hint(format!("increase {flag} to allow more time"))
 }
 
-fn print_plan(ui: &mut Ui, setup: &Setup<'_>) -> CommandResult {
+fn print_plan(ui: &mut Ui, setup: &TakeoverPlan<'_>) -> CommandResult {
     for (node, labels) in &setup.labels {
         let labels = join_pairs(labels, ", ");
         ui.line(&format!("node {node}: add labels {labels}"))?;
@@ -367,7 +376,7 @@ fn print_plan(ui: &mut Ui, setup: &Setup<'_>) -> CommandResult {
     for member in setup
         .members
         .iter()
-        .filter(|m| m.old.activity != Activity::Dormant)
+        .filter(|m| m.old.activity != ServiceActivity::Dormant)
     {
         let hosts: Vec<&str> = member.hosts.iter().map(|node| node.hostname()).collect();
         let place = if hosts.is_empty() {

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use hyper::Method;
 use serde_json::{Value, json};
-use skep_docker::import::plan::text_at;
+use skep_docker::import::plan::str_at_pointer;
 use skep_docker::import::takeover::READER;
 use skep_docker::import::takeover::old::{OldSwarm, has_ended, is_running};
-use skep_docker::import::takeover::setup::{Setup, create_file};
+use skep_docker::import::takeover::setup::{TakeoverPlan, create_secret_or_config};
 use skep_proto::v1::{FileSpec, Kind};
 use skep_proto::{Code, Error, Result};
 
@@ -24,22 +24,22 @@ impl Takeover<'_> {
         &self,
         ui: &mut Ui,
         signals: &mut InterruptSignals,
-        setup: &Setup<'_>,
+        setup: &TakeoverPlan<'_>,
         old: &OldSwarm,
     ) -> Result<()> {
         // An earlier run may have been killed.
-        self.remove_reader().await?;
+        self.remove_secret_reader().await?;
         let is_missing = |secret: &&Value| {
             setup
                 .secrets
                 .iter()
-                .any(|s| s.name == text_at(secret, "/Spec/Name"))
+                .any(|s| s.name == str_at_pointer(secret, "/Spec/Name"))
         };
         // A container sees only the result of a template or a driver, which differs between services.
         let is_plain = |secret: &&Value| {
             ["/Spec/Templating/Name", "/Spec/Driver/Name"]
                 .iter()
-                .all(|key| text_at(secret, key).is_empty())
+                .all(|key| str_at_pointer(secret, key).is_empty())
         };
         let secrets: Vec<&Value> = old
             .objects
@@ -50,16 +50,16 @@ impl Takeover<'_> {
             .collect();
         let mut why = String::new();
         let mut copied = BTreeSet::new();
-        for image in self.trusted_images(setup).await? {
+        for image in self.secret_reader_images(setup).await? {
             if copied.len() == secrets.len() {
                 break;
             }
-            let container = self.start_reader(signals, &image, &secrets).await;
+            let container = self.start_secret_reader(signals, &image, &secrets).await;
             let copy = async {
                 match container? {
                     Ok(container) => {
                         for secret in &secrets {
-                            let name = text_at(secret, "/Spec/Name");
+                            let name = str_at_pointer(secret, "/Spec/Name");
                             ui.status(&format!("secret {name}: copy"));
                             self.copy_secret(&container, secret).await?;
                             copied.insert(name);
@@ -70,7 +70,7 @@ impl Takeover<'_> {
                 Ok::<_, Error>(())
             };
             let result = copy.await;
-            self.remove_reader().await?;
+            self.remove_secret_reader().await?;
             result?;
         }
         let rest = setup
@@ -93,13 +93,14 @@ impl Takeover<'_> {
 
     /// Returns the images of the services, which are trusted with the secrets. Those that the engine has
     /// come first, by id, so that it asks no registry.
-    async fn trusted_images(&self, setup: &Setup<'_>) -> Result<Vec<String>> {
+    async fn secret_reader_images(&self, setup: &TakeoverPlan<'_>) -> Result<Vec<String>> {
         let members = setup.members.iter().filter(|_| !setup.secrets.is_empty());
-        let names = members.map(|m| text_at(&m.old.spec, "/TaskTemplate/ContainerSpec/Image"));
+        let names =
+            members.map(|m| str_at_pointer(&m.old.spec, "/TaskTemplate/ContainerSpec/Image"));
         let (mut local, mut remote) = (Vec::new(), Vec::new());
         for name in names.collect::<BTreeSet<_>>() {
             match self.docker.get(&format!("/images/{name}/json")).await {
-                Ok(image) => local.push(text_at(&image, "/Id").to_owned()),
+                Ok(image) => local.push(str_at_pointer(&image, "/Id").to_owned()),
                 Err(error) if error.code() == Code::Unavailable => return Err(error),
                 Err(_) => remote.push(name.to_owned()),
             }
@@ -108,7 +109,7 @@ impl Takeover<'_> {
     }
 
     /// Returns the id of a container that has the secrets, or why this image gives none.
-    async fn start_reader(
+    async fn start_secret_reader(
         &self,
         signals: &mut InterruptSignals,
         image: &str,
@@ -116,9 +117,9 @@ impl Takeover<'_> {
     ) -> Result<Result<String, String>> {
         let info = self.docker.get("/info").await?;
         let files = secrets.iter().map(|secret| {
-            let id = text_at(secret, "/ID");
+            let id = str_at_pointer(secret, "/ID");
             json!({
-                "SecretID": id, "SecretName": text_at(secret, "/Spec/Name"),
+                "SecretID": id, "SecretName": str_at_pointer(secret, "/Spec/Name"),
                 "File": {"Name": id, "UID": "0", "GID": "0", "Mode": 0o400},
             })
         });
@@ -132,24 +133,29 @@ impl Takeover<'_> {
                     "Secrets": files.collect::<Vec<_>>(),
                 },
                 "RestartPolicy": {"Condition": "none"},
-                "Placement": {"Constraints": [format!("node.id=={}", text_at(&info, "/Swarm/NodeID"))]},
+                "Placement": {"Constraints": [format!("node.id=={}", str_at_pointer(&info, "/Swarm/NodeID"))]},
             },
         });
         let created = self.docker.post("/services/create", &spec).await?;
         let began = Instant::now();
         loop {
-            let tasks = self.docker.tasks(&[text_at(&created, "/ID")]).await?;
+            let tasks = self
+                .docker
+                .list_service_tasks(&[str_at_pointer(&created, "/ID")])
+                .await?;
             if let Some(task) = tasks.first() {
-                let error = text_at(task, "/Status/Err");
+                let error = str_at_pointer(task, "/Status/Err");
                 if is_running(task) {
-                    return Ok(Ok(
-                        text_at(task, "/Status/ContainerStatus/ContainerID").to_owned()
-                    ));
+                    return Ok(Ok(str_at_pointer(
+                        task,
+                        "/Status/ContainerStatus/ContainerID",
+                    )
+                    .to_owned()));
                 } else if has_ended(task) || !error.is_empty() {
                     return Ok(Err(format!(
                         "cannot start a helper container (running `cat`) to read the secrets on \
                          host {}: {error}",
-                        text_at(&info, "/Name")
+                        str_at_pointer(&info, "/Name")
                     )));
                 }
             }
@@ -159,11 +165,11 @@ impl Takeover<'_> {
                      time"
                 )));
             }
-            signals.tick().await?;
+            signals.wait_for_next_poll().await?;
         }
     }
 
-    async fn remove_reader(&self) -> Result<()> {
+    async fn remove_secret_reader(&self) -> Result<()> {
         match self
             .docker
             .send(Method::DELETE, &format!("/services/{READER}"), &Value::Null)
@@ -175,14 +181,14 @@ impl Takeover<'_> {
     }
 
     async fn copy_secret(&self, container: &str, secret: &Value) -> Result<()> {
-        let name = text_at(secret, "/Spec/Name");
-        let path = format!("/run/secrets/{}", text_at(secret, "/ID"));
+        let name = str_at_pointer(secret, "/Spec/Name");
+        let path = format!("/run/secrets/{}", str_at_pointer(secret, "/ID"));
         let command = json!({"Cmd": ["cat", path], "AttachStdout": true});
         let exec = self
             .docker
             .post(&format!("/containers/{container}/exec"), &command)
             .await?;
-        let exec = format!("/exec/{}", text_at(&exec, "/Id"));
+        let exec = format!("/exec/{}", str_at_pointer(&exec, "/Id"));
         let stream = self
             .docker
             .send(Method::POST, &format!("{exec}/start"), &json!({}))
@@ -211,7 +217,7 @@ impl Takeover<'_> {
             ..FileSpec::default()
         };
         self.client
-            .write(create_file(Kind::Secret, spec))
+            .write(create_secret_or_config(Kind::Secret, spec))
             .await
             .map(drop)
     }

@@ -25,12 +25,12 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Source: a service, a task, or a standalone container on an attachable network
-    #[arg(value_name = "SERVICE|TASK", add = ArgValueCandidates::new(completion::services))]
+    #[arg(value_name = "SERVICE|TASK", add = ArgValueCandidates::new(completion::complete_service_names))]
     from: String,
     /// Destination: a service by any name that the source can resolve, a task or an address;
     /// optionally with a port: db:5432
     #[arg(value_name = "SERVICE|TASK|ADDRESS[:PORT]",
-          add = ArgValueCandidates::new(completion::services))]
+          add = ArgValueCandidates::new(completion::complete_service_names))]
     to: String,
 }
 
@@ -51,7 +51,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         networks,
         hosts,
     };
-    let sources = source::find_sources(&client, &scene.nodes, &args.from).await?;
+    let sources = source::find_source_tasks(&client, &scene.nodes, &args.from).await?;
     let mut broken: Vec<PathFault> = Vec::new();
     for source in &sources {
         let found = match scene.plan_steps(source, &asked) {
@@ -83,7 +83,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 async fn run_probes(client: &Client, source: &Task, ways: TryWays) -> Result<WaysTried> {
     let (id, what) = (source.id(), What::Ways(ways));
     let line = if source::is_standalone(source) {
-        client.reach_standalone(&source.node_id, id, what).await?
+        client
+            .open_standalone_stream(&source.node_id, id, what)
+            .await?
     } else {
         client.reach(id, what).await?
     };

@@ -12,7 +12,11 @@ const SOURCES_MAX: usize = 8;
 
 /// Returns the running tasks of a service, at most one per node, or the given task or standalone
 /// container.
-pub async fn find_sources(client: &Client, nodes: &[Node], reference: &str) -> Result<Vec<Task>> {
+pub async fn find_source_tasks(
+    client: &Client,
+    nodes: &[Node],
+    reference: &str,
+) -> Result<Vec<Task>> {
     let mut tasks = match client.service(reference).await {
         Ok(service) => client.tasks(vec![term("service", service.id())]).await?,
         Err(error) if error.code() == Code::NotFound => match client.task(reference).await {

@@ -93,7 +93,7 @@ pub struct PathFault {
     pub remedy: String,
 }
 
-fn path_fault(what: impl Into<String>, remedy: impl Into<String>) -> PathFault {
+fn new_fault(what: impl Into<String>, remedy: impl Into<String>) -> PathFault {
     PathFault {
         what: what.into(),
         remedy: remedy.into(),
@@ -125,7 +125,7 @@ impl Topology {
     }
 
     /// Returns the service that publishes the destination, if that is a TCP port of a node.
-    fn publishing_service(&self, asked: &Destination) -> Option<&Service> {
+    fn find_service_publishing(&self, asked: &Destination) -> Option<&Service> {
         let port = u32::from(asked.port?);
         self.nodes.iter().find(|node| {
             let mut own = node.description.iter().flat_map(|d| &d.addrs);
@@ -140,12 +140,12 @@ impl Topology {
     }
 
     /// Returns the faults that the first of these nodes with any has reported.
-    fn reported_fault(&self, nodes: &[&str]) -> Option<PathFault> {
+    fn first_reported_fault(&self, nodes: &[&str]) -> Option<PathFault> {
         let mut hosts = self.hosts.iter();
         hosts.find_map(|host| {
             let faults = &host.report.as_ref()?.faults;
             (nodes.contains(&host.node_id.as_str()) && !faults.is_empty()).then(|| {
-                path_fault(
+                new_fault(
                     format!("network fault on {}: {}", host.hostname, faults.join("; ")),
                     "skep network check shows when the fault has cleared",
                 )
@@ -202,14 +202,15 @@ impl Topology {
             .find(|task| task.short_name() == name || task.id() == name || has(&task.addresses));
         if service.is_none() && one.is_none() {
             if name.parse::<IpAddr>().is_err() {
-                return Err(path_fault(
+                return Err(new_fault(
                     format!("no such service, task or address: {name}"),
                     "list them with skep service ls and skep service ps SERVICE",
                 ));
             }
-            let mut steps = vec![new_step(CheckKind::Outside, probe_to(name))];
-            steps.extend(port_step(asked, name));
-            if let (Some(service), Some(last)) = (self.publishing_service(asked), steps.last()) {
+            let mut steps = vec![new_step(CheckKind::Outside, new_probe(name))];
+            steps.extend(new_port_check_step(asked, name));
+            if let (Some(service), Some(last)) = (self.find_service_publishing(asked), steps.last())
+            {
                 let what = CheckKind::Published(service.name().to_owned());
                 return Ok(vec![new_step(what, last.way.clone())]);
             }
@@ -225,7 +226,7 @@ impl Topology {
         targets.sort_by_key(|task| (task.slot, task.short_name()));
         let known = service.map_or(name, |service| service.name());
         if targets.is_empty() {
-            return Err(path_fault(
+            return Err(new_fault(
                 format!("{known} has no running tasks"),
                 format!("skep explain {known} shows why"),
             ));
@@ -243,7 +244,7 @@ impl Topology {
             } else {
                 "skep service update --network-add NETWORK"
             };
-            return Err(path_fault(
+            return Err(new_fault(
                 format!("{from} and {name} do not share a network"),
                 format!(
                     "use {command} to attach {} to one of {name}'s networks",
@@ -284,7 +285,7 @@ impl Topology {
             steps.push(new_step(CheckKind::Name(addrs), way));
         }
         if let Some(own) = &own {
-            steps.push(new_step(CheckKind::Service, probe_to(own)));
+            steps.push(new_step(CheckKind::Service, new_probe(own)));
         }
         let mut first = None;
         for task in targets.iter().take(TASKS_MAX) {
@@ -293,24 +294,24 @@ impl Topology {
             };
             let who = || (task.short_name(), task.node_id.clone());
             let (name, node) = who();
-            steps.push(new_step(CheckKind::Task(name, node), probe_to(&addr)));
+            steps.push(new_step(CheckKind::Task(name, node), new_probe(&addr)));
             if task.node_id != source.node_id {
                 let (name, node) = who();
                 let whole = Way {
                     bytes: mtu.unwrap_or(WHOLE_BYTES),
-                    ..probe_to(&addr)
+                    ..new_probe(&addr)
                 };
                 steps.push(new_step(CheckKind::Whole(name, node), whole));
                 let there = Way {
                     host: true,
-                    ..probe_to(&self.node_addr(&task.node_id))
+                    ..new_probe(&self.node_addr(&task.node_id))
                 };
                 steps.push(new_step(CheckKind::Node(task.node_id.clone()), there));
             }
             first.get_or_insert(addr);
         }
         let asked_at = own.or(first).unwrap_or_default();
-        steps.extend(port_step(asked, &asked_at));
+        steps.extend(new_port_check_step(asked, &asked_at));
         Ok(steps)
     }
 
@@ -349,13 +350,13 @@ impl Topology {
                     let what =
                         format!("no task is reachable at service address {addr} from node {here}");
                     let remedy = "skep network check shows the state of the node's networks";
-                    let found = (!is_open).then(|| path_fault(what, remedy));
+                    let found = (!is_open).then(|| new_fault(what, remedy));
                     (format!("service address {addr}"), 2, found)
                 }
                 CheckKind::Task(name, node) => {
                     let found = (!is_open).then(|| {
                         let there = answers(&CheckKind::Node(node.clone()));
-                        self.diagnose_link(source, name, node, there)
+                        self.diagnose_unreachable_task(source, name, node, there)
                     });
                     let at = self.node_name(node);
                     (format!("{name} on {at}, {addr}"), 0, found)
@@ -367,7 +368,7 @@ impl Topology {
                     }
                     let (there, bytes) = (self.node_name(node), step.way.bytes);
                     let found = (!is_open).then(|| {
-                        path_fault(
+                        new_fault(
                             format!("packets of {bytes} bytes do not get from {here} to {there}"),
                             format!(
                                 "the overlay adds 50 bytes per packet: allow an MTU of {} between \
@@ -390,12 +391,12 @@ impl Topology {
                     (
                         format!("{addr}, outside"),
                         0,
-                        (!is_open).then(|| path_fault(what, remedy)),
+                        (!is_open).then(|| new_fault(what, remedy)),
                     )
                 }
                 CheckKind::Published(service) => {
                     let (port, from) = (step.way.port, source_name(source));
-                    let remedy = self.reported_fault(&[&source.node_id]).map_or_else(
+                    let remedy = self.first_reported_fault(&[&source.node_id]).map_or_else(
                         || {
                             format!(
                                 "check that the service has a ready task (skep service ps \
@@ -410,7 +411,7 @@ impl Topology {
                         "{from} cannot reach port {port} of {addr}, which {service} publishes"
                     );
                     let text = format!("port {port} of {addr}, published by {service}");
-                    (text, 0, (!is_open).then(|| path_fault(what, remedy)))
+                    (text, 0, (!is_open).then(|| new_fault(what, remedy)))
                 }
                 CheckKind::Port => {
                     let port = step.way.port;
@@ -424,7 +425,7 @@ impl Topology {
                     (
                         format!("port {port} of {addr}"),
                         4,
-                        (!is_open).then(|| path_fault(what, remedy)),
+                        (!is_open).then(|| new_fault(what, remedy)),
                     )
                 }
             };
@@ -451,23 +452,23 @@ impl Topology {
     ) -> PathFault {
         let here = self.node_name(&source.node_id);
         let about = format!("container {}", source_name(source));
-        let reported = self.reported_fault(&[&source.node_id]);
+        let reported = self.first_reported_fault(&[&source.node_id]);
         if let Some(found) = reported.filter(|found| found.what.contains(&about)) {
             return found;
         }
         if !tried.error.is_empty() {
-            return path_fault(
+            return new_fault(
                 format!("DNS lookups fail on {here}: {}", tried.error),
                 "allow containers to reach port 53, UDP and TCP, on the skep-* interfaces",
             );
         }
         if tried.addrs.is_empty() {
-            return path_fault(
+            return new_fault(
                 format!("{name} does not resolve in the container"),
                 "DNS only returns healthy tasks: check skep service ps",
             );
         }
-        path_fault(
+        new_fault(
             format!(
                 "{name} resolves to {}, expected {}",
                 tried.addrs.join(", "),
@@ -478,20 +479,26 @@ impl Topology {
     }
 
     /// Explains why a task does not answer; `there`: whether its node does.
-    fn diagnose_link(&self, source: &Task, name: &str, node: &str, there: bool) -> PathFault {
+    fn diagnose_unreachable_task(
+        &self,
+        source: &Task,
+        name: &str,
+        node: &str,
+        there: bool,
+    ) -> PathFault {
         let (here, at) = (self.node_name(&source.node_id), self.node_name(node));
-        if let Some(found) = self.reported_fault(&[node, &source.node_id]) {
+        if let Some(found) = self.first_reported_fault(&[node, &source.node_id]) {
             return found;
         }
         if node == source.node_id {
-            return path_fault(
+            return new_fault(
                 format!("{name} does not respond on its own node {at}"),
                 "a firewall on the node or in the container is blocking the traffic",
             );
         }
         let addrs = [self.node_addr(&source.node_id), self.node_addr(node)].join(" and ");
         if there {
-            return path_fault(
+            return new_fault(
                 format!("no overlay traffic gets from {here} to {at}"),
                 format!(
                     "open UDP port 4789 (or the --data-path-port) between {addrs}, in both \
@@ -499,7 +506,7 @@ impl Topology {
                 ),
             );
         }
-        path_fault(
+        new_fault(
             format!("{here} cannot reach {at}"),
             format!(
                 "check that {addrs} can reach each other, and that UDP port 4789 is open between \
@@ -519,17 +526,17 @@ fn new_step(what: CheckKind, way: Way) -> PathStep {
     PathStep { what, way }
 }
 
-fn probe_to(addr: &str) -> Way {
+fn new_probe(addr: &str) -> Way {
     Way {
         addr: addr.to_owned(),
         ..Way::default()
     }
 }
 
-fn port_step(asked: &Destination, addr: &str) -> Option<PathStep> {
+fn new_port_check_step(asked: &Destination, addr: &str) -> Option<PathStep> {
     let way = Way {
         port: asked.port?.into(),
-        ..probe_to(addr)
+        ..new_probe(addr)
     };
     Some(new_step(CheckKind::Port, way))
 }

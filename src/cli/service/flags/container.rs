@@ -1,6 +1,6 @@
 //! Flags for the container itself.
 
-use skep_compose::fields::Section;
+use skep_compose::fields::HelpSection;
 use skep_compose::parse::{self, Pair};
 use skep_proto::v1::TaskSpec;
 
@@ -8,11 +8,11 @@ use super::plain;
 
 /// Command, split into words.
 #[derive(Debug, Clone)]
-pub struct CommandWords(pub Vec<String>);
+pub struct CommandArgv(pub Vec<String>);
 
 /// Splits a command into words as a shell does.
-pub fn parse_command(text: &str) -> Result<CommandWords, String> {
-    parse::shell_words(text).map(CommandWords)
+pub fn parse_command(text: &str) -> Result<CommandArgv, String> {
+    parse::shell_words(text).map(CommandArgv)
 }
 
 #[derive(Debug, Default, clap::Args)]
@@ -21,9 +21,9 @@ pub fn parse_command(text: &str) -> Result<CommandWords, String> {
 pub struct Flags {
     /// Overwrite the image's ENTRYPOINT; split into words as a shell does
     #[arg(long, value_name = "COMMAND", value_parser = parse_command)]
-    entrypoint: Option<CommandWords>,
+    entrypoint: Option<CommandArgv>,
     #[command(flatten)]
-    plain: plain::Flags<{ Section::Container as u8 }>,
+    plain: plain::Flags<{ HelpSection::Container as u8 }>,
     /// Logging driver; empty for the swarm's default
     #[arg(long, value_name = "NAME")]
     log_driver: Option<String>,
@@ -31,7 +31,7 @@ pub struct Flags {
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
     log_opt: Vec<Pair>,
     #[command(flatten)]
-    draining: plain::Flags<{ Section::Draining as u8 }>,
+    draining: plain::Flags<{ HelpSection::Draining as u8 }>,
 }
 
 impl Flags {

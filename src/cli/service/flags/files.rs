@@ -8,17 +8,17 @@ use super::{add_or_replace, alone};
 /// Secret and config flags of `create`.
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
-pub struct FileFlags {
+pub struct SecretConfigFlags {
     /// Secret to mount below /run/secrets, by name or as
     /// source=key,target=tls.key,uid=0,gid=0,mode=0400 (can be repeated)
-    #[arg(long, value_name = "SECRET", value_parser = parse::file)]
+    #[arg(long, value_name = "SECRET", value_parser = parse::file_reference)]
     secret: Vec<FileReference>,
     /// Config, by name or as source=site,target=/etc/site.conf,mode=0440 (can be repeated)
-    #[arg(long, value_name = "CONFIG", value_parser = parse::file)]
+    #[arg(long, value_name = "CONFIG", value_parser = parse::file_reference)]
     config: Vec<FileReference>,
 }
 
-impl FileFlags {
+impl SecretConfigFlags {
     /// Sets the container's secrets and configs.
     pub fn apply(self, container: &mut ContainerSpec) {
         container.secrets = self.secret;
@@ -29,24 +29,24 @@ impl FileFlags {
 /// Secret and config flags of `update`.
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
-pub struct FileChanges {
+pub struct SecretConfigUpdateFlags {
     /// Add a secret, or update the one at its target (can be repeated)
-    #[arg(long, value_name = "SECRET", value_parser = parse::file)]
+    #[arg(long, value_name = "SECRET", value_parser = parse::file_reference)]
     secret_add: Vec<FileReference>,
     /// Remove a secret by name (can be repeated)
     #[arg(long, value_name = "NAME")]
     secret_rm: Vec<String>,
     /// Add a config, or update the one at its target (can be repeated)
-    #[arg(long, value_name = "CONFIG", value_parser = parse::file)]
+    #[arg(long, value_name = "CONFIG", value_parser = parse::file_reference)]
     config_add: Vec<FileReference>,
     /// Remove a config by name (can be repeated)
     #[arg(long, value_name = "NAME")]
     config_rm: Vec<String>,
 }
 
-impl FileChanges {
+impl SecretConfigUpdateFlags {
     /// Returns each removal flag on its own, with its text on the command line.
-    pub fn removals(&self) -> Vec<(String, Self)> {
+    pub fn split_removal_flags(&self) -> Vec<(String, Self)> {
         alone!(self: secret_rm, config_rm)
     }
 

@@ -1,6 +1,6 @@
 //! Flags for a container's privileges and isolation on its host.
 
-use skep_compose::fields::Section;
+use skep_compose::fields::HelpSection;
 use skep_compose::parse::{self, SecurityOption};
 use skep_proto::v1::ContainerSpec;
 
@@ -11,13 +11,13 @@ use super::plain;
 #[command(next_help_heading = "Host")]
 pub struct Flags {
     #[command(flatten)]
-    privileges: plain::Flags<{ Section::Privileges as u8 }>,
+    privileges: plain::Flags<{ HelpSection::Privileges as u8 }>,
     /// Security option: no-new-privileges, seccomp=unconfined or a profile's file,
     /// apparmor=unconfined, label=level:s0 (can be repeated)
     #[arg(long, value_name = "OPTION", value_parser = parse::security_option)]
     security_opt: Vec<SecurityOption>,
     #[command(flatten)]
-    plain: plain::Flags<{ Section::Host as u8 }>,
+    plain: plain::Flags<{ HelpSection::Host as u8 }>,
 }
 
 impl Flags {

@@ -19,8 +19,8 @@ mod rollout;
 mod scaling;
 mod unsupported;
 
-pub use container::{CommandWords, parse_command};
-pub use files::{FileChanges, FileFlags};
+pub use container::{CommandArgv, parse_command};
+pub use files::{SecretConfigFlags, SecretConfigUpdateFlags};
 pub use placement::{
     CreateFlags as PlacementLists, UpdateFlags as PlacementChanges,
     format_affinity as affinity_text,

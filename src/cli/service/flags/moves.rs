@@ -8,8 +8,8 @@ use skep_proto::v1::{ServiceSpec, WhenBack};
 #[command(next_help_heading = "Drain and node loss")]
 pub struct Flags {
     /// Maximum replicas missing at once due to drains or rebalancing; none for no limit
-    #[arg(long, value_name = "N", value_parser = parse_limit)]
-    max_unavailable: Option<UnavailableLimit>,
+    #[arg(long, value_name = "N", value_parser = parse_max_unavailable)]
+    max_unavailable: Option<MaxUnavailableArg>,
     /// Action for the tasks of an unreachable node: replace or keep [default: replace]
     #[arg(long, value_name = "WORD", value_parser = ["replace", "keep"])]
     on_disconnect: Option<String>,
@@ -23,14 +23,14 @@ pub struct Flags {
 
 /// Value of `--max-unavailable`; `None` for no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct UnavailableLimit(Option<u64>);
+struct MaxUnavailableArg(Option<u64>);
 
-fn parse_limit(text: &str) -> Result<UnavailableLimit, String> {
+fn parse_max_unavailable(text: &str) -> Result<MaxUnavailableArg, String> {
     match text {
-        "none" => Ok(UnavailableLimit(None)),
+        "none" => Ok(MaxUnavailableArg(None)),
         number => number
             .parse()
-            .map(|n| UnavailableLimit(Some(n)))
+            .map(|n| MaxUnavailableArg(Some(n)))
             .map_err(|_| "expected a number, or none".to_owned()),
     }
 }

@@ -63,7 +63,7 @@ impl UpdateFlags {
     }
 
     /// Returns each removal flag on its own, with its text on the command line.
-    pub fn removals(&self) -> Vec<(String, Self)> {
+    pub fn split_removal_flags(&self) -> Vec<(String, Self)> {
         let typed = |(text, alone): (String, Self)| {
             let id = text.rsplit(' ').next().unwrap_or_default();
             let text = match self.names.get(id) {

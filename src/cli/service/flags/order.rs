@@ -64,7 +64,7 @@ impl CreateFlags {
 
 impl UpdateFlags {
     /// Returns each removal flag on its own, with its text on the command line.
-    pub fn removals(&self) -> Vec<(String, Self)> {
+    pub fn split_removal_flags(&self) -> Vec<(String, Self)> {
         alone!(self: depends_on_rm)
     }
 

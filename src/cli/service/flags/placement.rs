@@ -18,7 +18,7 @@ pub struct Flags {
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     priority: Option<i32>,
     /// Placement strategy: spread or binpack, or default for the swarm's own
-    #[arg(long, value_name = "WORD", value_parser = parse::strategy)]
+    #[arg(long, value_name = "WORD", value_parser = parse::placement_strategy)]
     placement_strategy: Option<PlacementStrategy>,
 }
 
@@ -102,7 +102,7 @@ pub struct UpdateFlags {
 
 impl UpdateFlags {
     /// Returns each removal flag on its own, with its text on the command line.
-    pub fn removals(&self) -> Vec<(String, Self)> {
+    pub fn split_removal_flags(&self) -> Vec<(String, Self)> {
         let mut all = alone!(self: placement_pref_rm, generic_resource_rm, affinity_rm,
             anti_affinity_rm);
         for (text, _) in &mut all {

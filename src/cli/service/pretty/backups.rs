@@ -8,7 +8,11 @@ use skep_proto::v1::{Service, ServiceSpec, VolumeBackup};
 use crate::cli::backup_status;
 
 /// Writes the schedule of each volume, and what became of the backups of each slot.
-pub(super) fn write(text: &mut String, service: &Service, spec: &ServiceSpec) -> Result {
+pub(super) fn write_volume_backups(
+    text: &mut String,
+    service: &Service,
+    spec: &ServiceSpec,
+) -> Result {
     if spec.volume_backups.is_empty() {
         return Ok(());
     }
@@ -26,7 +30,7 @@ pub(super) fn write(text: &mut String, service: &Service, spec: &ServiceSpec) ->
                 number => writeln!(text, "  Slot {number}:")?,
             }
             let status = slot.status.clone().unwrap_or_default();
-            backup_status::write_outcomes(text, "   ", &status)?;
+            backup_status::write_backup_results(text, "   ", &status)?;
         }
     }
     Ok(())
@@ -92,7 +96,7 @@ mod tests {
             ..Service::default()
         };
         let mut text = String::new();
-        write(&mut text, &service, &spec).unwrap();
+        write_volume_backups(&mut text, &service, &spec).unwrap();
         let told = "Backups:
  Volume db: 0 4 * * * UTC, keeps 3, before: dump
   Slot 1:

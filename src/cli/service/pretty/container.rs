@@ -3,14 +3,14 @@
 use std::fmt::{Result, Write};
 
 use skep_compose::fields::FIELDS;
-use skep_docker::json::{app_armor_word, mount_type_word, seccomp_word};
+use skep_docker::json::{app_armor_mode_name, mount_type_name, seccomp_mode_name};
 use skep_proto::names::Words;
 use skep_proto::v1::{ContainerSpec, FileReference, Mount, VolumeKind};
 
 use super::{write_if_set, write_list};
 
 /// Writes the container spec, and the blocks for its capabilities, security and mounts.
-pub(super) fn write(text: &mut String, c: &ContainerSpec) -> Result {
+pub(super) fn write_container_spec(text: &mut String, c: &ContainerSpec) -> Result {
     writeln!(text, "ContainerSpec:")?;
     writeln!(text, " Image:\t\t{}", c.image)?;
     write_if_set(text, " Image ID:\t", &c.image_id)?;
@@ -23,7 +23,7 @@ pub(super) fn write(text: &mut String, c: &ContainerSpec) -> Result {
     if !c.env.is_empty() {
         writeln!(text, " Env:\t\t{} ", c.env.join(" "))?;
     }
-    write_plain_fields(text, c)?;
+    write_simple_fields(text, c)?;
     write_list(text, " Hosts:\t\t", &c.hosts, ", ")?;
     if let Some(dns) = &c.dns {
         write_list(text, " DNS:\t", &dns.nameservers, " ")?;
@@ -36,7 +36,7 @@ pub(super) fn write(text: &mut String, c: &ContainerSpec) -> Result {
 }
 
 /// Writes the plain fields that are set, and the groups, which follow the user.
-fn write_plain_fields(text: &mut String, c: &ContainerSpec) -> Result {
+fn write_simple_fields(text: &mut String, c: &ContainerSpec) -> Result {
     // Other fields follow in the order of their table.
     const ORDER: &str = "Hostname,Stop Signal,Dir,Drain period,Init,User,Groups,TTY,Open Stdin,Read Only,Privileged";
     let labelled = FIELDS.iter().filter(|field| !field.label.is_empty());
@@ -91,10 +91,10 @@ fn write_security(text: &mut String, c: &ContainerSpec) -> Result {
     writeln!(text, "Security:")?;
     write_if_set(text, " No New Privileges: ", &privileges.no_new_privileges)?;
     if let Some(seccomp) = &privileges.seccomp {
-        writeln!(text, " Seccomp:\t{}", seccomp_word(seccomp.mode()))?;
+        writeln!(text, " Seccomp:\t{}", seccomp_mode_name(seccomp.mode()))?;
     }
     if let Some(apparmor) = &privileges.apparmor {
-        writeln!(text, " AppArmor:\t{}", app_armor_word(apparmor.mode()))?;
+        writeln!(text, " AppArmor:\t{}", app_armor_mode_name(apparmor.mode()))?;
     }
     let Some(label) = &privileges.selinux else {
         return Ok(());
@@ -120,7 +120,7 @@ fn write_mounts(text: &mut String, c: &ContainerSpec) -> Result {
     if !c.mounts.is_empty() {
         writeln!(text, "Mounts:")?;
         for mount in &c.mounts {
-            let kind = mount_type_word(mount.r#type());
+            let kind = mount_type_name(mount.r#type());
             writeln!(text, " Target:\t{}", mount.target)?;
             writeln!(text, "  Source:\t{}", mount.source)?;
             writeln!(text, "  ReadOnly:\t{}", mount.read_only)?;
@@ -129,11 +129,11 @@ fn write_mounts(text: &mut String, c: &ContainerSpec) -> Result {
             write_list(text, "  Options:\t", &options, " ")?;
         }
     }
-    write_files(text, "Secrets", &c.secrets)?;
-    write_files(text, "Configs", &c.configs)
+    write_file_references(text, "Secrets", &c.secrets)?;
+    write_file_references(text, "Configs", &c.configs)
 }
 
-fn write_files(text: &mut String, title: &str, files: &[FileReference]) -> Result {
+fn write_file_references(text: &mut String, title: &str, files: &[FileReference]) -> Result {
     if !files.is_empty() {
         writeln!(text, "{title}:")?;
     }
@@ -248,7 +248,7 @@ mod tests {
             ..ContainerSpec::default()
         };
         let mut text = String::new();
-        write(&mut text, &container).unwrap();
+        write_container_spec(&mut text, &container).unwrap();
         insta::assert_snapshot!(text);
     }
 }

@@ -36,7 +36,7 @@ pub struct Args {
     #[arg(long, value_name = "NAME")]
     container: Option<String>,
     /// A service or a task: id, name or unique prefix
-    #[arg(value_name = "SERVICE|TASK", add = ArgValueCandidates::new(completion::services))]
+    #[arg(value_name = "SERVICE|TASK", add = ArgValueCandidates::new(completion::complete_service_names))]
     reference: String,
     /// The command with its arguments
     #[arg(

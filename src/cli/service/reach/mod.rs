@@ -42,7 +42,7 @@ async fn attach_stdio(ui: &mut Ui, line: ContainerStream, stdin: bool) -> Comman
         None
     };
     if stdin {
-        tokio::spawn(to.clone().forward(tokio::io::stdin()));
+        tokio::spawn(to.clone().forward_input(tokio::io::stdin()));
     }
     if names.tty {
         tokio::spawn(forward_resizes(to.clone()));
@@ -79,7 +79,7 @@ async fn forward_resizes(to: ContainerSender) {
 }
 
 /// Returns the running tasks of `reference`: all of a service, or a single one.
-async fn running_tasks(client: &Client, reference: &str) -> Result<Vec<Task>> {
+async fn fetch_running_tasks(client: &Client, reference: &str) -> Result<Vec<Task>> {
     let mut tasks = match client.service(reference).await {
         Ok(service) => client.tasks(vec![term("service", service.id())]).await?,
         Err(error) if error.code() == Code::NotFound => vec![client.task(reference).await?],

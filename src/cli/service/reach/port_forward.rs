@@ -30,7 +30,7 @@ pub struct Args {
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     address: IpAddr,
     /// A service or a task: id, name or unique prefix
-    #[arg(value_name = "SERVICE|TASK", add = ArgValueCandidates::new(completion::services))]
+    #[arg(value_name = "SERVICE|TASK", add = ArgValueCandidates::new(completion::complete_service_names))]
     reference: String,
     /// Local port and container port, or one for both; local port 0 picks a free one
     #[arg(value_name = "[LOCAL:]PORT", required = true, value_parser = parse_port_mapping)]
@@ -127,7 +127,7 @@ pub(in crate::cli) async fn relay_stream(
     let ContainerStream { to, mut from, .. } = line;
     let (read, mut write) = tokio::io::split(stream);
     let up = async move {
-        if to.clone().forward(read).await {
+        if to.clone().forward_input(read).await {
             // Stays pending, because returning would end the other direction as well.
             std::future::pending::<()>().await;
         }

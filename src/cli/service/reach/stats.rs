@@ -12,7 +12,7 @@ use skep_proto::v1::{ShowUsage, Task};
 use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
 
-use super::running_tasks;
+use super::fetch_running_tasks;
 use crate::cli::{CommandResult, Session, completion, fail_if};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
@@ -35,7 +35,7 @@ pub struct Args {
     format: Option<String>,
     /// Services or tasks: id, name or unique prefix
     #[arg(value_name = "SERVICE|TASK", required = true,
-          add = ArgValueCandidates::new(completion::services))]
+          add = ArgValueCandidates::new(completion::complete_service_names))]
     references: Vec<String>,
 }
 
@@ -54,7 +54,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut tasks = Vec::new();
     for reference in &args.references {
-        tasks.extend(running_tasks(&client, reference).await?);
+        tasks.extend(fetch_running_tasks(&client, reference).await?);
     }
     let order: Vec<String> = tasks.iter().map(|task| task.id().to_owned()).collect();
     let (out, mut measured) = mpsc::channel(WAITING_MAX);
@@ -114,14 +114,14 @@ fn print_table(
     Ok(())
 }
 
-type Measurement = (String, Result<Vec<String>>);
+type TaskStatsRow = (String, Result<Vec<String>>);
 
 /// Sends a row for each measurement of one task's container.
 async fn stream_stats(
     client: &Client,
     task: &Task,
     once: bool,
-    out: &mpsc::Sender<Measurement>,
+    out: &mpsc::Sender<TaskStatsRow>,
 ) -> Result<()> {
     let what = What::Usage(ShowUsage { once });
     let line = client.reach(task.id(), what).await?;
@@ -134,7 +134,7 @@ async fn stream_stats(
         }
         while let Some(end) = read.iter().position(|byte| *byte == b'\n') {
             let rest = read.split_off(end + 1);
-            let usage: Usage = serde_json::from_slice(&read).map_err(|e| {
+            let usage: ContainerUsage = serde_json::from_slice(&read).map_err(|e| {
                 Error::internal(format!(
                     "invalid stats response from the Docker Engine: {e}"
                 ))
@@ -156,7 +156,7 @@ async fn stream_stats(
 /// Docker Engine's usage statistics, reduced to the fields that are shown.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Usage {
+struct ContainerUsage {
     cpu_stats: CpuStats,
     precpu_stats: CpuStats,
     memory_stats: MemoryStats,
@@ -213,7 +213,7 @@ struct NetworkStats {
     tx_bytes: i64,
 }
 
-impl Usage {
+impl ContainerUsage {
     /// Formats a row by the rules of `docker stats`: memory excludes the inactive page cache, and
     /// one fully used CPU is 100 %.
     fn to_row(&self, name: &str, node: &str) -> Vec<String> {
@@ -277,7 +277,7 @@ mod tests {
             "blkio_stats":{"io_service_bytes_recursive":[{"op":"Read","value":1024}]},
             "networks":{"eth0":{"rx_bytes":2048,"tx_bytes":1}}
         }"#;
-        let usage: Usage = serde_json::from_str(json).unwrap();
+        let usage: ContainerUsage = serde_json::from_str(json).unwrap();
         let shown = usage.to_row("web.1", "alpha");
         let wanted = [
             "web.1",
@@ -295,7 +295,7 @@ mod tests {
     #[test]
     fn host_network_container_has_no_network_stats() {
         let json = r#"{"networks":null,"blkio_stats":{"io_service_bytes_recursive":null}}"#;
-        let usage: Usage = serde_json::from_str(json).unwrap();
+        let usage: ContainerUsage = serde_json::from_str(json).unwrap();
         let shown = usage.to_row("web.1", "alpha");
         assert_eq!((shown[2].as_str(), shown[5].as_str()), ("0.00%", "0B / 0B"));
     }

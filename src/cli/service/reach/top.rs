@@ -9,7 +9,7 @@ use skep_proto::v1::reach::What;
 use skep_proto::v1::{ListProcesses, Task};
 use skep_proto::{Error, Result};
 
-use super::running_tasks;
+use super::fetch_running_tasks;
 use crate::cli::{CommandResult, Session, completion, fail_if};
 use crate::ui::{Ui, table};
 
@@ -20,7 +20,7 @@ const AT_ONCE: usize = 16;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// A service or a task: id, name or unique prefix
-    #[arg(value_name = "SERVICE|TASK", add = ArgValueCandidates::new(completion::services))]
+    #[arg(value_name = "SERVICE|TASK", add = ArgValueCandidates::new(completion::complete_service_names))]
     reference: String,
     /// Options of ps, such as -o pid,rss,cmd
     #[arg(
@@ -41,7 +41,7 @@ struct ProcessList {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let tasks = running_tasks(&client, &args.reference).await?;
+    let tasks = fetch_running_tasks(&client, &args.reference).await?;
     let options = args.options.join(" ");
     let asked = tasks
         .iter()

@@ -13,7 +13,7 @@ use skep_proto::{Error, Result};
 
 use super::secret::EncryptionFlags;
 use crate::backup::{Lock, Output};
-use crate::cli::prompt::refuse_terminal;
+use crate::cli::prompt::ensure_stdout_not_terminal;
 use crate::cli::values::format_count;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
@@ -45,12 +45,12 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let is_stdout = args.file == Path::new("-");
     if is_stdout {
-        refuse_terminal(ui, "a backup")?;
+        ensure_stdout_not_terminal(ui, "a backup")?;
     }
     let client = session.client().await?;
     // Opens the file first, so that nobody enters a passphrase in vain.
     let output = Output::create(&args.file)?;
-    let lock = args.close.into_lock().await?;
+    let lock = args.close.into_encryption_key().await?;
     let written = tokio::select! {
         written = write_backup(&client, output, &args.file, &lock) => written?,
         _ = tokio::signal::ctrl_c() => {

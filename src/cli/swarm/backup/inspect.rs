@@ -44,7 +44,7 @@ pub async fn run(args: Args, ui: &mut Ui) -> CommandResult {
     let input = Input::open(&args.file)?;
     let opener = args
         .open
-        .opener_for(&input, args.file == Path::new("-"))
+        .decryption_key_for(&input, args.file == Path::new("-"))
         .await?;
     let (mut rows, mut head) = (Vec::new(), BackupHead::default());
     let mut kinds: BTreeMap<i32, u64> = BTreeMap::new();
@@ -56,7 +56,7 @@ pub async fn run(args: Args, ui: &mut Ui) -> CommandResult {
                 let kind = object.kind().unwrap_or_default();
                 *kinds.entry(kind.into()).or_default() += 1;
                 if kind != Kind::Task {
-                    rows.push(Row::from_object(&object, kind));
+                    rows.push(BackupObjectRow::from_object(&object, kind));
                 }
             }
         })?;
@@ -68,11 +68,15 @@ pub async fn run(args: Args, ui: &mut Ui) -> CommandResult {
         human::rfc3339(head.at_ns),
         format_counts(&kinds)
     ));
-    ui.data(&render(&rows, ui.now_ns(), args.format.as_deref())?)?;
+    ui.data(&render_object_table(
+        &rows,
+        ui.now_ns(),
+        args.format.as_deref(),
+    )?)?;
     Ok(())
 }
 
-struct Row {
+struct BackupObjectRow {
     kind: i32,
     name: String,
     id: String,
@@ -80,7 +84,7 @@ struct Row {
     version: u64,
 }
 
-impl Row {
+impl BackupObjectRow {
     fn from_object(object: &Object, kind: Kind) -> Self {
         let meta = object.identified().map(|o| o.meta().clone());
         let meta = meta.unwrap_or_default();
@@ -115,7 +119,11 @@ pub fn display_name(object: &Object) -> String {
     name.to_owned()
 }
 
-fn render(rows: &[Row], now_ns: i64, format: Option<&str>) -> Result<String> {
+fn render_object_table(
+    rows: &[BackupObjectRow],
+    now_ns: i64,
+    format: Option<&str>,
+) -> Result<String> {
     let mut listing = Listing::new(COLUMNS);
     for row in rows {
         let kind = Kind::try_from(row.kind)

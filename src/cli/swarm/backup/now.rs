@@ -27,7 +27,7 @@ pub struct Flags {
 }
 
 /// Source of the volume, slot and node of a backup's status; all empty for the swarm's.
-type StatusKey = (String, u64, String);
+type BackupStatusKey = (String, u64, String);
 
 impl Flags {
     /// Runs the backup of a volume, or without a name that of the swarm, and reports its files.
@@ -58,7 +58,7 @@ impl Flags {
             let done = loop {
                 match client.get(kind, &response.id).await {
                     Ok(object) => {
-                        if let Some(done) = completed_backup(object, &key, asked_at)? {
+                        if let Some(done) = find_completed_backup(object, &key, asked_at)? {
                             break done;
                         }
                     }
@@ -94,11 +94,13 @@ impl Flags {
 }
 
 /// Returns the statuses of the backups of the swarm, or of a service's volumes.
-fn backup_statuses(object: Object) -> Vec<(StatusKey, BackupStatus)> {
+fn backup_statuses(object: Object) -> Vec<(BackupStatusKey, BackupStatus)> {
     match object.object {
-        Some(object::Object::Cluster(cluster)) => {
-            Vec::from_iter(cluster.backup.map(|status| (StatusKey::default(), status)))
-        }
+        Some(object::Object::Cluster(cluster)) => Vec::from_iter(
+            cluster
+                .backup
+                .map(|status| (BackupStatusKey::default(), status)),
+        ),
         Some(object::Object::Service(service)) => {
             let slots = service.volume_backups.into_iter().flat_map(|of| {
                 let source = of.settings.unwrap_or_default().volume;
@@ -113,9 +115,9 @@ fn backup_statuses(object: Object) -> Vec<(StatusKey, BackupStatus)> {
 }
 
 /// Returns the complete backup that began after `asked_at`; `None` while it is still to come.
-fn completed_backup(
+fn find_completed_backup(
     object: Object,
-    key: &StatusKey,
+    key: &BackupStatusKey,
     asked_at: i64,
 ) -> Result<Option<BackupOutcome>> {
     let found = backup_statuses(object)
@@ -162,7 +164,7 @@ mod tests {
                 backup: Some(status),
                 ..Cluster::default()
             };
-            completed_backup(cluster.into(), &StatusKey::default(), 10)
+            find_completed_backup(cluster.into(), &BackupStatusKey::default(), 10)
                 .map_err(|error| error.message)
         };
         assert_eq!(told(10, 9, 9), Ok(None));

@@ -30,7 +30,7 @@ pub struct EncryptionFlags {
 
 impl EncryptionFlags {
     /// Returns the passphrase or the public keys to encrypt with.
-    pub async fn into_lock(self) -> Result<Lock> {
+    pub async fn into_encryption_key(self) -> Result<Lock> {
         if !self.recipient.is_empty() {
             return Ok(Lock::Recipients(self.recipient));
         }
@@ -72,7 +72,11 @@ pub struct DecryptionFlags {
 
 impl DecryptionFlags {
     /// Returns the passphrase or the private keys for `input`; `None` if it is not encrypted.
-    pub async fn opener_for(&self, input: &Input, is_stdin: bool) -> Result<Option<Opener>> {
+    pub async fn decryption_key_for(
+        &self,
+        input: &Input,
+        is_stdin: bool,
+    ) -> Result<Option<Opener>> {
         let Some(wants_passphrase) = input.wants_passphrase() else {
             return Ok(None);
         };

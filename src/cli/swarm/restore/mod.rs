@@ -17,7 +17,7 @@ use self::only::{BackupSource, ObjectSelector};
 use super::backup::secret::DecryptionFlags;
 use crate::backup::{Content, Input};
 use crate::cli::converge::WaitFlags;
-use crate::cli::values::parse_word;
+use crate::cli::values::parse_enum_value;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -62,7 +62,7 @@ pub struct Args {
     #[arg(long, value_name = "ADDR")]
     data_path_addr: Option<String>,
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_word::<Availability>)]
+    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_enum_value::<Availability>)]
     availability: Availability,
 }
 
@@ -71,7 +71,7 @@ impl Args {
     async fn open_backup(&self, may_ask: bool) -> Result<Content> {
         let input = Input::open(&self.file)?;
         let is_silent = !may_ask || self.file == Path::new("-");
-        let opener = self.open.opener_for(&input, is_silent).await?;
+        let opener = self.open.decryption_key_for(&input, is_silent).await?;
         input.content(opener.as_ref())
     }
 }

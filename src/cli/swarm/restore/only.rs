@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_client::Client;
-use skep_docker::import::takeover::setup::create_file;
+use skep_docker::import::takeover::setup::create_secret_or_config;
 use skep_proto::backup::Item;
 use skep_proto::human;
 use skep_proto::names::Words;
@@ -18,9 +18,9 @@ use super::volumes::RecordedVolumes;
 use crate::backup::Content;
 use crate::cli::CommandResult;
 use crate::cli::converge::{WaitFlags, converge};
-use crate::cli::service::plan::{self, DryRun, Outcome};
-use crate::cli::stack::apply::service_verb;
-use crate::cli::stored_file::StoredFile;
+use crate::cli::service::plan::{self, DryRunFlags, DryRunOutcome};
+use crate::cli::stack::apply::upsert_service_request;
+use crate::cli::stored_file::StoredSecretOrConfig;
 use crate::cli::swarm::backup::inspect::display_name;
 use crate::ui::Ui;
 
@@ -83,7 +83,7 @@ pub async fn run(
         require_same_swarm(&file, &taken.head, client.cluster().await?.id())?;
     }
     taken.check_and_sort(wanted)?;
-    let mut outcome = Outcome::Nothing;
+    let mut outcome = DryRunOutcome::Nothing;
     let mut verbs = Vec::new();
     // Objects still to be created; even a dry run that refers to them would be refused.
     let mut new: BTreeSet<(Kind, String)> = BTreeSet::new();
@@ -92,24 +92,24 @@ pub async fn run(
             for step in taken.volumes.plan_steps(client, service.id()).await? {
                 ui.line(&step.what)?;
                 if let Some(verb) = step.verb {
-                    outcome = outcome.max(Outcome::Something);
+                    outcome = outcome.max(DryRunOutcome::Something);
                     verbs.push(verb);
                 }
             }
             let (spec, now) = (
-                spec_with_names(service, &taken),
-                current_service(client, service).await?,
+                spec_with_ids_as_names(service, &taken),
+                fetch_current_service(client, service).await?,
             );
-            let foreseen = service_verb(without_references(&spec, &new), now.as_ref());
+            let foreseen = upsert_service_request(strip_references_to(&spec, &new), now.as_ref());
             let plan = plan::request_plan(client, foreseen).await?;
-            outcome = outcome.max(plan::print_plan(ui, &DryRun::default(), &plan)?);
-            verbs.push(service_verb(spec, now.as_ref()));
+            outcome = outcome.max(plan::print_plan(ui, &DryRunFlags::default(), &plan)?);
+            verbs.push(upsert_service_request(spec, now.as_ref()));
             continue;
         }
         let step = plan_restore_step(client, object).await?;
         ui.line(&step.what)?;
         if let Some(verb) = step.verb {
-            outcome = outcome.max(Outcome::Something);
+            outcome = outcome.max(DryRunOutcome::Something);
             if matches!(verb, Verb::CreateFile(_) | Verb::CreateNetwork(_)) {
                 new.insert((object.kind().unwrap_or_default(), display_name(object)));
             }
@@ -117,7 +117,7 @@ pub async fn run(
         }
     }
     let Some(waiting) = apply else {
-        if outcome > Outcome::Nothing {
+        if outcome > DryRunOutcome::Nothing {
             ui.hint("nothing was changed; add --apply to make these changes");
         }
         return outcome.into_result();
@@ -125,7 +125,10 @@ pub async fn run(
     for verb in verbs {
         let is_service = matches!(verb, Verb::CreateService(_) | Verb::UpdateService(_));
         let response = client.write(verb).await?;
-        ui.service_warnings(skep_client::service_name_in(&response), &response.warnings);
+        ui.print_service_warnings(
+            skep_client::written_service_name(&response),
+            &response.warnings,
+        );
         if is_service {
             converge(ui, client, &response.id, waiting).await?;
         }
@@ -224,11 +227,11 @@ async fn plan_restore_step(client: &Client, object: &Object) -> Result<RestoreSt
             ),
         });
     }
-    let file = StoredFile::from_object(object);
-    let StoredFile { spec, .. } =
+    let file = StoredSecretOrConfig::from_object(object);
+    let StoredSecretOrConfig { spec, .. } =
         file.ok_or_else(|| Error::internal("an object in the backup has no spec"))?;
-    let Some(now) = now.as_ref().and_then(StoredFile::from_object) else {
-        return Ok(said("create", Some(create_file(kind, spec))));
+    let Some(now) = now.as_ref().and_then(StoredSecretOrConfig::from_object) else {
+        return Ok(said("create", Some(create_secret_or_config(kind, spec))));
     };
     if kind == Kind::Config && now.spec == spec {
         return Ok(said("nothing would change", None));
@@ -244,7 +247,7 @@ async fn plan_restore_step(client: &Client, object: &Object) -> Result<RestoreSt
     Ok(said(what, Some(Verb::UpdateFile(update))))
 }
 
-async fn current_service(client: &Client, service: &Service) -> Result<Option<Service>> {
+async fn fetch_current_service(client: &Client, service: &Service) -> Result<Option<Service>> {
     match client.service(service.name()).await {
         Ok(now) => Ok(Some(now).filter(|now| now.name().eq_ignore_ascii_case(service.name()))),
         Err(error) if error.code() == Code::NotFound => Ok(None),
@@ -253,7 +256,7 @@ async fn current_service(client: &Client, service: &Service) -> Result<Option<Se
 }
 
 /// Returns the service's spec with names in place of ids, which may have changed since the backup.
-fn spec_with_names(service: &Service, taken: &SelectedObjects) -> ServiceSpec {
+fn spec_with_ids_as_names(service: &Service, taken: &SelectedObjects) -> ServiceSpec {
     let mut spec = service.spec.clone().unwrap_or_default();
     let Some(task) = &mut spec.task else {
         return spec;
@@ -271,7 +274,7 @@ fn spec_with_names(service: &Service, taken: &SelectedObjects) -> ServiceSpec {
 }
 
 /// Returns the spec without references to the objects in `new`, which do not exist yet.
-fn without_references(spec: &ServiceSpec, new: &BTreeSet<(Kind, String)>) -> ServiceSpec {
+fn strip_references_to(spec: &ServiceSpec, new: &BTreeSet<(Kind, String)>) -> ServiceSpec {
     let mut spec = spec.clone();
     let exists = |kind, name: &String| !new.contains(&(kind, name.clone()));
     if let Some(task) = &mut spec.task {

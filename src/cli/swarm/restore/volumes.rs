@@ -43,7 +43,7 @@ impl RecordedVolumes {
             volume.service_id == service_id || mounted.is_some_and(|m| m.contains(&volume.name))
         };
         let own = self.volumes.iter().filter(is_its);
-        let own: Vec<_> = own.filter_map(|v| Some((v, v.current()?))).collect();
+        let own: Vec<_> = own.filter_map(|v| Some((v, v.current_copy()?))).collect();
         let mut steps = Vec::new();
         if !own.is_empty() {
             let nodes = client.nodes(Vec::new()).await?;
@@ -69,7 +69,7 @@ fn plan_volume_step(
         verb,
     };
     // What the swarm has learned since is newer than the backup.
-    match now.map(|now| (now.current(), now.copies.is_empty())) {
+    match now.map(|now| (now.current_copy(), now.copies.is_empty())) {
         Some((Some(copy), _)) => return said(format!("stays on {}", copy.hostname), None),
         Some((None, false)) => return said("left unchanged, with no current copy".into(), None),
         Some((None, true)) | None => {}

@@ -27,7 +27,7 @@ pub struct SwarmSnapshot {
 
 /// A host in the order of the upgrade: workers, managers, and the leader last.
 #[derive(Debug)]
-struct Host {
+struct UpgradeHost {
     name: String,
     role: &'static str,
     version: String,
@@ -41,14 +41,14 @@ struct Host {
 /// Answer to the question whether an upgrade may begin or go on.
 #[derive(Debug)]
 pub struct UpgradePlan {
-    hosts: Vec<Host>,
+    hosts: Vec<UpgradeHost>,
     problems: Vec<String>,
     notes: Vec<String>,
 }
 
 impl UpgradePlan {
     pub fn new(seen: &SwarmSnapshot) -> Self {
-        let mut hosts: Vec<Host> = seen
+        let mut hosts: Vec<UpgradeHost> = seen
             .nodes
             .iter()
             .map(|node| assess_host(node, seen))
@@ -69,8 +69,8 @@ impl UpgradePlan {
         };
         plan.check_quorum(&seen.nodes);
         plan.check_backup(seen);
-        plan.check_updates(&seen.services);
-        plan.check_level(&seen.cluster);
+        plan.check_service_updates(&seen.services);
+        plan.check_state_level(&seen.cluster);
         plan
     }
 
@@ -125,7 +125,7 @@ impl UpgradePlan {
         }
     }
 
-    fn check_updates(&mut self, services: &[Service]) {
+    fn check_service_updates(&mut self, services: &[Service]) {
         for service in services {
             let state = service.update_status.as_ref().map(|status| status.state());
             if let Some(State::Updating | State::RollbackStarted | State::Canary) = state {
@@ -137,7 +137,7 @@ impl UpgradePlan {
         }
     }
 
-    fn check_level(&mut self, cluster: &Cluster) {
+    fn check_state_level(&mut self, cluster: &Cluster) {
         let newest = self.hosts.iter().map(|host| host.level).max().unwrap_or(0);
         if cluster.level.max(1) < newest && self.next_host().is_none() {
             self.notes.push(
@@ -160,7 +160,7 @@ impl UpgradePlan {
     }
 
     /// Returns the first host with an older version than another; `None` if all have the same.
-    fn next_host(&self) -> Option<&Host> {
+    fn next_host(&self) -> Option<&UpgradeHost> {
         let (version, level) = self.newest_version_and_level();
         self.hosts.iter().find(|host| {
             parse_version(&host.version) < version || (host.role != "worker" && host.level < level)
@@ -214,7 +214,7 @@ impl UpgradePlan {
     }
 }
 
-fn assess_host(node: &Node, seen: &SwarmSnapshot) -> Host {
+fn assess_host(node: &Node, seen: &SwarmSnapshot) -> UpgradeHost {
     let manager = node.manager.as_ref();
     let role = match manager {
         Some(manager) if manager.leader => "leader",
@@ -242,7 +242,7 @@ fn assess_host(node: &Node, seen: &SwarmSnapshot) -> Host {
         ));
     }
     let description = node.description.as_ref();
-    Host {
+    UpgradeHost {
         name: node.hostname().to_owned(),
         role,
         version: description.map_or_else(String::new, |d| d.skep_version.clone()),

@@ -176,7 +176,7 @@ impl Import {
             delay_ns: Some(units::seconds_to_ns(seconds)),
             ..RestartPolicy::default()
         });
-        task.gpus = (*app.gpus > 0).then(|| specs::request_gpus(*app.gpus));
+        task.gpus = (*app.gpus > 0).then(|| specs::gpu_request(*app.gpus));
         let resources = task.resources.get_or_insert_default();
         let reserved = resources.reservations.get_or_insert_default();
         if *app.cpus > 0.0 {
@@ -452,6 +452,6 @@ fn convert_upgrade_strategy(strategy: &Strategy, instances: u64) -> UpdateConfig
     };
     UpdateConfig {
         order: order.into(),
-        ..specs::update_in_batches(most.max(1))
+        ..specs::batched_update_config(most.max(1))
     }
 }

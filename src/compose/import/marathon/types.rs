@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use crate::import::field_use::Field;
-use crate::import::read::{ScalarString, UnsupportedKey, ignore_silently, with_remark};
+use crate::import::read::{ScalarString, UnsupportedKey, reported_key_rule, silent_key_rule};
 
 /// Value of an environment variable, or a reference to a secret.
 #[derive(Debug, Clone, Deserialize)]
@@ -104,60 +104,60 @@ blocks! { "camelCase":
 }
 
 pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
-    ignore_silently("version", "*"),
-    ignore_silently("versionInfo", "*"),
-    ignore_silently("tasksStaged", "*"),
-    ignore_silently("tasksRunning", "*"),
-    ignore_silently("tasksHealthy", "*"),
-    ignore_silently("tasksUnhealthy", "*"),
-    ignore_silently("deployments", "*"),
-    ignore_silently("lastTaskFailure", "*"),
-    ignore_silently("container.type", "*"),
-    ignore_silently("disk", "*"),
-    ignore_silently("executor", "*"),
-    ignore_silently("backoffFactor", "*"),
-    ignore_silently("maxLaunchDelaySeconds", "*"),
-    ignore_silently("launchQueueLaunchRateLimit", "*"),
-    ignore_silently("requirePorts", "*"),
-    ignore_silently("networks.mode", "*"),
-    ignore_silently("networks.name", "*"),
-    ignore_silently("networks.labels", "*"),
-    ignore_silently("portDefinitions.labels", "*"),
-    ignore_silently("docker.forcePullImage", "*"),
-    ignore_silently("killSelection", "*"),
-    ignore_silently("unreachableStrategy", "*"),
-    ignore_silently("tty", "*"),
-    ignore_silently("persistent.size", "*"),
-    ignore_silently("persistent.type", "*"),
-    ignore_silently("external.provider", "*"),
-    ignore_silently("portMappings.labels", "*"),
-    ignore_silently("ignoreHttp1xx", "*"),
-    ignore_silently("delaySeconds", "*"),
-    ignore_silently("secrets", "*"),
-    ignore_silently("enforceRole", "*"),
-    ignore_silently("role", "*"),
-    with_remark("fetch", "put the files into the image, or into configs"),
-    with_remark("uris", "put the files into the image, or into configs"),
-    with_remark("storeUrls", "put the files into the image, or into configs"),
-    with_remark("acceptedResourceRoles", "use constraints to select nodes"),
-    with_remark(
+    silent_key_rule("version", "*"),
+    silent_key_rule("versionInfo", "*"),
+    silent_key_rule("tasksStaged", "*"),
+    silent_key_rule("tasksRunning", "*"),
+    silent_key_rule("tasksHealthy", "*"),
+    silent_key_rule("tasksUnhealthy", "*"),
+    silent_key_rule("deployments", "*"),
+    silent_key_rule("lastTaskFailure", "*"),
+    silent_key_rule("container.type", "*"),
+    silent_key_rule("disk", "*"),
+    silent_key_rule("executor", "*"),
+    silent_key_rule("backoffFactor", "*"),
+    silent_key_rule("maxLaunchDelaySeconds", "*"),
+    silent_key_rule("launchQueueLaunchRateLimit", "*"),
+    silent_key_rule("requirePorts", "*"),
+    silent_key_rule("networks.mode", "*"),
+    silent_key_rule("networks.name", "*"),
+    silent_key_rule("networks.labels", "*"),
+    silent_key_rule("portDefinitions.labels", "*"),
+    silent_key_rule("docker.forcePullImage", "*"),
+    silent_key_rule("killSelection", "*"),
+    silent_key_rule("unreachableStrategy", "*"),
+    silent_key_rule("tty", "*"),
+    silent_key_rule("persistent.size", "*"),
+    silent_key_rule("persistent.type", "*"),
+    silent_key_rule("external.provider", "*"),
+    silent_key_rule("portMappings.labels", "*"),
+    silent_key_rule("ignoreHttp1xx", "*"),
+    silent_key_rule("delaySeconds", "*"),
+    silent_key_rule("secrets", "*"),
+    silent_key_rule("enforceRole", "*"),
+    silent_key_rule("role", "*"),
+    reported_key_rule("fetch", "put the files into the image, or into configs"),
+    reported_key_rule("uris", "put the files into the image, or into configs"),
+    reported_key_rule("storeUrls", "put the files into the image, or into configs"),
+    reported_key_rule("acceptedResourceRoles", "use constraints to select nodes"),
+    reported_key_rule(
         "residency",
         "a task with its own volume returns to the node that holds it",
     ),
-    with_remark(
+    reported_key_rule(
         "ipAddress",
         "services in the stack reach each other by name",
     ),
-    with_remark(
+    reported_key_rule(
         "readinessChecks",
         "tasks have a single healthcheck, which also controls whether they receive connections",
     ),
-    with_remark("pods", "define each of its containers as an app"),
-    with_remark(
+    reported_key_rule("pods", "define each of its containers as an app"),
+    reported_key_rule(
         "credential",
         "log in to the registry and deploy with --with-registry-auth",
     ),
-    with_remark(
+    reported_key_rule(
         "pullConfig",
         "log in to the registry and deploy with --with-registry-auth",
     ),

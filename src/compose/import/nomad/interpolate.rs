@@ -92,7 +92,7 @@ impl GroupVariables {
                 break;
             };
             made += &plain(before);
-            let template = go_template_for(name).filter(|_| templates);
+            let template = go_template_for_variable(name).filter(|_| templates);
             let value = match (self.lookup(name), template) {
                 (Some(word), _) => plain(&word),
                 (None, Some(template)) => template.into(),
@@ -121,7 +121,7 @@ impl GroupVariables {
     }
 }
 
-fn go_template_for(name: &str) -> Option<&'static str> {
+fn go_template_for_variable(name: &str) -> Option<&'static str> {
     Some(match name {
         "NOMAD_ALLOC_ID" => "{{.Task.ID}}",
         "NOMAD_ALLOC_NAME" => "{{.Task.Name}}",

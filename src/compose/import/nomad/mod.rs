@@ -203,7 +203,7 @@ impl Import {
                 return self.remarks.add(who, text);
             }
         };
-        match convert_attribute(left) {
+        match convert_node_attribute(left) {
             Some(key) => {
                 let constraint = format!("{key}{operator}{right}");
                 placement.constraints.push(constraint);
@@ -220,7 +220,7 @@ impl Import {
     }
 
     fn convert_spread(&mut self, who: &str, spread: &Spread, placement: &mut Placement) {
-        let key = convert_attribute(&spread.attribute);
+        let key = convert_node_attribute(&spread.attribute);
         match key.filter(|key| key.starts_with("node.labels.")) {
             Some(key) => {
                 self.remarks.require_node_label(who, &key);
@@ -240,7 +240,7 @@ impl Import {
 }
 
 /// Returns Skep's name of a node attribute.
-fn convert_attribute(text: &str) -> Option<String> {
+fn convert_node_attribute(text: &str) -> Option<String> {
     let inside = text.strip_prefix("${")?.strip_suffix('}')?;
     let meta = inside
         .strip_prefix("meta.")
@@ -285,7 +285,7 @@ fn convert_update(update: &Update, is_global: bool) -> UpdateConfig {
         progress_deadline_ns: deadline.filter(|ns| *ns != PROGRESS_DEADLINE_NS),
         canary: *update.canary,
         auto_promote: *update.auto_promote && *update.canary > 0,
-        ..specs::update_in_batches(update.max_parallel.unwrap_or(1))
+        ..specs::batched_update_config(update.max_parallel.unwrap_or(1))
     };
     if *update.auto_revert {
         config.set_failure_action(FailureAction::Rollback);

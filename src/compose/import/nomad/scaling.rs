@@ -44,7 +44,7 @@ impl Import {
             ..Scaling::default()
         };
         for (name, check) in labelled_blocks(&policy["check"]) {
-            match parse_target(check) {
+            match parse_scaling_target(check) {
                 Ok(ScalingTarget::Cpu(percent)) => scale.cpu_percent = percent,
                 Ok(ScalingTarget::Memory(percent)) => scale.memory_percent = percent,
                 Err(why) => {
@@ -87,7 +87,7 @@ fn text_at<'a>(block: &'a Value, key: &str) -> &'a str {
 }
 
 /// Returns the target of an autoscaler check, or the reason why it has no equivalent.
-fn parse_target(check: &Value) -> Result<ScalingTarget, String> {
+fn parse_scaling_target(check: &Value) -> Result<ScalingTarget, String> {
     let (source, query) = (text_at(check, "source"), text_at(check, "query"));
     let (strategy, settings) = labelled_blocks(&check["strategy"])
         .next()

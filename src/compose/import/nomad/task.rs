@@ -42,7 +42,7 @@ impl Import {
         for constraint in &task.constraints {
             self.convert_constraint(&who, constraint, service.placement());
         }
-        self.convert_config(&who, facts, &task.config, &mut service);
+        self.convert_driver_config(&who, facts, &task.config, &mut service);
         let container = service.container();
         container.user = task.user.to_string();
         container.stop_signal = task.kill_signal.to_string();
@@ -71,7 +71,7 @@ impl Import {
         let known = group.services.iter().filter(own).chain(&task.services);
         let known: Vec<&NomadService> = known.collect();
         for known in &known {
-            self.convert_registration(&who, facts, known, &mut service);
+            self.convert_consul_service(&who, facts, known, &mut service);
         }
         let name = match group.tasks.len() {
             1 => group.name.to_string(),
@@ -102,7 +102,7 @@ impl Import {
         text
     }
 
-    fn convert_config(
+    fn convert_driver_config(
         &mut self,
         who: &str,
         facts: &GroupVariables,
@@ -168,7 +168,7 @@ impl Import {
         }
         for device in &wanted.devices {
             if device.name.ends_with("gpu") {
-                spec.gpus = Some(specs::request_gpus(device.count.unwrap_or(1)));
+                spec.gpus = Some(specs::gpu_request(device.count.unwrap_or(1)));
             } else {
                 let text = format!(
                     "the device {} is left out: service devices are specified by path",
@@ -215,7 +215,7 @@ impl Import {
     }
 
     /// Converts a Consul registration: tags and health checks.
-    fn convert_registration(
+    fn convert_consul_service(
         &mut self,
         who: &str,
         facts: &GroupVariables,
@@ -242,7 +242,7 @@ impl Import {
                 "" => &known.port_label,
                 _ => &check.port_label,
             };
-            let test = health_check_test(facts, check, label);
+            let test = health_check_command(facts, check, label);
             match test {
                 Some(test) if service.container().health.is_none() => {
                     if probe::is_https(&check.protocol) {
@@ -273,7 +273,7 @@ impl Import {
     }
 }
 
-fn health_check_test(facts: &GroupVariables, check: &Check, label: &str) -> Option<Vec<String>> {
+fn health_check_command(facts: &GroupVariables, check: &Check, label: &str) -> Option<Vec<String>> {
     match &*check.kind {
         "http" => {
             let scheme = match &*check.protocol {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use crate::import::field_use::Field;
-use crate::import::read::{LenientList, ScalarString};
+use crate::import::read::{OneOrMany, ScalarString};
 
 /// String map.
 pub type StringMap = BTreeMap<String, ScalarString>;
@@ -159,10 +159,10 @@ blocks! { "snake_case":
         args: Vec<ScalarString>,
         entrypoint: Vec<ScalarString>,
         ports: Vec<ScalarString>,
-        port_map: LenientList<BTreeMap<String, f64>>,
+        port_map: OneOrMany<BTreeMap<String, f64>>,
         volumes: Vec<ScalarString>,
         #[serde(alias = "mounts")]
-        mount: LenientList<Field<Mount>>,
+        mount: OneOrMany<Field<Mount>>,
         work_dir: ScalarString,
         hostname: ScalarString,
         privileged: Field<bool>,
@@ -173,8 +173,8 @@ blocks! { "snake_case":
         dns_search_domains: Vec<ScalarString>,
         dns_options: Vec<ScalarString>,
         group_add: Vec<ScalarString>,
-        labels: LenientList<StringMap>,
-        sysctl: LenientList<StringMap>,
+        labels: OneOrMany<StringMap>,
+        sysctl: OneOrMany<StringMap>,
         security_opt: Vec<ScalarString>,
         tty: Field<bool>,
         interactive: Field<bool>,

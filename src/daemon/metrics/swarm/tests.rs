@@ -77,7 +77,7 @@ fn service_counts_use_the_newest_task_of_each_slot() {
         ..Transaction::default()
     });
     let mut page = MetricsPage::new(Format::Prometheus);
-    write(&mut page, &world);
+    write_swarm_metrics(&mut page, &world);
     let text = page.finish();
     for line in [
         "skep_service_tasks_wanted{service_name=\"web\",stack=\"shop\"} 4",
@@ -107,7 +107,7 @@ fn backups_are_measured_once_there_is_a_schedule() {
             ..Transaction::default()
         });
         let mut page = MetricsPage::new(Format::Prometheus);
-        write(&mut page, &world);
+        write_swarm_metrics(&mut page, &world);
         page.finish()
     };
     assert!(!text(None).contains("skep_backup"));
@@ -180,7 +180,7 @@ fn volume_backups_are_measured_by_service_and_node() {
         ..Transaction::default()
     });
     let mut page = MetricsPage::new(Format::Prometheus);
-    write(&mut page, &world);
+    write_swarm_metrics(&mut page, &world);
     let text = page.finish();
     let labels = "{service_name=\"db\",node_name=\"alpha\",volume=\"db-1\"}";
     for line in [

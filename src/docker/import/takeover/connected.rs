@@ -4,18 +4,19 @@ use std::collections::BTreeSet;
 
 use skep_proto::Error;
 
-use super::old::{Activity, ExclusiveResource, OldService, OldSwarm, has_ended};
-use super::setup::Findings;
-use super::{NewSwarm, is_pending, items_at};
-use crate::import::plan::text_at;
+use super::old::{ExclusiveResource, OldService, OldSwarm, ServiceActivity, has_ended};
+use super::setup::PreflightFindings;
+use super::{NewSwarm, array_at_pointer, is_takeover_pending};
+use crate::import::plan::str_at_pointer;
 
 /// Whether the service is still the Docker Swarm's to run, or its takeover is unfinished.
-pub fn is_unfinished(service: &OldService, new: &NewSwarm) -> bool {
-    service.activity == Activity::Active || new.service(&service.name).is_none_or(is_pending)
+pub fn needs_takeover(service: &OldService, new: &NewSwarm) -> bool {
+    service.activity == ServiceActivity::Active
+        || new.service(&service.name).is_none_or(is_takeover_pending)
 }
 
 /// Returns a claim on data that both services have.
-fn shared_data_claim<'a>(a: &'a OldService, b: &OldService) -> Option<&'a ExclusiveResource> {
+fn shared_data_resource<'a>(a: &'a OldService, b: &OldService) -> Option<&'a ExclusiveResource> {
     a.claims.iter().find(|claim| match claim {
         // Such a name stands for another volume in each service.
         ExclusiveResource::Volume { name, .. }
@@ -30,26 +31,26 @@ fn shared_data_claim<'a>(a: &'a OldService, b: &OldService) -> Option<&'a Exclus
 }
 
 /// Returns an overlay network or the data that connects two services.
-fn shared_resource(old: &OldSwarm, a: &OldService, b: &OldService) -> Option<String> {
+fn describe_shared_resource(old: &OldSwarm, a: &OldService, b: &OldService) -> Option<String> {
     let mut networks = old.objects.networks.iter();
     let network = networks.find(|network| {
-        let id = text_at(network, "/Id");
-        text_at(network, "/Driver") == "overlay"
+        let id = str_at_pointer(network, "/Id");
+        str_at_pointer(network, "/Driver") == "overlay"
             && a.networks.contains(id)
             && b.networks.contains(id)
     });
-    let network = network.map(|network| format!("network {}", text_at(network, "/Name")));
-    shared_data_claim(a, b)
+    let network = network.map(|network| format!("network {}", str_at_pointer(network, "/Name")));
+    shared_data_resource(a, b)
         .map(ExclusiveResource::to_string)
         .or(network)
 }
 
 /// Reports each of `others` that is connected to one of `moving`, which would end up in another swarm.
-pub fn check_left_behind(
+pub fn check_services_left_behind(
     old: &OldSwarm,
     moving: &[&OldService],
     others: &[&OldService],
-    found: &mut Findings,
+    found: &mut PreflightFindings,
 ) {
     let hint = format!(
         "move them together: {}",
@@ -58,14 +59,14 @@ pub fn check_left_behind(
     for other in others {
         let is_volume = |own: &&&OldService| {
             matches!(
-                shared_data_claim(own, other),
+                shared_data_resource(own, other),
                 Some(ExclusiveResource::Volume { .. })
             )
         };
         let writer = moving.iter().find(is_volume);
         let mut links = writer.into_iter().chain(moving);
         let Some((own, link)) =
-            links.find_map(|own| Some((own, shared_resource(old, own, other)?)))
+            links.find_map(|own| Some((own, describe_shared_resource(old, own, other)?)))
         else {
             continue;
         };
@@ -74,7 +75,9 @@ pub fn check_left_behind(
             other.name, own.name
         );
         match (other.activity, writer) {
-            (Activity::Dormant, _) => found.warnings.push(format!("{message}; it is not running")),
+            (ServiceActivity::Dormant, _) => {
+                found.warnings.push(format!("{message}; it is not running"))
+            }
             (_, Some(_)) => found
                 .refusals
                 .push(Error::precondition(message).hint(&hint)),
@@ -94,8 +97,8 @@ fn connected_stacks<'a>(
     let mut queue = moving.to_vec();
     while let Some(next) = queue.pop() {
         rest.retain(|other| {
-            let is_linked =
-                other.activity != Activity::Dormant && shared_resource(old, next, other).is_some();
+            let is_linked = other.activity != ServiceActivity::Dormant
+                && describe_shared_resource(old, next, other).is_some();
             let joins = is_linked || other.group == next.group;
             if joins {
                 groups.insert(&other.group);
@@ -108,15 +111,19 @@ fn connected_stacks<'a>(
 }
 
 /// Reports standalone containers on the networks of `moving`.
-pub fn check_containers(old: &OldSwarm, moving: &[&OldService], found: &mut Findings) {
+pub fn check_standalone_containers(
+    old: &OldSwarm,
+    moving: &[&OldService],
+    found: &mut PreflightFindings,
+) {
     for task in old.attachments.iter().filter(|task| !has_ended(task)) {
-        for network in items_at(task, "/NetworksAttachments") {
-            let id = text_at(network, "/Network/ID");
+        for network in array_at_pointer(task, "/NetworksAttachments") {
+            let id = str_at_pointer(network, "/Network/ID");
             if moving.iter().any(|service| service.networks.contains(id)) {
                 let message = format!(
                     "a standalone container on {} would be left behind on network {}",
-                    old.hostname(text_at(task, "/NodeID")),
-                    text_at(network, "/Network/Spec/Name")
+                    old.hostname(str_at_pointer(task, "/NodeID")),
+                    str_at_pointer(network, "/Network/Spec/Name")
                 );
                 let hint =
                     "convert it to a service first, or connect it to the new network afterwards";

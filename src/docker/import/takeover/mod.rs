@@ -47,13 +47,13 @@ impl NewSwarm {
 }
 
 /// Whether a takeover has created the service, and has not been verified.
-pub fn is_pending(service: &Service) -> bool {
+pub fn is_takeover_pending(service: &Service) -> bool {
     let spec = service.spec.as_ref();
     spec.is_some_and(|spec| spec.labels.contains_key(LABEL))
 }
 
 /// Iterates over the JSON array at `pointer`, which may be absent.
-pub fn items_at<'a>(value: &'a Value, pointer: &str) -> std::slice::Iter<'a, Value> {
+pub fn array_at_pointer<'a>(value: &'a Value, pointer: &str) -> std::slice::Iter<'a, Value> {
     let found = value.pointer(pointer).and_then(Value::as_array);
     found.map_or(&[][..], Vec::as_slice).iter()
 }

@@ -10,8 +10,8 @@ use skep_proto::volumes::is_shared;
 use skep_proto::{Code, Error, Result};
 
 use super::pause::PauseRecord;
-use super::{READER, items_at};
-use crate::import::plan::{DockerObjects, text_at};
+use super::{READER, array_at_pointer};
+use crate::import::plan::{DockerObjects, str_at_pointer};
 
 /// The Docker Swarm.
 #[derive(Debug, Clone, Default)]
@@ -27,7 +27,7 @@ pub struct OldSwarm {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Activity {
+pub enum ServiceActivity {
     /// Has tasks that should run.
     Active,
     /// Paused by a takeover.
@@ -83,7 +83,7 @@ pub struct OldService {
     /// Spec in Docker's API, without the changes of a pause.
     pub spec: Value,
     pub record: PauseRecord,
-    pub activity: Activity,
+    pub activity: ServiceActivity,
     /// Ids of its networks.
     pub networks: BTreeSet<String>,
     pub claims: Vec<ExclusiveResource>,
@@ -93,32 +93,40 @@ pub struct OldService {
 
 impl OldService {
     fn new(service: &Value, objects: &DockerObjects, tasks: &[Value]) -> Result<Self> {
-        let id = text_at(service, "/ID");
+        let id = str_at_pointer(service, "/ID");
         let spec = service.get("Spec").unwrap_or(&Value::Null);
         let tasks: Vec<&Value> = tasks_of(id, tasks).collect();
         let stored = PauseRecord::from_label(spec)?;
         let activity = match stored {
-            Some(_) => Activity::Paused,
-            None if !is_job(spec) && tasks.iter().any(|task| should_run(task)) => Activity::Active,
-            None => Activity::Dormant,
+            Some(_) => ServiceActivity::Paused,
+            None if !is_job(spec) && tasks.iter().any(|task| should_run(task)) => {
+                ServiceActivity::Active
+            }
+            None => ServiceActivity::Dormant,
         };
         let mut record = stored.unwrap_or_else(|| PauseRecord::new(spec));
         record.add_tasks(&tasks);
-        let attached = items_at(spec, "/TaskTemplate/Networks").chain(items_at(spec, "/Networks"));
-        let networks: BTreeSet<String> =
-            attached.map(|n| text_at(n, "/Target").to_owned()).collect();
-        let mounts = items_at(spec, "/TaskTemplate/ContainerSpec/Mounts");
-        let mut claims: Vec<ExclusiveResource> = mounts.clone().filter_map(mount_claim).collect();
-        let ports =
-            items_at(spec, "/EndpointSpec/Ports").filter(|p| text_at(p, "/PublishMode") == "host");
+        let attached = array_at_pointer(spec, "/TaskTemplate/Networks")
+            .chain(array_at_pointer(spec, "/Networks"));
+        let networks: BTreeSet<String> = attached
+            .map(|n| str_at_pointer(n, "/Target").to_owned())
+            .collect();
+        let mounts = array_at_pointer(spec, "/TaskTemplate/ContainerSpec/Mounts");
+        let mut claims: Vec<ExclusiveResource> = mounts
+            .clone()
+            .filter_map(exclusive_resource_for_mount)
+            .collect();
+        let ports = array_at_pointer(spec, "/EndpointSpec/Ports")
+            .filter(|p| str_at_pointer(p, "/PublishMode") == "host");
         let numbers = ports.filter_map(|port| port.get("PublishedPort")?.as_u64());
         claims.extend(numbers.map(ExclusiveResource::Port));
-        let is_host =
-            |n: &Value| text_at(n, "/Name") == "host" && networks.contains(text_at(n, "/Id"));
+        let is_host = |n: &Value| {
+            str_at_pointer(n, "/Name") == "host" && networks.contains(str_at_pointer(n, "/Id"))
+        };
         if objects.networks.iter().any(is_host) {
             claims.push(ExclusiveResource::HostNetwork);
         }
-        let name = text_at(spec, "/Name");
+        let name = str_at_pointer(spec, "/Name");
         let stack = spec
             .get("Labels")
             .and_then(|l| l.get(STACK_LABEL)?.as_str());
@@ -136,7 +144,7 @@ impl OldService {
     }
 
     /// Returns the claim that ties the tasks to their hosts, where their data or their clients are.
-    pub fn host_claim(&self) -> Option<&ExclusiveResource> {
+    pub fn host_bound_resource(&self) -> Option<&ExclusiveResource> {
         let mut claims = self.claims.iter();
         claims
             .find(|claim| !matches!(claim, ExclusiveResource::Volume { is_local, .. } if !is_local))
@@ -145,7 +153,7 @@ impl OldService {
     /// Whether the new tasks have to wait until the old ones of `other`, which may be the same
     /// service, have ended. Services that hold data all count as dependencies, because an application
     /// that starts long before its database may give up. Proxies start last, and hold up nobody.
-    pub fn waits_for(&self, other: &Self) -> bool {
+    pub fn must_wait_for(&self, other: &Self) -> bool {
         let collides =
             |own: &ExclusiveResource| other.claims.iter().any(|claim| own.collides_with(claim));
         let is_data = |claim: &ExclusiveResource| {
@@ -163,7 +171,7 @@ impl OldSwarm {
         let services = objects
             .services
             .iter()
-            .filter(|s| text_at(s, "/Spec/Name") != READER);
+            .filter(|s| str_at_pointer(s, "/Spec/Name") != READER);
         let services = services.map(|service| OldService::new(service, &objects, &tasks));
         let mut services = services.collect::<Result<Vec<_>>>()?;
         services.sort_by(|a, b| a.name.cmp(&b.name));
@@ -176,7 +184,7 @@ impl OldSwarm {
     }
 
     /// Returns the services of these stacks, and those with these names; all if there is no name.
-    pub fn select(&self, names: &[String]) -> Result<Vec<&OldService>> {
+    pub fn select_services(&self, names: &[String]) -> Result<Vec<&OldService>> {
         let is_named = |s: &OldService, name: &String| s.group == *name || s.name == *name;
         let is_unknown = |name: &&String| !self.services.iter().any(|s| is_named(s, name));
         if let Some(name) = names.iter().find(is_unknown) {
@@ -199,41 +207,43 @@ impl OldSwarm {
     /// Returns the service as it was listed.
     pub fn raw_service(&self, service: &OldService) -> &Value {
         let mut services = self.objects.services.iter();
-        let found = services.find(|listed| text_at(listed, "/ID") == service.id);
+        let found = services.find(|listed| str_at_pointer(listed, "/ID") == service.id);
         found.unwrap_or(&Value::Null)
     }
 
     pub fn node(&self, id: &str) -> &Value {
         let mut nodes = self.objects.nodes.iter();
-        let found = nodes.find(|node| text_at(node, "/ID") == id);
+        let found = nodes.find(|node| str_at_pointer(node, "/ID") == id);
         found.unwrap_or(&Value::Null)
     }
 
     /// Returns the name of a node, or its id if it has left.
     pub fn hostname<'a>(&'a self, id: &'a str) -> &'a str {
-        match text_at(self.node(id), "/Description/Hostname") {
+        match str_at_pointer(self.node(id), "/Description/Hostname") {
             "" => id,
             name => name,
         }
     }
 
-    pub fn is_up(&self, node_id: &str) -> bool {
-        text_at(self.node(node_id), "/Status/State") == "ready"
+    pub fn is_node_up(&self, node_id: &str) -> bool {
+        str_at_pointer(self.node(node_id), "/Status/State") == "ready"
     }
 
     /// Returns the objects that these services use, and all nodes. The
     /// services have their original specs.
-    pub fn objects_for(&self, services: &[&OldService]) -> DockerObjects {
+    pub fn objects_used_by(&self, services: &[&OldService]) -> DockerObjects {
         let mut ids = BTreeSet::new();
         for service in services {
-            let secrets = items_at(&service.spec, "/TaskTemplate/ContainerSpec/Secrets");
-            ids.extend(secrets.map(|file| text_at(file, "/SecretID")));
-            let configs = items_at(&service.spec, "/TaskTemplate/ContainerSpec/Configs");
-            ids.extend(configs.map(|file| text_at(file, "/ConfigID")));
+            let secrets = array_at_pointer(&service.spec, "/TaskTemplate/ContainerSpec/Secrets");
+            ids.extend(secrets.map(|file| str_at_pointer(file, "/SecretID")));
+            let configs = array_at_pointer(&service.spec, "/TaskTemplate/ContainerSpec/Configs");
+            ids.extend(configs.map(|file| str_at_pointer(file, "/ConfigID")));
             ids.extend(service.networks.iter().map(String::as_str));
         }
         let used = |objects: &[Value], id: &str| -> Vec<Value> {
-            let used = objects.iter().filter(|o| ids.contains(text_at(o, id)));
+            let used = objects
+                .iter()
+                .filter(|o| ids.contains(str_at_pointer(o, id)));
             used.cloned().collect()
         };
         let original = |s: &&OldService| json!({"ID": s.id, "Spec": s.spec});
@@ -248,7 +258,7 @@ impl OldSwarm {
 }
 
 /// Returns tasks in the form of Docker's API for those that the service's record has.
-pub fn recorded_tasks(service: &OldService) -> impl Iterator<Item = Value> {
+pub fn tasks_from_pause_record(service: &OldService) -> impl Iterator<Item = Value> {
     service.record.tasks.iter().map(|task| {
         let state = if task.running { "running" } else { "shutdown" };
         json!({
@@ -259,17 +269,17 @@ pub fn recorded_tasks(service: &OldService) -> impl Iterator<Item = Value> {
     })
 }
 
-fn mount_claim(mount: &Value) -> Option<ExclusiveResource> {
-    let source = text_at(mount, "/Source").to_owned();
+fn exclusive_resource_for_mount(mount: &Value) -> Option<ExclusiveResource> {
+    let source = str_at_pointer(mount, "/Source").to_owned();
     let is_read_only = mount.get("ReadOnly") == Some(&Value::Bool(true));
-    match text_at(mount, "/Type") {
+    match str_at_pointer(mount, "/Type") {
         "volume" if !source.is_empty() => {
             let options = mount
                 .pointer("/VolumeOptions/DriverConfig/Options")
                 .cloned();
             let options = options.and_then(|options| serde_json::from_value(options).ok());
             let options: std::collections::BTreeMap<String, String> = options.unwrap_or_default();
-            let driver = text_at(mount, "/VolumeOptions/DriverConfig/Name");
+            let driver = str_at_pointer(mount, "/VolumeOptions/DriverConfig/Name");
             // A volume that binds a directory is as local as that directory.
             let is_bind = options.get("o").is_some_and(|o| o.contains("bind"));
             Some(ExclusiveResource::Volume {
@@ -285,7 +295,7 @@ fn mount_claim(mount: &Value) -> Option<ExclusiveResource> {
 }
 
 fn is_docker_socket(mount: &Value) -> bool {
-    text_at(mount, "/Source").ends_with("/docker.sock")
+    str_at_pointer(mount, "/Source").ends_with("/docker.sock")
 }
 
 pub fn is_job(spec: &Value) -> bool {
@@ -295,24 +305,26 @@ pub fn is_job(spec: &Value) -> bool {
 
 /// Iterates over the tasks of the service with this id.
 pub fn tasks_of<'a>(id: &'a str, tasks: &'a [Value]) -> impl Iterator<Item = &'a Value> {
-    tasks.iter().filter(move |t| text_at(t, "/ServiceID") == id)
+    tasks
+        .iter()
+        .filter(move |t| str_at_pointer(t, "/ServiceID") == id)
 }
 
 /// Whether the task should run, now or after its restart delay.
 pub fn should_run(task: &Value) -> bool {
-    matches!(text_at(task, "/DesiredState"), "running" | "ready")
+    matches!(str_at_pointer(task, "/DesiredState"), "running" | "ready")
 }
 
 pub fn is_running(task: &Value) -> bool {
-    should_run(task) && text_at(task, "/Status/State") == "running"
+    should_run(task) && str_at_pointer(task, "/Status/State") == "running"
 }
 
 /// Whether the task has no running container, and will not get one.
 pub fn has_ended(task: &Value) -> bool {
-    match text_at(task, "/Status/State") {
+    match str_at_pointer(task, "/Status/State") {
         "complete" | "shutdown" | "failed" | "rejected" | "orphaned" | "remove" => true,
         "new" | "allocated" | "pending" => {
-            matches!(text_at(task, "/DesiredState"), "shutdown" | "remove")
+            matches!(str_at_pointer(task, "/DesiredState"), "shutdown" | "remove")
         }
         _ => false,
     }

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use skep_proto::{Error, Result};
 
 use super::old::is_running;
-use super::{LABEL, items_at};
-use crate::import::plan::text_at;
+use super::{LABEL, array_at_pointer};
+use crate::import::plan::str_at_pointer;
 
 const REPLICAS: &[&str] = &["Mode", "Replicated", "Replicas"];
 const CONSTRAINTS: &[&str] = &["TaskTemplate", "Placement", "Constraints"];
@@ -45,7 +45,7 @@ impl PauseRecord {
             return Ok(None);
         };
         serde_json::from_str(label).map(Some).map_err(|error| {
-            let name = text_at(spec, "/Name");
+            let name = str_at_pointer(spec, "/Name");
             Error::precondition(format!(
                 "the label {LABEL} on service {name} in the Docker Swarm is corrupt: {error}"
             ))
@@ -55,9 +55,9 @@ impl PauseRecord {
 
     /// Records the settings of a service that is not paused, without its tasks.
     pub fn new(spec: &Value) -> Self {
-        let constraints = items_at(spec, "/TaskTemplate/Placement/Constraints");
+        let constraints = array_at_pointer(spec, "/TaskTemplate/Placement/Constraints");
         Self {
-            replicas: replicas(spec),
+            replicas: replica_count(spec),
             constraints: constraints
                 .filter_map(Value::as_str)
                 .map(str::to_owned)
@@ -72,12 +72,12 @@ impl PauseRecord {
         let mut slots: BTreeMap<_, _> = self.tasks.drain(..).map(|t| (key(&t), t)).collect();
         let mut newest_first = tasks.to_vec();
         newest_first
-            .retain(|task| !text_at(task, "/Status/ContainerStatus/ContainerID").is_empty());
-        newest_first.sort_by_key(|task| std::cmp::Reverse(text_at(task, "/CreatedAt")));
+            .retain(|task| !str_at_pointer(task, "/Status/ContainerStatus/ContainerID").is_empty());
+        newest_first.sort_by_key(|task| std::cmp::Reverse(str_at_pointer(task, "/CreatedAt")));
         for task in newest_first {
             let placed = SlotPlacement {
                 slot: task.get("Slot").and_then(Value::as_u64).unwrap_or(0),
-                node: text_at(task, "/NodeID").to_owned(),
+                node: str_at_pointer(task, "/NodeID").to_owned(),
                 running: is_running(task),
             };
             if placed.running || (placed.slot != 0 && !slots.contains_key(&key(&placed))) {
@@ -99,22 +99,22 @@ impl PauseRecord {
 
     /// Returns `spec` as it was before the pause.
     pub fn original_spec(&self, spec: &Value) -> Value {
-        let mut spec = self.labelled_spec(spec, self.replicas, &[]);
-        set_nested(&mut spec, &["Labels", LABEL], None);
+        let mut spec = self.spec_with_pause_label(spec, self.replicas, &[]);
+        set_nested_key(&mut spec, &["Labels", LABEL], None);
         spec
     }
 
     /// Returns `spec` without tasks.
     pub fn paused_spec(&self, spec: &Value) -> Value {
         match self.replicas {
-            Some(_) => self.labelled_spec(spec, Some(0), &[]),
-            None => self.labelled_spec(spec, None, &[NOWHERE.to_owned()]),
+            Some(_) => self.spec_with_pause_label(spec, Some(0), &[]),
+            None => self.spec_with_pause_label(spec, None, &[NOWHERE.to_owned()]),
         }
     }
 
     /// Returns specs that scale the service up again, slot by slot on the recorded nodes. Each allows
     /// the nodes of the one before, because Docker keeps a task whose node meets new constraints.
-    pub fn resume_specs(&self, spec: &Value, nodes: &[Value]) -> Vec<Value> {
+    pub fn scale_up_specs(&self, spec: &Value, nodes: &[Value]) -> Vec<Value> {
         let Some(replicas) = self.replicas else {
             return Vec::new();
         };
@@ -124,8 +124,8 @@ impl PauseRecord {
         for together in self.tasks.chunk_by(|a, b| a.node == b.node) {
             allowed.extend(together.iter().map(|task| task.node.as_str()));
             count = replicas.min(count + together.len() as u64);
-            let ids = nodes.iter().map(|node| text_at(node, "/ID"));
-            steps.push(self.labelled_spec(
+            let ids = nodes.iter().map(|node| str_at_pointer(node, "/ID"));
+            steps.push(self.spec_with_pause_label(
                 spec,
                 Some(count),
                 &constraints_for_nodes(&allowed, ids),
@@ -135,22 +135,27 @@ impl PauseRecord {
     }
 
     /// Returns `spec` with this record in its label, and with further constraints.
-    fn labelled_spec(&self, spec: &Value, replicas: Option<u64>, further: &[String]) -> Value {
+    fn spec_with_pause_label(
+        &self,
+        spec: &Value,
+        replicas: Option<u64>,
+        further: &[String],
+    ) -> Value {
         let mut spec = spec.clone();
         let label = json!(self).to_string();
-        set_nested(&mut spec, &["Labels", LABEL], Some(label.into()));
+        set_nested_key(&mut spec, &["Labels", LABEL], Some(label.into()));
         if let Some(replicas) = replicas {
-            set_nested(&mut spec, REPLICAS, Some(replicas.into()));
+            set_nested_key(&mut spec, REPLICAS, Some(replicas.into()));
         }
         let constraints = [&self.constraints[..], further].concat();
         let constraints = (!constraints.is_empty()).then(|| constraints.into());
-        set_nested(&mut spec, CONSTRAINTS, constraints);
+        set_nested_key(&mut spec, CONSTRAINTS, constraints);
         spec
     }
 }
 
 /// Returns the number of replicas in a spec of Docker's API, if the service is replicated.
-pub fn replicas(spec: &Value) -> Option<u64> {
+pub fn replica_count(spec: &Value) -> Option<u64> {
     spec.pointer("/Mode/Replicated/Replicas")?.as_u64()
 }
 
@@ -169,7 +174,7 @@ pub fn constraints_for_nodes<'a>(
 }
 
 /// Sets or removes a nested key, and creates the objects that lead to it.
-fn set_nested(value: &mut Value, path: &[&str], new: Option<Value>) {
+fn set_nested_key(value: &mut Value, path: &[&str], new: Option<Value>) {
     if value.is_null() {
         *value = json!({});
     }
@@ -177,7 +182,7 @@ fn set_nested(value: &mut Value, path: &[&str], new: Option<Value>) {
         (Some(object), [key], Some(new)) => drop(object.insert((*key).to_owned(), new)),
         (Some(object), [key], None) => drop(object.remove(*key)),
         (Some(object), [key, rest @ ..], new) => {
-            set_nested(object.entry(*key).or_insert(Value::Null), rest, new);
+            set_nested_key(object.entry(*key).or_insert(Value::Null), rest, new);
         }
         _ => {}
     }

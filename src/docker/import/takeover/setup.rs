@@ -14,11 +14,11 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::old::{self, Activity, OldService, OldSwarm, has_ended, should_run, tasks_of};
+use super::old::{self, OldService, OldSwarm, ServiceActivity, has_ended, should_run, tasks_of};
 use super::pause::constraints_for_nodes;
 use super::subnets::{SubnetAllocator, is_from_pool};
-use super::{LABEL, NewSwarm, connected, is_pending, items_at};
-use crate::import::plan::{ExistingNames, Plan, Secret, plan, text_at};
+use super::{LABEL, NewSwarm, array_at_pointer, connected, is_takeover_pending};
+use crate::import::plan::{ExistingNames, Plan, Secret, plan, str_at_pointer};
 use crate::import::volumes::{AdoptionStep as VolumeStep, locate_volumes, node_on_same_host};
 
 /// Level of the first managers that honour a standby.
@@ -26,7 +26,7 @@ const STANDBY_LEVEL: u32 = 3;
 
 /// Results of the checks.
 #[derive(Debug, Default)]
-pub struct Findings {
+pub struct PreflightFindings {
     /// Reasons not to go on.
     pub refusals: Vec<Error>,
     /// Reasons not to go on, which the user may overrule.
@@ -54,7 +54,7 @@ pub struct MovingService<'a> {
 
 /// Plan of a takeover.
 #[derive(Debug, Default)]
-pub struct Setup<'a> {
+pub struct TakeoverPlan<'a> {
     pub members: Vec<MovingService<'a>>,
     /// Node labels to add, by hostname.
     pub labels: BTreeMap<String, BTreeMap<String, String>>,
@@ -63,7 +63,7 @@ pub struct Setup<'a> {
     pub steps: Vec<SetupStep>,
     /// Networks that keep their subnets, so that the old ones have to be gone before the steps.
     pub kept_subnets: Vec<String>,
-    pub findings: Findings,
+    pub findings: PreflightFindings,
 }
 
 /// Converts the services and the objects that they use. Only subnets that the user chose remain.
@@ -73,7 +73,7 @@ pub fn convert_services(old: &OldSwarm, services: &[&OldService], names: &Existi
         networks: BTreeSet::new(),
         ..names.clone()
     };
-    let mut plan = plan(&old.objects_for(services), &names);
+    let mut plan = plan(&old.objects_used_by(services), &names);
     for network in &mut plan.networks {
         network
             .subnets
@@ -83,24 +83,24 @@ pub fn convert_services(old: &OldSwarm, services: &[&OldService], names: &Existi
 }
 
 /// Returns the names of the plan's networks that have a subnet of the user's choice.
-pub fn kept_subnets(plan: &Plan) -> Vec<String> {
+pub fn networks_with_custom_subnets(plan: &Plan) -> Vec<String> {
     let kept = plan.networks.iter().filter(|n| !n.subnets.is_empty());
     kept.map(|network| network.name.clone()).collect()
 }
 
 /// Whether an earlier takeover has started the service, and was interrupted before it was verified.
-fn is_started(service: &Service) -> bool {
-    is_pending(service) && !service.is_on_standby() && !service.is_stopped()
+fn is_started_but_unverified(service: &Service) -> bool {
+    is_takeover_pending(service) && !service.is_on_standby() && !service.is_stopped()
 }
 
 /// Checks what going back would leave in this swarm.
-pub fn check_rollback(old: &OldSwarm, selected: &[&OldService]) -> Findings {
-    let mut found = Findings::default();
-    let is_paused = |service: &&OldService| service.activity == Activity::Paused;
+pub fn check_rollback(old: &OldSwarm, selected: &[&OldService]) -> PreflightFindings {
+    let mut found = PreflightFindings::default();
+    let is_paused = |service: &&OldService| service.activity == ServiceActivity::Paused;
     let moving: Vec<&OldService> = selected.iter().copied().filter(is_paused).collect();
     let others = old.services.iter().filter(is_paused);
     let others: Vec<&OldService> = others.filter(|s| !contains_service(selected, s)).collect();
-    connected::check_left_behind(old, &moving, &others, &mut found);
+    connected::check_services_left_behind(old, &moving, &others, &mut found);
     found
 }
 
@@ -108,12 +108,12 @@ fn contains_service(services: &[&OldService], service: &OldService) -> bool {
     services.iter().any(|other| other.id == service.id)
 }
 
-impl<'a> Setup<'a> {
+impl<'a> TakeoverPlan<'a> {
     /// Plans the takeover of those of `selected` that have not been taken over yet.
     pub fn new(old: &'a OldSwarm, new: &'a NewSwarm, selected: &[&'a OldService]) -> Result<Self> {
         let mut setup = Self::default();
         let is_unfinished = |s: &&OldService| {
-            connected::is_unfinished(s, new) || tasks_of(&s.id, &old.tasks).any(should_run)
+            connected::needs_takeover(s, new) || tasks_of(&s.id, &old.tasks).any(should_run)
         };
         let moving: Vec<&OldService> = selected.iter().copied().filter(is_unfinished).collect();
         if moving.is_empty() {
@@ -121,12 +121,12 @@ impl<'a> Setup<'a> {
         }
         let others = old.services.iter().filter(is_unfinished);
         let others: Vec<&OldService> = others.filter(|s| !contains_service(&moving, s)).collect();
-        connected::check_left_behind(old, &moving, &others, &mut setup.findings);
-        connected::check_containers(old, &moving, &mut setup.findings);
+        connected::check_services_left_behind(old, &moving, &others, &mut setup.findings);
+        connected::check_standalone_containers(old, &moving, &mut setup.findings);
         setup.check_managers(new);
 
         let mut plan = convert_services(old, &moving, &new.names);
-        setup.kept_subnets = kept_subnets(&plan);
+        setup.kept_subnets = networks_with_custom_subnets(&plan);
         setup.findings.refusals.append(&mut plan.refused);
         let remarks = std::mem::take(&mut plan.remarks);
         setup.findings.warnings.extend(remarks.lines());
@@ -137,10 +137,10 @@ impl<'a> Setup<'a> {
                 continue;
             };
             setup.check_old_service(old, service);
-            let spec = setup.add_member(old, new, service, spec.clone());
+            let spec = setup.add_moving_service(old, new, service, spec.clone());
             match new.service(&service.name) {
-                Some(existing) if is_started(existing) => continue,
-                Some(existing) if is_pending(existing) => {
+                Some(existing) if is_started_but_unverified(existing) => continue,
+                Some(existing) if is_takeover_pending(existing) => {
                     replaced.insert(existing.id());
                     let remove = RemoveService {
                         service: existing.id().to_owned(),
@@ -151,7 +151,7 @@ impl<'a> Setup<'a> {
                     );
                     setup.add_step(text, Verb::RemoveService(remove));
                 }
-                Some(_) => setup.refuse(
+                Some(_) => setup.add_refusal(
                     format!("service {} exists in both swarms", spec.name),
                     format!(
                         "remove the one you do not need; in this swarm: skep service rm {}",
@@ -165,7 +165,7 @@ impl<'a> Setup<'a> {
         setup.add_networks(old, new, plan.networks, &specs, &replaced)?;
         for config in plan.configs {
             let text = format!("config {}: create", config.name);
-            setup.add_step(text, create_file(Kind::Config, config));
+            setup.add_step(text, create_secret_or_config(Kind::Config, config));
         }
         setup.add_volumes(old, new, &moving, &specs);
         for spec in specs {
@@ -182,7 +182,7 @@ impl<'a> Setup<'a> {
         self.steps.push(SetupStep { text, verb });
     }
 
-    fn refuse(&mut self, message: String, hint: impl Into<String>) {
+    fn add_refusal(&mut self, message: String, hint: impl Into<String>) {
         self.findings
             .refusals
             .push(Error::precondition(message).hint(hint));
@@ -193,7 +193,7 @@ impl<'a> Setup<'a> {
             let level = node.manager.as_ref().map(|manager| manager.level);
             if level.is_some_and(|level| level < STANDBY_LEVEL) {
                 let host = node.hostname();
-                self.refuse(
+                self.add_refusal(
                     format!("manager {host} is down or runs an older version"),
                     "an older manager would start the new tasks too early: upgrade it first",
                 );
@@ -204,10 +204,11 @@ impl<'a> Setup<'a> {
     /// Checks that the service is at rest, and that Docker can tell when its containers have ended.
     fn check_old_service(&mut self, old: &OldSwarm, service: &OldService) {
         let name = &service.name;
-        let update = text_at(old.raw_service(service), "/UpdateStatus/State");
-        if service.activity == Activity::Active && matches!(update, "updating" | "rollback_started")
+        let update = str_at_pointer(old.raw_service(service), "/UpdateStatus/State");
+        if service.activity == ServiceActivity::Active
+            && matches!(update, "updating" | "rollback_started")
         {
-            self.refuse(
+            self.add_refusal(
                 format!("service {name} is being updated"),
                 "wait for the update to finish",
             );
@@ -215,20 +216,22 @@ impl<'a> Setup<'a> {
         let mut unended = tasks_of(&service.id, &old.tasks).filter(|task| !has_ended(task));
         if old::is_job(&service.spec) {
             if unended.next().is_some() {
-                self.refuse(
+                self.add_refusal(
                     format!("job {name} is running"),
                     "wait for it to finish, or remove it",
                 );
             }
             return;
         }
-        let nodes: BTreeSet<&str> = unended.map(|task| text_at(task, "/NodeID")).collect();
+        let nodes: BTreeSet<&str> = unended
+            .map(|task| str_at_pointer(task, "/NodeID"))
+            .collect();
         let lost = nodes
             .into_iter()
-            .find(|id| !old.node(id).is_null() && !old.is_up(id));
+            .find(|id| !old.node(id).is_null() && !old.is_node_up(id));
         if let (Some(id), Some(claim)) = (lost, service.claims.first()) {
             let host = old.hostname(id);
-            self.refuse(
+            self.add_refusal(
                 format!(
                     "node {host} is down in the Docker Swarm, and a task of service {name} on it \
                      may still be using {claim}"
@@ -239,7 +242,7 @@ impl<'a> Setup<'a> {
                 ),
             );
         }
-        if service.activity == Activity::Active && service.record.running_count() == 0 {
+        if service.activity == ServiceActivity::Active && service.record.running_count() == 0 {
             self.findings.warnings.push(format!(
                 "service {name} has no running task in the Docker Swarm, so it is started but not verified"
             ));
@@ -247,7 +250,7 @@ impl<'a> Setup<'a> {
     }
 
     /// Returns the spec with which the service is created: on standby, and on the hosts that it needs.
-    fn add_member(
+    fn add_moving_service(
         &mut self,
         old: &OldSwarm,
         new: &'a NewSwarm,
@@ -256,9 +259,9 @@ impl<'a> Setup<'a> {
     ) -> ServiceSpec {
         spec.labels.insert(LABEL.into(), "pending".into());
         spec.labels.insert(STANDBY_LABEL.into(), "true".into());
-        self.keep_ports(old, new, service, &mut spec);
-        if service.activity == Activity::Dormant {
-            self.keep_dormant(&mut spec);
+        self.preserve_published_ports(old, new, service, &mut spec);
+        if service.activity == ServiceActivity::Dormant {
+            self.keep_service_stopped(&mut spec);
         }
         let is_global = spec.is_global();
         let task = spec.task.get_or_insert_default();
@@ -266,10 +269,11 @@ impl<'a> Setup<'a> {
         for constraint in &mut placement.constraints {
             let mut nodes = old.objects.nodes.iter();
             if constraint.trim_start().starts_with("node.id")
-                && let Some(node) = nodes.find(|node| constraint.contains(text_at(node, "/ID")))
+                && let Some(node) =
+                    nodes.find(|node| constraint.contains(str_at_pointer(node, "/ID")))
                 && let Some(same) = node_on_same_host(node, &new.nodes)
             {
-                *constraint = constraint.replace(text_at(node, "/ID"), same.id());
+                *constraint = constraint.replace(str_at_pointer(node, "/ID"), same.id());
             }
         }
         let constraints = placement.constraints.clone();
@@ -290,7 +294,7 @@ impl<'a> Setup<'a> {
     }
 
     /// Keeps the ports that Docker has assigned, and warns of hosts at which they stop answering.
-    fn keep_ports(
+    fn preserve_published_ports(
         &mut self,
         old: &OldSwarm,
         new: &NewSwarm,
@@ -302,7 +306,7 @@ impl<'a> Setup<'a> {
             .iter_mut()
             .flat_map(|endpoint| &mut endpoint.ports);
         let mut assigned =
-            items_at(old.raw_service(service), "/Endpoint/Ports").collect::<Vec<_>>();
+            array_at_pointer(old.raw_service(service), "/Endpoint/Ports").collect::<Vec<_>>();
         let number = |port: &serde_json::Value, key| u32::try_from(port.get(key)?.as_u64()?).ok();
         let mut ports: Vec<_> = ports
             .filter(|port| port.mode() == PortMode::Ingress)
@@ -311,11 +315,11 @@ impl<'a> Setup<'a> {
         ports.sort_by_key(|port| port.published_port == 0);
         for port in &mut ports {
             let position = assigned.iter().position(|other| {
-                text_at(other, "/PublishMode") != "host"
+                str_at_pointer(other, "/PublishMode") != "host"
                     && port
                         .protocol()
                         .as_str_name()
-                        .ends_with(&text_at(other, "/Protocol").to_uppercase())
+                        .ends_with(&str_at_pointer(other, "/Protocol").to_uppercase())
                     && number(other, "TargetPort") == Some(port.target_port)
                     && (port.published_port == 0
                         || number(other, "PublishedPort") == Some(port.published_port))
@@ -326,10 +330,11 @@ impl<'a> Setup<'a> {
             }
         }
         let absent = old.objects.nodes.iter().filter(|node| {
-            old.is_up(text_at(node, "/ID")) && node_on_same_host(node, &new.nodes).is_none()
+            old.is_node_up(str_at_pointer(node, "/ID"))
+                && node_on_same_host(node, &new.nodes).is_none()
         });
         let absent: Vec<&str> = absent
-            .map(|node| text_at(node, "/Description/Hostname"))
+            .map(|node| str_at_pointer(node, "/Description/Hostname"))
             .collect();
         if !absent.is_empty() && (!ports.is_empty() || service.record.replicas.is_none()) {
             self.findings.warnings.push(format!(
@@ -342,7 +347,7 @@ impl<'a> Setup<'a> {
     }
 
     /// Keeps a service that has finished from running again.
-    fn keep_dormant(&mut self, spec: &mut ServiceSpec) {
+    fn keep_service_stopped(&mut self, spec: &mut ServiceSpec) {
         let name = &spec.name;
         let warning = match &mut spec.mode {
             Some(Mode::Replicated(replicated)) if replicated.replicas == 0 => return,
@@ -373,8 +378,8 @@ impl<'a> Setup<'a> {
         constraints: &[String],
     ) -> Vec<&'a Node> {
         let Some(claim) = service
-            .host_claim()
-            .filter(|_| service.activity != Activity::Dormant)
+            .host_bound_resource()
+            .filter(|_| service.activity != ServiceActivity::Dormant)
         else {
             return Vec::new();
         };
@@ -395,7 +400,7 @@ impl<'a> Setup<'a> {
                         format!("run skep explain {} to see why", node.hostname()),
                     )
                 }
-                Some(node) => match unmet_role(constraints, node) {
+                Some(node) => match unmet_role_constraint(constraints, node) {
                     Some(constraint) => (
                         format!("does not meet {constraint} in this swarm"),
                         "give the host the same role in both swarms, or change the constraint"
@@ -409,7 +414,7 @@ impl<'a> Setup<'a> {
             };
             let name = &service.name;
             let message = format!("service {name} uses {claim} on {host}, which {problem}");
-            self.refuse(message, hint);
+            self.add_refusal(message, hint);
         }
         hosts
     }
@@ -438,7 +443,7 @@ impl<'a> Setup<'a> {
             let name = spec.name.clone();
             let mut networks = new.networks.iter();
             if let Some(existing) = networks.find(|n| n.name().eq_ignore_ascii_case(&name)) {
-                if !subnets.collides(existing) || self.kept_subnets.contains(&name) {
+                if !subnets.overlaps_docker_swarm(existing) || self.kept_subnets.contains(&name) {
                     continue;
                 }
                 let mut staying = new.services.iter().filter(|s| !replaced.contains(s.id()));
@@ -466,7 +471,7 @@ impl<'a> Setup<'a> {
                 self.add_step(text, Verb::RemoveNetwork(remove));
                 spec.subnets.clear();
             }
-            subnets.assign(&mut spec)?;
+            subnets.assign_subnet(&mut spec)?;
             let ranges: Vec<&str> = spec.subnets.iter().map(|s| s.subnet.as_str()).collect();
             let text = format!("network {name}: create with {}", ranges.join(" and "));
             let create = CreateNetwork { spec: Some(spec) };
@@ -489,7 +494,10 @@ impl<'a> Setup<'a> {
         moving: &[&OldService],
         specs: &[ServiceSpec],
     ) {
-        let tasks: Vec<_> = moving.iter().flat_map(|s| old::recorded_tasks(s)).collect();
+        let tasks: Vec<_> = moving
+            .iter()
+            .flat_map(|s| old::tasks_from_pause_record(s))
+            .collect();
         let specs: Vec<&ServiceSpec> = specs.iter().collect();
         for used in locate_volumes(&specs, &old.objects, &tasks, &new.nodes, &new.volumes) {
             match used.step {
@@ -518,7 +526,7 @@ impl<'a> Setup<'a> {
     }
 }
 
-pub fn create_file(kind: Kind, spec: FileSpec) -> Verb {
+pub fn create_secret_or_config(kind: Kind, spec: FileSpec) -> Verb {
     Verb::CreateFile(CreateFile {
         kind: kind.into(),
         spec: Some(spec),
@@ -526,7 +534,7 @@ pub fn create_file(kind: Kind, spec: FileSpec) -> Verb {
 }
 
 /// Returns a constraint on the role that the node does not meet.
-fn unmet_role<'a>(constraints: &'a [String], node: &Node) -> Option<&'a String> {
+fn unmet_role_constraint<'a>(constraints: &'a [String], node: &Node) -> Option<&'a String> {
     let unmet = match node.role() {
         Role::Manager => ["node.role==worker", "node.role!=manager"],
         Role::Worker => ["node.role==manager", "node.role!=worker"],

@@ -8,8 +8,8 @@ use serde_json::Value;
 use skep_proto::v1::{Network, NetworkSpec, Subnet};
 use skep_proto::{Error, Result};
 
-use super::{NewSwarm, items_at};
-use crate::import::plan::text_at;
+use super::{NewSwarm, array_at_pointer};
+use crate::import::plan::str_at_pointer;
 
 const DEFAULT_POOL: &str = "10.0.0.0/8";
 const DEFAULT_BITS: u8 = 20;
@@ -35,9 +35,9 @@ impl SubnetAllocator {
     pub fn new(networks: &[Value], new: &NewSwarm) -> Self {
         let overlays = networks
             .iter()
-            .filter(|n| text_at(n, "/Driver") == "overlay");
-        let docker = overlays.flat_map(|network| items_at(network, "/IPAM/Config"));
-        let docker = parse_subnets(docker.map(|config| text_at(config, "/Subnet")));
+            .filter(|n| str_at_pointer(n, "/Driver") == "overlay");
+        let docker = overlays.flat_map(|network| array_at_pointer(network, "/IPAM/Config"));
+        let docker = parse_subnets(docker.map(|config| str_at_pointer(config, "/Subnet")));
         let addresses = new.nodes.iter().filter_map(|node| node.status.as_ref());
         let addresses = addresses.filter_map(|status| status.addr.parse::<Ipv4Addr>().ok());
         let hosts: Vec<Ipv4Net> = addresses.map(Ipv4Net::from).collect();
@@ -66,13 +66,13 @@ impl SubnetAllocator {
     }
 
     /// Whether a network of this swarm overlaps one of the Docker Swarm.
-    pub fn collides(&self, network: &Network) -> bool {
+    pub fn overlaps_docker_swarm(&self, network: &Network) -> bool {
         let own = parse_subnets(network.subnets.iter().map(|s| s.subnet.as_str()));
-        own.iter().any(|net| overlaps(net, &self.docker))
+        own.iter().any(|net| overlaps_any(net, &self.docker))
     }
 
     /// Gives a network a free IPv4 subnet, unless it has one.
-    pub fn assign(&mut self, spec: &mut NetworkSpec) -> Result<()> {
+    pub fn assign_subnet(&mut self, spec: &mut NetworkSpec) -> Result<()> {
         if spec.subnets.iter().any(|s| !s.subnet.contains(':')) {
             return Ok(());
         }
@@ -81,8 +81,8 @@ impl SubnetAllocator {
             .filter_map(|pool| pool.subnets(self.bits).ok())
             .flatten();
         let mut free =
-            all.filter(|net| !overlaps(net, &self.docker) && !overlaps(net, &self.taken));
-        let best = free.clone().find(|net| !overlaps(net, &self.avoided));
+            all.filter(|net| !overlaps_any(net, &self.docker) && !overlaps_any(net, &self.taken));
+        let best = free.clone().find(|net| !overlaps_any(net, &self.avoided));
         let Some(found) = best.or_else(|| free.next()) else {
             return Err(Error::precondition(format!(
                 "cannot allocate a subnet for network {}: none is free in both swarms",
@@ -104,16 +104,17 @@ impl SubnetAllocator {
 
 /// Whether Docker has chosen the subnet from a pool that its swarm was created with.
 pub fn is_from_pool(subnet: &str, settings: &Value) -> bool {
-    let pools = parse_subnets(items_at(settings, "/DefaultAddrPool").filter_map(Value::as_str));
+    let pools =
+        parse_subnets(array_at_pointer(settings, "/DefaultAddrPool").filter_map(Value::as_str));
     let bits = settings.get("SubnetSize").and_then(Value::as_u64);
     let subnet = subnet.parse::<Ipv4Net>();
-    subnet.is_ok_and(|net| bits == Some(net.prefix_len().into()) && overlaps(&net, &pools))
+    subnet.is_ok_and(|net| bits == Some(net.prefix_len().into()) && overlaps_any(&net, &pools))
 }
 
 fn parse_subnets<'a>(texts: impl Iterator<Item = &'a str>) -> Vec<Ipv4Net> {
     texts.filter_map(|text| text.parse().ok()).collect()
 }
 
-fn overlaps(net: &Ipv4Net, others: &[Ipv4Net]) -> bool {
+fn overlaps_any(net: &Ipv4Net, others: &[Ipv4Net]) -> bool {
     others.iter().any(|o| o.contains(net) || net.contains(o))
 }

@@ -7,8 +7,8 @@ use skep_proto::v1::{
     Service, ServiceSpec, Subnet, Task, TaskState, TaskStatus,
 };
 
-use super::old::{Activity, OldSwarm};
-use super::setup::Setup;
+use super::old::{OldSwarm, ServiceActivity};
+use super::setup::TakeoverPlan;
 use super::watch::TaskMonitor;
 use super::{LABEL, NewSwarm};
 use crate::import::plan::DockerObjects;
@@ -103,16 +103,16 @@ fn new_swarm() -> NewSwarm {
     }
 }
 
-fn plan<'a>(old: &'a OldSwarm, new: &'a NewSwarm, names: &[&str]) -> Setup<'a> {
+fn plan<'a>(old: &'a OldSwarm, new: &'a NewSwarm, names: &[&str]) -> TakeoverPlan<'a> {
     let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
-    Setup::new(old, new, &old.select(&names).unwrap()).unwrap()
+    TakeoverPlan::new(old, new, &old.select_services(&names).unwrap()).unwrap()
 }
 
-fn steps(setup: &Setup<'_>) -> Vec<String> {
+fn steps(setup: &TakeoverPlan<'_>) -> Vec<String> {
     setup.steps.iter().map(|step| step.text.clone()).collect()
 }
 
-fn created(setup: &Setup<'_>) -> Vec<ServiceSpec> {
+fn created(setup: &TakeoverPlan<'_>) -> Vec<ServiceSpec> {
     let specs = setup.steps.iter().filter_map(|step| match &step.verb {
         Verb::CreateService(create) => create.spec.clone(),
         _ => None,
@@ -161,7 +161,7 @@ fn paused_service_is_planned_from_its_running_state() {
     db["Spec"] = before.services[0].record.paused_spec(&db["Spec"]);
     assert_eq!(db["Spec"]["Mode"]["Replicated"]["Replicas"], 0);
     let after = swarm(&[db], Vec::new());
-    assert_eq!(after.services[0].activity, Activity::Paused);
+    assert_eq!(after.services[0].activity, ServiceActivity::Paused);
     assert_eq!(after.services[0].spec, before.services[0].spec);
     for old in [&before, &after] {
         let setup = plan(old, &new, &["shop"]);
@@ -264,7 +264,7 @@ fn slots_go_back_to_their_hosts_in_order() {
     let service = &old.services[0];
     let steps = service
         .record
-        .resume_specs(&service.spec, &old.objects.nodes);
+        .scale_up_specs(&service.spec, &old.objects.nodes);
     let shown = |s: &Value| {
         json!([
             s["Mode"]["Replicated"]["Replicas"],
@@ -286,7 +286,7 @@ fn failing_service_is_abandoned_only_after_others_start() {
         service("db", &[], volume("rows")),
     ]);
     let (app, db) = (&old.services[0], &old.services[1]);
-    assert!(app.waits_for(db) && db.waits_for(db) && !db.waits_for(app));
+    assert!(app.must_wait_for(db) && db.must_wait_for(db) && !db.must_wait_for(app));
     let task = |id: &str, state: TaskState, start_at_ns| Task {
         meta: meta(id),
         slot: 1,

@@ -7,7 +7,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState};
 use skep_proto::{Error, Result};
 
-use super::old::{Activity, OldService};
+use super::old::{OldService, ServiceActivity};
 
 /// Time after which a failed task is tried again, instead of after its restart delay.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -65,7 +65,7 @@ impl TaskMonitor {
     ) -> Result<ServiceProgress> {
         let live = || tasks.iter().filter(|task| task.is_live());
         let required = match (old.activity, old.record.replicas) {
-            (Activity::Dormant, _) => 0,
+            (ServiceActivity::Dormant, _) => 0,
             (_, Some(replicas)) => old
                 .record
                 .running_count()

@@ -15,7 +15,7 @@ use super::names;
 use super::state::State;
 use super::stored::StoredObject;
 use super::workload::Workload;
-use crate::import::claim::{self, Bindings, Owner};
+use crate::import::claim::{self, ClaimBindings, VolumeOwner};
 use crate::json::items_at;
 use crate::patch::merge;
 use crate::text;
@@ -42,10 +42,10 @@ pub(super) struct ClaimTemplate<'a> {
 pub(super) struct Claims<'a> {
     pub space: &'a str,
     pub volumes: &'a Volumes,
-    pub bindings: Bindings,
-    pub templates: BTreeMap<Owner, ClaimTemplate<'a>>,
+    pub bindings: ClaimBindings,
+    pub templates: BTreeMap<VolumeOwner, ClaimTemplate<'a>>,
     /// Claims and templates that are stored.
-    pub kept: BTreeMap<Owner, &'a StoredObject>,
+    pub kept: BTreeMap<VolumeOwner, &'a StoredObject>,
     /// A workload that mounts it, by source.
     mounted: BTreeMap<&'a str, &'a str>,
 }
@@ -56,7 +56,7 @@ impl<'a> Claims<'a> {
         let mut claims = Self {
             space,
             volumes: &state.volumes,
-            bindings: Bindings::new(space),
+            bindings: ClaimBindings::new(space),
             templates: BTreeMap::new(),
             kept: BTreeMap::new(),
             mounted: BTreeMap::new(),
@@ -73,11 +73,11 @@ impl<'a> Claims<'a> {
         let is_own =
             |kept: &&StoredObject| text(&kept.record.object, "/metadata/namespace") == space;
         for kept in state.kept.iter().filter(is_own) {
-            claims.add_stored(kept);
+            claims.add_stored_claim(kept);
         }
         // Earlier versions stored no volume with a claim.
         let owners = claims.bindings.iter().map(|(owner, _)| owner);
-        let owners: Vec<Owner> = owners.chain(claims.kept.keys()).cloned().collect();
+        let owners: Vec<VolumeOwner> = owners.chain(claims.kept.keys()).cloned().collect();
         for owner in owners {
             if !claims.bindings.recorded_sources(&owner).contains_key("") {
                 let source = owner.legacy_source(space, "");
@@ -89,7 +89,7 @@ impl<'a> Claims<'a> {
 
     /// Takes over the volumes that a workload mounts.
     fn add_workload(&mut self, workload: &Workload<'a>) {
-        for (wanted, mount) in mounts::mounts_by_point(workload).into_values() {
+        for (wanted, mount) in mounts::claim_mounts_by_path(workload).into_values() {
             let (owner, source) = (&wanted.owner, mount.source.as_str());
             self.mounted.insert(source, workload.name);
             let folder = if mount.volume_subpath.is_empty() {
@@ -99,12 +99,13 @@ impl<'a> Claims<'a> {
             };
             // Otherwise it is a StatefulSet's volume, or one that somebody put in the claim's place.
             if !owner.may_have_source(self.space, folder, source)
-                && !lacks_namespace(owner, folder, source)
+                && !source_lacks_namespace(owner, folder, source)
             {
                 continue;
             }
             self.bindings.insert(owner, folder, source);
-            if let Some(object) = stored_template(self.space, &workload.record.object, owner) {
+            if let Some(object) = stored_claim_template(self.space, &workload.record.object, owner)
+            {
                 let template = ClaimTemplate {
                     object,
                     meta: workload.service.meta(),
@@ -117,12 +118,12 @@ impl<'a> Claims<'a> {
 
     /// Takes over a stored claim or template. Deployers can write its config, so it is believed only
     /// about volumes that are named after it.
-    fn add_stored(&mut self, kept: &'a StoredObject) {
+    fn add_stored_claim(&mut self, kept: &'a StoredObject) {
         let object = &kept.record.object;
         let name = text(object, "/metadata/name");
         let owner = match (text(object, "/kind"), name.split_once('/')) {
-            (CLAIM, _) => Owner::Claim(name.to_owned()),
-            (TEMPLATE, Some((set, name))) => Owner::Template {
+            (CLAIM, _) => VolumeOwner::Claim(name.to_owned()),
+            (TEMPLATE, Some((set, name))) => VolumeOwner::Template {
                 set: set.to_owned(),
                 name: name.to_owned(),
             },
@@ -131,15 +132,15 @@ impl<'a> Claims<'a> {
         for (folder, source) in &kept.record.volumes {
             let is_owned = || {
                 let mut names = self.volumes.names_for_source(source).into_iter();
-                names.any(|name| self.volumes.belongs_to(name, self.space))
+                names.any(|name| self.volumes.is_in_namespace(name, self.space))
             };
             if owner.may_have_source(self.space, folder, source)
-                || (lacks_namespace(&owner, folder, source) && is_owned())
+                || (source_lacks_namespace(&owner, folder, source) && is_owned())
             {
                 self.bindings.insert(&owner, folder, source);
             }
         }
-        if let Owner::Template { .. } = owner {
+        if let VolumeOwner::Template { .. } = owner {
             self.templates
                 .entry(owner.clone())
                 .or_insert(ClaimTemplate {
@@ -153,7 +154,7 @@ impl<'a> Claims<'a> {
 
     /// Returns the names of the volumes of a claim, which need not exist: the whole one first.
     pub fn volumes_of(&self, claim: &str) -> Vec<String> {
-        let owner = Owner::Claim(claim.to_owned());
+        let owner = VolumeOwner::Claim(claim.to_owned());
         let mut all = Vec::new();
         for sources in [
             self.bindings.effective_sources(&owner),
@@ -169,7 +170,7 @@ impl<'a> Claims<'a> {
     }
 
     /// Returns the ordinals of a template's claims: those of its pods, and those that have data.
-    pub fn ordinals(&self, owner: &Owner) -> BTreeSet<u32> {
+    pub fn ordinals(&self, owner: &VolumeOwner) -> BTreeSet<u32> {
         let replicas = self.templates.get(owner).and_then(|own| own.replicas);
         let replicas = u32::try_from(replicas.unwrap_or(0)).unwrap_or(u32::MAX);
         let mut all: BTreeSet<u32> = (0..replicas).collect();
@@ -187,10 +188,10 @@ impl<'a> Claims<'a> {
         if let Some(workload) = volumes.find_map(|name| self.mounted.get(name.as_str())) {
             return Some((*workload).to_owned());
         }
-        let (owner, ordinal) = self.bindings.template_of(claim)?;
+        let (owner, ordinal) = self.bindings.template_for_claim(claim)?;
         let replicas = self.templates.get(owner)?.replicas?;
         match owner {
-            Owner::Template { set, .. } if u64::from(ordinal) < replicas => Some(set.clone()),
+            VolumeOwner::Template { set, .. } if u64::from(ordinal) < replicas => Some(set.clone()),
             _ => None,
         }
     }
@@ -199,13 +200,13 @@ impl<'a> Claims<'a> {
     /// `is_alone`: the pod does not mount the whole claim as well.
     fn resolve_mount(
         &mut self,
-        owner: &Owner,
+        owner: &VolumeOwner,
         folder: &str,
         is_alone: bool,
     ) -> Result<(String, String)> {
         let is_separate = is_alone && !folder.is_empty();
         for folder in [""].into_iter().chain(is_separate.then_some(folder)) {
-            if let Some(source) = self.leftover_source(owner, folder) {
+            if let Some(source) = self.orphaned_legacy_source(owner, folder) {
                 self.bindings.insert(owner, folder, &source);
             }
         }
@@ -227,9 +228,10 @@ impl<'a> Claims<'a> {
 
     /// Returns the source that an earlier version gave a folder, if it has data and is not recorded
     /// because its workload was removed.
-    fn leftover_source(&self, owner: &Owner, folder: &str) -> Option<String> {
+    fn orphaned_legacy_source(&self, owner: &VolumeOwner, folder: &str) -> Option<String> {
         let stored = self.kept.get(owner).map(|kept| &kept.record.volumes);
-        let is_derived = matches!(owner, Owner::Claim(n) if self.bindings.template_of(n).is_some());
+        let is_derived =
+            matches!(owner, VolumeOwner::Claim(n) if self.bindings.template_for_claim(n).is_some());
         if is_derived
             || stored.is_some_and(|sources| sources.contains_key(""))
             || self.bindings.recorded_sources(owner).contains_key(folder)
@@ -240,9 +242,9 @@ impl<'a> Claims<'a> {
         let mut names = self.volumes.names_for_source(&source).into_iter();
         let is_left = names.any(|name| {
             // Earlier versions declared no kind.
-            let is_declared = self.volumes.record(name).is_some_and(|v| v.declared);
+            let is_declared = self.volumes.get_record(name).is_some_and(|v| v.declared);
             self.volumes.is_live(name)
-                && self.volumes.belongs_to(name, self.space)
+                && self.volumes.is_in_namespace(name, self.space)
                 && (stored.is_some() || !is_declared)
         });
         (is_left && self.bindings.conflicting_owner(owner, &source).is_none()).then_some(source)
@@ -250,13 +252,18 @@ impl<'a> Claims<'a> {
 }
 
 /// Whether it is a template's source without the namespace, as the first versions made them.
-fn lacks_namespace(owner: &Owner, folder: &str, source: &str) -> bool {
-    matches!(owner, Owner::Template { .. }) && source == owner.legacy_source(names::DEFAULT, folder)
+fn source_lacks_namespace(owner: &VolumeOwner, folder: &str, source: &str) -> bool {
+    matches!(owner, VolumeOwner::Template { .. })
+        && source == owner.legacy_source(names::DEFAULT, folder)
 }
 
 /// Returns the object that is kept for a template of a StatefulSet; `None` for a claim.
-pub(super) fn stored_template(space: &str, workload: &Value, owner: &Owner) -> Option<Value> {
-    let Owner::Template { set, name } = owner else {
+pub(super) fn stored_claim_template(
+    space: &str,
+    workload: &Value,
+    owner: &VolumeOwner,
+) -> Option<Value> {
+    let VolumeOwner::Template { set, name } = owner else {
         return None;
     };
     let mut templates = items_at(workload, "/spec/volumeClaimTemplates");

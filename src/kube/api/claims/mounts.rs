@@ -6,9 +6,9 @@ use serde_json::Value;
 use skep_proto::Result;
 use skep_proto::v1::{Mount, MountType, Service, ServiceSpec, VolumeKind};
 
-use super::super::workload::{Workload, template_of};
+use super::super::workload::{Workload, pod_template_of};
 use super::Claims;
-use crate::import::claim::{self, Owner};
+use crate::import::claim::{self, VolumeOwner};
 use crate::json::items_at;
 use crate::text;
 
@@ -18,24 +18,24 @@ type MountPoint = (String, String);
 /// Claim and folder that a container mounts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::api) struct ClaimMount {
-    pub owner: Owner,
+    pub owner: VolumeOwner,
     /// Empty: the whole claim.
     pub folder: String,
 }
 
 /// Returns the mounts of claims in a workload's object.
 pub(in crate::api) fn requested_mounts(object: &Value) -> BTreeMap<MountPoint, ClaimMount> {
-    let pod = template_of(object);
-    let mut owners: BTreeMap<&str, Owner> = BTreeMap::new();
+    let pod = pod_template_of(object);
+    let mut owners: BTreeMap<&str, VolumeOwner> = BTreeMap::new();
     for volume in items_at(pod, "/spec/volumes") {
         if let Some(claim) = volume.get("persistentVolumeClaim") {
             let claim = text(claim, "/claimName").to_owned();
-            owners.insert(text(volume, "/name"), Owner::Claim(claim));
+            owners.insert(text(volume, "/name"), VolumeOwner::Claim(claim));
         }
     }
     for template in items_at(object, "/spec/volumeClaimTemplates") {
         let name = text(template, "/metadata/name");
-        let owner = Owner::Template {
+        let owner = VolumeOwner::Template {
             set: text(object, "/metadata/name").to_owned(),
             name: name.to_owned(),
         };
@@ -69,7 +69,7 @@ fn is_volume(mount: &Mount) -> bool {
 }
 
 /// Returns the mounts of claims that a workload's service has.
-pub(super) fn mounts_by_point<'a>(
+pub(super) fn claim_mounts_by_path<'a>(
     workload: &Workload<'a>,
 ) -> BTreeMap<MountPoint, (ClaimMount, &'a Mount)> {
     let mut wanted = requested_mounts(&workload.record.object);
@@ -92,7 +92,7 @@ pub(super) fn mounts_by_point<'a>(
 }
 
 /// Returns the mounts of claims in the spec of a workload's object.
-fn spec_mounts_mut<'a>(
+fn claim_mounts_mut<'a>(
     spec: &'a mut ServiceSpec,
     object: &Value,
 ) -> Vec<(MountPoint, ClaimMount, &'a mut Mount)> {
@@ -121,11 +121,11 @@ pub(in crate::api) fn keep_current_volumes(
     object: &Value,
     now: &Service,
 ) -> BTreeSet<MountPoint> {
-    let present = mounts_by_point(&Workload::from_service(now));
+    let present = claim_mounts_by_path(&Workload::from_service(now));
     let anywhere = present.values().map(|(wanted, mount)| (wanted, *mount));
     let anywhere: BTreeMap<&ClaimMount, &Mount> = anywhere.collect();
     let mut kept = BTreeSet::new();
-    for (place, wanted, mount) in spec_mounts_mut(spec, object) {
+    for (place, wanted, mount) in claim_mounts_mut(spec, object) {
         let here = present.get(&place).filter(|(own, _)| *own == wanted);
         let here = here.map(|(_, mount)| mount);
         if let Some(old) = here.or_else(|| anywhere.get(&wanted)) {
@@ -153,9 +153,9 @@ impl Claims<'_> {
             .map(|now| keep_current_volumes(spec, object, now))
             .unwrap_or_default();
         let is_global = spec.is_global();
-        let mounts = spec_mounts_mut(spec, object);
+        let mounts = claim_mounts_mut(spec, object);
         let whole = mounts.iter().filter(|(_, own, _)| own.folder.is_empty());
-        let whole: BTreeSet<Owner> = whole.map(|(_, own, _)| own.owner.clone()).collect();
+        let whole: BTreeSet<VolumeOwner> = whole.map(|(_, own, _)| own.owner.clone()).collect();
         let mut warnings = BTreeSet::new();
         for (place, ClaimMount { owner, folder }, mount) in mounts {
             if !kept.contains(&place) {
@@ -181,7 +181,7 @@ impl Claims<'_> {
     }
 
     /// Returns how a new mount differs from one in Kubernetes.
-    fn mount_warnings(&self, owner: &Owner, folder: &str, source: &str) -> Vec<String> {
+    fn mount_warnings(&self, owner: &VolumeOwner, folder: &str, source: &str) -> Vec<String> {
         let name = owner.name();
         let mut all = Vec::new();
         if let Some(other) = self.bindings.conflicting_owner(owner, source) {
@@ -199,10 +199,10 @@ impl Claims<'_> {
                  separate volume {volume}: to access it, mount only that subPath"
             )
         }));
-        if let Owner::Template { .. } = owner
-            && let Some((Owner::Template { set, .. }, _)) = self
+        if let VolumeOwner::Template { .. } = owner
+            && let Some((VolumeOwner::Template { set, .. }, _)) = self
                 .bindings
-                .template_of(&format!("{name}-0"))
+                .template_for_claim(&format!("{name}-0"))
                 .filter(|(first, _)| *first != owner)
         {
             all.push(format!(

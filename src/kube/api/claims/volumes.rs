@@ -60,17 +60,19 @@ impl Volumes {
     }
 
     /// Returns the swarm's record of a volume.
-    pub fn record(&self, name: &str) -> Option<&SwarmVolume> {
+    pub fn get_record(&self, name: &str) -> Option<&SwarmVolume> {
         self.0.get(name)?.record.as_deref()
     }
 
     /// Returns the ids of the nodes that have data of a volume without a single copy.
     pub fn nodes_with_data(&self, name: &str) -> Vec<&str> {
-        let record = self.record(name);
+        let record = self.get_record(name);
         let nodes = self.0.get(name).into_iter().flat_map(|own| &own.nodes);
         // Of such a volume, only discarded copies are recorded.
         let holds = |id: &&str| {
-            record.is_none_or(|own| own.kind() != VolumeKind::Single && own.copy_on(id).is_none())
+            record.is_none_or(|own| {
+                own.kind() != VolumeKind::Single && own.copy_on_node(id).is_none()
+            })
         };
         nodes.map(NodeId::as_str).filter(holds).collect()
     }
@@ -92,7 +94,7 @@ impl Volumes {
 
     /// Whether a volume exists and has not been deleted.
     pub fn is_live(&self, name: &str) -> bool {
-        let Some(volume) = self.record(name) else {
+        let Some(volume) = self.get_record(name) else {
             return self.is_known(name);
         };
         let mut copies = volume.copies.iter();
@@ -103,14 +105,17 @@ impl Volumes {
 
     /// Whether a volume has been deleted, and keeps its data only until its tasks have ended.
     pub fn is_removing(&self, name: &str) -> bool {
-        self.record(name).is_some_and(|volume| volume.removing)
+        self.get_record(name).is_some_and(|volume| volume.removing)
     }
 
     /// Whether a volume is one of a namespace. Its name alone does not tell, because `shop_eu_data` may
     /// belong to `shop` or to `shop_eu`.
-    pub fn belongs_to(&self, name: &str, space: &str) -> bool {
+    pub fn is_in_namespace(&self, name: &str, space: &str) -> bool {
         let is_named_after = |stack: &str| name.starts_with(&format!("{stack}_"));
-        match self.record(name).map_or("", |volume| volume.stack.as_str()) {
+        match self
+            .get_record(name)
+            .map_or("", |volume| volume.stack.as_str())
+        {
             "" => space == DEFAULT || is_named_after(space),
             stack => stack == space || (is_named_after(space) && !is_named_after(stack)),
         }

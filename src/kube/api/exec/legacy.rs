@@ -9,7 +9,7 @@ use skep_proto::v1::reach::What;
 use skep_proto::{Error, Result};
 
 use super::super::request::ApiRequest;
-use super::super::spdy::{Input, Output, Session, Stream};
+use super::super::spdy::{Session, Stream, StreamReceiver, StreamSender};
 use super::{exit_status, parse_terminal_size};
 
 /// Timeout for the client to open all streams.
@@ -20,8 +20,8 @@ const LINGER: Duration = Duration::from_secs(10);
 const SIZE_BYTES_MAX: usize = 1 << 10;
 
 /// Returns the number of streams that the client opens, with the one for the status.
-pub(super) fn stream_count(call: &ApiRequest) -> usize {
-    let asked = ["stdin", "stdout", "stderr", "tty"].map(|name| call.flag(name));
+pub(super) fn expected_stream_count(call: &ApiRequest) -> usize {
+    let asked = ["stdin", "stdout", "stderr", "tty"].map(|name| call.bool_param(name));
     // With a terminal, its size comes on a stream of its own.
     1 + asked.into_iter().filter(|is_asked| *is_asked).count()
 }
@@ -63,7 +63,7 @@ pub(super) async fn serve_session(
 async fn accept_streams(session: &mut Session, count: usize) -> Result<BTreeMap<String, Stream>> {
     let mut all = BTreeMap::new();
     while all.len() < count {
-        let stream = session.next().await?;
+        let stream = session.next_stream().await?;
         let stream =
             stream.ok_or_else(|| Error::unavailable("the client closed its connection"))?;
         all.insert(stream.opened.header("streamtype").to_owned(), stream);
@@ -93,8 +93,8 @@ async fn relay_streams(line: ContainerStream, all: &mut BTreeMap<String, Stream>
 
 async fn relay_output(
     mut listener: ContainerReceiver,
-    stdout: Option<&&Output>,
-    stderr: Option<&&Output>,
+    stdout: Option<&&StreamSender>,
+    stderr: Option<&&StreamSender>,
 ) -> Result<i32> {
     loop {
         match listener.next().await? {
@@ -108,7 +108,7 @@ async fn relay_output(
     }
 }
 
-async fn relay_stdin(speaker: &ContainerSender, stdin: Option<&mut Input>) {
+async fn relay_stdin(speaker: &ContainerSender, stdin: Option<&mut StreamReceiver>) {
     let Some(stdin) = stdin else {
         return;
     };
@@ -122,7 +122,7 @@ async fn relay_stdin(speaker: &ContainerSender, stdin: Option<&mut Input>) {
 }
 
 /// Passes on the terminal's sizes, each of them a line of JSON.
-async fn relay_resizes(speaker: &ContainerSender, sizes: Option<&mut Input>) {
+async fn relay_resizes(speaker: &ContainerSender, sizes: Option<&mut StreamReceiver>) {
     let Some(sizes) = sizes else {
         return;
     };

@@ -10,8 +10,8 @@ use super::super::claims::{CLAIM, ClaimTemplate, Claims};
 use super::super::names;
 use super::super::state::State;
 use super::super::workload::Workload;
-use super::{ObjectFilter, condition, format_time, set_metadata, stored};
-use crate::import::claim::Owner;
+use super::{ObjectFilter, format_time, set_metadata, status_condition, stored};
+use crate::import::claim::VolumeOwner;
 use crate::json::object_without_nulls;
 use crate::patch::merge;
 use crate::text;
@@ -20,7 +20,7 @@ use crate::text;
 const NODE: &str = "volume.kubernetes.io/selected-node";
 
 /// Returns the wanted claims.
-pub(super) fn objects(state: &State, wanted: ObjectFilter<'_>) -> Vec<Value> {
+pub(super) fn list_claims(state: &State, wanted: ObjectFilter<'_>) -> Vec<Value> {
     let stored = state.kept.iter();
     let stored = stored.map(|kept| text(&kept.record.object, "/metadata/namespace"));
     let services = state.services.iter();
@@ -32,7 +32,7 @@ pub(super) fn objects(state: &State, wanted: ObjectFilter<'_>) -> Vec<Value> {
         let claims = Claims::from_state(state, space);
         let mut own = Vec::new();
         for (owner, stored) in &claims.kept {
-            if matches!(owner, Owner::Claim(name) if wanted.includes(space, name)) {
+            if matches!(owner, VolumeOwner::Claim(name) if wanted.includes(space, name)) {
                 own.push(stored::to_object(stored));
             }
         }
@@ -41,9 +41,13 @@ pub(super) fn objects(state: &State, wanted: ObjectFilter<'_>) -> Vec<Value> {
             let names = names.map(|ordinal| format!("{}-{ordinal}", owner.name()));
             let names = names.filter(|name| {
                 wanted.includes(space, name)
-                    && !claims.kept.contains_key(&Owner::Claim(name.clone()))
-                    && claims.bindings.template_of(name).map(|(first, _)| first) == Some(owner)
-                    && !is_removing(&claims, name)
+                    && !claims.kept.contains_key(&VolumeOwner::Claim(name.clone()))
+                    && claims
+                        .bindings
+                        .template_for_claim(name)
+                        .map(|(first, _)| first)
+                        == Some(owner)
+                    && !is_claim_terminating(&claims, name)
             });
             own.extend(names.map(|name| claim_from_template(&claims, template, &name)));
         }
@@ -55,7 +59,7 @@ pub(super) fn objects(state: &State, wanted: ObjectFilter<'_>) -> Vec<Value> {
     all
 }
 
-fn is_removing(claims: &Claims<'_>, claim: &str) -> bool {
+fn is_claim_terminating(claims: &Claims<'_>, claim: &str) -> bool {
     let mut volumes = claims.volumes_of(claim).into_iter();
     volumes.any(|name| claims.volumes.is_removing(&name))
 }
@@ -63,7 +67,7 @@ fn is_removing(claims: &Claims<'_>, claim: &str) -> bool {
 /// Returns the claim of one pod of a StatefulSet.
 fn claim_from_template(claims: &Claims<'_>, template: &ClaimTemplate<'_>, name: &str) -> Value {
     let mut volumes = claims.volumes_of(name).into_iter();
-    let volume = volumes.find_map(|name| claims.volumes.record(&name));
+    let volume = volumes.find_map(|name| claims.volumes.get_record(&name));
     let meta = volume.map_or(template.meta, |volume| volume.meta());
     let mut claim = template.object.clone();
     merge(&mut claim, &json!({"apiVersion": "v1", "kind": CLAIM}));
@@ -86,9 +90,9 @@ fn fill_status(claim: &mut Value, claims: &Claims<'_>, state: &State) {
     let volumes = claims.volumes;
     let shown = names.iter().find(|name| volumes.is_live(name));
     let shown = shown.or(names.first()).map_or("", String::as_str);
-    let records = || names.iter().filter_map(|name| volumes.record(name));
+    let records = || names.iter().filter_map(|name| volumes.get_record(name));
     let lost = records().find_map(|volume| {
-        let copy = volume.current()?;
+        let copy = volume.current_copy()?;
         let why = if !state.nodes.contains_key(copy.node_id.as_str()) {
             "was removed from the swarm"
         } else if copy.missing {
@@ -103,7 +107,7 @@ fn fill_status(claim: &mut Value, claims: &Claims<'_>, state: &State) {
         ))
     });
     let (phase, problem) = match lost {
-        _ if is_removing(claims, name) => {
+        _ if is_claim_terminating(claims, name) => {
             let why = "pods still use the data of a deleted claim with this name; the data is removed \
                  once they terminate";
             ("Pending", Some(("VolumeDeleted", why.to_owned())))
@@ -114,8 +118,10 @@ fn fill_status(claim: &mut Value, claims: &Claims<'_>, state: &State) {
     let since = records().map(|volume| volume.meta().updated_at_ns).max();
     let since = since.unwrap_or_default();
     let conditions =
-        problem.map(|(reason, why)| [condition("Available", false, reason, &why, since)]);
-    let copy = volumes.record(shown).and_then(|volume| volume.current());
+        problem.map(|(reason, why)| [status_condition("Available", false, reason, &why, since)]);
+    let copy = volumes
+        .get_record(shown)
+        .and_then(|volume| volume.current_copy());
     let node = match (copy, volumes.nodes_with_data(shown).as_slice()) {
         (Some(copy), _) => {
             let node = state.nodes.get(copy.node_id.as_str());
@@ -148,7 +154,7 @@ fn fill_status(claim: &mut Value, claims: &Claims<'_>, state: &State) {
 }
 
 /// Adds the claims of a StatefulSet's pod to the volumes in its spec.
-pub(super) fn add_to_pod(spec: &mut Value, workload: &Workload<'_>, pod: &str) {
+pub(super) fn add_claims_to_pod(spec: &mut Value, workload: &Workload<'_>, pod: &str) {
     let templates = workload.record.object.pointer("/spec/volumeClaimTemplates");
     let (Some(Value::Array(templates)), Value::Object(spec)) = (templates, spec) else {
         return;

@@ -38,7 +38,7 @@ pub(super) struct ContainerStatuses {
 }
 
 /// Returns the statuses of all containers of a task. `main` is the state of the main one.
-pub(super) fn statuses(task: &Task, template: &Value, main: Value) -> ContainerStatuses {
+pub(super) fn container_statuses(task: &Task, template: &Value, main: Value) -> ContainerStatuses {
     let none = TaskStatus::default();
     let status = task.status.as_ref().unwrap_or(&none);
     let restarts = task.restarts.as_ref().map_or(0, |r| r.count);
@@ -122,7 +122,7 @@ fn companion_state(own: Option<&CompanionStatus>, goes_on: bool) -> Value {
     if goes_on && !own.error.is_empty() {
         return json!({"waiting": {"reason": "CrashLoopBackOff", "message": own.error}});
     }
-    let (code, reason) = termination(state, own.container.as_ref());
+    let (code, reason) = exit_code_and_reason(state, own.container.as_ref());
     json!({"terminated": {
         "exitCode": code,
         "reason": reason,
@@ -132,7 +132,7 @@ fn companion_state(own: Option<&CompanionStatus>, goes_on: bool) -> Value {
 }
 
 /// Returns the exit code of a container that has ended in this state, and the reason.
-pub(super) fn termination(
+pub(super) fn exit_code_and_reason(
     state: TaskState,
     status: Option<&ContainerStatus>,
 ) -> (i32, &'static str) {
@@ -182,7 +182,7 @@ mod tests {
         let done = || companion("prepare", TaskState::Complete, "");
         let running = companion("proxy", TaskState::Running, "");
         let pod = task(TaskState::Running, vec![done(), running]);
-        let all = statuses(&pod, &template(), json!({}));
+        let all = container_statuses(&pod, &template(), json!({}));
         assert!(all.are_ready && all.is_initialized);
         assert_eq!(all.init[0]["state"]["terminated"]["reason"], "Completed");
 
@@ -190,11 +190,11 @@ mod tests {
         let mut crashed = pod;
         let status = crashed.status.get_or_insert_default();
         status.container.get_or_insert_default().exit_code = Some(1);
-        assert!(!statuses(&crashed, &template(), json!({})).are_ready);
+        assert!(!container_statuses(&crashed, &template(), json!({})).are_ready);
 
         let failed = companion("proxy", TaskState::Failed, "non-zero exit (1)");
         let pod = task(TaskState::Running, vec![done(), failed]);
-        let all = statuses(&pod, &template(), json!({}));
+        let all = container_statuses(&pod, &template(), json!({}));
         assert_eq!(
             (all.are_ready, &all.containers[0]["ready"]),
             (false, &json!(true))
@@ -204,7 +204,7 @@ mod tests {
 
         let busy = companion("prepare", TaskState::Running, "");
         let pod = task(TaskState::Ready, vec![busy]);
-        let all = statuses(&pod, &template(), json!({}));
+        let all = container_statuses(&pod, &template(), json!({}));
         assert!(!all.is_initialized && !all.are_ready);
         assert!(all.init[0]["state"]["running"].is_object());
         let state = &all.containers[1]["state"];

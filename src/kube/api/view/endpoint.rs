@@ -9,7 +9,7 @@ use super::super::state::State;
 use super::super::workload::Workload;
 use super::pod;
 use super::selection::WorkloadIndex;
-use super::service::{self, resolve_target_port, selector};
+use super::service::{self, pod_selector, resolve_target_port};
 use crate::json::{items_at, non_empty, object_without_nulls};
 use crate::patch::merge;
 use crate::text;
@@ -26,7 +26,7 @@ struct ServiceBackend<'a> {
 
 /// Returns the EndpointSlices of all Services in a namespace, or in all.
 pub(super) fn endpoint_slices(state: &State, space: &str) -> Vec<Value> {
-    map_services(state, space, |front| front.to_slice())
+    map_services(state, space, |front| front.to_endpoint_slice())
 }
 
 /// Returns the Endpoints of all Services in a namespace, or in all.
@@ -37,15 +37,15 @@ pub(super) fn legacy_endpoints(state: &State, space: &str) -> Vec<Value> {
 fn map_services(state: &State, space: &str, make: fn(&ServiceBackend<'_>) -> Value) -> Vec<Value> {
     let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::from_service).collect();
     let selection = WorkloadIndex::new(&workloads);
-    let services = service::objects(state, space);
+    let services = service::list_services(state, space);
     // Kubernetes leaves the addresses of a Service without a selector to its author.
-    let has_selector = |service: &&Value| !selector(service).is_empty();
+    let has_selector = |service: &&Value| !pod_selector(service).is_empty();
     let services = services.iter().filter(has_selector);
     let objects = services.map(|service| {
         let space = text(service, "/metadata/namespace");
         make(&ServiceBackend {
             service,
-            workload: selection.select(space, &selector(service)).next(),
+            workload: selection.select(space, &pod_selector(service)).next(),
             state,
         })
     });
@@ -54,7 +54,7 @@ fn map_services(state: &State, space: &str, make: fn(&ServiceBackend<'_>) -> Val
 
 impl ServiceBackend<'_> {
     /// Returns the tasks that have an address, with their pod's reference and all their addresses.
-    fn addressed_tasks(&self) -> impl Iterator<Item = (&Task, Value, &[String])> {
+    fn tasks_with_addresses(&self) -> impl Iterator<Item = (&Task, Value, &[String])> {
         let workload = self.workload.into_iter();
         workload.flat_map(|workload| {
             let live = workload.tasks(self.state).iter().filter(|t| t.is_live());
@@ -64,7 +64,7 @@ impl ServiceBackend<'_> {
                 let pod = json!({
                     "kind": "Pod",
                     "namespace": workload.space,
-                    "name": pod::name(workload, task),
+                    "name": pod::task_pod_name(workload, task),
                     "uid": task.id(),
                 });
                 Some((task, pod, network.addrs.as_slice())).filter(|(.., addrs)| !addrs.is_empty())
@@ -109,8 +109,8 @@ impl ServiceBackend<'_> {
         })
     }
 
-    fn to_slice(&self) -> Value {
-        let endpoints = self.addressed_tasks().map(|(task, pod, addrs)| {
+    fn to_endpoint_slice(&self) -> Value {
+        let endpoints = self.tasks_with_addresses().map(|(task, pod, addrs)| {
             let is_ready = is_ready(task);
             let conditions = json!({"ready": is_ready, "serving": is_ready, "terminating": false});
             object_without_nulls([
@@ -133,7 +133,7 @@ impl ServiceBackend<'_> {
 
     fn to_endpoints(&self) -> Value {
         let (mut ready, mut others) = (Vec::new(), Vec::new());
-        for (task, pod, addrs) in self.addressed_tasks() {
+        for (task, pod, addrs) in self.tasks_with_addresses() {
             let address = object_without_nulls([
                 ("ip", json!(addrs.first())),
                 ("nodeName", self.node_name(task)),

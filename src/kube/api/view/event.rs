@@ -14,7 +14,7 @@ use super::{format_time, pod};
 use crate::text;
 
 /// Something that happened to an object.
-struct Occurrence<'a> {
+struct EventDetails<'a> {
     /// Whether somebody should look after it.
     is_warning: bool,
     reason: &'a str,
@@ -23,20 +23,20 @@ struct Occurrence<'a> {
 }
 
 /// Returns the events of a workload and of its pods.
-pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
-    let mut events = Vec::from_iter(update_event(workload));
+pub(super) fn list_events(workload: &Workload<'_>, state: &State) -> Vec<Value> {
+    let mut events = Vec::from_iter(last_update_event(workload));
     let failures = SlotFailures::from_tasks(workload.tasks(state));
     for task in workload.tasks(state).iter().filter(|task| task.is_live()) {
         let about = json!({
             "apiVersion": "v1",
             "kind": "Pod",
-            "name": pod::name(workload, task),
+            "name": pod::task_pod_name(workload, task),
             "namespace": workload.space,
             "uid": task.id(),
         });
         let version = task.meta().status_version;
         let mut tell = |is_warning: bool, reason: &str, message: &str, at_ns: i64| {
-            let happened = Occurrence {
+            let happened = EventDetails {
                 is_warning,
                 reason,
                 message,
@@ -65,7 +65,7 @@ pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
 }
 
 /// Returns the event of the workload's last update.
-fn update_event(workload: &Workload<'_>) -> Option<Value> {
+fn last_update_event(workload: &Workload<'_>) -> Option<Value> {
     let service = workload.service;
     let update = service.update_status.as_ref()?;
     let has_failed = !update.first_failure.is_empty();
@@ -83,7 +83,7 @@ fn update_event(workload: &Workload<'_>) -> Option<Value> {
         "namespace": workload.space,
         "uid": service.id(),
     });
-    let happened = Occurrence {
+    let happened = EventDetails {
         is_warning,
         reason,
         message: &update.message,
@@ -94,7 +94,7 @@ fn update_event(workload: &Workload<'_>) -> Option<Value> {
 }
 
 /// Returns the event about an object at this version of the World.
-fn event_object(about: &Value, version: u64, happened: &Occurrence<'_>) -> Value {
+fn event_object(about: &Value, version: u64, happened: &EventDetails<'_>) -> Value {
     let get = |pointer| text(about, pointer);
     let at = format_time(happened.at_ns);
     let code = names::suffix_from_id(&format!("{}{}", get("/uid"), happened.reason), 12);

@@ -31,7 +31,7 @@ use crate::text;
 
 pub(super) use container::container_reference as container_of;
 pub(super) use pod::find_by_name as pod_named;
-pub(super) use service::selects;
+pub(super) use service::selects_pod_template;
 
 /// Kinds of which a part can be made without the others, and so lists in pages.
 pub(super) const PAGED: &[&str] = &["Pod", "Deployment", "StatefulSet", "DaemonSet", "CronJob"];
@@ -45,7 +45,7 @@ pub(super) struct ObjectFilter<'a> {
     pub name: &'a str,
     /// Namespace and name that come before those of all wanted objects; only for [`PAGED`] kinds.
     pub after: (&'a str, &'a str),
-    pub detail: Detail,
+    pub detail: DetailLevel,
 }
 
 impl ObjectFilter<'_> {
@@ -56,7 +56,7 @@ impl ObjectFilter<'_> {
 
 /// How much of an object is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Detail {
+pub(super) enum DetailLevel {
     Whole,
     /// Its metadata, and what the columns of a table show.
     Row,
@@ -64,13 +64,13 @@ pub(super) enum Detail {
 
 /// Returns all objects of a kind, as [`each`] passes them on.
 #[cfg(any(test, feature = "fuzzing"))]
-pub(super) fn objects(kind: &str, state: &State, space: &str) -> Vec<Value> {
+pub(super) fn list_objects(kind: &str, state: &State, space: &str) -> Vec<Value> {
     let mut all = Vec::new();
     let wanted = ObjectFilter {
         space,
         name: "",
         after: ("", ""),
-        detail: Detail::Whole,
+        detail: DetailLevel::Whole,
     };
     visit_objects(kind, state, wanted, &mut |object| {
         all.push(object);
@@ -80,13 +80,13 @@ pub(super) fn objects(kind: &str, state: &State, space: &str) -> Vec<Value> {
 }
 
 /// Returns the object of this name.
-pub(super) fn find(kind: &str, state: &State, space: &str, name: &str) -> Option<Value> {
+pub(super) fn find_object(kind: &str, state: &State, space: &str, name: &str) -> Option<Value> {
     let mut found = None;
     let wanted = ObjectFilter {
         space,
         name,
         after: ("", ""),
-        detail: Detail::Whole,
+        detail: DetailLevel::Whole,
     };
     visit_objects(kind, state, wanted, &mut |object| {
         if text(&object, "/metadata/name") != name {
@@ -130,9 +130,9 @@ pub(super) fn visit_objects(
             return;
         }
         "Node" => state.nodes.values().map(node::to_object).collect(),
-        "Namespace" => stored::namespaces(state),
-        "PersistentVolumeClaim" => claim::objects(state, wanted),
-        "Service" => service::objects(state, space),
+        "Namespace" => stored::list_namespaces(state),
+        "PersistentVolumeClaim" => claim::list_claims(state, wanted),
+        "Service" => service::list_services(state, space),
         "EndpointSlice" => endpoint::endpoint_slices(state, space),
         "Endpoints" => endpoint::legacy_endpoints(state, space),
         "NodeMetrics" => usage::node_metrics(state),
@@ -141,15 +141,15 @@ pub(super) fn visit_objects(
             let pods = workloads().flat_map(|w| usage::pod_metrics(&w, state, &loads));
             pods.collect()
         }
-        "Event" => derive(event::objects),
-        "ReplicaSet" => derive(replicaset::objects),
-        "ControllerRevision" => derive(revision::objects),
+        "Event" => derive(event::list_events),
+        "ReplicaSet" => derive(replicaset::list_replica_sets),
+        "ControllerRevision" => derive(revision::list_controller_revisions),
         "Job" => {
             let own = workloads().filter(|workload| workload.kind == kind);
             let own = own.map(|workload| workload.to_object(state));
-            own.chain(derive(run::objects)).collect()
+            own.chain(derive(run::list_cron_job_runs)).collect()
         }
-        kind => stored::objects(kind, state, space),
+        kind => stored::list_stored_objects(kind, state, space),
     };
     objects.sort_by_cached_key(object_key);
     let _ = objects.into_iter().try_for_each(take);
@@ -170,7 +170,13 @@ fn format_time(ns: i64) -> Value {
 }
 
 /// Returns a condition of a status.
-fn condition(kind: &str, is_true: bool, reason: &str, message: &str, since_ns: i64) -> Value {
+fn status_condition(
+    kind: &str,
+    is_true: bool,
+    reason: &str,
+    message: &str,
+    since_ns: i64,
+) -> Value {
     let since = format_time(since_ns);
     json!({
         "type": kind,

@@ -6,7 +6,7 @@ use skep_proto::v1::{Availability, Node, NodeState, Role};
 
 use super::super::template;
 use super::pod::strip_port;
-use super::{condition, format_time};
+use super::{format_time, status_condition};
 use crate::json::set_field;
 
 /// Maximum pods of a node that Kubernetes' tools are told; Skep has no such limit.
@@ -41,7 +41,7 @@ pub(super) fn to_object(node: &Node) -> Value {
     } else {
         "NodeStatusUnknown"
     };
-    let mut ready = condition("Ready", is_ready, reason, &status.message, status.since_ns);
+    let mut ready = status_condition("Ready", is_ready, reason, &status.message, status.since_ns);
     if !is_ready && node.state() != NodeState::Down {
         set_field(&mut ready, "status", "Unknown");
     }
@@ -76,7 +76,7 @@ pub(super) fn to_object(node: &Node) -> Value {
             "capacity": capacity,
             "allocatable": capacity,
             "nodeInfo": {
-                "kubeletVersion": format!("v{}+skep", version_or_own(&description.skep_version)),
+                "kubeletVersion": format!("v{}+skep", reported_or_local_version(&description.skep_version)),
                 "containerRuntimeVersion": format!("docker://{engine}"),
                 "operatingSystem": platform.os,
                 "architecture": architecture,
@@ -91,7 +91,7 @@ pub(super) fn to_object(node: &Node) -> Value {
     })
 }
 
-fn version_or_own(reported: &str) -> &str {
+fn reported_or_local_version(reported: &str) -> &str {
     match reported {
         "" => env!("CARGO_PKG_VERSION"),
         version => version,

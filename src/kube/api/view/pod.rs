@@ -13,7 +13,9 @@ use super::super::workload::Workload;
 use super::super::{names, template};
 use super::tasks::SlotFailures;
 use super::workload::JOB;
-use super::{Detail, ObjectFilter, claim, condition, container, format_time, replicaset, run};
+use super::{
+    DetailLevel, ObjectFilter, claim, container, format_time, replicaset, run, status_condition,
+};
 use crate::json::{non_empty, object_without_nulls, set_field};
 
 /// Length of the part of a pod's name that identifies its task.
@@ -29,7 +31,7 @@ pub(super) fn visit_pods(
     let mut pods: Vec<(usize, &str, String, &Task)> = Vec::new();
     for (index, workload) in workloads.iter().enumerate() {
         let own = visible_tasks(workload, state).into_iter();
-        pods.extend(own.map(|task| (index, workload.space, name(workload, task), task)));
+        pods.extend(own.map(|task| (index, workload.space, task_pod_name(workload, task), task)));
     }
     pods.retain(|(_, space, name, _)| wanted.includes(space, name));
     // Stable, so that the newest task of a name stays before the others.
@@ -75,13 +77,13 @@ pub(in crate::api) fn find_by_name<'s>(
         .filter(|workload| workload.space == space)
         .find_map(|workload| {
             let mut tasks = visible_tasks(&workload, state).into_iter();
-            let task = tasks.find(|t| name(&workload, t) == wanted)?;
+            let task = tasks.find(|t| task_pod_name(&workload, t) == wanted)?;
             Some((workload, task))
         })
 }
 
 /// Returns the name of a task's pod.
-pub(super) fn name(workload: &Workload<'_>, task: &Task) -> String {
+pub(super) fn task_pod_name(workload: &Workload<'_>, task: &Task) -> String {
     let code = names::suffix_from_id(task.id(), CODE_LEN);
     let owner = workload.name;
     match workload.kind {
@@ -91,7 +93,7 @@ pub(super) fn name(workload: &Workload<'_>, task: &Task) -> String {
             let hash = replicaset::template_hash(workload.service, task.template_version);
             format!("{owner}-{hash}-{code}")
         }
-        "CronJob" => format!("{}-{code}", run::name(workload, task.job_iteration)),
+        "CronJob" => format!("{}-{code}", run::job_name(workload, task.job_iteration)),
         _ => format!("{owner}-{code}"),
     }
 }
@@ -100,7 +102,7 @@ pub(super) fn name(workload: &Workload<'_>, task: &Task) -> String {
 struct PodBuilder<'a> {
     workload: &'a Workload<'a>,
     state: &'a State,
-    detail: Detail,
+    detail: DetailLevel,
     /// By the version that a task was created from.
     templates: BTreeMap<u64, Value>,
     failures: SlotFailures<'a>,
@@ -111,8 +113,8 @@ impl PodBuilder<'_> {
         let (workload, detail) = (self.workload, self.detail);
         let template = self.templates.entry(task.template_version);
         let template = template.or_insert_with(|| {
-            let mut template = template_for(workload, task);
-            if detail == Detail::Row {
+            let mut template = template_for_task(workload, task);
+            if detail == DetailLevel::Row {
                 trim_for_table(&mut template);
             }
             template
@@ -129,7 +131,7 @@ impl PodBuilder<'_> {
         let notes = part("/metadata/annotations").unwrap_or_default();
         let job = match workload.kind {
             "Job" => Some(workload.name.to_owned()),
-            "CronJob" => Some(run::name(workload, task.job_iteration)),
+            "CronJob" => Some(run::job_name(workload, task.job_iteration)),
             _ => None,
         };
         if let Some(job) = &job {
@@ -146,7 +148,7 @@ impl PodBuilder<'_> {
             }
             "CronJob" => {
                 let run = task.job_iteration;
-                let (name, uid) = (run::name(workload, run), run::uid(workload, run));
+                let (name, uid) = (run::job_name(workload, run), run::job_uid(workload, run));
                 Some(("batch/v1", "Job", name, uid))
             }
             kind => {
@@ -169,8 +171,8 @@ impl PodBuilder<'_> {
         if let Some(node) = node {
             set_field(&mut spec, "nodeName", node.hostname());
         }
-        if self.detail == Detail::Whole {
-            claim::add_to_pod(&mut spec, workload, &name);
+        if self.detail == DetailLevel::Whole {
+            claim::add_claims_to_pod(&mut spec, workload, &name);
         }
         let going = (!task.wants_to_run() && !task.is_terminal())
             .then(|| format_time(task.meta().updated_at_ns));
@@ -201,7 +203,7 @@ impl PodBuilder<'_> {
         let created = task.meta().created_at_ns;
         let since = task.status.as_ref().map_or(created, |status| status.at_ns);
         let main = self.main_container_state(task, since);
-        let all = container::statuses(task, template, main);
+        let all = container::container_statuses(task, template, main);
         let phase = match now {
             TaskState::Complete | TaskState::Shutdown => "Succeeded",
             _ if task.is_terminal() => "Failed",
@@ -214,12 +216,12 @@ impl PodBuilder<'_> {
         let reason = if is_placed { "" } else { "Unschedulable" };
         let is_initialized = is_placed && all.is_initialized;
         let conditions = match self.detail {
-            Detail::Row => Value::Null,
-            Detail::Whole => json!([
-                condition("PodScheduled", is_placed, reason, waits, since),
-                condition("Initialized", is_initialized, "", "", since),
-                condition("ContainersReady", all.are_ready, "", "", since),
-                condition("Ready", all.are_ready, "", "", since),
+            DetailLevel::Row => Value::Null,
+            DetailLevel::Whole => json!([
+                status_condition("PodScheduled", is_placed, reason, waits, since),
+                status_condition("Initialized", is_initialized, "", "", since),
+                status_condition("ContainersReady", all.are_ready, "", "", since),
+                status_condition("Ready", all.are_ready, "", "", since),
             ]),
         };
         let addr = task.addresses.iter().find_map(|own| own.addrs.first());
@@ -244,7 +246,8 @@ impl PodBuilder<'_> {
         }
         let status = task.status.clone().unwrap_or_default();
         if task.is_terminal() {
-            let (code, reason) = container::termination(task.state(), status.container.as_ref());
+            let (code, reason) =
+                container::exit_code_and_reason(task.state(), status.container.as_ref());
             return json!({"terminated": {
                 "exitCode": code,
                 "reason": reason,
@@ -264,7 +267,7 @@ impl PodBuilder<'_> {
 }
 
 /// Returns the template that the task was created from.
-fn template_for(workload: &Workload<'_>, task: &Task) -> Value {
+fn template_for_task(workload: &Workload<'_>, task: &Task) -> Value {
     let mut template = workload.template().clone();
     if task.template_version != workload.service.template_version {
         let of_task = workload.service.template(task.template_version);

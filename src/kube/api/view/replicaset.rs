@@ -30,7 +30,7 @@ pub(super) fn add_hash_label(labels: &mut Value, hash: &str) {
 }
 
 /// Returns the ReplicaSets of a Deployment; none for another kind.
-pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
+pub(super) fn list_replica_sets(workload: &Workload<'_>, state: &State) -> Vec<Value> {
     if workload.kind != "Deployment" {
         return Vec::new();
     }
@@ -47,9 +47,9 @@ fn to_object(workload: &Workload<'_>, state: &State, revision: &Revision) -> Val
     let all = workload.tasks(state).iter();
     let tasks = all.filter(|task| task.template_version == version);
     let counts = TaskCounts::from_tasks(tasks.clone(), version);
-    let proven = rollout::count_stable(workload, state, tasks);
+    let proven = rollout::count_stable_tasks(workload, state, tasks);
     let (wanted, watched) = if version == service.template_version {
-        let watched = rollout::count_monitored(workload, state);
+        let watched = rollout::count_monitored_tasks(workload, state);
         (service.replicas(), watched)
     } else {
         (u64::try_from(counts.live).unwrap_or_default(), 0)

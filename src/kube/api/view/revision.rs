@@ -11,7 +11,7 @@ use super::{format_time, replicaset};
 use crate::patch::merge;
 
 /// Returns the revisions of a workload; none for a kind that has ReplicaSets, or no revisions.
-pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
+pub(super) fn list_controller_revisions(workload: &Workload<'_>, state: &State) -> Vec<Value> {
     if !["StatefulSet", "DaemonSet"].contains(&workload.kind) {
         return Vec::new();
     }

@@ -10,10 +10,10 @@ use skep_proto::v1::{Service, TaskState, UpdateStatus};
 use super::super::history::rolled_back_update;
 use super::super::state::State;
 use super::super::workload::Workload;
-use super::condition;
+use super::status_condition;
 use super::tasks::{SlotFailures, TaskCounts};
 use crate::json::set_field;
-pub(super) use available::{count_monitored, count_stable, next_available_at};
+pub(super) use available::{count_monitored_tasks, count_stable_tasks, next_available_at};
 
 /// Returns the status of a workload's last update if that failed: it stands still, or was rolled back.
 fn failed_update<'a>(workload: &Workload<'a>) -> Option<&'a UpdateStatus> {
@@ -41,7 +41,7 @@ pub(super) fn progressing_condition(
 ) -> Value {
     let service = workload.service;
     let progressing = |is_true: bool, reason: &str, message: &str| {
-        condition("Progressing", is_true, reason, message, since)
+        status_condition("Progressing", is_true, reason, message, since)
     };
     let paused = |message: &str| {
         let mut paused = progressing(false, "DeploymentPaused", message);

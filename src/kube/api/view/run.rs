@@ -12,17 +12,17 @@ use crate::json::value_at;
 use crate::patch::merge;
 
 /// Returns the name of a run's Job.
-pub(super) fn name(workload: &Workload<'_>, iteration: u64) -> String {
+pub(super) fn job_name(workload: &Workload<'_>, iteration: u64) -> String {
     format!("{}-{iteration}", workload.name)
 }
 
 /// Returns the id of a run's Job.
-pub(super) fn uid(workload: &Workload<'_>, iteration: u64) -> String {
+pub(super) fn job_uid(workload: &Workload<'_>, iteration: u64) -> String {
     format!("{}-run-{iteration}", workload.service.id())
 }
 
 /// Returns the Jobs of a CronJob; none for another kind.
-pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
+pub(super) fn list_cron_job_runs(workload: &Workload<'_>, state: &State) -> Vec<Value> {
     let status = workload.service.schedule_status.as_ref();
     let runs = status.filter(|_| workload.kind == "CronJob");
     let runs = runs.into_iter().flat_map(|status| &status.runs);
@@ -30,7 +30,7 @@ pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
 }
 
 fn to_object(workload: &Workload<'_>, state: &State, run: &JobRun) -> Value {
-    let name = name(workload, run.iteration);
+    let name = job_name(workload, run.iteration);
     let mut labels = value_at(workload.template(), "/metadata/labels").clone();
     merge(&mut labels, &json!({JOB: name, "job-name": name}));
     let mut spec = value_at(&workload.record.object, "/spec/jobTemplate/spec").clone();
@@ -45,7 +45,7 @@ fn to_object(workload: &Workload<'_>, state: &State, run: &JobRun) -> Value {
         "metadata": {
             "name": name,
             "namespace": workload.space,
-            "uid": uid(workload, run.iteration),
+            "uid": job_uid(workload, run.iteration),
             "resourceVersion": workload.version(state).to_string(),
             "generation": 1,
             "creationTimestamp": format_time(run.started_at_ns),
@@ -59,6 +59,6 @@ fn to_object(workload: &Workload<'_>, state: &State, run: &JobRun) -> Value {
             }],
         },
         "spec": spec,
-        "status": status::run_status(workload, workload.tasks(state), run),
+        "status": status::job_run_status(workload, workload.tasks(state), run),
     })
 }

@@ -17,13 +17,13 @@ use crate::selector::Labels;
 use crate::text;
 
 /// Returns the labels that a Service asks for.
-pub(super) fn selector(service: &Value) -> Labels {
+pub(super) fn pod_selector(service: &Value) -> Labels {
     Labels::from_service_selector(service.pointer("/spec/selector"))
 }
 
 /// Whether a Service selects a workload's pods.
-pub(in crate::api) fn selects(service: &Value, template: &Value) -> bool {
-    let wanted = selector(service);
+pub(in crate::api) fn selects_pod_template(service: &Value, template: &Value) -> bool {
+    let wanted = pod_selector(service);
     !wanted.is_empty() && wanted.matches(template.pointer("/metadata/labels"))
 }
 
@@ -46,7 +46,7 @@ pub(super) fn resolve_target_port(port: &Value, template: &Value) -> Option<u32>
     }
 }
 
-fn protocol(port: &PortConfig) -> &'static str {
+fn protocol_name(port: &PortConfig) -> &'static str {
     match port.protocol() {
         PortProtocol::Tcp => "TCP",
         PortProtocol::Udp => "UDP",
@@ -63,7 +63,7 @@ fn cluster_ip(workload: &Workload<'_>, state: &State) -> String {
 }
 
 /// Returns the Services of a namespace.
-pub(super) fn objects(state: &State, space: &str) -> Vec<Value> {
+pub(super) fn list_services(state: &State, space: &str) -> Vec<Value> {
     let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::from_service).collect();
     let selection = WorkloadIndex::new(&workloads);
     let mut all = Vec::new();
@@ -77,7 +77,7 @@ pub(super) fn objects(state: &State, space: &str) -> Vec<Value> {
         if !space.is_empty() && own != space {
             continue;
         }
-        let selector = selector(&object);
+        let selector = pod_selector(&object);
         let found = selection.select(&own, &selector).next();
         fill_assigned_fields(&mut object, found, state);
         served.insert((own.clone(), text(&object, "/metadata/name").to_owned()));
@@ -131,7 +131,7 @@ fn fill_assigned_fields(object: &mut Value, workload: Option<&Workload<'_>>, sta
         let protocol_of = port.entry("protocol").or_insert(json!("TCP")).clone();
         let published = workload.into_iter().flat_map(|w| w.service.published());
         let mut published = published.filter(|p| {
-            Some(p.target_port) == target && protocol_of == protocol(p) && p.published_port > 0
+            Some(p.target_port) == target && protocol_of == protocol_name(p) && p.published_port > 0
         });
         if is_published && let Some(found) = published.next() {
             port.insert("nodePort".to_owned(), json!(found.published_port));
@@ -145,7 +145,7 @@ fn derive_service(workload: &Workload<'_>, state: &State) -> Option<Value> {
     let published = published.filter(|port| port.mode() == PortMode::Ingress);
     let ports: Vec<Value> = published
         .map(|port| {
-            let protocol = protocol(port);
+            let protocol = protocol_name(port);
             json!({
                 "name": format!("{}-{}", port.target_port, protocol.to_lowercase()),
                 "protocol": protocol,

@@ -8,11 +8,11 @@ use super::super::history::rolled_back_update;
 use super::super::state::State;
 use super::super::workload::Workload;
 use super::tasks::TaskCounts;
-use super::{condition, format_time, rollout};
+use super::{format_time, rollout, status_condition};
 use crate::json::{object_without_nulls, set_field};
 
 /// Returns the status of a workload.
-pub(super) fn for_workload(workload: &Workload<'_>, state: &State) -> Value {
+pub(super) fn workload_status(workload: &Workload<'_>, state: &State) -> Value {
     let service = workload.service;
     let tasks = workload.tasks(state);
     match workload.kind {
@@ -21,8 +21,8 @@ pub(super) fn for_workload(workload: &Workload<'_>, state: &State) -> Value {
         _ => {}
     }
     let mut counts = TaskCounts::from_tasks(tasks.iter(), service.template_version);
-    let watched = rollout::count_monitored(workload, state);
-    let proven = rollout::count_stable(workload, state, tasks.iter());
+    let watched = rollout::count_monitored_tasks(workload, state);
+    let proven = rollout::count_stable_tasks(workload, state, tasks.iter());
     counts.available = proven.saturating_sub(watched);
     if workload.kind == "StatefulSet" {
         // Clients do not ask how many of its pods are available.
@@ -69,12 +69,17 @@ pub(super) fn for_workload(workload: &Workload<'_>, state: &State) -> Value {
     if wanted > available {
         set_field(&mut status, "unavailableReplicas", wanted - available);
     }
-    let conditions = conditions(workload, state, wanted, &counts);
+    let conditions = workload_conditions(workload, state, wanted, &counts);
     set_field(&mut status, "conditions", conditions);
     status
 }
 
-fn conditions(workload: &Workload<'_>, state: &State, wanted: usize, counts: &TaskCounts) -> Value {
+fn workload_conditions(
+    workload: &Workload<'_>,
+    state: &State,
+    wanted: usize,
+    counts: &TaskCounts,
+) -> Value {
     let service = workload.service;
     let update = service.update_status.as_ref();
     let since = update.map_or(service.meta().created_at_ns, |update| update.started_at_ns);
@@ -89,7 +94,7 @@ fn conditions(workload: &Workload<'_>, state: &State, wanted: usize, counts: &Ta
         ("MinimumReplicasUnavailable", message)
     };
     json!([
-        condition("Available", is_available, available.0, available.1, since),
+        status_condition("Available", is_available, available.0, available.1, since),
         rollout::progressing_condition(workload, state, wanted, counts, since),
     ])
 }
@@ -106,11 +111,11 @@ fn job_status(workload: &Workload<'_>, tasks: &[Task]) -> Value {
         started_at_ns,
         ..JobRun::default()
     };
-    run_status(workload, tasks, &run)
+    job_run_status(workload, tasks, &run)
 }
 
 /// Returns the status of a run of a job.
-pub(super) fn run_status(workload: &Workload<'_>, tasks: &[Task], run: &JobRun) -> Value {
+pub(super) fn job_run_status(workload: &Workload<'_>, tasks: &[Task], run: &JobRun) -> Value {
     let is_current = |task: &&Task| task.job_iteration == run.iteration;
     let current = || tasks.iter().filter(is_current);
     let count = |fits: &dyn Fn(&Task) -> bool| current().filter(|task| fits(task)).count();
@@ -133,8 +138,20 @@ pub(super) fn run_status(workload: &Workload<'_>, tasks: &[Task], run: &JobRun) 
     let completed = is_complete.then(|| format_time(ended));
     let has_failed = is_over || (active == 0 && failed > 0);
     let conditions = match (is_complete, has_failed) {
-        (true, _) => json!([condition("Complete", true, "CompletionsReached", "", ended)]),
-        (_, true) => json!([condition("Failed", true, "BackoffLimitExceeded", "", ended)]),
+        (true, _) => json!([status_condition(
+            "Complete",
+            true,
+            "CompletionsReached",
+            "",
+            ended
+        )]),
+        (_, true) => json!([status_condition(
+            "Failed",
+            true,
+            "BackoffLimitExceeded",
+            "",
+            ended
+        )]),
         _ => Value::Null,
     };
     object_without_nulls([

@@ -30,7 +30,7 @@ pub(super) fn to_object(kept: &StoredObject) -> Value {
 }
 
 /// Returns the kept objects of a kind.
-pub(super) fn objects(kind: &str, state: &State, space: &str) -> Vec<Value> {
+pub(super) fn list_stored_objects(kind: &str, state: &State, space: &str) -> Vec<Value> {
     let of_kind = state.kept.iter().filter(|kept| {
         let object = &kept.record.object;
         let own = text(object, "/metadata/namespace");
@@ -38,7 +38,7 @@ pub(super) fn objects(kind: &str, state: &State, space: &str) -> Vec<Value> {
     });
     let mut objects: Vec<Value> = of_kind.map(to_object).collect();
     if kind == "ServiceAccount" {
-        add_default_accounts(&mut objects, state, space);
+        add_default_service_accounts(&mut objects, state, space);
     }
     status::fill_status(kind, &mut objects, state);
     objects
@@ -46,11 +46,11 @@ pub(super) fn objects(kind: &str, state: &State, space: &str) -> Vec<Value> {
 
 /// Adds the account `default` of each namespace that has none of its own. Scripts wait for it before
 /// they create a pod.
-fn add_default_accounts(accounts: &mut Vec<Value>, state: &State, space: &str) {
+fn add_default_service_accounts(accounts: &mut Vec<Value>, state: &State, space: &str) {
     let own = |account: &Value| text(account, "/metadata/name") == ACCOUNT;
     let made = accounts.iter().filter(|account| own(account));
     let made: BTreeSet<&str> = made.map(|own| text(own, "/metadata/namespace")).collect();
-    let spaces = namespaces(state).into_iter().filter(|namespace| {
+    let spaces = list_namespaces(state).into_iter().filter(|namespace| {
         let name = text(namespace, "/metadata/name");
         (space.is_empty() || name == space) && !made.contains(name)
     });
@@ -73,7 +73,7 @@ fn add_default_accounts(accounts: &mut Vec<Value>, state: &State, space: &str) {
 }
 
 /// Returns the namespaces: `default`, the stacks, and those that were created.
-pub(super) fn namespaces(state: &State) -> Vec<Value> {
+pub(super) fn list_namespaces(state: &State) -> Vec<Value> {
     let mut all: BTreeMap<String, Value> = BTreeMap::new();
     for service in &state.services {
         let (space, _) = names::namespaced_name(service);

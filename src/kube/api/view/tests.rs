@@ -116,7 +116,7 @@ fn state(service: Service, tasks: Vec<Task>) -> State {
 }
 
 fn one(kind: &str, state: &State) -> Value {
-    let mut all = objects(kind, state, "shop");
+    let mut all = list_objects(kind, state, "shop");
     assert_eq!(all.len(), 1, "{all:?}");
     all.remove(0)
 }
@@ -230,7 +230,7 @@ fn pods_belong_to_the_replica_set_of_their_template() {
 #[test]
 fn pod_shows_why_it_is_not_running() {
     let seen = |tasks: Vec<Task>| {
-        let mut pods = objects("Pod", &state(service("web", 1), tasks), "shop");
+        let mut pods = list_objects("Pod", &state(service("web", 1), tasks), "shop");
         let pod = pods.remove(0);
         (
             row("Pod", &pod)[2].clone(),
@@ -282,7 +282,7 @@ fn pods_of_a_stateful_set_are_numbered_from_0() {
         written("db", &object),
         vec![old, new, task(2, 1, TaskState::Running)],
     );
-    let pods = objects("Pod", &state, "shop");
+    let pods = list_objects("Pod", &state, "shop");
     let names: Vec<&str> = pods.iter().map(|pod| text(pod, "/metadata/name")).collect();
     assert_eq!(
         names,
@@ -401,7 +401,7 @@ fn a_job_completes_or_fails() {
 #[test]
 fn unschedulable_node_is_shown_as_cordoned() {
     let mut state = state(service("web", 1), Vec::new());
-    let ready = objects("Node", &state, "").remove(0);
+    let ready = list_objects("Node", &state, "").remove(0);
     assert_eq!(condition_of(&ready, "Ready").0, "True");
     assert_eq!(
         row("Node", &ready)[..3],
@@ -410,6 +410,6 @@ fn unschedulable_node_is_shown_as_cordoned() {
     let node = state.nodes.get_mut("n1").unwrap();
     node.spec.as_mut().unwrap().availability = Availability::Drain.into();
     node.status.as_mut().unwrap().state = NodeState::Down.into();
-    let down = objects("Node", &state, "").remove(0);
+    let down = list_objects("Node", &state, "").remove(0);
     assert_eq!(row("Node", &down)[1], "NotReady,SchedulingDisabled");
 }

@@ -14,7 +14,7 @@ use crate::text;
 /// Interval that the figures are averages of.
 const WINDOW: &str = "5s";
 
-fn usage(point: &LoadPoint) -> Value {
+fn format_usage(point: &LoadPoint) -> Value {
     json!({
         "cpu": format!("{}n", point.nano_cpus),
         "memory": format!("{}Ki", point.memory_bytes / 1024),
@@ -43,7 +43,7 @@ pub(super) fn node_metrics(state: &State) -> Vec<Value> {
             "metadata": {"name": node.hostname()},
             "timestamp": format_time(point.at_ns),
             "window": WINDOW,
-            "usage": usage(point),
+            "usage": format_usage(point),
         }))
     });
     nodes.collect()
@@ -62,7 +62,7 @@ pub(super) fn pod_metrics(
             "apiVersion": "metrics.k8s.io/v1beta1",
             "kind": "PodMetrics",
             "metadata": {
-                "name": pod::name(workload, task),
+                "name": pod::task_pod_name(workload, task),
                 "namespace": workload.space,
                 "labels": template.pointer("/metadata/labels"),
             },
@@ -70,7 +70,7 @@ pub(super) fn pod_metrics(
             "window": WINDOW,
             "containers": [{
                 "name": text(template, "/spec/containers/0/name"),
-                "usage": usage(point),
+                "usage": format_usage(point),
             }],
         }))
     });

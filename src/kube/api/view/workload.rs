@@ -15,7 +15,7 @@ pub(super) const JOB: &str = "batch.kubernetes.io/job-name";
 impl Workload<'_> {
     /// Returns when the status of an object of `kind` changes next although nothing happens in the swarm:
     /// a pod has been ready for long enough then. Unix ns.
-    pub fn next_change(kind: &str, state: &State) -> Option<i64> {
+    pub fn next_status_change_at(kind: &str, state: &State) -> Option<i64> {
         rollout::next_available_at(kind, state)
     }
 
@@ -44,7 +44,7 @@ impl Workload<'_> {
             rollout::touch_last_applied(&mut object);
         }
         fill_defaults(&mut object, self.kind, self.name);
-        set_field(&mut object, "status", status::for_workload(self, state));
+        set_field(&mut object, "status", status::workload_status(self, state));
         object
     }
 }

@@ -17,21 +17,21 @@ const MISSES_MAX: usize = 16;
 
 /// Kept objects.
 #[derive(Debug)]
-pub(super) struct LastStates {
+pub(super) struct LastKnownObjects {
     /// By namespace and name.
-    objects: BTreeMap<(String, String), LastState>,
+    objects: BTreeMap<(String, String), LastKnownObject>,
     /// Their part of the memory that all watches share.
     room: Reservation,
 }
 
 #[derive(Debug)]
-struct LastState {
+struct LastKnownObject {
     digest: u64,
     /// JSON: parsed, an object takes several times the memory.
     text: Box<str>,
 }
 
-impl LastStates {
+impl LastKnownObjects {
     /// Creates it for objects that fit this part of a room.
     pub fn new(room: Reservation) -> Self {
         Self {
@@ -49,12 +49,17 @@ impl LastStates {
     /// Keeps as many of the present objects as there is room for.
     pub fn update(&mut self, items: &[Value], now: &ListSnapshot) {
         let most = self.room.resize_up_to(BYTES_MAX);
-        let left = self.update_up_to(most, items, now);
+        let left = self.update_within_budget(most, items, now);
         self.room.resize_up_to(most - left);
     }
 
     /// Keeps objects of at most `left` bytes. Returns how many are left over.
-    fn update_up_to(&mut self, mut left: usize, items: &[Value], now: &ListSnapshot) -> usize {
+    fn update_within_budget(
+        &mut self,
+        mut left: usize,
+        items: &[Value],
+        now: &ListSnapshot,
+    ) -> usize {
         let mut before = std::mem::take(&mut self.objects);
         let mut misses = 0;
         for item in items {
@@ -66,7 +71,7 @@ impl LastStates {
                 continue;
             };
             let same = before.remove(&key).filter(|last| last.digest == digest);
-            let last = same.unwrap_or_else(|| LastState {
+            let last = same.unwrap_or_else(|| LastKnownObject {
                 digest,
                 text: item.to_string().into(),
             });
@@ -86,7 +91,7 @@ mod tests {
     use serde_json::json;
 
     use super::super::super::limits::CapacityPool;
-    use super::super::super::list::snapshot_of;
+    use super::super::super::list::build_snapshot;
     use super::*;
 
     #[test]
@@ -95,9 +100,9 @@ mod tests {
             let metadata = json!({"namespace": "shop", "name": name});
             json!({"kind": "Secret", "metadata": metadata, "data": {"a": data}})
         };
-        let mut last = LastStates::new(CapacityPool::new(600).new_reservation("ann"));
+        let mut last = LastKnownObjects::new(CapacityPool::new(600).new_reservation("ann"));
         let mut follow = |items: &[Value]| {
-            last.update(items, &snapshot_of(items));
+            last.update(items, &build_snapshot(items));
             let key = |name: &str| ("shop".to_owned(), name.to_owned());
             ["a", "b", "c"].map(|name| last.get(&key(name)))
         };

@@ -19,8 +19,8 @@ use super::super::claims::{self, CLAIM, Claims, mounts};
 use super::super::state::State;
 use super::super::stored::{self, Record};
 use super::super::workload::Workload;
-use super::Draft;
-use crate::import::claim::Owner;
+use super::ValidatedObject;
+use crate::import::claim::VolumeOwner;
 use crate::text;
 
 /// Field of a StatefulSet that says when its claims are deleted.
@@ -37,15 +37,15 @@ async fn lock_bindings() -> Result<MutexGuard<'static, ()>> {
     turn.map_err(|_| Error::new(Code::Exhausted, why).hint("try again"))
 }
 
-fn claim_owners(workload: &Value) -> BTreeSet<Owner> {
+fn claim_owners(workload: &Value) -> BTreeSet<VolumeOwner> {
     let wanted = mounts::requested_mounts(workload).into_values();
     wanted.map(|wanted| wanted.owner).collect()
 }
 
 /// Stores a new claim with its volume.
-pub(super) async fn create(
+pub(super) async fn create_claim(
     client: &Client,
-    draft: &Draft,
+    draft: &ValidatedObject,
     record: &mut Record,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
@@ -53,7 +53,7 @@ pub(super) async fn create(
     let _turn = lock_bindings().await?;
     let state = State::read(client, CLAIM, space, name).await?;
     let mut claims = Claims::from_state(&state, space);
-    let owner = Owner::Claim(name.clone());
+    let owner = VolumeOwner::Claim(name.clone());
     let chosen = claims.bindings.bind_own_volume(&owner, |_| true);
     chosen.ok_or_else(|| Error::internal(format!("claim {name} has no volume")))?;
     record.volumes = claims.bindings.recorded_sources(&owner);
@@ -65,7 +65,7 @@ pub(super) async fn create(
         ));
     }
     if !draft.is_dry {
-        stored::save(client, record, None).await?;
+        stored::save_object(client, record, None).await?;
     }
     Ok(())
 }
@@ -74,13 +74,13 @@ pub(super) async fn create(
 /// `now` has stay.
 pub(super) async fn bind_mounts(
     client: &Client,
-    draft: &Draft,
+    draft: &ValidatedObject,
     object: &Value,
     spec: &mut ServiceSpec,
     now: Option<&Service>,
 ) -> Result<Vec<String>> {
     let old = now.map(|now| Workload::from_service(now).record.object);
-    let all: BTreeSet<Owner> = old.iter().chain([object]).flat_map(claim_owners).collect();
+    let all: BTreeSet<VolumeOwner> = old.iter().chain([object]).flat_map(claim_owners).collect();
     if all.is_empty() {
         return Ok(Vec::new());
     }
@@ -98,7 +98,7 @@ pub(super) async fn bind_mounts(
     }
     if !draft.is_dry {
         for owner in &all {
-            let template = claims::stored_template(space, object, owner);
+            let template = claims::stored_claim_template(space, object, owner);
             store_bindings(client, &claims, owner, template).await?;
         }
     }
@@ -110,12 +110,12 @@ pub(super) async fn bind_mounts(
 async fn store_bindings(
     client: &Client,
     claims: &Claims<'_>,
-    owner: &Owner,
+    owner: &VolumeOwner,
     template: Option<Value>,
 ) -> Result<()> {
     let mut volumes = claims.bindings.recorded_sources(owner);
     let stored = claims.kept.get(owner).copied();
-    let Owner::Claim(name) = owner else {
+    let VolumeOwner::Claim(name) = owner else {
         let present = || Some(claims.templates.get(owner)?.object.clone());
         let Some(object) = template.or_else(present).filter(|_| !volumes.is_empty()) else {
             return Ok(());
@@ -126,7 +126,7 @@ async fn store_bindings(
             ..Record::default()
         };
         if stored.is_none_or(|stored| stored.record != record) {
-            stored::save(client, &record, stored).await?;
+            stored::save_object(client, &record, stored).await?;
         }
         return Ok(());
     };
@@ -145,7 +145,7 @@ async fn store_bindings(
         volumes,
         ..whole.record.clone()
     };
-    match stored::save(client, &record, Some(&whole)).await {
+    match stored::save_object(client, &record, Some(&whole)).await {
         // A deployer may mount a claim that it cannot change.
         Err(error) if error.code() == Code::Permission => Ok(()),
         done => done.map(drop),
@@ -176,7 +176,7 @@ pub(super) async fn remove_workload(
     for owner in all.iter().filter(|own| claims.templates.contains_key(own)) {
         for source in claims.bindings.recorded_sources(owner).values() {
             for name in state.volumes.names_for_source(source) {
-                discard_unshared(client, &claims, owner, name, warnings).await?;
+                discard_unshared_volume(client, &claims, owner, name, warnings).await?;
             }
         }
         remove_unused_template(client, workload.space, owner).await?;
@@ -185,7 +185,7 @@ pub(super) async fn remove_workload(
 }
 
 /// Deletes a claim with its data.
-pub(super) async fn delete(
+pub(super) async fn delete_claim(
     client: &Client,
     space: &str,
     name: &str,
@@ -193,12 +193,12 @@ pub(super) async fn delete(
 ) -> Result<()> {
     let state = State::read(client, CLAIM, space, name).await?;
     let claims = Claims::from_state(&state, space);
-    let owner = Owner::Claim(name.to_owned());
+    let owner = VolumeOwner::Claim(name.to_owned());
     for volume in claims.volumes_of(name) {
-        discard_unshared(client, &claims, &owner, &volume, warnings).await?;
+        discard_unshared_volume(client, &claims, &owner, &volume, warnings).await?;
     }
     if let Some(stored) = claims.kept.get(&owner) {
-        stored::remove(client, stored).await?;
+        stored::remove_object(client, stored).await?;
     }
     warnings.extend(claims.mounting_workload(name).map(|workload| {
         format!(
@@ -206,14 +206,14 @@ pub(super) async fn delete(
              terminate, and new pods start empty"
         )
     }));
-    match claims.bindings.template_of(name) {
+    match claims.bindings.template_for_claim(name) {
         Some((template, _)) => remove_unused_template(client, space, template).await,
         None => Ok(()),
     }
 }
 
 /// Removes the workloads of a namespace by `remove`, and deletes the data of all its claims.
-pub(super) async fn delete_all(
+pub(super) async fn delete_namespace_claims(
     client: &Client,
     space: &str,
     remove: impl Future<Output = Result<()>>,
@@ -236,14 +236,18 @@ pub(super) async fn delete_all(
 }
 
 /// Removes a stored template that has neither a StatefulSet nor claims any more.
-async fn remove_unused_template(client: &Client, space: &str, template: &Owner) -> Result<()> {
+async fn remove_unused_template(
+    client: &Client,
+    space: &str,
+    template: &VolumeOwner,
+) -> Result<()> {
     let state = State::read(client, CLAIM, space, &template.name()).await?;
     let claims = Claims::from_state(&state, space);
     let found = claims.templates.get(template);
     let is_used =
         found.is_some_and(|own| own.replicas.is_some()) || !claims.ordinals(template).is_empty();
     match claims.kept.get(template) {
-        Some(stored) if !is_used => match stored::remove(client, stored).await {
+        Some(stored) if !is_used => match stored::remove_object(client, stored).await {
             // Its last claims were deleted side by side.
             Err(error) if error.code() == Code::NotFound => Ok(()),
             done => done,
@@ -253,10 +257,10 @@ async fn remove_unused_template(client: &Client, space: &str, template: &Owner) 
 }
 
 /// Discards a volume unless an earlier version gave it to another claim as well.
-async fn discard_unshared(
+async fn discard_unshared_volume(
     client: &Client,
     claims: &Claims<'_>,
-    owner: &Owner,
+    owner: &VolumeOwner,
     name: &str,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
@@ -283,7 +287,7 @@ async fn discard_volume(
     if !claims.volumes.is_known(name) {
         return Ok(());
     }
-    if !claims.volumes.belongs_to(name, claims.space) {
+    if !claims.volumes.is_in_namespace(name, claims.space) {
         warnings.push(format!(
             "volume {name} is not deleted, because it belongs to another stack"
         ));

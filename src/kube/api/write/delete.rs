@@ -11,18 +11,21 @@ use skep_proto::v1::{PortMode, RemoveNetwork, RemoveService, ReplaceTask, Servic
 use skep_proto::{Code, Error, Result};
 
 use super::super::claims::CLAIM;
-use super::super::convert::authored_object;
-use super::super::request::{ApiRequest, Target, check_supported};
-use super::super::response::{ApiResult, json_response, object_failure};
+use super::super::convert::user_authored_object;
+use super::super::request::{ApiRequest, Target, check_option_values};
+use super::super::response::{ApiResult, json_response, to_object_failure};
 use super::super::router::Router;
 use super::super::workload::Workload;
 use super::super::{names, quota, state, stored};
 use super::draft::is_outdated;
-use super::{BackingObject, ExistingObject, claim, derived_object_error, find, related, workload};
+use super::{
+    BackingObject, ExistingObject, claim, derived_object_error, find_existing_object, related,
+    workload,
+};
 use crate::failure::Failure;
 use crate::{strict, text};
 
-pub(super) async fn delete(
+pub(super) async fn handle_delete(
     router: &Router,
     call: &ApiRequest,
     about: &Target,
@@ -36,13 +39,13 @@ pub(super) async fn delete(
             ))
         })?;
     }
-    let now = find(router, about).await?;
+    let now = find_existing_object(router, about).await?;
     let now = now.ok_or_else(|| about.not_found())?;
     check_preconditions(about, &options, &now)?;
     let mut uid = text(&now.shown, "/metadata/uid");
     let policies = [
         text(&options, "/propagationPolicy"),
-        call.get("propagationPolicy"),
+        call.query_param("propagationPolicy"),
     ];
     if policies.contains(&"Orphan") && matches!(now.source, BackingObject::Service(_)) {
         let why = "a workload's tasks cannot be orphaned: they are always deleted with it";
@@ -50,16 +53,21 @@ pub(super) async fn delete(
     }
     let given = policies.into_iter().filter(|policy| !policy.is_empty());
     let known = ["Foreground", "Background", "Orphan"];
-    check_supported("propagationPolicy", given, &known)?;
-    let is_dry = call.is_dry_run_with(&options)?;
-    let fail = |error: Error| object_failure(error, about);
+    check_option_values("propagationPolicy", given, &known)?;
+    let is_dry = call.is_dry_run_with_options(&options)?;
+    let fail = |error: Error| to_object_failure(error, about);
     let client = router.client();
     match (about.kind.kind, &now.source) {
         _ if is_dry => {}
         ("Namespace", _) => Box::pin(delete_namespace(client, about, warnings)).await?,
         (CLAIM, source) => {
-            let deleted =
-                Box::pin(claim::delete(client, &about.space, &about.name, warnings)).await;
+            let deleted = Box::pin(claim::delete_claim(
+                client,
+                &about.space,
+                &about.name,
+                warnings,
+            ))
+            .await;
             deleted.map_err(fail)?;
             if matches!(source, BackingObject::Derived) {
                 // Its StatefulSet may bring it back with the same uid, and clients would keep waiting.
@@ -77,7 +85,7 @@ pub(super) async fn delete(
             related::update_affected_services(client, &about.space, old, None, false, warnings)
                 .await
                 .map_err(fail)?;
-            stored::remove(client, object).await.map_err(fail)?;
+            stored::remove_object(client, object).await.map_err(fail)?;
         }
         ("Service", BackingObject::Derived) => {
             unpublish_ports(client, about).await.map_err(fail)?
@@ -149,7 +157,7 @@ async fn remove_service(client: &Arc<Client>, service: &Service) -> Result<()> {
         service: service.id().to_owned(),
     };
     client.write(Verb::RemoveService(verb)).await?;
-    workload::remove_unused_files(client, workload.space, &authored_object(&workload)).await;
+    workload::remove_unused_files(client, workload.space, &user_authored_object(&workload)).await;
     Ok(())
 }
 
@@ -163,7 +171,7 @@ async fn unpublish_ports(client: &Arc<Client>, about: &Target) -> Result<()> {
             .ports
             .retain(|port| port.mode() != PortMode::Ingress);
     }
-    workload::apply(client, spec, Some(&service), false, &mut Vec::new()).await?;
+    workload::apply_service_spec(client, spec, Some(&service), false, &mut Vec::new()).await?;
     Ok(())
 }
 
@@ -178,16 +186,17 @@ async fn delete_namespace(
         let message = "namespaces \"default\" is forbidden: this namespace may not be deleted";
         return Err(Failure::new(403, "Forbidden", message));
     }
-    let fail = |error: Error| object_failure(error, about);
+    let fail = |error: Error| to_object_failure(error, about);
     let workloads = async {
         for service in state::list_services(client, space).await? {
             remove_service(client, &service).await?;
         }
         Ok(())
     };
-    let deleted = claim::delete_all(client, space, Box::pin(workloads), warnings).await;
+    let deleted =
+        claim::delete_namespace_claims(client, space, Box::pin(workloads), warnings).await;
     deleted.map_err(fail)?;
-    let mut objects = stored::list(client, None, Some(space))
+    let mut objects = stored::list_objects(client, None, Some(space))
         .await
         .map_err(fail)?;
     let own = stored::get_object(client, "Namespace", "", space).await;
@@ -195,13 +204,21 @@ async fn delete_namespace(
     for object in objects {
         let old = &object.record.object;
         if text(old, "/kind") == quota::KIND {
-            match Box::pin(quota::sync_grant(client, space, Some(old), None, false)).await {
+            match Box::pin(quota::sync_quota_to_grant(
+                client,
+                space,
+                Some(old),
+                None,
+                false,
+            ))
+            .await
+            {
                 // A deployer does not get rid of its quota this way.
                 Err(error) if error.code() == Code::Permission => continue,
                 done => drop(done.map_err(fail)?),
             }
         }
-        stored::remove(client, &object).await.map_err(fail)?;
+        stored::remove_object(client, &object).await.map_err(fail)?;
     }
     let label = format!("{STACK_LABEL}={space}");
     let networks = client.networks(vec![term("label", &label)]).await;

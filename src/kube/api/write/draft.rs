@@ -27,14 +27,14 @@ const NAME_LEN_MAX: usize = 253;
 
 /// A checked object that is about to be stored.
 #[derive(Debug, Clone)]
-pub(super) struct Draft {
+pub(super) struct ValidatedObject {
     pub about: Target,
     pub record: Record,
     pub is_dry: bool,
 }
 
 /// Returns the name of a new object; generates one if only its beginning is given.
-pub(super) fn name_or_generate(object: &Value) -> String {
+pub(super) fn given_or_generated_name(object: &Value) -> String {
     let prefix = text(object, "/metadata/generateName");
     match (text(object, "/metadata/name"), prefix) {
         ("", "") => String::new(),
@@ -58,7 +58,7 @@ pub(super) fn applied_fields(object: &Value) -> Value {
     object
 }
 
-impl Draft {
+impl ValidatedObject {
     /// Checks `object`, which replaces the present one `now`.
     pub fn new(
         call: &ApiRequest,
@@ -94,7 +94,7 @@ impl Draft {
         let unknown = strict::check(kind.kind, &object).map_err(|why| unfit(&why))?;
         let describe = |path: &String| format!("unknown field \"{path}\"");
         let unknown: Vec<String> = unknown.iter().map(describe).collect();
-        match call.get("fieldValidation") {
+        match call.query_param("fieldValidation") {
             "Ignore" => {}
             "Strict" if !unknown.is_empty() => {
                 let why = format!("strict decoding error: {}", unknown.join(", "));
@@ -103,9 +103,9 @@ impl Draft {
             _ => warnings.extend(unknown),
         }
         strict::prune(kind.kind, &mut object);
-        check_identity(about, &object)?;
+        check_name_and_namespace(about, &object)?;
         if let Some(now) = now {
-            check_version(about, &object, now)?;
+            check_resource_version(about, &object, now)?;
             strip_echoed_fields(&mut object, &now.shown, &now.record.object);
         }
         check_selector(about, &object, now)?;
@@ -133,7 +133,7 @@ impl Draft {
     }
 }
 
-fn check_identity(about: &Target, object: &Value) -> Result<(), Failure> {
+fn check_name_and_namespace(about: &Target, object: &Value) -> Result<(), Failure> {
     let (space, name) = object_key(object);
     if !space.is_empty() && !about.space.is_empty() && space != about.space {
         return Err(Failure::bad_request(format!(
@@ -178,7 +178,11 @@ fn check_selector(
 }
 
 /// Refuses an object that is based on an older version or that replaced another one.
-fn check_version(about: &Target, object: &Value, now: &ExistingObject) -> Result<(), Failure> {
+fn check_resource_version(
+    about: &Target,
+    object: &Value,
+    now: &ExistingObject,
+) -> Result<(), Failure> {
     let uid = text(object, "/metadata/uid");
     if !uid.is_empty() && uid != text(&now.shown, "/metadata/uid") {
         return Err(about.conflict());
@@ -267,9 +271,9 @@ mod tests {
             let labels = (0..labels).map(|number| (format!("l{number}"), json!("a")));
             json!({"spec": {"selector": Value::Object(labels.collect())}})
         };
-        let call = ApiRequest::creating(b"");
+        let call = ApiRequest::for_create(b"");
         let draft = |object: Value, now: Option<&ExistingObject>| {
-            Draft::new(&call, &about, object, now, &mut Vec::new())
+            ValidatedObject::new(&call, &about, object, now, &mut Vec::new())
         };
         assert!(draft(service(1_000), None).is_ok());
         assert!(draft(service(1_001), None).is_err());
@@ -290,11 +294,11 @@ mod tests {
     #[test]
     fn generated_names_use_the_requested_prefix() {
         assert_eq!(
-            name_or_generate(&json!({"metadata": {"name": "a", "generateName": "b-"}})),
+            given_or_generated_name(&json!({"metadata": {"name": "a", "generateName": "b-"}})),
             "a"
         );
-        let made = name_or_generate(&json!({"metadata": {"generateName": "b-"}}));
+        let made = given_or_generated_name(&json!({"metadata": {"generateName": "b-"}}));
         assert!(made.starts_with("b-") && made.len() == 7, "{made}");
-        assert_eq!(name_or_generate(&json!({})), "");
+        assert_eq!(given_or_generated_name(&json!({})), "");
     }
 }

@@ -10,7 +10,7 @@ use skep_proto::v1::{Availability, Kind, Task, UpdateNode, object};
 use skep_proto::{Code, Error, Result};
 
 use super::super::request::{ApiRequest, Target};
-use super::super::response::{ApiResult, json_response, object_failure};
+use super::super::response::{ApiResult, json_response, to_object_failure};
 use super::super::router::Router;
 use super::super::view;
 use super::ATTEMPTS_MAX;
@@ -18,7 +18,11 @@ use crate::failure::Failure;
 use crate::strict;
 
 /// Answers `POST pods/NAME/eviction`.
-pub(super) async fn evict(router: &Router, call: &ApiRequest, about: &Target) -> ApiResult {
+pub(super) async fn handle_eviction(
+    router: &Router,
+    call: &ApiRequest,
+    about: &Target,
+) -> ApiResult {
     let eviction = call.body_object()?;
     if !eviction.is_null() {
         strict::check("Eviction", &eviction).map_err(|why| {
@@ -26,7 +30,7 @@ pub(super) async fn evict(router: &Router, call: &ApiRequest, about: &Target) ->
         })?;
     }
     let options = eviction.get("deleteOptions").unwrap_or(&Value::Null);
-    let is_dry = call.is_dry_run_with(options)?;
+    let is_dry = call.is_dry_run_with_options(options)?;
     let mut attempt = 1;
     loop {
         match drain_node(router, about, is_dry).await {
@@ -63,20 +67,20 @@ async fn drain_node(router: &Router, about: &Target, is_dry: bool) -> Result<(),
                     spec: Some(spec),
                 };
                 let done = client.write(Verb::UpdateNode(verb)).await;
-                done.map_err(|e| object_failure(e, about))?;
+                done.map_err(|e| to_object_failure(e, about))?;
             }
         }
     }
     if is_dry {
         return Ok(());
     }
-    let checked = check_volumes(client, task).await;
-    checked.map_err(|e| object_failure(e, about))
+    let checked = check_volumes_can_move(client, task).await;
+    checked.map_err(|e| to_object_failure(e, about))
 }
 
 /// Fails if a task keeps running on its drained node because a volume cannot follow it: the client would
 /// wait for its end without knowing why.
-async fn check_volumes(client: &Client, task: &Task) -> Result<()> {
+async fn check_volumes_can_move(client: &Client, task: &Task) -> Result<()> {
     for name in &task.volumes {
         let volume = match client.get(Kind::Volume, name).await {
             Err(error) if error.code() == Code::NotFound => continue,

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use skep_proto::kube::label_form;
 use skep_proto::v1::{Meta, Service};
 
-use super::super::convert::convert;
+use super::super::convert::convert_workload;
 use super::super::names::DEFAULT;
 use super::super::path::Route;
 use super::super::request::{ApiRequest, Target};
@@ -13,7 +13,7 @@ use super::super::state::State;
 use super::super::stored::StoredObject;
 use super::super::view;
 use super::super::workload::{KINDS, Workload};
-use super::{BackingObject, Draft, ExistingObject, patch_draft, workload};
+use super::{BackingObject, ExistingObject, ValidatedObject, build_patched_object, workload};
 use crate::selector::{Fields, Labels, PARTS_MAX};
 use crate::table::{self, Include};
 use crate::{kinds, patch, strict, text};
@@ -32,21 +32,21 @@ const PATCHES: &[&str] = &[
 /// Creates the object of a request's body. Asserts that nothing changes when a client writes back
 /// what it reads.
 pub fn fuzz_create(data: &[u8]) {
-    let call = ApiRequest::creating(data);
-    let Some((about, draft)) = draft_from_call(&call) else {
+    let call = ApiRequest::for_create(data);
+    let Some((about, draft)) = validate_create_request(&call) else {
         return;
     };
-    let Some(state) = state_with(&draft) else {
+    let Some(state) = state_with_object(&draft) else {
         return;
     };
     for kind in DERIVED.iter().chain([&about.kind.kind]) {
-        let objects = view::objects(kind, &state, "");
+        let objects = view::list_objects(kind, &state, "");
         table::table(kind, &objects, Include::Object, 0, true);
     }
     let Some(now) = current_object(&draft, &state) else {
         return;
     };
-    let again = Draft::new(
+    let again = ValidatedObject::new(
         &call,
         &about,
         now.shown.clone(),
@@ -68,20 +68,21 @@ pub fn fuzz_create(data: &[u8]) {
 pub fn fuzz_patch(data: &[u8]) {
     let text = std::str::from_utf8(data).unwrap_or_default();
     let (object, change) = text.split_once("\n---\n").unwrap_or_default();
-    let change = ApiRequest::creating(change.as_bytes()).body_object();
-    let call = ApiRequest::creating(object.as_bytes());
-    let (Ok(change), Some((about, draft))) = (change, draft_from_call(&call)) else {
+    let change = ApiRequest::for_create(change.as_bytes()).body_object();
+    let call = ApiRequest::for_create(object.as_bytes());
+    let (Ok(change), Some((about, draft))) = (change, validate_create_request(&call)) else {
         return;
     };
-    let now = state_with(&draft).and_then(|state| current_object(&draft, &state));
+    let now = state_with_object(&draft).and_then(|state| current_object(&draft, &state));
     let Some(now) = now else {
         return;
     };
     let before = &now.record.object;
     for media in PATCHES {
-        let call = ApiRequest::patching(media);
-        let apply =
-            |now: &ExistingObject| patch_draft(&call, &about, &change, Some(now), &mut Vec::new());
+        let call = ApiRequest::for_patch(media);
+        let apply = |now: &ExistingObject| {
+            build_patched_object(&call, &about, &change, Some(now), &mut Vec::new())
+        };
         let Ok(draft) = apply(&now) else {
             continue;
         };
@@ -93,7 +94,7 @@ pub fn fuzz_patch(data: &[u8]) {
         assert_eq!(&back, before, "{way}");
         // A directive says what to do, and not what is wanted.
         if media.contains("apply") && !change.to_string().contains("\"$") {
-            let now = state_with(&draft).and_then(|state| current_object(&draft, &state));
+            let now = state_with_object(&draft).and_then(|state| current_object(&draft, &state));
             let again = now.map(|now| apply(&now).map(|draft| draft.record.object));
             if let Some(again) = again {
                 assert_eq!(again.as_ref().ok(), Some(after), "{again:?}");
@@ -147,7 +148,7 @@ pub fn fuzz_selectors(data: &[u8]) {
 }
 
 /// Checks the object of a request that creates one; `None` if it is refused.
-fn draft_from_call(call: &ApiRequest) -> Option<(Target, Draft)> {
+fn validate_create_request(call: &ApiRequest) -> Option<(Target, ValidatedObject)> {
     let object = call.body_object().ok()?;
     if call.is_protobuf() {
         let unknown = strict::check(text(&object, "/kind"), &object);
@@ -159,14 +160,14 @@ fn draft_from_call(call: &ApiRequest) -> Option<(Target, Draft)> {
         space: if kind.is_namespaced { DEFAULT } else { "" }.to_owned(),
         name: text(&object, "/metadata/name").to_owned(),
     };
-    let draft = Draft::new(call, &about, object, None, &mut Vec::new()).ok()?;
+    let draft = ValidatedObject::new(call, &about, object, None, &mut Vec::new()).ok()?;
     Some((about, draft))
 }
 
 /// Returns the object as clients see it in a swarm that has only this one.
-fn current_object(draft: &Draft, state: &State) -> Option<ExistingObject> {
+fn current_object(draft: &ValidatedObject, state: &State) -> Option<ExistingObject> {
     let about = &draft.about;
-    let shown = view::find(about.kind.kind, state, &about.space, &about.name)?;
+    let shown = view::find_object(about.kind.kind, state, &about.space, &about.name)?;
     let record = state
         .services
         .first()
@@ -180,7 +181,7 @@ fn current_object(draft: &Draft, state: &State) -> Option<ExistingObject> {
 }
 
 /// Returns a swarm with only this object; `None` if it is refused.
-fn state_with(draft: &Draft) -> Option<State> {
+fn state_with_object(draft: &ValidatedObject) -> Option<State> {
     let mut state = State::default();
     let meta = Meta {
         id: "a".to_owned(),
@@ -195,8 +196,8 @@ fn state_with(draft: &Draft) -> Option<State> {
         });
         return Some(state);
     }
-    workload::check(draft).ok()?;
-    let made = convert(DEFAULT, &draft.record.object, &[]).ok()?;
+    workload::validate_workload(draft).ok()?;
+    let made = convert_workload(DEFAULT, &draft.record.object, &[]).ok()?;
     let mut spec = made.spec;
     label_form::set_workload(&mut spec, draft.record.serialize());
     state.services.push(Service {

@@ -21,7 +21,7 @@ use skep_proto::v1::{Node, Service};
 
 use super::path::ResourcePath;
 use super::request::{ApiRequest, Target};
-use super::response::{self, ApiResult, json_response, object_failure};
+use super::response::{self, ApiResult, json_response, to_object_failure};
 use super::router::Router;
 use super::state::State;
 use super::stored::{self, Record, StoredObject};
@@ -30,7 +30,7 @@ use super::{names, ports, view};
 use crate::failure::Failure;
 use crate::json::{object_key, set_field, value_at};
 use crate::{kinds, patch, text};
-use draft::Draft;
+use draft::ValidatedObject;
 
 /// Maximum attempts of a patch whose object is changed by others at the same time.
 const ATTEMPTS_MAX: usize = 5;
@@ -75,7 +75,9 @@ pub(super) async fn handle_write(
     let mut about = place.target();
     match (&call.method, place.part.as_str()) {
         (_, "scale") => return Box::pin(scale::handle_scale(router, call, &about)).await,
-        (&Method::POST, "eviction") => return Box::pin(evict::evict(router, call, &about)).await,
+        (&Method::POST, "eviction") => {
+            return Box::pin(evict::handle_eviction(router, call, &about)).await;
+        }
         _ => {}
     }
     let verb = match (&call.method, about.name.is_empty()) {
@@ -93,26 +95,27 @@ pub(super) async fn handle_write(
     let answer = match verb {
         "create" => {
             let object = call.body_object()?;
-            about.name = draft::name_or_generate(&object);
-            let draft = Draft::new(call, &about, object, None, &mut warnings)?;
-            if find(router, &about).await?.is_some() {
+            about.name = draft::given_or_generated_name(&object);
+            let draft = ValidatedObject::new(call, &about, object, None, &mut warnings)?;
+            if find_existing_object(router, &about).await?.is_some() {
                 return Err(Failure::exists(about.kind, &about.name));
             }
             check_namespace(router, &about).await?;
-            let changed = store(router, &draft, None, &mut warnings).await?;
+            let changed = store_object(router, &draft, None, &mut warnings).await?;
             let object = object_after_write(router, call, &about, changed).await?;
             json_response(201, &object)
         }
         "update" => {
-            let now = find(router, &about).await?;
+            let now = find_existing_object(router, &about).await?;
             let now = now.ok_or_else(|| about.not_found())?;
-            let draft = Draft::new(call, &about, call.body_object()?, Some(&now), &mut warnings)?;
-            let changed = store(router, &draft, Some(&now), &mut warnings).await?;
+            let draft =
+                ValidatedObject::new(call, &about, call.body_object()?, Some(&now), &mut warnings)?;
+            let changed = store_object(router, &draft, Some(&now), &mut warnings).await?;
             let object = object_after_write(router, call, &about, changed).await?;
             json_response(200, &object)
         }
         "patch" => handle_patch(router, call, &about, &mut warnings).await?,
-        _ => Box::pin(delete::delete(router, call, &about, &mut warnings)).await?,
+        _ => Box::pin(delete::handle_delete(router, call, &about, &mut warnings)).await?,
     };
     Ok(response::add_warnings(answer, &warnings))
 }
@@ -122,14 +125,14 @@ async fn check_namespace(router: &Router, about: &Target) -> Result<(), Failure>
     if ["", names::DEFAULT].contains(&about.space.as_str()) {
         return Ok(());
     }
-    let fail = |e| object_failure(e, about);
+    let fail = |e| to_object_failure(e, about);
     let kept = stored::get_object(router.client(), "Namespace", "", &about.space).await;
     if kept.map_err(fail)?.is_some() {
         return Ok(());
     }
     let state = State::read(router.client(), "Namespace", "", &about.space).await;
     let state = state.map_err(fail)?;
-    let exists = view::find("Namespace", &state, "", &about.space).is_some();
+    let exists = view::find_object("Namespace", &state, "", &about.space).is_some();
     match (exists, kinds::find_by_kind("Namespace")) {
         (false, Some(kind)) => Err(Failure::not_found(kind, &about.space)),
         _ => Ok(()),
@@ -137,10 +140,13 @@ async fn check_namespace(router: &Router, about: &Target) -> Result<(), Failure>
 }
 
 /// Reads an object with its source.
-async fn find(router: &Router, about: &Target) -> Result<Option<ExistingObject>, Failure> {
+async fn find_existing_object(
+    router: &Router,
+    about: &Target,
+) -> Result<Option<ExistingObject>, Failure> {
     let Target { kind, space, name } = about;
     let state = router.read_state(about).await?;
-    let Some(object) = view::find(kind.kind, &state, space, name) else {
+    let Some(object) = view::find_object(kind.kind, &state, space, name) else {
         return Ok(None);
     };
     let source = match kind.kind {
@@ -194,15 +200,15 @@ async fn find(router: &Router, about: &Target) -> Result<Option<ExistingObject>,
 
 /// Writes a draft over the present object. The futures are boxed because an unoptimised build copies them
 /// into the frames of all callers, which overflows the stack.
-async fn store(
+async fn store_object(
     router: &Router,
-    draft: &Draft,
+    draft: &ValidatedObject,
     now: Option<&ExistingObject>,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, Failure> {
     match (draft.about.kind.kind, now.map(|now| &now.source)) {
         ("Node", Some(BackingObject::Node(node))) => {
-            Box::pin(node::store(router, draft, node, warnings)).await
+            Box::pin(node::store_node(router, draft, node, warnings)).await
         }
         ("Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" | "Pod", source) => {
             let service = match source {
@@ -210,14 +216,14 @@ async fn store(
                 Some(BackingObject::Service(service)) => Some(service.as_ref()),
                 Some(_) => return Err(derived_object_error(&draft.about)),
             };
-            Box::pin(workload::store(router, draft, service, warnings)).await
+            Box::pin(workload::store_workload(router, draft, service, warnings)).await
         }
         (_, source) => {
             let kept = match source {
                 Some(BackingObject::Kept(kept)) => Some(kept.as_ref()),
                 _ => None,
             };
-            Box::pin(related::store(router, draft, kept, warnings)).await
+            Box::pin(related::store_related_object(router, draft, kept, warnings)).await
         }
     }
 }
@@ -249,7 +255,7 @@ async fn object_after_write(
             state.kept.push(*kept);
         }
     }
-    let found = view::find(kind.kind, &state, space, name);
+    let found = view::find_object(kind.kind, &state, space, name);
     let mut object = found.ok_or_else(|| Failure::not_found(kind, name))?;
     ports::add_image_ports(router, call, &mut object).await;
     Ok(object)
@@ -265,7 +271,7 @@ async fn handle_patch(
     let is_apply = call.media_type() == "application/apply-patch+yaml";
     let mut attempt = 1;
     loop {
-        let now = find(router, about).await?;
+        let now = find_existing_object(router, about).await?;
         if now.is_none() {
             if !is_apply {
                 return Err(about.not_found());
@@ -273,8 +279,8 @@ async fn handle_patch(
             check_namespace(router, about).await?;
         }
         let mut pending = Vec::new();
-        let draft = patch_draft(call, about, &change, now.as_ref(), &mut pending)?;
-        match store(router, &draft, now.as_ref(), &mut pending).await {
+        let draft = build_patched_object(call, about, &change, now.as_ref(), &mut pending)?;
+        match store_object(router, &draft, now.as_ref(), &mut pending).await {
             // Without a version of its own, the patch holds for the newer object as well.
             Err(error)
                 if error.reason == "Conflict"
@@ -295,13 +301,13 @@ async fn handle_patch(
 }
 
 /// Applies the patch to the present object.
-fn patch_draft(
+fn build_patched_object(
     call: &ApiRequest,
     about: &Target,
     change: &Value,
     now: Option<&ExistingObject>,
     warnings: &mut Vec<String>,
-) -> Result<Draft, Failure> {
+) -> Result<ValidatedObject, Failure> {
     let kind = about.kind.kind;
     // The object as it was written, with the metadata that clients see.
     let mut object = now.map_or_else(|| json!({}), |now| now.record.object.clone());
@@ -328,7 +334,7 @@ fn patch_draft(
         }
         "application/strategic-merge-patch+json" => patch::strategic(kind, &mut object, change),
         "application/apply-patch+yaml" => {
-            let manager = call.get("fieldManager").to_owned();
+            let manager = call.query_param("fieldManager").to_owned();
             if manager.is_empty() {
                 let message = "fieldManager is required for apply patch";
                 return Err(Failure::bad_request(message));
@@ -351,7 +357,7 @@ fn patch_draft(
         }
     };
     done.map_err(|refused| Failure::bad_request(refused.to_string()))?;
-    let mut draft = Draft::new(call, about, object, now, warnings)?;
+    let mut draft = ValidatedObject::new(call, about, object, now, warnings)?;
     draft.record.applied = applied;
     Ok(draft)
 }

@@ -7,10 +7,10 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Availability, Node, UpdateNode};
 
-use super::super::response::object_failure;
+use super::super::response::to_object_failure;
 use super::super::router::Router;
 use super::super::stored::Record;
-use super::{Draft, WriteResult};
+use super::{ValidatedObject, WriteResult};
 use crate::failure::Failure;
 use crate::json::fields_at;
 
@@ -32,9 +32,9 @@ pub(super) fn to_record(node: &Node) -> Record {
     }
 }
 
-pub(super) async fn store(
+pub(super) async fn store_node(
     router: &Router,
-    draft: &Draft,
+    draft: &ValidatedObject,
     node: &Node,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, Failure> {
@@ -71,7 +71,7 @@ pub(super) async fn store(
             spec: Some(spec),
         };
         let done = router.client().write(Verb::UpdateNode(verb)).await;
-        done.map_err(|error| object_failure(error, &draft.about))?;
+        done.map_err(|error| to_object_failure(error, &draft.about))?;
     }
     Ok(WriteResult::Written)
 }

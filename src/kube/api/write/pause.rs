@@ -13,7 +13,7 @@ use super::super::stored::Record;
 use super::super::workload::{Workload, is_paused};
 
 /// Has a changed template of a paused Deployment wait.
-pub(super) fn defer_template(
+pub(super) fn defer_template_change(
     record: &mut Record,
     now: Option<&Service>,
     warnings: &mut Vec<String>,
@@ -83,7 +83,7 @@ mod tests {
         let now = service(&deployment("web:1", false));
         let held = |mut record: Record, now: &Service| {
             let mut warnings = Vec::new();
-            defer_template(&mut record, Some(now), &mut warnings);
+            defer_template_change(&mut record, Some(now), &mut warnings);
             assert!(warnings.is_empty(), "{warnings:?}");
             record
         };

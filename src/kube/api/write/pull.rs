@@ -23,7 +23,7 @@ pub(super) fn always_pulled_containers(template: &Value) -> Vec<String> {
 }
 
 /// Returns the name to look up for a container; `None` if the digest that it has stays.
-pub(super) fn reference_to_resolve(image: &str, is_forced: bool) -> Option<&str> {
+pub(super) fn image_to_resolve(image: &str, is_forced: bool) -> Option<&str> {
     match image.split_once('@') {
         Some((name, _)) => is_forced.then_some(name),
         None => Some(image),
@@ -62,8 +62,8 @@ mod tests {
         assert_eq!(always_pulled_containers(&template), ["", "b", "e"]);
         assert_eq!(always_pulled_containers(&Value::Null), [""; 0]);
         let pinned = "web:latest@sha256:0123";
-        assert_eq!(reference_to_resolve(pinned, true), Some("web:latest"));
-        assert_eq!(reference_to_resolve(pinned, false), None);
-        assert_eq!(reference_to_resolve("web:2", false), Some("web:2"));
+        assert_eq!(image_to_resolve(pinned, true), Some("web:latest"));
+        assert_eq!(image_to_resolve(pinned, false), None);
+        assert_eq!(image_to_resolve("web:2", false), Some("web:2"));
     }
 }

@@ -13,14 +13,16 @@ use skep_proto::v1::{Meta, Service};
 use skep_proto::{Error, Result};
 
 use super::super::claims::{CLAIM, mounts};
-use super::super::convert::{ConvertedWorkload, WorkloadMatcher, authored_object, convert};
+use super::super::convert::{
+    ConvertedWorkload, WorkloadMatcher, convert_workload, user_authored_object,
+};
 use super::super::merge::merge_specs;
-use super::super::response::object_failure;
+use super::super::response::to_object_failure;
 use super::super::router::Router;
 use super::super::stored::{self, EFFECTIVE, StoredObject};
 use super::super::workload::Workload;
 use super::super::{quota, state};
-use super::{Draft, WriteResult, claim, workload};
+use super::{ValidatedObject, WriteResult, claim, workload};
 use crate::failure::Failure;
 use crate::json::items_at;
 use crate::text;
@@ -75,17 +77,18 @@ pub(super) fn collect_remarks(
     let own = WorkloadMatcher::new(workload);
     let around = around.filter(|object| own.is_affected_by(object));
     let all = std::iter::once(workload).chain(around);
-    all.flat_map(|object| made.remarks_on(object)).collect()
+    all.flat_map(|object| made.remarks_for_object(object))
+        .collect()
 }
 
 /// Stores an object over the present one `now`.
-pub(super) async fn store(
+pub(super) async fn store_related_object(
     router: &Router,
-    draft: &Draft,
+    draft: &ValidatedObject,
     now: Option<&StoredObject>,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, Failure> {
-    let fail = |error: Error| object_failure(error, &draft.about);
+    let fail = |error: Error| to_object_failure(error, &draft.about);
     let client = router.client();
     let mut record = draft.record.clone();
     validate_and_normalize(draft, &mut record.object)?;
@@ -111,7 +114,7 @@ pub(super) async fn store(
     updated.map_err(fail)?;
     let is_new_claim = draft.about.kind.kind == CLAIM && now.is_none();
     if is_new_claim {
-        let created = claim::create(client, draft, &mut record, warnings).await;
+        let created = claim::create_claim(client, draft, &mut record, warnings).await;
         created.map_err(fail)?;
     } else if let Some(now) = now {
         record.volumes.clone_from(&now.record.volumes);
@@ -121,7 +124,9 @@ pub(super) async fn store(
         return Ok(WriteResult::Kept(StoredObject { meta, record }.into()));
     }
     if !is_new_claim {
-        stored::save(client, &record, now).await.map_err(fail)?;
+        stored::save_object(client, &record, now)
+            .await
+            .map_err(fail)?;
     }
     Ok(WriteResult::Written)
 }
@@ -135,7 +140,7 @@ fn format_uuid(random: u128) -> String {
 }
 
 /// Checks an object, and brings it into its stored form.
-fn validate_and_normalize(draft: &Draft, object: &mut Value) -> Result<(), Failure> {
+fn validate_and_normalize(draft: &ValidatedObject, object: &mut Value) -> Result<(), Failure> {
     let kind = draft.about.kind.kind;
     let Value::Object(fields) = object else {
         return Ok(());
@@ -172,7 +177,7 @@ fn validate_and_normalize(draft: &Draft, object: &mut Value) -> Result<(), Failu
 }
 
 /// Refuses to change a ConfigMap or Secret whose author has ruled it out.
-fn check_immutable(draft: &Draft, old: &Value, new: &Value) -> Result<(), Failure> {
+fn check_immutable(draft: &ValidatedObject, old: &Value, new: &Value) -> Result<(), Failure> {
     let is_fixed = old.get("immutable") == Some(&json!(true));
     let mut fields = ["immutable", "data", "binaryData"].into_iter();
     match fields.find(|field| is_fixed && old.get(field) != new.get(field)) {
@@ -196,7 +201,8 @@ pub(super) async fn update_affected_services(
 ) -> Result<()> {
     let kind = old.or(new).map_or("", |object| text(object, "/kind"));
     if kind == quota::KIND {
-        warnings.extend(Box::pin(quota::sync_grant(client, space, old, new, is_dry)).await?);
+        warnings
+            .extend(Box::pin(quota::sync_quota_to_grant(client, space, old, new, is_dry)).await?);
     }
     if !EFFECTIVE.contains(&kind) {
         return Ok(());
@@ -204,7 +210,7 @@ pub(super) async fn update_affected_services(
     // In a large namespace, the conversions are what takes time.
     let services = state::list_services(client, space).await?.into_iter();
     let services = services.filter_map(|service| {
-        let own = authored_object(&Workload::from_service(&service));
+        let own = user_authored_object(&Workload::from_service(&service));
         let mut versions = old.into_iter().chain(new);
         let is_concerned = {
             let own = WorkloadMatcher::new(&own);
@@ -226,13 +232,17 @@ pub(super) async fn update_affected_services(
     let (before, after) = (with(old), with(new));
     for (mut service, own) in services {
         // What cannot be converted was not made through this API, and is not changed by it.
-        let (Ok(before), Ok(after)) = (convert(space, &own, &before), convert(space, &own, &after))
-        else {
+        let (Ok(before), Ok(after)) = (
+            convert_workload(space, &own, &before),
+            convert_workload(space, &own, &after),
+        ) else {
             continue;
         };
         if let Some(new) = new.filter(|_| !["ConfigMap", "Secret"].contains(&kind)) {
-            let known = old.map(|old| before.remarks_on(old)).unwrap_or_default();
-            for remark in after.remarks_on(new) {
+            let known = old
+                .map(|old| before.remarks_for_object(old))
+                .unwrap_or_default();
+            for remark in after.remarks_for_object(new) {
                 if !known.contains(&remark) && !warnings.contains(&remark) {
                     warnings.push(remark);
                 }
@@ -251,12 +261,12 @@ pub(super) async fn update_affected_services(
         let now = service.spec.clone().unwrap_or_default();
         let mut spec = merge_specs(&now, &before.spec, &after.spec)?;
         if !is_dry {
-            workload::rename_files(&mut spec, &after.spec);
+            workload::migrate_legacy_file_names(&mut spec, &after.spec);
         }
         mounts::keep_current_volumes(&mut spec, &own, &service);
         workload::keep_autoscaled_replicas(&mut spec, &after, &service);
         if spec != now {
-            workload::apply(client, spec, Some(&service), is_dry, warnings).await?;
+            workload::apply_service_spec(client, spec, Some(&service), is_dry, warnings).await?;
         }
     }
     Ok(())

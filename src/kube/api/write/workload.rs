@@ -7,7 +7,7 @@ use serde_json::Value;
 use skep_client::{Client, term};
 use skep_compose::DesiredFile;
 use skep_proto::error::TEXT_BYTES_MAX;
-use skep_proto::grants::{Owned, grant_name, labelled_stack};
+use skep_proto::grants::{Owned, grant_name, stack_from_labels};
 use skep_proto::image::make_tag_explicit;
 use skep_proto::kube::label_form;
 use skep_proto::objects::{Identified, SecretOrConfig};
@@ -18,15 +18,15 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::super::convert::{ConvertedWorkload, authored_object, convert};
+use super::super::convert::{ConvertedWorkload, convert_workload, user_authored_object};
 use super::super::history::History;
 use super::super::merge::merge_specs;
-use super::super::response::object_failure;
+use super::super::response::to_object_failure;
 use super::super::router::Router;
 use super::super::stored;
-use super::super::workload::{Workload, is_paused, template_of};
+use super::super::workload::{Workload, is_paused, pod_template_of};
 use super::related::collect_remarks;
-use super::{Draft, WriteResult, claim, pause, pull};
+use super::{ValidatedObject, WriteResult, claim, pause, pull};
 use crate::failure::Failure;
 use crate::json::{items_at, value_at};
 use crate::selector::Labels;
@@ -37,19 +37,19 @@ const HAVE_REVISIONS: &[&str] = &["Deployment", "StatefulSet", "DaemonSet"];
 
 /// Checks what Kubernetes requires of a workload, and that its service can hold it: a larger
 /// one would only be refused after its conversion, which takes long.
-pub(super) fn check(draft: &Draft) -> Result<(), Failure> {
-    check_fields(draft)?;
+pub(super) fn validate_workload(draft: &ValidatedObject) -> Result<(), Failure> {
+    check_required_fields(draft)?;
     let bytes = draft.record.serialize().len();
     if bytes > TEXT_BYTES_MAX {
-        let error = Error::too_long(label_form::workload_field(), bytes);
-        return Err(object_failure(error, &draft.about));
+        let error = Error::too_long(label_form::workload_field_path(), bytes);
+        return Err(to_object_failure(error, &draft.about));
     }
     Ok(())
 }
 
-fn check_fields(draft: &Draft) -> Result<(), Failure> {
+fn check_required_fields(draft: &ValidatedObject) -> Result<(), Failure> {
     let (about, object) = (&draft.about, &draft.record.object);
-    let template = template_of(object);
+    let template = pod_template_of(object);
     let containers = items_at(template, "/spec/containers");
     if containers.as_slice().is_empty() {
         return Err(about.invalid("spec.template.spec.containers", "Required value"));
@@ -77,27 +77,29 @@ fn check_fields(draft: &Draft) -> Result<(), Failure> {
 }
 
 /// Creates the service of a workload, or changes the present one `now`.
-pub(super) async fn store(
+pub(super) async fn store_workload(
     router: &Router,
-    draft: &Draft,
+    draft: &ValidatedObject,
     now: Option<&Service>,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, Failure> {
-    check(draft)?;
-    let fail = |error: Error| object_failure(error, &draft.about);
+    validate_workload(draft)?;
+    let fail = |error: Error| to_object_failure(error, &draft.about);
     let client = router.client();
     let space = draft.about.space.as_str();
     let mut record = draft.record.clone();
-    pause::defer_template(&mut record, now, warnings);
+    pause::defer_template_change(&mut record, now, warnings);
     let object = &record.object;
-    let old = now.map(|service| authored_object(&Workload::from_service(service)));
+    let old = now.map(|service| user_authored_object(&Workload::from_service(service)));
     let versions: Vec<&Value> = old.iter().chain([object]).collect();
     let around = stored::related_objects(client, space, &versions)
         .await
         .map_err(fail)?;
-    let after = convert(space, object, &around).map_err(fail)?;
+    let after = convert_workload(space, object, &around).map_err(fail)?;
     // An object that cannot be converted any more is replaced as a whole.
-    let before = old.as_ref().map(|old| convert(space, old, &around));
+    let before = old
+        .as_ref()
+        .map(|old| convert_workload(space, old, &around));
     let before = before.and_then(Result::ok).unwrap_or_default();
     let known = old.map(|old| collect_remarks(&before, &old, &around));
     let known: BTreeSet<String> = known.into_iter().flatten().collect();
@@ -120,11 +122,11 @@ pub(super) async fn store(
     if let Some(now) = now {
         keep_autoscaled_replicas(&mut spec, &after, now);
         let pointer = "/metadata/annotations";
-        let notes = |object: &Value| template_of(object).pointer(pointer).cloned();
+        let notes = |object: &Value| pod_template_of(object).pointer(pointer).cloned();
         if notes(object) != notes(&Workload::from_service(now).record.object) {
             // Annotations of a template have no effect here but to restart its tasks.
             spec.task.get_or_insert_default().force_update += 1;
-            again = pull::always_pulled_containers(template_of(object));
+            again = pull::always_pulled_containers(pod_template_of(object));
         }
     }
     if let Some(now) = now.filter(|_| HAVE_REVISIONS.contains(&draft.about.kind.kind)) {
@@ -149,7 +151,7 @@ pub(super) async fn store(
             *now = client.service(now.id()).await.map_err(fail)?;
         }
     }
-    let done = apply(client, spec, now.as_ref(), draft.is_dry, warnings).await;
+    let done = apply_service_spec(client, spec, now.as_ref(), draft.is_dry, warnings).await;
     let done = done.map_err(fail)?;
     if let (Some(now), true, false) = (&now, is_paused(object), draft.is_dry) {
         // The write let a paused rollout go on.
@@ -180,9 +182,9 @@ async fn spec_from_cron_job(
     job: &ConvertedWorkload,
 ) -> Result<ServiceSpec> {
     let cron = Workload::from_service(like);
-    let object = authored_object(&cron);
+    let object = user_authored_object(&cron);
     let around = stored::related_objects(client, cron.space, &[&object]).await?;
-    let before = convert(cron.space, &object, &around)?;
+    let before = convert_workload(cron.space, &object, &around)?;
     let spec = like.spec.clone().unwrap_or_default();
     merge_specs(&spec, &before.spec, &job.spec)
 }
@@ -203,7 +205,7 @@ pub(super) fn keep_autoscaled_replicas(
 }
 
 /// Writes the spec, or asks for its effect in a dry run.
-pub(super) async fn apply(
+pub(super) async fn apply_service_spec(
     client: &Arc<Client>,
     mut spec: ServiceSpec,
     now: Option<&Service>,
@@ -293,7 +295,7 @@ async fn pin_image(
     make_tag_explicit(spec);
     let task = spec.task.as_mut()?;
     let container = task.container_named(name)?;
-    let reference = pull::reference_to_resolve(&container.image, is_forced)?;
+    let reference = pull::image_to_resolve(&container.image, is_forced)?;
     let request = ResolveImageRequest {
         reference: reference.to_owned(),
         registry_auth: container.registry_auth.clone(),
@@ -332,7 +334,7 @@ pub(super) async fn create_dependencies(
     after: &ConvertedWorkload,
     spec: &mut ServiceSpec,
 ) -> Result<bool> {
-    let renamed = rename_files(spec, &after.spec);
+    let renamed = migrate_legacy_file_names(spec, &after.spec);
     let mut has_changed = false;
     for network in &after.networks {
         let verb = CreateNetwork {
@@ -342,7 +344,9 @@ pub(super) async fn create_dependencies(
             continue;
         }
         match client.write(Verb::CreateNetwork(verb)).await {
-            Err(error) if error.code() == Code::Exists => check_owner(client, network).await?,
+            Err(error) if error.code() == Code::Exists => {
+                check_network_owner(client, network).await?
+            }
             done => drop(done?),
         }
     }
@@ -357,10 +361,10 @@ pub(super) async fn create_dependencies(
 }
 
 /// Refuses a namespace's network if another stack owns it, and so decides which names resolve there.
-async fn check_owner(client: &Client, wanted: &NetworkSpec) -> Result<()> {
+async fn check_network_owner(client: &Client, wanted: &NetworkSpec) -> Result<()> {
     let found = client.network(&wanted.name).await?;
     let (name, owner) = (found.name(), found.owner_stack());
-    let stack = labelled_stack(&wanted.labels);
+    let stack = stack_from_labels(&wanted.labels);
     if owner.is_empty() || grant_name(owner) == grant_name(stack) {
         return Ok(());
     }
@@ -374,7 +378,10 @@ async fn check_owner(client: &Client, wanted: &NetworkSpec) -> Result<()> {
 
 /// Replaces the ambiguous names that earlier versions gave to the files of keys by those in `wanted`,
 /// which end with a hash. Returns the new names.
-pub(super) fn rename_files(spec: &mut ServiceSpec, wanted: &ServiceSpec) -> BTreeSet<String> {
+pub(super) fn migrate_legacy_file_names(
+    spec: &mut ServiceSpec,
+    wanted: &ServiceSpec,
+) -> BTreeSet<String> {
     let mut by_target: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let containers = wanted.containers();
     for file in containers.flat_map(|c| c.secrets.iter().chain(&c.configs)) {
@@ -436,7 +443,7 @@ async fn upsert_file(client: &Arc<Client>, file: &DesiredFile) -> Result<bool> {
 /// Removes the files of a workload that is gone. Those that others use stay.
 pub(super) async fn remove_unused_files(client: &Arc<Client>, space: &str, object: &Value) {
     let around = stored::related_objects(client, space, &[object]).await;
-    let converted = convert(space, object, &around.unwrap_or_default());
+    let converted = convert_workload(space, object, &around.unwrap_or_default());
     for file in converted.unwrap_or_default().files {
         let verb = RemoveFile {
             kind: Kind::into(file.kind),
@@ -476,7 +483,7 @@ mod tests {
             spec
         };
         let mut spec = with(["shop_db-admin-password", "by-hand"]);
-        let renamed = rename_files(
+        let renamed = migrate_legacy_file_names(
             &mut spec,
             &with(["shop_db-admin-password.0a", "shop_tls-crt.1b"]),
         );
@@ -491,7 +498,7 @@ mod tests {
                 "metadata": {"name": "web", "annotations": {"note": note}},
                 "spec": {"template": {"spec": {"containers": [{"name": "web", "image": "web:1"}]}}},
             });
-            check(&Draft {
+            validate_workload(&ValidatedObject {
                 about: Target {
                     kind: kinds::find_by_kind("Job").unwrap(),
                     space: "default".to_owned(),

@@ -201,7 +201,7 @@ impl ContainerChecker {
         for (_, waiver) in waivers.extract_if(.., |_, w| w.version.is_some_and(is_applied)) {
             let mut writes = self.acknowledged.remove(&waiver.volume).unwrap_or_default();
             // A host that has not heard of it may still start a task on the copy that was given up.
-            let current = world.volume(&waiver.volume).and_then(|v| v.current());
+            let current = world.volume(&waiver.volume).and_then(|v| v.current_copy());
             let left_behind = world.tasks().filter(|task| {
                 task.volumes.contains(&waiver.volume)
                     && !task.node_id.is_empty()

@@ -111,7 +111,7 @@ impl Daemon {
             }];
         }
         let (engine, description) = (Arc::new(self.engine.clone()), self.engine.description());
-        let worker = Worker::start_described(config, engine, description).await?;
+        let worker = Worker::start_with_description(config, engine, description).await?;
         registry::serve(self.host, credentials.clone(), self.board.clone())?;
         let managers = Managers {
             listed: worker.managers(),

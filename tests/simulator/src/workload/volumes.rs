@@ -29,13 +29,13 @@ pub fn random_request(world: &World, dice: &mut Dice) -> Option<Verb> {
             when_unused: false,
         }),
         5 => Action::Adopt(AdoptVolume {
-            node: volume.current()?.node_id.clone(),
+            node: volume.current_copy()?.node_id.clone(),
             ..AdoptVolume::default()
         }),
         _ => Action::Move(MoveVolumeRequest {
             id: format!("move{}", dice.roll(1 << 30)),
             name: volume.name.clone(),
-            from: volume.current()?.node_id.clone(),
+            from: volume.current_copy()?.node_id.clone(),
             to: node,
         }),
     };
@@ -45,7 +45,7 @@ pub fn random_request(world: &World, dice: &mut Dice) -> Option<Verb> {
 /// Returns what `explain` suggests for a volume whose data is on a node that was removed.
 pub fn remedy(world: &World, volume: &SwarmVolume) -> Option<Verb> {
     let exists = |copy: &&VolumeCopy| world.node(&copy.node_id).is_some();
-    if exists(&volume.current()?) {
+    if exists(&volume.current_copy()?) {
         return None;
     }
     let mut others = volume.copies.iter().filter(exists);

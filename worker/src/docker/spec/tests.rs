@@ -21,7 +21,7 @@ fn assignment(container: ContainerSpec) -> Assignment {
     }
 }
 
-fn request(assignment: &Assignment, api: (usize, usize)) -> Result<Request> {
+fn request(assignment: &Assignment, api: (usize, usize)) -> Result<CreateContainerRequest> {
     let owner = Owner {
         cluster_id: "c1".into(),
         node_id: "n1".into(),
@@ -32,7 +32,7 @@ fn request(assignment: &Assignment, api: (usize, usize)) -> Result<Request> {
         api,
         hostname: "host-a",
     };
-    create_body(assignment, &owner, engine)
+    build_create_request(assignment, &owner, engine)
 }
 
 fn body(assignment: &Assignment) -> Result<ContainerCreateBody> {
@@ -357,7 +357,9 @@ fn unsupported_start_interval_is_noted() {
         }),
         ..ContainerSpec::default()
     });
-    let interval = |request: &Request| request.body.healthcheck.as_ref().unwrap().start_interval;
+    let interval = |request: &CreateContainerRequest| {
+        request.body.healthcheck.as_ref().unwrap().start_interval
+    };
     let new = request(&task, (1, 44)).unwrap();
     assert_eq!((interval(&new), new.notes.len()), (Some(7), 0));
     let old = request(&task, (1, 41)).unwrap();

@@ -18,14 +18,14 @@ async fn a_part_is_read_while_it_is_written() {
     let folder = tempfile::tempdir().unwrap();
     let spool = Spool::open(folder.path().join("spool"));
     let data = [7; 3 * CHUNK_BYTES / 2];
-    let (part, claim) = spool.claim(&digest(&data));
-    assert!(spool.claim(&digest(&data)).1.is_none());
+    let (part, claim) = spool.claim_blob(&digest(&data));
+    assert!(spool.claim_blob(&digest(&data)).1.is_none());
     let reader = tokio::spawn({
         let part = part.clone();
         async move { read(&part, 5).await }
     });
     let mut writer = claim.unwrap().open().await.unwrap();
-    writer.set_expected_size(len(&data)).unwrap();
+    writer.set_expected_size(len_as_u64(&data)).unwrap();
     for piece in data.chunks(10_000) {
         writer.write(Bytes::copy_from_slice(piece)).await.unwrap();
     }
@@ -45,7 +45,7 @@ fn part_is_served_only_for_its_own_images() {
     let folder = tempfile::tempdir().unwrap();
     let spool = Spool::open(folder.path().to_owned());
     let [layer, own, other] = [b"layer", b"owner", b"other"].map(|data| digest(data));
-    spool.put(&layer, b"layer").unwrap();
+    spool.put_blob(&layer, b"layer").unwrap();
     spool.link_to_image(&layer, &own);
     let of = |id: &Digest| spool.find_in_image(&BTreeSet::from([id.clone()]), &layer);
     assert!(of(&own).is_some());
@@ -58,7 +58,7 @@ fn part_is_served_only_for_its_own_images() {
 async fn part_is_not_started_without_disk_space() {
     let folder = tempfile::tempdir().unwrap();
     let spool = Spool::open(folder.path().to_owned());
-    let (_part, claim) = spool.claim(&digest(b"huge"));
+    let (_part, claim) = spool.claim_blob(&digest(b"huge"));
     let writer = claim.unwrap().open().await.unwrap();
     let error = writer.set_expected_size(1 << 60).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
@@ -69,17 +69,17 @@ async fn abandoned_download_is_resumed() {
     let folder = tempfile::tempdir().unwrap();
     let digest = digest(b"hello world");
     let spool = Spool::open(folder.path().to_owned());
-    let (part, claim) = spool.claim(&digest);
+    let (part, claim) = spool.claim_blob(&digest);
     let mut writer = claim.unwrap().open().await.unwrap();
     writer.write(Bytes::from_static(b"hello ")).await.unwrap();
-    let mut state = part.state();
+    let mut state = part.watch_progress();
     state.wait_for(|s| s.written == 6).await.unwrap();
     drop(writer);
     assert!(read(&part, 0).await.is_err());
 
     // The agent was restarted in the meantime.
     let spool = Spool::open(folder.path().to_owned());
-    let (part, claim) = spool.claim(&digest);
+    let (part, claim) = spool.claim_blob(&digest);
     let mut writer = claim.unwrap().open().await.unwrap();
     assert_eq!(writer.bytes_written(), 6);
     writer.write(Bytes::from_static(b"world")).await.unwrap();
@@ -93,7 +93,7 @@ async fn stale_partial_downloads_are_removed_at_runtime() {
     let (left, used) = (digest(b"left"), digest(b"used"));
     std::fs::write(folder.path().join(left.hex()), b"le").unwrap();
     let spool = Spool::open(folder.path().to_owned());
-    let (_part, claim) = spool.claim(&used);
+    let (_part, claim) = spool.claim_blob(&used);
     let _writer = claim.unwrap().open().await.unwrap();
     spool.remove_leftovers(Duration::from_secs(60));
     assert!(
@@ -110,7 +110,7 @@ async fn corrupt_part_is_removed() {
     let folder = tempfile::tempdir().unwrap();
     let spool = Spool::open(folder.path().to_owned());
     let digest = digest(b"good");
-    let (part, claim) = spool.claim(&digest);
+    let (part, claim) = spool.claim_blob(&digest);
     let mut writer = claim.unwrap().open().await.unwrap();
     writer.set_expected_size(4).unwrap();
     writer.write(Bytes::from_static(b"evil")).await.unwrap();
@@ -120,7 +120,7 @@ async fn corrupt_part_is_removed() {
     assert!(spool.get(&digest).is_none());
     assert!(!folder.path().join(digest.hex()).exists());
 
-    let (_part, claim) = spool.claim(&digest);
+    let (_part, claim) = spool.claim_blob(&digest);
     let mut writer = claim.unwrap().open().await.unwrap();
     writer.set_expected_size(4).unwrap();
     assert!(writer.set_expected_size(5).is_err());

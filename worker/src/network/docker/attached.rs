@@ -23,7 +23,7 @@ use crate::network::names::relay::RelayCandidate;
 use crate::network::plan::items::unsupported_reason;
 use crate::network::requirements::rootless_fault;
 use crate::network::tables::Tables;
-use crate::publish::publish;
+use crate::publish::send_if_changed;
 use crate::runtime::{Result, RuntimeError};
 
 /// Interval between full scans of the containers, because events may be missed.
@@ -88,7 +88,7 @@ fn parse_event(event: EventMessage) -> Option<AttachmentEvent> {
 
 /// Containers and networks that this engine is known to have.
 #[derive(Debug, Default)]
-struct Inventory {
+struct EngineInventory {
     /// Attached containers, by the engine's ids of the container and the network.
     containers: BTreeMap<(String, String), AttachedContainer>,
     /// Swarm ids of networks by the engine's ids; `None`: the network is not the swarm's.
@@ -101,7 +101,7 @@ struct Inventory {
     tasks: BTreeSet<String>,
 }
 
-impl Inventory {
+impl EngineInventory {
     /// Replaces the recorded networks of `container`.
     fn set_attachments(&mut self, container: &str, places: Vec<(String, AttachedContainer)>) {
         self.containers.retain(|(id, _), _| id != container);
@@ -111,7 +111,7 @@ impl Inventory {
         }
     }
 
-    fn swarm_id(&self, engine_id: &str) -> Option<String> {
+    fn swarm_network_id(&self, engine_id: &str) -> Option<String> {
         self.networks.get(engine_id).cloned().flatten()
     }
 
@@ -124,9 +124,9 @@ impl Inventory {
 
 impl Bridges {
     /// Tracks the engine's containers until it is aborted; retries after errors.
-    pub(in crate::network) async fn follow_containers(&self) {
+    pub(in crate::network) async fn watch_containers(&self) {
         loop {
-            if let Err(error) = self.follow_once().await {
+            if let Err(error) = self.watch_containers_once().await {
                 tracing::debug!(
                     %error,
                     "cannot watch containers on the swarm's networks; retrying"
@@ -136,15 +136,15 @@ impl Bridges {
         }
     }
 
-    async fn follow_once(&self) -> Result<()> {
+    async fn watch_containers_once(&self) -> Result<()> {
         // The engine may have come back as another version.
-        self.client.reset().await;
+        self.client.reset_connection().await;
         // First, so that an engine that is down does not cause a warning at each retry.
         let docker = self.client.docker().await?;
         let is_rootless = self.client.settings().await?.is_rootless;
         let fault = is_rootless.then(|| rootless_fault(&self.client));
         self.networks.engine_fault.send_replace(fault);
-        if let Err(error) = self.recreate_outdated().await {
+        if let Err(error) = self.recreate_outdated_networks().await {
             tracing::warn!(%error, "cannot update all outdated engine networks; retrying");
         }
         let actions = vec!["start", "die", "connect", "disconnect", "destroy"];
@@ -157,13 +157,13 @@ impl Bridges {
             .build();
         let mut events = docker.events(Some(options));
         let mut tables = self.networks.tables();
-        let mut seen = Inventory::default();
+        let mut seen = EngineInventory::default();
         self.scan_containers(&mut seen).await?;
         let mut look_at = Instant::now() + LOOK_INTERVAL;
         loop {
             let containers = seen.containers.values().cloned().collect();
             let attached = AttachedContainers { containers };
-            publish(&self.networks.attached, Some(attached));
+            send_if_changed(&self.networks.attached, Some(attached));
             self.publish_members(&seen);
             let late = seen.joining.iter().min_by_key(|(_, until)| **until);
             let late = late.map(|(id, until)| (id.clone(), *until));
@@ -180,7 +180,7 @@ impl Bridges {
                 () = tokio::time::sleep_until(wake_at) => match late {
                     Some((id, until)) if until <= Instant::now() => {
                         seen.joining.remove(&id);
-                        self.inspect(&mut seen, &id).await?;
+                        self.refresh_container(&mut seen, &id).await?;
                     }
                     _ => {
                         // Events can be lost, and a removed network does not come back by itself.
@@ -202,16 +202,22 @@ impl Bridges {
         }
     }
 
-    fn publish_members(&self, seen: &Inventory) {
+    fn publish_members(&self, seen: &EngineInventory) {
         let members = seen.running.values().filter_map(|container| {
-            let member = container.to_member(seen.running.values(), |id| seen.swarm_id(id))?;
+            let member =
+                container.to_member(seen.running.values(), |id| seen.swarm_network_id(id))?;
             Some((container.process.clone(), member))
         });
-        publish(&self.networks.containers.standalone, members.collect());
+        send_if_changed(&self.networks.containers.standalone, members.collect());
     }
 
     /// Notes a running container for DNS relays.
-    fn record_container(&self, seen: &mut Inventory, container: RunningContainer, tables: &Tables) {
+    fn record_container(
+        &self,
+        seen: &mut EngineInventory,
+        container: RunningContainer,
+        tables: &Tables,
+    ) {
         let id = container.process.container.clone();
         if !container.is_task {
             seen.running.insert(id, container);
@@ -219,22 +225,22 @@ impl Bridges {
         }
         // The ingress network has no names.
         let has_names = |id: &String| tables.networks.get(id).is_some_and(|n| !n.ingress);
-        let named = |id: &str| seen.swarm_id(id).filter(has_names);
+        let named = |id: &str| seen.swarm_network_id(id).filter(has_names);
         if let Some(mut member) = container.to_member(std::iter::empty(), named) {
             member.has_other_networks = false;
             let task = RelayCandidate::Task(container.process, member);
-            self.networks.containers.announce(task);
+            self.networks.containers.announce_candidate(task);
         }
         if tables.revision > 0 {
             seen.tasks.insert(id);
         }
     }
 
-    async fn handle_event(&self, seen: &mut Inventory, event: EventMessage) -> Result<()> {
+    async fn handle_event(&self, seen: &mut EngineInventory, event: EventMessage) -> Result<()> {
         match parse_event(event) {
             Some(AttachmentEvent::Runs(id)) => {
                 seen.joining.remove(&id);
-                self.inspect(seen, &id).await?;
+                self.refresh_container(seen, &id).await?;
             }
             Some(AttachmentEvent::Joins(id)) => {
                 seen.joining.insert(id, Instant::now() + STARTS_WITHIN);
@@ -243,7 +249,7 @@ impl Bridges {
                 seen.joining.remove(&id);
                 let networks = self.networks.tables().borrow().networks.clone();
                 if networks.values().any(|network| !network.ingress) {
-                    self.inspect(seen, &id).await?;
+                    self.refresh_container(seen, &id).await?;
                 }
             }
             Some(AttachmentEvent::Left { container, network }) => {
@@ -266,7 +272,7 @@ impl Bridges {
     }
 
     /// Inspects all running containers, except tasks that are known.
-    async fn scan_containers(&self, seen: &mut Inventory) -> Result<()> {
+    async fn scan_containers(&self, seen: &mut EngineInventory) -> Result<()> {
         let ours = self.swarm_network_ids().await?;
         seen.networks = ours
             .into_iter()
@@ -285,18 +291,18 @@ impl Bridges {
         let ids: BTreeSet<String> = listed.filter_map(|container| container.id).collect();
         seen.tasks.retain(|id| ids.contains(id));
         for id in &ids - &seen.tasks {
-            self.inspect(seen, &id).await?;
+            self.refresh_container(seen, &id).await?;
         }
         Ok(())
     }
 
     /// Returns the swarm's networks that the engine has: the swarm's ids by the engine's.
     async fn swarm_network_ids(&self) -> Result<HashMap<String, String>> {
-        let listed = self.list_ours().await?;
+        let listed = self.list_swarm_networks().await?;
         Ok(listed.into_iter().map(|n| (n.engine_id, n.id)).collect())
     }
 
-    async fn inspect(&self, seen: &mut Inventory, id: &str) -> Result<()> {
+    async fn refresh_container(&self, seen: &mut EngineInventory, id: &str) -> Result<()> {
         let Some(found) = self.find_container(id).await? else {
             seen.remove_container(id);
             return Ok(());
@@ -340,7 +346,7 @@ impl Bridges {
             "disconnecting a container from a swarm network: the network is not attachable, or \
              the address is not allocated to this host; run it without --ip"
         );
-        match self.disconnect(network, &place.id).await {
+        match self.disconnect_container(network, &place.id).await {
             // The container has left the network by itself, or has ended.
             Err(RuntimeError::Refused(_) | RuntimeError::NotFound(_)) | Ok(()) => Ok(()),
             Err(error) => Err(error),
@@ -348,7 +354,10 @@ impl Bridges {
     }
 
     /// Creates the attachable networks that the engine lacks; returns whether it then has all.
-    pub(in crate::network) async fn create_attachable(&self, tables: &Tables) -> Result<bool> {
+    pub(in crate::network) async fn create_attachable_networks(
+        &self,
+        tables: &Tables,
+    ) -> Result<bool> {
         let networks = tables.networks.values();
         let open = networks.filter(|n| !n.containers.is_empty() && unsupported_reason(n).is_none());
         let open: Vec<_> = open.collect();

@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::network::docker::attached::RETRY_INTERVAL;
 use crate::network::docker::{Bridges, LABEL_CLUSTER, TIMEOUT};
-use crate::network::names::relay::{Containers, NetworkMember, RelayCandidate};
+use crate::network::names::relay::{NetworkMember, RelayCandidate, RelayRegistry};
 use crate::network::namespace::Process;
 use crate::runtime::Result;
 
@@ -99,17 +99,17 @@ impl Bridges {
     /// Announces standalone containers before their command runs, so that a relay gets even their
     /// first query. The engine cannot be asked for that: it answers only after the start. Runs until it
     /// is aborted.
-    pub(in crate::network) async fn watch_starts(&self) {
+    pub(in crate::network) async fn watch_container_starts(&self) {
         let mut expected = HashMap::new();
         loop {
-            if let Err(error) = self.watch_starts_once(&mut expected).await {
+            if let Err(error) = self.watch_container_starts_once(&mut expected).await {
                 tracing::debug!(%error, "cannot watch for starting containers; retrying");
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    async fn watch_starts_once(
+    async fn watch_container_starts_once(
         &self,
         expected: &mut HashMap<String, AbortOnDropHandle<()>>,
     ) -> Result<()> {
@@ -138,7 +138,7 @@ impl Bridges {
                 && expected.len() < EXPECTED_MAX
                 && self.is_standalone(&id, joined.as_deref()).await?
             {
-                let waiting = await_process(id.clone(), self.networks.containers.clone());
+                let waiting = announce_when_started(id.clone(), self.networks.containers.clone());
                 expected.insert(id, AbortOnDropHandle::new(tokio::spawn(waiting)));
             }
         }
@@ -175,7 +175,7 @@ impl Bridges {
 }
 
 /// Announces a container once its process exists, which is before that runs the command.
-async fn await_process(container: String, containers: Arc<Containers>) {
+async fn announce_when_started(container: String, containers: Arc<RelayRegistry>) {
     let find = |folder: &&str| {
         let pid = std::fs::read_to_string(format!("{folder}/{container}/init.pid")).ok()?;
         let process = Process {
@@ -187,7 +187,9 @@ async fn await_process(container: String, containers: Arc<Containers>) {
     let poll = async {
         loop {
             match BUNDLES.iter().find_map(find) {
-                Some(process) => return containers.announce(RelayCandidate::Starting(process)),
+                Some(process) => {
+                    return containers.announce_candidate(RelayCandidate::Starting(process));
+                }
                 None => tokio::time::sleep(START_POLL).await,
             }
         }

@@ -125,13 +125,18 @@ impl Bridges {
     /// as they are.
     pub async fn join(&self, container: &str, networks: Vec<Joined>) -> Result<()> {
         for joined in networks {
-            self.connect(&joined.network, container, joined.settings)
+            self.connect_container(&joined.network, container, joined.settings)
                 .await?;
         }
         Ok(())
     }
 
-    async fn connect(&self, network: &str, id: &str, settings: EndpointSettings) -> Result<()> {
+    async fn connect_container(
+        &self,
+        network: &str,
+        id: &str,
+        settings: EndpointSettings,
+    ) -> Result<()> {
         let request = NetworkConnectRequest {
             container: id.to_owned(),
             endpoint_config: Some(settings),
@@ -141,7 +146,7 @@ impl Bridges {
         self.client.call(TIMEOUT, connect).await
     }
 
-    async fn disconnect(&self, network: &str, id: &str) -> Result<()> {
+    async fn disconnect_container(&self, network: &str, id: &str) -> Result<()> {
         let request = NetworkDisconnectRequest {
             container: id.to_owned(),
             force: Some(true),
@@ -177,13 +182,13 @@ impl Bridges {
     async fn create_if_missing(&self, network: &HostNetwork) -> Result<String> {
         let _making = self.making.lock().await;
         let bridge = bridge_name(&network.id);
-        let all = self.list(HashMap::new()).await?;
+        let all = self.list_engine_networks(HashMap::new()).await?;
         let mut ours = all.iter().find(|n| n.id == network.id);
         let mut old_name = None;
         if let Some(found) = ours
             && self.must_recreate(found).await?
         {
-            self.tear_down(found).await?;
+            self.tear_down_network(found).await?;
             // The new network keeps the old name, by which its containers refer to it.
             old_name = Some(found.name.clone());
             ours = None;
@@ -224,7 +229,7 @@ impl Bridges {
 
     /// Configures the bridge ports of a container that has just started.
     pub async fn started(&self) -> Result<()> {
-        let settled = kernel::configure_new_ports().await;
+        let settled = kernel::configure_new_bridge_ports().await;
         settled.map_err(RuntimeError::Unavailable)
     }
 
@@ -254,7 +259,7 @@ impl Bridges {
                     // Range for containers without a fixed address: this host's share of it, or
                     // none. Tasks have fixed addresses.
                     ip_range: Some(match part {
-                        None => format!("{gateway}/{}", family.bits()),
+                        None => format!("{gateway}/{}", family.addr_bits()),
                         Some(own) => own.to_string(),
                     }),
                     auxiliary_addresses: part.map(|part| reserved_addrs(network, part)),
@@ -264,7 +269,7 @@ impl Bridges {
         let shown: Vec<&str> = subnets.iter().filter_map(|s| s.subnet.as_deref()).collect();
         let shown = shown.join(", ");
         let mtu = match network.mtu {
-            0 => self.networks.mtu(network).await,
+            0 => self.networks.container_mtu(network).await,
             mtu => Ok(mtu),
         };
         let mtu = mtu.map_err(RuntimeError::Unavailable)?;
@@ -316,8 +321,10 @@ impl Bridges {
             let now = tables.borrow_and_update().clone();
             let is_clean = clean.as_ref() == Some(&now.networks);
             if now.revision > 0 && !is_clean {
-                let removed = self.remove(|id| !now.networks.contains_key(id)).await;
-                let opened = self.create_attachable(&now).await;
+                let removed = self
+                    .remove_stale_networks(|id| !now.networks.contains_key(id))
+                    .await;
+                let opened = self.create_attachable_networks(&now).await;
                 clean = matches!((removed, opened), (Ok(true), Ok(true))).then_some(now.networks);
             }
             tokio::select! {
@@ -330,13 +337,13 @@ impl Bridges {
 
     /// Removes all networks of the swarm; returns whether none is left.
     pub async fn leave(&self) -> Result<bool> {
-        self.remove(|_| true).await
+        self.remove_stale_networks(|_| true).await
     }
 
-    async fn remove(&self, is_gone: impl Fn(&str) -> bool) -> Result<bool> {
+    async fn remove_stale_networks(&self, is_gone: impl Fn(&str) -> bool) -> Result<bool> {
         let _making = self.making.lock().await;
         let mut is_clean = true;
-        for found in self.list_ours().await? {
+        for found in self.list_swarm_networks().await? {
             if is_gone(&found.id)
                 && let Err(error) = self.remove_network(&found).await
             {
@@ -355,12 +362,15 @@ impl Bridges {
     }
 
     /// Lists the engine's networks that belong to a swarm.
-    async fn list_ours(&self) -> Result<Vec<EngineNetwork>> {
+    async fn list_swarm_networks(&self) -> Result<Vec<EngineNetwork>> {
         let label = HashMap::from([("label", vec![LABEL_NETWORK.to_owned()])]);
-        self.list(label).await
+        self.list_engine_networks(label).await
     }
 
-    async fn list(&self, filters: HashMap<&str, Vec<String>>) -> Result<Vec<EngineNetwork>> {
+    async fn list_engine_networks(
+        &self,
+        filters: HashMap<&str, Vec<String>>,
+    ) -> Result<Vec<EngineNetwork>> {
         let options = ListNetworksOptionsBuilder::default()
             .filters(&filters)
             .build();

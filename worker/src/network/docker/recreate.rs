@@ -45,9 +45,9 @@ fn blocks_remote_traffic(
 impl Bridges {
     /// Checks all networks after a connection to the engine was opened, because its version may
     /// have changed.
-    pub(super) async fn recreate_outdated(&self) -> Result<()> {
+    pub(super) async fn recreate_outdated_networks(&self) -> Result<()> {
         let tables = self.networks.tables().borrow().clone();
-        for found in self.list_ours().await? {
+        for found in self.list_swarm_networks().await? {
             if let Some(network) = tables.networks.get(&found.id) {
                 self.ensure_network(network).await?;
             }
@@ -62,14 +62,14 @@ impl Bridges {
             return Ok(false);
         }
         // Without the `iptables` program the engine has no such rules.
-        let rules = kernel::run("iptables", &["-w", "5", "-S", "DOCKER"], "").await;
+        let rules = kernel::run_program("iptables", &["-w", "5", "-S", "DOCKER"], "").await;
         let (bridge, rules) = (bridge_name(&found.id), rules.unwrap_or_default());
         let created_by = found.created_by;
         Ok(blocks_remote_traffic(api, created_by, &bridge, &rules))
     }
 
     /// Removes a network of the engine, and remembers its containers for [`Self::reconnect_containers`].
-    pub(super) async fn tear_down(&self, found: &EngineNetwork) -> Result<()> {
+    pub(super) async fn tear_down_network(&self, found: &EngineNetwork) -> Result<()> {
         let on_it = HashMap::from([("network", vec![found.engine_id.clone()])]);
         let options = ListContainersOptionsBuilder::default()
             .all(true)
@@ -94,7 +94,7 @@ impl Bridges {
                 let of_network = waiting.entry(found.id.clone()).or_default();
                 of_network.push((id.clone(), reconnect_settings(place)));
             }
-            self.disconnect(&found.engine_id, &id).await?;
+            self.disconnect_container(&found.engine_id, &id).await?;
         }
         self.remove_network(found).await
     }
@@ -110,7 +110,7 @@ impl Bridges {
             return Ok(());
         };
         while let Some((container, settings)) = waiting.last().cloned() {
-            match self.connect(name, &container, settings).await {
+            match self.connect_container(name, &container, settings).await {
                 Err(error @ RuntimeError::Unavailable(_)) => return Err(error),
                 // The container is gone, or already connected to the network.
                 Err(error) => tracing::warn!(%error, network = name,

@@ -14,7 +14,7 @@ use nix::sys::socket::{
 use tokio::net::UnixDatagram;
 
 use crate::network::kernel::conntrack::{attribute, build_message, split_message};
-use crate::network::plan::service::{LOG_GROUP, LOG_PACKET_BYTES, log_statement};
+use crate::network::plan::service::{LOG_GROUP, LOG_PACKET_BYTES, log_and_drop_statement};
 
 /// Size of the buffer for one read from the netlink socket; larger than any message.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -49,7 +49,7 @@ pub fn is_supported() -> bool {
 static ANSWER: OnceLock<bool> = OnceLock::new();
 
 /// Returns the error if a service needs packets logged and the kernel does not support it.
-pub fn fault() -> Option<String> {
+pub fn unsupported_fault() -> Option<String> {
     (ANSWER.get() == Some(&false)).then(|| FAULT.to_owned())
 }
 
@@ -64,7 +64,7 @@ fn check_support() -> Result<(), String> {
         .stderr(Stdio::piped())
         .spawn()
         .map_err(|error| format!("nft: {error}"))?;
-    let rule = log_statement("x");
+    let rule = log_and_drop_statement("x");
     let script = format!(
         "add table ip skep-check\nadd chain ip skep-check x\nadd rule ip skep-check x {rule}\n"
     );
@@ -104,7 +104,7 @@ impl PacketLog {
         let threshold = encode_attribute(THRESHOLD, &1_u32.to_be_bytes());
         let settings = [encode_attribute(MODE, &mode), threshold].concat();
         for attributes in [encode_attribute(COMMAND, &[BIND]), settings] {
-            send(fd, &config_request(&attributes), MsgFlags::empty())?;
+            send(fd, &build_config_request(&attributes), MsgFlags::empty())?;
             // The kernel's reply is there as soon as the request is sent.
             let mut answer = [0; 64];
             recv(fd, &mut answer, MsgFlags::empty())?;
@@ -118,14 +118,16 @@ impl PacketLog {
     }
 
     /// Waits for logged packets. Cancel safe: none is lost when the future is dropped.
-    pub async fn next(&self) -> io::Result<Vec<LoggedPacket>> {
+    pub async fn next_packets(&self) -> io::Result<Vec<LoggedPacket>> {
         let mut buffer = vec![0; BUFFER_BYTES];
         loop {
             self.0.readable().await?;
             let mut all = Vec::new();
             while all.len() < PACKETS_MAX {
                 match self.0.try_recv(&mut buffer) {
-                    Ok(length) => all.extend(parse(buffer.get(..length).unwrap_or_default())),
+                    Ok(length) => all.extend(parse_logged_packets(
+                        buffer.get(..length).unwrap_or_default(),
+                    )),
                     Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                     // The receive buffer was full; clients retransmit the lost packets.
                     Err(error) if error.raw_os_error() == Some(Errno::ENOBUFS as i32) => {}
@@ -147,11 +149,11 @@ fn encode_attribute(kind: u16, content: &[u8]) -> Vec<u8> {
     whole
 }
 
-fn config_request(attributes: &[u8]) -> Vec<u8> {
+fn build_config_request(attributes: &[u8]) -> Vec<u8> {
     build_message(CONFIGURE, REQUEST, 0, LOG_GROUP, attributes)
 }
 
-fn parse(mut messages: &[u8]) -> Vec<LoggedPacket> {
+fn parse_logged_packets(mut messages: &[u8]) -> Vec<LoggedPacket> {
     let mut all = Vec::new();
     while let Some((kind, body, rest)) = split_message(messages) {
         let content = |kind| Some(attribute(body, kind)?.1);
@@ -176,7 +178,7 @@ mod tests {
     #[test]
     fn packets_are_read_with_their_prefix() {
         let message = |kind: u16, attributes: Vec<u8>| {
-            let mut message = config_request(&attributes);
+            let mut message = build_config_request(&attributes);
             message[4..6].copy_from_slice(&kind.to_ne_bytes());
             message
         };
@@ -191,12 +193,15 @@ mod tests {
             message(PACKET, packet),
         ]
         .concat();
-        let logged = parse(&messages);
+        let logged = parse_logged_packets(&messages);
         assert_eq!(logged.len(), 2);
         assert_eq!(logged[0].prefix, "net/web");
         assert_eq!(logged[0].packet, [1, 2, 3]);
         for length in 0..messages.len() {
-            assert!(parse(&messages[..length]).len() < 2, "{length}");
+            assert!(
+                parse_logged_packets(&messages[..length]).len() < 2,
+                "{length}"
+            );
         }
     }
 }

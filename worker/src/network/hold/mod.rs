@@ -20,7 +20,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use crate::network::Networks;
 use crate::network::hold::log::PacketLog;
 use crate::network::hold::packet::Packet;
-use crate::network::hold::queue::Queue;
+use crate::network::hold::queue::HeldConnectionQueue;
 use crate::network::plan::chains::SENT_AGAIN;
 use crate::network::tables::{Key, Tables};
 
@@ -38,7 +38,7 @@ pub async fn run(networks: Arc<Networks>) {
     if tables.wait_for(is_used).await.is_err() {
         return;
     }
-    let mut queue = Queue::default();
+    let mut queue = HeldConnectionQueue::default();
     loop {
         let held = match PacketLog::open() {
             Ok(log) => hold_connections(&networks, &log, &mut queue).await,
@@ -55,13 +55,13 @@ pub async fn run(networks: Arc<Networks>) {
 async fn hold_connections(
     networks: &Networks,
     log: &PacketLog,
-    queue: &mut Queue,
+    queue: &mut HeldConnectionQueue,
 ) -> io::Result<()> {
     let mut report = networks.report();
     let mut tick = tokio::time::interval(INTERVAL);
     loop {
         let is_reported = tokio::select! {
-            logged = log.next() => {
+            logged = log.next_packets() => {
                 let now = Instant::now();
                 let before = queue.services().len();
                 for logged in logged? {
@@ -89,7 +89,7 @@ async fn hold_connections(
             is_served |= release_or_expire(queue, &key, &tables, is_applied);
         }
         if !is_reported || is_served {
-            let services = queue.report(Instant::now());
+            let services = queue.build_reports(Instant::now());
             networks.waiting.send_replace(HeldConnections { services });
         }
     }
@@ -97,7 +97,12 @@ async fn hold_connections(
 
 /// Releases a service's held connections if it has a ready task, and refuses those that have been
 /// held for too long. Returns whether any were released.
-fn release_or_expire(queue: &mut Queue, key: &Key, tables: &Tables, is_applied: bool) -> bool {
+fn release_or_expire(
+    queue: &mut HeldConnectionQueue,
+    key: &Key,
+    tables: &Tables,
+    is_applied: bool,
+) -> bool {
     let now = Instant::now();
     let group = tables.backends.get(key);
     let name = group.map_or("", |group| group.service.service_name.as_str());
@@ -114,8 +119,11 @@ fn release_or_expire(queue: &mut Queue, key: &Key, tables: &Tables, is_applied: 
         tracing::info!(service = name, %client, waited_ms, connections,
             "released held connections: a task is ready");
         let again = packets.iter();
-        let again = again.filter(|packet| is_redirected(&group.service, packet.server.port()));
-        send_all(again.filter_map(|packet| Some((packet.server.ip(), packet.to_resend()?))));
+        let again =
+            again.filter(|packet| resend_reaches_service(&group.service, packet.server.port()));
+        send_raw_packets(
+            again.filter_map(|packet| Some((packet.server.ip(), packet.to_retransmission()?))),
+        );
         return true;
     }
     // The limit is 0 if the service was stopped or removed, or no longer scales to zero.
@@ -131,14 +139,16 @@ fn release_or_expire(queue: &mut Queue, key: &Key, tables: &Tables, is_applied: 
             "refused held connections: timed out waiting for a ready task"
         );
         let refusals = over.iter();
-        send_all(refusals.filter_map(|packet| Some((packet.client.ip(), packet.to_tcp_reset()?))));
+        send_raw_packets(
+            refusals.filter_map(|packet| Some((packet.client.ip(), packet.to_tcp_reset()?))),
+        );
     }
     false
 }
 
 /// Whether a packet that this host sends again reaches the service. Ports bound to an interface or
 /// with the PROXY protocol have to wait for the client's own retransmission.
-fn is_redirected(service: &Backends, port: u16) -> bool {
+fn resend_reaches_service(service: &Backends, port: u16) -> bool {
     let mut ports = service.ports.iter();
     ports.all(|published| {
         let is_by_addr = published.bind.is_empty() || published.bind.contains(['.', ':']);
@@ -147,7 +157,7 @@ fn is_redirected(service: &Backends, port: u16) -> bool {
 }
 
 /// Sends pairs of destination address and raw IP packet.
-fn send_all(packets: impl Iterator<Item = (IpAddr, Vec<u8>)>) {
+fn send_raw_packets(packets: impl Iterator<Item = (IpAddr, Vec<u8>)>) {
     let mut sockets = [None, None];
     for (to, packet) in packets {
         let [v4, v6] = &mut sockets;

@@ -57,14 +57,14 @@ impl Packet {
     }
 
     /// Returns the key of the connection: protocol, source and destination.
-    pub fn flow(&self) -> (u8, SocketAddr, SocketAddr) {
+    pub fn flow_key(&self) -> (u8, SocketAddr, SocketAddr) {
         (self.protocol, self.client, self.server)
     }
 
     /// Returns the packet to send again, with a new checksum; `None` if it was cut short, or is
     /// neither TCP nor UDP. Packets of this host and its containers have no checksum yet, because
     /// devices usually add it.
-    pub fn to_resend(&self) -> Option<Vec<u8>> {
+    pub fn to_retransmission(&self) -> Option<Vec<u8>> {
         let length = |at: usize| Some(u16::from_be_bytes(*self.bytes.get(at..)?.first_chunk()?));
         let length = match self.client {
             SocketAddr::V4(_) => usize::from(length(2)?),
@@ -78,7 +78,7 @@ impl Packet {
         };
         let segment = bytes.get_mut(self.header..)?;
         segment.get_mut(place..place + 2)?.fill(0);
-        let sum = checksum(self.client.ip(), self.server.ip(), self.protocol, segment);
+        let sum = transport_checksum(self.client.ip(), self.server.ip(), self.protocol, segment);
         segment
             .get_mut(place..place + 2)?
             .copy_from_slice(&sum.to_be_bytes());
@@ -101,7 +101,7 @@ impl Packet {
         segment.extend(expected.to_be_bytes());
         // Rest of the TCP header: length in words, flags; then window, checksum and urgent pointer.
         segment.extend([5 << 4, REFUSED, 0, 0, 0, 0, 0, 0]);
-        let sum = checksum(from.ip(), to.ip(), TCP, &segment);
+        let sum = transport_checksum(from.ip(), to.ip(), TCP, &segment);
         segment.get_mut(16..18)?.copy_from_slice(&sum.to_be_bytes());
         let length = HEADER_V4 + HEADER_TCP;
         let header = match from {
@@ -122,7 +122,7 @@ pub fn octets(addr: IpAddr) -> Vec<u8> {
 }
 
 /// Returns the Internet checksum of a segment with its pseudo-header (RFC 9293, RFC 8200).
-fn checksum(from: IpAddr, to: IpAddr, protocol: u8, segment: &[u8]) -> u16 {
+fn transport_checksum(from: IpAddr, to: IpAddr, protocol: u8, segment: &[u8]) -> u16 {
     let length = u32::try_from(segment.len()).unwrap_or(0).to_be_bytes();
     let rest = [length, [0, 0, 0, protocol]].concat();
     let pseudo = [octets(from), octets(to), rest];
@@ -174,7 +174,7 @@ pub mod tests {
         let parsed = Packet::parse(packet).unwrap();
         let segment = &packet[parsed.header..];
         // The sum over a segment with a valid checksum is 0, which is written as 0xffff.
-        checksum(parsed.client.ip(), parsed.server.ip(), 6, segment) == 0xffff
+        transport_checksum(parsed.client.ip(), parsed.server.ip(), 6, segment) == 0xffff
     }
 
     #[test]
@@ -188,7 +188,7 @@ pub mod tests {
             let packet = Packet::parse(&bytes).unwrap();
             assert_eq!(packet.client, client.parse().unwrap());
             assert_eq!(packet.server, server.parse().unwrap());
-            let again = packet.to_resend().unwrap();
+            let again = packet.to_retransmission().unwrap();
             assert!(is_right(&again));
             assert_eq!(again.len(), bytes.len());
         }
@@ -217,13 +217,13 @@ pub mod tests {
         for length in 0..whole.len() {
             let packet = Packet::parse(&whole[..length]);
             assert_eq!(packet.is_some(), length >= 24, "{length}");
-            let sent = packet.as_ref().and_then(Packet::to_resend);
+            let sent = packet.as_ref().and_then(Packet::to_retransmission);
             assert_eq!(sent, None, "{length}");
         }
         let mut datagram = whole;
         datagram[9] = 17;
         assert_eq!(Packet::parse(&datagram).unwrap().to_tcp_reset(), None);
         datagram[9] = 132;
-        assert_eq!(Packet::parse(&datagram).unwrap().to_resend(), None);
+        assert_eq!(Packet::parse(&datagram).unwrap().to_retransmission(), None);
     }
 }

@@ -16,7 +16,7 @@ const REPORTED_FOR: Duration = Duration::from_secs(5);
 
 /// All held connections, by the service whose first task they wait for.
 #[derive(Debug, Default)]
-pub struct Queue {
+pub struct HeldConnectionQueue {
     services: BTreeMap<Key, ServiceBacklog>,
     connections: usize,
     /// Reports on released connections, with the time of their release.
@@ -32,7 +32,7 @@ struct ServiceBacklog {
     connections: BTreeMap<(u8, SocketAddr, SocketAddr), (Instant, Packet)>,
 }
 
-impl Queue {
+impl HeldConnectionQueue {
     /// Holds a connection; a retransmitted packet replaces the earlier one.
     pub fn hold(&mut self, key: Key, packet: Packet, now: Instant) {
         let waiting = self.services.entry(key).or_insert_with(|| ServiceBacklog {
@@ -41,7 +41,7 @@ impl Queue {
             port: packet.server.port(),
             connections: BTreeMap::new(),
         });
-        let flow = packet.flow();
+        let flow = packet.flow_key();
         if let Some((_, known)) = waiting.connections.get_mut(&flow) {
             *known = packet;
         } else if self.connections < CONNECTIONS_MAX {
@@ -68,7 +68,7 @@ impl Queue {
         let waited = now.saturating_duration_since(waiting.since);
         let report = HeldService {
             waited_ns: i64::try_from(waited.as_nanos()).unwrap_or(i64::MAX).max(1),
-            ..waiting.report(key)
+            ..waiting.to_report(key)
         };
         self.served.push((now, report.clone()));
         let packets = waiting.connections.into_values();
@@ -92,18 +92,18 @@ impl Queue {
     }
 
     /// Returns the reports for the leader: on held and on recently released connections.
-    pub fn report(&mut self, now: Instant) -> Vec<HeldService> {
+    pub fn build_reports(&mut self, now: Instant) -> Vec<HeldService> {
         let is_new = |at: Instant| now.saturating_duration_since(at) < REPORTED_FOR;
         self.served.retain(|(at, _)| is_new(*at));
         let held = self.services.iter();
-        let held = held.map(|(key, waiting)| waiting.report(key));
+        let held = held.map(|(key, waiting)| waiting.to_report(key));
         let served = self.served.iter().map(|(_, report)| report.clone());
         held.chain(served).collect()
     }
 }
 
 impl ServiceBacklog {
-    fn report(&self, (_, service_id): &Key) -> HeldService {
+    fn to_report(&self, (_, service_id): &Key) -> HeldService {
         HeldService {
             service_id: service_id.clone(),
             client: self.first.ip().to_string(),
@@ -131,12 +131,12 @@ mod tests {
 
     #[test]
     fn a_connection_waits_until_a_task_is_ready() {
-        let mut queue = Queue::default();
+        let mut queue = HeldConnectionQueue::default();
         let start = Instant::now();
         queue.hold(key("web"), from(1), start);
         queue.hold(key("web"), from(2), start + SECOND);
         queue.hold(key("web"), from(1), start + SECOND);
-        let held = queue.report(start + SECOND);
+        let held = queue.build_reports(start + SECOND);
         assert_eq!(held.len(), 1);
         assert_eq!((held[0].client.as_str(), held[0].port), ("192.0.2.7", 8080));
         assert_eq!(held[0].waited_ns, 0);
@@ -144,14 +144,14 @@ mod tests {
         let (report, packets) = queue.release(&key("web"), start + 2 * SECOND).unwrap();
         assert_eq!(report.waited_ns, 2_000_000_000);
         assert_eq!(packets, [from(1), from(2)], "each once");
-        assert_eq!(queue.report(start + 3 * SECOND), [report]);
-        assert!(queue.report(start + 9 * SECOND).is_empty());
+        assert_eq!(queue.build_reports(start + 3 * SECOND), [report]);
+        assert!(queue.build_reports(start + 9 * SECOND).is_empty());
         assert!(queue.is_empty());
     }
 
     #[test]
     fn each_connection_has_its_own_limit() {
-        let mut queue = Queue::default();
+        let mut queue = HeldConnectionQueue::default();
         let start = Instant::now();
         queue.hold(key("web"), from(1), start);
         queue.hold(key("web"), from(2), start + 5 * SECOND);
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn many_connections_take_bounded_memory() {
-        let mut queue = Queue::default();
+        let mut queue = HeldConnectionQueue::default();
         let now = Instant::now();
         for port in 1..=u16::MAX {
             queue.hold(key("web"), from(port), now);

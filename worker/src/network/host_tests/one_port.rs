@@ -4,9 +4,9 @@ use super::*;
 use crate::network::{Asked, each_connection};
 
 /// UDP client that never changes its port.
-struct Client(UdpSocket);
+struct FixedPortClient(UdpSocket);
 
-impl Client {
+impl FixedPortClient {
     fn new(space: &Space, server: SocketAddr) -> Self {
         let socket = space.inside(move || {
             let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
@@ -30,7 +30,7 @@ impl Client {
 }
 
 /// Whether the host tracks a UDP connection to `server` that it has not translated.
-fn tracks_untranslated(host: &Host, server: SocketAddr) -> bool {
+fn has_untranslated_connection(host: &Host, server: SocketAddr) -> bool {
     let tracked = host.space.inside(|| {
         let mut all = Vec::new();
         each_connection(|connection| all.extend(Asked::parse(connection))).unwrap();
@@ -47,7 +47,7 @@ fn tracks_untranslated(host: &Host, server: SocketAddr) -> bool {
 fn removed_task_leaves_no_client_hanging() {
     let Some(swarm) = Swarm::new() else { return };
     let server: SocketAddr = format!("{}:8080", swarm.hosts[2].addr).parse().unwrap();
-    let client = Client::new(&swarm.client, server);
+    let client = FixedPortClient::new(&swarm.client, server);
     let first = eventually("an answer", || client.query());
     assert_eq!(client.query(), Ok(first.clone()), "it stays with its task");
 
@@ -77,20 +77,30 @@ fn removed_task_leaves_no_client_hanging() {
         "refused, not ignored"
     );
     let inner = "10.200.1.2:80".parse().unwrap();
-    Client::new(&swarm.web[0], inner).query().unwrap_err();
-    assert!(!tracks_untranslated(&swarm.hosts[0], inner));
+    FixedPortClient::new(&swarm.web[0], inner)
+        .query()
+        .unwrap_err();
+    assert!(!has_untranslated_connection(&swarm.hosts[0], inner));
 
     // Clients that ask for a service before it exists reach it once it does.
     tables.revision = 4;
     tables.backends.clear();
     swarm.tell(&tables);
     let early = [
-        (Client::new(&swarm.client, server), server, &swarm.hosts[2]),
-        (Client::new(&swarm.web[0], inner), inner, &swarm.hosts[0]),
+        (
+            FixedPortClient::new(&swarm.client, server),
+            server,
+            &swarm.hosts[2],
+        ),
+        (
+            FixedPortClient::new(&swarm.web[0], inner),
+            inner,
+            &swarm.hosts[0],
+        ),
     ];
     for (client, server, host) in &early {
         client.query().unwrap_err();
-        assert!(tracks_untranslated(host, *server), "{server}");
+        assert!(has_untranslated_connection(host, *server), "{server}");
     }
     let mut tables = swarm.tables();
     tables.revision = 5;
@@ -108,8 +118,10 @@ fn removed_task_leaves_no_client_hanging() {
     udp.unwrap().published_port = 53;
     swarm.tell(&tables);
     let names = |ip: &str| format!("{ip}:53").parse().unwrap();
-    let client = Client::new(&swarm.client, names(&swarm.hosts[0].addr));
+    let client = FixedPortClient::new(&swarm.client, names(&swarm.hosts[0].addr));
     eventually("an answer to a client", || client.query());
     let gateway = names("10.200.1.1");
-    Client::new(&swarm.web[0], gateway).query().unwrap_err();
+    FixedPortClient::new(&swarm.web[0], gateway)
+        .query()
+        .unwrap_err();
 }

@@ -55,7 +55,7 @@ const TIMEOUT: TimeVal = TimeVal::new(5, 0);
 
 /// Selects the tracked connections that keep clients from a service.
 #[derive(Debug, Default)]
-pub struct StaleFilter {
+pub struct StaleConnectionFilter {
     /// Addresses of removed tasks.
     pub gone: BTreeSet<IpAddr>,
     /// Ports and addresses that have become a service's. Connections that clients opened to them
@@ -63,7 +63,7 @@ pub struct StaleFilter {
     pub opened: OpenedDestinations,
 }
 
-impl StaleFilter {
+impl StaleConnectionFilter {
     /// Whether there is nothing to look for.
     pub fn is_empty(&self) -> bool {
         self.gone.is_empty() && self.opened.is_empty()
@@ -123,7 +123,7 @@ fn tuple_addr(tuple: &[u8], v4: u16, v6: u16) -> Option<IpAddr> {
 }
 
 /// Deletes every tracked connection that `stale` selects; returns their number.
-pub fn delete_stale(stale: &StaleFilter) -> io::Result<usize> {
+pub fn delete_stale_entries(stale: &StaleConnectionFilter) -> io::Result<usize> {
     let own = if stale.opened.is_empty() {
         BTreeSet::new()
     } else {
@@ -131,7 +131,7 @@ pub fn delete_stale(stale: &StaleFilter) -> io::Result<usize> {
     };
     let mut found = Vec::new();
     let netlink =
-        dump_connections(|connection| found.extend(delete_request(connection, stale, &own)))?;
+        dump_connections(|connection| found.extend(build_delete_request(connection, stale, &own)))?;
     for request in &found {
         // No error if the connection has ended in the meantime.
         send(netlink.as_raw_fd(), request, MsgFlags::empty())?;
@@ -146,11 +146,11 @@ pub fn each_connection(look: impl FnMut(&[u8])) -> io::Result<()> {
 
 fn dump_connections(look: impl FnMut(&[u8])) -> io::Result<OwnedFd> {
     let request = build_message(GET, REQUEST | DUMP, 0, 0, &[]);
-    dump(SockProtocol::NetlinkNetFilter, &request, look)
+    netlink_dump(SockProtocol::NetlinkNetFilter, &request, look)
 }
 
 /// Sends a netlink request for a list, and calls `look` with the body of each entry.
-pub(crate) fn dump(
+pub(crate) fn netlink_dump(
     protocol: SockProtocol,
     request: &[u8],
     mut look: impl FnMut(&[u8]),
@@ -203,9 +203,9 @@ pub fn build_message(kind: u16, flags: u16, family: u8, id: u16, attributes: &[u
 }
 
 /// Returns the request that deletes a connection, if `stale` selects it.
-fn delete_request(
+fn build_delete_request(
     connection: &[u8],
-    stale: &StaleFilter,
+    stale: &StaleConnectionFilter,
     own: &BTreeSet<IpAddr>,
 ) -> Option<Vec<u8>> {
     let source = reply_source(connection)?;
@@ -261,15 +261,15 @@ mod tests {
         nest(kind | 0x8000, &nest(ADDRESSES | 0x8000, &addresses))
     }
 
-    fn request(connection: &[u8], stale: &StaleFilter) -> Option<Vec<u8>> {
+    fn request(connection: &[u8], stale: &StaleConnectionFilter) -> Option<Vec<u8>> {
         let own = BTreeSet::from([IpAddr::from([192, 0, 2, 7])]);
-        delete_request(connection, stale, &own)
+        build_delete_request(connection, stale, &own)
     }
 
-    fn gone(addr: impl Into<IpAddr>) -> StaleFilter {
-        StaleFilter {
+    fn gone(addr: impl Into<IpAddr>) -> StaleConnectionFilter {
+        StaleConnectionFilter {
             gone: BTreeSet::from([addr.into()]),
-            ..StaleFilter::default()
+            ..StaleConnectionFilter::default()
         }
     }
 
@@ -300,9 +300,9 @@ mod tests {
     fn connection_predating_a_published_port_is_deleted() {
         let mut after = Ruleset::default();
         after.add_to_map(Table::Ip, "published", "17 . 514", "goto port_17_514");
-        let mut stale = StaleFilter::default();
+        let mut stale = StaleConnectionFilter::default();
         assert!(stale.is_empty());
-        stale.opened.add(&Ruleset::default(), &after);
+        stale.opened.add_from_diff(&Ruleset::default(), &after);
         assert!(!stale.is_empty());
         let client = [10, 0, 0, 9];
         let connection = |server: [u8; 4], port: u16, status: u32| {

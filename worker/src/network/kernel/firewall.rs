@@ -6,7 +6,7 @@
 //! - Containers send DNS queries to the host, which a firewall such as ufw would refuse.
 //! - firewalld refuses traffic of all devices that are in none of its zones.
 
-use crate::network::kernel::{hairpin, ipv6, run, run_for_output};
+use crate::network::kernel::{hairpin, ipv6, run_for_output, run_program};
 use crate::network::plan::chains::{ANNOUNCER_PORT, BRIDGE_PREFIX};
 use crate::network::plan::routes::{SEALED, TUNNEL};
 
@@ -25,7 +25,7 @@ const PASSING: [&str; 6] = [
 ];
 
 /// Returns the matches of the rules that accept incoming traffic, as `iptables -S` prints them.
-fn input_matches() -> [String; 5] {
+fn input_rule_matches() -> [String; 5] {
     [
         "-i skep-+ -p udp -m udp --dport 53".to_owned(),
         "-i skep-+ -p tcp -m tcp --dport 53".to_owned(),
@@ -40,23 +40,23 @@ fn input_matches() -> [String; 5] {
 /// Adds the missing exceptions for our traffic to the host's firewall. Returns a fault if local
 /// containers still cannot reach the ports that are published on the bridge `ingress`.
 pub async fn add_exceptions(ingress: Option<&str>) -> Result<Option<String>, String> {
-    let listed = add_exceptions_with("iptables").await?;
+    let listed = add_iptables_exceptions("iptables").await?;
     if ipv6::has_ipv6() {
-        add_exceptions_with("ip6tables").await?;
+        add_iptables_exceptions("ip6tables").await?;
     }
     add_to_firewalld_zone().await?;
-    Ok(ingress.and_then(|bridge| hairpin::find_fault(&listed, bridge)))
+    Ok(ingress.and_then(|bridge| hairpin::find_blocking_rule(&listed, bridge)))
 }
 
 /// Inserts the missing rules, and returns the list of all rules.
-async fn add_exceptions_with(program: &str) -> Result<String, String> {
+async fn add_iptables_exceptions(program: &str) -> Result<String, String> {
     // A host without iptables has no rules that could drop our traffic.
-    let list = || run(program, &["-w", "5", "-S"], "");
+    let list = || run_program(program, &["-w", "5", "-S"], "");
     let listed = list().await.unwrap_or_default();
     let missing = missing_rules(&listed);
     for rule in &missing {
         let args = format!("-w 5 -I {rule}");
-        run(program, &args.split(' ').collect::<Vec<_>>(), "").await?;
+        run_program(program, &args.split(' ').collect::<Vec<_>>(), "").await?;
     }
     if missing.is_empty() {
         Ok(listed)
@@ -80,7 +80,7 @@ fn missing_rules(listed: &str) -> Vec<String> {
     }
     // The rules are added even if the policy accepts everything, because it may change unnoticed.
     if has_engine || has("-P INPUT DROP") {
-        rules.extend(input_matches().map(|what| format!("INPUT {what} -j ACCEPT")));
+        rules.extend(input_rule_matches().map(|what| format!("INPUT {what} -j ACCEPT")));
     }
     rules.retain(|rule| !has(&format!("-A {rule}")));
     rules
@@ -89,7 +89,7 @@ fn missing_rules(listed: &str) -> Vec<String> {
 /// Reverts [`add_exceptions`], except for zones, whose entries have no effect without the devices.
 pub async fn remove_exceptions() {
     let passing = [OF_ENGINE, "FORWARD"].map(|chain| PASSING.map(|what| format!("{chain} {what}")));
-    let coming = input_matches().map(|what| format!("INPUT {what}"));
+    let coming = input_rule_matches().map(|what| format!("INPUT {what}"));
     for rule in passing.into_iter().flatten().chain(coming) {
         let args = format!("-w 5 -D {rule} -j ACCEPT");
         let args: Vec<&str> = args.split(' ').collect();
@@ -106,26 +106,27 @@ const ZONE: &str = "--zone=trusted";
 /// as not every engine adds them.
 pub async fn add_to_firewalld_zone() -> Result<(), String> {
     let table = ["-t", "list", "table", "inet", "firewalld"];
-    let Ok(listed) = run("nft", &table, "").await else {
+    let Ok(listed) = run_program("nft", &table, "").await else {
         return Ok(());
     };
     let devices = std::fs::read_dir("/proc/sys/net/ipv4/conf");
     let devices = devices.into_iter().flatten().flatten();
     let names = devices.filter_map(|device| device.file_name().into_string().ok());
-    let missing = names.filter(|name| is_ours(name) && !listed.contains(&format!("\"{name}\"")));
+    let missing =
+        names.filter(|name| is_skep_device(name) && !listed.contains(&format!("\"{name}\"")));
     let mut args = vec![ZONE.to_owned()];
     args.extend(missing.map(|name| format!("--change-interface={name}")));
     if args.len() == 1 {
         return Ok(());
     }
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let added = run("firewall-cmd", &args, "").await;
+    let added = run_program("firewall-cmd", &args, "").await;
     added
         .map(drop)
         .map_err(|why| format!("cannot allow swarm network traffic in firewalld: {why}"))
 }
 
-fn is_ours(device: &str) -> bool {
+fn is_skep_device(device: &str) -> bool {
     [TUNNEL, SEALED, "skepwg"].contains(&device) || device.starts_with(BRIDGE_PREFIX)
 }
 

@@ -15,7 +15,7 @@ struct Packet<'a> {
 
 /// Returns the fault if the rules, as `iptables -S` lists them, drop such connections to tasks on the
 /// bridge `ingress`. Rules with conditions beyond devices and connection state are ignored.
-pub fn find_fault(listed: &str, ingress: &str) -> Option<String> {
+pub fn find_blocking_rule(listed: &str, ingress: &str) -> Option<String> {
     let is_engines = |word: &&str| *word == "docker0" || word.starts_with("br-");
     let mut bridges: Vec<&str> = listed.split_whitespace().filter(is_engines).collect();
     bridges.sort_unstable();
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn the_rule_that_drops_a_request_or_its_reply_is_named() {
         let rule = |listed: &str| {
-            let fault = find_fault(listed, "skep-in")?;
+            let fault = find_blocking_rule(listed, "skep-in")?;
             fault.split('\'').nth(2).map(str::to_owned)
         };
         assert_eq!(rule(ISOLATION).unwrap(), "-A STAGE-2 -o docker0 -j DROP");

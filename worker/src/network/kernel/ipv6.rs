@@ -47,7 +47,7 @@ pub fn drop_missing_bridges(wanted: &mut KernelState) {
 
 /// Returns the sysctl settings for forwarding, and those of the tunnel or a bridge. Omits missing
 /// ones, because a device whose MTU is too small for IPv6 has none.
-pub fn sysctls(device: &str) -> Vec<(PathBuf, &'static str)> {
+pub fn required_sysctls(device: &str) -> Vec<(PathBuf, &'static str)> {
     let root = Path::new(SETTINGS);
     let own = root.join("conf").join(device);
     let mut settings = vec![
@@ -70,7 +70,7 @@ pub fn sysctls(device: &str) -> Vec<(PathBuf, &'static str)> {
 /// address detection. Detection takes up to two seconds from the first container on, in which the
 /// kernel neither answers for the addresses nor asks for a neighbour; but the leader assigns each
 /// address only once.
-pub fn nodad_commands(bridge: &str, link: &Value) -> String {
+pub fn disable_dad_commands(bridge: &str, link: &Value) -> String {
     let tentative = addr_infos(link).filter(|addr| has_flag(addr, "tentative"));
     let commands = tentative.filter_map(|addr| {
         let length = addr.get("prefixlen")?.as_u64()?;
@@ -83,7 +83,7 @@ pub fn nodad_commands(bridge: &str, link: &Value) -> String {
 /// Lets devices that have their address from router advertisements keep accepting them. With
 /// forwarding on, Linux ignores advertisements unless `accept_ra` is 2, and the host would lose
 /// its address.
-pub fn keep_accepting_ra(links: &[Value]) -> io::Result<()> {
+pub fn keep_accepting_router_adverts(links: &[Value]) -> io::Result<()> {
     for link in links {
         let name = str_field(link, "ifname").unwrap_or_default();
         let accepts = format!("{SETTINGS}/conf/{name}/accept_ra");

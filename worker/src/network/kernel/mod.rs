@@ -24,7 +24,7 @@ use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Ruleset, Table, removal_script};
 pub use crate::network::plan::routes::str_field;
 use crate::network::plan::routes::{self, CommandBatches, TUNNEL, is_encrypted_route};
-use crate::network::plan::tunnel_addr::{mac_of, source_addr};
+use crate::network::plan::tunnel_addr::{source_addr, tunnel_mac};
 
 /// Timeout for one run of `ip`, `nft` or another tool.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -52,7 +52,7 @@ impl ObservedState {
         let frames = ["-j", "fdb", "show", "dev", TUNNEL];
         let table = async |table: Table| {
             let family = table.family();
-            let listed = run("nft", &["-jp", "list", "table", family, "skep"], "").await;
+            let listed = run_program("nft", &["-jp", "list", "table", family, "skep"], "").await;
             Ruleset::parse(table, &serde_json::from_str(&listed.ok()?).ok()?)
         };
         let of_ipv6 = async {
@@ -68,7 +68,7 @@ impl ObservedState {
             table(Table::Bridge),
             table(Table::Ip),
             run_for_output("ip", &["-force", "-j", "-d", "-batch", "-"], &questions),
-            run("bridge", &frames, ""),
+            run_program("bridge", &frames, ""),
             of_ipv6,
         );
         let mut rows = parse_json_rows(&rows?.stdout);
@@ -89,7 +89,7 @@ impl ObservedState {
         })
     }
 
-    fn link(&self, name: &str) -> Option<&Value> {
+    fn find_link(&self, name: &str) -> Option<&Value> {
         let named = |link: &&Value| str_field(link, "ifname") == Some(name);
         self.links.iter().find(named)
     }
@@ -100,7 +100,7 @@ impl ObservedState {
     }
 
     /// Returns the MTU of containers, whose packets have to fit through the tunnel.
-    pub fn mtu(&self, here: &LocalHost, with_ipv6: bool) -> u32 {
+    pub fn container_mtu(&self, here: &LocalHost, with_ipv6: bool) -> u32 {
         let carrier = here.addr.and_then(|addr| self.underlay_device(addr));
         let mtu = carrier.and_then(link_mtu);
         mtu.unwrap_or(MTU_DEFAULT)
@@ -118,7 +118,7 @@ impl ObservedState {
         let least = if here.ipv6 { ipv6::MTU_MIN } else { 0 };
         let mtu = underlay_mtu.saturating_sub(tunnel_overhead(here));
         let mtu = mtu.max(least);
-        let (mac, port) = (mac_of(addr), here.port);
+        let (mac, port) = (tunnel_mac(addr), here.port);
         // Omits an address that this host does not have itself, because NAT sets it on the way. An
         // IPv6 address is kept, or the tunnel would use IPv4.
         let is_own = carrier.is_some() || addr.is_ipv6();
@@ -129,7 +129,7 @@ impl ObservedState {
             set.push_str(&format!("addr replace {speaker}/48 dev {TUNNEL} nodad\n"));
         }
         let mut lines = String::new();
-        if let Some(link) = self.link(TUNNEL) {
+        if let Some(link) = self.find_link(TUNNEL) {
             let data = link.pointer("/linkinfo/info_data");
             let number = |key| data.and_then(|data| data.get(key)?.as_u64());
             if number("id") == Some(TUNNEL_ID.into())
@@ -161,7 +161,7 @@ impl ObservedState {
                 .retain(|place, way| !is_new || place.outlives_tunnel() || is_encrypted_route(way));
         }
         if here.ipv6 {
-            let listening = ipv6::keep_accepting_ra(&self.links);
+            let listening = ipv6::keep_accepting_router_adverts(&self.links);
             listening
                 .map_err(|error| format!("cannot keep accepting router advertisements: {error}"))?;
         }
@@ -205,14 +205,14 @@ fn tunnel_overhead(here: &LocalHost) -> u32 {
 }
 
 /// Configures the bridge ports of containers that were just started.
-pub async fn configure_new_ports() -> Result<(), String> {
-    let links = run("ip", &["-j", "-d", "link", "show", "type", "veth"], "").await?;
+pub async fn configure_new_bridge_ports() -> Result<(), String> {
+    let links = run_program("ip", &["-j", "-d", "link", "show", "type", "veth"], "").await?;
     enable_hairpin(&parse_json_rows(links.as_bytes())).await
 }
 
 /// Configures a new bridge to answer for addresses that are elsewhere, before containers join it.
 pub async fn configure_new_bridge(name: &str) -> Result<(), String> {
-    let listed = run("ip", &["-j", "addr", "show", "dev", name], "").await?;
+    let listed = run_program("ip", &["-j", "addr", "show", "dev", name], "").await?;
     for link in parse_json_rows(listed.as_bytes()) {
         configure_bridge(name, &link).await?;
     }
@@ -220,7 +220,7 @@ pub async fn configure_new_bridge(name: &str) -> Result<(), String> {
 }
 
 async fn configure_bridge(name: &str, link: &Value) -> Result<(), String> {
-    let mut lines = ipv6::nodad_commands(name, link);
+    let mut lines = ipv6::disable_dad_commands(name, link);
     if str_field(link, "address") != Some(BRIDGE_MAC) {
         lines.push_str(&format!("link set dev {name} address {BRIDGE_MAC}\n"));
     }
@@ -252,7 +252,7 @@ pub fn apply_sysctls(device: &str, is_bridge: bool) -> Result<(), String> {
         ]);
     }
     if ipv6::has_ipv6() {
-        wanted.extend(ipv6::sysctls(device));
+        wanted.extend(ipv6::required_sysctls(device));
     }
     for (path, value) in wanted {
         let failed = |error| format!("cannot set {} to {value}: {error}", path.display());
@@ -266,30 +266,30 @@ pub fn apply_sysctls(device: &str, is_bridge: bool) -> Result<(), String> {
 /// Changes the kernel's state from `old` to `new`. Make-before-break: new routes exist before
 /// connections use them, and old ones until none does.
 pub async fn apply_diff(old: &KernelState, new: &KernelState) -> Result<(), String> {
-    run_batches(routes::add_commands(&old.paths, &new.paths)).await?;
+    run_batches(routes::commands_to_add(&old.paths, &new.paths)).await?;
     run_nft(&old.rules.diff_script(&new.rules)).await?;
-    run_batches(routes::remove_commands(&old.paths, &new.paths)).await
+    run_batches(routes::commands_to_remove(&old.paths, &new.paths)).await
 }
 
 /// Applies a change like [`apply_diff`], but recreates our nftables tables atomically, whatever is in
 /// them.
-pub async fn replace(old: &KernelState, new: &KernelState) -> Result<(), String> {
-    run_batches(routes::add_commands(&old.paths, &new.paths)).await?;
-    run("nft", &["-f", "-"], &new.rules.recreate_script()).await?;
-    run_batches(routes::remove_commands(&old.paths, &new.paths)).await
+pub async fn replace_state(old: &KernelState, new: &KernelState) -> Result<(), String> {
+    run_batches(routes::commands_to_add(&old.paths, &new.paths)).await?;
+    run_program("nft", &["-f", "-"], &new.rules.recreate_script()).await?;
+    run_batches(routes::commands_to_remove(&old.paths, &new.paths)).await
 }
 
 /// Removes all our rules, routes and devices from the kernel.
-pub async fn clear() -> Result<(), String> {
+pub async fn clear_state() -> Result<(), String> {
     let found = ObservedState::read().await?;
     run_nft(&(removal_script(Table::Bridge) + &removal_script(Table::Ip))).await?;
     if ipv6::has_ipv6() {
         run_nft(&removal_script(Table::Ip6)).await?;
     }
     let none = routes::Entries::new();
-    run_batches(routes::remove_commands(&found.paths, &none)).await?;
-    if found.link(TUNNEL).is_some() {
-        run("ip", &["link", "del", "dev", TUNNEL], "").await?;
+    run_batches(routes::commands_to_remove(&found.paths, &none)).await?;
+    if found.find_link(TUNNEL).is_some() {
+        run_program("ip", &["link", "del", "dev", TUNNEL], "").await?;
     }
     remove_wireguard().await?;
     firewall::remove_exceptions().await;
@@ -300,7 +300,7 @@ pub async fn clear() -> Result<(), String> {
 pub async fn remove_wireguard() -> Result<(), String> {
     for device in [routes::SEALED, routes::WIREGUARD] {
         if Path::new("/proc/sys/net/ipv4/conf").join(device).exists() {
-            run("ip", &["link", "del", "dev", device], "").await?;
+            run_program("ip", &["link", "del", "dev", device], "").await?;
         }
     }
     Ok(())
@@ -325,29 +325,29 @@ async fn run_nft(script: &str) -> Result<(), String> {
 /// Feeds a script to a program, unless it is empty.
 pub async fn run_script(program: &str, args: &[&str], script: &str) -> Result<(), String> {
     if !script.is_empty() {
-        run(program, args, script).await?;
+        run_program(program, args, script).await?;
     }
     Ok(())
 }
 
 /// Adds the IPv6 proxy neighbour entries of a new bridge.
 pub async fn add_proxy_neighbours(paths: &routes::Entries) -> Result<(), String> {
-    run_batches(routes::add_commands(&routes::Entries::new(), paths)).await
+    run_batches(routes::commands_to_add(&routes::Entries::new(), paths)).await
 }
 
 /// Runs a program, and returns its output if it succeeds.
-pub async fn run(program: &str, args: &[&str], input: &str) -> Result<String, String> {
+pub async fn run_program(program: &str, args: &[&str], input: &str) -> Result<String, String> {
     let output = run_for_output(program, args, input).await?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let why = first_error(&String::from_utf8_lossy(&output.stderr));
+    let why = first_error_line(&String::from_utf8_lossy(&output.stderr));
     Err(format!("{program} {}: {why}", args.join(" ")))
 }
 
 /// Returns the first error that a program has printed. nft names a line of its input by number, which
 /// nobody can look up, so the beginning of that line is added.
-fn first_error(said: &str) -> String {
+fn first_error_line(said: &str) -> String {
     let mut lines = said.lines();
     let first = lines.next().unwrap_or("no reason given");
     match lines.next().filter(|_| first.starts_with("/dev/stdin:")) {

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use nix::sched::{CloneFlags, setns};
 use tokio::sync::oneshot;
 
-use super::conntrack::{self, StaleFilter};
-use super::run;
+use super::conntrack::{self, StaleConnectionFilter};
+use super::run_program;
 
 /// Address of the engine's resolver in every container on a user-defined network.
 pub const ENGINE_RESOLVER: SocketAddr =
@@ -80,21 +80,23 @@ impl Namespace {
     pub async fn redirect_dns(&self) -> io::Result<()> {
         let (pid, fd) = (std::process::id(), self.0.as_raw_fd());
         let net = format!("--net=/proc/{pid}/fd/{fd}");
-        let applied = run("nsenter", &[&net, "nft", "-f", "-"], &redirect_script()).await;
+        let applied =
+            run_program("nsenter", &[&net, "nft", "-f", "-"], &dns_redirect_script()).await;
         applied.map_err(io::Error::other)?;
         // Clients that keep their socket, as nginx does, would stay with the engine's resolver.
-        let stale = StaleFilter {
+        let stale = StaleConnectionFilter {
             gone: [ENGINE_RESOLVER.ip()].into(),
-            ..StaleFilter::default()
+            ..StaleConnectionFilter::default()
         };
-        self.enter(move || conntrack::delete_stale(&stale)).await?;
+        self.enter(move || conntrack::delete_stale_entries(&stale))
+            .await?;
         Ok(())
     }
 }
 
 /// Returns the nftables script. Its NAT chain runs just before the engine's. Once the kernel refuses
 /// a query because no daemon listens, the set `down` hands all further ones back to the engine.
-fn redirect_script() -> String {
+fn dns_redirect_script() -> String {
     let (engine, relay) = (ENGINE_RESOLVER.ip(), RELAY.ip());
     format!(
         "add table ip skep

@@ -88,8 +88,8 @@ impl ChangeMonitor {
     pub async fn wait_for_external_change(&self) -> io::Result<()> {
         loop {
             let heard = tokio::select! {
-                ready = self.routes.readable() => ready.and_then(|()| read(&self.routes, is_routing_change)),
-                ready = self.rules.readable() => ready.and_then(|()| read(&self.rules, is_ruleset_change)),
+                ready = self.routes.readable() => ready.and_then(|()| drain_notifications(&self.routes, is_routing_change)),
+                ready = self.rules.readable() => ready.and_then(|()| drain_notifications(&self.rules, is_ruleset_change)),
             }?;
             if heard.is_foreign {
                 return Ok(());
@@ -102,16 +102,19 @@ impl ChangeMonitor {
 }
 
 #[derive(Default)]
-struct ReadSummary {
+struct NotificationSummary {
     count: usize,
     /// Whether another process changed our rules, routes or devices.
     is_foreign: bool,
 }
 
 /// Reads all pending notifications.
-fn read(netlink: &UnixDatagram, is_ours: fn(u16, &[u8]) -> bool) -> io::Result<ReadSummary> {
+fn drain_notifications(
+    netlink: &UnixDatagram,
+    is_ours: fn(u16, &[u8]) -> bool,
+) -> io::Result<NotificationSummary> {
     let mut buffer = vec![0; BUFFER_BYTES];
-    let mut heard = ReadSummary::default();
+    let mut heard = NotificationSummary::default();
     loop {
         let length = match netlink.try_recv(&mut buffer) {
             Ok(length) => length,

@@ -64,10 +64,10 @@ fn rules(ports: &[(u32, u32, &str)]) -> KernelState {
 fn rejected_rule_is_reported() {
     let error = "/dev/stdin:5:1-3: Error: Could not process rule: Operation not supported";
     let rule = format!("add rule ip skep own {}", "x".repeat(5000));
-    let told = first_error(&format!("{error}\n{rule}\n^^^\n"));
+    let told = first_error_line(&format!("{error}\n{rule}\n^^^\n"));
     assert_eq!(told, format!("{error}, in: {}", &rule[..160]));
     assert_eq!(
-        first_error("No such device\nCommand failed\n"),
+        first_error_line("No such device\nCommand failed\n"),
         "No such device"
     );
 }
@@ -109,7 +109,9 @@ fn published_ports_change_in_place() {
     let space = Space::new();
     let changes = space.inside(move || {
         runtime().block_on(async {
-            replace(&KernelState::default(), &older).await.unwrap();
+            replace_state(&KernelState::default(), &older)
+                .await
+                .unwrap();
             let mut has = older;
             for want in steps {
                 apply_diff(&has, &want).await.unwrap();

@@ -197,7 +197,7 @@ impl NameIndex {
         (!owner.task_id.is_empty()).then_some(owner.task_id.as_str())
     }
 
-    fn group(&self, network_id: &str, service_id: &str) -> Option<&Group> {
+    fn service_group(&self, network_id: &str, service_id: &str) -> Option<&Group> {
         let key = (network_id.to_owned(), service_id.to_owned());
         self.tables.backends.get(&key)
     }
@@ -205,7 +205,7 @@ impl NameIndex {
     /// Returns the stack of the task that sent the DNS query, if it has one.
     fn client_stack(&self, asker: QuerySource<'_>) -> Option<&str> {
         let sender = self.networks.get(asker.network)?.owners.get(&asker.addr)?;
-        let group = self.group(asker.network, &sender.service_id)?;
+        let group = self.service_group(asker.network, &sender.service_id)?;
         let stack = group.service.owner.as_str();
         (!stack.is_empty()).then_some(stack)
     }
@@ -225,7 +225,7 @@ impl NameIndex {
 
     /// Returns the addresses of `name` for the client; `None` if the name is unknown here. `name`
     /// is in lower case and has no trailing dot.
-    pub fn find(&self, asker: QuerySource<'_>, name: &str) -> Option<Vec<IpAddr>> {
+    pub fn find_addrs(&self, asker: QuerySource<'_>, name: &str) -> Option<Vec<IpAddr>> {
         let networks = self.client_networks(asker);
         let named: Vec<_> = networks.filter(|network| !network.ingress).collect();
         // No other stack on a shared network can take over the names of the client's own.
@@ -262,7 +262,7 @@ impl NameIndex {
         let slot = index.parse::<u64>().ok()?.checked_add(1)?;
         let services = self.networks.get(network_id)?.services.get(service)?;
         services.keys().find_map(|service_id| {
-            let group = self.group(network_id, service_id)?;
+            let group = self.service_group(network_id, service_id)?;
             // Services of the namespace `default` are in no stack.
             let names = [
                 format!("{stack}_{workload}.{slot}"),
@@ -282,7 +282,7 @@ impl NameIndex {
         let names = self.networks.get(network_id)?;
         let called = |name: &str| {
             let service_ids = names.services.get(name)?.keys();
-            let groups = service_ids.filter_map(|id| self.group(network_id, id));
+            let groups = service_ids.filter_map(|id| self.service_group(network_id, id));
             let groups =
                 groups.filter(|group| stack.is_none_or(|stack| group.service.owner == stack));
             Some(groups.collect::<Vec<&Group>>()).filter(|groups| !groups.is_empty())
@@ -315,7 +315,7 @@ impl NameIndex {
             .find(|network| contains_addr(network, addr))?;
         let name = || {
             let owner = self.networks.get(&network.id)?.owners.get(&addr)?;
-            let group = self.group(&network.id, &owner.service_id)?;
+            let group = self.service_group(&network.id, &owner.service_id)?;
             if owner.task_id.is_empty() {
                 return Some(format!("{}.{}", group.service.service_name, network.name));
             }

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use super::index::QuerySource;
 use super::response::{Reply, error_response, handle_query};
 use super::upstream::{read_message, write_message};
-use super::{Faults, Shared};
+use super::{DnsServerState, Faults};
 use crate::publish::publish_fault;
 
 /// Interval between attempts to listen on an address.
@@ -57,7 +57,7 @@ pub trait Resolver: Send + Sync + 'static {
 #[derive(Debug)]
 pub(super) struct NetworkResolver {
     network: String,
-    shared: Arc<Shared>,
+    shared: Arc<DnsServerState>,
 }
 
 impl Listener {
@@ -65,7 +65,7 @@ impl Listener {
     pub fn start(
         network: String,
         addr: SocketAddr,
-        shared: Arc<Shared>,
+        shared: Arc<DnsServerState>,
         faults: watch::Sender<Faults>,
     ) -> Self {
         let resolver = Arc::new(NetworkResolver::new(network, shared));
@@ -169,22 +169,22 @@ impl Resolver for NetworkResolver {
         if self.is_new_client(from) {
             Reply::Forward
         } else {
-            self.reply(from, question, true)
+            self.build_reply(from, question, true)
         }
     }
 
     async fn resolve_query(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
         self.wait_for_client(from).await;
-        match self.reply(from, question, is_udp) {
+        match self.build_reply(from, question, is_udp) {
             Reply::Answer(answer) => Some(answer),
-            Reply::Forward => self.forward(from, question, is_udp).await,
+            Reply::Forward => self.forward_upstream(from, question, is_udp).await,
             Reply::Nothing => None,
         }
     }
 }
 
 impl NetworkResolver {
-    pub fn new(network: String, shared: Arc<Shared>) -> Self {
+    pub fn new(network: String, shared: Arc<DnsServerState>) -> Self {
         Self { network, shared }
     }
 
@@ -195,7 +195,7 @@ impl NetworkResolver {
         }
     }
 
-    pub fn reply(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Reply {
+    pub fn build_reply(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Reply {
         let index = self.shared.index.read();
         handle_query(&index, self.query_source(from), question, is_udp)
     }
@@ -233,7 +233,12 @@ impl NetworkResolver {
         self.is_pending_client(from) && !self.shared.timed_out.lock().contains(&from)
     }
 
-    async fn forward(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
+    async fn forward_upstream(
+        &self,
+        from: IpAddr,
+        question: &[u8],
+        is_udp: bool,
+    ) -> Option<Vec<u8>> {
         let client = self.query_source(from);
         let task_id = self
             .shared

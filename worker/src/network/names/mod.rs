@@ -28,8 +28,8 @@ use tokio::sync::watch;
 use self::index::NameIndex;
 use self::listener::Listener;
 pub use self::nameservers::Nameservers;
-use self::relay::Containers;
-use self::upstream::Upstream;
+use self::relay::RelayRegistry;
+use self::upstream::UpstreamResolvers;
 use crate::network::tables::Tables;
 use crate::runtime::RESOLV_CONF;
 
@@ -38,7 +38,7 @@ const PORT: u16 = 53;
 
 /// State shared by all DNS listeners.
 #[derive(Debug)]
-struct Shared {
+struct DnsServerState {
     index: RwLock<NameIndex>,
     /// Notifies of changes of the index of names.
     news: watch::Sender<()>,
@@ -47,7 +47,7 @@ struct Shared {
     timed_out: Mutex<BTreeSet<IpAddr>>,
     /// Which revision of the network tables the kernel's state has reached.
     report: watch::Receiver<NetworkReport>,
-    upstream: Upstream,
+    upstream: UpstreamResolvers,
     nameservers: Arc<Nameservers>,
 }
 
@@ -58,9 +58,9 @@ pub async fn run(
     report: watch::Receiver<NetworkReport>,
     nameservers: Arc<Nameservers>,
     faults: watch::Sender<Faults>,
-    containers: Arc<Containers>,
+    containers: Arc<RelayRegistry>,
 ) {
-    let beyond = (Upstream::new(RESOLV_CONF.into()), nameservers);
+    let beyond = (UpstreamResolvers::new(RESOLV_CONF.into()), nameservers);
     serve((tables, report), beyond, faults, containers, PORT).await;
 }
 
@@ -69,12 +69,12 @@ pub type Faults = BTreeMap<(SocketAddr, &'static str), String>;
 
 async fn serve(
     (tables, report): (watch::Receiver<Tables>, watch::Receiver<NetworkReport>),
-    (upstream, nameservers): (Upstream, Arc<Nameservers>),
+    (upstream, nameservers): (UpstreamResolvers, Arc<Nameservers>),
     faults: watch::Sender<Faults>,
-    containers: Arc<Containers>,
+    containers: Arc<RelayRegistry>,
     port: u16,
 ) {
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(DnsServerState {
         index: RwLock::default(),
         news: watch::Sender::default(),
         timed_out: Mutex::default(),
@@ -89,7 +89,7 @@ async fn serve(
 }
 
 async fn serve_gateways(
-    shared: Arc<Shared>,
+    shared: Arc<DnsServerState>,
     mut tables: watch::Receiver<Tables>,
     faults: watch::Sender<Faults>,
     port: u16,
@@ -97,7 +97,7 @@ async fn serve_gateways(
     let mut listeners: BTreeMap<(String, SocketAddr), Listener> = BTreeMap::new();
     loop {
         let now = tables.borrow_and_update().clone();
-        let wanted = gateways(&now, port);
+        let wanted = gateway_addrs(&now, port);
         shared.index.write().update(now);
         shared.timed_out.lock().clear();
         shared.news.send_replace(());
@@ -121,7 +121,7 @@ async fn serve_gateways(
 
 /// Returns the IPv4 gateway addresses of all networks; they are the same on every host. The
 /// engine's resolvers query them for both address families.
-fn gateways(tables: &Tables, port: u16) -> Vec<(String, SocketAddr)> {
+fn gateway_addrs(tables: &Tables, port: u16) -> Vec<(String, SocketAddr)> {
     let mut gateways = Vec::new();
     for network in tables.networks.values() {
         for subnet in &network.subnets {

@@ -17,7 +17,7 @@ pub struct Nameservers {
 
 impl Nameservers {
     /// Adds the DNS servers of tasks restored after a restart.
-    pub fn add_restored<'a>(&self, assignments: impl Iterator<Item = &'a Assignment>) {
+    pub fn add_restored_tasks<'a>(&self, assignments: impl Iterator<Item = &'a Assignment>) {
         let mut held = self.tasks.write();
         held.extend(assignments.filter_map(task_servers));
     }

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Shared;
+use super::DnsServerState;
 use super::listener::{NetworkResolver, Resolver, serve_tcp, serve_udp};
 use super::response::{PROBE, Reply, queried_name};
 use super::upstream::{exchange_udp, read_message, write_message};
@@ -63,7 +63,7 @@ pub enum RelayCandidate {
 
 /// This host's containers, as the engine reports them.
 #[derive(Debug)]
-pub struct Containers {
+pub struct RelayRegistry {
     /// Running containers that are not tasks.
     pub standalone: watch::Sender<BTreeMap<Process, NetworkMember>>,
     /// Why containers cannot resolve the swarm's names.
@@ -72,7 +72,7 @@ pub struct Containers {
     arrivals: Mutex<mpsc::Receiver<RelayCandidate>>,
 }
 
-impl Default for Containers {
+impl Default for RelayRegistry {
     fn default() -> Self {
         let (arrive, arrivals) = mpsc::channel(ARRIVALS_MAX);
         Self {
@@ -84,9 +84,9 @@ impl Default for Containers {
     }
 }
 
-impl Containers {
+impl RelayRegistry {
     /// Reports a container that may need a relay.
-    pub fn announce(&self, arrival: RelayCandidate) {
+    pub fn announce_candidate(&self, arrival: RelayCandidate) {
         if let Err(error) = self.arrive.try_send(arrival) {
             tracing::warn!(%error, "cannot check whether a container needs a DNS relay");
         }
@@ -102,7 +102,7 @@ impl Containers {
 }
 
 /// Runs a relay for each container that needs one, until it is aborted.
-pub(super) async fn serve(shared: Arc<Shared>, containers: Arc<Containers>) {
+pub(super) async fn serve(shared: Arc<DnsServerState>, containers: Arc<RelayRegistry>) {
     let mut arrivals = containers.arrivals.lock().await;
     let mut standalone = containers.standalone.subscribe();
     standalone.mark_changed();
@@ -122,7 +122,7 @@ pub(super) async fn serve(shared: Arc<Shared>, containers: Arc<Containers>) {
         running.retain(|_, relay| !relay.is_finished());
         for (process, task) in found {
             running.entry(process).or_insert_with_key(|process| {
-                let client = Client {
+                let client = RelayedContainer {
                     process: process.clone(),
                     task,
                     containers: containers.clone(),
@@ -136,24 +136,24 @@ pub(super) async fn serve(shared: Arc<Shared>, containers: Arc<Containers>) {
 
 /// The container that a relay serves.
 #[derive(Debug, Clone)]
-struct Client {
+struct RelayedContainer {
     process: Process,
     /// Set for a task, whose networks never change.
     task: Option<NetworkMember>,
-    containers: Arc<Containers>,
+    containers: Arc<RelayRegistry>,
     /// When to stop waiting for its networks.
     known_by: Instant,
 }
 
-impl Client {
+impl RelayedContainer {
     /// Returns its place on the swarm's networks; `None` if it is on none.
-    fn member(&self) -> Option<NetworkMember> {
+    fn network_member(&self) -> Option<NetworkMember> {
         let standalone = self.containers.standalone.borrow();
         let found = self.task.as_ref().or_else(|| standalone.get(&self.process));
         found.cloned()
     }
 
-    /// Like [`Self::member`], but waits for a container that is starting, because it may take a first
+    /// Like [`Self::network_member`], but waits for a container that is starting, because it may take a first
     /// NXDOMAIN as final.
     async fn wait_for_member(&self) -> Option<NetworkMember> {
         if self.task.is_none() {
@@ -161,12 +161,12 @@ impl Client {
             let listed = standalone.wait_for(|members| members.contains_key(&self.process));
             let _ = timeout_at(self.known_by, listed).await;
         }
-        self.member()
+        self.network_member()
     }
 }
 
 /// Keeps a container's relay working until the container ends, and reports when it does not.
-async fn supervise_relay(client: Client, shared: Arc<Shared>) {
+async fn supervise_relay(client: RelayedContainer, shared: Arc<DnsServerState>) {
     let (process, containers) = (&client.process, &client.containers);
     if client.task.is_some() && !engine_withholds_queries(process).await {
         return;
@@ -176,7 +176,10 @@ async fn supervise_relay(client: Client, shared: Arc<Shared>) {
     while process.is_alive() || containers.standalone.borrow().contains_key(process) {
         let error = ensure_relay(&mut open, &client, &shared).await.err();
         // The first failure may be the container's end.
-        let lasting = error.as_ref().filter(|_| has_failed).zip(client.member());
+        let lasting = error
+            .as_ref()
+            .filter(|_| has_failed)
+            .zip(client.network_member());
         let fault = lasting.map(|(error, NetworkMember { name, .. })| {
             format!("container {name} cannot resolve the swarm's names: {error}")
         });
@@ -195,19 +198,21 @@ async fn supervise_relay(client: Client, shared: Arc<Shared>) {
 /// Opens a relay, or probes the open one and restores its rules.
 async fn ensure_relay(
     open: &mut Option<(Namespace, JoinSet<()>)>,
-    client: &Client,
-    shared: &Arc<Shared>,
+    client: &RelayedContainer,
+    shared: &Arc<DnsServerState>,
 ) -> io::Result<()> {
     let Some((namespace, _)) = open.as_ref() else {
         let namespace = Namespace::open(&client.process)?;
-        let servers = listen(&namespace, client, shared).await?;
+        let servers = start_relay_listeners(&namespace, client, shared).await?;
         return open.insert((namespace, servers)).0.redirect_dns().await;
     };
-    if client.member().is_none() || matches!(probe(namespace).await, Ok(ProbeResult::Answered)) {
+    if client.network_member().is_none()
+        || matches!(probe_relay(namespace).await, Ok(ProbeResult::Answered))
+    {
         return Ok(());
     }
     namespace.redirect_dns().await?;
-    let why = match probe(namespace).await {
+    let why = match probe_relay(namespace).await {
         Ok(ProbeResult::Answered) => return Ok(()),
         Ok(_) => "another DNS server responded".to_owned(),
         Err(error) => error.to_string(),
@@ -219,16 +224,16 @@ async fn ensure_relay(
 }
 
 /// Starts to answer at [`RELAY`], until the result is dropped.
-async fn listen(
+async fn start_relay_listeners(
     namespace: &Namespace,
-    client: &Client,
-    shared: &Arc<Shared>,
+    client: &RelayedContainer,
+    shared: &Arc<DnsServerState>,
 ) -> io::Result<JoinSet<()>> {
     let tcp = namespace.enter(|| std::net::TcpListener::bind(RELAY));
     let tcp = tcp.await?;
     tcp.set_nonblocking(true)?;
     let tcp = TcpListener::from_std(tcp)?;
-    let udp = udp_socket(namespace, (RELAY.ip(), RELAY.port())).await?;
+    let udp = bind_udp_socket(namespace, (RELAY.ip(), RELAY.port())).await?;
     let relay = Arc::new(Relay {
         client: client.clone(),
         namespace: namespace.clone(),
@@ -241,7 +246,7 @@ async fn listen(
     Ok(servers)
 }
 
-async fn udp_socket(namespace: &Namespace, addr: (IpAddr, u16)) -> io::Result<UdpSocket> {
+async fn bind_udp_socket(namespace: &Namespace, addr: (IpAddr, u16)) -> io::Result<UdpSocket> {
     let socket = namespace.enter(move || std::net::UdpSocket::bind(addr));
     let socket = socket.await?;
     socket.set_nonblocking(true)?;
@@ -257,13 +262,13 @@ enum ProbeResult {
     Unknown,
 }
 
-async fn probe(namespace: &Namespace) -> io::Result<ProbeResult> {
+async fn probe_relay(namespace: &Namespace) -> io::Result<ProbeResult> {
     let mut query = Packet::new_query(0);
     let name = Name::new_unchecked(PROBE);
     let question = Question::new(name, TYPE::A.into(), CLASS::IN.into(), false);
     query.questions.push(question);
     let query = query.build_bytes_vec().map_err(io::Error::other)?;
-    let socket = udp_socket(namespace, (Ipv4Addr::LOCALHOST.into(), 0)).await?;
+    let socket = bind_udp_socket(namespace, (Ipv4Addr::LOCALHOST.into(), 0)).await?;
     let answer = exchange_udp(&socket, ENGINE_RESOLVER, &query);
     let answer = timeout(super::listener::INTRODUCTION_TIMEOUT * 2, answer).await;
     let answer = answer.map_err(|_| io::Error::other("no response"))??;
@@ -278,7 +283,7 @@ async fn probe(namespace: &Namespace) -> io::Result<ProbeResult> {
 /// Whether the engine keeps a container's queries for plain names to itself.
 async fn engine_withholds_queries(process: &Process) -> bool {
     match Namespace::open(process) {
-        Ok(namespace) => matches!(probe(&namespace).await, Ok(ProbeResult::Withheld)),
+        Ok(namespace) => matches!(probe_relay(&namespace).await, Ok(ProbeResult::Withheld)),
         Err(_) => false,
     }
 }
@@ -286,9 +291,9 @@ async fn engine_withholds_queries(process: &Process) -> bool {
 /// Answers the queries of one container.
 #[derive(Debug)]
 struct Relay {
-    client: Client,
+    client: RelayedContainer,
     namespace: Namespace,
-    shared: Arc<Shared>,
+    shared: Arc<DnsServerState>,
     room: Semaphore,
 }
 
@@ -301,7 +306,7 @@ impl Relay {
         }
         let resolver = NetworkResolver::new(member.network_id, self.shared.clone());
         resolver.wait_for_client(member.addr).await;
-        let Reply::Answer(answer) = resolver.reply(member.addr, question, is_udp) else {
+        let Reply::Answer(answer) = resolver.build_reply(member.addr, question, is_udp) else {
             return None;
         };
         match header_buffer::rcode(&answer) {
@@ -315,7 +320,7 @@ impl Relay {
     async fn query_engine(&self, question: &[u8], is_udp: bool) -> io::Result<Vec<u8>> {
         let _room = self.room.try_acquire().map_err(io::Error::other)?;
         if is_udp {
-            let socket = udp_socket(&self.namespace, (BYPASS.into(), 0)).await?;
+            let socket = bind_udp_socket(&self.namespace, (BYPASS.into(), 0)).await?;
             return exchange_udp(&socket, ENGINE_RESOLVER, question).await;
         }
         let socket = self.namespace.enter(TcpSocket::new_v4).await?;

@@ -67,7 +67,7 @@ pub fn handle_query(
     let [asked] = request.questions.as_slice() else {
         return error_response(question, RCODE::FormatError);
     };
-    let found = match look_up(index, asker, asked) {
+    let found = match look_up_question(index, asker, asked) {
         Some(found) => found,
         None if index.may_forward(asker) => return Reply::Forward,
         None => LookupResult::Nobody,
@@ -110,7 +110,7 @@ pub fn handle_query(
 }
 
 /// Looks up the name or address of a query; `None` if the index is not authoritative for it.
-fn look_up(
+fn look_up_question(
     index: &NameIndex,
     asker: QuerySource<'_>,
     asked: &Question<'_>,
@@ -129,7 +129,7 @@ fn look_up(
         return Some(name.map_or(LookupResult::Nobody, LookupResult::Name));
     }
     index
-        .find(asker, &labels.join("."))
+        .find_addrs(asker, &labels.join("."))
         .map(LookupResult::Addrs)
 }
 

@@ -122,7 +122,7 @@ impl Host {
         let held = Held::default();
         let (sender, faults) = watch::channel(Faults::new());
         let nameservers = Arc::new(Nameservers::default());
-        let beyond = (Upstream::new(resolv_conf), nameservers.clone());
+        let beyond = (UpstreamResolvers::new(resolv_conf), nameservers.clone());
         let settled = NetworkReport {
             revision: u64::MAX,
             ..NetworkReport::default()

@@ -27,13 +27,13 @@ const REFUSED: u8 = 5;
 
 /// This host's resolvers, reloaded when their file changes.
 #[derive(Debug)]
-pub struct Upstream {
+pub struct UpstreamResolvers {
     path: PathBuf,
     read: Mutex<(Option<SystemTime>, Vec<SocketAddr>)>,
     room: Semaphore,
 }
 
-impl Upstream {
+impl UpstreamResolvers {
     /// Uses the resolvers in `path`, a file in the format of resolv.conf.
     pub fn new(path: PathBuf) -> Self {
         Self {

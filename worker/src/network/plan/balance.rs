@@ -42,7 +42,7 @@ pub fn dnat_statement(protocol: Option<u32>, targets: &[Target], sticky: bool) -
             return Some(rule);
         }
         [first, ..] if sticky => {
-            let client = Family::from_addr(&first.addr).keyword();
+            let client = Family::from_addr(&first.addr).nft_keyword();
             let _ = write!(rule, "dnat to jhash {client} saddr mod {PARTS} seed {SEED}");
             write_map_entries(&mut rule, assign_buckets(&sorted));
         }
@@ -73,7 +73,7 @@ pub fn port_offset_map(ports: impl Iterator<Item = u32>, offset: i64) -> String 
 pub fn sticky_task_index(client: u32, tasks: &[&str]) -> Option<usize> {
     let part = u64::from(client % PARTS);
     let scored = tasks.iter().enumerate();
-    let best = scored.max_by_key(|(_, task)| mix(hash64(task.as_bytes()) ^ part));
+    let best = scored.max_by_key(|(_, task)| splitmix64(hash64(task.as_bytes()) ^ part));
     best.map(|(at, _)| at)
 }
 
@@ -100,7 +100,7 @@ fn assign_buckets<'a>(targets: &[&'a Target]) -> Vec<(String, &'a Target)> {
     let mut ranges: Vec<(u32, u32, &Target)> = Vec::new();
     for part in 0..PARTS {
         let scored = seeds.iter().zip(targets);
-        let best = scored.max_by_key(|(seed, _)| mix(*seed ^ u64::from(part)));
+        let best = scored.max_by_key(|(seed, _)| splitmix64(*seed ^ u64::from(part)));
         let Some((_, target)) = best else { continue };
         match ranges.last_mut() {
             Some((_, last, of)) if *of == *target => *last = part,
@@ -118,7 +118,7 @@ fn assign_buckets<'a>(targets: &[&'a Target]) -> Vec<(String, &'a Target)> {
 }
 
 /// Returns the hash of a number (the finalizer of SplitMix64).
-fn mix(mut x: u64) -> u64 {
+fn splitmix64(mut x: u64) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     x ^ (x >> 31)

@@ -82,7 +82,7 @@ pub fn base_chains(here: &LocalHost) -> Ruleset {
 const NEIGHBOURS: &str = "{ nd-neighbor-solicit, nd-neighbor-advert }";
 
 fn add_family_chains(rules: &mut Ruleset, here: &LocalHost, family: Family) {
-    let (ip, tunnels) = (family.keyword(), tunnel_set());
+    let (ip, tunnels) = (family.nft_keyword(), tunnel_device_set_expr());
     let port = here.port;
     let mut chain = |name: &str, (kind, hook, priority): (&str, &str, i32), lines: Vec<String>| {
         let hook = format!("type {kind} hook {hook} priority {priority};");
@@ -193,7 +193,7 @@ fn add_family_chains(rules: &mut Ruleset, here: &LocalHost, family: Family) {
 
 /// Returns the chain for packets from an internal network to its host, which only resolves names for it.
 fn isolation_chain(family: Family) -> Chain {
-    let (ip, icmp) = (family.keyword(), family.icmp_keyword());
+    let (ip, icmp) = (family.nft_keyword(), family.icmp_keyword());
     let mut rules = vec![
         "ct state established,related accept".to_owned(),
         format!("{ip} daddr @subnets meta l4proto {{ 6, 17 }} th dport 53 accept"),
@@ -206,13 +206,13 @@ fn isolation_chain(family: Family) -> Chain {
 }
 
 /// Returns the names of both tunnel devices as an nftables set.
-fn tunnel_set() -> String {
+fn tunnel_device_set_expr() -> String {
     format!("{{ \"{TUNNEL}\", \"{SEALED}\" }}")
 }
 
 /// Returns the source NAT rules: a client's address is kept, unless replies would not route back.
 fn snat_rules(here: &LocalHost, family: Family) -> Vec<String> {
-    let ip = family.keyword();
+    let ip = family.nft_keyword();
     let mut lost = vec![
         // Packets from a task or host to itself, through a service or another host.
         format!("{ip} saddr . {ip} daddr @returning"),
@@ -226,7 +226,7 @@ fn snat_rules(here: &LocalHost, family: Family) -> Vec<String> {
     if let Some(addr) = here.addr {
         let own = inner_addr(addr, family);
         let masked = lost.iter();
-        let tunnels = tunnel_set();
+        let tunnels = tunnel_device_set_expr();
         rules.extend(masked.map(|who| format!("oifname {tunnels} {who} snat to {own}")));
     }
     for who in &lost {
@@ -255,7 +255,7 @@ pub enum NetworkKind {
 
 /// Returns the chain for new connections from a network's bridge.
 pub fn outbound_chain(kind: NetworkKind, family: Family, subnet: &str) -> Chain {
-    let (ip, icmp) = (family.keyword(), family.icmp_keyword());
+    let (ip, icmp) = (family.nft_keyword(), family.icmp_keyword());
     let mut rules = vec![format!("{ip} saddr != {subnet} drop")];
     if kind != NetworkKind::Ingress {
         // Rejects packets to services without ready tasks, and of untracked connections, because an
@@ -280,7 +280,7 @@ pub fn outbound_chain(kind: NetworkKind, family: Family, subnet: &str) -> Chain 
 
 /// Returns the chain for new connections from elsewhere to a network's bridge.
 pub fn inbound_chain(kind: NetworkKind, family: Family, subnet: &str, encrypted: bool) -> Chain {
-    let ip = family.keyword();
+    let ip = family.nft_keyword();
     let (own, other) = if encrypted {
         (SEALED, TUNNEL)
     } else {

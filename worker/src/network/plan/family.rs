@@ -39,7 +39,7 @@ impl Family {
     }
 
     /// Returns the address family's keyword in nftables rules.
-    pub fn keyword(self) -> &'static str {
+    pub fn nft_keyword(self) -> &'static str {
         self.table().family()
     }
 
@@ -60,7 +60,7 @@ impl Family {
     }
 
     /// Returns the length of an address in bits.
-    pub fn bits(self) -> u8 {
+    pub fn addr_bits(self) -> u8 {
         match self {
             Self::V4 => 32,
             Self::V6 => 128,

@@ -16,7 +16,7 @@ use crate::network::plan::service::{
     balance_published_ports, balance_virtual_addr, group_by_ports, ports_of, protocol_number,
     to_target,
 };
-use crate::network::plan::tunnel_addr::{gateway_for, mac_of, neighbour_addrs};
+use crate::network::plan::tunnel_addr::{neighbour_addrs, next_hop_via, tunnel_mac};
 use crate::network::tables::{Group, Key, Tables};
 
 /// Returns the name of a network's bridge, which is the same on every host.
@@ -32,7 +32,7 @@ pub fn unsupported_reason(network: &HostNetwork) -> Option<String> {
 }
 
 /// Returns a network's own sets, chains and routes, which filter its traffic.
-pub fn network_state(network: &HostNetwork) -> KernelState {
+pub fn plan_network(network: &HostNetwork) -> KernelState {
     let mut wanted = KernelState::default();
     if unsupported_reason(network).is_some() {
         return wanted;
@@ -84,8 +84,8 @@ pub fn network_state(network: &HostNetwork) -> KernelState {
 }
 
 /// Returns the nftables set element, FDB entry and neighbour entries for reaching another host.
-pub fn host_state(addr: IpAddr) -> KernelState {
-    let (table, mac) = (Family::from_addr(&addr).table(), mac_of(addr));
+pub fn plan_remote_host(addr: IpAddr) -> KernelState {
+    let (table, mac) = (Family::from_addr(&addr).table(), tunnel_mac(addr));
     let mut wanted = KernelState::default();
     wanted.rules.add_to_set(table, "hosts", addr.to_string());
     let paths = &mut wanted.paths;
@@ -100,9 +100,9 @@ pub fn proxy_neighbours(tables: &Tables, network_id: &str, node_id: &str) -> Ent
     let mut paths = Entries::new();
     for (key, group) in tables.services_on(network_id) {
         if let Some(served) = ServiceView::from_tables(tables, key) {
-            paths.extend(served.service_state(node_id).paths);
+            paths.extend(served.plan_service(node_id).paths);
             let tasks = group.tasks.values();
-            paths.extend(tasks.flat_map(|task| served.task_state(task, node_id).paths));
+            paths.extend(tasks.flat_map(|task| served.plan_task(task, node_id).paths));
         }
     }
     paths.retain(|place, _| matches!(place, EntryKey::ProxyNeighbour(_)));
@@ -138,7 +138,7 @@ impl<'a> ServiceView<'a> {
     }
 
     /// Returns the rules and entries that lead to the service, on the host `node_id`.
-    pub fn service_state(&self, node_id: &str) -> KernelState {
+    pub fn plan_service(&self, node_id: &str) -> KernelState {
         let mut wanted = KernelState::default();
         for family in Family::ALL {
             let Some((subnet, _)) = family.subnet_of(self.network) else {
@@ -187,7 +187,7 @@ impl<'a> ServiceView<'a> {
     }
 
     /// Returns the rules and routes that lead to one task, on the host `node_id`.
-    pub fn task_state(&self, task: &Endpoint, node_id: &str) -> KernelState {
+    pub fn plan_task(&self, task: &Endpoint, node_id: &str) -> KernelState {
         let mut wanted = KernelState::default();
         let is_here = task.node_id == node_id;
         let host = task.node_addr.parse::<IpAddr>().ok().filter(|_| !is_here);
@@ -205,8 +205,8 @@ impl<'a> ServiceView<'a> {
                 continue;
             }
             if let Some(host) = host {
-                wanted.extend(host_state(host));
-                let way = next_hop(&gateway_for(host, family), self.network.encrypted);
+                wanted.extend(plan_remote_host(host));
+                let way = next_hop(&next_hop_via(host, family), self.network.encrypted);
                 wanted.paths.insert(EntryKey::TaskRoute(addr), way);
                 self.add_proxy_neighbour(&mut wanted, addr);
             }

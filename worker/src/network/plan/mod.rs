@@ -22,12 +22,14 @@ use skep_proto::v1::{Endpoint, Peer};
 
 use crate::network::plan::chains::LocalHost;
 use crate::network::plan::family::Family;
-use crate::network::plan::items::{ServiceView, host_state, network_state, unsupported_reason};
-use crate::network::plan::nftables::{Ruleset, Table, count_differing};
+use crate::network::plan::items::{
+    ServiceView, plan_network, plan_remote_host, unsupported_reason,
+};
+use crate::network::plan::nftables::{Ruleset, Table, count_differing_keys};
 use crate::network::plan::routes::{
     Entries, EntryKey, MARKS, MARKS_MASK, is_encrypted_route, next_hop,
 };
-use crate::network::plan::tunnel_addr::{gateway_for, mac_of};
+use crate::network::plan::tunnel_addr::{next_hop_via, tunnel_mac};
 use crate::network::tables::{Key, Tables};
 
 /// UDP port of the tunnel when the leader names none.
@@ -59,7 +61,7 @@ impl KernelState {
         });
         let is_new = |addr: &str| {
             addr.parse::<IpAddr>()
-                .is_ok_and(|addr| !known(&mac_of(addr)))
+                .is_ok_and(|addr| !known(&tunnel_mac(addr)))
         };
         for family in Family::ALL {
             self.rules.retain(family.table(), "hosts", is_new);
@@ -68,7 +70,7 @@ impl KernelState {
 
     /// Returns the number of entries that differ from `other`.
     pub fn count_differences(&self, other: &Self) -> usize {
-        self.rules.count_differences(&other.rules) + count_differing(&self.paths, &other.paths)
+        self.rules.count_differences(&other.rules) + count_differing_keys(&self.paths, &other.paths)
     }
 
     /// Returns the addresses of the tasks that this kernel state has entries for.
@@ -92,9 +94,9 @@ impl KernelState {
 /// Firewall marks that record through which host a connection came in, by that host's MAC. They are
 /// local to this host, and stable, because existing connections carry them.
 #[derive(Debug, Clone, Default)]
-pub struct Marks(BTreeMap<String, u32>);
+pub struct FirewallMarks(BTreeMap<String, u32>);
 
-impl Marks {
+impl FirewallMarks {
     /// Restores the firewall marks from the rules found in the kernel.
     pub fn from_ruleset(rules: &Ruleset) -> Self {
         let found = rules.elements_of(Table::Ip, "peers");
@@ -131,7 +133,7 @@ pub struct Planner {
     /// Whether the host's kernel supports IPv6.
     pub ipv6: bool,
     /// Firewall marks of the host's peers.
-    pub marks: Marks,
+    pub marks: FirewallMarks,
     /// Whether the tunnel of encrypted networks is up. Without it they have no route to other
     /// hosts.
     pub seals: bool,
@@ -145,7 +147,7 @@ impl Planner {
         Self {
             node_id: node_id.into(),
             ipv6: true,
-            marks: Marks::default(),
+            marks: FirewallMarks::default(),
             seals: false,
             hosts: BTreeSet::new(),
         }
@@ -194,13 +196,13 @@ impl Planner {
 
     /// Returns the complete desired kernel state of the host.
     pub fn full_state(&mut self, tables: &Tables) -> KernelState {
-        self.changes(&Tables::default(), tables).1
+        self.plan_changes(&Tables::default(), tables).1
     }
 
     /// Returns the old and the new entries that differ between two tables. `before` must be the
     /// tables planned last. Old entries of hosts that nobody needs any more are left out; only a
     /// full reconciliation finds those.
-    pub fn changes(&mut self, before: &Tables, after: &Tables) -> (KernelState, KernelState) {
+    pub fn plan_changes(&mut self, before: &Tables, after: &Tables) -> (KernelState, KernelState) {
         let (mut old, mut new) = (KernelState::default(), KernelState::default());
         let (was_here, here) = (self.local_host(before), self.local_host(after));
         if before.revision == 0 || was_here != here {
@@ -221,8 +223,8 @@ impl Planner {
             // Entries of services and tasks depend on the network's subnet.
             let services = before.services_on(id).chain(after.services_on(id));
             keys.extend(services.map(|(key, _)| key));
-            old.extend(was.map(|n| network_state(n)).unwrap_or_default());
-            new.extend(is.map(|n| network_state(n)).unwrap_or_default());
+            old.extend(was.map(|n| plan_network(n)).unwrap_or_default());
+            new.extend(is.map(|n| plan_network(n)).unwrap_or_default());
         }
         let changed = differences(&before.backends, &after.backends);
         keys.extend(changed.into_iter().map(|(key, ..)| key));
@@ -231,7 +233,7 @@ impl Planner {
             let is = ServiceView::from_tables(after, key);
             for (all, served) in [(&mut old, &was), (&mut new, &is)] {
                 if let Some(served) = served {
-                    all.extend(served.service_state(&self.node_id));
+                    all.extend(served.plan_service(&self.node_id));
                 }
             }
             let (left, came) = self.task_changes(was.as_ref(), is.as_ref());
@@ -242,9 +244,9 @@ impl Planner {
             // A host that rejoined as another node has the same address under both ids.
             let stays = |was: &Peer| after.peers.values().any(|peer| peer.addr == was.addr);
             if let Some(peer) = was.filter(|peer| !stays(peer)) {
-                old.extend(self.peer_state(peer, &was_here));
+                old.extend(self.plan_peer(peer, &was_here));
             }
-            new.extend(is.map(|p| self.peer_state(p, &here)).unwrap_or_default());
+            new.extend(is.map(|p| self.plan_peer(p, &here)).unwrap_or_default());
         }
         if before.revision == 0 {
             self.hosts.clear();
@@ -289,7 +291,7 @@ impl Planner {
         let mut put = |left: Option<&Arc<Endpoint>>, came: Option<&Arc<Endpoint>>| {
             for (all, served, task) in [(&mut old, was, left), (&mut new, is, came)] {
                 if let (Some(served), Some(task)) = (served, task) {
-                    all.extend(served.task_state(task, &self.node_id));
+                    all.extend(served.plan_task(task, &self.node_id));
                 }
             }
         };
@@ -304,7 +306,7 @@ impl Planner {
         (old, new)
     }
 
-    fn peer_state(&mut self, peer: &Peer, here: &LocalHost) -> KernelState {
+    fn plan_peer(&mut self, peer: &Peer, here: &LocalHost) -> KernelState {
         let mut wanted = KernelState::default();
         let Ok(addr) = peer.addr.parse::<IpAddr>() else {
             return wanted;
@@ -317,13 +319,13 @@ impl Planner {
         if Family::from_addr(&own) != Family::from_addr(&addr) {
             return wanted;
         }
-        let mac = mac_of(addr);
+        let mac = tunnel_mac(addr);
         let mark = self.marks.get_or_assign(&mac);
-        wanted.extend(host_state(addr));
+        wanted.extend(plan_remote_host(addr));
         for family in here.families() {
             let rules = &mut wanted.rules;
             rules.add_to_map(family.table(), "peers", mac.clone(), mark.to_string());
-            let hop = next_hop(&gateway_for(addr, family), here.seals_ingress);
+            let hop = next_hop(&next_hop_via(addr, family), here.seals_ingress);
             wanted.paths.extend([
                 (EntryKey::MarkRoute(family, mark), hop),
                 (EntryKey::MarkRule(family, mark), String::new()),

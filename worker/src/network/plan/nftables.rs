@@ -32,7 +32,7 @@ impl Table {
     }
 
     /// Returns the table's sets and maps with their definitions.
-    fn sets(self) -> impl Iterator<Item = (&'static str, String)> {
+    fn set_definitions(self) -> impl Iterator<Item = (&'static str, String)> {
         let like = match self {
             Self::Ip6 => Self::Ip,
             other => other,
@@ -198,9 +198,9 @@ impl Ruleset {
         let places: BTreeSet<_> = self.sets.keys().chain(other.sets.keys()).collect();
         let sets = places.into_iter().map(|place| {
             let keys = |all: &Self| all.sets.get(place).cloned().unwrap_or_default();
-            count_differing(&keys(self), &keys(other))
+            count_differing_keys(&keys(self), &keys(other))
         });
-        sets.sum::<usize>() + count_differing(&self.chains, &other.chains)
+        sets.sum::<usize>() + count_differing_keys(&self.chains, &other.chains)
     }
 
     /// Returns the script that turns tables that hold `self` into ones that hold `want`; empty
@@ -209,30 +209,30 @@ impl Ruleset {
         let mut script = Script::default();
         for (place, chain) in &want.chains {
             match self.chains.get(place) {
-                None => script.chain("add", place, &chain.hook),
-                Some(has) if has != chain => script.chain("flush", place, ""),
+                None => script.push_chain("add", place, &chain.hook),
+                Some(has) if has != chain => script.push_chain("flush", place, ""),
                 Some(_) => {}
             }
         }
         let none = BTreeMap::new();
         for (place, has) in &self.sets {
             let want = want.sets.get(place).unwrap_or(&none);
-            script.elements("delete", *place, has, want);
+            script.push_elements("delete", *place, has, want);
         }
         for (place, chain) in &want.chains {
             if self.chains.get(place) != Some(chain) {
-                script.rules(place, chain);
+                script.push_rules(place, chain);
             }
         }
         for (place, want) in &want.sets {
             let has = self.sets.get(place).unwrap_or(&none);
-            script.elements("add", *place, want, has);
+            script.push_elements("add", *place, want, has);
         }
         // All are emptied first, because a chain cannot be deleted while a rule refers to it.
         for verb in ["flush", "delete"] {
             let places = self.chains.keys();
             for place in places.filter(|place| !want.chains.contains_key(*place)) {
-                script.chain(verb, place, "");
+                script.push_chain(verb, place, "");
             }
         }
         script.0
@@ -246,11 +246,11 @@ impl Ruleset {
         for table in Table::ALL.into_iter().filter(has_chains) {
             let family = table.family();
             script.0.push_str(&removal_script(table));
-            script.line(format_args!("add table {family} skep"));
-            script.line(format_args!("add chain {family} skep {LAYOUT}"));
-            for (name, definition) in table.sets() {
-                let kind = set_or_map(&definition);
-                script.line(format_args!(
+            script.push_line(format_args!("add table {family} skep"));
+            script.push_line(format_args!("add chain {family} skep {LAYOUT}"));
+            for (name, definition) in table.set_definitions() {
+                let kind = set_or_map_keyword(&definition);
+                script.push_line(format_args!(
                     "add {kind} {family} skep {name} {{ {definition} }}"
                 ));
             }
@@ -270,7 +270,7 @@ impl Ruleset {
                 ("chain", Some(LAYOUT)) => is_current = true,
                 ("chain", Some(name)) => found.add_chain(table, name, Chain::default()),
                 ("set" | "map", Some(name)) => {
-                    let (set, _) = table.sets().find(|(set, _)| *set == name)?;
+                    let (set, _) = table.set_definitions().find(|(set, _)| *set == name)?;
                     let elements = object.get("elem").and_then(Value::as_array);
                     for element in elements.into_iter().flatten() {
                         let (key, value) = parse_element(element)?;
@@ -303,7 +303,7 @@ impl Ruleset {
 }
 
 /// Returns the number of keys that are in one map only, or have different values.
-pub fn count_differing<K: Ord, V: PartialEq>(
+pub fn count_differing_keys<K: Ord, V: PartialEq>(
     these: &BTreeMap<K, V>,
     those: &BTreeMap<K, V>,
 ) -> usize {
@@ -317,7 +317,7 @@ pub fn removal_script(table: Table) -> String {
     format!("add table {family} skep\ndelete table {family} skep\n")
 }
 
-fn set_or_map(definition: &str) -> &'static str {
+fn set_or_map_keyword(definition: &str) -> &'static str {
     if definition.contains(" : ") {
         "map"
     } else {
@@ -330,31 +330,31 @@ fn set_or_map(definition: &str) -> &'static str {
 struct Script(String);
 
 impl Script {
-    fn line(&mut self, text: std::fmt::Arguments<'_>) {
+    fn push_line(&mut self, text: std::fmt::Arguments<'_>) {
         let _ = writeln!(self.0, "{text}");
     }
 
-    fn chain(&mut self, verb: &str, (table, name): &(Table, String), hook: &str) {
+    fn push_chain(&mut self, verb: &str, (table, name): &(Table, String), hook: &str) {
         let family = table.family();
         match hook {
-            "" => self.line(format_args!("{verb} chain {family} skep {name}")),
-            hook => self.line(format_args!(
+            "" => self.push_line(format_args!("{verb} chain {family} skep {name}")),
+            hook => self.push_line(format_args!(
                 "{verb} chain {family} skep {name} {{ {hook} }}"
             )),
         }
     }
 
-    fn rules(&mut self, (table, name): &(Table, String), chain: &Chain) {
+    fn push_rules(&mut self, (table, name): &(Table, String), chain: &Chain) {
         let (family, print) = (table.family(), &chain.print);
         for rule in &chain.rules {
-            self.line(format_args!(
+            self.push_line(format_args!(
                 "add rule {family} skep {name} {rule} comment \"{print}\""
             ));
         }
     }
 
     /// Adds or deletes the elements of `these` that `those` lacks or has with another value.
-    fn elements(
+    fn push_elements(
         &mut self,
         verb: &str,
         (table, set): (Table, &str),
@@ -372,7 +372,7 @@ impl Script {
             .collect();
         if !elements.is_empty() {
             let (family, elements) = (table.family(), elements.join(", "));
-            self.line(format_args!(
+            self.push_line(format_args!(
                 "{verb} element {family} skep {set} {{ {elements} }}"
             ));
         }
@@ -382,12 +382,12 @@ impl Script {
 /// Returns an nftables element's key and value as we write them; the value is empty in sets.
 fn parse_element(element: &Value) -> Option<(String, String)> {
     match element.as_array().map(Vec::as_slice) {
-        Some([key, value]) => Some((value_text(key)?, value_text(value)?)),
-        _ => Some((value_text(element)?, String::new())),
+        Some([key, value]) => Some((value_to_string(key)?, value_to_string(value)?)),
+        _ => Some((value_to_string(element)?, String::new())),
     }
 }
 
-fn value_text(value: &Value) -> Option<String> {
+fn value_to_string(value: &Value) -> Option<String> {
     if let Some(text) = value.as_str() {
         return Some(text.to_owned());
     }
@@ -397,15 +397,16 @@ fn value_text(value: &Value) -> Option<String> {
     let (kind, inner) = value.as_object()?.iter().next()?;
     match kind.as_str() {
         "prefix" => {
-            let addr = value_text(inner.get("addr")?)?;
+            let addr = value_to_string(inner.get("addr")?)?;
             Some(format!("{addr}/{}", inner.get("len")?))
         }
         "concat" => {
-            let parts: Option<Vec<String>> = inner.as_array()?.iter().map(value_text).collect();
+            let parts: Option<Vec<String>> =
+                inner.as_array()?.iter().map(value_to_string).collect();
             Some(parts?.join(" . "))
         }
-        "goto" => Some(format!("goto {}", value_text(inner.get("target")?)?)),
-        "elem" => value_text(inner.get("val")?),
+        "goto" => Some(format!("goto {}", value_to_string(inner.get("target")?)?)),
+        "elem" => value_to_string(inner.get("val")?),
         // We did not write this element, so it differs from every wanted one.
         _ => Some(inner.to_string()),
     }

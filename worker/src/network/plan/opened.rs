@@ -24,7 +24,7 @@ pub struct OpenedDestinations {
 
 impl OpenedDestinations {
     /// Adds the ports and addresses that `after` leads to a service and `before` does not.
-    pub fn add(&mut self, before: &Ruleset, after: &Ruleset) {
+    pub fn add_from_diff(&mut self, before: &Ruleset, after: &Ruleset) {
         for family in Family::ALL {
             let table = family.table();
             let all = match family {
@@ -99,7 +99,7 @@ mod tests {
 
     fn opened(before: &Ruleset, after: &Ruleset) -> OpenedDestinations {
         let mut opened = OpenedDestinations::default();
-        opened.add(before, after);
+        opened.add_from_diff(before, after);
         opened
     }
 

@@ -91,17 +91,17 @@ impl EntryKey {
 pub type Entries = BTreeMap<EntryKey, String>;
 
 /// Returns the commands that add or replace the entries of `want` that `has` lacks.
-pub fn add_commands(has: &Entries, want: &Entries) -> CommandBatches {
+pub fn commands_to_add(has: &Entries, want: &Entries) -> CommandBatches {
     let new = want
         .iter()
         .filter(|(place, value)| has.get(*place) != Some(value));
-    CommandBatches::new(new, set_command)
+    CommandBatches::new(new, set_entry_command)
 }
 
 /// Returns the commands that remove the entries of `has` that `want` lacks.
-pub fn remove_commands(has: &Entries, want: &Entries) -> CommandBatches {
+pub fn commands_to_remove(has: &Entries, want: &Entries) -> CommandBatches {
     let gone = has.iter().filter(|(place, _)| !want.contains_key(*place));
-    CommandBatches::new(gone, remove_command)
+    CommandBatches::new(gone, remove_entry_command)
 }
 
 /// Batch commands by program, one per line.
@@ -146,7 +146,7 @@ const BARRED: u32 = MARKS;
 /// Metric of the [`EntryKey::Unreachable`] routes; any other route to the subnet has precedence.
 const KEPT_METRIC: u32 = 4_000_000;
 
-fn set_command(place: &EntryKey, value: &str) -> String {
+fn set_entry_command(place: &EntryKey, value: &str) -> String {
     match place {
         EntryKey::FdbEntry(mac) => {
             format!("fdb replace {mac} dev {TUNNEL} dst {value} self permanent")
@@ -158,18 +158,18 @@ fn set_command(place: &EntryKey, value: &str) -> String {
             format!("route replace default via {value} onlink table {mark} proto {PROTOCOL}")
         }
         EntryKey::TaskRoute(addr) => {
-            let bits = Family::from_addr(addr).bits();
+            let bits = Family::from_addr(addr).addr_bits();
             format!("route replace {addr}/{bits} via {value} onlink proto {PROTOCOL}")
         }
         EntryKey::ProxyNeighbour(addr) => format!("neigh replace proxy {addr} dev {value}"),
         EntryKey::Blackhole(_) | EntryKey::Unreachable(_) => {
-            format!("route replace {}", reject_route(place))
+            format!("route replace {}", reject_route_spec(place))
         }
         _ => format!("rule add {}", rule_spec(place)),
     }
 }
 
-fn remove_command(place: &EntryKey, value: &str) -> String {
+fn remove_entry_command(place: &EntryKey, value: &str) -> String {
     match place {
         EntryKey::FdbEntry(mac) => {
             format!("fdb del {mac} dev {TUNNEL} self")
@@ -179,18 +179,18 @@ fn remove_command(place: &EntryKey, value: &str) -> String {
             format!("route del default table {mark} proto {PROTOCOL}")
         }
         EntryKey::TaskRoute(addr) => {
-            let bits = Family::from_addr(addr).bits();
+            let bits = Family::from_addr(addr).addr_bits();
             format!("route del {addr}/{bits} proto {PROTOCOL}")
         }
         EntryKey::ProxyNeighbour(addr) => format!("neigh del proxy {addr} dev {value}"),
         EntryKey::Blackhole(_) | EntryKey::Unreachable(_) => {
-            format!("route del {}", reject_route(place))
+            format!("route del {}", reject_route_spec(place))
         }
         _ => format!("rule del {}", rule_spec(place)),
     }
 }
 
-fn reject_route(place: &EntryKey) -> String {
+fn reject_route_spec(place: &EntryKey) -> String {
     let what = match place {
         EntryKey::Blackhole(subnet) => format!("blackhole {subnet} table {BARRED}"),
         EntryKey::Unreachable(subnet) => format!("unreachable {subnet} metric {KEPT_METRIC}"),
@@ -330,17 +330,17 @@ mod tests {
         let task = EntryKey::TaskRoute(addr("10.0.1.6"));
         let mut want = all();
         want.insert(task.clone(), next_hop("10.78.0.12", false));
-        let moved = add_commands(&all(), &want);
+        let moved = commands_to_add(&all(), &want);
         assert_eq!(
             moved.ip,
             "route replace 10.0.1.6/32 via 10.78.0.12 dev skep0 onlink proto 94\n"
         );
         assert_eq!(moved.bridge, "");
-        assert_eq!(remove_commands(&all(), &want), CommandBatches::default());
+        assert_eq!(commands_to_remove(&all(), &want), CommandBatches::default());
         want.remove(&task);
-        let gone = remove_commands(&all(), &want);
+        let gone = commands_to_remove(&all(), &want);
         assert_eq!(gone.ip, "route del 10.0.1.6/32 proto 94\n");
-        assert_eq!(add_commands(&all(), &want), CommandBatches::default());
+        assert_eq!(commands_to_add(&all(), &want), CommandBatches::default());
     }
 
     #[test]
@@ -357,10 +357,10 @@ mod tests {
             "route replace unreachable 10.0.2.0/24 metric 4000000 proto 94",
         ];
         assert_eq!(
-            add_commands(&Entries::new(), &want).ip,
+            commands_to_add(&Entries::new(), &want).ip,
             lines.join("\n") + "\n"
         );
-        let gone = remove_commands(&want, &Entries::new()).ip;
+        let gone = commands_to_remove(&want, &Entries::new()).ip;
         let undone = lines.map(|line| line.replacen("add", "del", 1).replacen("replace", "del", 1));
         assert_eq!(gone, undone.join("\n") + "\n");
         let subnet = "fd00:2::/64".to_owned();
@@ -369,7 +369,7 @@ mod tests {
             (EntryKey::Blackhole(subnet.clone()), String::new()),
             (EntryKey::Unreachable(subnet), String::new()),
         ]);
-        let ipv6 = add_commands(&Entries::new(), &want);
+        let ipv6 = commands_to_add(&Entries::new(), &want);
         assert_eq!(ipv6.ip, "");
         let lines = lines.map(|line| line.replace("10.0.2.0/24", "fd00:2::/64"));
         assert_eq!(ipv6.ip6, lines.join("\n") + "\n");
@@ -423,7 +423,7 @@ mod tests {
                 "skep-net".into(),
             ),
         ]);
-        let lines = add_commands(&Entries::new(), &want);
+        let lines = commands_to_add(&Entries::new(), &want);
         let route = format!("route replace fd00::6/128 via {WITHIN} dev skep0 onlink proto 94\n");
         assert!(lines.ip6.contains(&route), "{lines:?}");
         assert!(

@@ -79,7 +79,7 @@ pub fn balance_virtual_addr(
     node_id: &str,
 ) {
     let family = Family::from_addr(&addr);
-    let (table, ip) = (family.table(), family.keyword());
+    let (table, ip) = (family.table(), family.nft_keyword());
     let sticky = group.service.sticky;
     rules.add_to_set(table, "virtual", addr.to_string());
     let ready = ready_tasks(group, family, node_id);
@@ -116,7 +116,7 @@ pub fn balance_virtual_addr(
 }
 
 /// Returns the nftables statement that logs a packet to this process and drops it.
-pub fn log_statement(prefix: &str) -> String {
+pub fn log_and_drop_statement(prefix: &str) -> String {
     format!("log prefix \"{prefix}\" group {LOG_GROUP} snaplen {LOG_PACKET_BYTES} drop")
 }
 
@@ -130,7 +130,7 @@ fn hold_statement(group: &Group) -> Option<String> {
         && !group.tasks.values().any(|task| task.ready)
         && is_id(&key.network_id)
         && is_id(&key.service_id);
-    is_held.then(|| log_statement(&format!("{}/{}", key.network_id, key.service_id)))
+    is_held.then(|| log_and_drop_statement(&format!("{}/{}", key.network_id, key.service_id)))
 }
 
 /// Tasks that publish the same ports: these ports, and the tasks with their addresses.
@@ -151,7 +151,7 @@ struct PortDestination {
 impl PortDestination {
     /// Returns the same destination of the published `port` by an offset; `None` if the tasks listen on
     /// different ports, because a map of targets has a port for all of them or for none.
-    fn to_offset(&self, port: u32) -> Option<Self> {
+    fn as_port_offset(&self, port: u32) -> Option<Self> {
         let target_port = self.to.first()?.1?;
         let is_one = self.to.iter().all(|(_, to)| *to == Some(target_port));
         is_one.then(|| Self {
@@ -242,13 +242,13 @@ fn ports_by_destination<'a>(
     }
     let mut in_range = BTreeMap::<(u32, PortDestination), usize>::new();
     for ((protocol, port, _), way) in &published {
-        if let Some(way) = way.to_offset(*port) {
+        if let Some(way) = way.as_port_offset(*port) {
             *in_range.entry((*protocol, way)).or_default() += 1;
         }
     }
     let mut ways = BTreeMap::<_, Vec<_>>::new();
     for ((protocol, port, bind), way) in published {
-        let by_offset = way.to_offset(port).map(|way| (protocol, way));
+        let by_offset = way.as_port_offset(port).map(|way| (protocol, way));
         let by_offset = by_offset.filter(|key| {
             key.1.offset == 0 || in_range.get(key).is_some_and(|ports| *ports >= ALIKE_MIN)
         });

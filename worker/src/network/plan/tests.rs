@@ -107,10 +107,10 @@ fn change(told_before: NetworkTables, word: NetworkTables) -> (String, String) {
     after.apply_change(word).unwrap();
     let mut planner = planner();
     planner.full_state(&before);
-    let (old, new) = planner.changes(&before, &after);
+    let (old, new) = planner.plan_changes(&before, &after);
     let lines = [
-        crate::network::plan::routes::add_commands(&old.paths, &new.paths),
-        crate::network::plan::routes::remove_commands(&old.paths, &new.paths),
+        crate::network::plan::routes::commands_to_add(&old.paths, &new.paths),
+        crate::network::plan::routes::commands_to_remove(&old.paths, &new.paths),
     ];
     // The incremental change leads to the same kernel state as a complete plan.
     let (mut whole, all) = (planner.full_state(&before), planner.full_state(&after));
@@ -363,7 +363,7 @@ fn marks_stay_with_their_hosts() {
         ..Peer::default()
     });
     let mut restarted = Planner {
-        marks: Marks::from_ruleset(&before.rules),
+        marks: FirewallMarks::from_ruleset(&before.rules),
         ..Planner::new("here")
     };
     let after = restarted.full_state(&tables(more));
@@ -372,10 +372,10 @@ fn marks_stay_with_their_hosts() {
         all.find(|(key, _)| *key == mac)
             .map(|(_, mark)| mark.to_owned())
     };
-    let there = mac_of(THERE.parse().unwrap());
+    let there = tunnel_mac(THERE.parse().unwrap());
     assert_eq!(mark(&before, &there), Some((MARKS + 1).to_string()));
     assert_eq!(mark(&after, &there), Some((MARKS + 1).to_string()));
-    let new = mac_of("10.78.0.1".parse().unwrap());
+    let new = tunnel_mac("10.78.0.1".parse().unwrap());
     assert_eq!(mark(&after, &new), Some((MARKS + 2).to_string()));
 }
 
@@ -515,7 +515,7 @@ fn kernel_without_ipv6_gets_no_ipv6_rules() {
     };
     let all = planner.full_state(&tables(network_tables()));
     assert!(!all.rules.recreate_script().contains("ip6"));
-    let lines = crate::network::plan::routes::add_commands(&Entries::new(), &all.paths);
+    let lines = crate::network::plan::routes::commands_to_add(&Entries::new(), &all.paths);
     assert_eq!(lines.ip6, "");
 }
 
@@ -535,7 +535,7 @@ fn hosts_can_be_reached_over_ipv6() {
         .into();
     }
     let all = planner().full_state(&tables(told.clone()));
-    let mac = mac_of(there.parse().unwrap());
+    let mac = tunnel_mac(there.parse().unwrap());
     let path = |place: &EntryKey| all.paths.get(place).map(String::as_str);
     assert_eq!(path(&EntryKey::FdbEntry(mac)), Some(there));
     let by = path(&EntryKey::TaskRoute(IpAddr::from([10, 0, 1, 6]))).unwrap();

@@ -13,7 +13,7 @@ const WITHIN: u128 = 0xfd73_6b65_7000 << 80;
 pub const SUBNET_WITHIN: &str = "fd73:6b65:7000::/48";
 
 /// Returns the MAC of a host's tunnel device.
-pub fn mac_of(host: IpAddr) -> String {
+pub fn tunnel_mac(host: IpAddr) -> String {
     match host {
         IpAddr::V4(addr) => {
             let [a, b, c, d] = addr.octets();
@@ -60,7 +60,7 @@ pub fn source_addr(host: IpAddr) -> IpAddr {
 }
 
 /// Returns a host as the next hop of a route; one of IPv4 may lead through an IPv6 neighbour.
-pub fn gateway_for(host: IpAddr, family: Family) -> String {
+pub fn next_hop_via(host: IpAddr, family: Family) -> String {
     match (host, family) {
         (IpAddr::V6(_), Family::V4) => format!("inet6 {}", inner_addr(host, Family::V6)),
         _ => inner_addr(host, family).to_string(),
@@ -79,18 +79,18 @@ mod tests {
     #[test]
     fn tunnel_addresses_derive_from_either_address_family() {
         let host: IpAddr = "10.78.0.11".parse().unwrap();
-        assert_eq!(mac_of(host), "02:5e:0a:4e:00:0b");
-        assert_eq!(gateway_for(host, Family::V4), "10.78.0.11");
-        assert_eq!(gateway_for(host, Family::V6), "fd73:6b65:7000::a4e:b");
+        assert_eq!(tunnel_mac(host), "02:5e:0a:4e:00:0b");
+        assert_eq!(next_hop_via(host, Family::V4), "10.78.0.11");
+        assert_eq!(next_hop_via(host, Family::V6), "fd73:6b65:7000::a4e:b");
         assert_eq!(source_addr(host), host);
         let one: IpAddr = "2001:db8::1".parse().unwrap();
         let other: IpAddr = "2001:db8::2".parse().unwrap();
-        assert!(mac_of(one).starts_with("06:") && mac_of(one) != mac_of(other));
+        assert!(tunnel_mac(one).starts_with("06:") && tunnel_mac(one) != tunnel_mac(other));
         let prefix = SUBNET_WITHIN.trim_end_matches(":/48");
         assert!(source_addr(one).to_string().starts_with(prefix));
         assert_eq!(
-            gateway_for(one, Family::V4),
-            format!("inet6 {}", gateway_for(one, Family::V6))
+            next_hop_via(one, Family::V4),
+            format!("inet6 {}", next_hop_via(one, Family::V6))
         );
         for family in Family::ALL {
             assert_eq!(Family::from_addr(&inner_addr(one, family)), family);

@@ -53,7 +53,9 @@ impl Config {
     ) -> Self {
         let mut config = Self {
             port: here.port.saturating_add(1),
-            own: keys_of(own).map(|key| address_of(&key)).collect(),
+            own: host_public_keys(own)
+                .map(|key| link_local_addr(&key))
+                .collect(),
             ..Self::default()
         };
         let mut hosts = BTreeMap::<IpAddr, &Peer>::new();
@@ -68,8 +70,8 @@ impl Config {
             }
         }
         for (host, peer) in hosts {
-            for key in peer.encryption.iter().flat_map(keys_of) {
-                let addr = address_of(&key);
+            for key in peer.encryption.iter().flat_map(host_public_keys) {
+                let addr = link_local_addr(&key);
                 config.hosts.entry(host).or_insert(addr);
                 let endpoint = SocketAddr::from((host, config.port));
                 let end = PeerConfig { endpoint, addr };
@@ -94,13 +96,13 @@ impl Config {
 }
 
 /// Returns a host's WireGuard public keys, the one in use first.
-fn keys_of(encryption: &Encryption) -> impl Iterator<Item = Key> {
+fn host_public_keys(encryption: &Encryption) -> impl Iterator<Item = Key> {
     let keys = [&encryption.key, &encryption.next_key].into_iter();
     keys.filter_map(|key| Key::try_from(key.as_slice()).ok())
 }
 
 /// Returns the link-local address of a key, which every host can derive and no other key has.
-pub fn address_of(key: &Key) -> Ipv6Addr {
+pub fn link_local_addr(key: &Key) -> Ipv6Addr {
     Ipv6Addr::from((0xfe80_u128 << 112) | u128::from(hash64(key)))
 }
 
@@ -143,13 +145,13 @@ mod tests {
             peer("a", "10.78.0.11", &[2, 3], 1),
             peer("b", "10.78.0.12", &[], 1),
         ]);
-        assert_eq!(config.own, [address_of(&[1; 32])]);
+        assert_eq!(config.own, [link_local_addr(&[1; 32])]);
         let host = IpAddr::from([10, 78, 0, 11]);
-        assert_eq!(config.hosts, [(host, address_of(&[2; 32]))].into());
+        assert_eq!(config.hosts, [(host, link_local_addr(&[2; 32]))].into());
         let keys: Vec<&Key> = config.peers.keys().collect();
         assert_eq!(keys, [&[2; 32], &[3; 32]]);
         let lines = config.peer_sections(|key, _| *key == [3; 32]);
-        let addr = address_of(&[3; 32]);
+        let addr = link_local_addr(&[3; 32]);
         assert!(addr.is_unicast_link_local(), "{addr}");
         let key = STANDARD.encode([3; 32]);
         assert_eq!(

@@ -15,13 +15,13 @@ use super::keys::{Key, Keys};
 use crate::network::kernel::firewall;
 use crate::network::kernel::ipv6::MTU_MIN;
 use crate::network::kernel::{
-    MTU_DEFAULT, addr_infos, apply_sysctls, is_up, link_mtu, parse_json_rows, run, run_for_output,
-    run_ip_batch, run_script, str_field,
+    MTU_DEFAULT, addr_infos, apply_sysctls, is_up, link_mtu, parse_json_rows, run_for_output,
+    run_ip_batch, run_program, run_script, str_field,
 };
 use crate::network::plan::chains::{LocalHost, TUNNEL_ID};
 use crate::network::plan::family::Family;
 use crate::network::plan::routes::{SEALED, WIREGUARD};
-use crate::network::plan::tunnel_addr::{mac_of, neighbour_addrs};
+use crate::network::plan::tunnel_addr::{neighbour_addrs, tunnel_mac};
 
 /// Name of a device that is created for a moment to test for WireGuard support.
 const PROBE: &str = "skepwg-try";
@@ -59,8 +59,8 @@ impl DeviceState {
         );
         let (rows, frames, dump) = tokio::join!(
             run_for_output("ip", &["-force", "-j", "-d", "-batch", "-"], &questions),
-            run("bridge", &["-j", "fdb", "show", "dev", SEALED], ""),
-            run("wg", &["show", WIREGUARD, "dump"], ""),
+            run_program("bridge", &["-j", "fdb", "show", "dev", SEALED], ""),
+            run_program("wg", &["show", WIREGUARD, "dump"], ""),
         );
         let mut found = Self {
             wireguard: dump.ok().as_deref().and_then(WgDump::parse),
@@ -97,7 +97,7 @@ impl DeviceState {
     /// Returns the `ip` commands that bring the encrypted tunnel to its desired state.
     fn tunnel_commands(&self, here: IpAddr, port: u16, own: Ipv6Addr, mtu: u32) -> String {
         let ends = format!("local {own} dev {WIREGUARD}");
-        let mac = mac_of(here);
+        let mac = tunnel_mac(here);
         let set = format!("link set dev {SEALED} address {mac} mtu {mtu} up\n");
         let data = |link: &Value| link.pointer("/linkinfo/info_data").cloned();
         let Some((link, data)) = self.tunnel.as_ref().and_then(|t| Some((t, data(t)?))) else {
@@ -146,7 +146,7 @@ impl WgDump {
 /// Configures device and tunnel as `want` says; `before`: what they were last configured from.
 /// Make-before-break: new entries exist before traffic uses them, and old ones until none does.
 /// Returns whether the tunnel was recreated, so that no route leads through it yet.
-pub async fn configure(
+pub async fn configure_device(
     want: &Config,
     before: Option<&Config>,
     keys: &Keys,
@@ -210,7 +210,7 @@ pub async fn configure(
     for some in gone.chunks(256) {
         let mut args = vec!["set", WIREGUARD];
         args.extend(some.iter().flat_map(|key| ["peer", key, "remove"]));
-        run("wg", &args, "").await?;
+        run_program("wg", &args, "").await?;
     }
     let old = addresses.iter().filter(|addr| !want.own.contains(addr));
     let lines = old.map(|addr| format!("addr del {addr}/64 dev {WIREGUARD}\n"));
@@ -224,7 +224,7 @@ async fn sync_neighbours(want: &Config, found: &DeviceState) -> Result<(), Strin
     let (mut frames, mut neighbours) = (String::new(), String::new());
     let (mut macs, mut met) = (Vec::new(), BTreeSet::new());
     for (host, addr) in &want.hosts {
-        let (mac, addr) = (mac_of(*host), addr.to_string());
+        let (mac, addr) = (tunnel_mac(*host), addr.to_string());
         if found.frames.get(&mac) != Some(&addr) {
             frames.push_str(&format!(
                 "fdb replace {mac} dev {SEALED} dst {addr} via {WIREGUARD} self permanent\n"
@@ -253,10 +253,10 @@ async fn sync_neighbours(want: &Config, found: &DeviceState) -> Result<(), Strin
 /// Recreates the WireGuard device: in the kernel, or else by a userspace process.
 async fn recreate_device(is_there: bool) -> Result<(), String> {
     if is_there {
-        run("ip", &["link", "del", "dev", WIREGUARD], "").await?;
+        run_program("ip", &["link", "del", "dev", WIREGUARD], "").await?;
     }
     let add = ["link", "add", WIREGUARD, "type", "wireguard"];
-    if run("ip", &add, "").await.is_err() {
+    if run_program("ip", &add, "").await.is_err() {
         // The process detaches once the device exists, and outlives the agent.
         run_wireguard_go(WIREGUARD).await?;
     }
@@ -269,7 +269,7 @@ async fn recreate_device(is_there: bool) -> Result<(), String> {
 }
 
 async fn run_wireguard_go(arg: &str) -> Result<(), String> {
-    let ran = run("wireguard-go", &[arg], "").await;
+    let ran = run_program("wireguard-go", &[arg], "").await;
     ran.map(drop)
         .map_err(|why| format!("the kernel has no WireGuard support, and {why}"))
 }
@@ -284,10 +284,10 @@ pub async fn check_support() -> Result<(), String> {
     if !Path::new("/proc/net/if_inet6").exists() {
         return Err("IPv6 is disabled in the kernel (ipv6.disable=1)".to_owned());
     }
-    run("wg", &["--version"], "").await?;
+    run_program("wg", &["--version"], "").await?;
     let add = ["link", "add", PROBE, "type", "wireguard"];
-    if run("ip", &add, "").await.is_ok() {
-        run("ip", &["link", "del", "dev", PROBE], "").await?;
+    if run_program("ip", &add, "").await.is_ok() {
+        run_program("ip", &["link", "del", "dev", PROBE], "").await?;
         return Ok(());
     }
     run_wireguard_go("--version").await?;
@@ -324,7 +324,7 @@ mod tests {
         let [one, two] = ["fe80::1", "fe80::2"].map(|addr| addr.parse().unwrap());
         let found = |link: &str| DeviceState {
             tunnel: Some(json!({
-                "ifname": SEALED, "mtu": 1370, "flags": ["UP"], "address": mac_of(here),
+                "ifname": SEALED, "mtu": 1370, "flags": ["UP"], "address": tunnel_mac(here),
                 "linkinfo": {"info_data":
                     {"id": SEALED_ID, "port": 4789, "link": link, "local6": "fe80::1"}},
             })),

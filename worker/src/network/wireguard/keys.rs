@@ -13,7 +13,7 @@ use skep_proto::transport::Credentials;
 use skep_proto::v1::Encryption;
 
 use crate::identity::files::{KEY_MODE, replace};
-use crate::network::kernel::run;
+use crate::network::kernel::run_program;
 use crate::network::plan::nftables::short_digest;
 
 /// File with WireGuard keys in the worker's folder.
@@ -126,8 +126,8 @@ pub fn delete_keys(folder: &Path) {
 
 impl WgKeyPair {
     async fn generate(certificate: String) -> Result<Self, String> {
-        let private = run("wg", &["genkey"], "").await?;
-        let public = run("wg", &["pubkey"], &private).await?;
+        let private = run_program("wg", &["genkey"], "").await?;
+        let public = run_program("wg", &["pubkey"], &private).await?;
         let line = format!("{} {} {certificate}", private.trim(), public.trim());
         Self::parse(&line).ok_or_else(|| "`wg` did not generate a valid WireGuard key".to_owned())
     }

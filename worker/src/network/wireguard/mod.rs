@@ -25,7 +25,7 @@ use self::config::Config;
 use crate::network::kernel::{VXLAN_BYTES, remove_wireguard};
 use crate::network::plan::chains::LocalHost;
 use crate::network::tables::Tables;
-use crate::publish::publish;
+use crate::publish::send_if_changed;
 
 /// Difference between the MTUs of unencrypted and encrypted networks, in bytes. Where hosts reach
 /// each other by IPv6, both MTUs are smaller by the same amount.
@@ -123,7 +123,7 @@ impl Wireguard {
             error: why.clone(),
             ..keys.public_keys()
         });
-        if publish(&self.status, encryption) && !why.is_empty() {
+        if send_if_changed(&self.status, encryption) && !why.is_empty() {
             tracing::info!(%why, "encrypted networks are not available on this host");
         }
         was_up != self.is_up() || is_new
@@ -144,7 +144,7 @@ impl Wireguard {
         };
         let config = Config::from_peers(&tables.peers, &self.node_id, here, &keys.public_keys());
         let before = self.applied.as_ref().map(|applied| &applied.config);
-        let is_new = device::configure(&config, before, keys, here).await?;
+        let is_new = device::configure_device(&config, before, keys, here).await?;
         let is_alive = |life: &UnixStream| life.try_read(&mut [0]).is_err();
         if !self.life.as_ref().is_some_and(is_alive) {
             self.life = device::connect_userspace().await;

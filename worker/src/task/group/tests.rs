@@ -85,7 +85,7 @@ impl Group {
             .iter_mut()
             .map(|(machine, role)| (machine, role))
             .collect();
-        coordinate(&mut self.main, &mut members, self.now_ns);
+        coordinate_companions(&mut self.main, &mut members, self.now_ns);
         let names: Vec<String> = self.members.iter().map(|(_, r)| r.name.clone()).collect();
         let mut is_busy = false;
         for name in std::iter::once(String::new()).chain(names) {
@@ -141,7 +141,7 @@ impl Group {
         self.ended.insert(name.to_owned(), exit_code);
         let now_ns = self.now_ns;
         let machine = self.machine(name);
-        machine.mark_touched();
+        machine.mark_for_inspection();
         assert_eq!(machine.next_step(now_ns), NextStep::Run(Operation::Inspect));
         let view = View {
             id: name.into(),
@@ -247,7 +247,7 @@ fn missing_image_is_reported_before_anything_runs() {
     assert_eq!(machine.next_step(1), NextStep::Run(Operation::Create));
     let refused = RuntimeError::Refused("no such image: proxy".into());
     machine.apply_outcome(Outcome::Failed(refused), 1);
-    machine.mark_touched();
+    machine.mark_for_inspection();
     assert_eq!(machine.next_step(1), NextStep::Run(Operation::Inspect));
     machine.apply_outcome(Outcome::Seen(None), 1);
     group.settle();
@@ -307,7 +307,7 @@ fn the_restart_policy_may_leave_an_ended_sidecar_alone() {
             condition: condition.into(),
             ..RestartPolicy::default()
         });
-        group.main.assign(assignment);
+        group.main.apply_assignment(assignment);
         group.settle();
         group.started();
         group.exit("proxy", exit_code);
@@ -356,9 +356,9 @@ fn shutdown_stops_the_main_container_first() {
     gone.set_desired(TaskState::Remove);
     gone.addresses.clear();
     for (_, assignment) in companion_assignments(&gone) {
-        group.machine("proxy").assign(assignment);
+        group.machine("proxy").apply_assignment(assignment);
     }
-    group.main.assign(gone);
+    group.main.apply_assignment(gone);
     group.settle();
     let stops: Vec<&str> = group
         .done

@@ -3,16 +3,16 @@
 
 use skep_proto::v1::{MountType, PortMode, TaskState};
 
-use super::{ContainerKnowledge, Operation, TaskMachine};
+use super::{KnownContainerState, Operation, TaskMachine};
 use crate::runtime::container_spec;
 
 impl TaskMachine {
     /// Handles the engine's event that the process of a container has exited.
     pub fn on_process_exit(&mut self, container_id: &str, exit_code: i32, now_ns: i64) {
-        if let ContainerKnowledge::Present(view) = self.container.clone()
+        if let KnownContainerState::Present(view) = self.container.clone()
             && view.id == container_id
             && self.busy == Some(Operation::Stop)
-            && self.is_unwanted()
+            && self.should_stop()
             && self.failure.is_none()
             && !self.has_volumes()
             && !self.is_terminal()
@@ -22,13 +22,13 @@ impl TaskMachine {
                 container.exit_code = Some(exit_code);
                 container.pid = 0;
             }
-            self.end(TaskState::Shutdown, "shutdown", String::new(), now_ns);
+            self.set_final_state(TaskState::Shutdown, "shutdown", String::new(), now_ns);
         }
-        self.mark_touched();
+        self.mark_for_inspection();
     }
 
     /// Returns whether the task is reported as ended but its engine may still hold its ports.
-    pub fn still_has_ports(&self) -> bool {
+    pub fn may_still_hold_ports(&self) -> bool {
         self.busy == Some(Operation::Stop) && self.is_terminal() && self.has_host_ports()
     }
 
@@ -62,7 +62,7 @@ mod tests {
         let mut machine = running();
         let mut assignment = assignment(TaskState::Shutdown);
         with(&mut assignment);
-        machine.assign(assignment);
+        machine.apply_assignment(assignment);
         assert_eq!(machine.next_step(1), NextStep::Run(Operation::Stop));
         machine
     }
@@ -140,11 +140,11 @@ mod tests {
                 ..EndpointSpec::default()
             });
         });
-        assert!(!machine.still_has_ports(), "it runs");
+        assert!(!machine.may_still_hold_ports(), "it runs");
         machine.on_process_exit("c", 0, 5);
-        assert!(machine.still_has_ports());
+        assert!(machine.may_still_hold_ports());
         machine.apply_outcome(Outcome::Done, 7);
-        assert!(!machine.still_has_ports());
+        assert!(!machine.may_still_hold_ports());
         let mut without = stopping(|a| {
             a.endpoint = Some(EndpointSpec {
                 ports: vec![PortConfig::default()],
@@ -152,6 +152,6 @@ mod tests {
             });
         });
         without.on_process_exit("c", 0, 5);
-        assert!(!without.still_has_ports());
+        assert!(!without.may_still_hold_ports());
     }
 }

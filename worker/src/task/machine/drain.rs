@@ -41,7 +41,7 @@ impl TaskMachine {
         let drain_ns = container.drain_period_ns;
         let period_ns = drain_ns.max(if is_listed { UNLISTED_NS_MAX } else { 0 });
         let serves = self.status.state() == TaskState::Running && self.failure.is_none();
-        if period_ns <= 0 || !self.is_unwanted() || self.forget || !serves || self.fenced.is_some()
+        if period_ns <= 0 || !self.should_stop() || self.forget || !serves || self.fenced.is_some()
         {
             return None;
         }
@@ -56,7 +56,7 @@ impl TaskMachine {
     }
 
     /// Records that no host sends the task new connections.
-    pub fn mark_unlisted(&mut self) {
+    pub fn mark_out_of_rotation(&mut self) {
         self.leaving.is_unlisted = true;
     }
 }
@@ -80,7 +80,7 @@ mod tests {
     /// Returns a running task that has been asked to stop.
     fn leaving(period_ns: i64) -> TaskMachine {
         let mut machine = running();
-        machine.assign(draining(TaskState::Shutdown, period_ns));
+        machine.apply_assignment(draining(TaskState::Shutdown, period_ns));
         machine
     }
 
@@ -90,7 +90,7 @@ mod tests {
         assert_eq!(machine.next_step(10), NextStep::At(1_010));
         assert_eq!(machine.status().state(), TaskState::Running);
         assert_eq!(machine.status().message, "draining connections");
-        machine.mark_touched();
+        machine.mark_for_inspection();
         assert_eq!(machine.next_step(500), NextStep::Run(Operation::Inspect));
         let seen = Outcome::Seen(Some(view(Phase::Running)));
         machine.apply_outcome(seen, 500);
@@ -116,13 +116,13 @@ mod tests {
             let mut machine = running();
             let mut assignment = draining(TaskState::Shutdown, 0);
             assignment.addresses.push(NetworkAddress::default());
-            machine.assign(assignment);
+            machine.apply_assignment(assignment);
             machine
         };
         let mut told = leaving();
         assert_eq!(told.next_step(10), NextStep::At(2_000_000_010));
         assert_eq!(told.status().message, "started", "nothing worth a word");
-        told.mark_unlisted();
+        told.mark_out_of_rotation();
         assert_eq!(told.next_step(20), NextStep::Run(Operation::Stop));
         let mut untold = leaving();
         untold.next_step(10);
@@ -131,8 +131,8 @@ mod tests {
             NextStep::Run(Operation::Stop)
         );
         let mut told_before = running();
-        told_before.mark_unlisted();
-        told_before.assign(draining(TaskState::Shutdown, 0));
+        told_before.mark_out_of_rotation();
+        told_before.apply_assignment(draining(TaskState::Shutdown, 0));
         assert_eq!(told_before.next_step(10), NextStep::Run(Operation::Stop));
     }
 
@@ -165,12 +165,12 @@ mod tests {
             ],
         );
         prepared.next_step(1);
-        prepared.assign(draining(TaskState::Shutdown, 1_000));
+        prepared.apply_assignment(draining(TaskState::Shutdown, 1_000));
         assert_eq!(prepared.next_step(10), NextStep::Run(Operation::Stop));
 
         let mut sick = running();
-        sick.assign(draining(TaskState::Running, 1_000));
-        sick.mark_touched();
+        sick.apply_assignment(draining(TaskState::Running, 1_000));
+        sick.mark_for_inspection();
         let seen = View {
             health: Health::Unhealthy,
             ..view(Phase::Running)
@@ -182,8 +182,8 @@ mod tests {
         assert_eq!(sick.next_step(1), NextStep::Run(Operation::Stop));
         assert_eq!(leaving(0).next_step(10), NextStep::Run(Operation::Stop));
         let mut forgotten = running();
-        forgotten.assign(draining(TaskState::Running, 1_000));
-        forgotten.remove();
+        forgotten.apply_assignment(draining(TaskState::Running, 1_000));
+        forgotten.mark_for_removal();
         assert_eq!(forgotten.next_step(10), NextStep::Run(Operation::Stop));
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use skep_proto::v1::{Assignment, MountType, TaskState, TaskStatus};
 
-use super::{ContainerKnowledge, GRACE_NS_DEFAULT, TaskMachine};
+use super::{GRACE_NS_DEFAULT, KnownContainerState, TaskMachine};
 use crate::runtime::Phase;
 
 /// Status message while a fenced container stops.
@@ -27,7 +27,7 @@ impl FenceState {
 
 /// Whether a task from disk must not start before a leader has assigned it again. While this node was
 /// away, the task may have been replaced, and its volumes may have got their data elsewhere.
-pub(super) fn needs_leader(assignment: &Assignment, status: &TaskStatus) -> bool {
+pub(super) fn needs_leader_to_start(assignment: &Assignment, status: &TaskStatus) -> bool {
     let containers = assignment.spec.iter().flat_map(|spec| &spec.container);
     let mut mounts = containers.flat_map(|container| &container.mounts);
     status.state() < TaskState::Running
@@ -55,8 +55,8 @@ impl TaskMachine {
     /// has been inspected, so that one that has exited by itself keeps its result.
     pub fn fence(&mut self, grace_ns: i64, now_ns: i64) {
         match &self.container {
-            ContainerKnowledge::Unknown => {}
-            ContainerKnowledge::Present(view)
+            KnownContainerState::Unknown => {}
+            KnownContainerState::Present(view)
                 if view.phase == Phase::Exited && !self.starts_again => {}
             _ => {
                 self.fenced = Some(FenceState { grace_ns });
@@ -109,7 +109,7 @@ mod tests {
         for desired in [TaskState::Running, TaskState::Shutdown] {
             let mut machine = running();
             assert_eq!(machine.fence_after_ns(), None);
-            machine.assign(guarded(desired));
+            machine.apply_assignment(guarded(desired));
             assert_eq!(machine.fence_after_ns(), Some(2_000_000_000));
             machine.fence(7, 1);
             assert_eq!((machine.grace_ns(), machine.fence_after_ns()), (7, None));
@@ -127,7 +127,7 @@ mod tests {
         let mut prepared = TaskMachine::for_new_task(guarded(TaskState::Ready), true);
         drive(&mut prepared, vec![seen(Phase::Created)]);
         prepared.fence(7, 1);
-        prepared.assign(guarded(TaskState::Running));
+        prepared.apply_assignment(guarded(TaskState::Running));
         assert_fenced(&mut prepared);
     }
 
@@ -144,7 +144,7 @@ mod tests {
         drive(&mut machine, vec![seen(Phase::Created)]);
         assert_eq!(machine.next_step(2), NextStep::Idle);
 
-        machine.assign(stored);
+        machine.apply_assignment(stored);
         assert_eq!(machine.next_step(3), NextStep::Run(Operation::Start));
     }
 
@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn a_container_that_had_finished_keeps_its_result() {
         let mut machine = running();
-        machine.mark_touched();
+        machine.mark_for_inspection();
         machine.fence(7, 1);
         drive(&mut machine, vec![seen(Phase::Exited)]);
         machine.fence(7, 2);

@@ -2,18 +2,18 @@
 
 use skep_proto::v1::{TaskState, TaskStatus};
 
-use super::{ContainerKnowledge, TaskMachine};
+use super::{KnownContainerState, TaskMachine};
 use crate::runtime::Phase;
 
 impl TaskMachine {
     /// Holds the start of a container that others come before, or lets it go on.
-    pub fn set_held(&mut self, is_held: bool) {
+    pub fn set_start_blocked(&mut self, is_held: bool) {
         self.is_held = is_held;
     }
 
     /// Returns whether the container's process runs.
-    pub fn is_up(&self) -> bool {
-        matches!(&self.container, ContainerKnowledge::Present(view) if view.phase == Phase::Running)
+    pub fn is_process_running(&self) -> bool {
+        matches!(&self.container, KnownContainerState::Present(view) if view.phase == Phase::Running)
     }
 
     /// Returns whether the container was running and healthy before it ended.
@@ -22,11 +22,11 @@ impl TaskMachine {
     }
 
     /// Returns whether the container is known not to have been started yet.
-    pub fn is_before_start(&self) -> bool {
+    pub fn has_not_started(&self) -> bool {
         let is_new = match &self.container {
-            ContainerKnowledge::Unknown => false,
-            ContainerKnowledge::Absent => true,
-            ContainerKnowledge::Present(view) => view.phase == Phase::Created,
+            KnownContainerState::Unknown => false,
+            KnownContainerState::Absent => true,
+            KnownContainerState::Present(view) => view.phase == Phase::Created,
         };
         is_new && self.status.state() < TaskState::Starting
     }
@@ -40,7 +40,7 @@ impl TaskMachine {
             ..TaskStatus::default()
         };
         self.failure = None;
-        self.container = ContainerKnowledge::Unknown;
+        self.container = KnownContainerState::Unknown;
         self.not_before_ns = 0;
         self.starts_again = true;
     }

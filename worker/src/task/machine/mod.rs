@@ -19,7 +19,7 @@ use skep_proto::v1::{Assignment, TaskState, TaskStatus};
 use crate::runtime::{Created, Health, Phase, RuntimeError, View, container_name};
 use drain::DrainState;
 use fence::FenceState;
-use outage::Certainty;
+use outage::StatusCertainty;
 
 /// Stop grace period of a container whose spec sets none.
 const GRACE_NS_DEFAULT: i64 = 10_000_000_000;
@@ -76,7 +76,7 @@ pub enum NextStep {
 }
 
 #[derive(Debug, Clone, PartialEq, Default)]
-enum ContainerKnowledge {
+enum KnownContainerState {
     /// The container must be inspected before anything else.
     Unknown,
     #[default]
@@ -95,7 +95,7 @@ pub struct TaskMachine {
     desired: TaskState,
     forget: bool,
     status: TaskStatus,
-    container: ContainerKnowledge,
+    container: KnownContainerState,
     image: ImageState,
     /// Whether a pull has to wait for the leader's registry credentials, which are not on disk.
     auth_withheld: bool,
@@ -120,7 +120,7 @@ pub struct TaskMachine {
     starts_again: bool,
     /// Whether the container was running and healthy before it ended.
     has_run: bool,
-    certainty: Certainty,
+    certainty: StatusCertainty,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -136,9 +136,9 @@ impl TaskMachine {
     /// container, so it is inspected first.
     pub fn for_new_task(assignment: Assignment, maybe_running: bool) -> Self {
         let (container, certainty) = if maybe_running {
-            (ContainerKnowledge::Unknown, Certainty::Inherited)
+            (KnownContainerState::Unknown, StatusCertainty::Inherited)
         } else {
-            (ContainerKnowledge::Absent, Certainty::Known)
+            (KnownContainerState::Absent, StatusCertainty::Known)
         };
         Self {
             task_id: assignment.task_id.clone(),
@@ -156,7 +156,7 @@ impl TaskMachine {
         Self {
             leaving: DrainState::from_status(&status),
             fenced: FenceState::from_status(&status),
-            needs_leader: fence::needs_leader(&assignment, &status),
+            needs_leader: fence::needs_leader_to_start(&assignment, &status),
             status,
             auth_withheld,
             ..Self::for_new_task(assignment, true)
@@ -170,8 +170,8 @@ impl TaskMachine {
             reference: container_id,
             desired: TaskState::Remove,
             forget: true,
-            container: ContainerKnowledge::Unknown,
-            certainty: Certainty::Inherited,
+            container: KnownContainerState::Unknown,
+            certainty: StatusCertainty::Inherited,
             ..Self::default()
         }
     }
@@ -187,9 +187,9 @@ impl TaskMachine {
     }
 
     /// Returns the container's id if it is known, otherwise its name.
-    pub fn reference(&self) -> &str {
+    pub fn container_reference(&self) -> &str {
         match &self.container {
-            ContainerKnowledge::Present(view) if !view.id.is_empty() => &view.id,
+            KnownContainerState::Present(view) if !view.id.is_empty() => &view.id,
             _ => &self.reference,
         }
     }
@@ -202,14 +202,14 @@ impl TaskMachine {
 
     /// Returns whether to abort the current operation: a pull for a task that is to stop, or any
     /// for one that was given up without its engine.
-    pub fn wants_interrupt(&self) -> bool {
-        (self.busy == Some(Operation::Pull) && self.is_unwanted())
-            || self.certainty == Certainty::Abandoned
+    pub fn should_abort_operation(&self) -> bool {
+        (self.busy == Some(Operation::Pull) && self.should_stop())
+            || self.certainty == StatusCertainty::Abandoned
     }
 
     /// Applies an assignment from the leader. An older generation is ignored, and the desired
     /// state never goes back.
-    pub fn assign(&mut self, assignment: Assignment) {
+    pub fn apply_assignment(&mut self, assignment: Assignment) {
         if let Some(held) = &self.assignment
             && assignment.generation < held.generation
         {
@@ -219,7 +219,7 @@ impl TaskMachine {
             // The orphaned container has a task after all; its status is unknown.
             self.desired = TaskState::New;
             self.reference = container_name(&assignment);
-            self.container = ContainerKnowledge::Unknown;
+            self.container = KnownContainerState::Unknown;
         }
         self.forget = false;
         (self.auth_withheld, self.needs_leader) = (false, false);
@@ -236,34 +236,34 @@ impl TaskMachine {
     }
 
     /// Stops and removes the container, then forgets the task, because the leader has removed it.
-    pub fn remove(&mut self) {
+    pub fn mark_for_removal(&mut self) {
         self.forget = true;
         self.not_before_ns = 0;
     }
 
     /// Marks the container as changed, so that it is inspected again.
-    pub fn mark_touched(&mut self) {
+    pub fn mark_for_inspection(&mut self) {
         if self.busy.is_some() {
             self.stale = true;
         } else {
-            self.container = ContainerKnowledge::Unknown;
+            self.container = KnownContainerState::Unknown;
         }
         self.not_before_ns = 0;
     }
 
     /// Compares the container with the list of all containers (`None`: not listed), and has it
     /// inspected again if they differ.
-    pub fn on_listing(&mut self, phase: Option<Phase>) {
+    pub fn on_container_listed(&mut self, phase: Option<Phase>) {
         if self.busy.is_some() {
             return;
         }
         let known = match &self.container {
-            ContainerKnowledge::Unknown => return,
-            ContainerKnowledge::Absent => None,
-            ContainerKnowledge::Present(view) => Some(view.phase),
+            KnownContainerState::Unknown => return,
+            KnownContainerState::Absent => None,
+            KnownContainerState::Present(view) => Some(view.phase),
         };
         if known != phase {
-            self.container = ContainerKnowledge::Unknown;
+            self.container = KnownContainerState::Unknown;
         }
     }
 
@@ -278,7 +278,7 @@ impl TaskMachine {
     /// Returns the next step. A returned operation counts as running until
     /// [`TaskMachine::apply_outcome`].
     pub fn next_step(&mut self, now_ns: i64) -> NextStep {
-        if self.busy.is_some() || self.certainty == Certainty::Abandoned {
+        if self.busy.is_some() || self.certainty == StatusCertainty::Abandoned {
             return NextStep::Idle;
         }
         // A longer wait than the longest backoff means that the clock was set back.
@@ -286,11 +286,11 @@ impl TaskMachine {
         if (1..=RETRY_NS.1).contains(&wait_ns) {
             return NextStep::At(self.not_before_ns);
         }
-        self.advance(TaskState::Accepted, "accepted", now_ns);
+        self.advance_state(TaskState::Accepted, "accepted", now_ns);
         let next = match self.container.clone() {
-            ContainerKnowledge::Unknown => NextStep::Run(Operation::Inspect),
-            ContainerKnowledge::Absent => self.step_without_container(now_ns),
-            ContainerKnowledge::Present(view) => self.step_with_container(&view, now_ns),
+            KnownContainerState::Unknown => NextStep::Run(Operation::Inspect),
+            KnownContainerState::Absent => self.step_without_container(now_ns),
+            KnownContainerState::Present(view) => self.step_with_container(&view, now_ns),
         };
         if let NextStep::Run(operation) = next {
             self.busy = Some(operation);
@@ -305,13 +305,13 @@ impl TaskMachine {
         };
         match outcome {
             Outcome::Failed(error) => self.on_error(operation, error, now_ns),
-            Outcome::NoSpace(why) => self.release_unstarted(why, now_ns),
-            Outcome::Interrupted => self.container = ContainerKnowledge::Unknown,
+            Outcome::NoSpace(why) => self.release_if_not_started(why, now_ns),
+            Outcome::Interrupted => self.container = KnownContainerState::Unknown,
             Outcome::Seen(seen) => self.on_inspected(seen, now_ns),
             Outcome::Created(Created { id, notes }) => {
                 self.retries = 0;
                 self.notes = notes.join("; ");
-                self.container = ContainerKnowledge::Present(View {
+                self.container = KnownContainerState::Present(View {
                     id,
                     task_id: self.task_id.clone(),
                     ..View::default()
@@ -322,36 +322,36 @@ impl TaskMachine {
                 self.starts_again &= operation != Operation::Start;
                 match operation {
                     Operation::Pull => self.image = ImageState::Pulled,
-                    Operation::Remove => self.container = ContainerKnowledge::Absent,
-                    _ => self.container = ContainerKnowledge::Unknown,
+                    Operation::Remove => self.container = KnownContainerState::Absent,
+                    _ => self.container = KnownContainerState::Unknown,
                 }
             }
         }
-        if std::mem::take(&mut self.stale) && self.container != ContainerKnowledge::Absent {
-            self.container = ContainerKnowledge::Unknown;
+        if std::mem::take(&mut self.stale) && self.container != KnownContainerState::Absent {
+            self.container = KnownContainerState::Unknown;
         }
     }
 
     fn on_inspected(&mut self, seen: Option<View>, now_ns: i64) {
-        if self.certainty == Certainty::Inherited {
-            self.certainty = Certainty::Known;
+        if self.certainty == StatusCertainty::Inherited {
+            self.certainty = StatusCertainty::Known;
         }
         match seen {
             Some(view) if view.task_id == self.task_id => {
                 self.retries = 0;
-                self.container = ContainerKnowledge::Present(view);
+                self.container = KnownContainerState::Present(view);
             }
             Some(_) => {
                 // Another container has the name, and must not be changed.
-                self.container = ContainerKnowledge::Absent;
+                self.container = KnownContainerState::Absent;
                 let error = format!(
                     "container name {} is in use by a container that does not belong to this \
                      task: remove or rename it",
                     self.reference
                 );
-                self.end(TaskState::Rejected, "container name in use", error, now_ns);
+                self.set_final_state(TaskState::Rejected, "container name in use", error, now_ns);
             }
-            None => self.container = ContainerKnowledge::Absent,
+            None => self.container = KnownContainerState::Absent,
         }
     }
 
@@ -360,7 +360,7 @@ impl TaskMachine {
     }
 
     /// Returns whether the task is to stop.
-    pub fn is_unwanted(&self) -> bool {
+    pub fn should_stop(&self) -> bool {
         self.forget || self.desired >= TaskState::Shutdown || self.fenced.is_some()
     }
 
@@ -369,8 +369,8 @@ impl TaskMachine {
     }
 
     fn step_without_container(&mut self, now_ns: i64) -> NextStep {
-        if self.is_unwanted() {
-            self.end(TaskState::Shutdown, "shutdown", String::new(), now_ns);
+        if self.should_stop() {
+            self.set_final_state(TaskState::Shutdown, "shutdown", String::new(), now_ns);
         }
         if self.forget {
             return NextStep::Forget;
@@ -383,10 +383,10 @@ impl TaskMachine {
                 "container {} was removed from outside the swarm",
                 self.reference
             );
-            self.end(TaskState::Failed, "container gone", error, now_ns);
+            self.set_final_state(TaskState::Failed, "container gone", error, now_ns);
             return NextStep::Idle;
         }
-        self.advance(TaskState::Preparing, "preparing", now_ns);
+        self.advance_state(TaskState::Preparing, "preparing", now_ns);
         match self.image {
             ImageState::Missing if self.auth_withheld => {
                 let message = "waiting for a manager to send the registry credentials";
@@ -400,17 +400,17 @@ impl TaskMachine {
 
     fn step_with_container(&mut self, view: &View, now_ns: i64) -> NextStep {
         match view.phase {
-            Phase::Exited if self.starts_again && !self.is_unwanted() => return self.start(now_ns),
+            Phase::Exited if self.starts_again && !self.should_stop() => return self.start(now_ns),
             Phase::Exited if self.is_terminal() => {}
             Phase::Exited => self.finish_from_exit(view, now_ns),
             Phase::Running => return self.step_running(view, now_ns),
             Phase::Created if self.is_terminal() => {}
-            Phase::Created if self.is_unwanted() => {
-                self.end(TaskState::Shutdown, "shutdown", String::new(), now_ns);
+            Phase::Created if self.should_stop() => {
+                self.set_final_state(TaskState::Shutdown, "shutdown", String::new(), now_ns);
             }
             Phase::Created => {
                 self.record_container(view);
-                self.advance(TaskState::Ready, "prepared", now_ns);
+                self.advance_state(TaskState::Ready, "prepared", now_ns);
                 return self.start(now_ns);
             }
         }
@@ -424,7 +424,7 @@ impl TaskMachine {
         if self.is_held || self.needs_leader || self.desired < TaskState::Running {
             return NextStep::Idle;
         }
-        self.advance(TaskState::Starting, "starting", now_ns);
+        self.advance_state(TaskState::Starting, "starting", now_ns);
         NextStep::Run(Operation::Start)
     }
 
@@ -433,7 +433,7 @@ impl TaskMachine {
         if let Some(until_ns) = self.drain_deadline(now_ns) {
             return NextStep::At(until_ns);
         }
-        if self.is_unwanted() || self.is_terminal() || self.failure.is_some() {
+        if self.should_stop() || self.is_terminal() || self.failure.is_some() {
             return NextStep::Run(Operation::Stop);
         }
         match view.health {
@@ -442,11 +442,11 @@ impl TaskMachine {
                     notes if notes.is_empty() => "started".to_owned(),
                     notes => format!("started; {notes}"),
                 };
-                self.advance(TaskState::Running, &message, now_ns);
+                self.advance_state(TaskState::Running, &message, now_ns);
                 NextStep::Idle
             }
             Health::Starting => {
-                self.advance(TaskState::Starting, "starting", now_ns);
+                self.advance_state(TaskState::Starting, "starting", now_ns);
                 if self.status.state() == TaskState::Starting {
                     self.set_message("waiting for its health check to pass", now_ns);
                 }
@@ -457,7 +457,7 @@ impl TaskMachine {
                 if !view.health_output.is_empty() {
                     failure = format!("{failure}: {}", view.health_output);
                 }
-                self.advance(TaskState::Starting, "starting", now_ns);
+                self.advance_state(TaskState::Starting, "starting", now_ns);
                 self.set_message("stopping an unhealthy container", now_ns);
                 self.failure = Some(failure);
                 NextStep::Run(Operation::Stop)
@@ -480,39 +480,39 @@ impl TaskMachine {
             None if !view.error.is_empty() => Some(view.error.clone()),
             None => self.last_log_line(view),
         };
-        if self.failure.is_none() && self.is_unwanted() {
-            self.end(TaskState::Shutdown, "shutdown", String::new(), now_ns);
+        if self.failure.is_none() && self.should_stop() {
+            self.set_final_state(TaskState::Shutdown, "shutdown", String::new(), now_ns);
         } else if self.failure.is_none() && view.with_engine && !view.oom_killed {
             // The engine stopped, so the task is treated as if it had lost its node: whatever the
             // exit code, it has neither finished nor failed.
-            self.end(TaskState::Shutdown, WITH_ENGINE, String::new(), now_ns);
+            self.set_final_state(TaskState::Shutdown, WITH_ENGINE, String::new(), now_ns);
         } else if self.failure.is_none() && view.exit_code == 0 {
-            self.end(TaskState::Complete, "finished", String::new(), now_ns);
+            self.set_final_state(TaskState::Complete, "finished", String::new(), now_ns);
         } else {
             let error = match cause {
                 Some(cause) => format!("{exit}: {cause}"),
                 None => exit,
             };
-            self.end(TaskState::Failed, "failed", error, now_ns);
+            self.set_final_state(TaskState::Failed, "failed", error, now_ns);
         }
     }
 
     fn on_error(&mut self, operation: Operation, error: RuntimeError, now_ns: i64) {
         match (operation, error) {
             (_, RuntimeError::Unavailable(why)) => {
-                self.container = ContainerKnowledge::Unknown;
+                self.container = KnownContainerState::Unknown;
                 self.schedule_retry(&why, now_ns);
             }
             (Operation::Create, RuntimeError::NoSuchImage(why))
                 if self.image == ImageState::Pulled =>
             {
-                self.end(TaskState::Rejected, "image missing", why, now_ns);
+                self.set_final_state(TaskState::Rejected, "image missing", why, now_ns);
             }
             (Operation::Create, RuntimeError::NoSuchImage(_)) => self.image = ImageState::Missing,
             // The container is most likely our own, so it is inspected and adopted. Only the first
             // retry is without backoff.
             (Operation::Create, RuntimeError::Conflict(why)) => {
-                self.container = ContainerKnowledge::Unknown;
+                self.container = KnownContainerState::Unknown;
                 if self.retries > 0 {
                     self.schedule_retry(&why, now_ns);
                 }
@@ -520,21 +520,21 @@ impl TaskMachine {
             }
             (Operation::Create | Operation::Pull, error) => {
                 // The operation may have succeeded despite the error, so inspect the container.
-                self.container = ContainerKnowledge::Unknown;
+                self.container = KnownContainerState::Unknown;
                 let what = if operation == Operation::Pull {
                     "failed to pull image"
                 } else {
                     "failed to create container"
                 };
-                self.end(TaskState::Rejected, what, error.to_string(), now_ns);
+                self.set_final_state(TaskState::Rejected, what, error.to_string(), now_ns);
             }
             (Operation::Start, RuntimeError::Refused(why)) => {
-                self.container = ContainerKnowledge::Unknown;
-                self.end(TaskState::Failed, "failed to start container", why, now_ns);
+                self.container = KnownContainerState::Unknown;
+                self.set_final_state(TaskState::Failed, "failed to start container", why, now_ns);
             }
-            (_, RuntimeError::NotFound(_)) => self.container = ContainerKnowledge::Unknown,
+            (_, RuntimeError::NotFound(_)) => self.container = KnownContainerState::Unknown,
             (_, error) => {
-                self.container = ContainerKnowledge::Unknown;
+                self.container = KnownContainerState::Unknown;
                 self.schedule_retry(&error.to_string(), now_ns);
             }
         }

@@ -4,11 +4,11 @@
 use skep_proto::names::NOT_STARTED;
 use skep_proto::v1::TaskState;
 
-use super::{ContainerKnowledge, TaskMachine, WITH_ENGINE};
+use super::{KnownContainerState, TaskMachine, WITH_ENGINE};
 
 /// How far the status is known to match the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Certainty {
+pub(super) enum StatusCertainty {
     /// An earlier agent may have started the container, and it has not been inspected since.
     Inherited,
     #[default]
@@ -26,20 +26,20 @@ impl TaskMachine {
         // An inspection comes before the start, because after a start without an answer nobody knows
         // whether the container runs.
         if self.status.state() < TaskState::Starting {
-            self.mark_touched();
+            self.mark_for_inspection();
         }
     }
 
     /// Has the container inspected again, because the engine answers.
     pub fn on_engine_up(&mut self) {
-        if self.certainty == Certainty::Abandoned {
-            self.certainty = Certainty::Known;
+        if self.certainty == StatusCertainty::Abandoned {
+            self.certainty = StatusCertainty::Known;
         }
-        self.mark_touched();
+        self.mark_for_inspection();
     }
 
     /// Returns the id of the container and the pid of its process, if it was last seen running.
-    pub fn process(&self) -> Option<(&str, i64)> {
+    pub fn running_process(&self) -> Option<(&str, i64)> {
         let container = self.status.container.as_ref().filter(|c| c.pid > 0)?;
         Some((container.container_id.as_str(), container.pid))
     }
@@ -51,38 +51,40 @@ impl TaskMachine {
 
     /// Ends the task without its engine, unless it may still run. `is_alive`: whether its
     /// [`process`](Self::process) exists, if that is known.
-    pub fn abandon(&mut self, is_alive: Option<bool>, why: &str, now_ns: i64) {
+    pub fn abandon_without_engine(&mut self, is_alive: Option<bool>, why: &str, now_ns: i64) {
         let Some(assignment) = &self.assignment else {
             return;
         };
         let has_data = self.has_volumes() || assignment.fence_after_ns > 0;
         if self.is_terminal() {
             // Nothing is left to decide, but the task's other containers wait for its operation.
-        } else if self.process().is_some() {
+        } else if self.running_process().is_some() {
             if is_alive != Some(false) {
                 return;
             }
             if let Some(container) = &mut self.status.container {
                 container.pid = 0;
             }
-            self.end(TaskState::Shutdown, WITH_ENGINE, String::new(), now_ns);
-        } else if self.status.state() < TaskState::Starting && self.certainty == Certainty::Known {
-            self.release_unstarted(why.to_owned(), now_ns);
+            self.set_final_state(TaskState::Shutdown, WITH_ENGINE, String::new(), now_ns);
+        } else if self.status.state() < TaskState::Starting
+            && self.certainty == StatusCertainty::Known
+        {
+            self.release_if_not_started(why.to_owned(), now_ns);
         } else if has_data || self.status.state() == TaskState::Running {
             // It may run, or the engine may yet start it beside a replacement on the same volume.
             return;
         } else {
             let message = "abandoned: its engine is not responding";
-            self.end(TaskState::Shutdown, message, why.to_owned(), now_ns);
+            self.set_final_state(TaskState::Shutdown, message, why.to_owned(), now_ns);
         }
-        self.container = ContainerKnowledge::Unknown;
-        self.certainty = Certainty::Abandoned;
+        self.container = KnownContainerState::Unknown;
+        self.certainty = StatusCertainty::Abandoned;
     }
 
     /// Ends a task that has not started, so that another node can take it.
-    pub(super) fn release_unstarted(&mut self, why: String, now_ns: i64) {
-        self.container = ContainerKnowledge::Unknown;
-        self.end(TaskState::Shutdown, NOT_STARTED, why, now_ns);
+    pub(super) fn release_if_not_started(&mut self, why: String, now_ns: i64) {
+        self.container = KnownContainerState::Unknown;
+        self.set_final_state(TaskState::Shutdown, NOT_STARTED, why, now_ns);
     }
 }
 
@@ -97,10 +99,10 @@ mod tests {
     fn a_running_task_ends_only_if_its_process_is_gone() {
         let mut machine = running();
         for is_alive in [Some(true), None] {
-            machine.abandon(is_alive, "away", 2);
+            machine.abandon_without_engine(is_alive, "away", 2);
             assert_eq!(machine.status().state(), TaskState::Running);
         }
-        machine.abandon(Some(false), "away", 2);
+        machine.abandon_without_engine(Some(false), "away", 2);
         assert_eq!(machine.status().state(), TaskState::Shutdown);
         assert_eq!(machine.status().message, WITH_ENGINE);
         assert_eq!(machine.next_step(3), NextStep::Idle);
@@ -111,8 +113,8 @@ mod tests {
         let new = || TaskMachine::for_new_task(assignment(TaskState::Running), false);
         let mut hung = new();
         assert_eq!(hung.next_step(1), NextStep::Run(Operation::Create));
-        hung.abandon(None, "away", 2);
-        assert!(hung.wants_interrupt());
+        hung.abandon_without_engine(None, "away", 2);
+        assert!(hung.should_abort_operation());
         let mut full = new();
         let no_space = Outcome::NoSpace("full".into());
         drive(&mut full, vec![(Operation::Create, no_space)]);
@@ -129,7 +131,7 @@ mod tests {
         let created = Outcome::Created("c".into());
         drive(&mut machine, vec![(Operation::Create, created)]);
         assert_eq!(machine.next_step(1), NextStep::Run(Operation::Start));
-        machine.abandon(None, "away", 2);
+        machine.abandon_without_engine(None, "away", 2);
         machine
     }
 

@@ -37,11 +37,11 @@ impl TaskMachine {
 
     /// Returns whether the container's exit would be unexpected, so that its logs are read for
     /// the cause.
-    pub fn may_fail(&self) -> bool {
-        !self.is_terminal() && !self.is_unwanted() && self.failure.is_none()
+    pub fn is_exit_unexpected(&self) -> bool {
+        !self.is_terminal() && !self.should_stop() && self.failure.is_none()
     }
 
-    pub(super) fn advance(&mut self, state: TaskState, message: &str, now_ns: i64) {
+    pub(super) fn advance_state(&mut self, state: TaskState, message: &str, now_ns: i64) {
         if self.status.state() < state {
             self.status.set_state(state);
             self.status.message = message.to_owned();
@@ -59,7 +59,7 @@ impl TaskMachine {
 
     /// Sets the final state, once: later calls have no effect. A task whose container could not
     /// be created was never running, and is rejected rather than failed.
-    pub fn end(&mut self, state: TaskState, message: &str, error: String, now_ns: i64) {
+    pub fn set_final_state(&mut self, state: TaskState, message: &str, error: String, now_ns: i64) {
         if self.is_terminal() {
             return;
         }
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn failure_includes_last_log_line_and_a_logs_hint() {
         let mut machine = running();
-        machine.mark_touched();
+        machine.mark_for_inspection();
         let exited = View {
             exit_code: 1,
             last_line: "no DATABASE_URL".into(),
@@ -98,6 +98,6 @@ mod tests {
             machine.status().error,
             "task: non-zero exit (1): no DATABASE_URL (skep service logs web)"
         );
-        assert!(!machine.may_fail(), "it is asked once");
+        assert!(!machine.is_exit_unexpected(), "it is asked once");
     }
 }

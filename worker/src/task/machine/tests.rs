@@ -95,7 +95,7 @@ fn task_stopped_with_its_engine_is_marked_shutdown() {
 }
 
 fn ended(machine: &mut TaskMachine, seen: View) -> (TaskState, String) {
-    machine.mark_touched();
+    machine.mark_for_inspection();
     drive(
         machine,
         vec![(Operation::Inspect, Outcome::Seen(Some(seen)))],
@@ -139,7 +139,7 @@ fn exit_reason_is_described() {
 #[test]
 fn a_container_removed_by_hand_fails_its_task() {
     let mut machine = running();
-    machine.mark_touched();
+    machine.mark_for_inspection();
     drive(
         &mut machine,
         vec![(Operation::Inspect, Outcome::Seen(None))],
@@ -161,7 +161,7 @@ fn a_prepared_task_waits_for_its_start() {
     );
     assert_eq!(machine.next_step(1), NextStep::Idle);
     assert_eq!(machine.status().state(), TaskState::Ready);
-    machine.assign(assignment(TaskState::Running));
+    machine.apply_assignment(assignment(TaskState::Running));
     assert_eq!(machine.next_step(1), NextStep::Run(Operation::Start));
     assert_eq!(machine.status().state(), TaskState::Starting);
 }
@@ -198,7 +198,7 @@ fn a_pull_without_its_credentials_waits_for_the_leader() {
         ],
     );
     assert_eq!(machine.next_step(1), NextStep::Idle);
-    machine.assign(assignment(TaskState::Running));
+    machine.apply_assignment(assignment(TaskState::Running));
     assert_eq!(machine.next_step(1), NextStep::Run(Operation::Pull));
 }
 
@@ -213,9 +213,9 @@ fn pull_is_cancelled_when_the_task_is_no_longer_wanted() {
         )],
     );
     assert_eq!(machine.next_step(1), NextStep::Run(Operation::Pull));
-    assert!(!machine.wants_interrupt());
-    machine.assign(assignment(TaskState::Shutdown));
-    assert!(machine.wants_interrupt());
+    assert!(!machine.should_abort_operation());
+    machine.apply_assignment(assignment(TaskState::Shutdown));
+    assert!(machine.should_abort_operation());
     machine.apply_outcome(Outcome::Interrupted, 1);
     drive(
         &mut machine,
@@ -258,7 +258,7 @@ fn unresponsive_engine_is_awaited() {
     assert!(matches!(machine.next_step(1), NextStep::At(at) if at > 1));
     assert!(machine.status().message.contains("the engine hangs"));
     assert_eq!(machine.status().state(), TaskState::Preparing);
-    machine.mark_touched();
+    machine.mark_for_inspection();
     assert_eq!(machine.next_step(1), NextStep::Run(Operation::Inspect));
 }
 
@@ -281,13 +281,13 @@ fn task_is_running_after_the_first_healthy_probe() {
     );
     assert_eq!(machine.next_step(1), NextStep::Idle);
     assert_eq!(machine.status().state(), TaskState::Starting);
-    machine.mark_touched();
+    machine.mark_for_inspection();
     let seen = Outcome::Seen(Some(with(Health::Healthy, "")));
     drive(&mut machine, vec![(Operation::Inspect, seen)]);
     assert_eq!(machine.next_step(1), NextStep::Idle);
     assert_eq!(machine.status().state(), TaskState::Running);
 
-    machine.mark_touched();
+    machine.mark_for_inspection();
     let seen = Outcome::Seen(Some(with(Health::Unhealthy, "no route")));
     let exited = Outcome::Seen(Some(view(Phase::Exited)));
     drive(
@@ -309,8 +309,8 @@ fn task_is_running_after_the_first_healthy_probe() {
 #[test]
 fn an_older_generation_changes_nothing() {
     let mut machine = running();
-    machine.assign(assignment(TaskState::Shutdown));
-    machine.assign(assignment(TaskState::Running));
+    machine.apply_assignment(assignment(TaskState::Shutdown));
+    machine.apply_assignment(assignment(TaskState::Running));
     assert_eq!(machine.next_step(1), NextStep::Run(Operation::Stop));
 }
 
@@ -332,7 +332,7 @@ fn a_foreign_container_of_the_same_name_is_left_alone() {
 #[test]
 fn a_task_that_is_removed_leaves_nothing_behind() {
     let mut machine = running();
-    machine.remove();
+    machine.mark_for_removal();
     drive(
         &mut machine,
         vec![
@@ -442,7 +442,7 @@ impl Host {
             ),
             Operation::Start => assert_eq!(state, TaskState::Starting, "started out of turn"),
             Operation::Stop | Operation::Remove => assert!(
-                self.machine.is_unwanted()
+                self.machine.should_stop()
                     || self.machine.is_terminal()
                     || self.machine.failure.is_some(),
                 "a wanted container is touched"
@@ -503,8 +503,8 @@ impl Host {
             Fate::Step(luck) => {
                 self.step(luck);
             }
-            Fate::Assign(desired) => self.machine.assign(assignment(desired)),
-            Fate::Remove => self.machine.remove(),
+            Fate::Assign(desired) => self.machine.apply_assignment(assignment(desired)),
+            Fate::Remove => self.machine.mark_for_removal(),
             Fate::Exit(code, told) => {
                 if let Some(view) = &mut self.container
                     && view.phase == Phase::Running
@@ -513,19 +513,19 @@ impl Host {
                     view.exit_code = code;
                 }
                 if told {
-                    self.machine.mark_touched();
+                    self.machine.mark_for_inspection();
                 }
             }
             Fate::Lose(told) => {
                 self.container = None;
                 if told {
-                    self.machine.mark_touched();
+                    self.machine.mark_for_inspection();
                 }
             }
-            Fate::Touched => self.machine.mark_touched(),
+            Fate::Touched => self.machine.mark_for_inspection(),
             Fate::Listed => self
                 .machine
-                .on_listing(self.container.as_ref().map(|c| c.phase)),
+                .on_container_listed(self.container.as_ref().map(|c| c.phase)),
             Fate::Sick => {
                 if let Some(view) = &mut self.container {
                     view.health = Health::Unhealthy;
@@ -538,7 +538,7 @@ impl Host {
                     TaskMachine::from_stored(assignment, self.machine.status().clone(), false);
                 if forget {
                     // The full set of assignments in the next session repeats the removal.
-                    self.machine.remove();
+                    self.machine.mark_for_removal();
                 }
             }
         }
@@ -568,7 +568,7 @@ proptest! {
             if host.forgotten {
                 break;
             }
-            host.machine.on_listing(host.container.as_ref().map(|c| c.phase));
+            host.machine.on_container_listed(host.container.as_ref().map(|c| c.phase));
             while host.step(Luck::Good) {
                 steps += 1;
                 prop_assert!(steps < 50, "it never comes to rest");

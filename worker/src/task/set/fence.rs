@@ -81,7 +81,7 @@ impl<R: Runtime> TaskLoop<R> {
     }
 
     /// Whether the container depends on the lease, and that has lapsed.
-    pub(super) fn has_lapsed(&self, id: &str) -> bool {
+    pub(super) fn has_lease_lapsed(&self, id: &str) -> bool {
         self.fence_after_ns(id)
             .is_some_and(|after_ns| self.fence.lease.has_lapsed(after_ns))
     }

@@ -4,7 +4,7 @@
 use skep_proto::companions;
 use skep_proto::v1::{Assignment, TaskState, TaskStatus};
 
-use super::{Entry, TaskLoop, earliest};
+use super::{ContainerEntry, TaskLoop, earliest};
 use crate::clock::now_ns;
 use crate::runtime::Runtime;
 use crate::task::group::{self, CompanionRole};
@@ -34,12 +34,12 @@ impl<R: Runtime> TaskLoop<R> {
             let id = assignment.task_id.clone();
             match self.entries.get_mut(&id) {
                 Some(entry) => {
-                    entry.machine.assign(assignment);
+                    entry.machine.apply_assignment(assignment);
                     entry.role.get_or_insert(role);
                 }
                 None => {
                     let machine = TaskMachine::for_new_task(assignment, maybe_running);
-                    self.insert(id, machine, Some(role));
+                    self.insert_machine(id, machine, Some(role));
                 }
             }
         }
@@ -56,16 +56,16 @@ impl<R: Runtime> TaskLoop<R> {
             let id = assignment.task_id.clone();
             let machine =
                 TaskMachine::from_stored(assignment, role.final_status(status), auth_withheld);
-            self.insert(id, machine, Some(role.with_status(status)));
+            self.insert_machine(id, machine, Some(role.with_status(status)));
         }
     }
 
     /// Steps the state machine of a container, and those of all others of its task.
-    pub(super) fn step(&mut self, id: &str) -> Option<i64> {
+    pub(super) fn step_task_group(&mut self, id: &str) -> Option<i64> {
         let (task_id, _) = companions::split(id);
         let others: Vec<String> = self.companions_of(task_id).cloned().collect();
         if others.is_empty() || !self.entries.contains_key(task_id) {
-            return self.step_one(id);
+            return self.step_machine(id);
         }
         let mut wake = None;
         let mut ids = vec![task_id.to_owned()];
@@ -75,13 +75,13 @@ impl<R: Runtime> TaskLoop<R> {
             let before = self.container_states(&ids);
             wake = earliest(wake, self.coordinate_containers(task_id));
             for id in &ids {
-                wake = earliest(wake, self.step_one(id));
+                wake = earliest(wake, self.step_machine(id));
             }
             if self.container_states(&ids) == before {
                 break;
             }
         }
-        self.publish(task_id);
+        self.publish_status(task_id);
         wake
     }
 
@@ -90,7 +90,7 @@ impl<R: Runtime> TaskLoop<R> {
         let state = |id: &String| {
             let machine = &self.entries.get(id)?.machine;
             let state = machine.status().state();
-            Some((state, machine.is_up(), machine.has_ended()))
+            Some((state, machine.is_process_running(), machine.has_ended()))
         };
         ids.iter().map(state).collect()
     }
@@ -104,7 +104,7 @@ impl<R: Runtime> TaskLoop<R> {
             .filter_map(|(_, entry)| Some((&mut entry.machine, entry.role.as_mut()?)))
             .collect();
         members.sort_by_key(|(_, role)| role.position());
-        group::coordinate(&mut main.machine, &mut members, now_ns())
+        group::coordinate_companions(&mut main.machine, &mut members, now_ns())
     }
 
     /// Returns the status of a task with all its containers.
@@ -112,7 +112,7 @@ impl<R: Runtime> TaskLoop<R> {
         let entries = self.companions_of(task_id);
         let entries = entries.filter_map(|id| self.entries.get(id));
         let mut members: Vec<(&TaskMachine, &CompanionRole)> = entries
-            .filter_map(|Entry { machine, role, .. }| Some((machine, role.as_ref()?)))
+            .filter_map(|ContainerEntry { machine, role, .. }| Some((machine, role.as_ref()?)))
             .collect();
         if members.is_empty() {
             return main.status().clone();

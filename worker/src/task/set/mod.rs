@@ -23,11 +23,11 @@ use super::group::CompanionRole;
 use super::last_line;
 use super::lease::Lease;
 use super::machine::{NextStep, Operation, Outcome, TaskMachine};
-use super::perform::perform;
+use super::perform::perform_operation;
 use super::watch::watch_engine;
 use crate::clock::{duration_from_ns, now_ns};
 use crate::disk;
-use crate::files::Files;
+use crate::files::SecretsAndConfigs;
 use crate::runtime::{Event, Listed, Result as RuntimeResult, Runtime};
 use crate::store::{Store, StoredTask};
 
@@ -38,7 +38,7 @@ const PORTS_WAIT: Duration = Duration::from_secs(10);
 
 /// Input of the event loop that manages a host's tasks.
 #[derive(Debug)]
-pub enum Input {
+pub enum TaskLoopInput {
     /// Assignments from a leader, and the ids of tasks that stay although a full set of assignments
     /// lacks them.
     Assigned(Assignments, Vec<String>),
@@ -58,26 +58,29 @@ pub enum Input {
 
 /// Sends inputs to the event loop.
 #[derive(Debug, Clone)]
-pub struct TasksHandle(mpsc::Sender<Input>);
+pub struct TasksHandle(mpsc::Sender<TaskLoopInput>);
 
 impl TasksHandle {
     /// Applies a leader's assignments, in order. Tasks that a full set of assignments lacks are
     /// removed, except for those in `kept`. `false` if the event loop has ended.
-    pub async fn assign(&self, change: Assignments, kept: Vec<String>) -> bool {
-        self.0.send(Input::Assigned(change, kept)).await.is_ok()
+    pub async fn apply_assignments(&self, change: Assignments, kept: Vec<String>) -> bool {
+        self.0
+            .send(TaskLoopInput::Assigned(change, kept))
+            .await
+            .is_ok()
     }
 
     /// Records that no host sends these tasks new connections. `false` if the event loop has
     /// ended.
-    pub async fn mark_unlisted(&self, task_ids: Vec<String>) -> bool {
-        self.0.send(Input::Unlisted(task_ids)).await.is_ok()
+    pub async fn mark_out_of_rotation(&self, task_ids: Vec<String>) -> bool {
+        self.0.send(TaskLoopInput::Unlisted(task_ids)).await.is_ok()
     }
 
     /// Returns the longest stop grace period of this node's tasks.
-    pub async fn longest_grace(&self) -> Duration {
+    pub async fn longest_grace_period(&self) -> Duration {
         let (sender, receiver) = oneshot::channel();
         // If the event loop has ended, `sender` is dropped with the error.
-        let _ = self.0.send(Input::Grace(sender)).await;
+        let _ = self.0.send(TaskLoopInput::Grace(sender)).await;
         receiver.await.unwrap_or_default()
     }
 
@@ -85,11 +88,11 @@ impl TasksHandle {
     /// the event loop has ended.
     pub async fn leave(&self) -> bool {
         let (sender, receiver) = oneshot::channel();
-        self.0.send(Input::Leave(sender)).await.is_ok() && receiver.await.is_ok()
+        self.0.send(TaskLoopInput::Leave(sender)).await.is_ok() && receiver.await.is_ok()
     }
 }
 
-struct Entry {
+struct ContainerEntry {
     machine: TaskMachine,
     /// Of companions only, whose entries have the id `TASK/NAME`.
     role: Option<CompanionRole>,
@@ -105,10 +108,10 @@ pub struct TaskLoop<R> {
     runtime: Arc<R>,
     board: Arc<StatusBoard>,
     store: Arc<Store>,
-    files: Arc<Files>,
-    inputs: mpsc::Receiver<Input>,
-    handle: mpsc::Sender<Input>,
-    entries: BTreeMap<String, Entry>,
+    files: Arc<SecretsAndConfigs>,
+    inputs: mpsc::Receiver<TaskLoopInput>,
+    handle: mpsc::Sender<TaskLoopInput>,
+    entries: BTreeMap<String, ContainerEntry>,
     operations: JoinSet<OperationResult>,
     lists: JoinSet<RuntimeResult<Vec<Listed>>>,
     engine_error: Arc<watch::Sender<String>>,
@@ -132,7 +135,7 @@ impl<R: Runtime> TaskLoop<R> {
         runtime: Arc<R>,
         board: Arc<StatusBoard>,
         store: Arc<Store>,
-        files: Arc<Files>,
+        files: Arc<SecretsAndConfigs>,
         lease: Arc<Lease>,
         restored: Vec<StoredTask>,
         reconcile_interval: Duration,
@@ -165,8 +168,8 @@ impl<R: Runtime> TaskLoop<R> {
             let task_id = assignment.task_id.clone();
             tasks.restore_companions(&assignment, &status, stored.auth_withheld);
             let machine = TaskMachine::from_stored(assignment, status, stored.auth_withheld);
-            tasks.insert(task_id.clone(), machine, None);
-            tasks.publish(&task_id);
+            tasks.insert_machine(task_id.clone(), machine, None);
+            tasks.publish_status(&task_id);
         }
         (tasks, TasksHandle(handle), engine_errors)
     }
@@ -183,7 +186,7 @@ impl<R: Runtime> TaskLoop<R> {
         };
         let mut reconcile = ticks(self.reconcile_interval);
         let (mut lease, mut outage) = (ticks(fence::CHECK_INTERVAL), ticks(outage::CHECK_INTERVAL));
-        let mut wake = self.step_all(&self.all_ids());
+        let mut wake = self.step_all(&self.all_container_ids());
         loop {
             let alarm = async {
                 match wake {
@@ -200,11 +203,11 @@ impl<R: Runtime> TaskLoop<R> {
                 },
                 Some(finished) = self.operations.join_next() => self.on_operation_done(finished),
                 Some(listed) = self.lists.join_next() => match listed {
-                    Ok(listed) => self.apply_listing(listed),
+                    Ok(listed) => self.apply_container_listing(listed),
                     Err(_) => Vec::new(),
                 },
                 _ = reconcile.tick() => {
-                    self.start_listing();
+                    self.start_container_listing();
                     Vec::new()
                 }
                 _ = lease.tick(), if self.fence.is_needed() => self.check_lease(),
@@ -213,29 +216,34 @@ impl<R: Runtime> TaskLoop<R> {
                     // Steps all state machines, as it is unknown which are due; the others ask for
                     // the same time again.
                     wake = None;
-                    self.all_ids()
+                    self.all_container_ids()
                 }
             };
             wake = earliest(wake, self.step_all(&touched));
-            self.check_leave_done();
+            self.finish_leave_if_done();
         }
     }
 
     /// Returns the ids of all containers.
-    fn all_ids(&self) -> Vec<String> {
+    fn all_container_ids(&self) -> Vec<String> {
         self.entries.keys().cloned().collect()
     }
 
     /// Changes the state machine of a container, if there is one. Returns its id, to be stepped.
-    fn update(&mut self, id: String, change: impl FnOnce(&mut TaskMachine)) -> Vec<String> {
+    fn update_machine(&mut self, id: String, change: impl FnOnce(&mut TaskMachine)) -> Vec<String> {
         if let Some(entry) = self.entries.get_mut(&id) {
             change(&mut entry.machine);
         }
         vec![id]
     }
 
-    fn insert(&mut self, task_id: String, machine: TaskMachine, role: Option<CompanionRole>) {
-        let entry = Entry {
+    fn insert_machine(
+        &mut self,
+        task_id: String,
+        machine: TaskMachine,
+        role: Option<CompanionRole>,
+    ) {
+        let entry = ContainerEntry {
             machine,
             role,
             running: None,
@@ -244,18 +252,20 @@ impl<R: Runtime> TaskLoop<R> {
         self.entries.insert(task_id, entry);
     }
 
-    fn handle_input(&mut self, input: Input) -> Vec<String> {
+    fn handle_input(&mut self, input: TaskLoopInput) -> Vec<String> {
         match input {
-            Input::Assigned(change, kept) => self.apply_assignments(change, &kept),
-            Input::Event(Event::Touched(id)) => self.update(id, TaskMachine::mark_touched),
-            Input::Event(Event::Died {
+            TaskLoopInput::Assigned(change, kept) => self.apply_assignments(change, &kept),
+            TaskLoopInput::Event(Event::Touched(id)) => {
+                self.update_machine(id, TaskMachine::mark_for_inspection)
+            }
+            TaskLoopInput::Event(Event::Died {
                 task_id,
                 container_id,
                 exit_code,
-            }) => self.update(task_id, |machine| {
+            }) => self.update_machine(task_id, |machine| {
                 machine.on_process_exit(&container_id, exit_code, now_ns())
             }),
-            Input::Engine(Some(error)) => {
+            TaskLoopInput::Engine(Some(error)) => {
                 if *self.engine_error.borrow() != error {
                     tracing::warn!(%error, "Docker Engine is not available");
                 }
@@ -263,36 +273,38 @@ impl<R: Runtime> TaskLoop<R> {
                     entry.machine.on_engine_down(&error, now_ns());
                 }
                 self.on_engine_down(error, outage::GRACE);
-                self.all_ids()
+                self.all_container_ids()
             }
-            Input::Engine(None) => {
+            TaskLoopInput::Engine(None) => {
                 self.on_engine_up();
-                self.start_listing();
-                self.all_ids()
+                self.start_container_listing();
+                self.all_container_ids()
             }
-            Input::Unlisted(task_ids) => {
+            TaskLoopInput::Unlisted(task_ids) => {
                 for task_id in &task_ids {
                     if let Some(entry) = self.entries.get_mut(task_id) {
-                        entry.machine.mark_unlisted();
+                        entry.machine.mark_out_of_rotation();
                     }
                 }
                 task_ids
             }
-            Input::Progress(id, text) => self.update(id, |m| m.report_progress(text, now_ns())),
-            Input::Grace(sender) => {
+            TaskLoopInput::Progress(id, text) => {
+                self.update_machine(id, |m| m.report_progress(text, now_ns()))
+            }
+            TaskLoopInput::Grace(sender) => {
                 let running = self.entries.values().filter(|e| !e.machine.has_ended());
                 let longest = running.map(|e| e.machine.grace_ns()).max();
                 let _ = sender.send(duration_from_ns(longest.unwrap_or(0)));
                 Vec::new()
             }
-            Input::Leave(sender) => {
+            TaskLoopInput::Leave(sender) => {
                 self.leaving = Some(sender);
                 self.complete = true;
-                self.start_listing();
+                self.start_container_listing();
                 for entry in self.entries.values_mut() {
-                    entry.machine.remove();
+                    entry.machine.mark_for_removal();
                 }
-                self.all_ids()
+                self.all_container_ids()
             }
         }
     }
@@ -312,7 +324,7 @@ impl<R: Runtime> TaskLoop<R> {
         }
         for task_id in &touched {
             if let Some(entry) = self.entries.get_mut(task_id) {
-                entry.machine.remove();
+                entry.machine.mark_for_removal();
             }
         }
         for mut assignment in change.put {
@@ -322,36 +334,36 @@ impl<R: Runtime> TaskLoop<R> {
             {
                 // The service was removed, but its spec still says how its containers are stopped.
                 assignment.spec = entry.machine.assignment().and_then(|a| a.spec.clone());
-                entry.machine.mark_unlisted();
+                entry.machine.mark_out_of_rotation();
             }
             // After the loss of its disk, this host may have containers of newly assigned tasks.
             let maybe_running = change.full && !self.complete;
             self.assign_companions(&assignment, maybe_running);
             match self.entries.get_mut(&task_id) {
-                Some(entry) => entry.machine.assign(assignment),
+                Some(entry) => entry.machine.apply_assignment(assignment),
                 None => {
                     let machine = TaskMachine::for_new_task(assignment, maybe_running);
-                    self.insert(task_id.clone(), machine, None);
+                    self.insert_machine(task_id.clone(), machine, None);
                 }
             }
             touched.push(task_id);
         }
         if change.full && !self.complete {
             self.complete = true;
-            self.start_listing();
+            self.start_container_listing();
         }
         touched
     }
 
     /// Lists the host's containers, unless a listing is already running.
-    fn start_listing(&mut self) {
+    fn start_container_listing(&mut self) {
         if self.lists.is_empty() {
             let runtime = self.runtime.clone();
             self.lists.spawn(async move { runtime.list().await });
         }
     }
 
-    fn apply_listing(&mut self, listed: RuntimeResult<Vec<Listed>>) -> Vec<String> {
+    fn apply_container_listing(&mut self, listed: RuntimeResult<Vec<Listed>>) -> Vec<String> {
         let listed = match listed {
             Ok(listed) => listed,
             Err(error) => {
@@ -371,15 +383,17 @@ impl<R: Runtime> TaskLoop<R> {
                 tracing::info!(task = %container.task_id, "removing an orphaned container that has no task");
                 let machine =
                     TaskMachine::for_orphan(container.task_id.clone(), container.id.clone());
-                self.insert(container.task_id.clone(), machine, None);
+                self.insert_machine(container.task_id.clone(), machine, None);
             }
             phases.insert(container.task_id, container.phase);
         }
         for (task_id, entry) in &mut self.entries {
-            entry.machine.on_listing(phases.get(task_id).copied());
+            entry
+                .machine
+                .on_container_listed(phases.get(task_id).copied());
         }
         self.swept = self.leaving.is_some();
-        self.all_ids()
+        self.all_container_ids()
     }
 
     fn on_operation_done(
@@ -390,7 +404,7 @@ impl<R: Runtime> TaskLoop<R> {
         let (task_id, outcome) = match finished {
             Ok(finished) => finished,
             Err(error) => {
-                let by_id = |entry: &&mut Entry| {
+                let by_id = |entry: &&mut ContainerEntry| {
                     entry.running.as_ref().is_some_and(|r| r.id() == error.id())
                 };
                 let Some(entry) = self.entries.values_mut().find(by_id) else {
@@ -398,7 +412,7 @@ impl<R: Runtime> TaskLoop<R> {
                 };
                 entry.running = None;
                 entry.machine.apply_outcome(Outcome::Interrupted, now_ns());
-                return self.all_ids();
+                return self.all_container_ids();
             }
         };
         if matches!(outcome, Outcome::NoSpace(_)) {
@@ -413,24 +427,27 @@ impl<R: Runtime> TaskLoop<R> {
 
     /// Steps these tasks' state machines; returns the earliest time at which one is due again.
     fn step_all(&mut self, task_ids: &[String]) -> Option<i64> {
-        task_ids.iter().filter_map(|id| self.step(id)).min()
+        task_ids
+            .iter()
+            .filter_map(|id| self.step_task_group(id))
+            .min()
     }
 
-    fn step_one(&mut self, task_id: &str) -> Option<i64> {
+    fn step_machine(&mut self, task_id: &str) -> Option<i64> {
         self.fence_if_lapsed(task_id);
         let entry = self.entries.get_mut(task_id)?;
-        if entry.machine.wants_interrupt()
+        if entry.machine.should_abort_operation()
             && let Some(running) = &entry.running
         {
             running.abort();
         }
-        if entry.machine.is_unwanted() {
+        if entry.machine.should_stop() {
             entry.unwanted.cancel();
         }
         let unwanted = entry.unwanted.clone();
         let next = entry.machine.next_step(now_ns());
         let machine = entry.machine.clone();
-        let holds = machine.still_has_ports();
+        let holds = machine.may_still_hold_ports();
         self.ports_held.send_if_modified(|held| {
             if holds {
                 held.insert(task_id.to_owned())
@@ -438,9 +455,9 @@ impl<R: Runtime> TaskLoop<R> {
                 held.remove(task_id)
             }
         });
-        self.publish(task_id);
+        self.publish_status(task_id);
         if machine.has_ended() && !self.may_restart(task_id) {
-            self.files.release(task_id);
+            self.files.remove_task_files(task_id);
         }
         match next {
             NextStep::Idle => None,
@@ -452,14 +469,15 @@ impl<R: Runtime> TaskLoop<R> {
                 let is_main = companions::split(task_id).1.is_empty();
                 self.entries.remove(task_id);
                 self.board.remove(task_id);
-                self.files.release(task_id);
+                self.files.remove_task_files(task_id);
                 if is_main {
                     self.store.remove_task(task_id);
                 }
                 None
             }
             NextStep::Run(operation) => {
-                let running = self.spawn(task_id.to_owned(), &machine, operation, unwanted);
+                let running =
+                    self.spawn_operation(task_id.to_owned(), &machine, operation, unwanted);
                 if let Some(entry) = self.entries.get_mut(task_id) {
                     entry.running = Some(running);
                 }
@@ -468,25 +486,27 @@ impl<R: Runtime> TaskLoop<R> {
         }
     }
 
-    fn publish(&self, id: &str) {
-        let Some(Entry { machine, role, .. }) = self.entries.get(id) else {
+    fn publish_status(&self, id: &str) {
+        let Some(ContainerEntry { machine, role, .. }) = self.entries.get(id) else {
             return;
         };
         if role.is_some() {
             let state = machine.status().state();
-            self.board.set_companion(id, state, machine.reference());
+            self.board
+                .set_companion(id, state, machine.container_reference());
         } else if let Some(assignment) = machine.assignment() {
             let status = self.combined_status(id, machine);
             // While this host leaves, its tasks' ends are not reported, because the leader would
             // assign it replacements.
             if self.leaving.is_none() {
-                self.board.publish(id, &status, machine.reference());
+                self.board
+                    .publish_status(id, &status, machine.container_reference());
             }
             self.store.put_task(assignment, &status);
         }
     }
 
-    fn spawn(
+    fn spawn_operation(
         &mut self,
         task_id: String,
         machine: &TaskMachine,
@@ -494,12 +514,12 @@ impl<R: Runtime> TaskLoop<R> {
         unwanted: CancellationToken,
     ) -> AbortHandle {
         let runtime = self.runtime.clone();
-        let reference = machine.reference().to_owned();
+        let reference = machine.container_reference().to_owned();
         let assignment = machine.assignment().cloned().unwrap_or_default();
         let grace_ns = machine.grace_ns();
         let inputs = self.handle.clone();
         let files = self.files.clone();
-        let may_fail = machine.may_fail();
+        let may_fail = machine.is_exit_unexpected();
         let is_main = companions::split(&task_id).1.is_empty();
         let wants_ports = operation == Operation::Start && machine.has_host_ports();
         let mut ports_held = self.ports_held.subscribe();
@@ -512,7 +532,7 @@ impl<R: Runtime> TaskLoop<R> {
                 }
             }
             let (runtime, task) = (runtime.as_ref(), &assignment);
-            let mut outcome = perform(
+            let mut outcome = perform_operation(
                 runtime, files, operation, task, &reference, grace_ns, inputs,
             )
             .await;
@@ -528,13 +548,13 @@ impl<R: Runtime> TaskLoop<R> {
                 let _ = unwanted.run_until_cancelled(listens).await;
             }
             if may_fail && let Outcome::Seen(Some(view)) = &mut outcome {
-                last_line::add_to_view(runtime, view).await;
+                last_line::attach_last_log_line(runtime, view).await;
             }
             (task_id, outcome)
         })
     }
 
-    fn check_leave_done(&mut self) {
+    fn finish_leave_if_done(&mut self) {
         if self.entries.is_empty()
             && self.swept
             && let Some(sender) = self.leaving.take()

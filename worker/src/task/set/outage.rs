@@ -45,25 +45,27 @@ impl<R: Runtime> TaskLoop<R> {
     pub(super) fn check_outage(&mut self) -> Vec<String> {
         let is_over = self.give_up_at.is_some_and(|at| at <= Instant::now());
         let why = self.engine_error.borrow().clone();
-        let ids = self.all_ids();
+        let ids = self.all_container_ids();
         for id in &ids {
             // Companions follow their main container, which sorts before them.
             let (task_id, companion) = companions::split(id);
             let main = self.entries.get(task_id).filter(|_| !companion.is_empty());
             let stays = main.is_some_and(|m| m.machine.status().state() <= TaskState::Running);
-            let has_lapsed = self.has_lapsed(id);
+            let has_lapsed = self.has_lease_lapsed(id);
             let Some(entry) = self.entries.get_mut(id) else {
                 continue;
             };
             let mut is_alive = None;
-            if let Some((container, pid)) = entry.machine.process() {
+            if let Some((container, pid)) = entry.machine.running_process() {
                 if has_lapsed || entry.machine.is_fenced() {
                     self.runtime.kill(container, pid);
                 }
                 is_alive = self.runtime.is_alive(container, pid);
             }
             if is_over && !stays {
-                entry.machine.abandon(is_alive, &why, now_ns());
+                entry
+                    .machine
+                    .abandon_without_engine(is_alive, &why, now_ns());
             }
         }
         ids

@@ -58,7 +58,7 @@ impl Affinities {
     /// Updates the rules of a service. Returns the services that may fit
     /// on more nodes since: those that a removed rule kept away and, if
     /// the service was removed, those whose rules may have named it.
-    pub(crate) fn sync(&mut self, world: &World, service_id: &str) -> BTreeSet<ServiceId> {
+    pub(crate) fn sync_service(&mut self, world: &World, service_id: &str) -> BTreeSet<ServiceId> {
         let service = world.service(service_id);
         let placement = service.and_then(|s| current_placement(s));
         let rules = placement.map(|p| p.affinities.clone()).unwrap_or_default();
@@ -113,7 +113,12 @@ impl Affinities {
     }
 
     /// Returns every rule that applies to tasks of the service, with current task locations.
-    pub fn rules(&self, world: &World, usage: &Usage, wants: &Requirements) -> Vec<AffinityRule> {
+    pub fn rules_for(
+        &self,
+        world: &World,
+        usage: &Usage,
+        wants: &Requirements,
+    ) -> Vec<AffinityRule> {
         if self.of.is_empty() {
             return Vec::new();
         }
@@ -131,7 +136,11 @@ impl Affinities {
             let topology = TopologyLabel::parse(&rule.topology);
             let how = if rule.away { "away from" } else { "near" };
             rules.push(AffinityRule {
-                text: format!("{how} {}{}", rule.service, topology_suffix(&rule.topology)),
+                text: format!(
+                    "{how} {}{}",
+                    rule.service,
+                    format_topology_suffix(&rule.topology)
+                ),
                 about: rule.service.clone(),
                 away: rule.away,
                 preferred: rule.preferred,
@@ -152,7 +161,7 @@ impl Affinities {
                     continue;
                 }
                 let topology = TopologyLabel::parse(&rule.topology);
-                let (name, suffix) = (other.name(), topology_suffix(&rule.topology));
+                let (name, suffix) = (other.name(), format_topology_suffix(&rule.topology));
                 rules.push(AffinityRule {
                     text: format!("away from {name}{suffix}, as {name} requires"),
                     about: name.to_owned(),
@@ -173,7 +182,7 @@ fn is_mutual_anti_affinity(rule: &Affinity) -> bool {
     rule.away && !rule.preferred
 }
 
-fn topology_suffix(topology: &str) -> String {
+fn format_topology_suffix(topology: &str) -> String {
     match TopologyLabel::parse(topology) {
         TopologyLabel::Host => String::new(),
         _ => format!(" ({topology})"),

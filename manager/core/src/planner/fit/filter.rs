@@ -12,7 +12,7 @@ use skep_proto::v1::{
 
 use super::affinity::AffinityRule;
 use super::constraint::{Constraint, normal_arch};
-use super::generic::{GenericRequest, Shortfall, allocate_all};
+use super::generic::{GenericResourceRequest, Shortfall, allocate_all};
 use super::usage::{HostPort, NodeUsage, host_port_key};
 use crate::planner::lookup::{current_placement, current_task_spec};
 use crate::state::Id;
@@ -33,7 +33,7 @@ pub(crate) struct Requirements {
     pub max_replicas: u64,
     pub log_driver: String,
     pub volume_drivers: Vec<String>,
-    pub generic: Vec<GenericRequest>,
+    pub generic: Vec<GenericResourceRequest>,
     /// Permissions that the node has to grant.
     pub needs: NodePermissions,
     /// Ids of the swarm's networks that the tasks are attached to.
@@ -93,7 +93,7 @@ pub(crate) enum RefusalReason {
 }
 
 impl RefusalReason {
-    pub fn filter(&self) -> Filter {
+    pub fn to_filter(&self) -> Filter {
         match self {
             Self::State(_) | Self::EngineUnavailable | Self::OutOfDisk => Filter::State,
             Self::Availability(_) => Filter::Availability,
@@ -125,8 +125,8 @@ fn static_addresses_by_network(service: &Service) -> BTreeMap<String, Vec<String
 /// Whether `node` meets the current constraints and platforms of a service.
 pub(crate) fn meets_placement(service: &Service, node: &Node) -> bool {
     let wants = Requirements {
-        constraints: constraints(service),
-        platforms: platforms(service),
+        constraints: parse_constraints(service),
+        platforms: required_platforms(service),
         ..Requirements::default()
     };
     wants.check_constraints(node).is_ok()
@@ -149,14 +149,16 @@ impl Requirements {
             service_id: service.id().to_owned(),
             service_name: service.name().to_owned(),
             template,
-            constraints: constraints(service),
-            platforms: platforms(service),
+            constraints: parse_constraints(service),
+            platforms: required_platforms(service),
             reserved: task.map(TaskSpec::total_reservations).unwrap_or_default(),
             host_ports: host_ports.cloned().collect(),
             max_replicas: placement.map_or(0, |p| p.max_replicas),
             log_driver: log_driver.map(|d| d.name.clone()).unwrap_or_default(),
             volume_drivers: task.map(volume_drivers).unwrap_or_default(),
-            generic: task.map(GenericRequest::from_spec).unwrap_or_default(),
+            generic: task
+                .map(GenericResourceRequest::from_spec)
+                .unwrap_or_default(),
             needs: task.map(required_permissions).unwrap_or_default(),
             networks: networks.map(str::to_owned).collect(),
             chosen: static_addresses_by_network(service),
@@ -208,7 +210,7 @@ impl Requirements {
                 memory_bytes_short,
             });
         }
-        self.allocate_generic(node, used)?;
+        self.allocate_generic_resources(node, used)?;
         let mut ports = self.host_ports.iter().map(host_port_key);
         if let Some(port) = ports.find(|p| used.ports.contains_key(p)) {
             return Err(RefusalReason::HostPort(port));
@@ -245,7 +247,7 @@ impl Requirements {
     }
 
     /// Returns the generic resources of `node` that a new task would get.
-    pub fn allocate_generic(
+    pub fn allocate_generic_resources(
         &self,
         node: &Node,
         used: &NodeUsage,
@@ -254,7 +256,7 @@ impl Requirements {
     }
 
     /// Returns how many preferred affinities `node` would not meet.
-    pub fn unmet_preferences(&self, node: &Node) -> usize {
+    pub fn count_unmet_preferences(&self, node: &Node) -> usize {
         let unmet = |rule: &&AffinityRule| rule.preferred && !rule.is_met_by(node);
         self.rules.iter().filter(unmet).count()
     }
@@ -411,13 +413,13 @@ fn required_permissions(task: &TaskSpec) -> NodePermissions {
     }
 }
 
-fn platforms(service: &Service) -> Vec<Platform> {
+fn required_platforms(service: &Service) -> Vec<Platform> {
     let placement = current_placement(service);
     placement.map(|p| p.platforms.clone()).unwrap_or_default()
 }
 
 /// Returns the current constraints of a service.
-fn constraints(service: &Service) -> Vec<Result<Constraint, String>> {
+fn parse_constraints(service: &Service) -> Vec<Result<Constraint, String>> {
     let texts = current_placement(service)
         .into_iter()
         .flat_map(|p| &p.constraints);

@@ -8,13 +8,13 @@ use skep_proto::v1::{GenericResource, Node, TaskSpec};
 
 /// Requested amount of one kind of resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct GenericRequest {
+pub(crate) struct GenericResourceRequest {
     pub kind: String,
-    pub amount: Amount,
+    pub amount: RequestedAmount,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Amount {
+pub(crate) enum RequestedAmount {
     Count(i64),
     /// All resources of the kind that the node has, at least one.
     All,
@@ -44,29 +44,29 @@ pub(crate) type HeldByKind = BTreeMap<String, HeldResources>;
 
 /// Resources of one kind that a node has.
 #[derive(Debug, Default)]
-struct Supply<'a> {
+struct NodeSupply<'a> {
     count: i64,
     names: BTreeSet<&'a str>,
 }
 
-impl GenericRequest {
+impl GenericResourceRequest {
     /// Returns all generic resources that a task with this spec requests.
     pub fn from_spec(task: &TaskSpec) -> Vec<Self> {
         let wants = task.generic_resources.iter().map(|g| Self {
             kind: g.kind.clone(),
             amount: match g.names.as_slice() {
-                [] => Amount::Count(g.count),
-                names => Amount::These(names.to_vec(), g.count),
+                [] => RequestedAmount::Count(g.count),
+                names => RequestedAmount::These(names.to_vec(), g.count),
             },
         });
         let mut wants: Vec<Self> = wants.collect();
         if let Some(gpus) = &task.gpus {
             let amount = if !gpus.ids.is_empty() {
-                Amount::These(gpus.ids.clone(), 0)
+                RequestedAmount::These(gpus.ids.clone(), 0)
             } else if gpus.count < 0 {
-                Amount::All
+                RequestedAmount::All
             } else {
-                Amount::Count(gpus.count)
+                RequestedAmount::Count(gpus.count)
             };
             let kind = GPU_KIND.to_owned();
             wants.push(Self { kind, amount });
@@ -76,10 +76,12 @@ impl GenericRequest {
 
     fn describe(&self) -> String {
         match &self.amount {
-            Amount::Count(count) => format!("{count} {}", self.kind),
-            Amount::All => format!("all {}", self.kind),
-            Amount::These(ids, 0) => format!("{} {}", self.kind, ids.join(", ")),
-            Amount::These(ids, more) => format!("{} {} and {more} more", self.kind, ids.join(", ")),
+            RequestedAmount::Count(count) => format!("{count} {}", self.kind),
+            RequestedAmount::All => format!("all {}", self.kind),
+            RequestedAmount::These(ids, 0) => format!("{} {}", self.kind, ids.join(", ")),
+            RequestedAmount::These(ids, more) => {
+                format!("{} {} and {more} more", self.kind, ids.join(", "))
+            }
         }
     }
 
@@ -106,13 +108,13 @@ impl GenericRequest {
         if supply.names.is_empty() {
             let free = supply.count.saturating_sub(counted);
             return match &self.amount {
-                Amount::Count(count) if *count <= free => Ok(given(*count, Vec::new())),
-                Amount::Count(count) => Err(self.shortfall(count - free.max(0))),
-                Amount::All if supply.count > 0 && counted == 0 => {
+                RequestedAmount::Count(count) if *count <= free => Ok(given(*count, Vec::new())),
+                RequestedAmount::Count(count) => Err(self.shortfall(count - free.max(0))),
+                RequestedAmount::All if supply.count > 0 && counted == 0 => {
                     Ok(given(supply.count, Vec::new()))
                 }
-                Amount::All => Err(self.shortfall(counted.max(1))),
-                Amount::These(ids, _) => Err(self.shortfall(usize_to_i64(ids.len()))),
+                RequestedAmount::All => Err(self.shortfall(counted.max(1))),
+                RequestedAmount::These(ids, _) => Err(self.shortfall(usize_to_i64(ids.len()))),
             };
         }
         let is_free = |name: &&str| !taken.is_some_and(|t| t.names.contains_key(*name));
@@ -120,18 +122,18 @@ impl GenericRequest {
         // Some tasks hold a number of unnamed resources, from before the host had names for them.
         free.truncate(free.len().saturating_sub(i64_to_usize(counted)));
         let names: Vec<&str> = match &self.amount {
-            Amount::Count(count) => {
+            RequestedAmount::Count(count) => {
                 let count = i64_to_usize(*count);
                 if free.len() < count {
                     return Err(self.shortfall(usize_to_i64(count - free.len())));
                 }
                 free.into_iter().take(count).collect()
             }
-            Amount::All if free.len() == supply.names.len() => free,
-            Amount::All => {
+            RequestedAmount::All if free.len() == supply.names.len() => free,
+            RequestedAmount::All => {
                 return Err(self.shortfall(usize_to_i64(supply.names.len() - free.len())));
             }
-            Amount::These(ids, more) => {
+            RequestedAmount::These(ids, more) => {
                 let mut chosen = Vec::new();
                 for id in ids {
                     let is = |name: &&str| *name == id || name.rsplit('=').next() == Some(id);
@@ -155,16 +157,16 @@ impl GenericRequest {
 
 /// Returns the resources of `node` that a task with these `wants` gets, or the first shortfall.
 pub(crate) fn allocate_all(
-    wants: &[GenericRequest],
+    wants: &[GenericResourceRequest],
     node: &Node,
     taken: &HeldByKind,
 ) -> Result<Vec<GenericResource>, Shortfall> {
-    let allocate = |want: &GenericRequest| want.allocate(node, taken.get(&want.kind));
+    let allocate = |want: &GenericResourceRequest| want.allocate(node, taken.get(&want.kind));
     wants.iter().map(allocate).collect()
 }
 
 /// Adds the resources that a task holds to `taken`; with a negative `sign`, removes them.
-pub(crate) fn adjust_held(taken: &mut HeldByKind, held: &[GenericResource], sign: i64) {
+pub(crate) fn adjust_held_resources(taken: &mut HeldByKind, held: &[GenericResource], sign: i64) {
     for resource in held {
         let of_kind = taken.entry(resource.kind.clone()).or_default();
         of_kind.count = of_kind.count.saturating_add(sign * resource.count);
@@ -205,8 +207,8 @@ pub(crate) fn is_still_available(
     })
 }
 
-fn node_supply<'a>(node: &'a Node, kind: &str) -> Supply<'a> {
-    let mut supply = Supply::default();
+fn node_supply<'a>(node: &'a Node, kind: &str) -> NodeSupply<'a> {
+    let mut supply = NodeSupply::default();
     let all = node.description.iter().flat_map(|d| &d.generic);
     for resource in all.filter(|g| g.kind == kind) {
         supply.count = supply.count.saturating_add(resource.count.max(0));
@@ -247,10 +249,10 @@ mod tests {
         }
     }
 
-    fn count(kind: &str, count: i64) -> Vec<GenericRequest> {
-        vec![GenericRequest {
+    fn count(kind: &str, count: i64) -> Vec<GenericResourceRequest> {
+        vec![GenericResourceRequest {
             kind: kind.into(),
-            amount: Amount::Count(count),
+            amount: RequestedAmount::Count(count),
         }]
     }
 
@@ -260,17 +262,17 @@ mod tests {
         let mut taken = HeldByKind::new();
         let first = allocate_all(&count("GPU", 2), &node, &taken).unwrap();
         assert_eq!(first[0].names, ["a", "b"]);
-        adjust_held(&mut taken, &first, 1);
+        adjust_held_resources(&mut taken, &first, 1);
         let short = allocate_all(&count("GPU", 2), &node, &taken).unwrap_err();
         assert_eq!((short.wanted.as_str(), short.missing), ("2 GPU", 1));
-        adjust_held(&mut taken, &first, -1);
+        adjust_held_resources(&mut taken, &first, -1);
         assert_eq!(taken, HeldByKind::new());
     }
 
     #[test]
     fn task_can_request_resources_by_name() {
         let node = node(&[("FPGA", 0, &["a", "b"])]);
-        let wants = GenericRequest::from_spec(&TaskSpec {
+        let wants = GenericResourceRequest::from_spec(&TaskSpec {
             generic_resources: vec![GenericResource {
                 kind: "FPGA".into(),
                 count: 0,
@@ -281,14 +283,14 @@ mod tests {
         let mut taken = HeldByKind::new();
         let given = allocate_all(&wants, &node, &taken).unwrap();
         assert_eq!(given[0].names, ["b"]);
-        adjust_held(&mut taken, &given, 1);
+        adjust_held_resources(&mut taken, &given, 1);
         let short = allocate_all(&wants, &node, &taken).unwrap_err();
         assert_eq!((short.wanted.as_str(), short.missing), ("FPGA b", 1));
     }
 
     #[test]
     fn count_with_names_requests_additional_resources() {
-        let wants = GenericRequest::from_spec(&TaskSpec {
+        let wants = GenericResourceRequest::from_spec(&TaskSpec {
             generic_resources: vec![GenericResource {
                 kind: "GPU".into(),
                 count: 1,
@@ -312,7 +314,7 @@ mod tests {
         let mut taken = HeldByKind::new();
         let two = allocate_all(&count("SSD", 2), &node, &taken).unwrap();
         assert_eq!((two[0].count, two[0].names.len()), (2, 0));
-        adjust_held(&mut taken, &two, 1);
+        adjust_held_resources(&mut taken, &two, 1);
         assert!(allocate_all(&count("SSD", 1), &node, &taken).is_ok());
         assert_eq!(
             allocate_all(&count("SSD", 3), &node, &taken)
@@ -332,7 +334,7 @@ mod tests {
     fn gpus_are_requested_by_count_all_or_id() {
         let node = node(&[("gpu", 0, &["nvidia.com/gpu=0", "nvidia.com/gpu=1"])]);
         let ask = |count, ids: &[&str]| {
-            GenericRequest::from_spec(&TaskSpec {
+            GenericResourceRequest::from_spec(&TaskSpec {
                 gpus: Some(GpuRequest {
                     count,
                     ids: ids.iter().map(|i| (*i).to_owned()).collect(),
@@ -351,7 +353,7 @@ mod tests {
             2
         );
         let one = allocate_all(&ask(1, &[]), &node, &taken).unwrap();
-        adjust_held(&mut taken, &one, 1);
+        adjust_held_resources(&mut taken, &one, 1);
         assert_eq!(
             allocate_all(&ask(-1, &[]), &node, &taken)
                 .unwrap_err()

@@ -12,7 +12,7 @@ use super::verdict::{RefusalTally, single_refusal_verdict};
 use crate::planner::home::pinned_node;
 use crate::planner::lookup::{is_down_or_gone, node_name_or};
 use crate::state::service::current_volumes;
-use crate::state::volume::{current_node_id, is_single, unavailable_reason};
+use crate::state::volume::{current_node_id, is_single_copy, unavailable_reason};
 use crate::state::volume_move::is_frozen;
 use crate::state::{Nanos, World};
 
@@ -34,7 +34,7 @@ pub(crate) enum AllowedNodes {
     },
 }
 
-fn unplaceable(reason: String) -> AllowedNodes {
+fn no_allowed_nodes(reason: String) -> AllowedNodes {
     AllowedNodes::Nowhere {
         reason,
         remedy: String::new(),
@@ -43,13 +43,14 @@ fn unplaceable(reason: String) -> AllowedNodes {
 
 /// Returns the node that a volume binds its tasks to: the one with the current copy or, before any
 /// task has started, the one where the first is about to.
-fn bound_node<'a>(world: &'a World, volume: &'a SwarmVolume) -> Option<&'a str> {
-    if !is_single(volume) {
+fn node_required_by_volume<'a>(world: &'a World, volume: &'a SwarmVolume) -> Option<&'a str> {
+    if !is_single_copy(volume) {
         return None;
     }
     current_node_id(volume).or_else(|| {
-        let may_write = |id: &&str| !is_down_or_gone(world, id) && volume.copy_on(id).is_none();
-        let tasks = world.tasks_holding(&volume.name);
+        let may_write =
+            |id: &&str| !is_down_or_gone(world, id) && volume.copy_on_node(id).is_none();
+        let tasks = world.tasks_using_volume(&volume.name);
         tasks.map(|task| task.node_id.as_str()).find(may_write)
     })
 }
@@ -62,20 +63,20 @@ pub(crate) fn allowed_nodes(world: &World, task: &Task) -> AllowedNodes {
     for volume in world.volumes_of_task(task) {
         let name = &volume.name;
         if volume.removing {
-            return unplaceable(format!("volume {name} is being removed"));
+            return no_allowed_nodes(format!("volume {name} is being removed"));
         }
         if is_frozen(volume) {
-            return unplaceable(format!("volume {name} is being moved"));
+            return no_allowed_nodes(format!("volume {name} is being moved"));
         }
         let is_gone = volume
-            .current()
+            .current_copy()
             .is_some_and(|copy| copy.missing || world.node(&copy.node_id).is_none());
         if let Some(loss) = unavailable_reason(world, volume).filter(|_| is_gone) {
-            return unplaceable(format!("waiting for volume {name}: {loss}"));
+            return no_allowed_nodes(format!("waiting for volume {name}: {loss}"));
         }
         let others = volume.copies.iter().filter(|c| c.state() != State::Current);
         stale.extend(others.map(|copy| (copy.node_id.clone(), name.clone())));
-        match (&pin, bound_node(world, volume)) {
+        match (&pin, node_required_by_volume(world, volume)) {
             (Some(needed), Some(node)) if needed != node => {
                 let (needed, node) = (host(needed), host(node));
                 return AllowedNodes::Nowhere {

@@ -58,11 +58,11 @@ pub(super) fn is_outdated(
 pub(super) fn collect_usage(world: &World, now: Nanos) -> (Usage, Affinities) {
     let mut usage = Usage::default();
     for task in world.tasks() {
-        usage.sync(&task.id().into(), Some(&**task), now);
+        usage.sync_task(&task.id().into(), Some(&**task), now);
     }
     let mut affinities = Affinities::default();
     for service in world.services() {
-        drop(affinities.sync(world, service.id()));
+        drop(affinities.sync_service(world, service.id()));
     }
     (usage, affinities)
 }

@@ -9,7 +9,7 @@ use super::filter::Requirements;
 use super::verdict::single_refusal_verdict;
 use crate::state::network::{AddressRange, is_encrypted};
 use crate::state::{Nanos, World};
-use crate::text::display_name;
+use crate::text::node_display_name;
 
 /// Returns the networks on which tasks of a template have an address.
 pub(crate) fn task_networks<'a>(
@@ -28,19 +28,19 @@ pub(crate) fn requirements_with_encryption(
     template: u64,
 ) -> Requirements {
     let mut wants = Requirements::new(service, template);
-    wants.encrypted = encrypted_network(world, &wants);
+    wants.encrypted = encrypted_network_name(world, &wants);
     wants
 }
 
 /// Returns the name of a network of these tasks that is encrypted between hosts, if any.
-pub(crate) fn encrypted_network(world: &World, wants: &Requirements) -> Option<String> {
+pub(crate) fn encrypted_network_name(world: &World, wants: &Requirements) -> Option<String> {
     let mut all = task_networks(world, wants).filter_map(|id| world.network(id));
     let found = all.find(|network| network.spec.as_ref().is_some_and(is_encrypted));
     found.map(|network| network.name().to_owned())
 }
 
 /// Returns the networks on which the user chose no addresses, so that any free address will do.
-pub(crate) fn dynamic_networks<'a>(
+pub(crate) fn dynamically_addressed_networks<'a>(
     world: &'a World,
     wants: &'a Requirements,
 ) -> impl Iterator<Item = &'a str> {
@@ -52,7 +52,7 @@ pub(crate) fn full_networks<'a>(
     world: &'a World,
     wants: &'a Requirements,
 ) -> impl Iterator<Item = &'a str> {
-    dynamic_networks(world, wants).filter(|id| {
+    dynamically_addressed_networks(world, wants).filter(|id| {
         let network = world.network(id).filter(|n| !n.removed);
         let room = network.and_then(|n| AddressRange::for_network(n));
         room.is_none_or(|room| world.addresses().count_free(&room, 1) == 0)
@@ -66,11 +66,11 @@ pub(crate) fn full_network_verdict(
     now: Nanos,
 ) -> Option<Verdict> {
     let full = full_networks(world, wants).next()?;
-    Some(exhausted_verdict(world, wants, full, now))
+    Some(no_address_verdict(world, wants, full, now))
 }
 
 /// Returns why tasks get no address on a network: it is full or removed.
-pub(crate) fn exhausted_verdict(
+pub(crate) fn no_address_verdict(
     world: &World,
     wants: &Requirements,
     network_id: &str,
@@ -106,7 +106,11 @@ pub(crate) fn exhausted_verdict(
 
 /// Returns the slot's user-chosen address; the error is that address if it is still in use. Because
 /// slot numbers may have gaps, a slot beyond the last address gets any free one.
-pub(crate) fn slot_address(world: &World, chosen: &[String], slot: u64) -> Result<String, String> {
+pub(crate) fn free_static_address(
+    world: &World,
+    chosen: &[String],
+    slot: u64,
+) -> Result<String, String> {
     let is_free = |text: &&String| {
         let addr = text.parse::<Ipv4Addr>();
         addr.is_ok_and(|addr| !world.addresses().is_allocated(addr.into()))
@@ -122,13 +126,13 @@ pub(crate) fn slot_address(world: &World, chosen: &[String], slot: u64) -> Resul
 }
 
 /// Returns the first chosen address of a slot that is still in use, and its network.
-pub(crate) fn address_in_use<'a>(
+pub(crate) fn find_address_in_use<'a>(
     world: &World,
     wants: &'a Requirements,
     slot: u64,
 ) -> Option<(&'a str, String)> {
     wants.chosen.iter().find_map(|(id, all)| {
-        let taken = slot_address(world, all, slot).err()?;
+        let taken = free_static_address(world, all, slot).err()?;
         Some((id.as_str(), taken))
     })
 }
@@ -140,7 +144,7 @@ pub(crate) fn address_in_use_verdict(
     task: &Task,
     now: Nanos,
 ) -> Option<Verdict> {
-    let (id, addr) = address_in_use(world, wants, task.slot)?;
+    let (id, addr) = find_address_in_use(world, wants, task.slot)?;
     let network = world.network(id).map_or(id, |n| n.name());
     let holder = addr.parse().ok().and_then(|addr| world.task_at(addr));
     let holder = holder.filter(|task| task.service_id == wants.service_id);
@@ -149,7 +153,7 @@ pub(crate) fn address_in_use_verdict(
     let address = format!("address {addr} on network {network}");
     let (reason, remedy) = match (
         holder.map(|t| t.short_name()),
-        lost.map(|n| display_name(n)),
+        lost.map(|n| node_display_name(n)),
     ) {
         (Some(holder), Some(node)) => (
             format!("{address} is still held by {holder} on {node}, which is down"),

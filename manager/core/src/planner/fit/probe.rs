@@ -27,11 +27,11 @@ pub(crate) struct VerdictProbe<'a> {
     pub service: &'a Service,
     pub now: Nanos,
     in_use: OnceCell<(Usage, Affinities)>,
-    templates: BTreeMap<u64, TemplateFindings>,
+    templates: BTreeMap<u64, TemplateFitCache>,
 }
 
 /// Findings that hold for all tasks of one task template.
-struct TemplateFindings {
+struct TemplateFitCache {
     wants: Requirements,
     /// Why no task gets an address; `None` if one does.
     no_address: Option<Arc<Verdict>>,
@@ -51,14 +51,14 @@ impl<'a> VerdictProbe<'a> {
     }
 
     /// Returns why a task of the service fits on no node; `None` when it fits on one.
-    pub fn verdict(&mut self, task: &Task) -> Option<Arc<Verdict>> {
+    pub fn verdict_for(&mut self, task: &Task) -> Option<Arc<Verdict>> {
         let (world, service, now) = (self.world, self.service, self.now);
         let (usage, affinities) = self.in_use.get_or_init(|| collect_usage(world, now));
         let version = task.template_version;
         let template = self.templates.entry(version).or_insert_with(|| {
             let mut wants = requirements_with_encryption(world, service, version);
-            wants.rules = affinities.rules(world, usage, &wants);
-            TemplateFindings {
+            wants.rules = affinities.rules_for(world, usage, &wants);
+            TemplateFitCache {
                 no_address: full_network_verdict(world, &wants, now).map(Arc::new),
                 no_node: unschedulable_verdict(world, usage, &wants, now).map(Arc::new),
                 wants,
@@ -77,7 +77,7 @@ impl<'a> VerdictProbe<'a> {
             AllowedNodes::Avoiding(stale) => {
                 let fit = |node: &Node| wants.check_fit(node, usage.for_node(node.id()));
                 let tally = best_node_without_stale_copy(world, &stale, fit, |_| 0).err()?;
-                return Some(Arc::new(tally.verdict(wants, now, false)));
+                return Some(Arc::new(tally.into_verdict(wants, now, false)));
             }
             AllowedNodes::Nowhere { reason, remedy } => {
                 return Some(Arc::new(unplaceable_verdict(reason, remedy, now)));
@@ -93,9 +93,9 @@ impl<'a> VerdictProbe<'a> {
                 Ok(()) => return None,
                 Err(refused) => tally.add(home, refused),
             }
-            tally.add_non_home_nodes(world, task, home);
+            tally.refuse_all_but_home_node(world, task, home);
         }
-        Some(Arc::new(tally.verdict(wants, now, task.slot == 0)))
+        Some(Arc::new(tally.into_verdict(wants, now, task.slot == 0)))
     }
 }
 
@@ -110,7 +110,7 @@ fn unschedulable_verdict(
     let tally = RefusalTally::from_results(
         nodes.map(|node| (&**node, wants.check_fit(node, usage.for_node(node.id())))),
     );
-    (!tally.fits).then(|| tally.verdict(wants, now, false))
+    (!tally.fits).then(|| tally.into_verdict(wants, now, false))
 }
 
 /// Returns why a task of the slot could not run on a node if its volumes were there; `None` if it
@@ -136,24 +136,24 @@ pub fn unfit_reason(
         changes: vec![put(moved.clone())],
         outcomes: Vec::new(),
     });
-    let verdict = VerdictProbe::new(&world, &moved, now).verdict(&task)?;
+    let verdict = VerdictProbe::new(&world, &moved, now).verdict_for(&task)?;
     Some(verdict.summary.clone())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::planner::testing::{Lab, placement};
+    use crate::planner::testing::{Lab, placement_mut};
 
     #[test]
     fn pending_tasks_of_a_template_share_one_node_scan() {
         let mut lab = Lab::new(1);
-        lab.add_service("web", 3, |spec| placement(spec).max_replicas = 1);
+        lab.add_service("web", 3, |spec| placement_mut(spec).max_replicas = 1);
         lab.run_workers();
         let waiting = [lab.task("web", 2), lab.task("web", 3)];
         let service = lab.world.service("web").unwrap();
         let mut counts = VerdictProbe::new(&lab.world, service, lab.now);
-        let [second, third] = waiting.map(|task| counts.verdict(&task).unwrap());
+        let [second, third] = waiting.map(|task| counts.verdict_for(&task).unwrap());
         assert!(Arc::ptr_eq(&second, &third));
         assert!(second.summary.contains("max replicas"), "{second:?}");
         assert_eq!(counts.templates.len(), 1);

@@ -8,8 +8,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{GenericResource, Node, PortConfig, PortMode, Task, TaskState};
 
 use super::filter::Requirements;
-use super::generic::{HeldByKind, adjust_count, adjust_held};
-use crate::planner::lookup::applied_at;
+use super::generic::{HeldByKind, adjust_count, adjust_held_resources};
+use crate::planner::lookup::status_applied_at;
 use crate::state::{ById, Id, Nanos, SECOND_NS};
 
 /// How long a task's failure counts against its node.
@@ -58,7 +58,7 @@ pub(crate) struct ServiceSpread {
 }
 
 /// Failure times of one template's tasks, by node and task.
-pub(crate) type Failures = BTreeMap<NodeId, BTreeMap<TaskId, Nanos>>;
+pub(crate) type FailureTimesByNode = BTreeMap<NodeId, BTreeMap<TaskId, Nanos>>;
 
 /// Resource usage of all nodes, and recent failures.
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ pub(crate) struct Usage {
     services: ById<ServiceSpread>,
     claims: ById<ResourceClaim>,
     /// Failures by (service, task template version).
-    failures: BTreeMap<(Id, u64), Failures>,
+    failures: BTreeMap<(Id, u64), FailureTimesByNode>,
     /// Nodes where resources were freed since the scheduler last took this set.
     pub freed: BTreeSet<usize>,
     /// Nodes whose number of live tasks changed since the last `Nodes::refresh`.
@@ -95,7 +95,7 @@ static NOTHING: NodeUsage = NodeUsage {
 };
 
 impl NodeUsage {
-    fn add(&mut self, claim: &ResourceClaim, sign: i64) {
+    fn apply_claim(&mut self, claim: &ResourceClaim, sign: i64) {
         self.nano_cpus = self.nano_cpus.saturating_add(sign * claim.nano_cpus);
         self.memory_bytes = self.memory_bytes.saturating_add(sign * claim.memory_bytes);
         if claim.live {
@@ -122,25 +122,27 @@ impl NodeUsage {
                 self.ports.remove(port);
             }
         }
-        adjust_held(&mut self.generic, &claim.generic, sign);
+        adjust_held_resources(&mut self.generic, &claim.generic, sign);
     }
 
     /// Adds the usage of an existing task, to try out a placement.
     pub fn add_task(&mut self, task: &Task) {
         if let Some(claim) = task_claim(task) {
-            self.add(&claim, 1);
+            self.apply_claim(&claim, 1);
         }
     }
 
     pub fn remove_task(&mut self, task: &Task) {
         if let Some(claim) = task_claim(task) {
-            self.add(&claim, -1);
+            self.apply_claim(&claim, -1);
         }
     }
 
     /// Adds the usage of one more task with these requirements, to try out a placement.
     pub fn add_hypothetical_task(&mut self, wants: &Requirements, node: &Node) {
-        let generic = wants.allocate_generic(node, self).unwrap_or_default();
+        let generic = wants
+            .allocate_generic_resources(node, self)
+            .unwrap_or_default();
         let claim = ResourceClaim {
             node: Id::from(node.id()),
             service: Id::from(wants.service_id.as_str()),
@@ -150,7 +152,7 @@ impl NodeUsage {
             ports: wants.host_ports.iter().map(host_port_key).collect(),
             generic,
         };
-        self.add(&claim, 1);
+        self.apply_claim(&claim, 1);
     }
 
     /// Returns the total usage of these tasks, which are all on one node.
@@ -171,7 +173,7 @@ impl Usage {
     pub(crate) fn without_task(&self, task: &Task) -> NodeUsage {
         let mut alone = self.for_node(&task.node_id).clone();
         if let Some(claim) = self.claims.get(&Id::from(task.id())) {
-            alone.add(claim, -1);
+            alone.apply_claim(claim, -1);
         }
         alone
     }
@@ -181,17 +183,17 @@ impl Usage {
     }
 
     /// Returns the permanent number of a node, assigned on first use.
-    pub(crate) fn assign_number(&mut self, node_id: &str) -> usize {
-        self.number_of(&Id::from(node_id))
+    pub(crate) fn assign_node_number(&mut self, node_id: &str) -> usize {
+        self.intern_node_id(&Id::from(node_id))
     }
 
     /// Returns the number of a node, or one that no node has if it has none yet.
-    pub(crate) fn lookup_number(&self, node_id: &str) -> usize {
+    pub(crate) fn lookup_node_number(&self, node_id: &str) -> usize {
         let number = self.numbers.get(&Id::from(node_id));
         number.copied().unwrap_or(usize::MAX)
     }
 
-    fn number_of(&mut self, node: &Id) -> usize {
+    fn intern_node_id(&mut self, node: &Id) -> usize {
         if let Some(number) = self.numbers.get(node) {
             return *number;
         }
@@ -204,7 +206,7 @@ impl Usage {
     }
 
     /// Returns the numbers of all nodes that ever existed, sorted by node id.
-    pub(crate) fn numbers_sorted_by_id(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn node_numbers_by_id(&self) -> impl Iterator<Item = usize> {
         self.by_id.values().copied()
     }
 
@@ -213,24 +215,26 @@ impl Usage {
     }
 
     /// Returns the distribution of a service's live tasks.
-    pub(crate) fn spread(&self, service_id: &str) -> Option<&ServiceSpread> {
+    pub(crate) fn service_spread(&self, service_id: &str) -> Option<&ServiceSpread> {
         self.services.get(&Id::from(service_id))
     }
 
     /// Returns the number of live tasks of a service on one node.
     pub(crate) fn task_count_on(&self, service_id: &str, number: usize) -> u32 {
-        let here = self.spread(service_id).and_then(|s| s.here.get(&number));
+        let here = self
+            .service_spread(service_id)
+            .and_then(|s| s.here.get(&number));
         here.copied().unwrap_or(0)
     }
 
     /// Returns the ids of the nodes with live tasks of a service.
     pub(crate) fn nodes_of<'a>(&'a self, service_id: &str) -> impl Iterator<Item = &'a str> {
-        let here = self.spread(service_id).map(|s| &s.here);
+        let here = self.service_spread(service_id).map(|s| &s.here);
         here.into_iter().flatten().map(|(n, _)| self.node_id(*n))
     }
 
     /// Returns the recorded failures of a template's tasks.
-    pub(crate) fn failures_of(&self, service: &str, template: u64) -> Option<&Failures> {
+    pub(crate) fn failures_of(&self, service: &str, template: u64) -> Option<&FailureTimesByNode> {
         if self.failures.is_empty() {
             return None;
         }
@@ -238,9 +242,9 @@ impl Usage {
     }
 
     /// Returns how many recent failures count against a node; 0 below `FAILURES_MIN`.
-    pub(crate) fn failures_on(
+    pub(crate) fn recent_failure_count(
         &self,
-        failures: Option<&Failures>,
+        failures: Option<&FailureTimesByNode>,
         number: usize,
         now: Nanos,
     ) -> usize {
@@ -251,7 +255,7 @@ impl Usage {
     }
 
     /// Updates the usage of a task; `None` when its record was deleted.
-    pub(crate) fn sync(&mut self, id: &Id, task: Option<&Task>, now: Nanos) {
+    pub(crate) fn sync_task(&mut self, id: &Id, task: Option<&Task>, now: Nanos) {
         if let Some(task) = task {
             self.record_failure(task, now);
         }
@@ -264,11 +268,11 @@ impl Usage {
             return;
         }
         if let Some(before) = &before {
-            let number = self.add(before, -1);
+            let number = self.apply_claim(before, -1);
             self.freed.insert(number);
         }
         if let Some(after) = &after {
-            self.add(after, 1);
+            self.apply_claim(after, 1);
         }
     }
 
@@ -283,7 +287,7 @@ impl Usage {
             return;
         }
         let since = now.saturating_sub(FAILURES_WINDOW_NS);
-        let at = applied_at(task);
+        let at = status_applied_at(task);
         if at <= since || task.node_id.is_empty() {
             return;
         }
@@ -296,10 +300,10 @@ impl Usage {
         }
     }
 
-    fn add(&mut self, claim: &ResourceClaim, sign: i64) -> usize {
-        let number = self.number_of(&claim.node);
+    fn apply_claim(&mut self, claim: &ResourceClaim, sign: i64) -> usize {
+        let number = self.intern_node_id(&claim.node);
         if let Some(node) = self.nodes.get_mut(number) {
-            node.add(claim, sign);
+            node.apply_claim(claim, sign);
             if node.stopping == 0 {
                 self.stopping.remove(&number);
             } else {

@@ -14,7 +14,7 @@ use super::generic::Shortfall;
 use crate::planner::home::pinned_node;
 use crate::state::volume::current_node_id;
 use crate::state::{Nanos, World};
-use crate::text::{count, display_name, free_disk_hint, pluralise, restart_engine_hint};
+use crate::text::{count_u64, free_disk_hint, node_display_name, pluralise, restart_engine_hint};
 
 /// Maximum reasons in a verdict that is stored with each waiting task: those of the most nodes.
 const REASONS_MAX: usize = 10;
@@ -80,7 +80,7 @@ impl RefusalTally {
     }
 
     /// Counts all nodes but `home`, which has the task's data, as refusals.
-    pub fn add_non_home_nodes(&mut self, world: &World, task: &Task, home: &Node) {
+    pub fn refuse_all_but_home_node(&mut self, world: &World, task: &Task, home: &Node) {
         let Some(other) = world.nodes().find(|node| node.id() != home.id()) else {
             return;
         };
@@ -101,7 +101,7 @@ impl RefusalTally {
             ),
         };
         let refused = RefusalReason::Volume {
-            home: display_name(home),
+            home: node_display_name(home),
             remedy,
         };
         let others = world.node_count().saturating_sub(1);
@@ -111,7 +111,7 @@ impl RefusalTally {
     /// Adds the refusal of `node`, which `nodes` nodes in all have in common.
     fn add_many(&mut self, node: &Node, refused: RefusalReason, nodes: u32) {
         self.nodes = self.nodes.saturating_add(nodes);
-        let key = (refused.filter() as i32, without_amounts(&refused));
+        let key = (refused.to_filter() as i32, without_amounts(&refused));
         let name = || match node.hostname() {
             "" => node.id().to_owned(),
             hostname => hostname.to_owned(),
@@ -137,18 +137,18 @@ impl RefusalTally {
 
     /// Returns why tasks of `wants` fit on no node, with every reason. `pinned`: each may run on one
     /// node only.
-    pub fn verdict(self, wants: &Requirements, now: Nanos, pinned: bool) -> Verdict {
-        self.bounded_verdict(wants, now, pinned, usize::MAX, usize::MAX)
+    pub fn into_verdict(self, wants: &Requirements, now: Nanos, pinned: bool) -> Verdict {
+        self.into_bounded_verdict(wants, now, pinned, usize::MAX, usize::MAX)
     }
 
     /// Returns the verdict to store with each waiting task: nodes beyond the most frequent reasons are
     /// only counted.
-    pub fn brief_verdict(self, wants: &Requirements, now: Nanos, pinned: bool) -> Verdict {
-        self.bounded_verdict(wants, now, pinned, REASONS_MAX, REASONS_BYTES_MAX)
+    pub fn into_brief_verdict(self, wants: &Requirements, now: Nanos, pinned: bool) -> Verdict {
+        self.into_bounded_verdict(wants, now, pinned, REASONS_MAX, REASONS_BYTES_MAX)
     }
 
     /// Returns the verdict with at most `reasons_max` reasons, and none after the first `bytes_max` bytes.
-    fn bounded_verdict(
+    fn into_bounded_verdict(
         self,
         wants: &Requirements,
         now: Nanos,
@@ -170,7 +170,7 @@ impl RefusalTally {
         let mut lines: Vec<String> = refusals.iter().map(format_refusal).collect();
         if !others.is_empty() {
             let nodes = others.iter().map(|r| r.nodes).fold(0, u32::saturating_add);
-            let reasons = pluralise(count(others.iter()), "other reason");
+            let reasons = pluralise(count_u64(others.iter()), "other reason");
             lines.push(format!("{} for {reasons}", pluralise(nodes.into(), "node")));
         }
         let summary = match (lines.is_empty(), pinned) {
@@ -249,7 +249,7 @@ fn to_refusal(wants: &Requirements, count: RefusalCount) -> Refusal {
         _ => (name.clone(), String::new()),
     };
     Refusal {
-        filter: count.nearest.filter().into(),
+        filter: count.nearest.to_filter().into(),
         nodes: count.nodes,
         reason: wants.describe_refusal(&count.nearest, count.nodes > 1),
         nearest,

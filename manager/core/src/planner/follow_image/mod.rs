@@ -178,7 +178,7 @@ impl LookupSchedule {
         let services = world.services();
         let services = services.filter(|service| followed_by(service).as_ref() == Some(tag));
         services
-            .filter_map(|service| write_for_result(service, answer))
+            .filter_map(|service| write_request_for_lookup(service, answer))
             .collect()
     }
 }
@@ -221,7 +221,7 @@ pub(crate) fn current_digest(service: &Service) -> Option<&str> {
     digest(&container.image)
 }
 
-fn write_for_result(service: &Service, answer: &LookupResult) -> Option<FollowImage> {
+fn write_request_for_lookup(service: &Service, answer: &LookupResult) -> Option<FollowImage> {
     let empty = FollowedImage::default();
     let last = service.followed_image.as_ref().unwrap_or(&empty);
     let (found, error) = match answer {
@@ -292,13 +292,13 @@ fn digest_lost_by_rollback(service: &Service) -> Option<&str> {
 
 /// Returns what an operator's update keeps of the last image that was tried. One that the service has
 /// left stays away, unless it failed by itself and the tasks now have other settings.
-pub(crate) fn retained_image(before: &Service, after: &Service) -> Option<FollowedImage> {
+pub(crate) fn last_tried_image_to_keep(before: &Service, after: &Service) -> Option<FollowedImage> {
     let tag = |service: &Service| followed_tag(service.spec.as_ref()?.container()?);
     let last = before.followed_image.as_ref()?;
     let is_followed = after.spec.as_ref()?.follow_image_ns > 0 && tag(before) == tag(after);
     let is_digest = |service| current_digest(service) == Some(last.digest.as_str());
     let is_brought_back = is_digest(after) && !is_digest(before);
-    let may_run_now = has_failed(last) && before.template_version != after.template_version;
+    let may_run_now = has_image_failed(last) && before.template_version != after.template_version;
     let is_kept = is_followed && !last.digest.is_empty() && !is_brought_back && !may_run_now;
     is_kept.then(|| FollowedImage {
         // The update may have brought credentials that work.
@@ -309,6 +309,6 @@ pub(crate) fn retained_image(before: &Service, after: &Service) -> Option<Follow
 }
 
 /// Whether the image was taken back because its tasks failed, and not by an operator.
-pub(crate) fn has_failed(last: &FollowedImage) -> bool {
+pub(crate) fn has_image_failed(last: &FollowedImage) -> bool {
     !["", ROLLED_BACK, ABORTED].contains(&last.failure.as_str())
 }

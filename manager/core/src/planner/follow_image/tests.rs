@@ -7,7 +7,7 @@ use skep_proto::v1::{
 
 use super::*;
 use crate::explain::explain;
-use crate::planner::testing::{Lab, SECOND, policy};
+use crate::planner::testing::{Lab, SECOND, restart_policy_mut};
 use crate::testing::{create, service, spec};
 
 const INTERVAL: Nanos = 600 * SECOND;
@@ -27,7 +27,7 @@ fn running(with: impl FnOnce(&mut ServiceSpec)) -> Lab {
     let mut lab = Lab::new(2);
     lab.add_service("web", 2, |spec| {
         follows(spec, "web");
-        policy(spec).delay_ns = Some(0);
+        restart_policy_mut(spec).delay_ns = Some(0);
         with(spec);
     });
     lab.run_workers();

@@ -49,14 +49,14 @@ pub fn foresee(
         steps: 0,
     };
     // Changes that are due anyway come first, so that they are not taken for effects of `changes`.
-    course.decide();
+    course.run_planner();
     course.commit(changes.to_vec());
-    course.decide();
+    course.run_planner();
     let first = course.world.clone();
     let mut cut_short = false;
     let mut before: Option<World> = None;
     loop {
-        let wake_at = course.decide();
+        let wake_at = course.run_planner();
         if let Some(before) = before.take()
             && has_update_failed(&before, &course.world, service_id)
         {
@@ -65,7 +65,7 @@ pub fn foresee(
             course.world = before;
             break;
         }
-        let reports = course.next_reports(service_id);
+        let reports = course.next_status_reports(service_id);
         if course.steps >= STEPS_MAX {
             cut_short = true;
             break;
@@ -107,7 +107,7 @@ impl Simulation {
     }
 
     /// Decides until no more changes follow at this time. Returns when the next timer is due.
-    fn decide(&mut self) -> Option<Nanos> {
+    fn run_planner(&mut self) -> Option<Nanos> {
         loop {
             self.steps += 1;
             let seed = Seed(self.seed.0.wrapping_add(self.steps as u64));
@@ -123,7 +123,7 @@ impl Simulation {
     }
 
     /// Returns the status reports that workers would send next for this service's tasks.
-    fn next_reports(&self, service_id: &str) -> Vec<Change> {
+    fn next_status_reports(&self, service_id: &str) -> Vec<Change> {
         let job = self.world.service(service_id).is_some_and(|s| s.is_job());
         self.world
             .tasks_of_service(service_id)
@@ -132,7 +132,7 @@ impl Simulation {
                 if node.state() != NodeState::Ready {
                     return None;
                 }
-                let state = next_state(task, job)?;
+                let state = next_task_state(task, job)?;
                 Some(patch_task(TaskPatch {
                     id: task.id().to_owned(),
                     status: Some(new_status(state, "", self.now)),
@@ -164,7 +164,7 @@ fn has_update_failed(before: &World, after: &World, service_id: &str) -> bool {
 }
 
 /// Returns the state that a task's worker reports next; `None` when it stays the same.
-fn next_state(task: &Task, job: bool) -> Option<TaskState> {
+fn next_task_state(task: &Task, job: bool) -> Option<TaskState> {
     if !task.is_placed() || task.is_terminal() {
         return None;
     }

@@ -64,7 +64,7 @@ fn unschedulable_tasks_remain_with_their_verdict() {
             s.mode = Some(skep_proto::v1::service_spec::Mode::Replicated(
                 skep_proto::v1::Replicated { replicas: 5 },
             ));
-            crate::planner::testing::placement(s).max_replicas = 2;
+            crate::planner::testing::placement_mut(s).max_replicas = 2;
         },
         false,
     );

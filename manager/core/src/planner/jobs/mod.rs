@@ -37,7 +37,7 @@ impl RunCounts {
     }
 
     /// Returns how many tasks of a replicated job can be created now.
-    fn creatable_tasks(self, service: &Service) -> u64 {
+    fn creatable_task_count(self, service: &Service) -> u64 {
         let Some(spec) = &service.spec else { return 0 };
         let made = self.live + self.completed + self.failed;
         let rest = spec.total_completions().saturating_sub(made);
@@ -54,7 +54,7 @@ impl RunCounts {
 impl Planner {
     /// Starts a job run that is due, and advances the active ones.
     pub(super) fn orchestrate_job(&mut self, draft: &mut Draft, service: &Arc<Service>) {
-        if self.fire_schedule(draft, service) {
+        if self.start_scheduled_run(draft, service) {
             return;
         }
         for iteration in job::active_runs(service) {
@@ -63,10 +63,10 @@ impl Planner {
                 return;
             }
             let runs = self.jobs.get(service.id());
-            let count = RunCounts::from_tally(runs.and_then(|r| r.run(iteration)));
-            let room = count.creatable_tasks(service);
+            let count = RunCounts::from_tally(runs.and_then(|r| r.tally_for_run(iteration)));
+            let room = count.creatable_task_count(service);
             if room > 0 {
-                self.fill_run(draft, service, iteration, room);
+                self.create_run_tasks(draft, service, iteration, room);
             } else {
                 self.record_run_outcome(draft, service.id(), iteration, count);
             }
@@ -75,7 +75,7 @@ impl Planner {
 
     /// Starts a scheduled run that is due, or sets the timer
     /// for the next one. Returns whether the service changed.
-    fn fire_schedule(&mut self, draft: &mut Draft, service: &Arc<Service>) -> bool {
+    fn start_scheduled_run(&mut self, draft: &mut Draft, service: &Arc<Service>) -> bool {
         let mut changed = (**service).clone();
         if let Some(fired) = job::fire(&mut changed, draft.now) {
             draft.reasons.push(Reason::Run {
@@ -104,16 +104,22 @@ impl Planner {
     }
 
     /// Creates tasks in the lowest slots that have had none in this job run.
-    fn fill_run(&mut self, draft: &mut Draft, service: &Arc<Service>, iteration: u64, room: u64) {
+    fn create_run_tasks(
+        &mut self,
+        draft: &mut Draft,
+        service: &Arc<Service>,
+        iteration: u64,
+        room: u64,
+    ) {
         if service.current_template().is_none() {
             return;
         }
         let total = service.spec.as_ref().map_or(0, |s| s.total_completions());
         let runs = self.jobs.get(service.id());
-        let tally = runs.and_then(|r| r.run(iteration));
-        let free = (tally.map_or(1, RunTally::first_free)..=total)
+        let tally = runs.and_then(|r| r.tally_for_run(iteration));
+        let free = (tally.map_or(1, RunTally::first_free_slot)..=total)
             .map(|slot| slot_key(service.id(), slot))
-            .filter(|key| tally.is_none_or(|t| t.is_free(key)))
+            .filter(|key| tally.is_none_or(|t| t.is_slot_free(key)))
             .take(usize::try_from(room).unwrap_or(usize::MAX));
         for key in free.collect::<Vec<_>>() {
             if draft.is_full() {

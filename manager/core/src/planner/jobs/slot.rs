@@ -11,15 +11,15 @@ use crate::planner::draft::Draft;
 use crate::planner::fit::is_slot_wanted;
 use crate::planner::reap::is_obsolete;
 use crate::planner::restart_policy::{self, may_restart, plan_restart};
-use crate::planner::settings::history_limit_of;
+use crate::planner::settings::effective_history_limit;
 use crate::planner::task_records::{NewTask, ended_on_its_own, is_finished};
 use crate::planner::{Because, Planner, restart};
 use crate::state::service::job;
 use crate::state::{Nanos, SlotKey};
 
 /// Returns the restart policy for a job's tasks, which never restarts one that exited with 0.
-fn policy(service: &Service) -> RestartPolicy {
-    let mut policy = restart_policy::policy(service);
+fn job_restart_policy(service: &Service) -> RestartPolicy {
+    let mut policy = restart_policy::current_restart_policy(service);
     if policy.condition() == RestartCondition::Any {
         policy.set_condition(RestartCondition::OnFailure);
     }
@@ -29,7 +29,7 @@ fn policy(service: &Service) -> RestartPolicy {
 /// Whether the restart policy allows another task after `last` in its run.
 /// A task that was lost with its node does not count against any limit.
 pub(crate) fn may_retry(service: &Service, last: &Task, now: Nanos) -> bool {
-    !ended_on_its_own(last) || may_restart(&policy(service), last, now)
+    !ended_on_its_own(last) || may_restart(&job_restart_policy(service), last, now)
 }
 
 /// Returns the slot's task records by job run, oldest first, without those that are to be removed.
@@ -66,7 +66,7 @@ impl Planner {
             self.create_next_job_task(draft, service, key, *iteration);
         }
         self.start_prepared_task(draft, key);
-        self.reap_job(draft, service, key);
+        self.reap_job_tasks(draft, service, key);
         self.update_run_states(draft, service, &active, key);
     }
 
@@ -94,7 +94,7 @@ impl Planner {
         }
         let node = draft.world.node(&task.node_id).cloned();
         let unfit = self.dirty.unfit.remove(task.id());
-        if let Some(because) = restart::loss_reason(task, node.as_deref(), service, unfit) {
+        if let Some(because) = restart::task_loss_reason(task, node.as_deref(), service, unfit) {
             self.stop_task(draft, task, TaskState::Shutdown, because);
         }
     }
@@ -126,8 +126,13 @@ impl Planner {
             Some(last) => {
                 let by_itself = ended_on_its_own(last);
                 let ran_ns = self.run_time_ns(last);
-                (new.start_at_ns, new.restarts) =
-                    plan_restart(&policy(service), last, by_itself, ran_ns, draft.now);
+                (new.start_at_ns, new.restarts) = plan_restart(
+                    &job_restart_policy(service),
+                    last,
+                    by_itself,
+                    ran_ns,
+                    draft.now,
+                );
                 new.desired = TaskState::Ready;
                 if by_itself {
                     new.because = Because::Ended(last.state());
@@ -138,17 +143,17 @@ impl Planner {
     }
 
     /// Deletes task records that neither a job run's result nor the history of attempts needs.
-    fn reap_job(&mut self, draft: &mut Draft, service: &Service, key: &SlotKey) {
+    fn reap_job_tasks(&mut self, draft: &mut Draft, service: &Service, key: &SlotKey) {
         let mut kept: BTreeMap<u64, Vec<Arc<Task>>> = BTreeMap::new();
         for task in draft.slot_records(key) {
             let run_gone = is_finished(&task) && job::run(service, task.job_iteration).is_none();
             if is_obsolete(&draft.world, &task) || run_gone {
-                self.delete_record(draft, &task);
+                self.delete_task_record(draft, &task);
             } else {
                 kept.entry(task.job_iteration).or_default().push(task);
             }
         }
-        let Some(limit) = history_limit_of(&draft.world) else {
+        let Some(limit) = effective_history_limit(&draft.world) else {
             return;
         };
         for tasks in kept.into_values() {
@@ -157,7 +162,7 @@ impl Planner {
                 // Without the record of the completed task, the slot would run again.
                 let needed = task.state() == TaskState::Complete;
                 if excess > 0 && is_finished(&task) && !task.wants_to_run() && !needed {
-                    self.delete_record(draft, &task);
+                    self.delete_task_record(draft, &task);
                     excess -= 1;
                 }
             }

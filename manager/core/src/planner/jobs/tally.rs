@@ -45,13 +45,13 @@ impl RunTally {
     }
 
     /// Whether the slot has no task record of this job run.
-    pub fn is_free(&self, key: &SlotKey) -> bool {
+    pub fn is_slot_free(&self, key: &SlotKey) -> bool {
         self.all_slot_sets().iter().all(|set| !set.contains(key))
     }
 
     /// Returns a slot of a replicated job before which none is free. Slots are used from the first
     /// one on, so that hardly ever one is free before the last one used.
-    pub fn first_free(&self) -> u64 {
+    pub fn first_free_slot(&self) -> u64 {
         let used: usize = self.all_slot_sets().iter().map(|set| set.len()).sum();
         let last = self.all_slot_sets().into_iter().filter_map(BTreeSet::last);
         let last = last.map(|key| key.slot).max().unwrap_or(0);
@@ -102,7 +102,7 @@ impl JobRuns {
         !same
     }
 
-    pub fn run(&self, iteration: u64) -> Option<&RunTally> {
+    pub fn tally_for_run(&self, iteration: u64) -> Option<&RunTally> {
         self.runs.get(&iteration)
     }
 }
@@ -118,7 +118,7 @@ mod tests {
         let mut first = |slot: u64, standing: Option<SlotRunState>| {
             let new = standing.map(|standing| (1, standing));
             runs.set_slot_states(&slot_key("mail", slot), new.into_iter().collect());
-            runs.run(1).map(RunTally::first_free)
+            runs.tally_for_run(1).map(RunTally::first_free_slot)
         };
         assert_eq!(first(1, Some(SlotRunState::Live)), Some(2));
         assert_eq!(first(2, Some(SlotRunState::Failed)), Some(3));

@@ -73,7 +73,7 @@ impl TaskCensus {
             ..Self::default()
         };
         for task in world.tasks_of_service(service_id) {
-            census.sync(service, task.id(), Some(task));
+            census.sync_task(service, task.id(), Some(task));
         }
         census
     }
@@ -85,7 +85,12 @@ impl TaskCensus {
 
     /// Updates the counts for a task; `None` when its record was deleted. Returns whether they
     /// changed.
-    pub fn sync(&mut self, service: Option<&Arc<Service>>, id: &str, task: Option<&Task>) -> bool {
+    pub fn sync_task(
+        &mut self,
+        service: Option<&Arc<Service>>,
+        id: &str,
+        task: Option<&Task>,
+    ) -> bool {
         let new = task.map(|task| TaskContribution::for_task(service.map(|s| &**s), task));
         self.set_waiting(id, task.filter(|_| new.is_some_and(|n| n.waiting)));
         let old = match new {
@@ -110,7 +115,7 @@ impl TaskCensus {
     }
 
     /// Returns the task that has waited longest, and since when.
-    pub fn oldest_waiting(&self) -> Option<&(Nanos, TaskId)> {
+    pub fn oldest_waiting_task(&self) -> Option<&(Nanos, TaskId)> {
         self.by_age.first()
     }
 

@@ -82,7 +82,7 @@ impl StartOrder {
                 let waiters = self.waiters.entry(name.clone()).or_default();
                 waiters.insert(service_id.into());
                 if let Some(service) = world.service_named(name) {
-                    self.ensure_census(world, service.id(), name);
+                    self.ensure_task_census(world, service.id(), name);
                 }
             }
             let gate = self.gates.entry(service_id.into()).or_default();
@@ -92,7 +92,7 @@ impl StartOrder {
         match name {
             Some(name) => {
                 if self.gates.contains_key(service_id) || self.waiters.contains_key(&name) {
-                    self.ensure_census(world, service_id, &name);
+                    self.ensure_task_census(world, service_id, &name);
                 } else {
                     self.census.remove(service_id);
                     self.names.remove(service_id);
@@ -109,7 +109,7 @@ impl StartOrder {
         freed
     }
 
-    fn ensure_census(&mut self, world: &World, service_id: &str, name: &str) {
+    fn ensure_task_census(&mut self, world: &World, service_id: &str, name: &str) {
         if let Some(census) = self.census.get(service_id)
             && census.is_stale(world, service_id)
         {
@@ -149,7 +149,7 @@ impl StartOrder {
 
     /// Updates a task; `None` when its record was deleted. Returns whether it waits for
     /// dependencies.
-    pub fn sync(&mut self, world: &World, task_id: &str, task: Option<&Task>) -> bool {
+    pub fn sync_task(&mut self, world: &World, task_id: &str, task: Option<&Task>) -> bool {
         if self.census.is_empty() && self.homes.is_empty() {
             return false;
         }
@@ -163,7 +163,7 @@ impl StartOrder {
             None => self.homes.remove(task_id),
         };
         let Some(service_id) = home else { return false };
-        self.recount(world, &service_id, task_id);
+        self.recount_task(world, &service_id, task_id);
         let waits = task.is_some_and(|t| t.state() < TaskState::Assigned);
         let Some(gate) = self.gates.get_mut(&service_id) else {
             return false;
@@ -207,14 +207,14 @@ impl StartOrder {
     }
 
     /// Updates the counts for a task, and marks the services that may wait for it.
-    fn recount(&mut self, world: &World, service_id: &str, task_id: &str) {
+    fn recount_task(&mut self, world: &World, service_id: &str, task_id: &str) {
         let Some(census) = self.census.get_mut(service_id) else {
             return;
         };
         let task = world.task(task_id).map(|t| &**t);
-        if census.sync(world.service(service_id), task_id, task) {
+        if census.sync_task(world.service(service_id), task_id, task) {
             self.mark_dependents_of(service_id);
-            self.mark_gate(service_id);
+            self.mark_gate_dirty(service_id);
         }
     }
 
@@ -226,26 +226,26 @@ impl StartOrder {
     }
 
     /// Marks a service, if it has dependencies, to have them and their timeouts checked again.
-    fn mark_gate(&mut self, service_id: &str) {
+    fn mark_gate_dirty(&mut self, service_id: &str) {
         if self.gates.contains_key(service_id) {
             self.dirty.insert(service_id.into());
         }
     }
 
-    fn oldest_waiting(&self, service_id: &str) -> Option<&(Nanos, TaskId)> {
-        self.census.get(service_id)?.oldest_waiting()
+    fn oldest_waiting_task(&self, service_id: &str) -> Option<&(Nanos, TaskId)> {
+        self.census.get(service_id)?.oldest_waiting_task()
     }
 
-    fn is_met(&self, world: &World, dependency: &Dependency) -> bool {
+    fn is_dependency_met(&self, world: &World, dependency: &Dependency) -> bool {
         let Some(service) = world.service_named(&dependency.service) else {
             return false;
         };
         let census = self.census.get(service.id());
-        census.is_some_and(|census| is_met(service, census, dependency.condition()))
+        census.is_some_and(|census| is_condition_met(service, census, dependency.condition()))
     }
 }
 
-fn is_met(service: &Service, census: &TaskCensus, condition: Condition) -> bool {
+fn is_condition_met(service: &Service, census: &TaskCensus, condition: Condition) -> bool {
     let mut runs = service.schedule_status.iter().flat_map(|s| &s.runs);
     let last = runs.rfind(|r| r.ended_at_ns != 0);
     let wanted = usize::try_from(service.replicas()).unwrap_or(usize::MAX);
@@ -265,7 +265,7 @@ fn is_met(service: &Service, census: &TaskCensus, condition: Condition) -> bool 
 }
 
 /// Formats the message of a waiting task: `waiting for db (healthy), migrate (completed)`.
-fn waiting_message(unmet: &[&Dependency]) -> String {
+fn format_waiting_message(unmet: &[&Dependency]) -> String {
     let what: Vec<String> = unmet
         .iter()
         .map(|d| format!("{} ({})", d.service, d.condition().word()))
@@ -281,7 +281,7 @@ pub fn dependency_wait_message(task: &Task) -> Option<&str> {
 }
 
 /// Whether tasks of another service wait for their dependencies, of which `service` is one.
-pub fn is_awaited(world: &World, service: &Service) -> bool {
+pub fn has_waiting_dependents(world: &World, service: &Service) -> bool {
     let names_it = |d: &Dependency| d.service.eq_ignore_ascii_case(service.name());
     world
         .services()
@@ -292,9 +292,9 @@ pub fn is_awaited(world: &World, service: &Service) -> bool {
 
 impl Planner {
     /// Checks the dependencies of one marked service; returns `false` when none is left.
-    pub(super) fn check_next_gate(&mut self, draft: &mut Draft) -> bool {
+    pub(super) fn check_next_dependency_gate(&mut self, draft: &mut Draft) -> bool {
         while let Some(id) = self.dirty.gates.pop_first() {
-            self.order.mark_gate(&id);
+            self.order.mark_gate_dirty(&id);
         }
         let Some(id) = self.order.dirty.pop_first() else {
             return false;
@@ -304,14 +304,14 @@ impl Planner {
             return true;
         };
         let depends_on = service.spec.iter().flat_map(|s| &s.depends_on);
-        let unmet = depends_on.filter(|d| !self.order.is_met(&draft.world, d));
+        let unmet = depends_on.filter(|d| !self.order.is_dependency_met(&draft.world, d));
         let unmet: Vec<&Dependency> = unmet.collect();
         let started = self.order.census.get(&id).is_some_and(|c| c.placed > 0);
         let open = started || unmet.is_empty();
         let message = if open {
             PENDING.to_owned()
         } else {
-            waiting_message(&unmet)
+            format_waiting_message(&unmet)
         };
         let was_open = self.order.gates.get(&id).is_some_and(|g| g.open);
         let (listeners, news) = self.order.tasks_to_notify(&id, open, &message);
@@ -328,12 +328,12 @@ impl Planner {
             if said != message && (!open || said.starts_with(WAITING)) {
                 heard += 1;
                 self.set_waiting_message(draft, &task, &message);
-                self.order.recount(&draft.world, &id, &task_id);
+                self.order.recount_task(&draft.world, &id, &task_id);
             }
         }
         if !open {
             self.fail_timed_out_tasks(draft, &id, &unmet);
-            if self.order.oldest_waiting(&id).is_some() {
+            if self.order.oldest_waiting_task(&id).is_some() {
                 for dependency in &unmet {
                     self.wake_dependency(draft, &dependency.service, &service);
                 }
@@ -387,7 +387,7 @@ impl Planner {
             first.timeout_ns / SECOND_NS
         );
         loop {
-            let Some((since, task_id)) = self.order.oldest_waiting(service_id).cloned() else {
+            let Some((since, task_id)) = self.order.oldest_waiting_task(service_id).cloned() else {
                 return;
             };
             let at: Nanos = since.saturating_add(first.timeout_ns);
@@ -399,7 +399,7 @@ impl Planner {
             let mut status = new_status(TaskState::Failed, GAVE_UP, draft.now);
             status.error.clone_from(&error);
             self.patch_task(draft, &task_id, |patch| patch.status = Some(status));
-            self.order.recount(&draft.world, service_id, &task_id);
+            self.order.recount_task(&draft.world, service_id, &task_id);
         }
     }
 }

@@ -56,11 +56,11 @@ fn uneven_pair_among(
     level: usize,
 ) -> Option<(usize, usize)> {
     let groups = group_by_label(seats, members, level);
-    if let (Some(most), Some(least)) = (fullest(&groups), emptiest(&groups))
+    if let (Some(most), Some(least)) = (fullest_group(&groups), emptiest_group(&groups))
         && most.count >= least.count.saturating_add(2)
     {
-        let from = pick_node(seats, most, level, fullest)?;
-        return Some((from, pick_node(seats, least, level, emptiest)?));
+        let from = pick_node(seats, most, level, fullest_group)?;
+        return Some((from, pick_node(seats, least, level, emptiest_group)?));
     }
     groups
         .iter()
@@ -70,12 +70,12 @@ fn uneven_pair_among(
 
 /// Returns the group with the most tasks that can give one up;
 /// the first of several, so that the result is deterministic.
-fn fullest(groups: &[LabelGroup]) -> Option<&LabelGroup> {
+fn fullest_group(groups: &[LabelGroup]) -> Option<&LabelGroup> {
     let giving = groups.iter().filter(|g| g.gives);
     giving.rev().max_by_key(|g| g.count)
 }
 
-fn emptiest(groups: &[LabelGroup]) -> Option<&LabelGroup> {
+fn emptiest_group(groups: &[LabelGroup]) -> Option<&LabelGroup> {
     groups.iter().filter(|g| g.takes).min_by_key(|g| g.count)
 }
 

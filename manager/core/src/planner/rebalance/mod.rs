@@ -20,7 +20,7 @@ use super::fit::usage::Usage;
 use super::lookup::is_active_node;
 use crate::state::service::has_local_data;
 use crate::state::{Nanos, SlotKey, World, update_phase};
-use crate::text::display_name;
+use crate::text::node_display_name;
 use imbalance::{NodeLoad, most_uneven_pair};
 
 /// Maximum moves per request, so that they fit into one log entry.
@@ -81,7 +81,7 @@ pub fn moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<Mov
         most => most.min(MOVES_MAX),
     };
     let wants = requirements_with_encryption(world, service, service.template_version);
-    let mut floor = Distribution::new(world, service, &wants);
+    let mut floor = TaskDistribution::new(world, service, &wants);
     // Planned moves take resources, too.
     let mut usage = Usage::default();
     let mut known: BTreeSet<String> = BTreeSet::new();
@@ -96,7 +96,7 @@ pub fn moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<Mov
         };
         if known.insert(target.id().to_owned()) {
             for task in world.tasks_on_node(target.id()) {
-                usage.sync(&task.id().into(), Some(&**task), now);
+                usage.sync_task(&task.id().into(), Some(&**task), now);
             }
         }
         let used = usage.for_node(target.id());
@@ -106,19 +106,19 @@ pub fn moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<Mov
             }
             continue;
         }
-        let counts = floor.counts(from, to);
+        let counts = floor.task_counts(from, to);
         let Some(task) = floor.move_newest_task(from, to) else {
             break;
         };
         found.push(Move {
             task: task.id().to_owned(),
             name: task.short_name(),
-            from: display_name(&source),
-            to: display_name(&target),
+            from: node_display_name(&source),
+            to: node_display_name(&target),
             counts,
         });
-        let planned = task_on_target(&task, &target, &wants, found.len());
-        usage.sync(&planned.id().into(), Some(&planned), now);
+        let planned = simulate_task_on_node(&task, &target, &wants, found.len());
+        usage.sync_task(&planned.id().into(), Some(&planned), now);
     }
     found
 }
@@ -146,11 +146,11 @@ pub fn mark(service: &Service, one: &Move, now: Nanos) -> TaskPatch {
 fn is_uneven(world: &World, service: &Service) -> bool {
     let wants = Requirements::new(service, service.template_version);
     obstacle(world, service).is_none()
-        && most_uneven_pair(&Distribution::new(world, service, &wants).seats).is_some()
+        && most_uneven_pair(&TaskDistribution::new(world, service, &wants).seats).is_some()
 }
 
 /// Returns `task` as it would be on `target`.
-fn task_on_target(task: &Task, target: &Node, wants: &Requirements, number: usize) -> Task {
+fn simulate_task_on_node(task: &Task, target: &Node, wants: &Requirements, number: usize) -> Task {
     let mut planned = task.clone();
     planned.meta.get_or_insert_default().id = format!("planned{number}");
     planned.node_id = target.id().to_owned();
@@ -160,14 +160,14 @@ fn task_on_target(task: &Task, target: &Node, wants: &Requirements, number: usiz
 }
 
 /// Nodes that a service may run on, and its tasks on each.
-struct Distribution {
+struct TaskDistribution {
     nodes: Vec<Arc<Node>>,
     seats: Vec<NodeLoad>,
     /// Movable tasks on each node, the newest last.
     movable: Vec<Vec<Arc<Task>>>,
 }
 
-impl Distribution {
+impl TaskDistribution {
     fn new(world: &World, service: &Service, wants: &Requirements) -> Self {
         let takes = |node: &&Arc<Node>| {
             is_active_node(node)
@@ -214,7 +214,7 @@ impl Distribution {
         }
     }
 
-    fn counts(&self, from: usize, to: usize) -> (u32, u32) {
+    fn task_counts(&self, from: usize, to: usize) -> (u32, u32) {
         let count = |i: usize| self.seats.get(i).map_or(0, |s| s.count);
         (count(from), count(to))
     }

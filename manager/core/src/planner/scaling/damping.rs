@@ -42,17 +42,17 @@ impl FlapDamper {
     }
 
     /// Whether replicas may be added.
-    pub fn may_add(&self, at: Nanos, window_ns: Nanos) -> bool {
+    pub fn may_scale_up(&self, at: Nanos, window_ns: Nanos) -> bool {
         let lasts = |since: Option<Nanos>, min| since.is_some_and(|since| at - since >= min);
         self.has_grown != Some(false)
-            || !self.is_recent(at, window_ns, 2)
+            || !self.has_reversed_recently(at, window_ns, 2)
             || lasts(self.high_since, HIGH_NS_MIN)
             || lasts(self.full_since, FULL_NS_MIN)
     }
 
     /// Whether replicas may be removed.
-    pub fn may_remove(&self, at: Nanos, window_ns: Nanos) -> bool {
-        self.has_grown != Some(true) || !self.is_recent(at, window_ns, 2)
+    pub fn may_scale_down(&self, at: Nanos, window_ns: Nanos) -> bool {
+        self.has_grown != Some(true) || !self.has_reversed_recently(at, window_ns, 2)
     }
 
     /// Returns the time for which replicas are kept after load has asked for them.
@@ -67,9 +67,9 @@ impl FlapDamper {
         }
         if has_grown {
             // The replicas that were removed are needed again: soon, or after hours without a turn.
-            if self.is_recent(at, window_ns, 6) {
+            if self.has_reversed_recently(at, window_ns, 6) {
                 self.windows = (self.windows * 2).min(WINDOWS_MAX);
-            } else if !self.is_recent(at, window_ns, 24) {
+            } else if !self.has_reversed_recently(at, window_ns, 24) {
                 self.windows = (self.windows / 2).max(1);
             }
         }
@@ -79,7 +79,7 @@ impl FlapDamper {
         self.has_grown = Some(has_grown);
     }
 
-    fn is_recent(&self, at: Nanos, window_ns: Nanos, windows: i64) -> bool {
+    fn has_reversed_recently(&self, at: Nanos, window_ns: Nanos, windows: i64) -> bool {
         let turned_at = self.turned_at;
         turned_at.is_some_and(|turned| at - turned < window_ns.saturating_mul(windows))
     }

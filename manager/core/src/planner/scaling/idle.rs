@@ -14,7 +14,7 @@ const CLOSING_NS_MAX: Nanos = 150 * SECOND_NS;
 
 /// Result of all hosts' counts of the connections to a service, in monotonic time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ConnectionEvidence {
+pub struct ConnectionActivity {
     /// Time of the newest count that found the service in use; 0 if none did.
     pub used_at: Nanos,
     /// Time of the oldest of the hosts' newest counts; 0 if one has not counted yet.
@@ -40,7 +40,7 @@ pub struct IdleTracker {
     /// Start of the period in which nobody has used the service, if there is one.
     since: Option<Nanos>,
     /// Newest evidence; without any, the figures are taken to be current.
-    pub evidence: Option<ConnectionEvidence>,
+    pub evidence: Option<ConnectionActivity>,
     closed: Option<ClosingState>,
 }
 

@@ -39,7 +39,7 @@ pub struct TaskFigures {
 
 /// Number of replicas that one metric asks for, and why.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Proposal {
+pub struct ReplicaProposal {
     pub replicas: u64,
     pub cause: String,
     /// Whether any metric says that the tasks have no capacity left.
@@ -52,7 +52,7 @@ pub fn highest_proposal(
     spec: &ServiceSpec,
     figures: &Figures,
     current: u64,
-) -> Option<Proposal> {
+) -> Option<ReplicaProposal> {
     let spec = spec.task.as_ref();
     let cpu = propose_by_usage("CPU", rule.cpu_percent, figures, current, |task| {
         usage_ratio(task.nano_cpus?, cpu_base(spec))
@@ -87,7 +87,7 @@ pub fn highest_proposal(
             } else {
                 most
             };
-            Proposal { is_full, ..most }
+            ReplicaProposal { is_full, ..most }
         })?;
     if is_missing {
         // The metric whose value is unknown may need all current replicas.
@@ -103,7 +103,7 @@ fn propose_by_usage(
     figures: &Figures,
     current: u64,
     used: impl Fn(&TaskFigures) -> Option<f64>,
-) -> Option<Proposal> {
+) -> Option<ReplicaProposal> {
     if target_percent == 0 {
         return None;
     }
@@ -136,7 +136,7 @@ fn propose_by_usage(
         let wanted = round_up((sum + missing as f64 * target) / target);
         wanted.saturating_add(coming as u64).min(current)
     };
-    Some(Proposal {
+    Some(ReplicaProposal {
         replicas,
         cause,
         is_full: average >= FULL,
@@ -144,10 +144,10 @@ fn propose_by_usage(
 }
 
 /// Proposes replicas by a total for the whole service, such as its connections.
-fn propose_by_total(total: f64, target: f64, current: u64, cause: String) -> Proposal {
+fn propose_by_total(total: f64, target: f64, current: u64, cause: String) -> ReplicaProposal {
     let wanted = round_up(total / target);
     let is_same = current > 0 && is_within_tolerance(total / target / current as f64);
-    Proposal {
+    ReplicaProposal {
         replicas: if is_same { current } else { wanted },
         cause,
         is_full: total >= target * current as f64 * FULL_RATIO,

@@ -29,10 +29,10 @@ use crate::state::service::scaling::SCALE_WINDOW_NS_DEFAULT;
 use crate::state::update_phase::is_updating;
 use damping::FlapDamper;
 use idle::IdleTracker;
-use measure::Proposal;
+use measure::ReplicaProposal;
 use window::StabilisationWindow;
 
-pub use idle::{ClosingStep, ConnectionEvidence};
+pub use idle::{ClosingStep, ConnectionActivity};
 pub use measure::{Figures, TaskFigures};
 
 /// Maximum replicas that one decision adds to a small service; a larger one may double.
@@ -57,7 +57,7 @@ pub struct Scaler {
 
 impl Scaler {
     /// Takes the hosts' newest counts of connections. A service is idle only as far as they reach.
-    pub fn observe(&mut self, evidence: ConnectionEvidence) {
+    pub fn observe(&mut self, evidence: ConnectionActivity) {
         self.idle.evidence = Some(evidence);
     }
 
@@ -82,7 +82,7 @@ impl Scaler {
         let spec = service.spec.as_ref()?;
         let rule = spec.scaling.as_ref().filter(|_| !spec.stopped)?;
         let current = spec.replicas();
-        let peak = peaks::active_minimum(rule, clock);
+        let peak = peaks::active_scheduled_minimum(rule, clock);
         let min = peak.map_or(rule.min, |peak| peak.min.max(rule.min));
         let idle = self.idle.idle_reason(rule, figures, current, at);
         if let Some(cause) = idle.filter(|_| min == 0 && !is_updating(service)) {
@@ -108,7 +108,7 @@ impl Scaler {
                 cause,
             });
         }
-        let Proposal {
+        let ReplicaProposal {
             replicas,
             cause,
             is_full,
@@ -119,7 +119,7 @@ impl Scaler {
         if replicas > current {
             // Tasks already wait for a node, so further ones would only wait, too.
             let is_stuck = figures.tasks.iter().any(|task| task.waits_for_node);
-            if is_stuck || !self.turns.may_add(at, window_ns) {
+            if is_stuck || !self.turns.may_scale_up(at, window_ns) {
                 return None;
             }
             let step = current.max(STEP_MIN);
@@ -127,11 +127,11 @@ impl Scaler {
             self.turns.record_change(at, window_ns, true);
             return Some(Change { replicas, cause });
         }
-        if is_updating(service) || !self.turns.may_remove(at, window_ns) {
+        if is_updating(service) || !self.turns.may_scale_down(at, window_ns) {
             return None;
         }
         let retention_ns = self.turns.retention_ns(window_ns);
-        let replicas = self.window.highest(at, retention_ns)?;
+        let replicas = self.window.highest_recommendation(at, retention_ns)?;
         if replicas >= current {
             return None;
         }

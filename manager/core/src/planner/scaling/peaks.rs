@@ -11,7 +11,7 @@ const REACH_NS: Nanos = 8 * 86_400 * SECOND_NS;
 const STEP_NS: Nanos = 60 * SECOND_NS;
 
 /// Returns the scheduled minimum in force at `now`, which is the one that was due last.
-pub fn active_minimum(rule: &Scaling, now: Nanos) -> Option<&ScalePeak> {
+pub fn active_scheduled_minimum(rule: &Scaling, now: Nanos) -> Option<&ScalePeak> {
     let begun = |peak: &ScalePeak| {
         let timetable = Timetable::parse(&peak.cron, &peak.timezone).ok()?;
         last_due_time(|after| timetable.next(after), now)

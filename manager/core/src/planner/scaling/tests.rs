@@ -4,7 +4,7 @@ use skep_proto::v1::{
     Service, ServiceSpec, TaskSpec, UpdateStatus, service_spec::Mode,
 };
 
-use super::{Change, ClosingStep, ConnectionEvidence, Figures, Scaler, TaskFigures};
+use super::{Change, ClosingStep, ConnectionActivity, Figures, Scaler, TaskFigures};
 use crate::state::Nanos;
 
 const SECOND: Nanos = 1_000_000_000;
@@ -224,8 +224,8 @@ fn scales_to_zero_after_idle_timeout() {
     assert_eq!(at(281, &load), None, "a connection that is only open");
 }
 
-fn evidence(used_s: i64, counted_s: i64) -> ConnectionEvidence {
-    ConnectionEvidence {
+fn evidence(used_s: i64, counted_s: i64) -> ConnectionActivity {
+    ConnectionActivity {
         used_at: used_s * SECOND,
         counted_at: counted_s * SECOND,
         is_forwarded: false,
@@ -233,7 +233,7 @@ fn evidence(used_s: i64, counted_s: i64) -> ConnectionEvidence {
 }
 
 /// Whether the scaler closes a service whose figures show no connection.
-fn closes(scaler: &mut Scaler, evidence: ConnectionEvidence, second: i64) -> bool {
+fn closes(scaler: &mut Scaler, evidence: ConnectionActivity, second: i64) -> bool {
     let mut load = figures(&[50]);
     load.connections = Some(0.0);
     scaler.observe(evidence);
@@ -268,7 +268,7 @@ fn closed_service_sleeps_only_without_late_connections() {
         scaler.confirm_closing(&web, second * SECOND)
     };
     assert_eq!(confirm(evidence(5, 71), 74), ClosingStep::Wait);
-    let slow_host = ConnectionEvidence {
+    let slow_host = ConnectionActivity {
         is_forwarded: true,
         ..evidence(5, 75)
     };

@@ -23,7 +23,7 @@ impl StabilisationWindow {
 
     /// Returns the highest recommendation of the last `window_ns`;
     /// `None` until recommendations have been recorded for that long.
-    pub fn highest(&mut self, at: Nanos, window_ns: Nanos) -> Option<u64> {
+    pub fn highest_recommendation(&mut self, at: Nanos, window_ns: Nanos) -> Option<u64> {
         let from = at.saturating_sub(window_ns);
         if self.since.is_none_or(|since| since > from) {
             return None;

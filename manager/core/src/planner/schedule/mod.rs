@@ -31,7 +31,7 @@ use super::fit::verdict::{RefusalTally, is_same_verdict};
 use super::task_records::new_status;
 use super::{Planner, Reason};
 use crate::state::{Applied, Changed, Nanos, SlotKey};
-use crate::text::display_name;
+use crate::text::node_display_name;
 use queue::ReservationOwner;
 
 pub use super::fit::constraint;
@@ -71,9 +71,9 @@ impl Planner {
         let mut pinned = std::mem::take(&mut self.queue.dirty_pinned);
         let mut was: BTreeMap<usize, Option<Arc<Node>>> = BTreeMap::new();
         for id in &changed {
-            let number = self.usage.assign_number(id);
+            let number = self.usage.assign_node_number(id);
             was.insert(number, self.nodes.get(number).cloned());
-            self.nodes.sync(&draft.world, &mut self.usage, id);
+            self.nodes.sync_node(&draft.world, &mut self.usage, id);
             hopeful.insert(number);
         }
         for number in &hopeful {
@@ -107,7 +107,7 @@ impl Planner {
         }
         let looked = awaited || !dirty.is_empty() || !helped.is_empty() || !pinned.is_empty();
         for id in pinned {
-            self.place_pinned(draft, &id);
+            self.place_pinned_task(draft, &id);
         }
         let mut order = self.groups_by_priority(draft, &dirty, &helped);
         loop {
@@ -130,7 +130,7 @@ impl Planner {
             let only = if dirty.remove(&group) { None } else { only };
             self.place_group(draft, &group, only);
         }
-        looked || self.handle_unplaced(draft)
+        looked || self.handle_unplaced_tasks(draft)
     }
 
     /// Returns the task groups by priority, highest first; `None` when all have the same priority.
@@ -146,7 +146,7 @@ impl Planner {
         let mut groups: Vec<(Reverse<i32>, TaskGroup)> = Vec::new();
         let unlike = helped.keys().filter(|g| !dirty.contains(g));
         for group in dirty.iter().chain(unlike) {
-            groups.push((Reverse(self.priority_of(draft, group)), group.clone()));
+            groups.push((Reverse(self.group_priority(draft, group)), group.clone()));
         }
         groups.sort();
         let groups: Vec<TaskGroup> = groups.into_iter().map(|(_, group)| group).collect();
@@ -155,7 +155,7 @@ impl Planner {
 
     /// Handles the tasks that fit nowhere, once nothing else changes: preempts others for them if
     /// preemption is on, or records why they wait.
-    fn handle_unplaced(&mut self, draft: &mut Draft) -> bool {
+    fn handle_unplaced_tasks(&mut self, draft: &mut Draft) -> bool {
         let looked = !self.queue.pushing.is_empty() || !self.queue.unplaced.is_empty();
         while let Some((_, group)) = self.queue.pushing.pop_first() {
             if self.preempt_for_group(draft, &group) {
@@ -178,7 +178,7 @@ impl Planner {
         }
     }
 
-    fn priority_of(&mut self, draft: &Draft, group: &TaskGroup) -> i32 {
+    fn group_priority(&mut self, draft: &Draft, group: &TaskGroup) -> i32 {
         draft.service(&group.0).map_or(0, |service| {
             self.cached_requirements(&service, group.1).priority
         })
@@ -240,7 +240,7 @@ impl Planner {
         }
     }
 
-    fn place_pinned(&mut self, draft: &mut Draft, id: &str) {
+    fn place_pinned_task(&mut self, draft: &mut Draft, id: &str) {
         let Some(task) = draft.world.task(id).cloned() else {
             return;
         };
@@ -252,10 +252,11 @@ impl Planner {
             AllowedNodes::Anywhere => return self.sync_task(draft, &id.into()),
             AllowedNodes::On(node) => Ok(node),
             AllowedNodes::Avoiding(stale) => {
-                let fit = |node: &Node| self.check_fit(&wants, self.usage.lookup_number(node.id()));
+                let fit =
+                    |node: &Node| self.check_fit(&wants, self.usage.lookup_node_number(node.id()));
                 let load = |node: &Node| self.usage.for_node(node.id()).live;
                 let found = best_node_without_stale_copy(&draft.world, &stale, fit, load);
-                found.map_err(|tally| tally.brief_verdict(&wants, draft.now, false))
+                found.map_err(|tally| tally.into_brief_verdict(&wants, draft.now, false))
             }
             AllowedNodes::Nowhere { reason, remedy } => {
                 Err(unplaceable_verdict(reason, remedy, draft.now))
@@ -284,15 +285,15 @@ impl Planner {
             return;
         }
         let promised = self.withdraw_reservations(&ReservationOwner::Task(id.into()));
-        let number = self.usage.assign_number(node.id());
+        let number = self.usage.assign_node_number(node.id());
         match self.check_fit(&wants, number) {
-            Ok(()) => self.assign(draft, &task, &node, number, &wants),
+            Ok(()) => self.assign_task(draft, &task, &node, number, &wants),
             Err(refused) => {
                 self.reserve_pinned_node(draft, &task, &wants, number);
                 let mut tally = RefusalTally::default();
                 tally.add(&node, refused);
-                tally.add_non_home_nodes(&draft.world, &task, &node);
-                let verdict = tally.brief_verdict(&wants, draft.now, task.slot == 0);
+                tally.refuse_all_but_home_node(&draft.world, &task, &node);
+                let verdict = tally.into_brief_verdict(&wants, draft.now, task.slot == 0);
                 self.record_verdict(draft, &[task], &verdict);
             }
         }
@@ -327,11 +328,11 @@ impl Planner {
     }
 
     fn build_verdict(&self, wants: &Requirements, now: Nanos) -> Verdict {
-        let answers = self.usage.numbers_sorted_by_id().filter_map(|number| {
+        let answers = self.usage.node_numbers_by_id().filter_map(|number| {
             let node = self.nodes.get(number)?;
             Some((&**node, self.check_fit(wants, number)))
         });
-        RefusalTally::from_results(answers).brief_verdict(wants, now, false)
+        RefusalTally::from_results(answers).into_brief_verdict(wants, now, false)
     }
 
     /// Returns the requirements of a template's tasks, cached while the service is unchanged.
@@ -353,7 +354,7 @@ impl Planner {
         wants
     }
 
-    fn assign(
+    fn assign_task(
         &mut self,
         draft: &mut Draft,
         task: &Task,
@@ -361,7 +362,9 @@ impl Planner {
         number: usize,
         wants: &Requirements,
     ) {
-        let Ok(generic) = wants.allocate_generic(node, self.usage.for_node_number(number)) else {
+        let Ok(generic) =
+            wants.allocate_generic_resources(node, self.usage.for_node_number(number))
+        else {
             return;
         };
         let Some(addresses) = self.allocate_addresses(&draft.world, wants, task.slot) else {
@@ -388,7 +391,7 @@ impl Planner {
         self.observe_volume_reservation(draft, task, node.id());
         draft.reasons.push(Reason::Placed {
             task: task.short_name(),
-            node: display_name(node),
+            node: node_display_name(node),
         });
     }
 

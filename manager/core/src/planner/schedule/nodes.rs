@@ -112,8 +112,8 @@ impl NodeClass {
 
 impl NodeIndex {
     /// Updates a node from `world`, or removes it if it is not there any more.
-    pub fn sync(&mut self, world: &World, usage: &mut Usage, id: &str) {
-        let number = usage.assign_number(id);
+    pub fn sync_node(&mut self, world: &World, usage: &mut Usage, id: &str) {
+        let number = usage.assign_node_number(id);
         if self.nodes.len() <= number {
             self.nodes.resize(number + 1, None);
             self.filed.resize(number + 1, None);
@@ -137,14 +137,14 @@ impl NodeIndex {
     }
 
     /// Re-sorts the nodes whose number of tasks changed since the last call.
-    pub fn refresh(&mut self, usage: &mut Usage) {
+    pub fn refresh_order(&mut self, usage: &mut Usage) {
         for number in std::mem::take(&mut usage.touched) {
             self.reindex_node(usage, number);
         }
     }
 
     /// Returns the nodes that accept tasks and are not listed in `here`, sorted like `order`.
-    pub fn schedulable_except(&self, here: &BTreeMap<usize, u32>) -> Vec<(u32, usize)> {
+    pub fn schedulable_nodes_except(&self, here: &BTreeMap<usize, u32>) -> Vec<(u32, usize)> {
         let mut listed = here.keys().copied().peekable();
         let mut without = Vec::new();
         for (number, live) in self.filed.iter().enumerate() {
@@ -176,9 +176,9 @@ impl NodeIndex {
         }
     }
 
-    /// Builds or updates the node class for these requirements, to be read with [`Self::class`].
-    pub fn prepare_class(&mut self, wants: &Requirements) -> ClassKey {
-        let key = class_key(wants);
+    /// Builds or updates the node class for these requirements, to be read with [`Self::node_class`].
+    pub fn prepare_node_class(&mut self, wants: &Requirements) -> ClassKey {
+        let key = node_class_key(wants);
         if self.classes.len() >= CLASSES_MAX && !self.classes.contains_key(&key) {
             self.classes.clear();
         }
@@ -199,13 +199,13 @@ impl NodeIndex {
         key
     }
 
-    /// Returns a node class that [`Self::prepare_class`] has built.
-    pub fn class(&self, key: &ClassKey) -> Option<&NodeClass> {
+    /// Returns a node class that [`Self::prepare_node_class`] has built.
+    pub fn node_class(&self, key: &ClassKey) -> Option<&NodeClass> {
         self.classes.get(key)
     }
 }
 
-fn class_key(wants: &Requirements) -> ClassKey {
+fn node_class_key(wants: &Requirements) -> ClassKey {
     let constraint = |c: &Result<_, String>| match c {
         Ok(constraint) => format!("{constraint}"),
         Err(text) => format!("? {text}"),

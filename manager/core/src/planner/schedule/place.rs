@@ -11,12 +11,12 @@ use skep_proto::v1::{ClusterSpec, NodeState, PlacementStrategy, Resources, Servi
 use super::Score;
 use super::nodes::{ClassKey, NodeClass, RANKED_MAX};
 use super::preempt::is_preemption_enabled;
-use super::prefer::UntriedCopies;
+use super::prefer::UntriedNodesByVolume;
 use super::queue::{ReservationOwner, TaskGroup};
 use super::tree::{CandidateHeap, NextCandidate, PreferenceTree};
 use crate::planner::draft::Draft;
 use crate::planner::fit::filter::{RefusalReason, Requirements};
-use crate::planner::fit::networks::encrypted_network;
+use crate::planner::fit::networks::encrypted_network_name;
 use crate::planner::{CHANGES_MAX, Planner};
 use crate::state::Nanos;
 use crate::state::seed::Rng;
@@ -57,7 +57,7 @@ impl Planner {
             tasks.truncate(*enough_for);
             self.addresses.waiting_groups.insert(group.clone());
         }
-        let mut copies = UntriedCopies::default();
+        let mut copies = UntriedNodesByVolume::default();
         tasks.retain(|task| {
             if !task.volumes.is_empty() && !self.queue.is_grouped(task.id()) {
                 return false;
@@ -65,8 +65,8 @@ impl Planner {
             let Some(node) = self.preferred_node(draft, &service, &wants, task, &mut copies) else {
                 return true;
             };
-            let number = self.usage.assign_number(node.id());
-            self.assign(draft, task, &node, number, &wants);
+            let number = self.usage.assign_node_number(node.id());
+            self.assign_task(draft, task, &node, number, &wants);
             if !wants.rules.is_empty() {
                 Arc::make_mut(&mut wants).record_placement(&node);
             }
@@ -88,10 +88,10 @@ impl Planner {
             match tree.next_candidate() {
                 NextCandidate::Full => break,
                 NextCandidate::Ask(leaf) => {
-                    self.nodes.refresh(&mut self.usage);
+                    self.nodes.refresh_order(&mut self.usage);
                     let (heap, takes) =
                         self.rank_candidates(&mut look, &wants, leaf, draft.now, &mut random);
-                    tree.fill_leaf(leaf, heap, takes);
+                    tree.set_leaf_candidates(leaf, heap, takes);
                 }
                 NextCandidate::Take(way, score) => {
                     let number = score.number;
@@ -103,21 +103,21 @@ impl Planner {
                         if self.check_fit(&wants, number).is_err() {
                             continue;
                         }
-                        let now = self.score(&wants, number, look.binpack, draft.now, score.tie);
+                        let now =
+                            self.score_node(&wants, number, look.binpack, draft.now, score.tie);
                         if now > score {
-                            tree.put_back(&way, now);
+                            tree.reinsert_node(&way, now);
                             continue;
                         }
                     }
-                    self.assign(draft, task, &node, number, &wants);
+                    self.assign_task(draft, task, &node, number, &wants);
                     if !wants.rules.is_empty() {
                         Arc::make_mut(&mut wants).record_placement(&node);
                     }
                     waiting = rest;
-                    let again = self
-                        .check_capacity(&wants, number)
-                        .is_ok()
-                        .then(|| self.score(&wants, number, look.binpack, draft.now, score.tie));
+                    let again = self.check_capacity(&wants, number).is_ok().then(|| {
+                        self.score_node(&wants, number, look.binpack, draft.now, score.tie)
+                    });
                     tree.record_placement(&way, again);
                 }
             }
@@ -130,7 +130,7 @@ impl Planner {
             }
         } else if short.is_some() {
             self.queue.unplaced.insert(group.clone());
-        } else if self.queue.has_more_than(group, looked_at) {
+        } else if self.queue.is_group_larger_than(group, looked_at) {
             self.queue.dirty_groups.insert(group.clone());
         }
         self.release_nodes(promised);
@@ -144,22 +144,22 @@ impl Planner {
         only: Option<Vec<usize>>,
         tasks: usize,
     ) -> (PlacementPass, PreferenceTree, impl Rng + use<>) {
-        self.nodes.refresh(&mut self.usage);
-        let key = self.nodes.prepare_class(wants);
+        self.nodes.refresh_order(&mut self.usage);
+        let key = self.nodes.prepare_node_class(wants);
         let subject = format!("{}.{}", group.0, group.1);
         let mut random = draft.seed.generator("tie", &subject);
         let mut ties = BTreeMap::new();
         if self.nodes.known <= RANKED_MAX {
             for node in draft.world.nodes() {
-                ties.insert(self.usage.assign_number(node.id()), random.next_u64());
+                ties.insert(self.usage.assign_node_number(node.id()), random.next_u64());
             }
         }
         let mut shuffle = draft.seed.generator("branch", &subject);
-        let tree = match self.nodes.class(&key) {
+        let tree = match self.nodes.node_class(&key) {
             Some(class) => {
                 let mut before = vec![0u32; class.branches.len()];
                 if !wants.spread_over.is_empty() {
-                    let spread = self.usage.spread(&wants.service_id);
+                    let spread = self.usage.service_spread(&wants.service_id);
                     for (number, here) in spread.into_iter().flat_map(|s| &s.here) {
                         let branch = class.branch_of(*number);
                         if let Some(count) = branch.and_then(|b| before.get_mut(b)) {
@@ -174,7 +174,7 @@ impl Planner {
         let look = PlacementPass {
             key,
             only,
-            binpack: strategy(draft.cluster(), wants) == PlacementStrategy::Binpack,
+            binpack: effective_strategy(draft.cluster_spec(), wants) == PlacementStrategy::Binpack,
             tasks,
             ties,
         };
@@ -190,14 +190,20 @@ impl Planner {
         now: Nanos,
         random: &mut impl Rng,
     ) -> (CandidateHeap, usize) {
-        let (mut candidates, takes) = self.candidates(look, wants, leaf, now);
+        let (mut candidates, takes) = self.select_candidates(look, wants, leaf, now);
         candidates.sort_unstable();
         let mut heap = CandidateHeap::with_capacity(candidates.len());
         for number in candidates {
             let tie = look.ties.get(&number).copied();
             let tie = tie.unwrap_or_else(|| random.next_u64());
             if self.check_capacity(wants, number).is_ok() {
-                heap.push(Reverse(self.score(wants, number, look.binpack, now, tie)));
+                heap.push(Reverse(self.score_node(
+                    wants,
+                    number,
+                    look.binpack,
+                    now,
+                    tie,
+                )));
             }
         }
         (heap, takes)
@@ -205,14 +211,14 @@ impl Planner {
 
     /// Returns the best nodes of a label group, and how many tasks may be placed before other nodes
     /// may be better. That is one per returned node, or any number if these are all nodes.
-    fn candidates(
+    fn select_candidates(
         &self,
         look: &PlacementPass,
         wants: &Requirements,
         leaf: usize,
         now: Nanos,
     ) -> (Vec<usize>, usize) {
-        let Some(class) = self.nodes.class(&look.key) else {
+        let Some(class) = self.nodes.node_class(&look.key) else {
             return (Vec::new(), usize::MAX);
         };
         if let Some(only) = &look.only {
@@ -255,7 +261,7 @@ impl Planner {
         let mut last = Vec::new();
         let mut take = |number: usize| {
             if class.is_in_branch(number, leaf) && self.check_capacity(wants, number).is_ok() {
-                if self.usage.failures_on(failures, number, now) > 0 {
+                if self.usage.recent_failure_count(failures, number, now) > 0 {
                     last.push(number);
                 } else {
                     found.push(number);
@@ -266,10 +272,10 @@ impl Planner {
         let order = &self.nodes.order;
         if binpack {
             let _ = order.iter().rev().any(|(_, n)| take(*n));
-        } else if let Some(spread) = self.usage.spread(&wants.service_id) {
+        } else if let Some(spread) = self.usage.service_spread(&wants.service_id) {
             let here = |n: &usize| spread.here.get(n).copied().unwrap_or(0);
             let mut done = if spread.here.len() * 2 > order.len() {
-                let without = self.nodes.schedulable_except(&spread.here);
+                let without = self.nodes.schedulable_nodes_except(&spread.here);
                 without.iter().any(|(_, n)| take(*n))
             } else {
                 order.iter().any(|(_, n)| here(n) == 0 && take(*n))
@@ -321,7 +327,7 @@ impl Planner {
             .ok_or(RefusalReason::Kept)
     }
 
-    fn score(
+    fn score_node(
         &self,
         wants: &Requirements,
         number: usize,
@@ -331,9 +337,9 @@ impl Planner {
     ) -> Score {
         let used = self.usage.for_node_number(number);
         let failures = self.usage.failures_of(&wants.service_id, wants.template);
-        let failures = self.usage.failures_on(failures, number, now);
+        let failures = self.usage.recent_failure_count(failures, number, now);
         let node = self.nodes.get(number);
-        let unmet = node.map_or(0, |node| wants.unmet_preferences(node));
+        let unmet = node.map_or(0, |node| wants.count_unmet_preferences(node));
         let (here, live) = if binpack {
             let capacity = node.map(|n| *n.capacity()).unwrap_or_default();
             let free = 1_000 - reserved_permille(used.nano_cpus, used.memory_bytes, &capacity);
@@ -361,11 +367,11 @@ impl Planner {
         template: u64,
     ) -> Arc<Requirements> {
         let mut wants = self.cached_requirements(service, template);
-        let rules = self.affinities.rules(&draft.world, &self.usage, &wants);
+        let rules = self.affinities.rules_for(&draft.world, &self.usage, &wants);
         if !rules.is_empty() {
             Arc::make_mut(&mut wants).rules = rules;
         }
-        if let Some(network) = encrypted_network(&draft.world, &wants) {
+        if let Some(network) = encrypted_network_name(&draft.world, &wants) {
             Arc::make_mut(&mut wants).encrypted = Some(network);
         }
         wants
@@ -401,7 +407,7 @@ fn reserved_permille(nano_cpus: i64, memory_bytes: i64, capacity: &Resources) ->
 }
 
 /// Returns the service's own placement strategy, or the cluster's.
-fn strategy(cluster: Option<&ClusterSpec>, wants: &Requirements) -> PlacementStrategy {
+fn effective_strategy(cluster: Option<&ClusterSpec>, wants: &Requirements) -> PlacementStrategy {
     match wants.strategy {
         PlacementStrategy::Unspecified => {
             cluster.map_or(PlacementStrategy::Spread, |c| c.strategy())

@@ -9,7 +9,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState, TaskStatus};
 
 use super::queue::{ReservationOwner, TaskGroup};
-use super::victims::{VictimSearch, fits_empty_node, priority_of, victims_on};
+use super::victims::{VictimSearch, fits_empty_node, priority_of, victims_on_node};
 use crate::planner::draft::Draft;
 use crate::planner::fit::filter::Requirements;
 use crate::planner::{Because, Planner};
@@ -60,7 +60,7 @@ impl Planner {
         wants: &Requirements,
         number: usize,
     ) -> bool {
-        if !self.queue.outranks_others(wants.priority)
+        if !self.queue.may_have_lower_priority(wants.priority)
             || !is_preemption_enabled(draft)
             || !self.may_reserve(number, wants)
         {
@@ -68,7 +68,7 @@ impl Planner {
         }
         let node = self.nodes.get(number);
         let node = node.filter(|node| fits_empty_node(wants, node));
-        let victims = node.and_then(|node| victims_on(draft, wants, node));
+        let victims = node.and_then(|node| victims_on_node(draft, wants, node));
         victims.is_some_and(|victims| !victims.is_empty())
     }
 
@@ -112,7 +112,7 @@ impl Planner {
         let mut search = VictimSearch::default();
         let (priority, mut pushed) = (wants.priority, false);
         for task in self.waiting_tasks(draft, group, TASKS_MAX) {
-            let found = self.find_capacity(draft, wants, &mut search, push);
+            let found = self.find_node_and_victims(draft, wants, &mut search, push);
             let Some((number, victims)) = found else {
                 break;
             };
@@ -143,7 +143,7 @@ impl Planner {
             return;
         }
         let node = self.nodes.get(number);
-        let Some(victims) = node.and_then(|node| victims_on(draft, wants, node)) else {
+        let Some(victims) = node.and_then(|node| victims_on_node(draft, wants, node)) else {
             return;
         };
         for victim in &victims {
@@ -181,5 +181,5 @@ impl Planner {
 
 /// Whether the operator has turned preemption on.
 pub(super) fn is_preemption_enabled(draft: &Draft) -> bool {
-    draft.cluster().is_some_and(|c| c.preemption)
+    draft.cluster_spec().is_some_and(|c| c.preemption)
 }

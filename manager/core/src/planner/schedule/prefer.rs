@@ -10,13 +10,13 @@ use skep_proto::v1::{Node, Service, SwarmVolume, Task};
 use crate::planner::draft::Draft;
 use crate::planner::fit::filter::Requirements;
 use crate::planner::settings::ignores_plain_volumes;
-use crate::planner::task_records::age_key;
+use crate::planner::task_records::age_sort_key;
 use crate::planner::{Planner, hold};
 use crate::state::SlotKey;
 use crate::state::volume::has_started;
 
 /// Nodes that have a copy of each volume and were not tried yet, for one group of tasks.
-pub(super) type UntriedCopies = BTreeMap<String, Vec<Arc<Node>>>;
+pub(super) type UntriedNodesByVolume = BTreeMap<String, Vec<Arc<Node>>>;
 
 impl Planner {
     /// Returns a preferred node that fits: where the slot was held or last ran, or else one that has a
@@ -27,13 +27,13 @@ impl Planner {
         service: &Service,
         wants: &Requirements,
         task: &Task,
-        copies: &mut UntriedCopies,
+        copies: &mut UntriedNodesByVolume,
     ) -> Option<Arc<Node>> {
         let world = &draft.world;
-        if let Some(node) = hold::held_node(world, service, task) {
+        if let Some(node) = hold::held_slot_node(world, service, task) {
             // The record that said so may go now.
             self.dirty.slots.insert(SlotKey::for_task(task));
-            let number = self.usage.lookup_number(node.id());
+            let number = self.usage.lookup_node_number(node.id());
             if self.check_fit(wants, number).is_ok() {
                 return Some(node);
             }
@@ -45,24 +45,28 @@ impl Planner {
         let volume = world.volumes_of_task(task).find(is_local)?;
         let failures = self.usage.failures_of(&wants.service_id, wants.template);
         let is_good = |node: &Node| {
-            let number = self.usage.lookup_number(node.id());
+            let number = self.usage.lookup_node_number(node.id());
             self.check_fit(wants, number).is_ok()
-                && self.usage.failures_on(failures, number, draft.now) == 0
+                && self.usage.recent_failure_count(failures, number, draft.now) == 0
         };
         let earlier = world.tasks_in_slot(&SlotKey::for_task(task));
         let earlier =
             earlier.filter(|other| has_started(other) && other.volumes.contains(&volume.name));
         let last = earlier
-            .max_by_key(|other| age_key(other))
+            .max_by_key(|other| age_sort_key(other))
             .and_then(|last| world.node(&last.node_id));
         if let Some(node) = last.filter(|node| is_good(node)) {
             return Some(node.clone());
         }
         let untried = copies.entry(volume.name.clone());
-        let untried =
-            untried.or_insert_with(|| world.nodes_reporting(&volume.name).cloned().collect());
+        let untried = untried.or_insert_with(|| {
+            world
+                .nodes_reporting_volume(&volume.name)
+                .cloned()
+                .collect()
+        });
         std::iter::from_fn(|| untried.pop()).find(|node| {
-            let number = self.usage.lookup_number(node.id());
+            let number = self.usage.lookup_node_number(node.id());
             self.usage.task_count_on(&wants.service_id, number) == 0 && is_good(node)
         })
     }

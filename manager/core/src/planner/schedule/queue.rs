@@ -55,7 +55,7 @@ pub(in crate::planner) struct PendingQueue {
 
 impl PendingQueue {
     /// Updates a task; `None` when its record was deleted, or it may not have a node yet.
-    pub(in crate::planner) fn sync(&mut self, world: &World, id: &Id, task: Option<&Task>) {
+    pub(in crate::planner) fn sync_task(&mut self, world: &World, id: &Id, task: Option<&Task>) {
         let after = task.and_then(|task| queue_position(world, task));
         if after.is_some() && self.places.get(id) == after.as_ref() {
             return;
@@ -123,7 +123,7 @@ impl PendingQueue {
     }
 
     /// Whether any task waits for a particular node.
-    pub(in crate::planner) fn has_pinned(&self) -> bool {
+    pub(in crate::planner) fn has_pinned_tasks(&self) -> bool {
         !self.pinned.is_empty()
     }
 
@@ -140,7 +140,7 @@ impl PendingQueue {
     }
 
     /// Whether more than `than` tasks of a group wait.
-    pub(super) fn has_more_than(&self, group: &TaskGroup, than: usize) -> bool {
+    pub(super) fn is_group_larger_than(&self, group: &TaskGroup, than: usize) -> bool {
         self.groups
             .get(group)
             .is_some_and(|tasks| tasks.len() > than)
@@ -154,7 +154,7 @@ impl PendingQueue {
     }
 
     /// Whether there may be tasks of a lower priority than this.
-    pub(super) fn outranks_others(&self, priority: i32) -> bool {
+    pub(super) fn may_have_lower_priority(&self, priority: i32) -> bool {
         let lowest = self.by_priority.first().map_or(0, |(lowest, _)| *lowest);
         priority > lowest.min(0)
     }
@@ -162,14 +162,14 @@ impl PendingQueue {
     /// Marks a task group that fits nowhere: tasks of a lower priority may make room for it.
     pub(super) fn mark_for_preemption(&mut self, group: &TaskGroup) {
         let priority = self.prioritised.get(&*group.0).copied().unwrap_or(0);
-        if self.outranks_others(priority) {
+        if self.may_have_lower_priority(priority) {
             self.pushing.insert((Reverse(priority), group.clone()));
         }
     }
 
     /// Handles a service that was created, changed or removed.
     pub(in crate::planner) fn handle_service_change(&mut self, world: &World, service_id: &str) {
-        let after = world.service(service_id).map_or(0, |s| priority(s));
+        let after = world.service(service_id).map_or(0, |s| service_priority(s));
         let before = match after {
             0 => self.prioritised.remove(service_id),
             _ => self.prioritised.insert(service_id.into(), after),
@@ -223,7 +223,7 @@ fn queue_position(world: &World, task: &Task) -> Option<QueuePosition> {
 }
 
 /// Returns the current priority of a service, which applies to tasks of every template.
-pub(super) fn priority(service: &Service) -> i32 {
+pub(super) fn service_priority(service: &Service) -> i32 {
     current_placement(service).map_or(0, |p| p.priority)
 }
 
@@ -256,7 +256,7 @@ mod tests {
             });
         };
         put(&mut world, &task);
-        queue.sync(&world, &"t".into(), world.task("t").map(|t| &**t));
+        queue.sync_task(&world, &"t".into(), world.task("t").map(|t| &**t));
         assert_eq!(queue.dirty_groups.len(), 1);
         put(
             &mut world,
@@ -265,7 +265,7 @@ mod tests {
                 ..task
             },
         );
-        queue.sync(&world, &"t".into(), world.task("t").map(|t| &**t));
+        queue.sync_task(&world, &"t".into(), world.task("t").map(|t| &**t));
         assert!(queue.groups.is_empty() && queue.dirty_groups.is_empty());
     }
 }

@@ -13,7 +13,7 @@ pub(super) type CandidateHeap = BinaryHeap<Reverse<Score>>;
 
 /// Node for the next task, or the reason why there is none yet.
 pub(super) enum NextCandidate {
-    /// The candidate nodes of this branch are needed first, through [`PreferenceTree::fill_leaf`].
+    /// The candidate nodes of this branch are needed first, through [`PreferenceTree::set_leaf_candidates`].
     Ask(usize),
     /// The chosen node, with its path in the tree, from the leaf up.
     Take(Vec<usize>, Score),
@@ -50,7 +50,7 @@ impl PreferenceTree {
                 root.insert_leaf(&leaf.labels, i, tasks, &mut tie);
             }
         }
-        root.order_branches();
+        root.sort_branches();
         root
     }
 
@@ -77,9 +77,9 @@ impl PreferenceTree {
         }
     }
 
-    fn order_branches(&mut self) {
+    fn sort_branches(&mut self) {
         for (i, child) in self.children.iter_mut().enumerate() {
-            child.order_branches();
+            child.sort_branches();
             let tie = self.ties.get(i).copied().unwrap_or(0);
             self.open.insert((child.tasks, tie, i));
         }
@@ -118,7 +118,7 @@ impl PreferenceTree {
     /// Supplies the candidates that [`NextCandidate::Ask`] asked for. `takes`: how
     /// many tasks they may take before another node of the branch may be
     /// better. If there are other nodes, that is one per candidate.
-    pub fn fill_leaf(&mut self, leaf: usize, heap: CandidateHeap, takes: usize) {
+    pub fn set_leaf_candidates(&mut self, leaf: usize, heap: CandidateHeap, takes: usize) {
         if self.leaf == Some(leaf) {
             self.heap = Some(heap);
             self.takes = takes;
@@ -128,16 +128,16 @@ impl PreferenceTree {
         if let Some(&(_, _, i)) = self.open.first()
             && let Some(child) = self.children.get_mut(i)
         {
-            child.fill_leaf(leaf, heap, takes);
+            child.set_leaf_candidates(leaf, heap, takes);
         }
     }
 
     /// Puts a node back into the heap because its score is worse by now.
-    pub fn put_back(&mut self, way: &[usize], score: Score) {
+    pub fn reinsert_node(&mut self, way: &[usize], score: Score) {
         match way.split_last() {
             Some((&i, rest)) => {
                 if let Some(child) = self.children.get_mut(i) {
-                    child.put_back(rest, score);
+                    child.reinsert_node(rest, score);
                 }
             }
             None => {
@@ -205,7 +205,7 @@ mod tests {
                         if left[leaf] > 0 {
                             heap.push(Reverse(score(0, leaf)));
                         }
-                        tree.fill_leaf(leaf, heap, usize::MAX);
+                        tree.set_leaf_candidates(leaf, heap, usize::MAX);
                     }
                     NextCandidate::Take(way, score) => {
                         tasks[score.number] += 1;

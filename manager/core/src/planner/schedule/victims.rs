@@ -11,7 +11,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Task};
 
-use super::queue::priority;
+use super::queue::service_priority;
 use crate::planner::Planner;
 use crate::planner::draft::Draft;
 use crate::planner::fit::filter::Requirements;
@@ -57,7 +57,7 @@ impl VictimSearch {
         victims: &[Arc<Task>],
     ) {
         let used = self.later.remove(&number);
-        let mut used = used.unwrap_or_else(|| usage_without_stopping(draft, node.id()));
+        let mut used = used.unwrap_or_else(|| usage_without_stopping_tasks(draft, node.id()));
         for victim in victims {
             used.remove_task(victim);
         }
@@ -68,14 +68,14 @@ impl VictimSearch {
 
     fn projected_usage(&self, draft: &Draft, number: usize, node: &Node) -> NodeUsage {
         let used = self.later.get(&number).cloned();
-        used.unwrap_or_else(|| usage_without_stopping(draft, node.id()))
+        used.unwrap_or_else(|| usage_without_stopping_tasks(draft, node.id()))
     }
 }
 
 impl Planner {
     /// Returns the node for the group's next task, and the tasks to stop there; these only with
     /// `push`.
-    pub(super) fn find_capacity(
+    pub(super) fn find_node_and_victims(
         &self,
         draft: &Draft,
         wants: &Requirements,
@@ -179,12 +179,12 @@ pub(super) fn fits_empty_node(wants: &Requirements, node: &Node) -> bool {
 
 /// Returns the tasks to stop on a node so that a task fits once all stopping tasks have ended;
 /// `None` when even that is not enough.
-pub(super) fn victims_on(
+pub(super) fn victims_on_node(
     draft: &Draft,
     wants: &Requirements,
     node: &Node,
 ) -> Option<Vec<Arc<Task>>> {
-    let used = usage_without_stopping(draft, node.id());
+    let used = usage_without_stopping_tasks(draft, node.id());
     let lower = preemptible_tasks(draft, node.id(), wants);
     select_victims(wants, node, used, lower)
 }
@@ -220,7 +220,7 @@ fn select_victims(
 /// Returns the current priority of a task's service or, once that is removed, the task's own.
 pub(super) fn priority_of(draft: &Draft, task: &Task) -> i32 {
     let service = draft.world.service(&task.service_id);
-    service.map_or(task.priority, |s| priority(s))
+    service.map_or(task.priority, |s| service_priority(s))
 }
 
 /// Returns the tasks on a node that may be preempted: lowest priority first, then newest first.
@@ -240,7 +240,7 @@ fn preemptible_tasks(draft: &Draft, node_id: &str, wants: &Requirements) -> Vec<
 }
 
 /// Returns the resource usage of a node without the tasks that were told to stop.
-fn usage_without_stopping(draft: &Draft, node_id: &str) -> NodeUsage {
+fn usage_without_stopping_tasks(draft: &Draft, node_id: &str) -> NodeUsage {
     let tasks = draft.world.tasks_on_node(node_id);
     NodeUsage::from_tasks(tasks.filter(|t| t.is_live()).map(|t| &**t))
 }
@@ -252,13 +252,13 @@ mod tests {
 
     use super::*;
     use crate::planner::Because;
-    use crate::planner::testing::{Lab, placement};
+    use crate::planner::testing::{Lab, placement_mut};
     use crate::state::Seed;
 
     /// Sets the priority of a service, and the memory of its tasks in quarters of a GiB.
     fn with(priority: i32, memory: i64) -> impl FnOnce(&mut ServiceSpec) {
         move |spec| {
-            placement(spec).priority = priority;
+            placement_mut(spec).priority = priority;
             spec.task.get_or_insert_default().resources = Some(ResourceRequirements {
                 reservations: Some(Resources {
                     memory_bytes: memory << 28,
@@ -283,10 +283,10 @@ mod tests {
                 later: search.later.clone(),
                 ..VictimSearch::default()
             };
-            let found = planner.find_capacity(&draft, &wants, &mut search, true);
+            let found = planner.find_node_and_victims(&draft, &wants, &mut search, true);
             assert_eq!(
                 found,
-                planner.find_capacity(&draft, &wants, &mut fresh, true)
+                planner.find_node_and_victims(&draft, &wants, &mut fresh, true)
             );
             let Some((number, victims)) = found else {
                 return count;

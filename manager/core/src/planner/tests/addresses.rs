@@ -5,7 +5,7 @@ use skep_proto::v1::{
     NodeState, PortConfig, ServiceSpec, Subnet, Task, TaskState,
 };
 
-use crate::planner::testing::{Lab, meta, policy};
+use crate::planner::testing::{Lab, meta, restart_policy_mut};
 
 pub(super) fn network(lab: &mut Lab, name: &str, subnet: &str) {
     lab.put(Network {
@@ -36,7 +36,7 @@ pub(super) fn on(networks: &[&str]) -> impl FnOnce(&mut ServiceSpec) {
     });
     let attachments = attachments.collect();
     |spec| {
-        policy(spec).delay_ns = Some(0);
+        restart_policy_mut(spec).delay_ns = Some(0);
         spec.task.get_or_insert_default().networks = attachments;
     }
 }
@@ -196,7 +196,7 @@ fn exhausted_network_is_reported_and_recovers() {
     // Tasks of a global service wait individually, because each is pinned to its node.
     lab.add_service("agent", 0, |spec| {
         on(&["back"])(spec);
-        crate::planner::testing::global(spec);
+        crate::planner::testing::make_global(spec);
     });
     lab.run_workers();
     assert!(own(&lab, "agent").is_empty(), "its name leads to its tasks");

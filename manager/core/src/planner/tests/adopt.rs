@@ -1,7 +1,7 @@
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, NodeState, TaskState};
 
-use crate::planner::testing::{Lab, SECOND, global};
+use crate::planner::testing::{Lab, SECOND, make_global};
 
 fn one_down() -> (Lab, skep_proto::v1::Task) {
     let mut lab = Lab::new(2);
@@ -65,7 +65,7 @@ fn task_on_since_drained_node_is_not_adopted() {
 #[test]
 fn global_task_survives_node_outage() {
     let mut lab = Lab::new(2);
-    lab.add_service("agent", 0, global);
+    lab.add_service("agent", 0, make_global);
     lab.run_workers();
     let before = lab.format_records("agent");
     lab.set_node_state("n1", NodeState::Down);

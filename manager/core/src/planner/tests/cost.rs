@@ -7,7 +7,7 @@ use std::fmt::Write;
 use skep_proto::v1::{Cluster, ClusterSpec, NodeState, ResourceRequirements, Resources, TaskState};
 
 use crate::planner::Planner;
-use crate::planner::testing::{Lab, placement, policy};
+use crate::planner::testing::{Lab, placement_mut, restart_policy_mut};
 use crate::state::Seed;
 
 /// Measures wall-clock time, which the planner itself must not read.
@@ -32,7 +32,7 @@ fn until_quiet(lab: &mut Lab) -> usize {
 fn decide_costs() {
     let mut report = String::new();
     let mut lab = Lab::new(500);
-    lab.add_service("web", 10_000, |s| policy(s).delay_ns = Some(0));
+    lab.add_service("web", 10_000, |s| restart_policy_mut(s).delay_ns = Some(0));
     timed(
         "create and place 10,000 tasks on 500 nodes",
         &mut report,
@@ -85,7 +85,7 @@ fn waiting_costs() {
     }
     for number in 0..300 {
         lab.add_service(&format!("large{number}"), 10, |s| {
-            placement(s).priority = 1;
+            placement_mut(s).priority = 1;
             s.task.get_or_insert_default().resources = Some(ResourceRequirements {
                 reservations: Some(Resources {
                     memory_bytes: 1 << 40,

@@ -3,7 +3,7 @@ use skep_proto::v1::{
     Availability, NodeState, RestartCondition, ServiceSpec, TaskState, UpdateConfig, UpdateOrder,
 };
 
-use crate::planner::testing::{Lab, SECOND, global, policy};
+use crate::planner::testing::{Lab, SECOND, make_global, restart_policy_mut};
 
 fn start_first(spec: &mut ServiceSpec) {
     spec.update = Some(UpdateConfig {
@@ -50,7 +50,7 @@ fn a_successor_runs_before_the_old_task_stops() {
 fn failed_successor_is_retried_while_old_task_runs() {
     let mut lab = one_on_n1(|s| {
         start_first(s);
-        policy(s).max_attempts = 1;
+        restart_policy_mut(s).max_attempts = 1;
     });
     lab.set_availability("n1", Availability::Drain);
     lab.decide();
@@ -151,7 +151,7 @@ fn drain_stops_task_with_no_eligible_node() {
 
 #[test]
 fn drain_stops_task_without_successor() {
-    let mut lab = one_on_n1(|s| policy(s).set_condition(RestartCondition::None));
+    let mut lab = one_on_n1(|s| restart_policy_mut(s).set_condition(RestartCondition::None));
     lab.set_availability("n1", Availability::Drain);
     lab.decide();
     assert_eq!(lab.format_records("web"), "1 n1 shutdown/running");
@@ -205,7 +205,7 @@ fn unresponsive_draining_node_is_evacuated_at_once() {
 fn drain_stops_global_tasks() {
     let mut lab = Lab::new(2);
     lab.add_service("agent", 0, |s| {
-        global(s);
+        make_global(s);
         start_first(s);
     });
     lab.run_workers();

@@ -3,14 +3,14 @@ use skep_proto::v1::{CompanionStatus, NodeState, RestartCondition, TaskState};
 
 use super::home::own_volume;
 use crate::explain::explain;
-use crate::planner::testing::{Lab, SECOND, placement, policy};
+use crate::planner::testing::{Lab, SECOND, placement_mut, restart_policy_mut};
 
 #[test]
 fn pending_tasks_are_explained_with_a_remedy() {
     let mut lab = Lab::new(2);
     lab.add_service("web", 3, |s| {
-        placement(s).max_replicas = 1;
-        policy(s).delay_ns = Some(0);
+        placement_mut(s).max_replicas = 1;
+        restart_policy_mut(s).delay_ns = Some(0);
     });
     lab.run_workers();
     let explanation = explain(&lab.world, "web", lab.now).unwrap();
@@ -81,7 +81,7 @@ fn pending_restart_is_shown_with_its_time() {
 fn ended_tasks_and_unresponsive_nodes_are_explained() {
     let mut lab = Lab::new(2);
     lab.add_service("job", 2, |s| {
-        policy(s).condition = RestartCondition::None.into()
+        restart_policy_mut(s).condition = RestartCondition::None.into()
     });
     lab.run_workers();
     lab.report(&lab.task("job", 1), TaskState::Complete);
@@ -120,7 +120,7 @@ fn all_problems_are_listed_with_their_cause() {
     lab.add_service("db", 1, |s| {
         let label = ("com.docker.stack.namespace".to_owned(), "shop".to_owned());
         s.labels.extend([label]);
-        placement(s).constraints = vec!["node.labels.zone==eu".into()];
+        placement_mut(s).constraints = vec!["node.labels.zone==eu".into()];
     });
     lab.run_workers();
     let find = |lab: &Lab, id: &str| explain(&lab.world, id, lab.now).unwrap();
@@ -158,7 +158,7 @@ fn all_problems_are_listed_with_their_cause() {
 #[test]
 fn crash_loop_is_reported_while_task_is_running() {
     let mut lab = Lab::new(1);
-    lab.add_service("web", 1, |s| policy(s).delay_ns = Some(0));
+    lab.add_service("web", 1, |s| restart_policy_mut(s).delay_ns = Some(0));
     lab.run_workers();
     let problems = |lab: &Lab| explain(&lab.world, "", lab.now).unwrap().problems;
     for _ in 0..3 {

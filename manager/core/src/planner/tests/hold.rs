@@ -5,7 +5,7 @@ use skep_proto::v1::{Availability, RestartCondition, SlotHold, TaskState};
 
 use super::home::own_volume;
 use crate::planner::home::with_slot_home;
-use crate::planner::testing::{Lab, SECOND, placement, policy};
+use crate::planner::testing::{Lab, SECOND, placement_mut, restart_policy_mut};
 
 /// Holds slot 1 of `db` for some seconds from now, or ends its hold with 0.
 fn hold(lab: &mut Lab, seconds: i64) {
@@ -30,7 +30,7 @@ fn held_slot_stays_empty_until_released_or_expired() {
     let mut lab = Lab::new(3);
     lab.add_service("db", 2, |spec| {
         own_volume(spec);
-        policy(spec).set_condition(RestartCondition::None);
+        restart_policy_mut(spec).set_condition(RestartCondition::None);
     });
     lab.run_workers();
     let (before, home) = (lab.task("db", 1), lab.task("db", 1).node_id);
@@ -117,7 +117,7 @@ fn slot_resumes_on_the_node_with_the_copied_volume() {
     let node = lab.task("db", 1).node_id;
     // The other nodes would be chosen, as they have fewer tasks.
     lab.add_service("web", 3, |spec| {
-        placement(spec).constraints = vec![format!("node.hostname=={node}")];
+        placement_mut(spec).constraints = vec![format!("node.hostname=={node}")];
     });
     lab.run_workers();
     hold(&mut lab, 30);

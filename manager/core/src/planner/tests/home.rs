@@ -3,10 +3,10 @@ use skep_proto::v1::{
     Availability, ContainerSpec, Kind, Mount, MountType, NodeState, ServiceSpec, TaskState,
 };
 
-use crate::planner::testing::{Lab, placement, policy};
+use crate::planner::testing::{Lab, placement_mut, restart_policy_mut};
 
 pub(super) fn own_volume(spec: &mut ServiceSpec) {
-    policy(spec).delay_ns = Some(0);
+    restart_policy_mut(spec).delay_ns = Some(0);
     let task = spec.task.get_or_insert_default();
     task.container = Some(ContainerSpec {
         mounts: vec![Mount {
@@ -105,12 +105,12 @@ fn slot_retries_home_after_requirements_shrink() {
     lab.run_workers();
     let home = lab.task("db", 1).node_id;
     lab.update_spec("db", false, |s| {
-        placement(s).constraints = vec!["node.labels.zone==eu".into()];
+        placement_mut(s).constraints = vec!["node.labels.zone==eu".into()];
     });
     lab.report(&lab.task("db", 1), TaskState::Failed);
     lab.run_workers();
     assert_eq!(lab.task("db", 1).state(), TaskState::Pending);
-    lab.update_spec("db", false, |s| placement(s).constraints.clear());
+    lab.update_spec("db", false, |s| placement_mut(s).constraints.clear());
     lab.run_workers();
     let task = lab.task("db", 1);
     assert_eq!((task.state(), task.node_id), (TaskState::Running, home));
@@ -128,7 +128,7 @@ fn slot_with_lost_home_can_use_another_volume_copy() {
     // As by `--reset-home 1 --constraint-add node.hostname==OTHER`.
     lab.edit_service("db", |service, _| service.homes.clear());
     lab.update_spec("db", false, |s| {
-        placement(s).constraints = vec![format!("node.hostname=={other}")];
+        placement_mut(s).constraints = vec![format!("node.hostname=={other}")];
     });
     lab.run_workers();
     let task = lab.task("db", 1);

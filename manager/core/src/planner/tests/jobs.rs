@@ -6,7 +6,7 @@ use skep_proto::v1::{
 };
 
 use crate::explain::explain;
-use crate::planner::testing::{Lab, SECOND, policy};
+use crate::planner::testing::{Lab, SECOND, restart_policy_mut};
 use crate::state::Nanos;
 use crate::state::service::job;
 
@@ -16,7 +16,7 @@ fn replicated(concurrent: u64, total: u64) -> impl FnOnce(&mut ServiceSpec) {
             max_concurrent: Some(concurrent),
             total_completions: Some(total),
         }));
-        policy(spec).delay_ns = Some(2 * SECOND);
+        restart_policy_mut(spec).delay_ns = Some(2 * SECOND);
     }
 }
 
@@ -97,7 +97,7 @@ fn failed_task_is_retried_and_completed_task_is_not() {
     let mut lab = Lab::new(1);
     lab.add_service("mail", 0, |s| {
         replicated(1, 1)(s);
-        policy(s).max_attempts = 1;
+        restart_policy_mut(s).max_attempts = 1;
     });
     end(&mut lab, "mail", TaskState::Failed);
     assert_eq!(
@@ -117,7 +117,7 @@ fn failed_task_is_retried_and_completed_task_is_not() {
 
     lab.add_service("once", 0, |s| {
         replicated(1, 1)(s);
-        policy(s).condition = RestartCondition::None.into();
+        restart_policy_mut(s).condition = RestartCondition::None.into();
     });
     end(&mut lab, "once", TaskState::Failed);
     assert_eq!(lab.live_tasks("once").len(), 0);
@@ -161,7 +161,7 @@ fn task_on_lost_node_is_recreated_elsewhere() {
     let mut lab = Lab::new(2);
     lab.add_service("mail", 0, |s| {
         replicated(1, 1)(s);
-        policy(s).condition = RestartCondition::None.into();
+        restart_policy_mut(s).condition = RestartCondition::None.into();
     });
     lab.run_workers();
     let lost = lab.task("mail", 1);

@@ -1,7 +1,7 @@
 use skep_proto::v1::{ServiceSpec, TaskState, UpdateConfig, UpdateOrder, update_status::State};
 
 use super::update::{force, status};
-use crate::planner::testing::{Lab, SECOND, placement};
+use crate::planner::testing::{Lab, SECOND, placement_mut};
 
 fn start_first(lab: &mut Lab, with: impl FnOnce(&mut ServiceSpec)) {
     lab.add_service("web", 1, |s| {
@@ -20,7 +20,7 @@ fn start_first(lab: &mut Lab, with: impl FnOnce(&mut ServiceSpec)) {
 #[test]
 fn old_task_stops_first_if_no_node_fits_both() {
     let mut lab = Lab::new(1);
-    start_first(&mut lab, |s| placement(s).max_replicas = 1);
+    start_first(&mut lab, |s| placement_mut(s).max_replicas = 1);
     assert_eq!(
         lab.format_records("web"),
         "1 n1 shutdown/running\n1 n1 ready/assigned",
@@ -35,7 +35,7 @@ fn old_task_stops_first_if_no_node_fits_both() {
 #[test]
 fn new_task_starts_first_if_another_node_is_free() {
     let mut lab = Lab::new(2);
-    start_first(&mut lab, |s| placement(s).max_replicas = 1);
+    start_first(&mut lab, |s| placement_mut(s).max_replicas = 1);
     let live = lab.live_tasks("web");
     assert_eq!(live.len(), 2);
     assert_ne!(live[0].node_id, live[1].node_id);

@@ -1,7 +1,7 @@
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, Kind, NodeState, TaskState};
 
-use crate::planner::testing::{Lab, global, placement, policy};
+use crate::planner::testing::{Lab, make_global, placement_mut, restart_policy_mut};
 
 #[test]
 fn a_new_service_is_created_and_placed_in_one_decision() {
@@ -60,7 +60,7 @@ fn scale_down_removes_non_running_tasks_first() {
 #[test]
 fn scale_down_removes_recently_failed_tasks_first() {
     let mut lab = Lab::new(2);
-    lab.add_service("web", 2, |s| policy(s).delay_ns = Some(0));
+    lab.add_service("web", 2, |s| restart_policy_mut(s).delay_ns = Some(0));
     lab.run_workers();
     lab.report(&lab.task("web", 1), TaskState::Failed);
     lab.decide();
@@ -103,8 +103,8 @@ fn global_service_runs_on_every_eligible_node() {
     lab.edit_node_spec("n3", |s| drop(s.labels.insert("zone".into(), "eu".into())));
     lab.set_availability("n2", Availability::Pause);
     lab.add_service("agent", 0, |s| {
-        global(s);
-        placement(s).constraints = vec!["node.labels.zone!=eu".into()];
+        make_global(s);
+        placement_mut(s).constraints = vec!["node.labels.zone!=eu".into()];
     });
     lab.run_workers();
     assert_eq!(lab.format_records("agent"), "0 n1 running/running");
@@ -125,7 +125,7 @@ fn global_service_runs_on_every_eligible_node() {
 #[test]
 fn global_task_stops_on_drain_and_returns_after() {
     let mut lab = Lab::new(1);
-    lab.add_service("agent", 0, global);
+    lab.add_service("agent", 0, make_global);
     lab.run_workers();
     lab.set_availability("n1", Availability::Drain);
     lab.run_workers();
@@ -141,7 +141,7 @@ fn global_task_stops_on_drain_and_returns_after() {
 #[test]
 fn global_task_records_are_removed_with_their_node() {
     let mut lab = Lab::new(2);
-    lab.add_service("agent", 0, global);
+    lab.add_service("agent", 0, make_global);
     lab.run_workers();
     lab.remove(Kind::Node, "n1");
     lab.decide();
@@ -153,7 +153,7 @@ fn suspect_node_keeps_its_tasks_and_gets_no_new_ones() {
     for state in [NodeState::Suspect, NodeState::Unknown] {
         let mut lab = Lab::new(2);
         lab.add_service("web", 2, |_| {});
-        lab.add_service("agent", 0, global);
+        lab.add_service("agent", 0, make_global);
         lab.run_workers();
         lab.set_node_state("n1", state);
         assert_eq!(lab.decide(), "");

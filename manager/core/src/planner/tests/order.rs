@@ -4,7 +4,7 @@ use skep_proto::v1::{
 };
 
 use crate::explain::explain;
-use crate::planner::testing::{Lab, SECOND, policy};
+use crate::planner::testing::{Lab, SECOND, restart_policy_mut};
 
 fn after(service: &str, condition: Condition) -> impl FnOnce(&mut ServiceSpec) {
     let dependency = Dependency {
@@ -56,7 +56,7 @@ fn started_service_ignores_dependencies_until_stopped() {
     lab.add_service("db", 1, |_| {});
     lab.add_service("web", 1, |s| {
         after("db", Condition::Healthy)(s);
-        policy(s).delay_ns = Some(0);
+        restart_policy_mut(s).delay_ns = Some(0);
     });
     lab.run_workers();
     lab.remove(Kind::Service, "db");
@@ -105,8 +105,8 @@ fn dependency_timeout_fails_and_retries_the_task() {
     lab.add_service("web", 1, |s| {
         after("db", Condition::Healthy)(s);
         s.depends_on[0].timeout_ns = 30 * SECOND;
-        policy(s).delay_ns = Some(5 * SECOND);
-        policy(s).max_attempts = 1;
+        restart_policy_mut(s).delay_ns = Some(5 * SECOND);
+        restart_policy_mut(s).max_attempts = 1;
     });
     lab.decide();
     assert_eq!(lab.last.wake_at, Some(lab.now + 30 * SECOND));
@@ -153,7 +153,7 @@ fn removing_the_dependency_unblocks_tasks() {
 fn stopped_service_keeps_replica_count_and_restarts() {
     let mut lab = Lab::new(2);
     lab.add_service("web", 3, |_| {});
-    lab.add_service("agent", 0, crate::planner::testing::global);
+    lab.add_service("agent", 0, crate::planner::testing::make_global);
     lab.run_workers();
     for name in ["web", "agent"] {
         lab.set_stopped(name, true);
@@ -180,7 +180,7 @@ fn stopped_service_keeps_replica_count_and_restarts() {
 fn stopped_service_keeps_history_without_using_slots() {
     let mut lab = Lab::new(2);
     lab.add_service("web", 3, |s| {
-        policy(s).condition = RestartCondition::None.into();
+        restart_policy_mut(s).condition = RestartCondition::None.into();
     });
     lab.run_workers();
     let ended = lab.task("web", 3);
@@ -294,7 +294,7 @@ proptest::proptest! {
         lab.add_service("db", 2, |_| {});
         lab.add_service("web", 2, |s| {
             after("db", Condition::Healthy)(s);
-            policy(s).delay_ns = Some(2 * SECOND);
+            restart_policy_mut(s).delay_ns = Some(2 * SECOND);
         });
         lab.decide();
         for event in events {

@@ -5,7 +5,7 @@ use skep_proto::v1::{
 };
 
 use crate::planner::Planner;
-use crate::planner::testing::{Lab, global, placement, policy};
+use crate::planner::testing::{Lab, make_global, placement_mut, restart_policy_mut};
 use crate::state::{Seed, invariants};
 
 mod histories;
@@ -19,7 +19,7 @@ fn zones(lab: &mut Lab, zones: &[(&str, &str)]) {
 }
 
 fn over_zones(spec: &mut ServiceSpec) {
-    placement(spec).spread_over = vec!["node.labels.zone".into()];
+    placement_mut(spec).spread_over = vec!["node.labels.zone".into()];
 }
 
 fn reserve(spec: &mut ServiceSpec, bytes: i64) {
@@ -58,7 +58,7 @@ fn wants(spec: &mut ServiceSpec, kind: &str, count: i64) {
 }
 
 fn affinity(spec: &mut ServiceSpec, service: &str, away: bool, topology: &str) {
-    placement(spec).affinities.push(Affinity {
+    placement_mut(spec).affinities.push(Affinity {
         service: service.into(),
         away,
         topology: topology.into(),
@@ -116,8 +116,8 @@ fn full_branch_is_skipped() {
     });
     lab.add_service("filler", 1, |s| {
         reserve(s, 3 << 30);
-        placement(s).constraints = vec!["node.hostname==n1".into()];
-        placement(s).priority = 1;
+        placement_mut(s).constraints = vec!["node.hostname==n1".into()];
+        placement_mut(s).priority = 1;
     });
     lab.decide();
     assert_eq!(on(&lab, "web", "n1"), 1);
@@ -281,18 +281,18 @@ fn affinity_waits_for_and_follows_its_target() {
 fn anti_affinity_is_symmetric() {
     let mut lab = Lab::new(2);
     lab.add_service("noisy", 2, |s| {
-        placement(s).constraints = vec!["node.hostname==n1".into()];
+        placement_mut(s).constraints = vec!["node.hostname==n1".into()];
     });
     lab.decide();
     lab.add_service("db", 3, |s| affinity(s, "noisy", true, ""));
     lab.decide();
     assert_eq!(on(&lab, "db", "n2"), 3);
-    lab.update_spec("noisy", false, |s| placement(s).constraints.clear());
+    lab.update_spec("noisy", false, |s| placement_mut(s).constraints.clear());
     lab.scale("noisy", 5);
     lab.decide();
     assert_eq!(on(&lab, "noisy", "n1"), 5, "db keeps it away, too");
     lab.update_spec("noisy", false, |s| {
-        placement(s).constraints = vec!["node.hostname==n2".into()];
+        placement_mut(s).constraints = vec!["node.hostname==n2".into()];
     });
     lab.scale("noisy", 6);
     lab.decide();
@@ -326,7 +326,7 @@ fn removing_anti_affinity_reschedules_blocked_tasks() {
         if removed {
             lab.remove(skep_proto::v1::Kind::Service, "db");
         } else {
-            lab.update_spec("db", false, |s| placement(s).affinities.clear());
+            lab.update_spec("db", false, |s| placement_mut(s).affinities.clear());
         }
         lab.decide();
         assert_eq!(
@@ -373,17 +373,17 @@ fn self_affinity_places_first_task_anywhere() {
 fn soft_affinity_is_honoured_when_possible() {
     let mut lab = Lab::new(2);
     lab.add_service("db", 1, |s| {
-        placement(s).constraints = vec!["node.hostname==n1".into()];
+        placement_mut(s).constraints = vec!["node.hostname==n1".into()];
     });
     lab.decide();
     lab.add_service("web", 2, |s| {
         affinity(s, "db", false, "");
-        placement(s).affinities[0].preferred = true;
-        placement(s).max_replicas = 1;
+        placement_mut(s).affinities[0].preferred = true;
+        placement_mut(s).max_replicas = 1;
     });
     lab.decide();
     assert_eq!((on(&lab, "web", "n1"), on(&lab, "web", "n2")), (1, 1));
-    lab.update_spec("web", false, |s| placement(s).max_replicas = 0);
+    lab.update_spec("web", false, |s| placement_mut(s).max_replicas = 0);
     lab.scale("web", 4);
     lab.decide();
     assert_eq!(on(&lab, "web", "n1"), 3);
@@ -394,7 +394,7 @@ fn tight_packing_leaves_nodes_empty() {
     let mut lab = Lab::new(3);
     lab.add_service("web", 4, |s| {
         reserve(s, 1 << 30);
-        placement(s).strategy = PlacementStrategy::Binpack.into();
+        placement_mut(s).strategy = PlacementStrategy::Binpack.into();
     });
     lab.decide();
     assert_eq!(lab.tasks_per_node("web"), [4, 0, 0]);
@@ -414,7 +414,7 @@ fn the_higher_priority_is_placed_first() {
     lab.add_service("a-low", 4, |s| reserve(s, 1 << 30));
     lab.add_service("z-high", 3, |s| {
         reserve(s, 1 << 30);
-        placement(s).priority = 10;
+        placement_mut(s).priority = 10;
     });
     lab.decide();
     assert_eq!(
@@ -427,9 +427,9 @@ fn crowded() -> Lab {
     let mut lab = Lab::new(2);
     lab.add_service("low", 8, |s| {
         reserve(s, 1 << 30);
-        policy(s).delay_ns = Some(0);
+        restart_policy_mut(s).delay_ns = Some(0);
     });
-    lab.add_service("mid", 1, |s| placement(s).priority = 5);
+    lab.add_service("mid", 1, |s| placement_mut(s).priority = 5);
     lab.run_workers();
     lab
 }
@@ -439,7 +439,7 @@ fn without_preemption_a_higher_priority_waits() {
     let mut lab = crowded();
     lab.add_service("high", 1, |s| {
         reserve(s, 2 << 30);
-        placement(s).priority = 10;
+        placement_mut(s).priority = 10;
     });
     lab.run_workers();
     assert_eq!(lab.tasks_per_node("high"), [0, 0]);
@@ -454,7 +454,7 @@ fn preemption_evicts_fewest_lowest_priority_tasks() {
     cluster(&mut lab, |c| c.preemption = true);
     lab.add_service("high", 1, |s| {
         reserve(s, 2 << 30);
-        placement(s).priority = 10;
+        placement_mut(s).priority = 10;
     });
     let said = lab.decide();
     assert!(
@@ -490,7 +490,7 @@ fn preempted_capacity_is_reserved_for_the_preemptor() {
     cluster(&mut lab, |c| c.preemption = true);
     lab.add_service("high", 1, |s| {
         reserve(s, 3 << 30);
-        placement(s).priority = 10;
+        placement_mut(s).priority = 10;
     });
     lab.decide();
     // The victims stop one after the other, and their replacements would fit at once.
@@ -515,7 +515,7 @@ fn pending_task_preempts_once_eviction_would_suffice() {
     let with = |priority, gib: i64| {
         move |s: &mut ServiceSpec| {
             reserve(s, gib << 30);
-            placement(s).priority = priority;
+            placement_mut(s).priority = priority;
         }
     };
     lab.add_service("top", 2, with(9, 1));
@@ -540,9 +540,9 @@ fn global_task_preempts_on_its_own_node() {
     let mut lab = crowded();
     cluster(&mut lab, |c| c.preemption = true);
     lab.add_service("agent", 0, |s| {
-        global(s);
+        make_global(s);
         reserve(s, 1 << 30);
-        placement(s).priority = 10;
+        placement_mut(s).priority = 10;
     });
     lab.run_workers();
     assert_eq!(lab.tasks_per_node("agent"), [1, 1]);
@@ -563,12 +563,12 @@ fn best_node_is_found_without_ranking_all_nodes() {
     assert_eq!((spread[0], spread[298]), (2, 1));
     lab.add_service("two", 2, |s| {
         over_zones(s);
-        placement(s).constraints = vec!["node.labels.zone!=c".into()];
+        placement_mut(s).constraints = vec!["node.labels.zone!=c".into()];
     });
     lab.decide();
     assert_eq!(lab.live_tasks("two").len(), 2);
     lab.add_service("packed", 5, |s| {
-        placement(s).strategy = PlacementStrategy::Binpack.into();
+        placement_mut(s).strategy = PlacementStrategy::Binpack.into();
     });
     lab.decide();
     assert_eq!(lab.tasks_per_node("packed")[0], 5);

@@ -1,6 +1,6 @@
 use skep_proto::v1::{Cluster, ClusterSpec, TaskState};
 
-use crate::planner::testing::{Lab, meta, policy};
+use crate::planner::testing::{Lab, meta, restart_policy_mut};
 
 fn records_after_ten_failures(limit: Option<i64>) -> usize {
     let mut lab = Lab::new(1);
@@ -12,7 +12,7 @@ fn records_after_ten_failures(limit: Option<i64>) -> usize {
         }),
         ..Cluster::default()
     });
-    lab.add_service("web", 1, |s| policy(s).delay_ns = Some(0));
+    lab.add_service("web", 1, |s| restart_policy_mut(s).delay_ns = Some(0));
     lab.run_workers();
     for _ in 0..10 {
         lab.now += 1;
@@ -33,7 +33,7 @@ fn slot_history_respects_the_retention_limit() {
 #[test]
 fn a_lower_limit_applies_at_once() {
     let mut lab = Lab::new(1);
-    lab.add_service("web", 1, |s| policy(s).delay_ns = Some(0));
+    lab.add_service("web", 1, |s| restart_policy_mut(s).delay_ns = Some(0));
     lab.run_workers();
     for _ in 0..10 {
         lab.now += 1;

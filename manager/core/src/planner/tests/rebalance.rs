@@ -1,7 +1,7 @@
 use skep_proto::v1::{Cluster, ClusterSpec, Rebalance, TaskState};
 
 use crate::planner::rebalance::{mark, moves};
-use crate::planner::testing::{Lab, SECOND, meta, node, placement};
+use crate::planner::testing::{Lab, SECOND, meta, node, placement_mut};
 use crate::state::Nanos;
 
 const COOL_DOWN: Nanos = 60 * SECOND;
@@ -63,7 +63,7 @@ fn blocked_move_proceeds_once_capacity_is_free() {
     lab.run_workers();
     lab.put(node("n2"));
     lab.add_service("big", 1, |s| {
-        placement(s).constraints = vec!["node.hostname==n2".into()];
+        placement_mut(s).constraints = vec!["node.hostname==n2".into()];
         let resources = s.task.as_mut().unwrap().resources.get_or_insert_default();
         resources.reservations.get_or_insert_default().memory_bytes = 3 << 30;
     });

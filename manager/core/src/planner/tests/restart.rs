@@ -1,7 +1,7 @@
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, Kind, NodeState, RestartCondition, Task, TaskState};
 
-use crate::planner::testing::{Lab, SECOND, placement, policy};
+use crate::planner::testing::{Lab, SECOND, placement_mut, restart_policy_mut};
 
 fn running(nodes: usize, with: impl FnOnce(&mut skep_proto::v1::ServiceSpec)) -> Lab {
     let mut lab = Lab::new(nodes);
@@ -38,7 +38,7 @@ fn failed_task_restarts_after_the_delay() {
 
 #[test]
 fn without_a_delay_the_next_task_may_start_at_once() {
-    let mut lab = running(1, |s| policy(s).delay_ns = Some(0));
+    let mut lab = running(1, |s| restart_policy_mut(s).delay_ns = Some(0));
     lab.report(&lab.task("web", 1), TaskState::Failed);
     lab.decide();
     assert_eq!(
@@ -49,11 +49,11 @@ fn without_a_delay_the_next_task_may_start_at_once() {
 
 #[test]
 fn a_task_rejected_while_it_waits_does_not_shorten_the_wait() {
-    let mut lab = running(1, |s| policy(s).delay_ns = Some(10 * SECOND));
+    let mut lab = running(1, |s| restart_policy_mut(s).delay_ns = Some(10 * SECOND));
     lab.report(&lab.task("web", 1), TaskState::Failed);
     lab.decide();
     let start = lab.task("web", 1).start_at_ns;
-    lab.update_spec("web", false, |s| policy(s).delay_ns = Some(0));
+    lab.update_spec("web", false, |s| restart_policy_mut(s).delay_ns = Some(0));
     lab.report(&lab.task("web", 1), TaskState::Rejected);
     lab.decide();
     assert_eq!(lab.task("web", 1).start_at_ns, start);
@@ -68,7 +68,7 @@ fn restart_condition_decides_which_exits_restart() {
         (RestartCondition::None, TaskState::Failed, false),
         (RestartCondition::None, TaskState::Complete, false),
     ] {
-        let mut lab = running(1, |s| policy(s).condition = condition.into());
+        let mut lab = running(1, |s| restart_policy_mut(s).condition = condition.into());
         lab.report(&lab.task("web", 1), end);
         lab.decide();
         assert_eq!(
@@ -89,8 +89,8 @@ fn restart_condition_decides_which_exits_restart() {
 #[test]
 fn attempts_are_limited_and_survive_a_trimmed_history() {
     let mut lab = running(1, |s| {
-        policy(s).max_attempts = 7;
-        policy(s).delay_ns = Some(0);
+        restart_policy_mut(s).max_attempts = 7;
+        restart_policy_mut(s).delay_ns = Some(0);
     });
     for left in (0..8).rev() {
         lab.now += 1;
@@ -107,9 +107,9 @@ fn attempts_are_limited_and_survive_a_trimmed_history() {
 #[test]
 fn attempts_out_of_the_window_are_forgotten() {
     let mut lab = running(1, |s| {
-        policy(s).max_attempts = 2;
-        policy(s).delay_ns = Some(0);
-        policy(s).window_ns = 60 * SECOND;
+        restart_policy_mut(s).max_attempts = 2;
+        restart_policy_mut(s).delay_ns = Some(0);
+        restart_policy_mut(s).window_ns = 60 * SECOND;
     });
     for _ in 0..10 {
         lab.now += 31 * SECOND;
@@ -130,7 +130,7 @@ fn attempts_out_of_the_window_are_forgotten() {
 
 #[test]
 fn down_node_tasks_are_replaced_without_waiting() {
-    let mut lab = running(2, |s| policy(s).delay_ns = Some(0));
+    let mut lab = running(2, |s| restart_policy_mut(s).delay_ns = Some(0));
     let home = lab.task("web", 1).node_id;
     lab.set_node_state(&home, NodeState::Down);
     lab.decide();
@@ -183,7 +183,7 @@ fn stuck_task_delays_its_successor_for_a_minute() {
 
 #[test]
 fn a_removed_node_s_tasks_are_orphaned_and_replaced() {
-    let mut lab = running(2, |s| policy(s).delay_ns = Some(0));
+    let mut lab = running(2, |s| restart_policy_mut(s).delay_ns = Some(0));
     let old = lab.task("web", 1);
     lab.remove(Kind::Node, &old.node_id);
     lab.decide();
@@ -217,7 +217,7 @@ fn tasks_leave_node_that_violates_constraints() {
         lab.edit_node_spec(id, |s| drop(s.labels.insert("zone".into(), "eu".into())));
     }
     lab.add_service("web", 1, |s| {
-        placement(s).constraints = vec!["node.labels.zone==eu".into()]
+        placement_mut(s).constraints = vec!["node.labels.zone==eu".into()]
     });
     lab.run_workers();
     let old = lab.task("web", 1);

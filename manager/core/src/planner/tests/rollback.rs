@@ -3,7 +3,7 @@
 use skep_proto::v1::{FailureAction, TaskState, UpdateConfig, UpdateOrder, update_status::State};
 
 use super::update::{force, new_tasks, status};
-use crate::planner::testing::{Lab, SECOND, policy};
+use crate::planner::testing::{Lab, SECOND, restart_policy_mut};
 
 /// Returns a swarm in which an update of all slots at once has failed, and is being rolled back.
 fn taken_back(replicas: u64, rollback: UpdateConfig) -> Lab {
@@ -15,7 +15,7 @@ fn taken_back(replicas: u64, rollback: UpdateConfig) -> Lab {
             ..UpdateConfig::default()
         });
         s.rollback = Some(rollback);
-        policy(s).delay_ns = Some(0);
+        restart_policy_mut(s).delay_ns = Some(0);
     });
     lab.run_workers();
     lab.update_spec("web", true, force);

@@ -4,7 +4,7 @@ use skep_proto::v1::{
 };
 
 use crate::explain::explain;
-use crate::planner::testing::{Lab, SECOND, global, placement, policy};
+use crate::planner::testing::{Lab, SECOND, make_global, placement_mut, restart_policy_mut};
 
 fn reserve(spec: &mut ServiceSpec, resources: Resources) {
     spec.task.get_or_insert_default().resources = Some(ResourceRequirements {
@@ -56,16 +56,16 @@ fn verdict_counts_nodes_by_rejection_reason() {
     lab.set_availability("n4", Availability::Drain);
     lab.add_service("filler", 1, |s| {
         reserve_memory(s, (3 << 30) + (640 << 20));
-        placement(s).constraints = vec!["node.hostname==n5".into()];
+        placement_mut(s).constraints = vec!["node.hostname==n5".into()];
     });
     lab.add_service("filler2", 1, |s| {
         reserve_memory(s, 4 << 30);
-        placement(s).constraints = vec!["node.hostname==n6".into()];
+        placement_mut(s).constraints = vec!["node.hostname==n6".into()];
     });
     lab.run_workers();
     lab.add_service("web", 2, |s| {
         reserve_memory(s, 512 << 20);
-        placement(s).constraints = vec!["node.labels.zone==eu".into()];
+        placement_mut(s).constraints = vec!["node.labels.zone==eu".into()];
     });
     lab.decide();
     let verdict = verdict(&lab, "web");
@@ -102,7 +102,7 @@ fn pending_task_keeps_top_reasons_and_explain_shows_all() {
         }
         lab.add_service("web", 1, |spec| {
             let labels = (1..NODES).map(|label| format!("node.labels.l{label}=={value}"));
-            placement(spec).constraints = labels.collect();
+            placement_mut(spec).constraints = labels.collect();
         });
         lab.decide();
         let verdict = verdict(&lab, "web");
@@ -131,7 +131,7 @@ fn pending_task_is_placed_as_soon_as_it_fits() {
             lab.remove(Kind::Service, "filler")
         }),
         ("another placement", |lab| {
-            lab.update_spec("web", false, |s| placement(s).constraints.clear())
+            lab.update_spec("web", false, |s| placement_mut(s).constraints.clear())
         }),
     ];
     for (what, help) in helps {
@@ -142,12 +142,12 @@ fn pending_task_is_placed_as_soon_as_it_fits() {
         lab.set_availability("n2", Availability::Drain);
         lab.add_service("filler", 1, |s| {
             reserve_memory(s, 4 << 30);
-            placement(s).constraints = vec!["node.hostname==n3".into()];
+            placement_mut(s).constraints = vec!["node.hostname==n3".into()];
         });
         lab.run_workers();
         lab.add_service("web", 1, |s| {
             reserve_memory(s, 1 << 30);
-            placement(s).constraints = vec!["node.labels.zone==eu".into()];
+            placement_mut(s).constraints = vec!["node.labels.zone==eu".into()];
         });
         lab.decide();
         assert!(lab.task("web", 1).verdict.is_some());
@@ -207,7 +207,7 @@ fn host_port_is_allocated_once_per_node() {
 #[test]
 fn max_replicas_per_node_is_enforced() {
     let mut lab = Lab::new(2);
-    lab.add_service("web", 5, |s| placement(s).max_replicas = 2);
+    lab.add_service("web", 5, |s| placement_mut(s).max_replicas = 2);
     lab.decide();
     assert_eq!(lab.tasks_per_node("web"), [2, 2]);
     assert_eq!(
@@ -224,10 +224,10 @@ fn a_platform_is_matched_by_any_of_its_names() {
         os: "linux".into(),
     };
     lab.add_service("web", 1, |s| {
-        placement(s).platforms = vec![platform("amd64")]
+        placement_mut(s).platforms = vec![platform("amd64")]
     });
     lab.add_service("arm", 1, |s| {
-        placement(s).platforms = vec![platform("aarch64")]
+        placement_mut(s).platforms = vec![platform("aarch64")]
     });
     lab.decide();
     assert_eq!(lab.tasks_per_node("web"), [1]);
@@ -284,11 +284,11 @@ fn global_task_is_checked_against_its_own_node() {
     let mut lab = Lab::new(2);
     lab.add_service("filler", 1, |s| {
         reserve_memory(s, 4 << 30);
-        placement(s).constraints = vec!["node.hostname==n1".into()];
+        placement_mut(s).constraints = vec!["node.hostname==n1".into()];
     });
     lab.run_workers();
     lab.add_service("agent", 0, |s| {
-        global(s);
+        make_global(s);
         reserve_memory(s, 1 << 30);
     });
     lab.run_workers();
@@ -304,7 +304,7 @@ fn global_task_is_checked_against_its_own_node() {
 #[test]
 fn a_node_where_tasks_keep_failing_is_avoided() {
     let mut lab = Lab::new(2);
-    lab.add_service("web", 1, |s| policy(s).delay_ns = Some(0));
+    lab.add_service("web", 1, |s| restart_policy_mut(s).delay_ns = Some(0));
     lab.set_availability("n2", Availability::Pause);
     lab.run_workers();
     for _ in 0..5 {
@@ -314,7 +314,7 @@ fn a_node_where_tasks_keep_failing_is_avoided() {
     }
     lab.set_availability("n2", Availability::Active);
     lab.add_service("other", 3, |s| {
-        placement(s).constraints = vec!["node.hostname==n2".into()]
+        placement_mut(s).constraints = vec!["node.hostname==n2".into()]
     });
     lab.decide();
     lab.report(&lab.task("web", 1), TaskState::Failed);

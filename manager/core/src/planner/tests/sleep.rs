@@ -8,9 +8,9 @@ use skep_proto::v1::{
 
 use super::addresses::network;
 use crate::explain::explain;
-use crate::planner::is_awaited;
-use crate::planner::testing::{Lab, SECOND, placement};
-use crate::state::service::sleep::{is_asleep, is_closing};
+use crate::planner::has_waiting_dependents;
+use crate::planner::testing::{Lab, SECOND, placement_mut};
+use crate::state::service::sleep::{is_about_to_sleep, is_asleep};
 
 /// Creates a service that scales to zero, and lets its task start.
 fn create(lab: &mut Lab, name: &str, edit: impl FnOnce(&mut ServiceSpec)) {
@@ -67,7 +67,7 @@ fn reopened_service_keeps_its_task_and_stays_awake() {
     create(&mut lab, "web", |_| {});
     let task = lab.task("web", 1);
     take(&mut lab, "web", Step::Close);
-    assert!(is_closing(lab.world.service("web").unwrap()));
+    assert!(is_about_to_sleep(lab.world.service("web").unwrap()));
     take(&mut lab, "web", Step::Reopen);
     let late = by_load(&lab, "web", Step::Sleep);
     assert!(lab.err(late).message.contains("changed in the meantime"));
@@ -111,11 +111,11 @@ fn dependencies_that_sleep_are_woken_in_one_decision() {
         db.scaled.as_ref().unwrap().cause,
         "service api depends on it"
     );
-    assert!(is_awaited(&lab.world, &db));
+    assert!(has_waiting_dependents(&lab.world, &db));
     assert!(!lab.task("web", 1).is_placed());
     lab.run_workers();
     assert_eq!(lab.task("web", 1).state(), TaskState::Running);
-    assert!(!is_awaited(&lab.world, &db));
+    assert!(!has_waiting_dependents(&lab.world, &db));
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn a_failed_start_is_reported_until_the_next_one() {
 fn unschedulable_task_counts_as_a_failed_start() {
     let mut lab = Lab::new(1);
     let nowhere = |spec: &mut ServiceSpec| {
-        placement(spec).constraints = vec!["node.labels.a==b".to_owned()];
+        placement_mut(spec).constraints = vec!["node.labels.a==b".to_owned()];
     };
     create(&mut lab, "web", nowhere);
     sleep(&mut lab, "web");

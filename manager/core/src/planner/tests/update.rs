@@ -3,13 +3,13 @@ use skep_proto::v1::{
     UpdateConfig, UpdateOrder, service_spec::Mode, update_status::State,
 };
 
-use crate::planner::testing::{Lab, SECOND, placement, policy};
+use crate::planner::testing::{Lab, SECOND, placement_mut, restart_policy_mut};
 
 pub(super) fn with_update(replicas: u64, config: UpdateConfig) -> Lab {
     let mut lab = Lab::new(3);
     lab.add_service("web", replicas, |s| {
         s.update = Some(config);
-        policy(s).delay_ns = Some(0);
+        restart_policy_mut(s).delay_ns = Some(0);
     });
     lab.run_workers();
     lab
@@ -408,7 +408,7 @@ fn placement_change_moves_tasks_slot_by_slot() {
         .find(|t| t.node_id == "n1")
         .unwrap();
     lab.update_spec("web", false, |s| {
-        placement(s).constraints = vec!["node.hostname==n1".into()]
+        placement_mut(s).constraints = vec!["node.hostname==n1".into()]
     });
     lab.decide();
     assert_eq!(
@@ -427,7 +427,7 @@ fn placement_change_moves_tasks_slot_by_slot() {
 fn a_finished_slot_runs_again_with_the_next_template() {
     let mut lab = Lab::new(1);
     lab.add_service("job", 1, |s| {
-        policy(s).condition = RestartCondition::None.into()
+        restart_policy_mut(s).condition = RestartCondition::None.into()
     });
     lab.run_workers();
     lab.report(&lab.task("job", 1), TaskState::Complete);
@@ -471,7 +471,7 @@ fn slow(config: UpdateConfig) -> UpdateConfig {
 
 fn no_node(spec: &mut ServiceSpec) {
     force(spec);
-    placement(spec).constraints = vec!["node.hostname==nowhere".into()];
+    placement_mut(spec).constraints = vec!["node.hostname==nowhere".into()];
 }
 
 pub(super) fn counts(lab: &Lab) -> (u64, u64, u64) {

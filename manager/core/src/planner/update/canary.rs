@@ -39,7 +39,7 @@ impl Planner {
         if !(watching || at_rest) {
             return false;
         }
-        let failures = progress.failures(status);
+        let failures = progress.failure_count(status);
         let by_itself = config.auto_promote && failures == 0 && progress.is_settled();
         // If the service was changed to have no canaries, they count as promoted.
         if by_itself || (watching && config.canary == 0) {

@@ -11,13 +11,13 @@ use skep_proto::v1::{
 };
 
 use super::progress::Progress;
-use super::{monitor_ns, progress_deadline_ns};
+use super::{monitor_period_ns, progress_deadline_ns};
 use crate::planner::Planner;
 use crate::planner::draft::{Draft, UpdateFailures};
 use crate::planner::follow_image::{has_caused_update, record_rollback};
 use crate::state::service::replaces_tasks;
 use crate::state::service::sleep::was_woken_for_update;
-use crate::state::update_phase::{config, is_canary, started_at};
+use crate::state::update_phase::{active_config, is_awaiting_promotion, started_at};
 use crate::state::{Nanos, file};
 use crate::text::format_duration;
 
@@ -35,8 +35,8 @@ pub(in crate::planner) fn count_failure(
     let made_by_it =
         task.template_version == service.template_version && task.meta().created_at_ns >= began;
     let is_first = task.restarts.as_ref().is_none_or(|r| r.count == 0);
-    let monitor = monitor_ns(&config(service));
-    let soon = is_canary(service)
+    let monitor = monitor_period_ns(&active_config(service));
+    let soon = is_awaiting_promotion(service)
         || ran_since.is_none_or(|since| draft.now.saturating_sub(since) <= monitor);
     if !made_by_it || !is_first || !soon || task.state() == TaskState::Shutdown {
         return;
@@ -44,7 +44,7 @@ pub(in crate::planner) fn count_failure(
     let counted = draft.failures.entry(service.id().into());
     let counted = counted.or_insert_with(|| UpdateFailures {
         count: 0,
-        first: describe_end(task),
+        first: describe_task_exit(task),
         last_task: String::new(),
     });
     counted.count = counted.count.saturating_add(1);
@@ -89,7 +89,7 @@ impl Planner {
             }
             action => action,
         };
-        let failures = progress.failures(status);
+        let failures = progress.failure_count(status);
         #[allow(clippy::cast_precision_loss)]
         let ratio = failures as f64 / status.slots.max(1) as f64;
         if failures == 0 || action == FailureAction::Continue || ratio <= config.max_failure_ratio {
@@ -107,7 +107,7 @@ impl Planner {
         let (state, what) = match (back, action, &service.previous_spec) {
             (true, _, _) => (State::RollbackPaused, "rollback paused"),
             (false, FailureAction::Rollback, Some(previous)) => {
-                let Some(gone) = file::first_missing(&draft.world, previous) else {
+                let Some(gone) = file::first_missing_reference(&draft.world, previous) else {
                     let previous = previous.clone();
                     self.roll_back(draft, service, previous, (&task, &why), first);
                     return true;
@@ -159,7 +159,7 @@ impl Planner {
             return (task.id().to_owned(), why);
         }
         let task = draft.world.task(&status.failed_task);
-        let why = task.map(|t| format!(": {}", describe_end(t)));
+        let why = task.map(|t| format!(": {}", describe_task_exit(t)));
         (status.failed_task.clone(), why.unwrap_or_default())
     }
 
@@ -202,7 +202,7 @@ impl Planner {
 }
 
 /// Describes how a task ended, and why.
-fn describe_end(task: &Task) -> String {
+fn describe_task_exit(task: &Task) -> String {
     let what = format!("{} is {}", task.short_name(), task.state().word());
     match not_running_reason(task) {
         "" => what,

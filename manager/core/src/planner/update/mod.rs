@@ -22,14 +22,14 @@ use super::draft::Draft;
 use super::task_records::NewTask;
 use super::{Because, Planner};
 use crate::state::service::{UPDATE_MONITOR_NS_DEFAULT, UPDATE_PROGRESS_DEADLINE_NS_DEFAULT};
-use crate::state::update_phase::{config, is_paused, is_updating};
+use crate::state::update_phase::{active_config, is_paused, is_updating};
 use crate::state::{Nanos, SlotKey};
 use progress::Progress;
 
 pub(super) use fail::count_failure;
 
 /// Returns the monitor period, for which a new task is watched after it began to run.
-fn monitor_ns(config: &UpdateConfig) -> Nanos {
+fn monitor_period_ns(config: &UpdateConfig) -> Nanos {
     let configured = config.monitor_ns.filter(|ns| *ns > 0);
     configured.unwrap_or(UPDATE_MONITOR_NS_DEFAULT)
 }
@@ -60,7 +60,7 @@ impl Planner {
         if is_paused(service) {
             return;
         }
-        let config = config(service);
+        let config = active_config(service);
         let progress = Progress::new(fleet, &config, &status, draft.now);
         if progress.slots > status.slots {
             let slots = progress.slots;

@@ -2,7 +2,7 @@
 
 use skep_proto::v1::{UpdateConfig, UpdateStatus};
 
-use super::{monitor_ns, progress_deadline_ns};
+use super::{monitor_period_ns, progress_deadline_ns};
 use crate::planner::slot_index::SlotIndex;
 use crate::planner::task_records::slot_key;
 use crate::state::{Nanos, SlotKey};
@@ -45,7 +45,7 @@ impl Progress {
         status: &UpdateStatus,
         now: Nanos,
     ) -> Self {
-        let monitor_ns = monitor_ns(config);
+        let monitor_ns = monitor_period_ns(config);
         let since = |ns: Nanos| (now.saturating_sub(ns).saturating_add(1), slot_key("", 0));
         let watched = fleet.done.range(since(monitor_ns)..);
         let watched: Vec<Nanos> = watched.map(|(at, _)| *at).collect();
@@ -103,7 +103,7 @@ impl Progress {
     }
 
     /// Returns the number of failed tasks, overdue ones included.
-    pub fn failures(&self, status: &UpdateStatus) -> u64 {
+    pub fn failure_count(&self, status: &UpdateStatus) -> u64 {
         status.failures.saturating_add(self.overdue as u64)
     }
 

@@ -6,7 +6,7 @@ use skep_proto::v1::{Service, UpdateStatus, update_status::State};
 use super::progress::Progress;
 use crate::planner::draft::Draft;
 use crate::planner::{Planner, Reason};
-use crate::state::update_phase::config;
+use crate::state::update_phase::active_config;
 
 impl Planner {
     pub(super) fn begin_update(&mut self, draft: &mut Draft, service: &Service, slots: usize) {
@@ -32,10 +32,10 @@ impl Planner {
             State::RollbackStarted => (State::RollbackCompleted, "rollback completed".to_owned()),
             _ => (State::Completed, "update completed".to_owned()),
         };
-        let failures = progress.failures(status);
+        let failures = progress.failure_count(status);
         let mut failed_task = status.failed_task.clone();
         if failures > 0 {
-            let (task, why) = self.last_failure(draft, &config(service), status, progress);
+            let (task, why) = self.last_failure(draft, &active_config(service), status, progress);
             message.push_str(&format!(
                 " with failures: {failures} of {} tasks, most recently task {task}{why}",
                 status.slots

@@ -20,11 +20,11 @@ use skep_proto::{Error, Result};
 
 use super::Planner;
 use super::draft::Draft;
-use super::task_records::slot_key_on;
+use super::task_records::slot_key_on_node;
 use crate::state::backup::{next_due, next_try, schedule};
-use crate::state::service::{SLOT_BACKUPS_MAX, varies_by_slot, volume_name_on};
+use crate::state::service::{SLOT_BACKUPS_MAX, varies_by_slot, volume_name_on_node};
 use crate::state::{Nanos, World};
-use crate::text::display_name;
+use crate::text::node_display_name;
 
 pub use crate::compat::planner_volume_backups::*;
 
@@ -53,28 +53,28 @@ impl<'a> SlotVolume<'a> {
         match self.slot {
             0 => format!("{name}.{}", self.node.id()),
             slot if varies_by_slot(&self.settings.volume) => format!("{name}.{slot}"),
-            _ => format!("{}-{name}", display_name(self.node)),
+            _ => format!("{}-{name}", node_display_name(self.node)),
         }
     }
 
     /// Returns the owner in the name of the next file, and those in the names of earlier ones. A volume
     /// with a single copy has one series of files wherever it is, which older versions named by host.
-    pub fn series_owners(&self, world: &World) -> (String, BTreeSet<String>) {
-        let record = single_copy_record(world, self.service, self.slot, &self.settings.volume);
+    pub fn backup_file_owners(&self, world: &World) -> (String, BTreeSet<String>) {
+        let record = find_single_copy_volume(world, self.service, self.slot, &self.settings.volume);
         let by_host = self.slot != 0 && !varies_by_slot(&self.settings.volume);
         let Some(record) = record.filter(|_| by_host) else {
             return (self.owner(), BTreeSet::new());
         };
         let name = self.service.name();
         // Names may have hyphens, so that the files of two volumes could be named alike.
-        let others = all_including_idle(world).filter(|other| other.volume != self.volume);
+        let others = all_slot_volumes(world).filter(|other| other.volume != self.volume);
         let taken = others.flat_map(|other| {
             let owners = [other.owner(), other.service.name().to_owned()];
             owners.map(|owner| format!("{owner}-{}", other.volume))
         });
         let taken: BTreeSet<String> = taken.collect();
         let is_free = |owner: &String| !taken.contains(&format!("{owner}-{}", self.volume));
-        let hosts = world.nodes().map(|node| display_name(node));
+        let hosts = world.nodes().map(|node| node_display_name(node));
         let hosts = hosts.chain(record.copies.iter().map(|copy| copy.hostname.clone()));
         let earlier = hosts.map(|host| format!("{host}-{name}")).filter(is_free);
         let owner = Some(name.to_owned()).filter(is_free);
@@ -83,8 +83,8 @@ impl<'a> SlotVolume<'a> {
     }
 
     /// Whether the service is stopped or idle, and no task of the slot runs any more.
-    pub fn is_at_rest(&self, world: &World) -> bool {
-        let key = slot_key_on(self.service.id(), self.slot, &self.backup_slot().node_id);
+    pub fn is_slot_stopped(&self, world: &World) -> bool {
+        let key = slot_key_on_node(self.service.id(), self.slot, &self.backup_slot().node_id);
         let mut tasks = world.tasks_in_slot(&key);
         !tasks.any(|task| task.wants_to_run() || task.state() == TaskState::Running)
     }
@@ -92,7 +92,8 @@ impl<'a> SlotVolume<'a> {
     /// Whether backups are made when they are due, and not only on request.
     fn is_scheduled(&self, world: &World) -> bool {
         let node_id = self.backup_slot().node_id;
-        !self.service.is_stopped() && last_node(world, self.service, self.slot, &node_id).is_some()
+        !self.service.is_stopped()
+            && last_task_node(world, self.service, self.slot, &node_id).is_some()
     }
 
     /// Returns the slot and its volume as outcomes are recorded.
@@ -109,7 +110,7 @@ impl<'a> SlotVolume<'a> {
     }
 
     /// Returns what slots with the same copy have in common: node, volume and times.
-    fn copy_key(&self) -> (&'a str, String, &'a str, &'a str) {
+    fn deduplication_key(&self) -> (&'a str, String, &'a str, &'a str) {
         let (node, settings) = (self.node, self.settings);
         let times = (settings.cron.as_str(), settings.timezone.as_str());
         (node.id(), self.volume.clone(), times.0, times.1)
@@ -146,28 +147,28 @@ pub fn scheduled_on_node<'a>(
     services
         .flat_map(move |service| service_volumes(world, service, node))
         .filter(move |of| of.status.is_requested() || of.is_scheduled(world))
-        .filter(move |of| seen.insert(of.copy_key()) || of.status.is_requested())
+        .filter(move |of| seen.insert(of.deduplication_key()) || of.status.is_requested())
 }
 
 /// Iterates over the volumes of all slots, also of services that are stopped or idle.
-fn all_including_idle(world: &World) -> impl Iterator<Item = SlotVolume<'_>> {
+fn all_slot_volumes(world: &World) -> impl Iterator<Item = SlotVolume<'_>> {
     let services = world.services();
     services.flat_map(move |service| service_volumes(world, service, None))
 }
 
 /// Returns a service that backs up a volume, preferably one that runs, and a slot for each copy.
-pub(crate) fn resolve_request<'a>(
+pub(crate) fn resolve_backup_request<'a>(
     world: &'a World,
     name: &str,
 ) -> Result<(&'a Arc<Service>, Vec<Place>)> {
-    let slots: Vec<SlotVolume<'_>> = all_including_idle(world)
+    let slots: Vec<SlotVolume<'_>> = all_slot_volumes(world)
         .filter(|of| of.volume == name)
         .collect();
     let Some(first) = slots.iter().min_by_key(|of| !of.is_scheduled(world)) else {
         let record = world
             .volume(name)
             .filter(|v| v.kind() == VolumeKind::Single);
-        let error = if record.is_some_and(|record| current_node(world, record).is_none()) {
+        let error = if record.is_some_and(|record| current_copy_node(world, record).is_none()) {
             Error::precondition(format!("volume {name} has no current copy to back up"))
                 .hint("skep explain shows where its data is")
         } else {
@@ -209,7 +210,7 @@ pub(crate) fn service_volumes<'a>(
             settings,
             slot: slot.slot,
             node,
-            volume: volume_name_on(service, slot.slot, node, &settings.volume)?,
+            volume: volume_name_on_node(service, slot.slot, node, &settings.volume)?,
             status: slot.status.as_ref()?,
         })
     })
@@ -217,39 +218,45 @@ pub(crate) fn service_volumes<'a>(
 
 /// Returns all slots with the same volume and times as this one, itself included.
 pub fn slots_sharing_volume(world: &World, of: &Place) -> Vec<Place> {
-    let Some(own) = all_including_idle(world).find(|it| it.backup_slot() == *of) else {
+    let Some(own) = all_slot_volumes(world).find(|it| it.backup_slot() == *of) else {
         return vec![of.clone()];
     };
-    let shares = |it: &SlotVolume<'_>| it.copy_key() == own.copy_key();
-    all_including_idle(world)
+    let shares = |it: &SlotVolume<'_>| it.deduplication_key() == own.deduplication_key();
+    all_slot_volumes(world)
         .filter(shares)
         .map(|it| it.backup_slot())
         .collect()
 }
 
 /// Returns the swarm's record of the volume that a slot mounts from `source`.
-pub(crate) fn record_of<'a>(
+pub(crate) fn find_volume_record<'a>(
     world: &'a World,
     service: &Service,
     slot: u64,
     source: &str,
 ) -> Option<&'a Arc<SwarmVolume>> {
     // Volumes that are named after their node have no record.
-    world.volume(&volume_name_on(service, slot, &Node::default(), source)?)
+    world.volume(&volume_name_on_node(
+        service,
+        slot,
+        &Node::default(),
+        source,
+    )?)
 }
 
 /// Returns that record if the volume has a single copy.
-fn single_copy_record<'a>(
+fn find_single_copy_volume<'a>(
     world: &'a World,
     service: &Service,
     slot: u64,
     source: &str,
 ) -> Option<&'a Arc<SwarmVolume>> {
-    record_of(world, service, slot, source).filter(|record| record.kind() == VolumeKind::Single)
+    find_volume_record(world, service, slot, source)
+        .filter(|record| record.kind() == VolumeKind::Single)
 }
 
-fn current_node<'a>(world: &'a World, record: &SwarmVolume) -> Option<&'a Arc<Node>> {
-    world.node(&record.current().filter(|copy| !copy.missing)?.node_id)
+fn current_copy_node<'a>(world: &'a World, record: &SwarmVolume) -> Option<&'a Arc<Node>> {
+    world.node(&record.current_copy().filter(|copy| !copy.missing)?.node_id)
 }
 
 /// Returns the node to read a slot's volume from; `None` if no copy has its data.
@@ -259,20 +266,20 @@ fn source_node<'a>(
     slot: &SlotBackup,
     source: &str,
 ) -> Option<&'a Arc<Node>> {
-    match single_copy_record(world, service, slot.slot, source) {
-        Some(record) => current_node(world, record),
-        None => last_node(world, service, slot.slot, &slot.node_id),
+    match find_single_copy_volume(world, service, slot.slot, source) {
+        Some(record) => current_copy_node(world, record),
+        None => last_task_node(world, service, slot.slot, &slot.node_id),
     }
 }
 
 /// Returns the node of the slot's running task, else of its newest one.
-fn last_node<'a>(
+fn last_task_node<'a>(
     world: &'a World,
     service: &Service,
     slot: u64,
     node_id: &str,
 ) -> Option<&'a Arc<Node>> {
-    let key = slot_key_on(service.id(), slot, node_id);
+    let key = slot_key_on_node(service.id(), slot, node_id);
     let has_begun = |task: &&Arc<Task>| {
         task.is_placed() && task.state() >= TaskState::Ready && task.state() != TaskState::Rejected
     };
@@ -283,7 +290,7 @@ fn last_node<'a>(
 
 /// Returns the services with failed backups, as they are when these are tried at once: other settings
 /// of the swarm may be the remedy.
-pub fn reschedule_failed(world: &World) -> impl Iterator<Item = Service> {
+pub fn reschedule_failed_backups(world: &World) -> impl Iterator<Item = Service> {
     let asks = |service: &&Arc<Service>| !service.volume_backups.is_empty();
     world.services().filter(asks).filter_map(|service| {
         let mut next = Service::clone(service);
@@ -310,7 +317,7 @@ type StatusBySlot<'a> = BTreeMap<BackupSlotId<'a>, &'a SlotBackup>;
 /// Returns the slots in which each volume has backups: those that had them, then others, slot by slot,
 /// until the service has as many as it may. It may have more slots: a global service, and one that was
 /// scaled since its backups were set up.
-fn allot_slots<'a>(
+fn select_backup_slots<'a>(
     known: &[StatusBySlot<'a>],
     seats: &[BackupSlotId<'a>],
     most: usize,
@@ -348,7 +355,7 @@ impl Planner {
         let seats: Vec<BackupSlotId<'_>> = seats.map(|(slot, node)| (*slot, &**node)).collect();
         let known = wanted.iter().map(|of| statuses_by_slot(&service, of));
         let known: Vec<StatusBySlot<'_>> = known.collect();
-        let allotted = allot_slots(&known, &seats, SLOT_BACKUPS_MAX);
+        let allotted = select_backup_slots(&known, &seats, SLOT_BACKUPS_MAX);
         let each = wanted.iter().zip(known.iter().zip(allotted));
         let planned = each.map(|(settings, (known, allotted))| {
             // The slots of a stopped or idle service have no tasks, and come back with it.
@@ -361,7 +368,7 @@ impl Planner {
             // A standstill that is owed to an idle service would meet its first visitor.
             let is_paused = is_idle && settings.stop && !service.is_stopped();
             let when = (has_place, is_paused);
-            plan_status(&service, settings, (known, seats), when, draft.now)
+            plan_backup_status(&service, settings, (known, seats), when, draft.now)
         });
         let planned: Vec<VolumeBackupStatus> = planned.collect();
         if planned != service.volume_backups {
@@ -393,7 +400,7 @@ fn statuses_by_slot<'a>(service: &'a Service, settings: &VolumeBackup) -> Status
 }
 
 /// Returns the status of a volume's backups in these slots.
-fn plan_status(
+fn plan_backup_status(
     service: &Service,
     settings: &VolumeBackup,
     (known, seats): (&StatusBySlot<'_>, Vec<BackupSlotId<'_>>),

@@ -9,7 +9,7 @@ use skep_proto::v1::{
 use super::*;
 use crate::explain::explain;
 use crate::explain::volume_backups::{over_limit_warning, warning};
-use crate::planner::testing::{Lab, SECOND, global, node};
+use crate::planner::testing::{Lab, SECOND, make_global, node};
 
 const HOUR: Nanos = 3_600 * SECOND;
 const OWN: &str = "db-{{.Task.Slot}}";
@@ -194,7 +194,7 @@ fn slots_over_the_limit_keep_only_existing_backups() {
         let known: Vec<StatusBySlot<'_>> = had.iter().map(|slots| having(slots, &status)).collect();
         let numbers =
             |seats: Vec<BackupSlotId<'_>>| seats.into_iter().map(|(slot, _)| slot).collect();
-        let allotted = allot_slots(&known, &seats, most);
+        let allotted = select_backup_slots(&known, &seats, most);
         allotted.into_iter().map(numbers).collect()
     };
     assert_eq!(slots(&[&[1, 2, 3]], 1), [[1, 2, 3]]);
@@ -210,7 +210,7 @@ fn backup_limit_does_not_block_new_global_tasks() {
     let mut lab = Lab::new(20);
     has_place(&mut lab, Some("/srv"));
     lab.add_service("agent", 0, |spec| {
-        global(spec);
+        make_global(spec);
         hourly(spec, "v0");
         let container = spec.task.as_mut().unwrap().container.as_mut().unwrap();
         for number in 1..100 {
@@ -314,7 +314,7 @@ fn requested_backup_runs_once_even_if_stopped_or_idle() {
         let mut lab = start_recorded("data");
         run_now(&mut lab, "data").unwrap();
         let (at, of) = next(&lab.world).unwrap();
-        assert_eq!((at, of.is_at_rest(&lab.world)), (lab.now, false));
+        assert_eq!((at, of.is_slot_stopped(&lab.world)), (lab.now, false));
         record(&mut lab, 1, "");
         rest(&mut lab);
         lab.run_workers();
@@ -323,7 +323,7 @@ fn requested_backup_runs_once_even_if_stopped_or_idle() {
             assert_eq!(due(&lab), None);
             run_now(&mut lab, "data").unwrap();
             let (at, of) = next(&lab.world).unwrap();
-            assert_eq!((at, of.is_at_rest(&lab.world)), (lab.now, true));
+            assert_eq!((at, of.is_slot_stopped(&lab.world)), (lab.now, true));
             record(&mut lab, 1, error);
         }
         assert_eq!(due(&lab), None);
@@ -348,7 +348,7 @@ fn only_the_current_copy_is_backed_up_and_its_file_is_recorded() {
     assert_eq!((&*file.node_id, &*file.path), ("n1", "/srv/file"));
     let (_, of) = next(&lab.world).unwrap();
     assert_eq!(of.status.last.as_ref().unwrap().name, "file");
-    let (owner, earlier) = of.series_owners(&lab.world);
+    let (owner, earlier) = of.backup_file_owners(&lab.world);
     assert_eq!((owner.as_str(), earlier.len()), ("db", 2));
     assert!(earlier.contains(&of.owner()), "{earlier:?}");
 
@@ -369,7 +369,7 @@ fn similarly_named_volumes_prune_only_their_own_backups() {
     lab.add_service("db-main", 1, |spec| hourly(spec, "data"));
     lab.run_workers();
     let stems = all(&lab.world).flat_map(|of| {
-        let (owner, mut owners) = of.series_owners(&lab.world);
+        let (owner, mut owners) = of.backup_file_owners(&lab.world);
         owners.insert(owner);
         owners
             .into_iter()

@@ -14,12 +14,12 @@ use skep_proto::v1::{
     volume_copy::State, volume_move::Stage,
 };
 
-use super::evacuate::must_leave;
+use super::evacuate::must_leave_node;
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::Draft;
 use crate::planner::lookup::{
-    applied_at, is_down_or_gone, node_name_or, template_spec, went_down_at,
+    is_down_or_gone, node_name_or, status_applied_at, template_spec, went_down_at,
 };
 use crate::state::volume::{container_started, has_started};
 use crate::state::volume_move::Move;
@@ -48,7 +48,7 @@ impl Planner {
         let world = &draft.world;
         let mut ids = BTreeSet::new();
         let names = state.volumes.iter();
-        let tasks = names.flat_map(|name| world.tasks_mounting(name));
+        let tasks = names.flat_map(|name| world.tasks_mounting_volume(name));
         let mut step = MoveStep {
             world,
             now: draft.now,
@@ -59,7 +59,7 @@ impl Planner {
         if state.stage() < Stage::Starting {
             step.advance_before_switch();
         } else {
-            step.record_use(|task| self.dirty.ran_since.contains_key(task.id()));
+            step.record_target_use(|task| self.dirty.ran_since.contains_key(task.id()));
             step.advance_after_switch();
         }
         if let Some(at) = step.wake_at {
@@ -85,12 +85,16 @@ fn main_container(task: &Task) -> Option<&ContainerStatus> {
     task.status.as_ref()?.container.as_ref()
 }
 
-fn spec<'a>(world: &'a World, task: &Task) -> Option<&'a TaskSpec> {
+fn task_spec_of<'a>(world: &'a World, task: &Task) -> Option<&'a TaskSpec> {
     template_spec(world.service(&task.service_id)?, task)
 }
 
 fn health_check<'a>(world: &'a World, task: &Task) -> Option<&'a HealthCheck> {
-    let check = spec(world, task)?.container.as_ref()?.health.as_ref();
+    let check = task_spec_of(world, task)?
+        .container
+        .as_ref()?
+        .health
+        .as_ref();
     check.filter(|check| check.test.first().is_none_or(|kind| kind != "NONE"))
 }
 
@@ -102,7 +106,7 @@ fn has_health_check(world: &World, task: &Task) -> bool {
 
 impl<'a> MoveStep<'a> {
     /// Whether this time has come. Sets the timer if not.
-    fn is_due(&mut self, since: Nanos, wait: Nanos) -> bool {
+    fn has_elapsed(&mut self, since: Nanos, wait: Nanos) -> bool {
         let at = since.saturating_add(wait);
         if at > self.now {
             self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
@@ -111,15 +115,19 @@ impl<'a> MoveStep<'a> {
     }
 
     /// Whether the node was removed, or has been down for this long.
-    fn is_lost(&mut self, node_id: &str, wait: Nanos) -> bool {
+    fn is_node_lost(&mut self, node_id: &str, wait: Nanos) -> bool {
         let Some(node) = self.world.node(node_id) else {
             return true;
         };
-        went_down_at(node).is_some_and(|since| self.is_due(since, wait))
+        went_down_at(node).is_some_and(|since| self.has_elapsed(since, wait))
     }
 
     fn host_name(&self, node_id: &str) -> String {
-        let copy = self.moving.volumes.iter().find_map(|v| v.copy_on(node_id));
+        let copy = self
+            .moving
+            .volumes
+            .iter()
+            .find_map(|v| v.copy_on_node(node_id));
         let recorded = copy.map_or("a removed node", |copy| &copy.hostname);
         node_name_or(self.world, node_id, recorded)
     }
@@ -134,7 +142,7 @@ impl<'a> MoveStep<'a> {
     }
 
     /// Returns what moves, for messages: a task, or the volumes if they have none.
-    fn subject(&self) -> String {
+    fn describe_subject(&self) -> String {
         match self.moving.state.task.as_str() {
             "" => format!("volume {}", self.moving.state.volumes.join(", ")),
             task => task.to_owned(),
@@ -163,14 +171,14 @@ impl<'a> MoveStep<'a> {
     /// Whether these tasks have had all the time to stop that they may take.
     fn stop_is_overdue(&mut self, tasks: &[&Arc<Task>]) -> bool {
         let period = |task: &&Arc<Task>| {
-            let spec = spec(self.world, task)?;
+            let spec = task_spec_of(self.world, task)?;
             let container = spec.container.as_ref();
             let drain = container.map_or(0, |c| c.drain_period_ns.max(0));
             Some(spec.stop_grace_ns().saturating_add(drain))
         };
         let longest = tasks.iter().filter_map(period).max().unwrap_or(0);
         let wait = STOP_NS_MAX.saturating_add(longest);
-        self.is_due(self.moving.state.stage_at_ns, wait)
+        self.has_elapsed(self.moving.state.stage_at_ns, wait)
     }
 
     fn advance_before_switch(&mut self) {
@@ -179,29 +187,32 @@ impl<'a> MoveStep<'a> {
         let source = self.world.node(&state.from_node_id);
         let is_needed = || {
             let mut volumes = self.moving.volumes.iter();
-            volumes.any(|volume| source.is_some_and(|node| must_leave(self.world, volume, node)))
+            volumes
+                .any(|volume| source.is_some_and(|node| must_leave_node(self.world, volume, node)))
         };
-        let is_intact = self.moving.has_copies(&state.from_node_id, State::Current)
+        let is_intact = self
+            .moving
+            .has_copies_in_state(&state.from_node_id, State::Current)
             && self.moving.volumes.iter().all(|volume| !volume.removing);
         let running = self.active_tasks_on(&state.from_node_id);
-        let problem = if !is_intact || !self.moving.is_on(&state.from_node_id) {
+        let problem = if !is_intact || !self.moving.is_current_on_node(&state.from_node_id) {
             format!("the copy on node {from} was removed or abandoned")
         } else if state.automatic && state.stage() == Stage::Copying && !is_needed() {
             "the move is no longer needed".to_owned()
-        } else if self.is_lost(&state.from_node_id, COPY_DOWN_NS_MAX) {
+        } else if self.is_node_lost(&state.from_node_id, COPY_DOWN_NS_MAX) {
             format!("{from} is down")
-        } else if self.is_lost(&state.to_node_id, COPY_DOWN_NS_MAX) {
+        } else if self.is_node_lost(&state.to_node_id, COPY_DOWN_NS_MAX) {
             format!("{to} is down")
         } else if state.stage() != Stage::Stopping {
             return;
         } else if running.is_empty() {
             return self.moving.enter_stage(Stage::Finishing, self.now);
         } else if self.stop_is_overdue(&running) {
-            format!("{} did not stop in time", self.subject())
+            format!("{} did not stop in time", self.describe_subject())
         } else {
             return;
         };
-        let hint = format!("{} stays on {from}", self.subject());
+        let hint = format!("{} stays on {from}", self.describe_subject());
         self.moving.fail(&problem, hint, self.now);
     }
 
@@ -209,14 +220,14 @@ impl<'a> MoveStep<'a> {
     fn tasks_on_target(&self) -> Vec<&'a Arc<Task>> {
         let state = &self.moving.state;
         let is_new = |task: &&Arc<Task>| {
-            task.node_id == state.to_node_id && applied_at(task) >= state.stopped_at_ns
+            task.node_id == state.to_node_id && status_applied_at(task) >= state.stopped_at_ns
         };
         self.tasks.iter().copied().filter(is_new).collect()
     }
 
     /// Records what use the tasks have made of the new copies. `ran`: the task has just ended, and was
     /// running before.
-    fn record_use(&mut self, ran: impl Fn(&Task) -> bool) {
+    fn record_target_use(&mut self, ran: impl Fn(&Task) -> bool) {
         for task in self.tasks_on_target() {
             let main = main_container(task);
             // Without a health check, a container may serve as soon as it has started.
@@ -231,7 +242,9 @@ impl<'a> MoveStep<'a> {
     fn advance_after_switch(&mut self) {
         let state = self.moving.state.clone();
         let (_, to) = self.host_names();
-        if !self.moving.is_on(&state.to_node_id) || self.moving.volumes.iter().any(|v| v.removing) {
+        if !self.moving.is_current_on_node(&state.to_node_id)
+            || self.moving.volumes.iter().any(|v| v.removing)
+        {
             return self.keep_both_copies(
                 "another copy was chosen or the volume was removed in the meantime",
             );
@@ -239,7 +252,7 @@ impl<'a> MoveStep<'a> {
         if self.world.node(&state.to_node_id).is_none() {
             return self.revert_to_source(&format!("{to} was removed from the swarm"));
         }
-        if self.is_lost(&state.to_node_id, TARGET_WAIT_NS_MAX) {
+        if self.is_node_lost(&state.to_node_id, TARGET_WAIT_NS_MAX) {
             return if state.served {
                 self.await_target()
             } else {
@@ -272,7 +285,7 @@ impl<'a> MoveStep<'a> {
         };
         if let Some(task) = self.tasks_on_target().into_iter().find(has_failed) {
             let (name, outcome) = (task.short_name(), describe_outcome(task));
-            return self.begin_return(&format!("{name} is {outcome}"));
+            return self.begin_move_back(&format!("{name} is {outcome}"));
         }
         let live: Vec<&Arc<Task>> = self.tasks.iter().copied().filter(|t| t.is_live()).collect();
         // A task whose main container has exited counts as running until its others have stopped.
@@ -284,9 +297,9 @@ impl<'a> MoveStep<'a> {
             let unchecked = live
                 .iter()
                 .filter(|task| !has_health_check(self.world, task));
-            let newest = unchecked.map(|task| applied_at(task)).max();
-            if newest.is_none_or(|since| self.is_due(since, STEADY_NS)) {
-                let up_at = live.iter().map(|task| applied_at(task)).max();
+            let newest = unchecked.map(|task| status_applied_at(task)).max();
+            if newest.is_none_or(|since| self.has_elapsed(since, STEADY_NS)) {
+                let up_at = live.iter().map(|task| status_applied_at(task)).max();
                 self.moving.state.downtime_ns =
                     up_at.map_or(0, |at| at.saturating_sub(state.stopped_at_ns).max(0));
                 self.moving.complete(self.now);
@@ -301,16 +314,18 @@ impl<'a> MoveStep<'a> {
             |task: &&Arc<Task>| Some(health_check(self.world, task)?.start_period_ns.max(0));
         let patience =
             START_NS_MAX.saturating_add(live.iter().filter_map(start_period).max().unwrap_or(0));
-        if let Some(why) = refused.filter(|_| self.is_due(state.stage_at_ns, TARGET_WAIT_NS_MAX)) {
-            self.begin_return(why);
-        } else if self.is_due(state.stage_at_ns, patience) {
+        if let Some(why) =
+            refused.filter(|_| self.has_elapsed(state.stage_at_ns, TARGET_WAIT_NS_MAX))
+        {
+            self.begin_move_back(why);
+        } else if self.has_elapsed(state.stage_at_ns, patience) {
             let patience = format_duration(patience);
-            self.begin_return(&format!("it was not healthy after {patience}"));
+            self.begin_move_back(&format!("it was not healthy after {patience}"));
         }
     }
 
     /// Stops the tasks on the target so that the volumes can go back, unless they may have served.
-    fn begin_return(&mut self, why: &str) {
+    fn begin_move_back(&mut self, why: &str) {
         if self.moving.state.served {
             return self
                 .keep_both_copies(&format!("it failed there ({why}) and may have newer data"));
@@ -322,7 +337,7 @@ impl<'a> MoveStep<'a> {
     /// Says that the tasks wait for a target that is down, because it may have newer data.
     fn await_target(&mut self) {
         let (from, to) = self.host_names();
-        let (subject, first) = (self.subject(), self.first_volume());
+        let (subject, first) = (self.describe_subject(), self.first_volume());
         let error = format!(
             "{subject} has moved to {to}, which is down now; the old copy is still on {from}"
         );
@@ -337,7 +352,8 @@ impl<'a> MoveStep<'a> {
     fn revert_to_source(&mut self, why: &str) {
         let state = self.moving.state.clone();
         let source = self.world.node(&state.from_node_id);
-        let Some(source) = source.filter(|node| self.moving.has_copies(node.id(), State::Previous))
+        let Some(source) =
+            source.filter(|node| self.moving.has_copies_in_state(node.id(), State::Previous))
         else {
             return self
                 .keep_both_copies(&format!("it can neither run there ({why}) nor move back"));
@@ -358,16 +374,16 @@ impl<'a> MoveStep<'a> {
         };
         let error = format!(
             "{} failed to start on {to}, and is back on {from} with its original data: {why}",
-            self.subject()
+            self.describe_subject()
         );
-        self.moving.switch_back(source, kept);
+        self.moving.switch_back_to_source(source, kept);
         self.moving.fail(&error, hint, self.now);
     }
 
     /// Ends the move with the target's copies current and the source's outdated.
     fn keep_both_copies(&mut self, but: &str) {
         let (from, to) = self.host_names();
-        let (subject, first) = (self.subject(), self.first_volume());
+        let (subject, first) = (self.describe_subject(), self.first_volume());
         let error =
             format!("{subject} has moved to {to}, but {but}; the old copy is still on {from}");
         let hint = format!(

@@ -8,13 +8,13 @@ use skep_proto::v1::{
     Availability, Change, Node, NodeState, SwarmVolume, VolumeMove, volume_move::Stage,
 };
 
-use super::target::{GroupDemand, Obstacle, VolumeGroup};
+use super::target::{GroupRequirements, MoveObstacle, VolumeGroup};
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::Draft;
 use crate::planner::fit::filter::{Requirements, meets_placement};
 use crate::state::change::put;
-use crate::state::volume::{current_node_id, owner};
+use crate::state::volume::{current_node_id, owning_service};
 use crate::state::volume_move::Move;
 use crate::state::{Nanos, SECOND_NS, World};
 
@@ -23,10 +23,12 @@ const FAILURE_KEPT_NS: Nanos = 600 * SECOND_NS;
 
 /// Whether the volume has to leave the node that holds it. That of a removed service stays, and so
 /// does that of a service on standby, because another swarm may be writing to it.
-pub(super) fn must_leave(world: &World, volume: &SwarmVolume, node: &Node) -> bool {
-    let live = world.tasks_mounting(&volume.name).filter(|t| t.is_live());
+pub(super) fn must_leave_node(world: &World, volume: &SwarmVolume, node: &Node) -> bool {
+    let live = world
+        .tasks_mounting_volume(&volume.name)
+        .filter(|t| t.is_live());
     let services: Vec<_> = live.filter_map(|t| world.service(&t.service_id)).collect();
-    let owner = owner(world, volume).filter(|service| service.id() == volume.service_id);
+    let owner = owning_service(world, volume).filter(|service| service.id() == volume.service_id);
     let all = || services.iter().copied().chain(owner);
     if all().any(|s| s.is_on_standby()) {
         return false;
@@ -38,7 +40,7 @@ pub(super) fn must_leave(world: &World, volume: &SwarmVolume, node: &Node) -> bo
     !services.is_empty() && !all().any(|service| meets_placement(service, node))
 }
 
-fn set_move_changes(volume: &SwarmVolume, state: Option<VolumeMove>) -> Vec<Change> {
+fn changes_for_move_state(volume: &SwarmVolume, state: Option<VolumeMove>) -> Vec<Change> {
     if volume.r#move == state {
         return Vec::new();
     }
@@ -50,10 +52,14 @@ fn set_move_changes(volume: &SwarmVolume, state: Option<VolumeMove>) -> Vec<Chan
 
 impl Planner {
     /// Starts a move of a volume that has to leave its node, or records why there is none.
-    pub(super) fn evacuate(&mut self, draft: &Draft, volume: &Arc<SwarmVolume>) -> Vec<Change> {
+    pub(super) fn evacuate_volume(
+        &mut self,
+        draft: &Draft,
+        volume: &Arc<SwarmVolume>,
+    ) -> Vec<Change> {
         let (world, now) = (&draft.world, draft.now);
         let source = current_node_id(volume).and_then(|id| world.node(id));
-        let Some(source) = source.filter(|node| must_leave(world, volume, node)) else {
+        let Some(source) = source.filter(|node| must_leave_node(world, volume, node)) else {
             return self.expire_failed_move(volume, now);
         };
         let last = volume.r#move.as_ref();
@@ -84,7 +90,7 @@ impl Planner {
                 Requirements::clone(&wants)
             });
             let shunned = last.map_or("", |last| last.to_node_id.as_str());
-            let demand = GroupDemand::new(wants, &self.usage);
+            let demand = GroupRequirements::new(wants, &self.usage);
             match demand.best_node(world, &group, source.id(), shunned) {
                 Ok(target) => {
                     let subject = format!("{}.{}", volume.name, world.version());
@@ -96,7 +102,7 @@ impl Planner {
                     };
                     return Move::load(world, state).into_changes(world);
                 }
-                Err(None | Some((_, Obstacle::Unsuitable(_)))) => (
+                Err(None | Some((_, MoveObstacle::Unsuitable(_)))) => (
                     Stage::Stranded,
                     "no other node can run its tasks".to_owned(),
                     String::new(),
@@ -124,7 +130,7 @@ impl Planner {
             failures,
             ..VolumeMove::default()
         };
-        set_move_changes(volume, Some(state))
+        changes_for_move_state(volume, Some(state))
     }
 
     /// Drops the outcome of a move that did not succeed, once it no longer matters.
@@ -140,6 +146,6 @@ impl Planner {
                 .set_timer(until, TimerTarget::Volume(volume.name.clone()));
             return Vec::new();
         }
-        set_move_changes(volume, None)
+        changes_for_move_state(volume, None)
     }
 }

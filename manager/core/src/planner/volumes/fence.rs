@@ -43,7 +43,7 @@ pub(super) fn fence_after_ns(world: &World, service: &Service, task: &Task) -> N
 
 /// Returns how long a fenced task may take to stop. Its other containers stop after the main one, and
 /// get no more time than that.
-fn grace_ns(spec: &TaskSpec) -> Nanos {
+fn fence_grace_ns(spec: &TaskSpec) -> Nanos {
     let main = spec.container.as_ref().and_then(|c| c.stop_grace_period_ns);
     let main = main.unwrap_or(STOP_GRACE_PERIOD_NS_DEFAULT).max(0);
     main.saturating_mul(if spec.companions.is_empty() { 1 } else { 2 })
@@ -51,7 +51,7 @@ fn grace_ns(spec: &TaskSpec) -> Nanos {
 
 /// Returns the earlier task that holds `task` up longest, with the time by which it must have stopped:
 /// `Nanos::MAX` while its node can still report that it has.
-pub(crate) fn predecessor<'a>(
+pub(crate) fn blocking_predecessor<'a>(
     world: &'a World,
     service: &Service,
     task: &Task,
@@ -77,13 +77,13 @@ pub(crate) fn predecessor<'a>(
         let template = service
             .template(old.template_version)
             .or(service.current_template());
-        let grace = grace_ns(template?.task.as_ref()?);
+        let grace = fence_grace_ns(template?.task.as_ref()?);
         let wait = old.fence_after_ns.saturating_add(grace);
         let wait = wait.saturating_add(MARGIN_NS);
         Some((lost_at.saturating_add(wait).min(Nanos::MAX - 1), old))
     };
     let names = task.volumes.iter();
-    let others = names.flat_map(|name| world.tasks_mounting(name));
+    let others = names.flat_map(|name| world.tasks_mounting_volume(name));
     let earlier = others.filter(|old| {
         old.fence_after_ns > 0
             && old.id() != task.id()
@@ -105,7 +105,7 @@ impl Planner {
         service: &Service,
         task: &Task,
     ) -> Nanos {
-        let Some((at, old)) = predecessor(&draft.world, service, task) else {
+        let Some((at, old)) = blocking_predecessor(&draft.world, service, task) else {
             return 0;
         };
         if old.state() == TaskState::Orphaned && at > task.start_at_ns.max(draft.now) {

@@ -56,7 +56,7 @@ pub(super) fn volume_users<'a>(
 
 /// Whether different slots use the volume on different nodes. `history`: a slot without a task counts
 /// where it last ran, unless it is a job's.
-fn is_spread(tasks: &[&Arc<Task>], history: bool) -> bool {
+fn is_used_on_multiple_nodes(tasks: &[&Arc<Task>], history: bool) -> bool {
     let mut newest: BTreeMap<SlotKey, &Arc<Task>> = BTreeMap::new();
     let rank = |task: &Task| (task.is_live(), has_started(task), task.meta().created_at_ns);
     for task in tasks {
@@ -74,17 +74,17 @@ fn is_spread(tasks: &[&Arc<Task>], history: bool) -> bool {
 
 /// Returns whether the nodes that use the volume report it as shared; `None` if none has reported it.
 /// Others are not believed, except about a volume that no task has used yet.
-fn reported_shared(world: &World, volume: &SwarmVolume) -> Option<bool> {
+fn is_reported_as_shared(world: &World, volume: &SwarmVolume) -> Option<bool> {
     let name = &volume.name;
     let says = |id: &str| Some(world.node(id)?.volume(name)?.shared);
     if volume.kind() == VolumeKind::Unspecified {
-        let nodes = world.nodes_reporting(name);
+        let nodes = world.nodes_reporting_volume(name);
         return nodes.filter_map(|node| says(node.id())).min();
     }
     match current_node_id(volume) {
         Some(id) => says(id),
         None => world
-            .tasks_holding(name)
+            .tasks_using_volume(name)
             .filter_map(|task| says(&task.node_id))
             .max(),
     }
@@ -101,7 +101,8 @@ pub(super) fn update_kind(
         return;
     }
     let before = volume.kind();
-    let exists = !volume.copies.is_empty() || world.nodes_reporting(&volume.name).next().is_some();
+    let exists =
+        !volume.copies.is_empty() || world.nodes_reporting_volume(&volume.name).next().is_some();
     let mut mounts = users.iter().map(|user| user.mount);
     let defining = mounts.find(|m| !m.volume_driver.is_empty() || !m.volume_options.is_empty());
     if let Some(mount) = defining.filter(|_| volume.service_name.is_empty() || !exists) {
@@ -118,7 +119,9 @@ pub(super) fn update_kind(
     volume.declared = declared.is_some();
     let kind = match declared {
         // Choosing one of the copies would stop the tasks on the others.
-        Some(VolumeKind::Single) if before != VolumeKind::Single && is_spread(tasks, false) => {
+        Some(VolumeKind::Single)
+            if before != VolumeKind::Single && is_used_on_multiple_nodes(tasks, false) =>
+        {
             VolumeKind::PerNode
         }
         Some(kind) => kind,
@@ -142,7 +145,7 @@ fn default_kind(
     tasks: &[&Arc<Task>],
 ) -> VolumeKind {
     let before = volume.kind();
-    let reported = reported_shared(world, volume);
+    let reported = is_reported_as_shared(world, volume);
     if is_shared(&volume.driver, &volume.options)
         || reported.unwrap_or(before == VolumeKind::Shared)
     {
@@ -155,7 +158,7 @@ fn default_kind(
         return VolumeKind::PerNode;
     }
     let is_single = if before == VolumeKind::Shared || volume.service_name.is_empty() {
-        users.iter().any(VolumeUser::is_singleton) && !is_spread(tasks, true)
+        users.iter().any(VolumeUser::is_singleton) && !is_used_on_multiple_nodes(tasks, true)
     } else if !volume.was_per_node {
         true
     } else {
@@ -168,7 +171,9 @@ fn default_kind(
             (Some(user), None) if user.is_singleton() && before == VolumeKind::Single => {
                 user.service.name() == volume.service_name
             }
-            (Some(user), None) if user.is_singleton() && !is_spread(tasks, false) => {
+            (Some(user), None)
+                if user.is_singleton() && !is_used_on_multiple_nodes(tasks, false) =>
+            {
                 set_owner(volume, user.service);
                 true
             }

@@ -27,7 +27,7 @@ use super::dirty::TimerTarget;
 use super::draft::Draft;
 use crate::state::change::{put, remove};
 use crate::state::service::{current_volumes, is_singleton};
-use crate::state::volume::is_single;
+use crate::state::volume::is_single_copy;
 use crate::state::{SlotKey, World};
 
 pub(super) use tasks::{awaits_move, has_data_on_node, prepare_task, reason_to_stop};
@@ -37,13 +37,17 @@ const TASKS_FOLLOWED_MAX: usize = 64;
 
 /// Whether a change of one task or of one node's report can matter to the volume. It cannot if many
 /// replicas have a copy each, and an evaluation would cost as much as there are replicas.
-fn is_affected(world: &World, name: &str, service_id: &str) -> bool {
-    let has_state =
-        |volume: &SwarmVolume| is_single(volume) || volume.removing || !volume.copies.is_empty();
+fn is_volume_affected(world: &World, name: &str, service_id: &str) -> bool {
+    let has_state = |volume: &SwarmVolume| {
+        is_single_copy(volume) || volume.removing || !volume.copies.is_empty()
+    };
     let spec = world.service(service_id).and_then(|s| s.spec.as_ref());
     world.volume(name).is_none_or(|volume| has_state(volume))
         || spec.is_some_and(is_singleton)
-        || world.tasks_mounting(name).nth(TASKS_FOLLOWED_MAX).is_none()
+        || world
+            .tasks_mounting_volume(name)
+            .nth(TASKS_FOLLOWED_MAX)
+            .is_none()
 }
 
 impl Planner {
@@ -66,7 +70,7 @@ impl Planner {
             self.queue.retry_volume_bound_tasks(&draft.world, &node_id);
         }
         for (name, service_id) in std::mem::take(&mut self.dirty.touched) {
-            if is_affected(&draft.world, &name, &service_id) {
+            if is_volume_affected(&draft.world, &name, &service_id) {
                 self.dirty.volumes.insert(name);
             }
         }
@@ -97,7 +101,7 @@ impl Planner {
         self.mark_volume_users(draft, &volume);
         let changes = match volume.active_move() {
             Some(moving) => self.advance_move(draft, name, moving),
-            None => self.evacuate(draft, &volume),
+            None => self.evacuate_volume(draft, &volume),
         };
         self.apply_volume_changes(draft, changes);
     }
@@ -110,7 +114,7 @@ impl Planner {
 
     /// Marks the tasks that mount a volume, and their slots.
     fn mark_volume_users(&mut self, draft: &Draft, volume: &SwarmVolume) {
-        for task in draft.world.tasks_mounting(&volume.name) {
+        for task in draft.world.tasks_mounting_volume(&volume.name) {
             self.dirty.slots.insert(SlotKey::for_task(task));
             if task.is_live() && !task.is_placed() {
                 self.dirty.tasks.insert(task.id().into());
@@ -131,7 +135,7 @@ impl Planner {
     pub(super) fn mark_volumes_of_node(&mut self, draft: &Draft, node_id: &str) {
         let world = &draft.world;
         let is_target = |v: &SwarmVolume| v.active_move().is_some_and(|m| m.to_node_id == node_id);
-        let incoming = world.busy_volumes().filter(|v| is_target(v));
+        let incoming = world.volumes_with_pending_work().filter(|v| is_target(v));
         let recorded = world.volumes_on_node(node_id).chain(incoming);
         self.dirty.volumes.extend(recorded.map(|v| v.name.clone()));
         for task in world.tasks_on_node(node_id) {
@@ -146,7 +150,7 @@ impl Planner {
     /// Handles a task that has just got its node. If it is the first with a new volume, the others
     /// that mount the volume have to follow it, even within this decision.
     pub(super) fn observe_volume_reservation(&mut self, draft: &Draft, task: &Task, node_id: &str) {
-        if self.queue.has_pinned() {
+        if self.queue.has_pinned_tasks() {
             self.dirty
                 .filled
                 .extend([NodeId::from(node_id), NodeId::default()]);
@@ -155,9 +159,9 @@ impl Planner {
         self.dirty.mark_volumes(task);
         let world = &draft.world;
         for volume in world.volumes_of_task(task) {
-            let is_first = world.tasks_holding(&volume.name).nth(1).is_none();
-            if is_single(volume) && volume.current().is_none() && is_first {
-                for other in world.tasks_mounting(&volume.name) {
+            let is_first = world.tasks_using_volume(&volume.name).nth(1).is_none();
+            if is_single_copy(volume) && volume.current_copy().is_none() && is_first {
+                for other in world.tasks_mounting_volume(&volume.name) {
                     self.sync_task(draft, &other.id().into());
                 }
             }

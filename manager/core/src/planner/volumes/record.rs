@@ -14,12 +14,14 @@ use skep_proto::volumes::UNLABELLED_PREFIX;
 
 use super::kind::{self, VolumeUser, set_owner, set_stack};
 use crate::planner::home;
-use crate::planner::lookup::{applied_at, is_down_or_gone};
+use crate::planner::lookup::{is_down_or_gone, status_applied_at};
 use crate::planner::task_records::slot_key;
 use crate::resolve::node_name;
 use crate::state::owner::is_named_after;
 use crate::state::service::varies_by_slot;
-use crate::state::volume::{has_started, is_single, new_volume, owner, set_copy};
+use crate::state::volume::{
+    has_started, is_single_copy, new_volume, owning_service, set_copy_state,
+};
 use crate::state::{Nanos, World};
 
 /// Number of copies of a volume beyond which further outdated ones are not recorded.
@@ -27,7 +29,7 @@ const COPIES_MAX: usize = 100;
 
 /// Returns the record as it should be; `None` if there should be none.
 pub(super) fn desired_record(world: &World, name: &str, now: Nanos) -> Option<SwarmVolume> {
-    let tasks: Vec<&Arc<Task>> = world.tasks_mounting(name).collect();
+    let tasks: Vec<&Arc<Task>> = world.tasks_mounting_volume(name).collect();
     let stored = world.volume(name);
     let mut volume = stored.map_or_else(|| new_volume(name), |stored| SwarmVolume::clone(stored));
     // A new record also learns from the tasks of stopped services.
@@ -40,25 +42,25 @@ pub(super) fn desired_record(world: &World, name: &str, now: Nanos) -> Option<Sw
     }
     kind::update_kind(world, &mut volume, &users, &tasks);
     update_owner(world, &mut volume, &users, &tasks);
-    recognise_rejoined(world, &mut volume);
+    reassign_copies_to_rejoined_nodes(world, &mut volume);
     apply_node_reports(world, &mut volume, &tasks, now);
     if volume.removing {
         discard_when_unused(world, &mut volume, now);
-    } else if is_single(&volume) {
-        if volume.current().is_none() {
+    } else if is_single_copy(&volume) {
+        if volume.current_copy().is_none() {
             let adopted =
                 || node_with_existing_data(world, name, &users).filter(|_| stored.is_none());
-            if let Some(node) = last_used_on(world, &volume, &tasks).or_else(adopted) {
-                set_copy(&mut volume, node, State::Current);
+            if let Some(node) = last_used_node(world, &volume, &tasks).or_else(adopted) {
+                set_copy_state(&mut volume, node, State::Current);
             }
         }
-        mark_outdated(world, &mut volume);
+        mark_outdated_copies(world, &mut volume);
     }
     let is_gone = tasks.is_empty()
         && volume.copies.is_empty()
         && volume.backup.is_none()
         && volume.active_move().is_none()
-        && world.nodes_reporting(name).next().is_none();
+        && world.nodes_reporting_volume(name).next().is_none();
     (!is_gone).then_some(volume)
 }
 
@@ -73,7 +75,7 @@ fn update_owner(
     users: &[VolumeUser<'_>],
     tasks: &[&Arc<Task>],
 ) {
-    let present = owner(world, volume);
+    let present = owning_service(world, volume);
     let mut services = users.iter().map(|user| user.service);
     let namesake = services.find(|service| is_named_after(&volume.name, service.owner_stack()));
     if let Some(service) = namesake {
@@ -105,19 +107,19 @@ fn is_same_copy(copy: &VolumeCopy, name: &str, node: &Node) -> bool {
 }
 
 /// Gives the copies of nodes that are gone to the nodes as which their hosts have joined again.
-fn recognise_rejoined(world: &World, volume: &mut SwarmVolume) {
+fn reassign_copies_to_rejoined_nodes(world: &World, volume: &mut SwarmVolume) {
     for copy in volume.copies.clone() {
         if !is_down_or_gone(world, &copy.node_id) {
             continue;
         }
-        let rejoined = world.nodes_reporting(&volume.name).find(|node| {
+        let rejoined = world.nodes_reporting_volume(&volume.name).find(|node| {
             node.state() == NodeState::Ready
-                && volume.copy_on(node.id()).is_none()
+                && volume.copy_on_node(node.id()).is_none()
                 && is_same_copy(&copy, &volume.name, node)
         });
         if let Some(node) = rejoined {
             volume.copies.retain(|other| other.node_id != copy.node_id);
-            set_copy(volume, node, copy.state());
+            set_copy_state(volume, node, copy.state());
         }
     }
 }
@@ -165,7 +167,7 @@ fn apply_node_reports(world: &World, volume: &mut SwarmVolume, tasks: &[&Arc<Tas
     });
     // Removing a service and then its volume, with the engine's own command, is a way to start afresh.
     let is_wanted = volume.backup.is_some()
-        || owner(world, volume).is_some_and(|service| service.id() == volume.service_id);
+        || owning_service(world, volume).is_some_and(|service| service.id() == volume.service_id);
     if !is_wanted && matches!(volume.copies.as_slice(), [only] if only.missing) {
         volume.copies.clear();
         volume.emptied_at_ns = now;
@@ -173,23 +175,23 @@ fn apply_node_reports(world: &World, volume: &mut SwarmVolume, tasks: &[&Arc<Tas
 }
 
 /// Returns the node on which a task uses the volume, or last did since it was emptied.
-fn last_used_on<'a>(
+fn last_used_node<'a>(
     world: &'a World,
     volume: &SwarmVolume,
     tasks: &[&Arc<Task>],
 ) -> Option<&'a Arc<Node>> {
     let used = tasks.iter().filter(|task| {
         has_used_volumes(task)
-            && (task.is_live() || volume.emptied_at_ns == 0 || applied_at(task) > volume.emptied_at_ns)
+            && (task.is_live() || volume.emptied_at_ns == 0 || status_applied_at(task) > volume.emptied_at_ns)
             // Other services had copies of their own.
             && (!volume.was_per_node || volume.declared || task.service_name == volume.service_name)
-            && volume.copy_on(&task.node_id).is_none()
+            && volume.copy_on_node(&task.node_id).is_none()
             && world.node(&task.node_id).is_some()
     });
     let rank = |task: &Task| {
         let (is_live, is_service) = (task.is_live(), task.job_iteration == 0);
         let runs = is_live && task.state() == TaskState::Running;
-        (is_live, runs, is_service, applied_at(task))
+        (is_live, runs, is_service, status_applied_at(task))
     };
     world.node(&used.max_by_key(|task| rank(task))?.node_id)
 }
@@ -212,30 +214,30 @@ fn node_with_existing_data<'a>(
         (is_its && !home.lacks_volume(name)).then_some(home)
     });
     homes.next().or_else(|| {
-        let mut nodes = world.nodes_reporting(name);
+        let mut nodes = world.nodes_reporting_volume(name);
         nodes.next().filter(|_| nodes.next().is_none())
     })
 }
 
 /// Records as outdated what other nodes have beside the current copy.
-fn mark_outdated(world: &World, volume: &mut SwarmVolume) {
-    let Some(current) = volume.current().cloned() else {
+fn mark_outdated_copies(world: &World, volume: &mut SwarmVolume) {
+    let Some(current) = volume.current_copy().cloned() else {
         return;
     };
     let name = volume.name.clone();
     let holder_is_ready = world
         .node(&current.node_id)
         .is_some_and(|n| n.state() == NodeState::Ready);
-    for node in world.nodes_reporting(&name) {
+    for node in world.nodes_reporting_volume(&name) {
         // The holder itself may have joined again, before its old node is known to be down.
         let may_be_holder = is_same_copy(&current, &name, node)
             && (!holder_is_ready || current.hostname == node_name(node));
         if node.state() == NodeState::Ready
             && !may_be_holder
-            && volume.copy_on(node.id()).is_none()
+            && volume.copy_on_node(node.id()).is_none()
             && volume.copies.len() < COPIES_MAX
         {
-            set_copy(volume, node, State::Outdated);
+            set_copy_state(volume, node, State::Outdated);
         }
     }
 }
@@ -244,13 +246,13 @@ fn mark_outdated(world: &World, volume: &mut SwarmVolume) {
 fn discard_when_unused(world: &World, volume: &mut SwarmVolume, now: Nanos) {
     let name = volume.name.clone();
     let uses = |task: &Arc<Task>| task.is_live() || !is_down_or_gone(world, &task.node_id);
-    if volume.active_move().is_some() || world.tasks_holding(&name).any(uses) {
+    if volume.active_move().is_some() || world.tasks_using_volume(&name).any(uses) {
         return;
     }
     let recorded: Vec<String> = volume.copies.drain(..).map(|copy| copy.node_id).collect();
     let recorded = recorded.iter().filter_map(|id| world.node(id));
-    for node in recorded.chain(world.nodes_reporting(&name)) {
-        set_copy(volume, node, State::Discarded);
+    for node in recorded.chain(world.nodes_reporting_volume(&name)) {
+        set_copy_state(volume, node, State::Discarded);
     }
     volume.removing = false;
     volume.emptied_at_ns = now;

@@ -14,9 +14,9 @@ use crate::planner::fit::networks::requirements_with_encryption;
 use crate::planner::fit::usage::Usage;
 use crate::planner::lookup::is_down_or_gone;
 use crate::state::service::{current_volumes, varies_by_slot};
-use crate::state::volume::{current_node_id, owner, unavailable_reason};
+use crate::state::volume::{current_node_id, owning_service, unavailable_reason};
 use crate::state::{Nanos, World};
-use crate::text::display_name;
+use crate::text::node_display_name;
 
 /// Maximum volumes in one move. Each of them stores the names of all.
 const VOLUMES_MAX: usize = 64;
@@ -34,7 +34,7 @@ pub(crate) struct VolumeGroup {
 
 /// Reason why a node cannot take a group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Obstacle {
+pub(crate) enum MoveObstacle {
     /// It has its own copy of this volume.
     Copy(String),
     /// It could run the tasks if it had room, or were in contact; the reason.
@@ -44,10 +44,10 @@ pub(crate) enum Obstacle {
 }
 
 /// Name of the node that comes closest to taking a group, and its obstacle; `None` if there is no node.
-pub(crate) type NearestMiss = Option<(String, Obstacle)>;
+pub(crate) type NearestMiss = Option<(String, MoveObstacle)>;
 
 /// Requirements of a group's services, and what is in use on each node.
-pub(crate) struct GroupDemand<'a> {
+pub(crate) struct GroupRequirements<'a> {
     wants: Vec<Requirements>,
     usage: &'a Usage,
 }
@@ -67,14 +67,17 @@ impl VolumeGroup {
                 continue;
             }
             let mut beside = BTreeSet::new();
-            for task in world.tasks_mounting(&volume.name).filter(|t| t.is_live()) {
+            for task in world
+                .tasks_mounting_volume(&volume.name)
+                .filter(|t| t.is_live())
+            {
                 beside.extend(task.volumes.iter().cloned());
                 group.add_service(world.service(&task.service_id));
                 if group.task.is_empty() {
                     group.task = task.short_name();
                 }
             }
-            if let Some(service) = owner(world, &volume) {
+            if let Some(service) = owning_service(world, &volume) {
                 beside.extend(current_volumes(service, volume.slot.max(1)).filter_map(
                     |(name, mount)| {
                         // A volume that all slots mount does not belong with those of the first one.
@@ -120,7 +123,7 @@ impl VolumeGroup {
         }
         self.volumes.values().find_map(|volume| {
             let name = &volume.name;
-            if volume.current().is_some_and(|copy| copy.missing) {
+            if volume.current_copy().is_some_and(|copy| copy.missing) {
                 Some(format!("the engine no longer has volume {name}"))
             } else if volume.removing {
                 Some(format!("volume {name} is being removed"))
@@ -160,24 +163,24 @@ impl VolumeGroup {
     }
 
     /// Calls `with` on the group's demand, outside the planner. Costs a pass over all tasks.
-    fn with_demand<T>(
+    fn with_requirements<T>(
         &self,
         world: &World,
         now: Nanos,
-        with: impl FnOnce(GroupDemand<'_>) -> T,
+        with: impl FnOnce(GroupRequirements<'_>) -> T,
     ) -> T {
         let (usage, affinities) = collect_usage(world, now);
         let wants = self.requirements(|service| {
             let mut wants = requirements_with_encryption(world, service, service.template_version);
-            wants.rules = affinities.rules(world, &usage, &wants);
+            wants.rules = affinities.rules_for(world, &usage, &wants);
             wants
         });
-        with(GroupDemand::new(wants, &usage))
+        with(GroupRequirements::new(wants, &usage))
     }
 
     /// Returns why the node cannot take the group; `None` if it can.
-    pub fn obstacle_on(&self, world: &World, node: &Node, now: Nanos) -> Option<Obstacle> {
-        self.with_demand(world, now, |demand| demand.obstacle(self, node))
+    pub fn obstacle_on(&self, world: &World, node: &Node, now: Nanos) -> Option<MoveObstacle> {
+        self.with_requirements(world, now, |demand| demand.find_obstacle(self, node))
     }
 
     /// Returns the node that suits the group best.
@@ -186,23 +189,23 @@ impl VolumeGroup {
         world: &'a World,
         now: Nanos,
     ) -> Result<&'a Arc<Node>, NearestMiss> {
-        self.with_demand(world, now, |demand| demand.best_node(world, self, "", ""))
+        self.with_requirements(world, now, |demand| demand.best_node(world, self, "", ""))
     }
 }
 
-impl<'a> GroupDemand<'a> {
+impl<'a> GroupRequirements<'a> {
     pub(in crate::planner) fn new(wants: Vec<Requirements>, usage: &'a Usage) -> Self {
         Self { wants, usage }
     }
 
-    fn obstacle(&self, group: &VolumeGroup, node: &Node) -> Option<Obstacle> {
+    fn find_obstacle(&self, group: &VolumeGroup, node: &Node) -> Option<MoveObstacle> {
         if node.availability() != Availability::Active {
-            return Some(Obstacle::Unsuitable(
+            return Some(MoveObstacle::Unsuitable(
                 "the node is paused or drained".to_owned(),
             ));
         }
         if node.state() == NodeState::Down {
-            return Some(Obstacle::Unsuitable("the node is down".to_owned()));
+            return Some(MoveObstacle::Unsuitable("the node is down".to_owned()));
         }
         let refusal = |fit: &dyn Fn(&Requirements) -> Result<(), RefusalReason>| {
             let mut all = self.wants.iter();
@@ -212,22 +215,22 @@ impl<'a> GroupDemand<'a> {
             wants.check_constraints(node)?;
             wants.check_permissions(node)
         }) {
-            return Some(Obstacle::Unsuitable(why));
+            return Some(MoveObstacle::Unsuitable(why));
         }
         if node.state() != NodeState::Ready {
-            return Some(Obstacle::Busy("the node is not connected".to_owned()));
+            return Some(MoveObstacle::Busy("the node is not connected".to_owned()));
         }
         if let Some(error) = node.engine_error() {
-            return Some(Obstacle::Busy(format!(
+            return Some(MoveObstacle::Busy(format!(
                 "its engine cannot be used: {error}"
             )));
         }
         if let Some(why) =
             refusal(&|wants| wants.check_capacity(node, self.usage.for_node(node.id())))
         {
-            return Some(Obstacle::Busy(why));
+            return Some(MoveObstacle::Busy(why));
         }
-        let has_copy = |volume: &&Arc<SwarmVolume>| match volume.copy_on(node.id()) {
+        let has_copy = |volume: &&Arc<SwarmVolume>| match volume.copy_on_node(node.id()) {
             // A current copy is in question only if it is lost.
             Some(copy) if copy.state() == State::Current => {
                 node.volume(&volume.name).is_some() && !copy.missing
@@ -236,7 +239,7 @@ impl<'a> GroupDemand<'a> {
             None => node.volume(&volume.name).is_some(),
         };
         let volume = group.volumes.values().find(has_copy)?;
-        Some(Obstacle::Copy(volume.name.clone()))
+        Some(MoveObstacle::Copy(volume.name.clone()))
     }
 
     /// Returns the best node other than `but`, and `shunned` only if there is no other.
@@ -249,7 +252,7 @@ impl<'a> GroupDemand<'a> {
     ) -> Result<&'w Arc<Node>, NearestMiss> {
         // Moves under way count like the tasks that they bring.
         let mut incoming: BTreeMap<&str, (usize, u32)> = BTreeMap::new();
-        for volume in world.busy_volumes() {
+        for volume in world.volumes_with_pending_work() {
             if let Some(moving) = volume.active_move() {
                 let (same, all) = incoming.entry(&moving.to_node_id).or_default();
                 *same += usize::from(group.services.contains_key(&volume.service_id));
@@ -269,17 +272,17 @@ impl<'a> GroupDemand<'a> {
             };
             world.nodes().filter(|n| n.id() != but).filter(allowed)
         };
-        let fitting = candidates().filter(|node| self.obstacle(group, node).is_none());
+        let fitting = candidates().filter(|node| self.find_obstacle(group, node).is_none());
         fitting.min_by_key(rank).ok_or_else(|| {
             let refusing =
-                candidates().filter_map(|node| Some((self.obstacle(group, node)?, node)));
+                candidates().filter_map(|node| Some((self.find_obstacle(group, node)?, node)));
             let nearest = refusing.min_by(|a, b| a.0.cmp(&b.0));
-            nearest.map(|(obstacle, node)| (display_name(node), obstacle))
+            nearest.map(|(obstacle, node)| (node_display_name(node), obstacle))
         })
     }
 }
 
-impl Obstacle {
+impl MoveObstacle {
     /// Returns what stands in the way on the node, and the advice.
     pub fn explain(&self, node: &str) -> (String, String) {
         match self {

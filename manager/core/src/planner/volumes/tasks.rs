@@ -10,7 +10,7 @@ use skep_proto::v1::{
     Service, SwarmVolume, Task, TaskPatch, TaskState, volume_copy::State, volume_move::Stage,
 };
 
-use super::fence::{fence_after_ns, predecessor};
+use super::fence::{blocking_predecessor, fence_after_ns};
 use crate::planner::draft::Draft;
 use crate::planner::fit::locality::excludes_node;
 use crate::planner::lookup::template_spec;
@@ -41,7 +41,7 @@ pub(in crate::planner) fn prepare_task(
     }
     task.volumes = mounted_volume_names(service, task);
     task.fence_after_ns = fence_after_ns(world, service, task);
-    if predecessor(world, service, task).map_or(0, |(at, _)| at) > now {
+    if blocking_predecessor(world, service, task).map_or(0, |(at, _)| at) > now {
         task.set_desired(TaskState::Ready);
     }
 }
@@ -85,7 +85,7 @@ pub(in crate::planner) fn reason_to_stop(world: &World, task: &Task) -> Option<B
     world.volumes_of_task(task).find_map(|volume| {
         let is_elsewhere = current_node_id(volume).is_some_and(|id| id != task.node_id);
         let is_stale = volume
-            .copy_on(&task.node_id)
+            .copy_on_node(&task.node_id)
             .is_some_and(|c| c.state() != State::Current);
         if is_elsewhere || is_stale {
             Some(Because::NodeUnfit)

@@ -9,11 +9,11 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::*;
 
 use crate::explain::explain;
-use crate::planner::testing::{Lab, SECOND, global, node, placement, policy};
+use crate::planner::testing::{Lab, SECOND, make_global, node, placement_mut, restart_policy_mut};
 
 fn mount(source: &str) -> impl Fn(&mut ServiceSpec) {
     move |spec| {
-        policy(spec).delay_ns = Some(0);
+        restart_policy_mut(spec).delay_ns = Some(0);
         let container = spec.task.as_mut().unwrap().container.as_mut().unwrap();
         container.mounts.push(Mount {
             r#type: MountType::Volume.into(),
@@ -41,7 +41,7 @@ fn nfs(spec: &mut ServiceSpec) {
 }
 
 fn on(node: &str) -> impl Fn(&mut ServiceSpec) {
-    move |spec| placement(spec).constraints = vec![format!("node.hostname=={node}")]
+    move |spec| placement_mut(spec).constraints = vec![format!("node.hostname=={node}")]
 }
 
 fn lab() -> Lab {
@@ -168,7 +168,7 @@ fn tasks_sharing_a_single_copy_run_on_its_node() {
     lab.add_service("db", 1, mount("data"));
     lab.add_service("dump", 2, mount("data"));
     lab.add_service("agent", 0, |spec| {
-        global(spec);
+        make_global(spec);
         mount("data")(spec);
     });
     lab.run_workers();
@@ -183,7 +183,7 @@ fn tasks_sharing_a_single_copy_run_on_its_node() {
 #[test]
 fn single_volume_confines_global_service_to_one_node() {
     let mut lab = with_db();
-    lab.add_service("agent", 0, global);
+    lab.add_service("agent", 0, make_global);
     lab.run_workers();
     assert_eq!(lab.live_tasks("agent").len(), 3);
     lab.update_spec("agent", true, mount("data"));
@@ -392,7 +392,7 @@ fn an_abandoned_copy_is_never_used_again() {
         "{}",
         lab.explained("db")
     );
-    lab.update_spec("db", false, |spec| placement(spec).constraints.clear());
+    lab.update_spec("db", false, |spec| placement_mut(spec).constraints.clear());
     lab.run_workers();
     assert!(matches!(lab.runs_on("db").as_slice(), [node] if node != "n1"));
 }
@@ -573,12 +573,24 @@ fn an_upgrade_adopts_volumes_and_replaces_no_task() {
     lab.put(last);
     lab.run_workers();
     assert_eq!(
-        (lab.world.volumes().count(), lab.world.level_for_volumes()),
+        (
+            lab.world.volumes().count(),
+            lab.world.level_needed_for_volumes()
+        ),
         (0, Some(3))
     );
     lab.ok(Verb::RaiseLevel(RaiseLevel { level: 3 }));
     assert_eq!(lab.run_workers(), "");
-    let holder = |name: &str| Some(lab.world.volume(name).unwrap().current()?.node_id.clone());
+    let holder = |name: &str| {
+        Some(
+            lab.world
+                .volume(name)
+                .unwrap()
+                .current_copy()?
+                .node_id
+                .clone(),
+        )
+    };
     assert_eq!(holder("data"), Some(lab.task("db", 1).node_id));
     assert_eq!(holder("own-2"), Some(lab.task("slots", 2).node_id));
     assert_eq!((holder("kept"), holder("twin")), (Some(slept_on), None));

@@ -235,7 +235,7 @@ fn files_with_earlier_names_count_towards_retention() {
         name("db", 5),
     ];
     let aliases = [name("alpha-db", 5), name("zeta-db", 5)];
-    let removed = |keep| obsolete_with_aliases(&names, &name("db", 5), &aliases, keep);
+    let removed = |keep| obsolete_files_with_aliases(&names, &name("db", 5), &aliases, keep);
     assert_eq!(removed(3), [name("zeta-db", 1)]);
     assert_eq!(removed(2), [name("alpha-db", 3), name("zeta-db", 1)]);
 }

@@ -72,7 +72,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
         owned(format!("task {}", task.name()), &task.addresses);
     }
     for node in world.nodes() {
-        for container in attached::containers_on(node) {
+        for container in attached::standalone_containers_on(node) {
             let address = NetworkAddress {
                 network_id: container.network_id.clone(),
                 addrs: container.addrs.clone(),

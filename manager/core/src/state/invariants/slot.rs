@@ -19,8 +19,8 @@ pub(super) fn check(world: &World) -> Vec<String> {
     for ((key, _), live) in slots {
         let service = world.service(&key.service_id);
         let templates: BTreeSet<u64> = live.iter().map(|t| t.template_version).collect();
-        let moved = live.iter().any(|t| is_leaving(world, t));
-        let overlap = templates.len() > 1 || moved || service.is_some_and(|s| may_overlap(s));
+        let moved = live.iter().any(|t| must_leave_node(world, t));
+        let overlap = templates.len() > 1 || moved || service.is_some_and(|s| tasks_may_overlap(s));
         if live.len() > if overlap { 2 } else { 1 } {
             wrong.push(format!("slot {key:?} has {} live tasks", live.len()));
         }
@@ -34,7 +34,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
 }
 
 /// Whether the task has to leave, because its node is drained or it is marked to be moved.
-fn is_leaving(world: &World, task: &Task) -> bool {
+fn must_leave_node(world: &World, task: &Task) -> bool {
     let drained = world
         .node(&task.node_id)
         .is_some_and(|n| n.availability() == Availability::Drain);
@@ -42,7 +42,7 @@ fn is_leaving(world: &World, task: &Task) -> bool {
 }
 
 /// Whether tasks of the same task template may replace each other, as after a change of placement.
-fn may_overlap(service: &Service) -> bool {
+fn tasks_may_overlap(service: &Service) -> bool {
     let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
     let placed = task
         .and_then(|t| t.placement.as_ref())

@@ -21,7 +21,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
             wrong.push(format!("volume {name} has {count} current copies"));
         }
         let stage = volume.active_move().map(|moving| moving.stage());
-        for task in world.tasks_holding(name) {
+        for task in world.tasks_using_volume(name) {
             let id = task.id();
             let is_here = current.iter().any(|copy| copy.node_id == task.node_id);
             if stage == Some(Stage::Finishing) && is_here {
@@ -29,7 +29,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
                     "task {id} may write to volume {name} during the final copy of its move"
                 ));
             }
-            let is_other = !current.is_empty() || volume.copy_on(&task.node_id).is_some();
+            let is_other = !current.is_empty() || volume.copy_on_node(&task.node_id).is_some();
             if task.is_live() && is_other && !is_here {
                 wrong.push(format!(
                     "task {id} is not on the node that has the current copy of volume {name}"

@@ -47,7 +47,7 @@ fn create_config(spec: FileSpec) -> Verb {
 }
 
 fn update_config(swarm: &Swarm, spec: FileSpec) -> Verb {
-    let found = swarm.world.any_config_named(&spec.name).unwrap();
+    let found = swarm.world.config_or_kube_view_named(&spec.name).unwrap();
     Verb::UpdateFile(UpdateFile {
         kind: CONFIG,
         reference: spec.name.clone(),
@@ -198,10 +198,13 @@ fn objects_have_the_same_revisions_and_metadata_as_configs() {
             swarm.apply(vec![Change {
                 change: Some(shift),
             }]);
-            let newest = swarm.world.any_config_named("secret.shop").unwrap();
+            let newest = swarm
+                .world
+                .config_or_kube_view_named("secret.shop")
+                .unwrap();
             let is_typed = swarm.world.kube_object(newest.id()).is_some();
             assert_eq!(is_typed, is_kube[step]);
-            for config in swarm.world.any_configs(|_, _| true) {
+            for config in swarm.world.configs_and_kube_views(|_, _| true) {
                 let (_, mounted) = file::by_id(&swarm.world, config.id()).unwrap();
                 let revision = (config.revision, config.superseded_by.clone());
                 states.push((config.meta.clone(), revision, mounted.file().data.clone()));

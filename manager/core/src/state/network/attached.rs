@@ -12,7 +12,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{AttachedContainer, AttachedContainers, Network, Node, Subnet};
 use skep_proto::{Error, Result};
 
-use super::ipv6::matching_range;
+use super::ipv6::ipv6_range_for;
 pub use crate::compat::state_network_attached::*;
 use crate::state::World;
 use crate::state::id::Id;
@@ -51,7 +51,7 @@ pub(super) fn standalone_range(field: &str, subnet: &Subnet) -> Result<String> {
 
 /// Returns the range from which the node with this number assigns addresses to standalone
 /// containers; `None` if the network is not attachable or has too few parts for this node.
-pub fn node_range(subnet: &Subnet, number: u32) -> Option<Ipv4Net> {
+pub fn node_address_range(subnet: &Subnet, number: u32) -> Option<Ipv4Net> {
     let all: Ipv4Net = subnet.containers.parse().ok()?;
     let bits = 32 - all.prefix_len();
     // For example, 128 addresses make 16 parts of 8; 2,048 make 128 parts of 16.
@@ -65,22 +65,31 @@ pub fn node_range(subnet: &Subnet, number: u32) -> Option<Ipv4Net> {
 }
 
 /// Returns the node's range in each IP family of the network.
-pub fn node_ranges(network: &Network, number: u32) -> Vec<IpNet> {
-    let ipv4 = network.subnets.first().and_then(|s| node_range(s, number));
-    let ipv6 = ipv4.and_then(|part| matching_range(network, part));
+pub fn node_address_ranges(network: &Network, number: u32) -> Vec<IpNet> {
+    let ipv4 = network
+        .subnets
+        .first()
+        .and_then(|s| node_address_range(s, number));
+    let ipv6 = ipv4.and_then(|part| ipv6_range_for(network, part));
     let ipv6 = ipv6.map(IpNet::from).into_iter();
     ipv4.into_iter().map(IpNet::from).chain(ipv6).collect()
 }
 
 /// Filters a node's report of its containers: drops addresses outside the node's range,
 /// networks that are not attachable, and names that cannot be looked up.
-pub fn filter_report(world: &World, number: u32, said: &AttachedContainers) -> AttachedContainers {
+pub fn sanitize_container_report(
+    world: &World,
+    number: u32,
+    said: &AttachedContainers,
+) -> AttachedContainers {
     let mut taken = BTreeSet::new();
     let mut admitted = said.clone();
     admitted.containers.retain_mut(|container| {
         let network = world.network(&container.network_id);
         let network = network.filter(|network| is_attachable(network));
-        let parts = network.map(|n| node_ranges(n, number)).unwrap_or_default();
+        let parts = network
+            .map(|n| node_address_ranges(n, number))
+            .unwrap_or_default();
         container.aliases.truncate(NAMES_MAX);
         container.aliases.retain(|name| name.len() <= NAME_LEN_MAX);
         let own = |addr: &String| {
@@ -100,7 +109,7 @@ fn is_attachable(network: &Network) -> bool {
 }
 
 /// Iterates over a node's standalone containers, once per network.
-pub fn containers_on(node: &Node) -> impl Iterator<Item = &AttachedContainer> {
+pub fn standalone_containers_on(node: &Node) -> impl Iterator<Item = &AttachedContainer> {
     let description = node.description.as_ref();
     let attached = description.and_then(|description| description.attached.as_ref());
     attached.into_iter().flat_map(|all| &all.containers)
@@ -142,7 +151,7 @@ impl AttachmentIndex {
             }
         }
         let containers = |node: Option<&'_ Node>| -> BTreeSet<Id> {
-            let containers = node.into_iter().flat_map(containers_on);
+            let containers = node.into_iter().flat_map(standalone_containers_on);
             containers.map(|c| c.network_id.as_str().into()).collect()
         };
         let (old, new) = (containers(before), containers(after));
@@ -185,7 +194,7 @@ pub fn first_container_on<'a>(
     nodes.find_map(|id| {
         let node = world.node(id)?;
         let on_it = |container: &&AttachedContainer| container.network_id == network_id;
-        Some((node, containers_on(node).find(on_it)?))
+        Some((node, standalone_containers_on(node).find(on_it)?))
     })
 }
 

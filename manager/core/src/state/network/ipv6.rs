@@ -12,7 +12,7 @@ use skep_proto::v1::{Network, Subnet};
 use skep_proto::{Code, Error, Result};
 
 use super::pool::host_addrs;
-use super::subnet::{parse_cidr, with_gateway};
+use super::subnet::{canonicalize_with_gateway, parse_cidr};
 use crate::state::World;
 use crate::state::seed::fnv1a;
 
@@ -34,7 +34,7 @@ pub fn is_ipv6(subnet: &Subnet) -> bool {
 
 /// Returns the subnet in canonical form, with its gateway. `field` is its path in the
 /// request, for errors.
-pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
+pub(super) fn canonicalize_subnet(field: &str, wanted: &Subnet) -> Result<Subnet> {
     let at = format!("{field}.subnet");
     let net: Ipv6Net = parse_cidr(&at, &wanted.subnet, EXAMPLE)?;
     if !(BITS_MIN..=BITS_MAX).contains(&net.prefix_len()) {
@@ -52,11 +52,11 @@ pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
             ),
         );
     }
-    with_gateway(field, wanted, net.into(), EXAMPLE)
+    canonicalize_with_gateway(field, wanted, net.into(), EXAMPLE)
 }
 
 /// Fails if the IPv6 subnet has fewer addresses than the network's IPv4 subnet.
-pub(super) fn check_size(field: &str, ipv6: &Subnet, ipv4: &Subnet) -> Result<()> {
+pub(super) fn check_subnet_size(field: &str, ipv6: &Subnet, ipv4: &Subnet) -> Result<()> {
     let (Some(given), Ok(beside)) = (assignable_range(ipv6), ipv4.subnet.parse::<Ipv4Net>()) else {
         return Ok(());
     };
@@ -101,7 +101,7 @@ pub(super) fn free_subnet(world: &World) -> Result<Subnet> {
         subnet: format!("{}/{SUBNET_BITS}", Ipv6Addr::from(first)),
         ..Subnet::default()
     };
-    canonical("subnet", &subnet)
+    canonicalize_subnet("subnet", &subnet)
 }
 
 /// Returns the swarm's site prefix. RFC 4193 wants 40 random bits after `fd`; a hash of the
@@ -141,7 +141,7 @@ pub fn dual_stack_addrs(network: &Network, addr: u32) -> Vec<String> {
 }
 
 /// Returns the IPv6 range that corresponds to an IPv4 range of the network.
-pub(super) fn matching_range(network: &Network, part: Ipv4Net) -> Option<Ipv6Net> {
+pub(super) fn ipv6_range_for(network: &Network, part: Ipv4Net) -> Option<Ipv6Net> {
     let (first, base) = base_addresses(network)?;
     let number = u128::from(u32::from(part.network()).checked_sub(first)?);
     let bits = 32 - part.prefix_len();

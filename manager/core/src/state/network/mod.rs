@@ -63,7 +63,7 @@ pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
         return Err(Error::invalid("spec.name", message)
             .hint("every host has a network with that name; choose another name"));
     }
-    check::labels("spec.labels", &spec.labels)?;
+    check::valid_labels("spec.labels", &spec.labels)?;
     if !spec.driver.is_empty() && spec.driver != DRIVER {
         let message = format!(
             "driver {:?} creates single-host networks, not swarm networks",
@@ -98,7 +98,7 @@ pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
 }
 
 fn validate_options(spec: &NetworkSpec) -> Result<Vec<String>> {
-    check::labels("spec.options", &spec.options)?;
+    check::valid_labels("spec.options", &spec.options)?;
     let mut warnings = Vec::new();
     let least = if canonical(spec).ipv6 {
         MTU_MIN_IPV6
@@ -123,9 +123,9 @@ fn validate_options(spec: &NetworkSpec) -> Result<Vec<String>> {
 
 fn canonical_subnet(field: &str, wanted: &Subnet) -> Result<Subnet> {
     if is_ipv6(wanted) {
-        ipv6::canonical(field, wanted)
+        ipv6::canonicalize_subnet(field, wanted)
     } else {
-        subnet::canonical(field, wanted)
+        subnet::canonicalize_subnet(field, wanted)
     }
 }
 
@@ -169,7 +169,7 @@ pub fn subnets(world: &World, spec: &NetworkSpec) -> Result<Vec<Subnet>> {
     }
     let ipv6 = match given(true)? {
         Some((field, subnet)) => {
-            ipv6::check_size(&format!("{field}.subnet"), &subnet, &ipv4)?;
+            ipv6::check_subnet_size(&format!("{field}.subnet"), &subnet, &ipv4)?;
             subnet
         }
         None => ipv6::free_subnet(world)?,
@@ -251,7 +251,7 @@ pub fn in_use(world: &World) -> BTreeSet<&str> {
 }
 
 /// Returns the first network of `spec` that was removed.
-pub fn first_missing<'a>(world: &World, spec: &'a ServiceSpec) -> Option<&'a str> {
+pub fn first_missing_network<'a>(world: &World, spec: &'a ServiceSpec) -> Option<&'a str> {
     attached(spec).find(|id| world.network(id).is_none_or(|network| network.removed))
 }
 

@@ -93,14 +93,14 @@ pub fn free_subnet(world: &World) -> Result<Subnet> {
             let near = hosts
                 .iter()
                 .filter_map(|addr| Ipv4Net::new(*addr, around).ok());
-            first_free(&pools, bits, taken.iter().copied().chain(near).collect())
+            first_free_subnet(&pools, bits, taken.iter().copied().chain(near).collect())
         })
         .and_then(|net| {
             let net = Subnet {
                 subnet: net.to_string(),
                 ..Subnet::default()
             };
-            subnet::canonical("subnet", &net).ok()
+            subnet::canonicalize_subnet("subnet", &net).ok()
         })
         .ok_or_else(|| {
             let pools: Vec<String> = pools.iter().map(Ipv4Net::to_string).collect();
@@ -119,7 +119,7 @@ pub fn free_subnet(world: &World) -> Result<Subnet> {
 }
 
 /// Returns the first aligned subnet that overlaps with none of `taken`.
-fn first_free(pools: &[Ipv4Net], bits: u8, mut taken: Vec<Ipv4Net>) -> Option<Ipv4Net> {
+fn first_free_subnet(pools: &[Ipv4Net], bits: u8, mut taken: Vec<Ipv4Net>) -> Option<Ipv4Net> {
     taken.sort_by_key(Ipv4Net::network);
     let size = 1_u64 << (32 - u32::from(bits).min(32));
     let number = |addr: Ipv4Addr| u64::from(u32::from(addr));

@@ -11,14 +11,14 @@ use skep_proto::{Error, Result};
 
 use super::ipv6::reserved_ipv4_addrs;
 use crate::state::World;
-use crate::state::update_phase::possible_specs;
+use crate::state::update_phase::current_and_rollback_specs;
 
 pub use crate::compat::state_network_chosen::*;
 
 /// Returns the addresses that a service reserves, in
 /// its spec and in the one that it may roll back to.
 pub(in crate::state) fn reserved_addresses(service: &Service) -> BTreeSet<u32> {
-    let attachments = possible_specs(service)
+    let attachments = current_and_rollback_specs(service)
         .flat_map(|spec| &spec.task)
         .flat_map(|task| &task.networks);
     let addrs = attachments.flat_map(|a| a.addrs.iter().chain([&a.virtual_addr]));
@@ -44,7 +44,9 @@ pub fn check_available(world: &World, id: &str, spec: &ServiceSpec) -> Result<()
         let of_tasks = of_tasks.map(|(a, slot)| (format!("{at}.addrs[{}]", slot - 1), a, slot));
         for (field, text, slot) in own.into_iter().chain(of_tasks) {
             let Ok(addr) = text.parse() else { continue };
-            let unsuitable = unsuitable.as_ref().and_then(|all| all.reason(addr));
+            let unsuitable = unsuitable
+                .as_ref()
+                .and_then(|all| all.rejection_reason(addr));
             if let Some(why) = unsuitable.or_else(|| address_owner(world, (id, slot), addr)) {
                 return Err(Error::invalid(field, why).hint(format!(
                     "skep network inspect --verbose {} lists the addresses in use",
@@ -89,7 +91,7 @@ impl<'a> UnassignableAddresses<'a> {
     }
 
     /// Returns why the network cannot assign this address; `None` if it can.
-    fn reason(&self, addr: Ipv4Addr) -> Option<String> {
+    fn rejection_reason(&self, addr: Ipv4Addr) -> Option<String> {
         let (name, net) = (self.network, self.net);
         if !net.contains(&addr) || addr == net.network() || addr == net.broadcast() {
             return Some(format!(
@@ -119,7 +121,7 @@ impl<'a> UnassignableAddresses<'a> {
 /// task in `slot`, or for itself (slot 0). `None` if it is free or already
 /// theirs, because an automatically assigned address may be made static.
 fn address_owner(world: &World, (id, slot): (&str, u64), addr: Ipv4Addr) -> Option<String> {
-    let reserving = world.service_reserving(addr);
+    let reserving = world.service_reserving_addr(addr);
     if let Some(other) = reserving.filter(|other| other.id() != id) {
         let name = other.name();
         return Some(format!("{addr} is a static address of service {name}"));

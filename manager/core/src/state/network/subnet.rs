@@ -20,7 +20,7 @@ pub(super) const BITS_MIN: u8 = 8;
 
 /// Returns the IPv4 subnet in canonical form, with its gateway. `field` is its path in the
 /// request, for errors.
-pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
+pub(super) fn canonicalize_subnet(field: &str, wanted: &Subnet) -> Result<Subnet> {
     let at = format!("{field}.subnet");
     let net = parse_ipv4_cidr(&at, &wanted.subnet)?;
     if !(BITS_MIN..=BITS_MAX).contains(&net.prefix_len()) {
@@ -37,12 +37,12 @@ pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
         let hint = "use a subnet of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16";
         return Err(Error::invalid(at, format!("{net} is a special-purpose range")).hint(hint));
     }
-    with_gateway(field, wanted, net.into(), EXAMPLE)
+    canonicalize_with_gateway(field, wanted, net.into(), EXAMPLE)
 }
 
 /// Returns a subnet of either family in canonical form, with its gateway. `net` is its parsed
 /// CIDR.
-pub(super) fn with_gateway(
+pub(super) fn canonicalize_with_gateway(
     field: &str,
     wanted: &Subnet,
     net: IpNet,
@@ -82,7 +82,7 @@ pub(super) fn with_gateway(
         }
     };
     let mut reserved = std::collections::BTreeMap::new();
-    check::labels(&format!("{field}.reserved"), &wanted.reserved)?;
+    check::valid_labels(&format!("{field}.reserved"), &wanted.reserved)?;
     for (name, addr) in &wanted.reserved {
         let addr = inside(format!("{field}.reserved[{name:?}]"), addr)?;
         reserved.insert(name.clone(), addr.to_string());

@@ -132,7 +132,7 @@ fn subnet_gets_defaults_and_contains_its_ranges() {
         reserved: [("router".to_owned(), "10.9.0.200".to_owned())].into(),
         ..Subnet::default()
     };
-    let subnet = subnet::canonical("s", &wanted).unwrap();
+    let subnet = subnet::canonicalize_subnet("s", &wanted).unwrap();
     assert_eq!(subnet.gateway, "10.9.0.1");
     let room = AddressRange::for_subnet(&subnet).unwrap();
     let addr = |last: u8| u32::from(std::net::Ipv4Addr::new(10, 9, 0, last));
@@ -152,7 +152,10 @@ fn subnet_gets_defaults_and_contains_its_ranges() {
     ] {
         let mut wrong = wanted.clone();
         change(&mut wrong);
-        assert_eq!(subnet::canonical("s", &wrong).unwrap_err().field, field);
+        assert_eq!(
+            subnet::canonicalize_subnet("s", &wrong).unwrap_err().field,
+            field
+        );
     }
 }
 

@@ -32,7 +32,7 @@ pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
     spec.mode
         .get_or_insert(Mode::Replicated(Replicated { replicas }));
     if let Some(task) = &mut spec.task {
-        canonical_task(task);
+        canonicalize_task(task);
     }
     if let Some(endpoint) = &mut spec.endpoint {
         endpoint.ports.sort_by(|a, b| {
@@ -43,9 +43,9 @@ pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
         ports.sort_by_key(|port| (port.published_port, port.protocol));
     }
     clear_if_default(&mut spec.endpoint);
-    job::canonical(&mut spec);
-    depend::canonical(&mut spec);
-    volume_backup::canonical(&mut spec);
+    job::canonicalize(&mut spec);
+    depend::canonicalize(&mut spec);
+    volume_backup::canonicalize(&mut spec);
     spec
 }
 
@@ -139,17 +139,17 @@ fn comparable_task_spec(task: &TaskSpec) -> TaskSpec {
     task
 }
 
-fn canonical_task(task: &mut TaskSpec) {
+fn canonicalize_task(task: &mut TaskSpec) {
     for container in task.containers_mut() {
-        canonical_container(container);
+        canonicalize_container(container);
     }
-    canonical_resources(&mut task.resources);
+    canonicalize_resources(&mut task.resources);
     for companion in &mut task.companions {
-        canonical_resources(&mut companion.resources);
+        canonicalize_resources(&mut companion.resources);
     }
     clear_if_default(&mut task.restart);
     if let Some(placement) = &mut task.placement {
-        canonical_placement(placement);
+        canonicalize_placement(placement);
     }
     clear_if_default(&mut task.placement);
     clear_if_default(&mut task.log_driver);
@@ -166,7 +166,7 @@ fn canonical_task(task: &mut TaskSpec) {
     }
 }
 
-fn canonical_resources(resources: &mut Option<ResourceRequirements>) {
+fn canonicalize_resources(resources: &mut Option<ResourceRequirements>) {
     if let Some(resources) = resources {
         clear_if_default(&mut resources.limits);
         clear_if_default(&mut resources.reservations);
@@ -174,7 +174,7 @@ fn canonical_resources(resources: &mut Option<ResourceRequirements>) {
     clear_if_default(resources);
 }
 
-fn canonical_container(container: &mut ContainerSpec) {
+fn canonicalize_container(container: &mut ContainerSpec) {
     container.env = dedup_env(&container.env);
     for list in [&mut container.cap_add, &mut container.cap_drop] {
         for name in list.iter_mut() {
@@ -196,10 +196,10 @@ fn canonical_container(container: &mut ContainerSpec) {
     }
     container.mounts.sort_by(|a, b| a.target.cmp(&b.target));
     for mount in &mut container.mounts {
-        canonical_mount(mount);
+        canonicalize_mount(mount);
     }
     for device in &mut container.devices {
-        canonical_device(device);
+        canonicalize_device(device);
     }
     container
         .devices
@@ -214,13 +214,13 @@ fn canonical_container(container: &mut ContainerSpec) {
         clear_if_default(&mut privileges.selinux);
     }
     clear_if_default(&mut container.privileges);
-    files::canonical(container);
+    files::canonicalize(container);
     clear_if_default(&mut container.dns);
     clear_if_default(&mut container.health);
 }
 
 /// Removes options equal to their default.
-fn canonical_mount(mount: &mut Mount) {
+fn canonicalize_mount(mount: &mut Mount) {
     if mount.propagation == "rprivate" {
         mount.propagation.clear();
     }
@@ -234,7 +234,7 @@ fn canonical_mount(mount: &mut Mount) {
     mount.tmpfs_options = options.join(",");
 }
 
-fn canonical_device(device: &mut Device) {
+fn canonicalize_device(device: &mut Device) {
     if is_cdi_name(&device.source) {
         return;
     }
@@ -262,7 +262,7 @@ fn dedup_env(env: &[String]) -> Vec<String> {
     by_name.into_values().cloned().collect()
 }
 
-fn canonical_placement(placement: &mut Placement) {
+fn canonicalize_placement(placement: &mut Placement) {
     for constraint in &mut placement.constraints {
         *constraint = trim_constraint(constraint);
     }

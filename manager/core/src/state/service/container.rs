@@ -30,8 +30,8 @@ pub(super) fn validate(
     let at = |name: &str| format!("{field}.{name}");
     image::validate(&at("image"), &spec.image)?;
     image::validate_id(&at("image_id"), &spec.image_id)?;
-    validate_texts(&at("command"), &spec.command)?;
-    validate_texts(&at("args"), &spec.args)?;
+    validate_strings(&at("command"), &spec.command)?;
+    validate_strings(&at("args"), &spec.args)?;
     validate_env(&at("env"), &spec.env)?;
     if !spec.dir.is_empty() && !spec.dir.starts_with('/') {
         let message = format!(
@@ -40,14 +40,14 @@ pub(super) fn validate(
         );
         return Err(Error::invalid(at("dir"), message));
     }
-    check::text(&at("dir"), &spec.dir)?;
+    check::valid_text(&at("dir"), &spec.dir)?;
     validate_user(&at("user"), &spec.user)?;
-    validate_words(&at("groups"), &spec.groups)?;
+    validate_no_whitespace(&at("groups"), &spec.groups)?;
     validate_hostname(&at("hostname"), &spec.hostname)?;
-    check::labels(&at("labels"), &spec.labels)?;
+    check::valid_labels(&at("labels"), &spec.labels)?;
     validate_stop_signal(&at("stop_signal"), &spec.stop_signal)?;
     let grace_period_ns = spec.stop_grace_period_ns.unwrap_or(0);
-    check::duration(&at("stop_grace_period_ns"), grace_period_ns)?;
+    check::valid_duration(&at("stop_grace_period_ns"), grace_period_ns)?;
     super::rollout::validate_drain_period(field, spec)?;
     if let Some(config) = &spec.health {
         validate_health_check(&at("health"), config)?;
@@ -63,16 +63,16 @@ pub(super) fn validate(
     validate_registry_auth(&at("registry_auth"), &spec.registry_auth)
 }
 
-fn validate_texts(field: &str, values: &[String]) -> Result<()> {
+fn validate_strings(field: &str, values: &[String]) -> Result<()> {
     for (i, value) in values.iter().enumerate() {
-        check::text(&format!("{field}[{i}]"), value)?;
+        check::valid_text(&format!("{field}[{i}]"), value)?;
     }
     Ok(())
 }
 
-fn validate_words(field: &str, values: &[String]) -> Result<()> {
+fn validate_no_whitespace(field: &str, values: &[String]) -> Result<()> {
     for (i, value) in values.iter().enumerate() {
-        check::word(&format!("{field}[{i}]"), value)?;
+        check::no_whitespace(&format!("{field}[{i}]"), value)?;
     }
     Ok(())
 }
@@ -80,7 +80,7 @@ fn validate_words(field: &str, values: &[String]) -> Result<()> {
 fn validate_env(field: &str, env: &[String]) -> Result<()> {
     for (i, variable) in env.iter().enumerate() {
         let at = format!("{field}[{i}]");
-        check::text(&at, variable)?;
+        check::valid_text(&at, variable)?;
         let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
         if name.is_empty() {
             let message = format!("environment variable {variable:?} has no name");
@@ -96,7 +96,7 @@ fn validate_user(field: &str, user: &str) -> Result<()> {
     if user.is_empty() {
         return Ok(());
     }
-    check::word(field, user)?;
+    check::no_whitespace(field, user)?;
     let (name, group) = user.split_once(':').unwrap_or((user, "0"));
     if name.is_empty() || group.is_empty() || group.contains(':') {
         let hint = "use a name or UID, optionally followed by a colon and a group or GID";
@@ -116,7 +116,7 @@ fn validate_shm_size(field: &str, spec: &ContainerSpec) -> Result<()> {
     }
     let mounted = |mount: &&Mount| check::clean_path(&mount.target) == "/dev/shm";
     match spec.mounts.iter().position(|mount| mounted(&mount)) {
-        Some(i) if size != 0 => Err(check::conflict(
+        Some(i) if size != 0 => Err(check::conflict_error(
             &at,
             &format!("{field}.mounts[{i}].target"),
             "configures /dev/shm",
@@ -126,7 +126,7 @@ fn validate_shm_size(field: &str, spec: &ContainerSpec) -> Result<()> {
 }
 
 fn validate_hostname(field: &str, hostname: &str) -> Result<()> {
-    check::text(field, hostname)?;
+    check::valid_text(field, hostname)?;
     placeholder::validate(field, hostname)?;
     if hostname.is_empty() || placeholder::has_placeholder(hostname) {
         return Ok(());
@@ -187,7 +187,7 @@ fn validate_network_probe(field: &str, test: &[String]) -> Result<()> {
 }
 
 fn validate_health_check(field: &str, health: &HealthCheck) -> Result<()> {
-    validate_texts(&format!("{field}.test"), &health.test)?;
+    validate_strings(&format!("{field}.test"), &health.test)?;
     let at = format!("{field}.test");
     match (health.test.first().map(String::as_str), health.test.len()) {
         (None, _) | (Some("NONE"), 1) => {}
@@ -224,7 +224,7 @@ fn validate_health_check(field: &str, health: &HealthCheck) -> Result<()> {
 fn validate_hosts(field: &str, hosts: &[String]) -> Result<()> {
     for (i, line) in hosts.iter().enumerate() {
         let at = format!("{field}[{i}]");
-        check::text(&at, line)?;
+        check::valid_text(&at, line)?;
         let mut parts = line.split_whitespace();
         let address = parts.next().unwrap_or_default();
         let valid = address == "host-gateway" || address.parse::<IpAddr>().is_ok();
@@ -243,8 +243,8 @@ fn validate_dns(field: &str, dns: &DnsConfig) -> Result<()> {
             return Err(Error::invalid(format!("{field}.nameservers[{i}]"), message));
         }
     }
-    validate_words(&format!("{field}.search"), &dns.search)?;
-    validate_words(&format!("{field}.options"), &dns.options)
+    validate_no_whitespace(&format!("{field}.search"), &dns.search)?;
+    validate_no_whitespace(&format!("{field}.options"), &dns.options)
 }
 
 /// Checks registry credentials. Errors never contain them.

@@ -12,15 +12,15 @@ const DEPENDENCIES_MAX: usize = 50;
 
 pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
     let all = &spec.depends_on;
-    check::count("depends_on", "services", all.len(), DEPENDENCIES_MAX)?;
+    check::max_count("depends_on", "services", all.len(), DEPENDENCIES_MAX)?;
     for (i, dependency) in all.iter().enumerate() {
         let field = format!("depends_on[{i}]");
         check::dns_name(&format!("{field}.service"), &dependency.service)?;
         check::parse_enum::<Condition>(&format!("{field}.condition"), dependency.condition)?;
-        check::duration(&format!("{field}.timeout_ns"), dependency.timeout_ns)?;
+        check::valid_duration(&format!("{field}.timeout_ns"), dependency.timeout_ns)?;
         let same = |d: &Dependency| d.service.eq_ignore_ascii_case(&dependency.service);
         if let Some(first) = all.iter().take(i).position(same) {
-            return Err(check::conflict(
+            return Err(check::conflict_error(
                 &format!("{field}.service"),
                 &format!("depends_on[{first}].service"),
                 format!("names {}", dependency.service),
@@ -33,7 +33,7 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn canonical(spec: &mut ServiceSpec) {
+pub(super) fn canonicalize(spec: &mut ServiceSpec) {
     spec.depends_on.sort_by(|a, b| a.service.cmp(&b.service));
 }
 

@@ -12,7 +12,7 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use crate::state::network::has_ingress_port;
-use crate::state::update_phase::possible_specs;
+use crate::state::update_phase::current_and_rollback_specs;
 use crate::state::{World, check};
 
 /// Range of automatically assigned ports in ingress mode, which is the same as Swarm's.
@@ -38,7 +38,7 @@ pub(super) fn validate(
     let mut chosen: BTreeMap<PortProtocol, usize> = BTreeMap::new();
     for (i, port) in endpoint.ports.iter().enumerate() {
         let at = format!("{field}.ports[{i}]");
-        check::text(&format!("{at}.name"), &port.name)?;
+        check::valid_text(&format!("{at}.name"), &port.name)?;
         let protocol: PortProtocol = check::parse_enum(&format!("{at}.protocol"), port.protocol)?;
         let mode: PortMode = check::parse_enum(&format!("{at}.mode"), port.mode)?;
         validate_port_number(&format!("{at}.target_port"), port.target_port)?;
@@ -56,7 +56,7 @@ pub(super) fn validate(
                 port.target_port, port.published_port
             )));
         }
-        validate_bind(&format!("{at}.bind"), &port.bind, mode)?;
+        validate_bind_address(&format!("{at}.bind"), &port.bind, mode)?;
         if mode == PortMode::Ingress && port.published_port == 0 {
             *chosen.entry(protocol).or_default() += 1;
         }
@@ -77,7 +77,7 @@ pub(super) fn validate(
         let at = format!("{at}.published_port");
         if let Some(other) = published.get(&(port.published_port, protocol)) {
             let what = format!("publishes {}/{}", port.published_port, protocol.word());
-            return Err(check::conflict(&at, other, what));
+            return Err(check::conflict_error(&at, other, what));
         }
         published.insert((port.published_port, protocol), at);
     }
@@ -124,7 +124,7 @@ fn validate_virtual_ports(
         }
         if let Some(other) = known.get(&(port.published_port, protocol)) {
             let what = format!("uses port {}/{}", port.published_port, protocol.word());
-            return Err(check::conflict(&at, other, what));
+            return Err(check::conflict_error(&at, other, what));
         }
         known.insert((port.published_port, protocol), at);
     }
@@ -158,7 +158,7 @@ fn validate_proxy_protocol(field: &str, port: &PortConfig) -> Result<()> {
 
 /// Checks a bind address: an address, a CIDR or an interface name. Anything else is refused,
 /// because a host might open the port on more of its addresses than was meant.
-fn validate_bind(field: &str, bind: &str, mode: PortMode) -> Result<()> {
+fn validate_bind_address(field: &str, bind: &str, mode: PortMode) -> Result<()> {
     if bind.is_empty() {
         return Ok(());
     }
@@ -219,7 +219,7 @@ fn validate_bind(field: &str, bind: &str, mode: PortMode) -> Result<()> {
 /// Returns the ports that a service owns, in either mode: those in its spec, those assigned
 /// to it, and those that it needs again after a rollback.
 pub(crate) fn owned_ports(service: &Service) -> BTreeSet<PublishedPort> {
-    possible_specs(service)
+    current_and_rollback_specs(service)
         .flat_map(|spec| &spec.endpoint)
         .flat_map(|endpoint| &endpoint.ports)
         .chain(&service.ports)
@@ -292,7 +292,7 @@ fn ingress_ports(service: &Service) -> BTreeSet<PublishedPort> {
 fn check_not_reserved(world: &World, at: &str, port: &PortConfig) -> Result<()> {
     let number = port.published_port;
     let what = match port.protocol() {
-        PortProtocol::Tcp if managers_listen_on(world, number) => "managers listen on",
+        PortProtocol::Tcp if is_manager_port(world, number) => "managers listen on",
         PortProtocol::Udp if number == world.data_path_port() => "hosts use for overlay traffic",
         _ => return Ok(()),
     };
@@ -300,7 +300,7 @@ fn check_not_reserved(world: &World, at: &str, port: &PortConfig) -> Result<()> 
     Err(Error::invalid(at, message).hint("publish another port"))
 }
 
-fn managers_listen_on(world: &World, port: u32) -> bool {
+fn is_manager_port(world: &World, port: u32) -> bool {
     let suffix = format!(":{port}");
     let mut managers = world.managers().flat_map(|node| &node.manager);
     managers.any(|manager| manager.addr.ends_with(&suffix))

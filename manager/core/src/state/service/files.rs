@@ -26,7 +26,7 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
         ("configs", "config", &spec.configs),
     ] {
         let list = format!("{field}.{list}");
-        check::count(&list, "entries", references.len(), REFERENCES_MAX)?;
+        check::max_count(&list, "entries", references.len(), REFERENCES_MAX)?;
         for (i, reference) in references.iter().enumerate() {
             let at = format!("{list}[{i}]");
             validate_reference(&at, reference)?;
@@ -54,12 +54,12 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
         let next = targets.range::<str, _>(after).next();
         if let Some((_, (target, ..))) = next.filter(|(inner, _)| inner.starts_with(&folder)) {
             let what = format!("requires {path} to be a directory, not a file");
-            return Err(check::contradiction(target, other, &what));
+            return Err(check::contradiction_error(target, other, &what));
         }
     }
     for (i, mount) in spec.mounts.iter().enumerate() {
         if let Some((target, ..)) = targets.get(&check::clean_path(&mount.target)) {
-            return Err(check::conflict(
+            return Err(check::conflict_error(
                 target,
                 &format!("{field}.mounts[{i}].target"),
                 format!("is mounted at {}", mount.target),
@@ -82,9 +82,9 @@ fn validate_reference(at: &str, reference: &FileReference) -> Result<()> {
         let message = "malformed reference: a name or an id is required";
         return Err(Error::invalid(format!("{at}.name"), message));
     }
-    check::text(&format!("{at}.name"), &reference.name)?;
+    check::valid_text(&format!("{at}.name"), &reference.name)?;
     let target = format!("{at}.target");
-    check::text(&target, &reference.target)?;
+    check::valid_text(&target, &reference.target)?;
     if reference.target.len() > PATH_BYTES_MAX {
         let length = reference.target.len();
         return Err(Error::invalid(
@@ -118,7 +118,7 @@ fn validate_reference(at: &str, reference: &FileReference) -> Result<()> {
 }
 
 /// Fills in defaults and sorts the references, whose order has no meaning.
-pub(super) fn canonical(spec: &mut ContainerSpec) {
+pub(super) fn canonicalize(spec: &mut ContainerSpec) {
     for list in [&mut spec.secrets, &mut spec.configs] {
         for reference in list.iter_mut() {
             if reference.target.is_empty() {
@@ -212,14 +212,14 @@ mod tests {
             secrets: vec![file("b", ""), file("a", "")],
             ..ContainerSpec::default()
         };
-        canonical(&mut spec);
+        canonicalize(&mut spec);
         let first = &spec.secrets[0];
         assert_eq!(
             (first.target.as_str(), first.uid.as_str(), first.mode),
             ("a", "0", 0o444)
         );
         let once = spec.clone();
-        canonical(&mut spec);
+        canonicalize(&mut spec);
         assert_eq!(spec, once);
     }
 }

@@ -12,7 +12,7 @@ const INTERVAL_NS_MIN: Nanos = 30 * SECOND_NS;
 
 pub(super) fn validate(spec: &ServiceSpec, warnings: &mut Vec<String>) -> Result<()> {
     let field = "follow_image_ns";
-    check::duration(field, spec.follow_image_ns)?;
+    check::valid_duration(field, spec.follow_image_ns)?;
     if spec.follow_image_ns == 0 {
         return Ok(());
     }

@@ -77,7 +77,7 @@ fn syntax_error(image: &str) -> Option<&'static str> {
     if path.len() == 64 && path.bytes().all(|b| b.is_ascii_hexdigit()) {
         return Some("a name cannot be 64 hexadecimal digits, which is the format of an image id");
     }
-    if !path.split('/').all(is_component) {
+    if !path.split('/').all(is_name_component) {
         return Some("its name is malformed");
     }
     None
@@ -107,7 +107,7 @@ fn is_host(host: &str) -> bool {
 
 /// Checks a name component: lower-case letters and digits, separated by one `.`, one or two
 /// `_`, or dashes.
-fn is_component(component: &str) -> bool {
+fn is_name_component(component: &str) -> bool {
     let alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = component.as_bytes();
     if !bytes.first().copied().is_some_and(alphanumeric)

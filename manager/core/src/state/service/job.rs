@@ -86,19 +86,19 @@ pub(in crate::state) fn parse_timetable(field: &str, cron: &str, zone: &str) -> 
     })
 }
 
-pub(super) fn canonical(spec: &mut ServiceSpec) {
+pub(super) fn canonicalize(spec: &mut ServiceSpec) {
     if let Some(Mode::ReplicatedJob(job)) = &mut spec.mode {
         let concurrent = *job.max_concurrent.get_or_insert(1);
         job.total_completions.get_or_insert(concurrent);
     }
     if let Some(schedule) = &mut spec.schedule {
-        canonical_time(&mut schedule.cron, &mut schedule.timezone);
+        canonicalize_cron(&mut schedule.cron, &mut schedule.timezone);
         schedule.history_limit.get_or_insert(HISTORY_LIMIT_DEFAULT);
     }
 }
 
 /// Brings a cron expression and the name of a time zone into the form in which they are stored.
-pub(in crate::state) fn canonical_time(cron: &mut String, zone: &mut String) {
+pub(in crate::state) fn canonicalize_cron(cron: &mut String, zone: &mut String) {
     *cron = cron.split_whitespace().collect::<Vec<_>>().join(" ");
     if let Some(name) = zone_name(zone) {
         *zone = if name == "UTC" { "" } else { name }.to_owned();
@@ -109,24 +109,26 @@ fn schedule(service: &Service) -> Option<&Schedule> {
     service.spec.as_ref().and_then(|s| s.schedule.as_ref())
 }
 
-fn runs(service: &Service) -> &[JobRun] {
+fn recorded_runs(service: &Service) -> &[JobRun] {
     let status = service.schedule_status.as_ref();
     status.map_or(&[], |s| s.runs.as_slice())
 }
 
 /// Returns the job run with this number, if the service object still has it.
 pub fn run(service: &Service, iteration: u64) -> Option<&JobRun> {
-    runs(service).iter().rfind(|r| r.iteration == iteration)
+    recorded_runs(service)
+        .iter()
+        .rfind(|r| r.iteration == iteration)
 }
 
 /// Returns the newest job run.
 pub fn last_run(service: &Service) -> Option<&JobRun> {
-    runs(service).last()
+    recorded_runs(service).last()
 }
 
 /// Iterates over the job's runs in progress.
 pub fn open_runs(service: &Service) -> impl Iterator<Item = &JobRun> {
-    runs(service).iter().filter(|r| r.ended_at_ns == 0)
+    recorded_runs(service).iter().filter(|r| r.ended_at_ns == 0)
 }
 
 /// Returns the job runs that may have tasks: those in progress and, for a global job without a
@@ -137,7 +139,7 @@ pub fn active_runs(service: &Service) -> BTreeSet<u64> {
     }
     let mut active: BTreeSet<u64> = open_runs(service).map(|r| r.iteration).collect();
     if service.is_global() && schedule(service).is_none() {
-        active.extend(runs(service).last().map(|r| r.iteration));
+        active.extend(recorded_runs(service).last().map(|r| r.iteration));
     }
     active
 }
@@ -194,14 +196,14 @@ pub fn trim_history(service: &mut Service) {
 /// the schedule is suspended or the job is stopped.
 pub fn plan_next_run(service: &mut Service, now: Nanos) {
     let next = match schedule(service) {
-        Some(s) if !s.suspended && !service.is_stopped() => next_after(s, now),
+        Some(s) if !s.suspended && !service.is_stopped() => next_due_after(s, now),
         _ => None,
     };
     let status = service.schedule_status.get_or_insert_default();
     status.next_at_ns = next.unwrap_or(0);
 }
 
-fn next_after(schedule: &Schedule, after: Nanos) -> Option<Nanos> {
+fn next_due_after(schedule: &Schedule, after: Nanos) -> Option<Nanos> {
     let timetable = Timetable::parse(&schedule.cron, &schedule.timezone).ok()?;
     timetable.next(after)
 }
@@ -288,13 +290,15 @@ pub fn handle_update(service: &mut Service, before: Option<&Schedule>, now: Nano
             plan_next_run(service, now);
             start(service, now);
         }
-        Some(new) if before.is_none_or(|b| timing(b) != timing(new)) => plan_next_run(service, now),
+        Some(new) if before.is_none_or(|b| timing_settings(b) != timing_settings(new)) => {
+            plan_next_run(service, now)
+        }
         Some(_) => {}
     }
     trim_history(service);
 }
 
-fn timing(schedule: &Schedule) -> (&str, &str, bool) {
+fn timing_settings(schedule: &Schedule) -> (&str, &str, bool) {
     (&schedule.cron, &schedule.timezone, schedule.suspended)
 }
 

@@ -39,7 +39,8 @@ pub(super) use volume_backup::KEEP_MAX;
 pub use volume_backup::{SLOT_BACKUPS_MAX, slot_backups};
 pub(crate) use volumes::{current_volumes, is_singleton, is_tracked, named_volumes};
 pub use volumes::{
-    has_homes, has_local_data, has_volume_per_slot, is_per_slot, varies_by_slot, volume_name_on,
+    has_homes, has_local_data, has_volume_per_slot, is_per_slot, varies_by_slot,
+    volume_name_on_node,
 };
 
 use prost::Message;
@@ -70,8 +71,8 @@ pub fn validate(spec: &ServiceSpec) -> Result<Vec<String>> {
     }
     let _allowance = template::TimeBudget::begin();
     check::dns_name("name", &spec.name)?;
-    check::labels("labels", &spec.labels)?;
-    check::text("kube_workload", spec.kube_workload())?;
+    check::valid_labels("labels", &spec.labels)?;
+    check::valid_text("kube_workload", spec.kube_workload())?;
     check::at_most("replicated.replicas", spec.replicas(), REPLICAS_MAX)?;
     let with_hint = |error: Error| error.hint("specify at least an image");
     let task = check::required("task", spec.task.as_ref()).map_err(with_hint)?;

@@ -47,7 +47,7 @@ pub(super) fn validate(field: &str, mounts: &[Mount]) -> Result<()> {
         let at = format!("{at}.target");
         if let Some(other) = targets.get(&target) {
             let what = format!("duplicate mount point: {target}");
-            return Err(check::conflict(&at, other, what));
+            return Err(check::conflict_error(&at, other, what));
         }
         targets.insert(target, at);
     }
@@ -67,7 +67,7 @@ fn validate_mount(at: &str, mount: &Mount) -> Result<()> {
         let message = "cannot mount over the container's root directory";
         return Err(Error::invalid(target, message));
     }
-    check::text(&source, &mount.source)?;
+    check::valid_text(&source, &mount.source)?;
     placeholder::validate(&source, &mount.source)?;
     match kind {
         MountType::Bind => validate_bind_source(&source, &mount.source)?,
@@ -78,7 +78,7 @@ fn validate_mount(at: &str, mount: &Mount) -> Result<()> {
         }
         MountType::Tmpfs => {}
     }
-    reject_foreign_options(at, kind, mount)
+    reject_mismatched_options(at, kind, mount)
 }
 
 fn validate_bind_source(field: &str, source: &str) -> Result<()> {
@@ -107,7 +107,7 @@ fn validate_volume_source(field: &str, source: &str) -> Result<()> {
 }
 
 /// Fails on options of another type of mount, which must be mistakes.
-fn reject_foreign_options(at: &str, kind: MountType, mount: &Mount) -> Result<()> {
+fn reject_mismatched_options(at: &str, kind: MountType, mount: &Mount) -> Result<()> {
     let bind = [
         ("propagation", !mount.propagation.is_empty()),
         ("non_recursive", mount.non_recursive),
@@ -167,7 +167,7 @@ fn validate_bind_options(at: &str, mount: &Mount) -> Result<()> {
     );
     for (one, other) in [(non, writable), (non, force), (writable, force)] {
         if one.1 && other.1 {
-            return Err(check::contradiction(
+            return Err(check::contradiction_error(
                 &format!("{at}.{}", other.0),
                 &format!("{at}.{}", one.0),
                 "sets a different mode for submounts",
@@ -176,7 +176,7 @@ fn validate_bind_options(at: &str, mount: &Mount) -> Result<()> {
     }
     for (name, set) in [writable, force] {
         if set && !mount.read_only {
-            return Err(check::contradiction(
+            return Err(check::contradiction_error(
                 &format!("{at}.{name}"),
                 &format!("{at}.read_only"),
                 "requires a read-only mount",
@@ -184,7 +184,7 @@ fn validate_bind_options(at: &str, mount: &Mount) -> Result<()> {
         }
     }
     if force.1 && !["", "rprivate"].contains(&mount.propagation.as_str()) {
-        return Err(check::contradiction(
+        return Err(check::contradiction_error(
             &format!("{at}.read_only_force_recursive"),
             &format!("{at}.propagation"),
             "requires rprivate propagation",
@@ -212,14 +212,14 @@ fn validate_volume_options(at: &str, mount: &Mount) -> Result<()> {
     }
     let driver = format!("{at}.volume_driver");
     if !mount.volume_driver.is_empty() {
-        check::word(&driver, &mount.volume_driver)?;
+        check::no_whitespace(&driver, &mount.volume_driver)?;
     }
     for (name, values) in [
         ("volume_labels", &mount.volume_labels),
         ("volume_options", &mount.volume_options),
     ] {
         let at = format!("{at}.{name}");
-        check::labels(&at, values)?;
+        check::valid_labels(&at, values)?;
         for (key, value) in values {
             placeholder::validate(&format!("{at}[{key:?}]"), value)?;
         }
@@ -229,13 +229,13 @@ fn validate_volume_options(at: &str, mount: &Mount) -> Result<()> {
         return Ok(());
     }
     let at_subpath = format!("{at}.volume_subpath");
-    check::text(&at_subpath, subpath)?;
+    check::valid_text(&at_subpath, subpath)?;
     if subpath.starts_with('/') || subpath.split('/').any(|part| part == "..") {
         let message = format!("{subpath:?} is not a path inside the volume");
         return Err(Error::invalid(at_subpath, message).hint("use a relative path without .."));
     }
     if mount.source.is_empty() {
-        return Err(check::contradiction(
+        return Err(check::contradiction_error(
             &at_subpath,
             &format!("{at}.source"),
             "requires a named volume, as an anonymous one starts empty for each task",
@@ -260,7 +260,7 @@ fn validate_tmpfs_options(at: &str, mount: &Mount) -> Result<()> {
         return Err(Error::invalid(format!("{at}.tmpfs_mode"), message));
     }
     let field = format!("{at}.tmpfs_options");
-    check::text(&field, &mount.tmpfs_options)?;
+    check::valid_text(&field, &mount.tmpfs_options)?;
     for option in mount.tmpfs_options.split(',').filter(|o| !o.is_empty()) {
         let known = match option.split_once('=') {
             None => TMPFS_FLAGS.contains(&option),

@@ -29,12 +29,12 @@ fn validate_max_unavailable(spec: &ServiceSpec) -> Result<()> {
     check::at_most(field, most, REPLICAS_MAX)?;
     if let Some(mode) = non_replicated_mode(spec) {
         let what = "controls how the service's tasks leave a node";
-        return Err(check::conflict(field, mode, what));
+        return Err(check::conflict_error(field, mode, what));
     }
     let order = spec.update.map_or(UpdateOrder::StopFirst, |u| u.order());
     if most == 0 && order == UpdateOrder::StopFirst {
         let what = "is 0, so no task may stop before its replacement runs";
-        return Err(check::contradiction(field, "update.order", what)
+        return Err(check::contradiction_error(field, "update.order", what)
             .hint("set update.order to start-first, or allow 1 unavailable task"));
     }
     Ok(())
@@ -46,9 +46,9 @@ fn validate_disconnect(spec: &ServiceSpec) -> Result<()> {
     };
     check::parse_enum::<WhenBack>("disconnect.when_back", policy.when_back)?;
     let after = policy.replace_after_ns.unwrap_or(0);
-    check::duration("disconnect.replace_after_ns", after)?;
+    check::valid_duration("disconnect.replace_after_ns", after)?;
     if policy.never_replace && policy.replace_after_ns.is_some() {
-        return Err(check::conflict(
+        return Err(check::conflict_error(
             "disconnect.replace_after_ns",
             "disconnect.never_replace",
             "controls when tasks on an unreachable node are replaced",
@@ -56,7 +56,7 @@ fn validate_disconnect(spec: &ServiceSpec) -> Result<()> {
     }
     if let Some(mode) = non_replicated_mode(spec) {
         let what = "controls what happens to tasks on an unreachable node";
-        return Err(check::conflict("disconnect", mode, what));
+        return Err(check::conflict_error("disconnect", mode, what));
     }
     Ok(())
 }

@@ -13,14 +13,14 @@ const ALIASES_MAX: usize = 64;
 
 /// Validates network attachments. Whether the networks exist is checked against the state.
 pub(super) fn validate(field: &str, attachments: &[NetworkAttachment]) -> Result<()> {
-    check::count(field, "networks", attachments.len(), ATTACHMENTS_MAX)?;
+    check::max_count(field, "networks", attachments.len(), ATTACHMENTS_MAX)?;
     let mut seen: BTreeMap<&str, String> = BTreeMap::new();
     for (i, attachment) in attachments.iter().enumerate() {
         let at = format!("{field}[{i}]");
         let name = attachment.network.as_str();
-        check::word(&format!("{at}.network"), name)?;
+        check::no_whitespace(&format!("{at}.network"), name)?;
         if let Some(other) = seen.insert(name, at.clone()) {
-            return Err(check::conflict(&at, &other, "refers to this network"));
+            return Err(check::conflict_error(&at, &other, "refers to this network"));
         }
         if matches!(name, "host" | "none") && attachments.len() > 1 {
             return Err(Error::invalid(
@@ -40,7 +40,7 @@ pub(super) fn validate(field: &str, attachments: &[NetworkAttachment]) -> Result
         for (j, alias) in attachment.aliases.iter().enumerate() {
             validate_alias(&format!("{at}.aliases[{j}]"), alias)?;
         }
-        check::labels(&format!("{at}.options"), &attachment.options)?;
+        check::valid_labels(&format!("{at}.options"), &attachment.options)?;
     }
     Ok(())
 }

@@ -34,7 +34,7 @@ pub(super) fn validate(
         CONSTRAINTS_MAX,
     )?;
     if global && wanted.max_replicas != 0 {
-        return Err(check::conflict(
+        return Err(check::conflict_error(
             &format!("{field}.max_replicas"),
             "global",
             "fixes the number of tasks per node",
@@ -42,8 +42,8 @@ pub(super) fn validate(
     }
     for (i, platform) in wanted.platforms.iter().enumerate() {
         let at = format!("{field}.platforms[{i}]");
-        check::text(&format!("{at}.architecture"), &platform.architecture)?;
-        check::text(&format!("{at}.os"), &platform.os)?;
+        check::valid_text(&format!("{at}.architecture"), &platform.architecture)?;
+        check::valid_text(&format!("{at}.os"), &platform.os)?;
     }
     if !(-PRIORITY_MAX..=PRIORITY_MAX).contains(&wanted.priority) {
         let message = format!(
@@ -55,11 +55,11 @@ pub(super) fn validate(
     check::parse_enum::<PlacementStrategy>(&at("strategy"), wanted.strategy)?;
     validate_preferences(&at("spread_over"), &wanted.spread_over, warnings)?;
     validate_affinities(&at("affinities"), &wanted.affinities)?;
-    check_contradictions(field, &wanted.constraints)
+    check_conflicting_constraints(field, &wanted.constraints)
 }
 
 fn check_count(field: &str, count: usize, most: usize) -> Result<()> {
-    check::count(field, "entries", count, most)
+    check::max_count(field, "entries", count, most)
 }
 
 /// Checks spread preferences. Swarm accepts any text and ignores
@@ -72,8 +72,8 @@ fn validate_preferences(
     check_count(field, descriptors.len(), PREFERENCES_MAX)?;
     for (i, descriptor) in descriptors.iter().enumerate() {
         let at = format!("{field}[{i}]");
-        check::text(&at, descriptor)?;
-        if !is_label_key(descriptor) && !is_per_node(descriptor) {
+        check::valid_text(&at, descriptor)?;
+        if !is_label_key(descriptor) && !is_per_node_spread(descriptor) {
             warnings.push(format!(
                 "{at} has no effect: {descriptor:?} is not a node label; use node.labels.NAME or \
                  engine.labels.NAME"
@@ -86,7 +86,7 @@ fn validate_preferences(
 }
 
 /// Whether the preference spreads tasks over single nodes.
-fn is_per_node(text: &str) -> bool {
+fn is_per_node_spread(text: &str) -> bool {
     ["node.hostname", "node.id"].contains(&text.to_ascii_lowercase().as_str())
 }
 
@@ -99,7 +99,7 @@ fn is_label_key(text: &str) -> bool {
 
 /// Checks a label's name, such as `node.labels.zone` or `engine.labels.x`.
 fn validate_label_key(field: &str, text: &str) -> Result<()> {
-    check::text(field, text)?;
+    check::valid_text(field, text)?;
     if is_label_key(text) && !text.chars().any(|c| c.is_whitespace() || c.is_control()) {
         return Ok(());
     }
@@ -124,10 +124,10 @@ fn validate_affinities(field: &str, rules: &[Affinity]) -> Result<()> {
         if let Some((other, away)) = seen.insert(key, (i, rule.away)) {
             let (other, service) = (format!("{field}[{other}]"), &rule.service);
             return Err(if away == rule.away {
-                check::conflict(&at, &other, format!("sets this rule for service {service}"))
+                check::conflict_error(&at, &other, format!("sets this rule for service {service}"))
             } else {
                 let what = format!("sets the opposite rule for service {service}");
-                check::contradiction(&at, &other, &what)
+                check::contradiction_error(&at, &other, &what)
             });
         }
     }
@@ -135,7 +135,7 @@ fn validate_affinities(field: &str, rules: &[Affinity]) -> Result<()> {
 }
 
 /// Validates generic resources, which a task has exclusively.
-pub(super) fn validate_generic(task: &TaskSpec) -> Result<()> {
+pub(super) fn validate_generic_resources(task: &TaskSpec) -> Result<()> {
     let field = "task.generic_resources";
     check_count(field, task.generic_resources.len(), GENERIC_MAX)?;
     let mut kinds = BTreeSet::new();
@@ -165,7 +165,7 @@ pub(super) fn validate_generic(task: &TaskSpec) -> Result<()> {
     };
     if kinds.iter().any(|kind| *kind == GPU_KIND) {
         let what = format!("requests resources of kind {GPU_KIND}");
-        return Err(check::conflict("task.gpus", field, what));
+        return Err(check::conflict_error("task.gpus", field, what));
     }
     self::validate_gpus("task.gpus", gpus)
 }
@@ -176,7 +176,7 @@ fn validate_resource_names(field: &str, wanted: &GenericResource) -> Result<()> 
     check_count(&at, wanted.names.len(), GENERIC_MAX)?;
     for (i, name) in wanted.names.iter().enumerate() {
         let at = format!("{at}[{i}]");
-        check::word(&at, name)?;
+        check::no_whitespace(&at, name)?;
         if wanted.names.iter().take(i).any(|other| other == name) {
             return Err(Error::invalid(at, format!("{name} is listed twice")));
         }
@@ -197,7 +197,7 @@ fn validate_gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
         return Err(Error::invalid(format!("{field}.count"), message).hint(hint));
     }
     if wanted.count != 0 {
-        return Err(check::conflict(
+        return Err(check::conflict_error(
             &format!("{field}.count"),
             &format!("{field}.ids"),
             "selects the GPUs",
@@ -206,7 +206,7 @@ fn validate_gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
     check_count(&format!("{field}.ids"), wanted.ids.len(), 64)?;
     for (i, id) in wanted.ids.iter().enumerate() {
         let at = format!("{field}.ids[{i}]");
-        check::word(&at, id)?;
+        check::no_whitespace(&at, id)?;
         if wanted.ids.iter().take(i).any(|other| other == id) {
             return Err(Error::invalid(at, format!("{id} is listed twice")).hint(hint));
         }
@@ -230,7 +230,7 @@ fn validate_resource_kind(field: &str, text: &str) -> Result<()> {
 
 /// Fails on two constraints that no node can meet together. Skips addresses, whose ranges may
 /// overlap.
-fn check_contradictions(field: &str, constraints: &[String]) -> Result<()> {
+fn check_conflicting_constraints(field: &str, constraints: &[String]) -> Result<()> {
     let mut equal: BTreeMap<String, (String, String)> = BTreeMap::new();
     let parts = |text: &str| {
         let (key, value) = text.split_once("==")?;
@@ -254,7 +254,7 @@ fn check_contradictions(field: &str, constraints: &[String]) -> Result<()> {
             && *wanted != value
         {
             let what = format!("requires {key} to be {value:?}, so it cannot also be {wanted:?}");
-            return Err(check::contradiction(&at, other, &what));
+            return Err(check::contradiction_error(&at, other, &what));
         }
         equal.insert(key, (at, value));
     }
@@ -340,7 +340,7 @@ mod tests {
     #[test]
     fn an_invalid_generic_resource_is_reported() {
         let with = |resources: &[(&str, i64, &[&str])]| {
-            validate_generic(&TaskSpec {
+            validate_generic_resources(&TaskSpec {
                 generic_resources: resources
                     .iter()
                     .map(|(kind, count, names)| GenericResource {
@@ -377,7 +377,7 @@ mod tests {
     #[test]
     fn gpus_are_a_count_or_ids() {
         let with = |count, ids: &[&str]| {
-            validate_generic(&TaskSpec {
+            validate_generic_resources(&TaskSpec {
                 gpus: Some(GpuRequest {
                     count,
                     ids: ids.iter().map(|i| (*i).to_owned()).collect(),
@@ -405,6 +405,6 @@ mod tests {
             }),
             ..TaskSpec::default()
         };
-        assert_eq!(refused(validate_generic(&both)), "task.gpus");
+        assert_eq!(refused(validate_generic_resources(&both)), "task.gpus");
     }
 }

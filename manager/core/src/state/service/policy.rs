@@ -5,7 +5,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::placement::{validate, validate_generic};
+use super::placement::{validate, validate_generic_resources};
 use super::rollout;
 use crate::state::check;
 
@@ -34,7 +34,7 @@ pub(super) fn validate_task(
     if let Some(wanted) = &task.placement {
         validate("task.placement", wanted, global, warnings)?;
     }
-    validate_generic(task)?;
+    validate_generic_resources(task)?;
     if let Some(driver) = &task.log_driver {
         validate_log_driver("task.log_driver", driver)?;
     }
@@ -51,8 +51,8 @@ pub fn validate_log_driver(field: &str, driver: &LogDriver) -> Result<()> {
         return Err(Error::invalid(name, "is required when log options are set")
             .hint("specify the driver that the options are for"));
     }
-    check::word(&name, &driver.name)?;
-    check::labels(&format!("{field}.options"), &driver.options)
+    check::no_whitespace(&name, &driver.name)?;
+    check::valid_labels(&format!("{field}.options"), &driver.options)
 }
 
 /// Validates the resources of one container.
@@ -104,7 +104,7 @@ fn validate_swap(field: &str, limits: &ResourceLimits) -> Result<()> {
             return Err(Error::invalid(at, message));
         }
         if limits.memory_bytes == 0 {
-            return Err(check::contradiction(
+            return Err(check::contradiction_error(
                 &at,
                 &format!("{field}.memory_bytes"),
                 "requires a memory limit",
@@ -161,8 +161,8 @@ fn validate_memory(field: &str, value: i64) -> Result<()> {
 
 fn validate_restart(field: &str, policy: &RestartPolicy) -> Result<()> {
     check::parse_enum::<RestartCondition>(&format!("{field}.condition"), policy.condition)?;
-    check::duration(&format!("{field}.delay_ns"), policy.delay_ns.unwrap_or(0))?;
-    check::duration(&format!("{field}.window_ns"), policy.window_ns)?;
+    check::valid_duration(&format!("{field}.delay_ns"), policy.delay_ns.unwrap_or(0))?;
+    check::valid_duration(&format!("{field}.window_ns"), policy.window_ns)?;
     rollout::validate_restart_delays(field, policy)?;
     let at = format!("{field}.max_attempts");
     check::at_most(&at, policy.max_attempts, RESTART_ATTEMPTS_MAX)

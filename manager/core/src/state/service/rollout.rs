@@ -18,10 +18,10 @@ pub(super) fn validate_update(field: &str, config: &UpdateConfig) -> Result<()> 
     let at = |name: &str| format!("{field}.{name}");
     check::parse_enum::<FailureAction>(&at("failure_action"), config.failure_action)?;
     check::parse_enum::<UpdateOrder>(&at("order"), config.order)?;
-    check::duration(&at("delay_ns"), config.delay_ns)?;
-    check::duration(&at("monitor_ns"), config.monitor_ns.unwrap_or(0))?;
+    check::valid_duration(&at("delay_ns"), config.delay_ns)?;
+    check::valid_duration(&at("monitor_ns"), config.monitor_ns.unwrap_or(0))?;
     let deadline_ns = config.progress_deadline_ns.unwrap_or(0);
-    check::duration(&at("progress_deadline_ns"), deadline_ns)?;
+    check::valid_duration(&at("progress_deadline_ns"), deadline_ns)?;
     // Also refuses NaN, which is outside every range.
     if !(0.0..=1.0).contains(&config.max_failure_ratio) {
         return Err(Error::invalid(
@@ -62,7 +62,7 @@ pub(super) fn validate_restart_delays(field: &str, policy: &RestartPolicy) -> Re
         return Ok(());
     };
     let at = format!("{field}.max_delay_ns");
-    check::duration(&at, max)?;
+    check::valid_duration(&at, max)?;
     let delay = policy.delay_ns.unwrap_or(RESTART_DELAY_NS_DEFAULT);
     if max < delay {
         let message = format!(
@@ -78,7 +78,7 @@ pub(super) fn validate_restart_delays(field: &str, policy: &RestartPolicy) -> Re
 
 pub(super) fn validate_drain_period(field: &str, container: &ContainerSpec) -> Result<()> {
     let at = format!("{field}.drain_period_ns");
-    check::duration(&at, container.drain_period_ns)?;
+    check::valid_duration(&at, container.drain_period_ns)?;
     if container.drain_period_ns > DRAIN_PERIOD_NS_MAX {
         let message = format!(
             "is {}; at most {} are allowed",
@@ -97,11 +97,11 @@ pub(super) fn collect_warnings(
     warnings: &mut Vec<String>,
 ) {
     if let Some(health) = container.health.as_ref().filter(|_| !spec.is_job()) {
-        warn_about_health(spec, health, warnings);
+        warn_about_health_timing(spec, health, warnings);
     }
     for (name, config) in [("update", &spec.update), ("rollback", &spec.rollback)] {
         if let Some(config) = config {
-            warn_about_order(name, config, spec, warnings);
+            warn_about_start_first(name, config, spec, warnings);
         }
     }
     if spec.update.is_some_and(|u| u.auto_promote && u.canary == 0) {
@@ -112,8 +112,8 @@ pub(super) fn collect_warnings(
 /// Warns if a monitor period that was set is too short for the health check. Monitoring
 /// starts once a task is healthy, so the period must cover the time that the check takes to
 /// find it unhealthy again.
-fn warn_about_health(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Vec<String>) {
-    let Some((interval, retries)) = health.probes() else {
+fn warn_about_health_timing(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Vec<String>) {
+    let Some((interval, retries)) = health.interval_and_retries() else {
         return;
     };
     let needs = interval.saturating_mul(retries);
@@ -146,7 +146,7 @@ fn warn_about_health(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Ve
 }
 
 /// Warns about start-first updates if the old and new task cannot run side by side.
-fn warn_about_order(
+fn warn_about_start_first(
     name: &str,
     config: &UpdateConfig,
     spec: &ServiceSpec,

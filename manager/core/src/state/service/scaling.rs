@@ -35,29 +35,29 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
     if !matches!(spec.mode, Some(Mode::Replicated(_)) | None) {
         let what = "determines the number of replicas";
         let hint = format!("a {} service cannot be autoscaled", spec.mode_word());
-        return Err(check::conflict("scaling", "mode", what).hint(hint));
+        return Err(check::conflict_error("scaling", "mode", what).hint(hint));
     }
     validate_bounds(scaling)?;
     validate_metrics(scaling, spec)?;
-    check::duration("scaling.window_ns", scaling.window_ns.unwrap_or(0))?;
+    check::valid_duration("scaling.window_ns", scaling.window_ns.unwrap_or(0))?;
     if scaling.window_ns.unwrap_or(0) > WINDOW_NS_MAX {
         let message = "must be at most one day";
         return Err(Error::invalid("scaling.window_ns", message));
     }
     validate_scale_to_zero(scaling, spec)?;
-    validate_peaks(scaling)
+    validate_peak_schedules(scaling)
 }
 
 /// Validates the settings for scaling to zero and back.
 fn validate_scale_to_zero(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
     let idle_ns = scaling.idle_ns.unwrap_or(IDLE_NS_MIN);
-    check::duration("scaling.idle_ns", idle_ns)?;
+    check::valid_duration("scaling.idle_ns", idle_ns)?;
     if idle_ns < IDLE_NS_MIN {
         let message = "must be at least 20 s, so that connections have time to be counted";
         return Err(Error::invalid("scaling.idle_ns", message));
     }
     let timeout_ns = scaling.wake_timeout_ns;
-    check::duration("scaling.wake_timeout_ns", timeout_ns.unwrap_or(0))?;
+    check::valid_duration("scaling.wake_timeout_ns", timeout_ns.unwrap_or(0))?;
     if timeout_ns == Some(0) || timeout_ns.unwrap_or(0) > WAKE_TIMEOUT_NS_MAX {
         let message = "must be above 0 and at most ten minutes";
         return Err(Error::invalid("scaling.wake_timeout_ns", message));
@@ -147,7 +147,7 @@ fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
         }
         if !measure.ca.is_empty() && measure.url.starts_with("http://") {
             let what = "determines whether https is used";
-            return Err(check::conflict(&field("ca"), &field("url"), what));
+            return Err(check::conflict_error(&field("ca"), &field("url"), what));
         }
         if !measure.user.is_empty() && measure.secret.is_empty() {
             return Err(Error::invalid(field("user"), "has no password")
@@ -158,7 +158,7 @@ fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
             ("user", &measure.user),
             ("secret", &measure.secret),
         ] {
-            check::text(&field(name), text)?;
+            check::valid_text(&field(name), text)?;
         }
         if measure.query.trim().is_empty() || measure.query.len() > QUERY_BYTES_MAX {
             let message = format!("is empty or longer than {QUERY_BYTES_MAX} bytes");
@@ -181,8 +181,8 @@ fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
     Ok(())
 }
 
-fn validate_peaks(scaling: &Scaling) -> Result<()> {
-    check::count("scaling.peaks", "entries", scaling.peaks.len(), PEAKS_MAX)?;
+fn validate_peak_schedules(scaling: &Scaling) -> Result<()> {
+    check::max_count("scaling.peaks", "entries", scaling.peaks.len(), PEAKS_MAX)?;
     for (i, peak) in scaling.peaks.iter().enumerate() {
         let field = format!("scaling.peaks[{i}]");
         job::parse_timetable(&field, &peak.cron, &peak.timezone)?;

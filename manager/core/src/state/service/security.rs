@@ -106,14 +106,14 @@ pub(super) fn validate(
         validate_privileges(&at("privileges"), privileges)?;
     }
     if spec.privileged {
-        check_contradictions(field, spec)?;
+        check_privileged_conflicts(field, spec)?;
     }
     Ok(())
 }
 
 /// Fails on a privileged container with security restrictions.
 /// Privileged mode disables them, so one of the two is a mistake.
-fn check_contradictions(field: &str, spec: &ContainerSpec) -> Result<()> {
+fn check_privileged_conflicts(field: &str, spec: &ContainerSpec) -> Result<()> {
     let privileges = spec.privileges.clone().unwrap_or_default();
     let profile = privileges
         .seccomp
@@ -128,7 +128,7 @@ fn check_contradictions(field: &str, spec: &ContainerSpec) -> Result<()> {
         ("privileges.selinux", label),
     ] {
         if set {
-            return Err(check::contradiction(
+            return Err(check::contradiction_error(
                 &format!("{field}.{name}"),
                 &format!("{field}.privileged"),
                 "cannot restrict a privileged container",
@@ -168,7 +168,7 @@ fn validate_capabilities(field: &str, spec: &ContainerSpec) -> Result<()> {
             if list == "cap_add" {
                 added.insert(full, at);
             } else if let Some(other) = added.get(&full) {
-                return Err(check::conflict(&at, other, format!("names {full}")));
+                return Err(check::conflict_error(&at, other, format!("names {full}")));
             }
         }
     }
@@ -180,7 +180,7 @@ fn validate_sysctls(
     sysctls: &BTreeMap<String, String>,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    check::labels(field, sysctls)?;
+    check::valid_labels(field, sysctls)?;
     for key in sysctls.keys() {
         let at = format!("{field}[{key:?}]");
         let is_allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'/');
@@ -226,7 +226,7 @@ fn validate_ulimits(field: &str, ulimits: &[Ulimit]) -> Result<()> {
         }
         if let Some(other) = named.get(ulimit.name.as_str()) {
             let what = format!("limits {}", ulimit.name);
-            return Err(check::conflict(&at, other, what));
+            return Err(check::conflict_error(&at, other, what));
         }
         named.insert(&ulimit.name, at);
     }
@@ -234,7 +234,7 @@ fn validate_ulimits(field: &str, ulimits: &[Ulimit]) -> Result<()> {
 }
 
 fn validate_devices(field: &str, devices: &[Device]) -> Result<()> {
-    check::count(field, "entries", devices.len(), DEVICES_MAX)?;
+    check::max_count(field, "entries", devices.len(), DEVICES_MAX)?;
     let mut targets: BTreeMap<String, String> = BTreeMap::new();
     for (i, device) in devices.iter().enumerate() {
         let at = format!("{field}[{i}]");
@@ -255,7 +255,7 @@ fn validate_devices(field: &str, devices: &[Device]) -> Result<()> {
             device_path(&at, device)?
         };
         if let Some(other) = targets.get(&target) {
-            return Err(check::conflict(&at, other, format!("is {target}")));
+            return Err(check::conflict_error(&at, other, format!("is {target}")));
         }
         targets.insert(target, at);
     }
@@ -341,9 +341,9 @@ fn validate_privileges(field: &str, privileges: &Privileges) -> Result<()> {
             continue;
         }
         let at = format!("{field}.selinux.{name}");
-        check::word(&at, value)?;
+        check::no_whitespace(&at, value)?;
         if label.disable {
-            return Err(check::contradiction(
+            return Err(check::contradiction_error(
                 &at,
                 &format!("{field}.selinux.disable"),
                 "cannot be set when labelling is disabled",
@@ -359,13 +359,13 @@ fn validate_seccomp_profile(field: &str, mode: seccomp::Mode, profile: &[u8]) ->
         if profile.is_empty() {
             return Ok(());
         }
-        return Err(check::contradiction(
+        return Err(check::contradiction_error(
             &at,
             &format!("{field}.seccomp.mode"),
             "requires mode custom",
         ));
     }
-    check::count(&at, "bytes", profile.len(), SECCOMP_BYTES_MAX)?;
+    check::max_count(&at, "bytes", profile.len(), SECCOMP_BYTES_MAX)?;
     let is_object =
         serde_json::from_slice::<serde_json::Value>(profile).is_ok_and(|value| value.is_object());
     if is_object {

@@ -18,7 +18,7 @@ pub fn is_asleep(service: &Service) -> bool {
 }
 
 /// Whether the service's tasks get no new connections, because it is about to sleep.
-pub fn is_closing(service: &Service) -> bool {
+pub fn is_about_to_sleep(service: &Service) -> bool {
     let is_marked = service.sleep.as_ref().is_some_and(|sleep| sleep.closing);
     is_marked && holds_connections(service) && service.replicas() > 0
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::v1::{MountType, ServiceSpec};
 use skep_proto::{Error, Result};
 
-use super::job::{canonical_time, parse_timetable};
+use super::job::{canonicalize_cron, parse_timetable};
 use super::volumes::{has_stable_name, is_ephemeral};
 use crate::state::check;
 
@@ -24,7 +24,7 @@ pub fn slot_backups(spec: &ServiceSpec) -> usize {
 
 pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
     let count = spec.volume_backups.len();
-    check::count("volume_backups", "entries", count, SCHEDULES_MAX)?;
+    check::max_count("volume_backups", "entries", count, SCHEDULES_MAX)?;
     let mut mounts = BTreeMap::new();
     let all = spec.containers().flat_map(|container| &container.mounts);
     for mount in all.filter(|mount| mount.r#type() == MountType::Volume) {
@@ -56,15 +56,15 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
             let message = format!("must be between 1 and {KEEP_MAX}, got {keep}");
             return Err(Error::invalid(format!("{field}.keep"), message));
         }
-        check::text(&format!("{field}.before"), &backup.before)?;
-        check::text(&format!("{field}.after"), &backup.after)?;
+        check::valid_text(&format!("{field}.before"), &backup.before)?;
+        check::valid_text(&format!("{field}.after"), &backup.after)?;
     }
     Ok(())
 }
 
-pub(super) fn canonical(spec: &mut ServiceSpec) {
+pub(super) fn canonicalize(spec: &mut ServiceSpec) {
     for backup in &mut spec.volume_backups {
-        canonical_time(&mut backup.cron, &mut backup.timezone);
+        canonicalize_cron(&mut backup.cron, &mut backup.timezone);
     }
     spec.volume_backups.sort_by(|a, b| a.volume.cmp(&b.volume));
 }
@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn equivalent_schedules_are_stored_identically() {
         let mut spec = spec(&["db"], "db");
-        canonical(&mut spec);
+        canonicalize(&mut spec);
         let stored = &spec.volume_backups[0];
         assert_eq!(stored.cron, "0 4 * * *");
         assert_eq!(stored.timezone, "Europe/Berlin");

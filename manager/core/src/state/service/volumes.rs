@@ -57,7 +57,12 @@ pub(super) fn has_stable_name(source: &str) -> bool {
 
 /// Returns the name that the volume of a mount with this source has for a slot on a node; `None` if
 /// each task has another one. Slot 0 is that of a global service.
-pub fn volume_name_on(service: &Service, slot: u64, node: &Node, source: &str) -> Option<String> {
+pub fn volume_name_on_node(
+    service: &Service,
+    slot: u64,
+    node: &Node,
+    source: &str,
+) -> Option<String> {
     if !template::has_placeholder(source) {
         return Some(source.to_owned());
     }
@@ -110,7 +115,7 @@ pub(crate) fn named_volumes<'a>(
         // The slot of a global service is its node.
         .filter(move |mount| is_tracked(mount) && (slot != 0 || !varies_by_slot(&mount.source)))
         .filter_map(move |mount| {
-            let name = volume_name_on(service, slot, &Node::default(), &mount.source)?;
+            let name = volume_name_on_node(service, slot, &Node::default(), &mount.source)?;
             (1..=NAME_BYTES_MAX)
                 .contains(&name.len())
                 .then_some((name, mount))

@@ -107,7 +107,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                     Ok(copy_to_container(&client, &from, &reference, &path).await?)
                 }
                 CopyPath::Stdio | CopyPath::Container { .. } => {
-                    Ok(unpack_stdin(&client, &reference, &path).await?)
+                    Ok(copy_stdin_to_container(&client, &reference, &path).await?)
                 }
             }
         }
@@ -130,7 +130,11 @@ impl PathStat {
 
 /// Returns the reference to the container that answered, and the path's information if the path
 /// exists.
-async fn stat(client: &Client, reference: &str, path: &str) -> Result<(String, Option<PathStat>)> {
+async fn stat_container_path(
+    client: &Client,
+    reference: &str,
+    path: &str,
+) -> Result<(String, Option<PathStat>)> {
     let files = ReadFiles {
         path: path.to_owned(),
         stat: true,
@@ -203,7 +207,7 @@ async fn copy_to_container(
     let found = std::fs::symlink_metadata(from).map_err(unreadable)?;
     let own = from.canonicalize().map_err(unreadable)?;
     let own = own.file_name().map(OsString::from).unwrap_or_default();
-    let (task, there) = stat(client, reference, path).await?;
+    let (task, there) = stat_container_path(client, reference, path).await?;
     let (folder, name) = match there {
         Some(stat) if stat.is_folder() => (path.to_owned(), own),
         Some(_) if found.is_dir() => {
@@ -237,14 +241,14 @@ async fn copy_to_container(
     run_transfer(line, carry).await
 }
 
-async fn unpack_stdin(client: &Client, reference: &str, path: &str) -> Result<()> {
+async fn copy_stdin_to_container(client: &Client, reference: &str, path: &str) -> Result<()> {
     let files = WriteFiles {
         path: path.to_owned(),
     };
     let line = client.reach(reference, What::WriteFiles(files)).await?;
     let to = line.to.clone();
     let carry = async move {
-        to.forward(tokio::io::stdin()).await;
+        to.forward_input(tokio::io::stdin()).await;
         Ok(())
     };
     run_transfer(line, carry).await

@@ -6,7 +6,7 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateService, RemoveService, ServiceSpec, VolumeKind};
 
 use super::super::super::claims::{CLAIM, TEMPLATE};
-use super::super::super::convert::convert;
+use super::super::super::convert::convert_workload;
 use super::super::super::state::State;
 use super::super::super::stored::{self, OBJECT, Record};
 use super::deployment;
@@ -70,10 +70,10 @@ async fn earlier(swarm: &Swarm, object: &Value, source: &str) {
         ..Record::default()
     };
     if object["kind"] == CLAIM {
-        stored::save(client, &record, None).await.unwrap();
+        stored::save_object(client, &record, None).await.unwrap();
         return;
     }
-    let mut spec = convert("shop", object, &[]).unwrap().spec;
+    let mut spec = convert_workload("shop", object, &[]).unwrap().spec;
     spec.labels.insert(OBJECT.to_owned(), record.serialize());
     let task = spec.task.as_mut().unwrap();
     task.networks.clear();
@@ -136,7 +136,7 @@ async fn claims_outlive_their_stateful_set_and_its_pods() {
     let volumes = ["shop_db-data-1", "shop_db-data-2"];
     assert_eq!(remaining(&swarm, volumes).await, [false, true]);
     delete(&swarm, CLAIMS, "data-db-1").await;
-    let stored = stored::list(swarm.router.client(), Some(TEMPLATE), None).await;
+    let stored = stored::list_objects(swarm.router.client(), Some(TEMPLATE), None).await;
     assert_eq!(stored.unwrap(), []);
 }
 
@@ -298,7 +298,7 @@ async fn a_stored_claim_cannot_name_the_volume_of_another() {
         volumes: [(String::new(), "bank_data".to_owned())].into(),
         ..Record::default()
     };
-    let saved = stored::save(swarm.router.client(), &record, None).await;
+    let saved = stored::save_object(swarm.router.client(), &record, None).await;
     saved.unwrap();
     assert_eq!(listed(&swarm, "").await, ["data Bound shop_data"]);
 }

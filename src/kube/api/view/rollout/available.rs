@@ -20,7 +20,7 @@ const LEAST: &str = "minReadySeconds";
 const SETTLE_NS_MAX: i64 = UPDATE_MONITOR_NS_DEFAULT;
 
 /// Returns how many of these tasks have been ready for long enough.
-pub(in super::super) fn count_stable<'t>(
+pub(in super::super) fn count_stable_tasks<'t>(
     workload: &Workload<'_>,
     state: &State,
     tasks: impl Iterator<Item = &'t Task>,
@@ -30,10 +30,10 @@ pub(in super::super) fn count_stable<'t>(
     tasks.filter(is_proven).count()
 }
 
-/// Returns how many of the [`count_stable`] tasks are not available yet, because the update that made them may
+/// Returns how many of the [`count_stable_tasks`] tasks are not available yet, because the update that made them may
 /// still fail. While it waits for somebody or goes back, clients have to wait as well: if all tasks are new,
 /// at least one is not available.
-pub(in super::super) fn count_monitored(workload: &Workload<'_>, state: &State) -> usize {
+pub(in super::super) fn count_monitored_tasks(workload: &Workload<'_>, state: &State) -> usize {
     let service = workload.service;
     let Some(update) = active_update(service) else {
         return 0;
@@ -41,12 +41,12 @@ pub(in super::super) fn count_monitored(workload: &Workload<'_>, state: &State) 
     let live = || workload.tasks(state).iter().filter(|task| task.is_live());
     let new = live().filter(|task| task.template_version == service.template_version);
     if update.state() == Update::Updating {
-        let settle_ns = settle_ns(workload);
+        let settle_ns = stabilization_period_ns(workload);
         let is_fresh =
             |task: &&Task| ready_since(task).saturating_add(settle_ns) > state.read_at_ns;
-        return count_stable(workload, state, new.filter(is_fresh));
+        return count_stable_tasks(workload, state, new.filter(is_fresh));
     }
-    let new = count_stable(workload, state, new);
+    let new = count_stable_tasks(workload, state, new);
     let through = usize::try_from(update.done).unwrap_or(usize::MAX);
     let seems_over = new > 0 && new == live().count();
     new.saturating_sub(through).max(usize::from(seems_over))
@@ -71,11 +71,12 @@ pub(in super::super) fn next_available_at(kind: &str, state: &State) -> Option<i
         let mut tasks = state.tasks.get(service.id()).into_iter().flatten();
         workload.is_some_and(|workload| workload.contains(LEAST))
             || active_update(service).is_some()
-            || tasks.any(follows_failure)
+            || tasks.any(replaces_failed_task)
     };
     let waiting = state.services.iter().filter(may_wait);
     let next = waiting.map(Workload::from_service).filter_map(|workload| {
-        let settle_ns = active_update(workload.service).map_or(0, |_| settle_ns(&workload));
+        let settle_ns =
+            active_update(workload.service).map_or(0, |_| stabilization_period_ns(&workload));
         let tasks = workload.tasks(state).iter();
         let at = tasks.filter_map(|task| {
             let settled_at = ready_since(task).saturating_add(settle_ns);
@@ -91,8 +92,8 @@ fn stable_at(workload: &Workload<'_>, task: &Task) -> Option<i64> {
     if !task.is_live() || task.state() != TaskState::Running {
         return None;
     }
-    let takes = if follows_failure(task) {
-        settle_ns(workload)
+    let takes = if replaces_failed_task(task) {
+        stabilization_period_ns(workload)
     } else {
         min_ready_ns(workload)
     };
@@ -116,21 +117,21 @@ fn min_ready_ns(workload: &Workload<'_>) -> i64 {
 }
 
 /// Returns for how long a new task that may fail has to be ready.
-fn settle_ns(workload: &Workload<'_>) -> i64 {
+fn stabilization_period_ns(workload: &Workload<'_>) -> i64 {
     match min_ready_ns(workload) {
-        0 => monitor_ns(workload.service).min(SETTLE_NS_MAX),
+        0 => update_monitor_period_ns(workload.service).min(SETTLE_NS_MAX),
         least => least,
     }
 }
 
 /// Whether a task replaced one that had failed, and may fail for the same reason.
-fn follows_failure(task: &Task) -> bool {
+fn replaces_failed_task(task: &Task) -> bool {
     let restarts = task.restarts.as_ref();
     restarts.is_some_and(|restarts| restarts.in_a_row > 0)
 }
 
 /// Returns for how long an update of the service watches each new task.
-fn monitor_ns(service: &Service) -> i64 {
+fn update_monitor_period_ns(service: &Service) -> i64 {
     let update = service.spec.as_ref().and_then(|spec| spec.update);
     let monitor = update.and_then(|update| update.monitor_ns);
     let monitor = monitor.filter(|ns| *ns > 0);

@@ -31,10 +31,10 @@ struct RelatedWorkloads<'a> {
 pub(super) fn fill_status(kind: &str, objects: &mut [Value], state: &State) {
     let status: fn(&Value, &RelatedWorkloads<'_>) -> Value = match kind {
         "HorizontalPodAutoscaler" => autoscaler_status,
-        "PodDisruptionBudget" => budget_status,
+        "PodDisruptionBudget" => disruption_budget_status,
         quota::KIND => |object, around| {
             let usage = around.state.grants.get(text(object, "/metadata/namespace"));
-            usage.map_or_else(|| json!({}), |usage| quota::status(object, usage))
+            usage.map_or_else(|| json!({}), |usage| quota::quota_status(object, usage))
         },
         _ => return,
     };
@@ -111,7 +111,7 @@ fn average_utilization(metric: &str, load: &LoadPoint, task: Option<&TaskSpec>) 
 }
 
 /// A budget allows as many disruptions as its services still let Skep cause.
-fn budget_status(budget: &Value, around: &RelatedWorkloads<'_>) -> Value {
+fn disruption_budget_status(budget: &Value, around: &RelatedWorkloads<'_>) -> Value {
     let selector = Labels::from_label_selector(value_at(budget, "/spec/selector"));
     let space = text(budget, "/metadata/namespace");
     let (mut expected, mut healthy, mut desired, mut allowed) = (0, 0, 0, 0);

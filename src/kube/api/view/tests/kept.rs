@@ -5,7 +5,7 @@ use skep_proto::v1::{
 };
 
 use super::super::super::claims::Volumes;
-use super::super::super::convert::convert;
+use super::super::super::convert::convert_workload;
 use super::*;
 
 /// Returns a swarm with a Deployment of two tasks, one of them ready, and a kept object.
@@ -55,7 +55,7 @@ fn a_claim_names_its_volume() {
     pod["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "own"}}]);
     pod["containers"][0]["volumeMounts"] = json!([{"name": "v", "mountPath": "/v"}]);
     for space in ["shop", "default"] {
-        let made = convert(space, &web, &[]).unwrap().spec;
+        let made = convert_workload(space, &web, &[]).unwrap().spec;
         let mounts = &made.container().unwrap().mounts;
         assert_eq!(mounts[0].source, format!("{space}_own"));
     }

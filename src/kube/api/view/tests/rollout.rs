@@ -44,7 +44,7 @@ fn failed_rollout_reports_its_reason() {
         let service = updated("Deployment", now, message, failure);
         let wanted = ["False", "ProgressDeadlineExceeded", message];
         assert_eq!(progress(&service, &fine), wanted);
-        let events = objects("Event", &state(service, Vec::new()), "shop");
+        let events = list_objects("Event", &state(service, Vec::new()), "shop");
         let event = &events[0];
         assert_eq!(
             (&event["type"], &event["message"]),
@@ -196,7 +196,7 @@ fn rollout_waits_for_min_ready_time_not_for_probes() {
         let seen = |seconds: i64| {
             let mut state = state(service.clone(), tasks.to_vec());
             state.read_at_ns = SINCE_NS + seconds * SECOND;
-            let next = Workload::next_change(kind, &state);
+            let next = Workload::next_status_change_at(kind, &state);
             let next = next.map(|at| (at - SINCE_NS) / SECOND);
             (outcome(&one(kind, &state)), next)
         };
@@ -219,7 +219,7 @@ fn a_pod_is_available_when_it_has_been_ready_for_long_enough() {
     let available = |service: &Service, task: &Task, seconds: i64| {
         let mut state = state(service.clone(), vec![task.clone()]);
         state.read_at_ns = SINCE_NS + seconds * SECOND;
-        let next = Workload::next_change("Deployment", &state);
+        let next = Workload::next_status_change_at("Deployment", &state);
         let next = next.map(|at| (at - SINCE_NS) / SECOND);
         let seen = one("Deployment", &state);
         (seen["status"]["availableReplicas"].as_u64().unwrap(), next)

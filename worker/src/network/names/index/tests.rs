@@ -101,7 +101,7 @@ fn from(network: &'static str, addr: &str) -> QuerySource<'static> {
 
 /// Looks up a name; "-": no ready task; "?": unknown.
 fn ask(index: &NameIndex, asker: QuerySource<'_>, name: &str) -> String {
-    let Some(mut found) = index.find(asker, name) else {
+    let Some(mut found) = index.find_addrs(asker, name) else {
         return "?".into();
     };
     found.sort();

@@ -10,7 +10,7 @@ use skep_proto::v1::{
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::files::Files;
+use crate::files::SecretsAndConfigs;
 use crate::runtime::simulated::{Behaviour, Simulated};
 use crate::runtime::{Owner, Phase};
 use crate::store::Store;
@@ -33,7 +33,7 @@ impl Host {
         let (store, restored, _) = Store::open(folder.path()).unwrap();
         let (store, board) = (Arc::new(store), Arc::new(StatusBoard::default()));
         let files = folder.path().join("files");
-        let files = Files::new(files, Owner::default(), &BTreeSet::new());
+        let files = SecretsAndConfigs::new(files, Owner::default(), &BTreeSet::new());
         let (tasks, handle, _) = TaskLoop::new(
             Arc::new(engine.clone()),
             board.clone(),
@@ -65,7 +65,7 @@ impl Host {
             put: vec![task(desired, generation)],
             ..Assignments::default()
         };
-        assert!(self.tasks.assign(change, Vec::new()).await);
+        assert!(self.tasks.apply_assignments(change, Vec::new()).await);
     }
 
     fn status(&self) -> TaskStatus {
@@ -152,7 +152,7 @@ async fn multi_container_task_completes_its_lifecycle() {
     })
     .await;
     assert_eq!(host.engine.created(), 3);
-    let (container, state) = host.board.container("t/proxy").unwrap();
+    let (container, state) = host.board.container_and_state("t/proxy").unwrap();
     assert!(!container.is_empty() && state == TaskState::Running);
 
     host.put(TaskState::Remove, 2).await;
@@ -162,11 +162,11 @@ async fn multi_container_task_completes_its_lifecycle() {
         full: true,
         ..Assignments::default()
     };
-    assert!(host.tasks.assign(none, Vec::new()).await);
+    assert!(host.tasks.apply_assignments(none, Vec::new()).await);
     host.until("it is forgotten", |_| host.board.all_reports().is_empty())
         .await;
     assert!(host.engine.containers().is_empty());
-    assert!(host.board.container("t/proxy").is_none());
+    assert!(host.board.container_and_state("t/proxy").is_none());
     assert!(host.store.flush(), "nothing of it is left to write");
 }
 
@@ -209,7 +209,7 @@ async fn containers_that_no_task_claims_are_removed_one_by_one() {
         full: true,
         ..Assignments::default()
     };
-    assert!(host.tasks.assign(none, Vec::new()).await);
+    assert!(host.tasks.apply_assignments(none, Vec::new()).await);
     host.until("nothing is left", |_| host.engine.containers().is_empty())
         .await;
 }

@@ -27,8 +27,8 @@ proptest! {
                     wants(s, "GPU", gpus);
                 }
                 over_zones(s);
-                placement(s).priority = priority;
-                placement(s).affinities.clear();
+                placement_mut(s).priority = priority;
+                placement_mut(s).affinities.clear();
                 if apart {
                     affinity(s, "s0", service != 1, "node.labels.zone");
                 }

@@ -71,7 +71,7 @@ fn node(id: &str, number: u32, containers: Vec<AttachedContainer>) -> Node {
 fn each_node_gets_a_share_of_the_container_range() {
     let back = subnet("10.9.0.0/24", "");
     assert_eq!(back.containers, "10.9.0.128/25");
-    let of = |number| node_range(&back, number).map(|part| part.to_string());
+    let of = |number| node_address_range(&back, number).map(|part| part.to_string());
     assert_eq!(of(0), None, "who has yet to come");
     assert_eq!(of(1).unwrap(), "10.9.0.128/29");
     assert_eq!(of(16).unwrap(), "10.9.0.248/29");
@@ -79,7 +79,7 @@ fn each_node_gets_a_share_of_the_container_range() {
     assert_eq!(of(u32::MAX), None);
     let large = subnet("10.9.0.0/20", "");
     assert_eq!(
-        node_range(&large, 128).unwrap().to_string(),
+        node_address_range(&large, 128).unwrap().to_string(),
         "10.9.15.240/28"
     );
     // Nodes get a part of the assignable range only, not of the whole subnet.
@@ -113,7 +113,7 @@ fn node_reports_only_its_own_attachable_addresses() {
             },
         ],
     };
-    let admitted = filter_report(&world, 2, &said).containers;
+    let admitted = sanitize_container_report(&world, 2, &said).containers;
     assert_eq!(admitted, [container("back", "10.9.0.137")]);
 }
 
@@ -156,10 +156,10 @@ proptest! {
         let subnet = subnet(&net.to_string(), &range);
         let room = AddressRange::for_subnet(&subnet).unwrap();
         prop_assert!(room.first <= room.last);
-        prop_assert!(node_range(&subnet, 1).is_some(), "there is one at least");
-        if let Some(part) = node_range(&subnet, one) {
+        prop_assert!(node_address_range(&subnet, 1).is_some(), "there is one at least");
+        if let Some(part) = node_address_range(&subnet, one) {
             prop_assert!(net.contains(&part) && u32::from(part.network()) > room.last);
-            if let Some(other) = self::node_range(&subnet, other).filter(|_| one != other) {
+            if let Some(other) = self::node_address_range(&subnet, other).filter(|_| one != other) {
                 prop_assert!(!part.contains(&other) && !other.contains(&part));
             }
         }

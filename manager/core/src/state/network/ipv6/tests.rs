@@ -111,7 +111,10 @@ fn invalid_subnet_error_names_the_field() {
         gateway: "fd01::1".into(),
         ..subnet("fd00::/64")
     };
-    assert_eq!(canonical("s", &wanted).unwrap_err().field, "s.gateway");
+    assert_eq!(
+        canonicalize_subnet("s", &wanted).unwrap_err().field,
+        "s.gateway"
+    );
 }
 
 #[test]
@@ -150,13 +153,13 @@ proptest! {
         first in 0_u32..250, second in 0_u32..250,
         gateway in 1_u32..250, range in any::<bool>(),
     ) {
-        let ipv4 = super::super::subnet::canonical("s", &subnet("10.9.0.0/24")).unwrap();
+        let ipv4 = super::super::subnet::canonicalize_subnet("s", &subnet("10.9.0.0/24")).unwrap();
         let wanted = Subnet {
             gateway: format!("fd00::{gateway:x}"),
             range: if range { "fd00::100/120".into() } else { String::new() },
             ..subnet("fd00::/64")
         };
-        let ipv6 = canonical("s", &wanted).unwrap();
+        let ipv6 = canonicalize_subnet("s", &wanted).unwrap();
         let network = network("n", vec![ipv4, ipv6]);
         let room = AddressRange::for_network(&network).unwrap();
         let base = room.first - 1;

@@ -54,13 +54,13 @@ const WEEKDAY: FieldKind = field_kind("day of the week", 0, 7, WEEKDAYS);
 
 /// Bit set of the numbers that match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct ValueSet {
+struct CronValueSet {
     bits: u64,
     /// Whether the field began with `*`, so that it does not count as restricted.
     any: bool,
 }
 
-impl ValueSet {
+impl CronValueSet {
     fn contains(self, number: u32) -> bool {
         number < 64 && self.bits & (1 << number) != 0
     }
@@ -69,12 +69,12 @@ impl ValueSet {
 /// All fields of a cron expression.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CronFields {
-    seconds: ValueSet,
-    minutes: ValueSet,
-    hours: ValueSet,
-    days: ValueSet,
-    months: ValueSet,
-    weekdays: ValueSet,
+    seconds: CronValueSet,
+    minutes: CronValueSet,
+    hours: CronValueSet,
+    days: CronValueSet,
+    months: CronValueSet,
+    weekdays: CronValueSet,
 }
 
 impl CronFields {
@@ -101,16 +101,16 @@ impl CronFields {
                 parts.len()
             ));
         };
-        let mut weekdays = parse_set(&WEEKDAY, weekday)?;
+        let mut weekdays = parse_value_set(&WEEKDAY, weekday)?;
         if weekdays.contains(7) {
             weekdays.bits |= 1;
         }
         Ok(Self {
-            seconds: parse_set(&SECOND, second)?,
-            minutes: parse_set(&MINUTE, minute)?,
-            hours: parse_set(&HOUR, hour)?,
-            days: parse_set(&DAY, day)?,
-            months: parse_set(&MONTH, month)?,
+            seconds: parse_value_set(&SECOND, second)?,
+            minutes: parse_value_set(&MINUTE, minute)?,
+            hours: parse_value_set(&HOUR, hour)?,
+            days: parse_value_set(&DAY, day)?,
+            months: parse_value_set(&MONTH, month)?,
             weekdays,
         })
     }
@@ -174,7 +174,7 @@ fn to_u32(of: i8) -> u32 {
     u32::try_from(of).unwrap_or(0)
 }
 
-fn parse_set(kind: &FieldKind, text: &str) -> Result<ValueSet, String> {
+fn parse_value_set(kind: &FieldKind, text: &str) -> Result<CronValueSet, String> {
     let (name, most) = (kind.name, kind.most);
     let mut bits = 0;
     for part in text.split(',') {
@@ -205,7 +205,7 @@ fn parse_set(kind: &FieldKind, text: &str) -> Result<ValueSet, String> {
             bits |= 1 << number;
         }
     }
-    Ok(ValueSet {
+    Ok(CronValueSet {
         bits,
         any: text.starts_with(['*', '?']),
     })
