@@ -91,7 +91,7 @@ async fn drained_node_shows_what_blocks_its_tasks() {
         "{told:?}"
     );
     let pretty = lines(&host, "node inspect --pretty self").await.join("\n");
-    assert!(pretty.contains("- web.2 waits its turn"), "{pretty}");
+    assert!(pretty.contains("- web.2 is waiting its turn"), "{pretty}");
 }
 
 #[tokio::test]
