@@ -66,7 +66,7 @@ fn volumes_of_all_nodes_are_listed_inspected_and_removed() {
     let quiet = lab.ok(1, &["volume", "ls", "-q", "--filter", "name=shared"]);
     assert!(quiet.lines().any(|line| line == shared), "{quiet}");
     let ambiguous = lab.skep(1, &["volume", "inspect", "shared"]);
-    ambiguous.expect_refusal(1, &["3 nodes have a volume shared", &shared]);
+    ambiguous.expect_refusal(1, &["3 nodes have a volume named shared", &shared]);
     let format = "{{.Name}} {{.Node.Hostname}} {{.Labels.tier}}";
     let inspect = ["volume", "inspect", "--format", format, &shared];
     assert_eq!(
