@@ -145,7 +145,7 @@ fn locked_manager_awaits_key_while_containers_run() {
     lab.ok(leader, &["swarm", "update", "--autolock=false"]);
     until_locked(&lab, &[1, 2, 3], false);
     lab.skep(leader, &["swarm", "unlock-key"])
-        .expect_refusal(1, &["not an unlock key"]);
+        .expect_refusal(1, &["no unlock key"]);
     lab.skep(leader, &["swarm", "unlock-key", "--rotate"])
         .expect_refusal(1, &["autolock is not turned on"]);
     restart(&lab, third);
