@@ -261,7 +261,7 @@ mod tests {
         for variable in ["$A", "${A}", "${A:-x}"] {
             assert!(said(&variable.repeat(33)).is_ok());
             let error = said(&variable.repeat(34)).unwrap_err();
-            assert!(error.starts_with("expanding A takes"), "{error}");
+            assert!(error.starts_with("expanding variable A takes"), "{error}");
         }
     }
 }

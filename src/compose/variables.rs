@@ -388,7 +388,7 @@ mod tests {
         let double = |n: usize| format!("A{}=$A{n}${{A{n}}}\n", n + 1);
         let text: String = (0..40).map(double).collect();
         let error = read(Rules::Compose, &format!("A0=0123456789abcdef\n{text}")).unwrap_err();
-        assert!(error.message.starts_with("expanding A"), "{error}");
+        assert!(error.message.starts_with("expanding variable A"), "{error}");
     }
 
     #[test]

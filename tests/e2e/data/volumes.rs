@@ -173,7 +173,7 @@ fn outlives_its_tasks(lab: &Lab, volume: &str) {
     assert_eq!(lab.all_containers("web").len(), 0);
     let pruned = lab.skep(1, &["volume", "prune", "--all", "--force"]);
     pruned.expect_ok("prune");
-    let kept = format!("{volume}, of the stopped service web.");
+    let kept = format!("{volume}, which belongs to the stopped service web.");
     assert!(
         pruned.out.is_empty() && pruned.err.contains(&kept),
         "{pruned}"

@@ -133,7 +133,7 @@ mod tests {
                 "slot 3 is not bound to a node",
             ),
             (&[4, 4], "reset_homes[1]", "slot 4 is not bound to a node"),
-            (&[5, 1], "reset_homes[1]", "web.1 is running on"),
+            (&[5, 1], "reset_homes[1]", "task web.1 is running on"),
         ] {
             let error = swarm.err(reset(&swarm, slots));
             assert_eq!(error.field, field);

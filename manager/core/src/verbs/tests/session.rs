@@ -197,7 +197,7 @@ fn oversized_status_is_ignored() {
     container.container_id = "x".repeat(70 << 10);
     let answer = swarm.ok(reports(NODE, vec![large]));
     assert!(
-        answer.warnings[0].contains("1 statuses"),
+        answer.warnings[0].contains("1 task statuses"),
         "{:?}",
         answer.warnings
     );
