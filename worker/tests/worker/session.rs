@@ -152,7 +152,7 @@ async fn leader_with_an_older_term_is_ignored() {
     })
     .await;
     assert!(
-        worker.status().session_error.contains("term 4"),
+        worker.status().session_error.contains("term is 4"),
         "{:?}",
         worker.status()
     );
@@ -161,7 +161,7 @@ async fn leader_with_an_older_term_is_ignored() {
     worker.stop(Duration::from_secs(5)).await.unwrap();
     let worker = swarm.worker(&[&a]).await;
     until("the old term is refused", || async {
-        worker.status().session_error.contains("term 4")
+        worker.status().session_error.contains("term is 4")
     })
     .await;
     a.seen(|seen| seen.term = 6);
