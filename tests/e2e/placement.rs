@@ -34,7 +34,7 @@ fn tasks_spread_over_labels_and_get_exclusive_resources() {
             "skep/web:1",
         ],
     );
-    refused.expect_refusal(1, &["--generic-resource: is 0"]);
+    refused.expect_refusal(1, &["--generic-resource: must be between 1 and"]);
 
     // Tasks need the node's permission for host access.
     lab.ok(
