@@ -27,7 +27,7 @@ mod import_file {
     }
 
     impl File {
-        #[deprecated = "use `units::insert_once`"]
+        #[deprecated = "use `units::insert_with_unique_name`"]
         pub fn keep(
             contents: &mut BTreeMap<String, Content>,
             name: &str,

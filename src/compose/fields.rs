@@ -108,7 +108,7 @@ pub(crate) const IGNORED_KEYS: &[(&str, &str)] = &[
     ("ipc", OWN_NAMESPACES),
     (
         "oom_kill_disable",
-        "a task that uses all memory would bring down its node",
+        "without the OOM killer, a task that uses all memory would bring down its node",
     ),
     ("pid", OWN_NAMESPACES),
     ("runtime", "each node chooses its container runtime"),

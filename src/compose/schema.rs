@@ -170,7 +170,10 @@ const ATTACHMENT: Shape = Keys(&[
     supported_key("aliases", &LIST),
     supported_key("driver_opts", &Options),
     ignored_key("gw_priority", ROUTES),
-    ignored_key("interface_name", "the engine names the interfaces"),
+    ignored_key(
+        "interface_name",
+        "network interface names are chosen by the engine",
+    ),
     supported_key("ipv4_address", &Text),
     ignored_key("ipv6_address", ONE_OF_MANY),
     ignored_key("link_local_ips", ONE_OF_MANY),
@@ -302,7 +305,7 @@ const GPU: Shape = Keys(&[
     supported_key("count", &Text),
     supported_key("device_ids", &LIST),
     supported_key("driver", &Text),
-    ignored_key("options", "GPU drivers only receive the device ids"),
+    ignored_key("options", "only the device ids are passed to GPU drivers"),
 ]);
 
 const HEALTHCHECK: Shape = Keys(&[
@@ -484,8 +487,11 @@ const SERVICE_KEYS: &[Key] = &[
         &Short(forms::expand_depends_on, &Shape::Names(&DEPENDENCY)),
     ),
     supported_key("deploy", &DEPLOY),
-    ignored_key("develop", "it only applies to local development"),
-    ignored_key("device_cgroup_rules", "nodes allow devices by path"),
+    ignored_key("develop", "this setting only applies to local development"),
+    ignored_key(
+        "device_cgroup_rules",
+        "device access is granted by path, not by cgroup rule",
+    ),
     supported_key("devices", &List(&DEVICE, Some(identity::mount_merge_key))),
     supported_key("dns", &Short(forms::drop_empty_strings, &WORDS)),
     supported_key("dns_opt", &WORDS),
@@ -535,7 +541,10 @@ const SERVICE_KEYS: &[Key] = &[
     ignored_key("pre_start", NO_HOOKS),
     ignored_key("pre_stop", NO_HOOKS),
     supported_key("profiles", &LIST),
-    ignored_key("provider", "a swarm only runs containers"),
+    ignored_key(
+        "provider",
+        "a swarm only runs containers, not provider services",
+    ),
     ignored_key("pull_policy", PULLING),
     ignored_key("pull_refresh_after", PULLING),
     supported_key("restart", &Text),
@@ -560,7 +569,10 @@ const SERVICE_KEYS: &[Key] = &[
         "mount the engine's socket explicitly if a task needs it",
     ),
     supported_key("volumes", &List(&MOUNT, Some(identity::mount_merge_key))),
-    ignored_key("volumes_from", "tasks share volumes by name"),
+    ignored_key(
+        "volumes_from",
+        "to share a volume between services, mount it by name in each",
+    ),
 ];
 
 impl Shape {

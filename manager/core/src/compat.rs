@@ -260,7 +260,7 @@ pub mod state_file {
             = crate::state::file::services_needing_for_rollback;
     }
 
-    #[deprecated = "use `first_missing`"]
+    #[deprecated = "use `first_missing_reference`"]
     pub fn missing<'a>(world: &World, spec: &'a ServiceSpec) -> Option<&'a FileReference> {
         crate::state::file::first_missing_reference(world, spec)
     }
@@ -282,7 +282,7 @@ pub mod state_network {
     use skep_proto::Result;
     use skep_proto::v1::{Network, ServiceSpec, Subnet};
 
-    #[deprecated = "use `first_missing`"]
+    #[deprecated = "use `first_missing_network`"]
     pub fn missing<'a>(world: &World, spec: &'a ServiceSpec) -> Option<&'a str> {
         crate::state::network::first_missing_network(world, spec)
     }

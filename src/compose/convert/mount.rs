@@ -99,7 +99,7 @@ fn resolve_named_volume(project: &Project<'_>, mount: &mut Mount, view: &View<'_
         let message = suggest::unknown("volume", &key, &known);
         return Err(view
             .error(message)
-            .hint(format!("declare it under volumes: {key}:")));
+            .hint(format!("declare {key} in the top-level volumes section")));
     }
     let volume = project.volumes.get(&key);
     mount.source = project.full_name(&key, &volume);

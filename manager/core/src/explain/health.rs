@@ -136,7 +136,7 @@ fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<
     let mut notes: Vec<String> = merge_notes(notes).into_iter().map(|n| n.text).collect();
     notes.truncate(CAUSES_MAX);
     if lacks {
-        notes.push(format!("skep explain {name} shows more"));
+        notes.push(format!("run skep explain {name} for details"));
     }
     Some(Problem {
         about: format!("service {name}"),

@@ -53,7 +53,9 @@ pub(super) fn job_run_notes(world: &World, service: &Service, now: Nanos) -> Vec
     notes.push(match status.next_at_ns {
         _ if service.is_stopped() => "the job will run again once it is started".to_owned(),
         _ if schedule.suspended => {
-            format!("its schedule {times} is suspended: skep service run {name} runs it now")
+            format!(
+                "its schedule {times} is suspended; to run the job now: skep service run {name}"
+            )
         }
         0 => format!("its schedule {times} has no upcoming runs"),
         _ => format!("runs again in {wait} {times}"),

@@ -56,7 +56,7 @@ pub(super) fn fault_notes(node: &Node) -> Vec<String> {
     let name = node_display_name(node);
     if node.is_engine_unavailable() {
         notes.extend([
-            "the node gets no new tasks; any that may still be running are left alone".to_owned(),
+            "no new tasks are scheduled on the node; existing tasks are left in place".to_owned(),
             format!(
                 "try: {}, or move its tasks: skep node update --availability drain {name}",
                 restart_engine_hint(&name)
@@ -64,7 +64,7 @@ pub(super) fn fault_notes(node: &Node) -> Vec<String> {
         ]);
     } else if node.engine_error().is_some() {
         notes.extend([
-            "the node gets no new tasks until disk space is freed".to_owned(),
+            "no new tasks are scheduled on the node until disk space is freed".to_owned(),
             format!("try: {}", free_disk_hint(&name)),
         ]);
     }
@@ -115,7 +115,7 @@ pub(super) fn uncertain_state_note(node: &Node, now: Nanos) -> Option<String> {
     match node.state() {
         NodeState::Suspect if node.status.iter().any(|s| s.message == LEADER_IN_DOUBT) => Some(
             "is not responding, but is not marked down yet: the leader may be at fault, because \
-             it stalled or most nodes went silent at once"
+             it stalled or lost contact with most nodes at once"
                 .to_owned(),
         ),
         NodeState::Unknown if reported_newer_term(node).is_some() => {

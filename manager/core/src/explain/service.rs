@@ -153,7 +153,7 @@ fn stopped_note(service: &Service) -> Option<Note> {
         "its tasks have stopped, but its spec and replica count are kept"
     };
     let name = service.name();
-    let text = format!("{what}: skep service start {name} starts it again");
+    let text = format!("{what}; to start it again: skep service start {name}");
     service.is_stopped().then(|| plain_note(text))
 }
 

@@ -35,12 +35,12 @@ fn recovery_options(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<Stri
                 backup.path,
                 backup.host
             ),
-            format!("try: skep volume recover {name} restores that backup on another node"),
+            format!("try: skep volume recover {name} to restore that backup on another node"),
         ],
         None => vec![
             format!("volume {name} has no known backup"),
             format!(
-                "try: skep volume recover {name} FILE restores your own backup on another node"
+                "try: skep volume recover {name} FILE to restore your own backup on another node"
             ),
         ],
     };
@@ -52,12 +52,10 @@ fn recovery_options(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<Stri
     let others = world.nodes_reporting_volume(name).filter(is_usable);
     notes.extend(others.take(COPIES_MAX).map(|node| {
         let node = node_display_name(node);
-        format!(
-            "try: skep volume recover --from {node} {name} continues with the other copy on {node}"
-        )
+        format!("try: skep volume recover --from {node} {name} to use the other copy on {node}")
     }));
     notes.push(format!(
-        "try: skep volume abandon {name} starts with an empty volume"
+        "try: skep volume abandon {name} to start over with an empty volume"
     ));
     notes
 }
@@ -87,8 +85,12 @@ fn describe_move(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<(Str
             "its move failed {} ago: {error}",
             format_duration(now.saturating_sub(moving.stage_at_ns))
         ),
-        Stage::Blocked => format!("it cannot leave {from} yet, so its tasks stay there: {error}"),
-        Stage::Stranded => format!("it stays on {from}, and its tasks wait for that node: {error}"),
+        Stage::Blocked => {
+            format!("the volume cannot leave {from} yet, so its tasks stay there: {error}")
+        }
+        Stage::Stranded => {
+            format!("the volume stays on {from}, and its tasks wait for that node: {error}")
+        }
     };
     let hint = Some(moving.hint.clone()).filter(|hint| !hint.is_empty());
     Some((what, hint.into_iter().collect()))
@@ -175,8 +177,12 @@ pub(super) fn notes_for_service(
 pub(super) fn notes_for_node(world: &World, node: &Node, now: Nanos) -> Vec<String> {
     let volumes: Vec<&Arc<SwarmVolume>> = volumes_current_on_node(world, node.id()).collect();
     let names: Vec<&str> = volumes.iter().map(|volume| volume.name.as_str()).collect();
-    let held = (!names.is_empty())
-        .then(|| format!("it has the only copy of {}", format_volume_names(&names)));
+    let held = (!names.is_empty()).then(|| {
+        format!(
+            "the node has the only copy of {}",
+            format_volume_names(&names)
+        )
+    });
     let each = volumes
         .iter()
         .map(|volume| notes_for_volume(world, volume, now));

@@ -36,7 +36,7 @@ impl Planner {
             debug_assert_eq!(
                 version,
                 draft.world.version(),
-                "a slot must settle in one pass: {:?}",
+                "reconciling a slot must converge in one pass: {:?}",
                 draft.reasons
             );
             self.dirty.slots.remove(key);

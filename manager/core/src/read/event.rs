@@ -350,7 +350,7 @@ fn service_event(before: Option<&Service>, after: Option<&Service>) -> Option<Fi
         };
         let digest = followed(service);
         if !digest.is_empty() && digest != followed(old) {
-            let cause = format!("its tag moved to {digest}");
+            let cause = format!("its image tag now points to {digest}");
             attributes.insert("updatecause".to_owned(), cause);
         }
         add_changed_attribute(&mut attributes, "updatestate", update(old), update(service));

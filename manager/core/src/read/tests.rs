@@ -477,7 +477,7 @@ fn update_from_moved_tag_records_its_cause() {
     });
     let news = events_of(&mut swarm, follow);
     let cause = attribute(&news[0], "updatecause");
-    assert_eq!(cause, format!("its tag moved to {digest}"));
+    assert_eq!(cause, format!("its image tag now points to {digest}"));
 }
 
 #[test]

@@ -352,7 +352,7 @@ fn host_port_conflict(world: &World, protocol: PortProtocol, number: u32) -> Opt
     let tunnel = world.data_path_port();
     let is_own = match protocol {
         PortProtocol::Tcp if number == SSH_PORT => {
-            return Some("it is the hosts' SSH port".to_owned());
+            return Some("the port is used for SSH on the hosts".to_owned());
         }
         PortProtocol::Tcp => SKEP_TCP_PORTS.contains(&number),
         // Encrypted traffic uses the port after the tunnel's.
@@ -388,7 +388,8 @@ pub(super) fn apply_network_rule(rule: &str, world: &World, spec: &NetworkSpec) 
         };
         if !private.iter().any(|range| range.contains(&net)) {
             return refused(
-                "it is not a private range, and hosts could no longer reach its addresses"
+                "it is not a private range, and would make those public addresses unreachable \
+                 from the hosts"
                     .to_owned(),
             );
         }

@@ -20,7 +20,7 @@ pub const DURATION_NS_MAX: Nanos = 365 * 24 * 3_600 * SECOND_NS;
 /// Creates an error about two fields whose values exclude each other.
 pub(super) fn conflict_error(field: &str, other: &str, what: impl AsRef<str>) -> Error {
     Error::invalid(field, format!("{}, as does {other}", what.as_ref()))
-        .hint("change or remove one of them")
+        .hint("change or remove one of the conflicting values")
 }
 
 /// Creates an error about a `field` that cannot take effect together with `other`.

@@ -237,7 +237,7 @@ pub fn validate_tokens(root: &RootCa, tokens: &JoinTokens) -> Result<()> {
         return Err(check::conflict_error(
             "join_tokens.manager",
             "join_tokens.worker",
-            "has the same token",
+            "has the same join token",
         ));
     }
     Ok(())

@@ -33,7 +33,7 @@ pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Executio
     let (root, tokens) =
         require_root_and_tokens(asked.root_ca.as_ref(), asked.join_tokens.as_ref())?;
     let first = verb.node.as_ref().ok_or_else(|| {
-        Error::invalid("node", "is missing").hint("a swarm needs a first manager")
+        Error::invalid("node", "is missing").hint("a new swarm requires an initial manager node")
     })?;
     node::validate_id("node.meta.id", first.id())?;
     let mut node_spec = first.spec.clone().unwrap_or_default();

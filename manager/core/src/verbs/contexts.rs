@@ -78,7 +78,7 @@ pub(super) fn record_context(context: &Context<'_>, verb: &RecordContext) -> Res
     }
     if next.contexts.len() >= CONTEXTS_MAX {
         let message = format!("the limit of {CONTEXTS_MAX} contexts has been reached");
-        let hint = "skep context ls --all lists them; each is removed when it expires";
+        let hint = "list contexts with skep context ls --all; each is removed when it expires";
         return Err(Error::new(Code::Exhausted, message).on(about).hint(hint));
     }
     next.contexts.push(ContextGrant {
@@ -94,14 +94,18 @@ pub(super) fn record_context(context: &Context<'_>, verb: &RecordContext) -> Res
 pub(super) fn revoke(context: &Context<'_>, verb: &RevokeContext) -> Result<Execution> {
     let name = &verb.name;
     if name.is_empty() {
-        return Err(Error::invalid("name", "is empty").hint("skep context ls --all lists them"));
+        return Err(
+            Error::invalid("name", "is empty").hint("run skep context ls --all to list contexts")
+        );
     }
     // Revoked names and removed nodes are on one list, so the node would be locked out.
     if context.world.node(name).is_some() {
         return Err(
             Error::precondition(format!("{name} is a node, not a context"))
                 .on(format!("node {name}"))
-                .hint(format!("skep node rm {name} removes it from the swarm")),
+                .hint(format!(
+                    "to remove the node from the swarm: skep node rm {name}"
+                )),
         );
     }
     let mut next = without_expired_contexts(context)?;

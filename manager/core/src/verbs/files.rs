@@ -61,7 +61,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Executi
     let given = check::required("spec", verb.spec.as_ref()).map_err(|e| e.on(&about))?;
     if !given.name.is_empty() && given.name != found.name() {
         let message = format!("{word}s cannot be renamed");
-        let hint = "create another one with the new name";
+        let hint = "create a new secret or config with that name instead";
         return Err(Error::invalid("spec.name", message).on(about).hint(hint));
     }
     let old = found.file();
@@ -202,8 +202,10 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
             names.first().map_or("SERVICE", String::as_str),
         );
         let message = format!("{word} '{name}' is in use by the following {services}: {all}");
-        let hint =
-            format!("remove it from them first: skep service update --{word}-rm {name} {first}");
+        let hint = format!(
+            "remove it from those services first: skep service update \
+                --{word}-rm {name} {first}"
+        );
         return Err(Error::precondition(message).on(about).hint(hint));
     }
     let mut services = context.world.services();

@@ -117,7 +117,7 @@ impl HeldSlot {
         verb: &HoldSlot,
     ) -> Result<()> {
         if verb.holder.is_empty() || verb.for_ns < 0 {
-            let message = "a volume hold requires a holder and a duration";
+            let message = "a request to lock a task's volumes requires a holder and a duration";
             return Err(Error::invalid("holder", message));
         }
         if service.is_job() {
@@ -125,7 +125,7 @@ impl HeldSlot {
                 "service {} is a job: its tasks exit on their own",
                 service.name()
             ))
-            .hint("copy its volumes between runs"));
+            .hint("copy the job's volumes between runs"));
         }
         if context.world.tasks_in_slot(&self.key).next().is_none() {
             return Err(Error::not_found("task", &self.name));
@@ -140,13 +140,13 @@ impl HeldSlot {
             "the volumes of task {name} are already being copied by another client"
         ))
         .hint(format!(
-            "wait for that copy to finish; if it was abandoned, the hold expires in {seconds} s"
+            "wait for that copy to finish; if it was abandoned, its lock expires in {seconds} s"
         ))
     }
 
     fn hold_ended_error(&self) -> Error {
         Error::precondition(format!(
-            "task {} is running again: its hold ended and the volume copy was aborted",
+            "task {} is running again: the lock on its volumes ended and the copy was aborted",
             self.name
         ))
         .hint("no data was lost; try again")

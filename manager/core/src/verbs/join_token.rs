@@ -44,7 +44,8 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateJoinToken) -> Result<Ex
         }
         None if count >= LABELLED_TOKENS_MAX => {
             let message = format!("there are already {LABELLED_TOKENS_MAX} labelled join tokens");
-            let hint = "skep swarm join-token ls lists them, skep swarm join-token rm removes one";
+            let hint = "list the tokens with skep swarm join-token ls, and remove one \
+                with skep swarm join-token rm";
             return Err(Error::new(Code::Exhausted, message).on(OBJECT).hint(hint));
         }
         None => {

@@ -74,7 +74,7 @@ const LIMITS: &[SpecLimit] = &[
     (
         "task.placement.affinities",
         500,
-        "bytes in one topology",
+        "bytes in one topology label",
         |s| {
             let affinities = placement(s).flat_map(|p| &p.affinities);
             max_len(affinities.map(|a| &a.topology))
@@ -89,7 +89,7 @@ const LIMITS: &[SpecLimit] = &[
     (
         "task.generic_resources",
         LIST_BYTES_MAX,
-        "bytes in the names of one kind",
+        "bytes in the names of one resource kind",
         |s| {
             let resources = task_specs(s).flat_map(|t| &t.generic_resources);
             resources.map(|r| joined_len(&r.names)).max().unwrap_or(0)
@@ -117,7 +117,7 @@ const LIMITS: &[SpecLimit] = &[
     (
         "replicated.replicas",
         HOMES_MAX,
-        "slots with volumes of their own",
+        "replicas with their own volumes",
         count_slots_with_volumes,
     ),
     // Each task lists its volumes, and each of these may have a record.
@@ -135,12 +135,9 @@ const LIMITS: &[SpecLimit] = &[
         let endpoint = s.endpoint.as_ref();
         endpoint.map_or(0, |e| e.ports.len() + e.virtual_ports.len())
     }),
-    (
-        "endpoint.ports",
-        HOST_PORTS_MAX,
-        "ports in mode host",
-        |s| task_port_settings(s.endpoint.as_ref()).0.len(),
-    ),
+    ("endpoint.ports", HOST_PORTS_MAX, "host-mode ports", |s| {
+        task_port_settings(s.endpoint.as_ref()).0.len()
+    }),
 ];
 
 fn task_specs(spec: &ServiceSpec) -> impl Iterator<Item = &TaskSpec> {

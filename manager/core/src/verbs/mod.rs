@@ -317,7 +317,7 @@ pub fn object_for_replayed_request(world: &World, id: &str) -> Option<Object> {
 fn check_version(object: &str, inspect: &str, stored: u64, given: u64) -> Result<()> {
     if given == 0 {
         let message = "an update must specify the version it is based on";
-        let hint = format!("`{inspect}` shows it as Version.Index");
+        let hint = format!("`{inspect}` shows the version as Version.Index");
         return Err(Error::invalid("version", message).on(object).hint(hint));
     }
     if given != stored {

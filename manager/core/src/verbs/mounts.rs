@@ -240,8 +240,8 @@ fn location_warning(
     };
     wants_single.then(|| {
         format!(
-            "volume {name} stays {} while tasks mount it on several nodes, so {} may start on \
-             another copy; it becomes a single-copy volume once they all run on one node",
+            "volume {name} stays {} while tasks mount it on several nodes, so {} may start with \
+             a different copy; it becomes a single-copy volume once they all run on one node",
             VolumeKind::PerNode.word(),
             spec.name
         )

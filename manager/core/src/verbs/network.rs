@@ -32,7 +32,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateNetwork) -> Result<Exec
             .at("spec.ingress")
             .on(about)
             .hint(format!(
-                "a swarm can only have one; remove it first: skep network rm {}",
+                "a swarm can only have one ingress network; remove it first: skep network rm {}",
                 other.name()
             )));
     }
@@ -148,7 +148,7 @@ fn check_unused(found: &Network, users: &NetworkUsers) -> Result<()> {
                 "its published ports depend on it: skep service update --publish-rm PORT {first}"
             )
         } else {
-            format!("detach them first: skep service update --network-rm {name} {first}")
+            format!("detach those services first: skep service update --network-rm {name} {first}")
         };
         let all = joined(&users.now);
         let message = format!("network {name} is in use by {services} {all}");

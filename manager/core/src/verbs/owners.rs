@@ -100,7 +100,9 @@ pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Resu
             if world.kube_object(config.id()).is_some() {
                 let message =
                     "a Kubernetes object cannot be transferred: it belongs to its namespace";
-                return Err(Error::precondition(message).hint("create it in the other namespace"));
+                return Err(
+                    Error::precondition(message).hint("recreate the object in the other namespace")
+                );
             }
             config.spec.iter_mut().for_each(relabel_file);
             config.into()
@@ -129,7 +131,7 @@ pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execut
     let replaced = verb.replaces.as_ref();
     if replaced.is_some_and(|old| *old != found.grant(&grant.stack)) {
         let message = format!(
-            "the grant of stack {} was modified concurrently",
+            "the permissions granted to stack {} were modified concurrently",
             grant.stack
         );
         return Err(Error::new(Code::OutOfSequence, message).hint("try again"));

@@ -47,7 +47,7 @@ pub(super) fn run_job(context: &Context<'_>, verb: &RunService) -> Result<Execut
             );
             return Err(Error::new(skep_proto::Code::Exhausted, message)
                 .on(object)
-                .hint("wait for some of them to finish"));
+                .hint("wait for some of the runs to finish"));
         }
         _ => {}
     }
@@ -62,7 +62,7 @@ pub(super) fn restart(context: &Context<'_>, verb: &RestartService) -> Result<Ex
     let object = format!("service {name}");
     if found.is_job() {
         let message = format!("service {name} is a job: its tasks run to completion");
-        let hint = format!("`skep service run {name}` runs it again");
+        let hint = format!("to run the job again: skep service run {name}");
         return Err(Error::precondition(message).on(object).hint(hint));
     }
     if found.is_stopped() {

@@ -62,7 +62,7 @@ pub(super) fn wake_for_update(
     if !sleep::is_asleep(found) || !is_release || replicas == 0 {
         return updated;
     }
-    let cause = "its update must be verified";
+    let cause = "a task must run to verify the update";
     sleep::rescale(&mut updated, 0, replicas, cause, context.now);
     updated.update_status.get_or_insert_with(|| UpdateStatus {
         state: State::Updating.into(),

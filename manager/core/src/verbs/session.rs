@@ -119,7 +119,12 @@ pub(super) fn mark_nodes_lost(context: &Context<'_>, verb: &NodeLost) -> Result<
     let state = NodeState::try_from(verb.state)
         .ok()
         .filter(|s| *s != NodeState::Ready)
-        .ok_or_else(|| Error::invalid("state", "a lost node must be down, suspect or unknown"))?;
+        .ok_or_else(|| {
+            Error::invalid(
+                "state",
+                "the state of a lost node must be down, suspect or unknown",
+            )
+        })?;
     let mut changes = Vec::new();
     for id in &verb.node_ids {
         let Some(found) = context.world.node(id) else {

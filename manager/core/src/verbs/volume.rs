@@ -407,7 +407,7 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
     }
     if from.state() != NodeState::Ready {
         let message = format!("node {source}, which holds volume {name}, is not connected");
-        let hint = format!("skep explain {name} lists the options");
+        let hint = format!("run skep explain {name} to see your options");
         return Err(Error::precondition(message).hint(hint));
     }
     let mut world = context.world.clone();

@@ -64,7 +64,7 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
     let target = resolve::node(world, &state.to_node_id)?;
     let mut moving = Move::load(world, state.clone());
     moving.state.bytes = state.bytes.max(verb.bytes);
-    let stays = || format!("the data stays on {}", node_name(source));
+    let stays = || format!("the volume's data remains on {}", node_name(source));
     match (verb.event(), state.stage()) {
         (Event::Began, Stage::Copying) => {
             let is_taken = |volume: &SwarmVolume| {
@@ -106,7 +106,11 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
             {
                 moving.switch_to_target(target, now);
             } else {
-                moving.fail("a copy was removed during the move", stays(), now);
+                moving.fail(
+                    "a copy of the volume was removed during the move",
+                    stays(),
+                    now,
+                );
             }
         }
         (Event::Failed, _) => moving.fail(&verb.error, stays(), now),

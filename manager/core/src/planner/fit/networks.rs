@@ -163,7 +163,10 @@ pub(crate) fn address_in_use_verdict(
         ),
         (Some(holder), None) => (
             format!("{address} is held by {holder} until that task ends"),
-            format!("skep service ps {} shows its progress", wants.service_name),
+            format!(
+                "check its progress with skep service ps {}",
+                wants.service_name
+            ),
         ),
         (None, _) => (
             format!("{address} is in use"),

@@ -88,7 +88,7 @@ impl Planner {
                     }
                     job::TriggerOutcome::Skipped => "is still active: skipping the scheduled run",
                     job::TriggerOutcome::Missed => {
-                        "was the last to start: later scheduled runs were missed"
+                        "was the last run to start: later scheduled runs were missed"
                     }
                 },
             });

@@ -80,7 +80,7 @@ impl IdleTracker {
             limit_ns = limit_ns.max(timeout_ns.unwrap_or(SCALE_WAKE_TIMEOUT_NS_DEFAULT));
         }
         let is_over = counted_at.saturating_sub(since) >= limit_ns;
-        is_over.then(|| format!("nobody has connected for {}", format_duration(limit_ns)))
+        is_over.then(|| format!("no client has connected for {}", format_duration(limit_ns)))
     }
 
     /// Records that the service is being closed. If it is reopened, a new idle period begins.

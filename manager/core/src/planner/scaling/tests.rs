@@ -216,7 +216,7 @@ fn scales_to_zero_after_idle_timeout() {
     load.new_connections = 0.0;
     assert_eq!(at(160, &load), None);
     assert_eq!(at(219, &load), None);
-    let cause = "nobody has connected for 60 s".to_owned();
+    let cause = "no client has connected for 60 s".to_owned();
     assert_eq!(at(220, &load), Some((0, cause)));
     assert_eq!(at(221, &load), None, "woken before the next decision");
     assert_eq!(at(280, &load), None);
@@ -275,7 +275,7 @@ fn closed_service_sleeps_only_without_late_connections() {
     assert_eq!(confirm(slow_host, 76), ClosingStep::Wait);
     assert_eq!(confirm(slow_host, 300), ClosingStep::Reopen);
     assert_eq!(confirm(evidence(75, 75), 76), ClosingStep::Reopen);
-    let cause = "nobody has connected for 60 s".to_owned();
+    let cause = "no client has connected for 60 s".to_owned();
     assert_eq!(confirm(evidence(5, 75), 76), ClosingStep::Sleep(cause));
 }
 

@@ -170,12 +170,12 @@ pub(crate) fn resolve_backup_request<'a>(
             .filter(|v| v.kind() == VolumeKind::Single);
         let error = if record.is_some_and(|record| current_copy_node(world, record).is_none()) {
             Error::precondition(format!("volume {name} has no current copy to back up"))
-                .hint("skep explain shows where its data is")
+                .hint("run skep explain to see where the volume's data is")
         } else {
             Error::precondition(format!("no service has scheduled backups of volume {name}")).hint(
                 format!(
-                    "skep service update --volume-backup schedules them; skep volume backup {name} \
-                 FILE writes a one-off backup"
+                    "schedule backups with skep service update --volume-backup, or make one \
+                     now: skep volume backup {name} FILE"
                 ),
             )
         };

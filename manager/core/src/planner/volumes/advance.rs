@@ -320,7 +320,7 @@ impl<'a> MoveStep<'a> {
             self.begin_move_back(why);
         } else if self.has_elapsed(state.stage_at_ns, patience) {
             let patience = format_duration(patience);
-            self.begin_move_back(&format!("it was not healthy after {patience}"));
+            self.begin_move_back(&format!("it did not become healthy within {patience}"));
         }
     }
 
@@ -355,8 +355,9 @@ impl<'a> MoveStep<'a> {
         let Some(source) =
             source.filter(|node| self.moving.has_copies_in_state(node.id(), State::Previous))
         else {
-            return self
-                .keep_both_copies(&format!("it can neither run there ({why}) nor move back"));
+            return self.keep_both_copies(&format!(
+                "it can neither run on the new node ({why}) nor move back"
+            ));
         };
         let (from, to) = self.host_names();
         // A node that is out of contact may have started a container unseen.

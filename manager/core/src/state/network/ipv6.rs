@@ -66,7 +66,8 @@ pub(super) fn check_subnet_size(field: &str, ipv6: &Subnet, ipv4: &Subnet) -> Re
     Err(Error::invalid(
         field,
         format!(
-            "subnet {given} has fewer addresses than {beside}, and each task needs one from both"
+            "subnet {given} has fewer addresses than {beside}, but each task needs an \
+             address in both"
         ),
     )
     .hint("use a larger subnet, such as a /64, or a smaller IPv4 subnet"))

@@ -61,7 +61,7 @@ pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
             spec.name
         );
         return Err(Error::invalid("spec.name", message)
-            .hint("every host has a network with that name; choose another name"));
+            .hint("that name is reserved for a built-in Docker network; choose another name"));
     }
     check::valid_labels("spec.labels", &spec.labels)?;
     if !spec.driver.is_empty() && spec.driver != DRIVER {

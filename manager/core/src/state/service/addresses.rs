@@ -22,7 +22,7 @@ pub fn validate(spec: &ServiceSpec) -> Result<()> {
         }
         if network::is_predefined(&attachment.network) {
             let what = format!(
-                "addresses on the engine's network {} are assigned by the engine",
+                "addresses on the built-in network {} are assigned by the Docker Engine",
                 attachment.network
             );
             return Err(Error::invalid(at, what).hint("omit the addresses"));

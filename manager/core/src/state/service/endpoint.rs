@@ -119,7 +119,8 @@ fn validate_virtual_ports(
             ..PortConfig::default()
         };
         if *port != plain {
-            let what = "a port on a virtual address only takes a number, a target and a protocol";
+            let what =
+                "a port on a virtual IP only supports a port number, a target and a protocol";
             return Err(Error::invalid(at, what));
         }
         if let Some(other) = known.get(&(port.published_port, protocol)) {
@@ -149,7 +150,7 @@ fn validate_proxy_protocol(field: &str, port: &PortConfig) -> Result<()> {
         ),
         1 | 2 if port.protocol() != PortProtocol::Tcp => wrong(
             "only applies to TCP",
-            "omit it: tasks already see the client's address",
+            "omit this option: tasks already see the client's address",
         ),
         1 | 2 => Ok(()),
         other => wrong(&format!("unsupported version {other}"), "use 1 or 2"),

@@ -41,7 +41,8 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
                     "{what} references '{name}' and '{}' have a conflicting target: '{path}'",
                     reference.name
                 );
-                return Err(Error::invalid(target, message).hint("change or remove one of them"));
+                return Err(Error::invalid(target, message)
+                    .hint("change or remove one of the two references"));
             }
             targets.insert(path, (target, word, reference.name.clone()));
         }

@@ -137,7 +137,8 @@ fn reject_mismatched_options(at: &str, kind: MountType, mount: &Mount) -> Result
             continue;
         }
         if let Some((name, _)) = fields.iter().find(|(_, set)| *set) {
-            let message = format!("only applies to {article} mount, but {at}.type is different");
+            let message =
+                format!("only applies to {article} mount, but {at}.type specifies another type");
             return Err(Error::invalid(format!("{at}.{name}"), message));
         }
     }

@@ -28,7 +28,7 @@ fn validate_max_unavailable(spec: &ServiceSpec) -> Result<()> {
     };
     check::at_most(field, most, REPLICAS_MAX)?;
     if let Some(mode) = non_replicated_mode(spec) {
-        let what = "controls how the service's tasks leave a node";
+        let what = "controls how the service's tasks are moved off a node";
         return Err(check::conflict_error(field, mode, what));
     }
     let order = spec.update.map_or(UpdateOrder::StopFirst, |u| u.order());

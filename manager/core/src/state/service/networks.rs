@@ -25,16 +25,16 @@ pub(super) fn validate(field: &str, attachments: &[NetworkAttachment]) -> Result
         if matches!(name, "host" | "none") && attachments.len() > 1 {
             return Err(Error::invalid(
                 at,
-                format!("a task on the engine's network {name} cannot join any other network"),
+                format!("a task on the built-in network {name} cannot join any other network"),
             )
-            .hint("remove one of them"));
+            .hint("remove one of the networks"));
         }
         if network::is_predefined(name) && !attachment.aliases.is_empty() {
-            let message = format!("the engine's network {name} does not support aliases");
+            let message = format!("the built-in network {name} does not support aliases");
             return Err(Error::invalid(format!("{at}.aliases"), message));
         }
         if attachment.aliases.len() > ALIASES_MAX {
-            let message = format!("has more than {ALIASES_MAX} names");
+            let message = format!("has more than {ALIASES_MAX} aliases");
             return Err(Error::invalid(format!("{at}.aliases"), message));
         }
         for (j, alias) in attachment.aliases.iter().enumerate() {
@@ -58,14 +58,14 @@ pub(super) fn validate_ports(
     };
     if network::has_ingress_port(endpoint) {
         let message = format!(
-            "tasks on the engine's network {own} have no address to forward published ports to"
+            "tasks on the built-in network {own} have no address to forward published ports to"
         );
         let hint = "omit the ports: on the host network, tasks listen directly on the host's ports";
         return Err(Error::invalid("endpoint.ports", message).hint(hint));
     }
     if endpoint.is_some_and(|e| !e.ports.is_empty()) {
         warnings.push(format!(
-            "published ports have no effect for tasks on the engine's network {own}"
+            "published ports have no effect for tasks on the built-in network {own}"
         ));
     }
     Ok(())

@@ -37,7 +37,7 @@ pub(super) fn validate(
         return Err(check::conflict_error(
             &format!("{field}.max_replicas"),
             "global",
-            "fixes the number of tasks per node",
+            "already determines the number of tasks per node",
         ));
     }
     for (i, platform) in wanted.platforms.iter().enumerate() {
@@ -124,9 +124,13 @@ fn validate_affinities(field: &str, rules: &[Affinity]) -> Result<()> {
         if let Some((other, away)) = seen.insert(key, (i, rule.away)) {
             let (other, service) = (format!("{field}[{other}]"), &rule.service);
             return Err(if away == rule.away {
-                check::conflict_error(&at, &other, format!("sets this rule for service {service}"))
+                check::conflict_error(
+                    &at,
+                    &other,
+                    format!("already sets this affinity rule for service {service}"),
+                )
             } else {
-                let what = format!("sets the opposite rule for service {service}");
+                let what = format!("sets the opposite affinity rule for service {service}");
                 check::contradiction_error(&at, &other, &what)
             });
         }

@@ -50,7 +50,7 @@ pub(super) fn validate_rollback(field: &str, config: &UpdateConfig) -> Result<()
         if set {
             let message = "a rollback cannot have canaries: it proceeds automatically";
             return Err(Error::invalid(format!("{field}.{name}"), message)
-                .hint(format!("omit it, or set update.{name}")));
+                .hint(format!("omit this field, or set update.{name} instead")));
         }
     }
     Ok(())
@@ -70,8 +70,10 @@ pub(super) fn validate_restart_delays(field: &str, policy: &RestartPolicy) -> Re
             format_duration(max),
             format_duration(delay)
         );
-        return Err(Error::invalid(at, message)
-            .hint("raise it or lower the delay; if the two are equal, the delay never grows"));
+        return Err(Error::invalid(at, message).hint(
+            "raise the maximum delay or lower the initial delay; if they are \
+                equal, there is no backoff",
+        ));
     }
     Ok(())
 }

@@ -151,7 +151,7 @@ fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
         }
         if !measure.user.is_empty() && measure.secret.is_empty() {
             return Err(Error::invalid(field("user"), "has no password")
-                .hint("specify a secret that contains it: secret=NAME"));
+                .hint("specify a secret that contains the password: secret=NAME"));
         }
         for (name, text) in [
             ("ca", &measure.ca),

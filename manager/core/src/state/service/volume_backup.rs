@@ -42,14 +42,14 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
         };
         if is_ephemeral(mount) || !has_stable_name(&mount.source) {
             let message = format!(
-                "volume {volume} is created again for each task, so there is nothing to back up"
+                "volume {volume} is recreated for each task, so there is nothing to back up"
             );
             let hint = "use one volume per replica, as in data-{{.Task.Slot}}";
             return Err(Error::invalid(at, message).hint(hint));
         }
         if !named.insert(volume) {
             let message = format!("volume {volume} has two backup schedules");
-            return Err(Error::invalid(at, message).hint("keep one of them"));
+            return Err(Error::invalid(at, message).hint("remove one of the two schedules"));
         }
         parse_timetable(&field, &backup.cron, &backup.timezone)?;
         if let Some(keep) = backup.keep.filter(|keep| !(1..=KEEP_MAX).contains(keep)) {
