@@ -15,6 +15,7 @@ use skep_proto::v1::{Node, PlacementStrategy, Service, Task, TaskPatch, TaskStat
 
 use super::depart::reason_to_leave;
 use super::fit::filter::Requirements;
+use super::fit::label::TopologyLabel;
 use super::fit::networks::requirements_with_encryption;
 use super::fit::usage::Usage;
 use super::lookup::is_active_node;
@@ -175,8 +176,9 @@ impl TaskDistribution {
                 && wants.check_constraints(node).is_ok()
         };
         let nodes: Vec<Arc<Node>> = world.nodes().filter(takes).cloned().collect();
+        let labels = Vec::from_iter(wants.spread_over.iter().map(|l| TopologyLabel::parse(l)));
         let seats = nodes.iter().map(|node| NodeLoad {
-            groups: Vec::from_iter(wants.spread_over.iter().map(|l| label_value(node, l))),
+            groups: Vec::from_iter(labels.iter().map(|l| l.value_on(node).to_owned())),
             open: true,
             ..NodeLoad::default()
         });
@@ -228,18 +230,4 @@ impl TaskDistribution {
         self.seats.get_mut(to)?.count += 1;
         Some(task)
     }
-}
-
-/// Returns the value of `node.labels.x` or `engine.labels.x`; empty where there is none.
-fn label_value(node: &Node, over: &str) -> String {
-    let of_engine = || {
-        let name = over.strip_prefix("engine.labels.")?;
-        let engine = node.description.as_ref()?.engine.as_ref()?;
-        engine.labels.get(name).cloned()
-    };
-    let of_node = || {
-        let name = over.strip_prefix("node.labels.")?;
-        node.spec.as_ref()?.labels.get(name).cloned()
-    };
-    of_node().or_else(of_engine).unwrap_or_default()
 }

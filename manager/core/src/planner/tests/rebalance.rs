@@ -99,3 +99,24 @@ fn failed_move_leaves_task_in_place() {
     assert_eq!(lab.tasks_per_node("web"), [2, 0]);
     assert!(lab.live_tasks("web").iter().all(|t| t.verdict.is_none()));
 }
+
+#[test]
+fn rebalancing_reads_spread_preferences_as_the_scheduler_does() {
+    for (preferences, expected) in [
+        (&["Node.Labels.zone"][..], [3, 3, 6]),
+        (&["node.hostname", "node.labels.zone"][..], [4, 4, 4]),
+    ] {
+        let mut lab = Lab::new(3);
+        for (id, zone) in [("n1", "a"), ("n2", "a"), ("n3", "b")] {
+            lab.edit_node_spec(id, |s| drop(s.labels.insert("zone".into(), zone.into())));
+        }
+        lab.add_service("web", 12, |s| {
+            placement_mut(s).spread_over = preferences.iter().map(|p| (*p).to_owned()).collect();
+        });
+        lab.run_workers();
+        assert_eq!(lab.tasks_per_node("web"), expected);
+        let service = lab.world.service("web").unwrap();
+        let planned = moves(&lab.world, service, 0, lab.now);
+        assert!(planned.is_empty(), "{preferences:?}: {planned:?}");
+    }
+}
