@@ -215,7 +215,7 @@ fn validate_health_check(field: &str, health: &HealthCheck) -> Result<()> {
         check::duration_at_least(&format!("{field}.{name}"), value, HEALTH_DURATION_NS_MIN)?;
     }
     if !(0..=i64::from(i32::MAX)).contains(&health.retries) {
-        let message = "must not be negative";
+        let message = format!("must be between 0 and {}, got {}", i32::MAX, health.retries);
         return Err(Error::invalid(format!("{field}.retries"), message));
     }
     Ok(())

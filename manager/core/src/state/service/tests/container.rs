@@ -185,6 +185,11 @@ fn health_check_needs_known_kind_and_valid_durations() {
         "task.container.health.interval_ns",
     );
     refused(health(&["NONE"], 0, -1), "task.container.health.retries");
+    let error = validate(&health(&["NONE"], 0, 1 << 31)).unwrap_err();
+    assert_eq!(
+        error.message,
+        "must be between 0 and 2147483647, got 2147483648"
+    );
     assert!(validate(&health(&["CMD-SHELL", "true"], 1_000_000, 3)).is_ok());
     for wrong in [
         &["HTTP"][..],
