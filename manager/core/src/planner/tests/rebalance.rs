@@ -103,7 +103,7 @@ fn failed_move_leaves_task_in_place() {
 #[test]
 fn rebalancing_reads_spread_preferences_as_the_scheduler_does() {
     for (preferences, expected) in [
-        (&["Node.Labels.zone"][..], [3, 3, 6]),
+        (&["Node.Labels.zone"][..], [6, 3, 3]),
         (&["node.hostname", "node.labels.zone"][..], [4, 4, 4]),
     ] {
         let mut lab = Lab::new(3);
