@@ -136,6 +136,15 @@ impl<'de> Deserialize<'de> for RawValue {
 
 struct RawValueVisitor;
 
+/// Defines visitor methods for numbers and booleans, which are kept as text.
+macro_rules! visit_plain {
+    ($($method:ident: $type:ty),*) => {$(
+        fn $method<E>(self, value: $type) -> Result<RawValue, E> {
+            Ok(RawValue::Plain(value.to_string()))
+        }
+    )*};
+}
+
 impl<'de> Visitor<'de> for RawValueVisitor {
     type Value = RawValue;
 
@@ -155,29 +164,8 @@ impl<'de> Visitor<'de> for RawValueVisitor {
         RawValue::deserialize(inner)
     }
 
-    fn visit_bool<E>(self, value: bool) -> Result<RawValue, E> {
-        Ok(RawValue::Plain(value.to_string()))
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<RawValue, E> {
-        Ok(RawValue::Plain(value.to_string()))
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<RawValue, E> {
-        Ok(RawValue::Plain(value.to_string()))
-    }
-
-    fn visit_i128<E>(self, value: i128) -> Result<RawValue, E> {
-        Ok(RawValue::Plain(value.to_string()))
-    }
-
-    fn visit_u128<E>(self, value: u128) -> Result<RawValue, E> {
-        Ok(RawValue::Plain(value.to_string()))
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<RawValue, E> {
-        Ok(RawValue::Plain(value.to_string()))
-    }
+    visit_plain!(visit_bool: bool, visit_f64: f64);
+    visit_plain!(visit_i64: i64, visit_u64: u64, visit_i128: i128, visit_u128: u128);
 
     fn visit_str<E>(self, value: &str) -> Result<RawValue, E> {
         Ok(RawValue::Text(value.to_owned()))

@@ -140,10 +140,7 @@ impl SecurityOption {
             PrivilegeChange::AppArmor(apparmor) => privileges.apparmor = Some(*apparmor),
             PrivilegeChange::NoLabel => privileges.selinux = None,
             PrivilegeChange::DisableLabel => {
-                privileges.selinux = Some(SeLinuxContext {
-                    disable: true,
-                    ..SeLinuxContext::default()
-                });
+                privileges.selinux.insert(SeLinuxContext::default()).disable = true;
             }
             PrivilegeChange::Label(part, value) => {
                 let label = privileges.selinux.get_or_insert_default();

@@ -125,13 +125,10 @@ fn parse_pair(key: &str, pair: &str) -> Parsed<(String, String)> {
 
 /// Resolves a path that starts with `.` against the current directory, as a shell does.
 fn resolve_relative_path(source: &str) -> String {
-    if !source.starts_with('.') {
-        return source.to_owned();
+    match source.starts_with('.').then(|| absolute(Path::new(source))) {
+        Some(Ok(path)) => path.to_string_lossy().into_owned(),
+        _ => source.to_owned(),
     }
-    absolute(Path::new(source)).map_or_else(
-        |_| source.to_owned(),
-        |path| path.to_string_lossy().into_owned(),
-    )
 }
 
 fn validate_mount(mount: Mount) -> Parsed<Mount> {

@@ -101,11 +101,10 @@ fn parse_address(text: &str) -> Parsed<String> {
     let ip: std::net::IpAddr = text
         .parse()
         .map_err(|_| format!("{text:?} is not an IP address; {EXAMPLE}"))?;
-    Ok(if ip.is_unspecified() {
-        String::new()
-    } else {
-        ip.to_string()
-    })
+    if ip.is_unspecified() {
+        return Ok(String::new());
+    }
+    Ok(ip.to_string())
 }
 
 fn parse_range(text: &str) -> Parsed<(u32, u32)> {

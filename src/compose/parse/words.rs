@@ -18,33 +18,29 @@ pub fn shell_words(text: &str) -> Parsed<Vec<String>> {
             '\'' => {
                 let word = word.get_or_insert_default();
                 loop {
-                    match chars.next() {
-                        Some('\'') => break,
-                        Some(c) => word.push(c),
-                        None => return Err("unterminated single quote".into()),
+                    match chars.next().ok_or("unterminated single quote")? {
+                        '\'' => break,
+                        c => word.push(c),
                     }
                 }
             }
             '"' => {
                 let word = word.get_or_insert_default();
                 loop {
-                    match chars.next() {
-                        Some('"') => break,
-                        Some('\\') => match chars.next() {
-                            Some('\n') => {}
-                            Some(c @ ('"' | '\\' | '$' | '`')) => word.push(c),
-                            Some(c) => word.extend(['\\', c]),
-                            None => return Err("unterminated double quote".into()),
+                    match chars.next().ok_or("unterminated double quote")? {
+                        '"' => break,
+                        '\\' => match chars.next().ok_or("unterminated double quote")? {
+                            '\n' => {}
+                            c @ ('"' | '\\' | '$' | '`') => word.push(c),
+                            c => word.extend(['\\', c]),
                         },
-                        Some(c) => word.push(c),
-                        None => return Err("unterminated double quote".into()),
+                        c => word.push(c),
                     }
                 }
             }
-            '\\' => match chars.next() {
-                Some('\n') => {}
-                Some(c) => word.get_or_insert_default().push(c),
-                None => return Err("unexpected trailing backslash".into()),
+            '\\' => match chars.next().ok_or("unexpected trailing backslash")? {
+                '\n' => {}
+                c => word.get_or_insert_default().push(c),
             },
             _ => word.get_or_insert_default().push(c),
         }

@@ -31,7 +31,9 @@ pub(super) fn describe_failure(status: &BackupStatus, now: Nanos) -> Option<(Str
     let ago = format_duration(now.saturating_sub(failed.at_ns));
     let what = format!("{times}, {ago} ago on {}: {}", failed.host, failed.error);
     let hint = (!failed.hint.is_empty()).then(|| format!("try: {}", failed.hint));
-    let mut notes: Vec<String> = hint.into_iter().chain(retry_note(status, now)).collect();
+    let left = status.retry_at_ns.saturating_sub(now);
+    let retry = (left > 0).then(|| format!("retrying in {}", format_duration(left)));
+    let mut notes: Vec<String> = hint.into_iter().chain(retry).collect();
     notes.push(newest_backup_note(status, now));
     Some((what, notes))
 }
@@ -47,11 +49,6 @@ fn newest_backup_note(status: &BackupStatus, now: Nanos) -> String {
         }
         None => "no backup has completed since backups were enabled".to_owned(),
     }
-}
-
-fn retry_note(status: &BackupStatus, now: Nanos) -> Option<String> {
-    let left = status.retry_at_ns.saturating_sub(now);
-    (left > 0).then(|| format!("retrying in {}", format_duration(left)))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use prost::encoding::decode_varint;
 use prost_reflect::{Kind, MessageDescriptor};
 
 use super::{field_level, required_level_for_cron};
@@ -52,16 +53,16 @@ pub fn highest_level(message: &str, mut bytes: &[u8]) -> Option<u32> {
     let fields = MESSAGES.get(message)?;
     let mut highest = 1;
     while !bytes.is_empty() {
-        let key = read_varint(&mut bytes)?;
+        let key = decode_varint(&mut bytes).ok()?;
         let field = fields.get(&(key >> 3))?;
         highest = highest.max(field.level);
         let length = match key & 7 {
             0 => {
-                read_varint(&mut bytes)?;
+                decode_varint(&mut bytes).ok()?;
                 continue;
             }
             1 => 8,
-            2 => usize::try_from(read_varint(&mut bytes)?).ok()?,
+            2 => usize::try_from(decode_varint(&mut bytes).ok()?).ok()?,
             5 => 4,
             _ => return None,
         };
@@ -75,18 +76,4 @@ pub fn highest_level(message: &str, mut bytes: &[u8]) -> Option<u32> {
         }
     }
     Some(highest)
-}
-
-/// Takes a number off the front.
-fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let (byte, rest) = bytes.split_first()?;
-        *bytes = rest;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    None
 }

@@ -1,5 +1,7 @@
 //! A decision, as an ordered list of steps.
 
+use std::mem::take;
+
 use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::Task;
@@ -42,18 +44,33 @@ impl Planner {
     /// Takes the first step that has work; returns `false` if none has. The list starts over after
     /// each step, so a step sees only objects that the steps above it have settled.
     fn run_next_step(&mut self, draft: &mut Draft) -> bool {
-        self.propagate_swarm_settings(draft)
-            || self.check_absent_nodes(draft)
-            || self.propagate_next_node(draft)
-            || self.propagate_next_service(draft)
-            || self.reconcile_next_slot(draft)
-            || self.flush_update_failures(draft)
-            || self.orchestrate_next_service(draft)
-            || self.index_changed_tasks(draft)
-            || self.reconcile_next_volume(draft)
-            || self.reuse_released_addresses(draft)
-            || self.check_next_dependency_gate(draft)
-            || self.schedule(draft)
+        if take(&mut self.dirty.all) {
+            let ids = draft.world.services().map(|s| ServiceId::from(s.id()));
+            self.dirty.changed_services.extend(ids);
+        } else if take(&mut self.dirty.absent) {
+            self.remove_absent_nodes(draft);
+        } else if let Some(id) = self.dirty.nodes.pop_first() {
+            self.handle_node_change(draft, &id);
+        } else if let Some(id) = self.dirty.changed_services.pop_first() {
+            self.handle_service_change(draft, &id);
+        } else if let Some(key) = self.dirty.slots.pop_first() {
+            self.reconcile_slot(draft, &key);
+        } else if !draft.failures.is_empty() {
+            self.store_update_failures(draft);
+        } else if let Some(id) = self.dirty.services.pop_first() {
+            self.orchestrate_service(draft, &id);
+        } else if !self.dirty.tasks.is_empty() {
+            while let Some(id) = self.dirty.tasks.pop_first() {
+                self.sync_task(draft, &id);
+            }
+        } else {
+            return self.reconcile_next_volume(draft)
+                || (take(&mut self.dirty.addresses_released)
+                    && self.handle_released_addresses(draft))
+                || self.check_next_dependency_gate(draft)
+                || self.schedule(draft);
+        }
+        true
     }
 
     /// Takes steps until none has work; returns `false` if a limit is reached first.
@@ -67,67 +84,6 @@ impl Planner {
             }
         }
         false
-    }
-
-    fn propagate_swarm_settings(&mut self, draft: &Draft) -> bool {
-        let has_work = std::mem::take(&mut self.dirty.all);
-        if has_work {
-            let ids = draft.world.services().map(|s| ServiceId::from(s.id()));
-            self.dirty.changed_services.extend(ids);
-        }
-        has_work
-    }
-
-    fn check_absent_nodes(&mut self, draft: &mut Draft) -> bool {
-        let has_work = std::mem::take(&mut self.dirty.absent);
-        if has_work {
-            self.remove_absent_nodes(draft);
-        }
-        has_work
-    }
-
-    fn propagate_next_node(&mut self, draft: &mut Draft) -> bool {
-        let next = self.dirty.nodes.pop_first();
-        next.inspect(|id| self.handle_node_change(draft, id))
-            .is_some()
-    }
-
-    fn propagate_next_service(&mut self, draft: &mut Draft) -> bool {
-        let next = self.dirty.changed_services.pop_first();
-        next.inspect(|id| self.handle_service_change(draft, id))
-            .is_some()
-    }
-
-    fn reconcile_next_slot(&mut self, draft: &mut Draft) -> bool {
-        let next = self.dirty.slots.pop_first();
-        next.inspect(|key| self.reconcile_slot(draft, key))
-            .is_some()
-    }
-
-    fn flush_update_failures(&mut self, draft: &mut Draft) -> bool {
-        let has_work = !draft.failures.is_empty();
-        if has_work {
-            self.store_update_failures(draft);
-        }
-        has_work
-    }
-
-    fn orchestrate_next_service(&mut self, draft: &mut Draft) -> bool {
-        let next = self.dirty.services.pop_first();
-        next.inspect(|id| self.orchestrate_service(draft, id))
-            .is_some()
-    }
-
-    fn index_changed_tasks(&mut self, draft: &Draft) -> bool {
-        let has_work = !self.dirty.tasks.is_empty();
-        while let Some(id) = self.dirty.tasks.pop_first() {
-            self.sync_task(draft, &id);
-        }
-        has_work
-    }
-
-    fn reuse_released_addresses(&mut self, draft: &mut Draft) -> bool {
-        std::mem::take(&mut self.dirty.addresses_released) && self.handle_released_addresses(draft)
     }
 
     pub(super) fn sync_task(&mut self, draft: &Draft, id: &Id) {

@@ -384,12 +384,7 @@ fn task_event(before: Option<&Task>, after: Option<&Task>) -> Option<FilterableE
     let (action, task, old) = classify_change(before, after)?;
     let mut attributes = Attributes::new();
     if let Some(old) = old {
-        let error = |t: &Task| {
-            t.status
-                .as_ref()
-                .map_or("", |s| s.error.as_str())
-                .to_owned()
-        };
+        let error = |t: &Task| t.status.as_ref().map_or(String::new(), |s| s.error.clone());
         let (before, after) = (old.state().word(), task.state().word());
         add_changed_attribute(&mut attributes, "state", before, after);
         let (before, after) = (old.desired().word(), task.desired().word());

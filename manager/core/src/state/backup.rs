@@ -64,13 +64,10 @@ pub fn validate(field: &str, schedule: &BackupSchedule) -> Result<()> {
             format!("{:?} is not an absolute path", schedule.directory),
         )
         .hint("use the full path on the managers, starting with /")),
-        (_, "") => match schedule.keep {
-            Some(keep) if !(1..=KEEP_MAX).contains(&keep) => Err(Error::invalid(
-                format!("{field}.keep"),
-                format!("must be between 1 and {KEEP_MAX}, got {keep}"),
-            )),
-            _ => Ok(()),
-        },
+        (_, "") => {
+            let keep = schedule.keep.unwrap_or(1);
+            check::in_range(&format!("{field}.keep"), keep, 1, KEEP_MAX)
+        }
         _ => Err(check::conflict_error(
             &at,
             &format!("{field}.command"),

@@ -3,6 +3,7 @@
 //! paths, too, and never by a flag: each interface translates paths to its user's terms.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use skep_proto::error::TEXT_BYTES_MAX;
 use skep_proto::names::Words;
@@ -47,6 +48,29 @@ pub(crate) fn max_count(field: &str, units: &str, has: usize, max: usize) -> Res
 pub(crate) fn at_most(field: &str, value: u64, max: u64) -> Result<()> {
     if value > max {
         let message = format!("must be at most {max}, got {value}");
+        return Err(Error::invalid(field, message));
+    }
+    Ok(())
+}
+
+/// Checks that a number is between `min` and `max`, both included.
+pub(super) fn in_range<T: Copy + Ord + Display>(
+    field: &str,
+    value: T,
+    min: T,
+    max: T,
+) -> Result<()> {
+    if !(min..=max).contains(&value) {
+        let message = format!("must be between {min} and {max}, got {value}");
+        return Err(Error::invalid(field, message));
+    }
+    Ok(())
+}
+
+/// Checks permission bits, which include the sticky and set-id bits.
+pub(super) fn file_mode(field: &str, mode: u32) -> Result<()> {
+    if mode > 0o7777 {
+        let message = format!("{mode:o} has bits outside the permission mask 7777");
         return Err(Error::invalid(field, message));
     }
     Ok(())

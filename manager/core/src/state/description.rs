@@ -78,11 +78,7 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
         accepted.host_use = None;
     }
     if let Some(used) = &mut accepted.host_use {
-        let routes = at("host_use.routes");
-        check::max_count(&routes, "routes", used.routes.len(), ENTRIES_MAX)?;
-        for route in &used.routes {
-            check_name(&routes, route, NAME_LEN_MAX)?;
-        }
+        check_names(&at("host_use.routes"), "routes", &used.routes)?;
         for ports in [&mut used.tcp_ports, &mut used.udp_ports] {
             check::max_count(&at("host_use"), "ports", ports.len(), ENTRIES_MAX)?;
             ports.sort_unstable();
@@ -120,12 +116,13 @@ fn check_engine(at: &str, engine: &EngineDescription) -> Result<()> {
         check_name(&plugins, &plugin.r#type, NAME_LEN_MAX)?;
         check_name(&plugins, &plugin.name, NAME_LEN_MAX)?;
     }
-    let devices = format!("{at}.cdi_devices");
-    check::max_count(&devices, "devices", engine.cdi_devices.len(), ENTRIES_MAX)?;
-    for device in &engine.cdi_devices {
-        check_name(&devices, device, NAME_LEN_MAX)?;
-    }
-    Ok(())
+    check_names(&format!("{at}.cdi_devices"), "devices", &engine.cdi_devices)
+}
+
+fn check_names(field: &str, units: &str, names: &[String]) -> Result<()> {
+    check::max_count(field, units, names.len(), ENTRIES_MAX)?;
+    let check = |name: &String| check_name(field, name, NAME_LEN_MAX);
+    names.iter().try_for_each(check)
 }
 
 fn check_generic_resources(at: &str, resources: &[GenericResource]) -> Result<()> {
@@ -135,9 +132,7 @@ fn check_generic_resources(at: &str, resources: &[GenericResource]) -> Result<()
     for resource in resources {
         check_name(at, &resource.kind, NAME_LEN_MAX)?;
         check_resource_quantity(at, resource.count)?;
-        for one in &resource.names {
-            check_name(at, one, NAME_LEN_MAX)?;
-        }
+        check_names(at, "entries", &resource.names)?;
     }
     Ok(())
 }

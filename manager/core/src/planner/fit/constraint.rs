@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use skep_proto::objects::Identified;
 use skep_proto::v1::Node;
 use skep_proto::{Error, Result};
@@ -62,7 +63,7 @@ impl Constraint {
         let key = Key::parse(key_text).ok_or_else(|| {
             invalid_constraint(format!("key '{key_text}' is not a node attribute"))
         })?;
-        if key == Key::Ip && IpNetwork::parse(value).is_none() {
+        if key == Key::Ip && parse_ip_network(value).is_none() {
             return Err(invalid_constraint(format!(
                 "value '{value}' is invalid: node.ip must be an IP address or a CIDR"
             )));
@@ -108,8 +109,8 @@ impl Constraint {
     fn matches_ip(&self, addr: &str) -> bool {
         let host = addr.parse::<std::net::SocketAddr>().map(|s| s.ip());
         let ip = host.or_else(|_| addr.parse::<IpAddr>());
-        match (IpNetwork::parse(&self.value), ip) {
-            (Some(network), Ok(ip)) => network.contains(ip),
+        match (parse_ip_network(&self.value), ip) {
+            (Some(network), Ok(ip)) => network.contains(&ip.to_canonical()),
             _ => false,
         }
     }
@@ -165,36 +166,17 @@ fn is_valid_value(text: &str) -> bool {
     !text.is_empty() && text.chars().all(allowed)
 }
 
-/// IP network: address and prefix length.
-struct IpNetwork {
-    base: IpAddr,
-    bits: u32,
-}
-
-impl IpNetwork {
-    fn parse(text: &str) -> Option<Self> {
-        let (base, bits) = match text.split_once('/') {
-            Some((base, bits)) => (base, Some(bits.parse::<u32>().ok()?)),
-            None => (text, None),
-        };
-        let base: IpAddr = base.parse().ok()?;
-        let most = if base.is_ipv4() { 32 } else { 128 };
-        let bits = bits.unwrap_or(most);
-        (bits <= most).then_some(Self { base, bits })
-    }
-
-    fn contains(&self, ip: IpAddr) -> bool {
-        let (base, ip) = (self.base.to_canonical(), ip.to_canonical());
-        let (a, b, width) = match (base, ip) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => {
-                (u128::from(a.to_bits()), u128::from(b.to_bits()), 32)
-            }
-            (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits(), b.to_bits(), 128),
-            _ => return false,
-        };
-        let dropped = width - self.bits.min(width);
-        a.checked_shr(dropped).unwrap_or(0) == b.checked_shr(dropped).unwrap_or(0)
-    }
+/// Parses an address or a CIDR. An IPv4-mapped address becomes an IPv4 one.
+fn parse_ip_network(text: &str) -> Option<IpNet> {
+    let (base, bits) = match text.split_once('/') {
+        Some((base, bits)) => (base, Some(bits.parse::<u8>().ok()?)),
+        None => (text, None),
+    };
+    let base: IpAddr = base.parse().ok()?;
+    let width = |ip: IpAddr| IpNet::from(ip).max_prefix_len();
+    let bits = Some(bits.unwrap_or(width(base))).filter(|bits| *bits <= width(base))?;
+    let base = base.to_canonical();
+    IpNet::new(base, bits.min(width(base))).ok()
 }
 
 #[cfg(test)]

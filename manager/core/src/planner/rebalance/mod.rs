@@ -18,7 +18,7 @@ use super::fit::filter::Requirements;
 use super::fit::label::TopologyLabel;
 use super::fit::networks::requirements_with_encryption;
 use super::fit::usage::Usage;
-use super::lookup::is_active_node;
+use super::lookup::{current_placement, is_active_node};
 use crate::state::service::has_local_data;
 use crate::state::{Nanos, SlotKey, World, update_phase};
 use crate::text::node_display_name;
@@ -45,21 +45,17 @@ pub struct Move {
 /// Returns why rebalancing moves no task of the service, now or ever.
 pub fn obstacle(world: &World, service: &Service) -> Option<String> {
     let spec = service.spec.as_ref()?;
-    let placement = spec.task.as_ref().and_then(|t| t.placement.as_ref());
+    let own = current_placement(service).map(|p| p.strategy());
+    let own = own.filter(|own| *own != PlacementStrategy::Unspecified);
     let of_cluster = world.cluster().and_then(|c| c.spec.as_ref());
-    let strategy = match placement.map(|p| p.strategy()) {
-        Some(PlacementStrategy::Unspecified) | None => {
-            of_cluster.map_or(PlacementStrategy::Spread, |s| s.strategy())
-        }
-        Some(own) => own,
-    };
+    let strategy = own.or(of_cluster.map(|s| s.strategy()));
     let why = if spec.is_global() {
         "it is a global service: each node has its own task"
     } else if spec.is_job() {
         "it is a job: its tasks run to completion"
     } else if spec.stopped {
         "the service is stopped"
-    } else if strategy == PlacementStrategy::Binpack {
+    } else if strategy == Some(PlacementStrategy::Binpack) {
         "its tasks are deliberately packed onto few nodes (placement strategy binpack)"
     } else if spec.containers().any(has_local_data) {
         "its tasks have bind mounts or local volumes, whose data would not move with them"
@@ -107,7 +103,8 @@ pub fn moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<Mov
             }
             continue;
         }
-        let counts = floor.task_counts(from, to);
+        let count = |i: usize| floor.seats.get(i).map_or(0, |s| s.count);
+        let counts = (count(from), count(to));
         let Some(task) = floor.move_newest_task(from, to) else {
             break;
         };
@@ -214,11 +211,6 @@ impl TaskDistribution {
             seats,
             movable,
         }
-    }
-
-    fn task_counts(&self, from: usize, to: usize) -> (u32, u32) {
-        let count = |i: usize| self.seats.get(i).map_or(0, |s| s.count);
-        (count(from), count(to))
     }
 
     /// Moves the newest task of a node to another one.

@@ -90,11 +90,8 @@ fn task_spec_of<'a>(world: &'a World, task: &Task) -> Option<&'a TaskSpec> {
 }
 
 fn health_check<'a>(world: &'a World, task: &Task) -> Option<&'a HealthCheck> {
-    let check = task_spec_of(world, task)?
-        .container
-        .as_ref()?
-        .health
-        .as_ref();
+    let container = task_spec_of(world, task)?.container.as_ref()?;
+    let check = container.health.as_ref();
     check.filter(|check| check.test.first().is_none_or(|kind| kind != "NONE"))
 }
 

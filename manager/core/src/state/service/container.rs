@@ -114,8 +114,8 @@ fn validate_shm_size(field: &str, spec: &ContainerSpec) -> Result<()> {
         let message = format!("must be between 0 (engine default) and 1PiB, got {size}");
         return Err(Error::invalid(at, message));
     }
-    let mounted = |mount: &&Mount| check::clean_path(&mount.target) == "/dev/shm";
-    match spec.mounts.iter().position(|mount| mounted(&mount)) {
+    let mounted = |mount: &Mount| check::clean_path(&mount.target) == "/dev/shm";
+    match spec.mounts.iter().position(mounted) {
         Some(i) if size != 0 => Err(check::conflict_error(
             &at,
             &format!("{field}.mounts[{i}].target"),
@@ -187,8 +187,8 @@ fn validate_network_probe(field: &str, test: &[String]) -> Result<()> {
 }
 
 fn validate_health_check(field: &str, health: &HealthCheck) -> Result<()> {
-    validate_strings(&format!("{field}.test"), &health.test)?;
     let at = format!("{field}.test");
+    validate_strings(&at, &health.test)?;
     match (health.test.first().map(String::as_str), health.test.len()) {
         (None, _) | (Some("NONE"), 1) => {}
         (Some("NONE"), _) => return Err(Error::invalid(at, "NONE takes no arguments")),
@@ -214,11 +214,8 @@ fn validate_health_check(field: &str, health: &HealthCheck) -> Result<()> {
     ] {
         check::duration_at_least(&format!("{field}.{name}"), value, HEALTH_DURATION_NS_MIN)?;
     }
-    if !(0..=i64::from(i32::MAX)).contains(&health.retries) {
-        let message = format!("must be between 0 and {}, got {}", i32::MAX, health.retries);
-        return Err(Error::invalid(format!("{field}.retries"), message));
-    }
-    Ok(())
+    let at = format!("{field}.retries");
+    check::in_range(&at, health.retries, 0, i64::from(i32::MAX))
 }
 
 fn validate_hosts(field: &str, hosts: &[String]) -> Result<()> {

@@ -8,8 +8,6 @@ use skep_proto::{Error, Result};
 
 use crate::state::check;
 
-/// Permission bits, including the sticky and set-id bits.
-const MODE_MAX: u32 = 0o7777;
 /// Default file mode.
 const MODE_DEFAULT: u32 = 0o444;
 /// Maximum number of secrets, and of configs, per service.
@@ -108,14 +106,7 @@ fn validate_reference(at: &str, reference: &FileReference) -> Result<()> {
                 .hint("use a numeric id: names inside the container cannot be resolved here"));
         }
     }
-    if reference.mode > MODE_MAX {
-        let message = format!(
-            "{:o} has bits outside the permission mask 7777",
-            reference.mode
-        );
-        return Err(Error::invalid(format!("{at}.mode"), message));
-    }
-    Ok(())
+    check::file_mode(&format!("{at}.mode"), reference.mode)
 }
 
 /// Fills in defaults and sorts the references, whose order has no meaning.

@@ -33,10 +33,7 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
             ("replicated_job.total_completions", job.total_completions, 0),
         ];
         for (field, number, least) in numbers {
-            if let Some(number) = number.filter(|n| !(least..=REPLICAS_MAX).contains(n)) {
-                let message = format!("must be between {least} and {REPLICAS_MAX}, got {number}");
-                return Err(Error::invalid(field, message));
-            }
+            check::in_range(field, number.unwrap_or(least), least, REPLICAS_MAX)?;
         }
     }
     if spec.is_job() && (spec.update.is_some() || spec.rollback.is_some()) {

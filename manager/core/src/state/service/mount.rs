@@ -9,8 +9,6 @@ use super::placeholder;
 use super::volumes::is_tracked;
 use crate::state::check;
 
-/// Permission bits, including the sticky and set-id bits.
-const MODE_MAX: u32 = 0o7777;
 /// Maximum size of a tmpfs mount, in bytes: 1 PiB.
 const TMPFS_BYTES_MAX: i64 = 1 << 50;
 const PROPAGATIONS: &[&str] = &[
@@ -253,13 +251,7 @@ fn validate_tmpfs_options(at: &str, mount: &Mount) -> Result<()> {
         );
         return Err(Error::invalid(format!("{at}.tmpfs_size_bytes"), message));
     }
-    if mount.tmpfs_mode > MODE_MAX {
-        let message = format!(
-            "{:o} has bits outside the permission mask 7777",
-            mount.tmpfs_mode
-        );
-        return Err(Error::invalid(format!("{at}.tmpfs_mode"), message));
-    }
+    check::file_mode(&format!("{at}.tmpfs_mode"), mount.tmpfs_mode)?;
     let field = format!("{at}.tmpfs_options");
     check::valid_text(&field, &mount.tmpfs_options)?;
     for option in mount.tmpfs_options.split(',').filter(|o| !o.is_empty()) {

@@ -45,13 +45,12 @@ pub(super) fn validate(
         check::valid_text(&format!("{at}.architecture"), &platform.architecture)?;
         check::valid_text(&format!("{at}.os"), &platform.os)?;
     }
-    if !(-PRIORITY_MAX..=PRIORITY_MAX).contains(&wanted.priority) {
-        let message = format!(
-            "must be between -{PRIORITY_MAX} and {PRIORITY_MAX}, got {}",
-            wanted.priority
-        );
-        return Err(Error::invalid(format!("{field}.priority"), message));
-    }
+    check::in_range(
+        &at("priority"),
+        wanted.priority,
+        -PRIORITY_MAX,
+        PRIORITY_MAX,
+    )?;
     check::parse_enum::<PlacementStrategy>(&at("strategy"), wanted.strategy)?;
     validate_preferences(&at("spread_over"), &wanted.spread_over, warnings)?;
     validate_affinities(&at("affinities"), &wanted.affinities)?;
@@ -156,13 +155,7 @@ pub(super) fn validate_generic_resources(task: &TaskSpec) -> Result<()> {
                 continue;
             }
         }
-        if !(1..=GENERIC_COUNT_MAX).contains(&wanted.count) {
-            let message = format!(
-                "must be between 1 and {GENERIC_COUNT_MAX}, got {}",
-                wanted.count
-            );
-            return Err(Error::invalid(format!("{at}.count"), message));
-        }
+        check::in_range(&format!("{at}.count"), wanted.count, 1, GENERIC_COUNT_MAX)?;
     }
     let Some(gpus) = &task.gpus else {
         return Ok(());

@@ -295,12 +295,9 @@ fn device_path(at: &str, device: &Device) -> Result<String> {
 
 /// Whether `text` is a CDI device name: `vendor.com/class=name`.
 pub(super) fn is_cdi_name(text: &str) -> bool {
-    let Some((kind, name)) = text.split_once('=') else {
-        return false;
-    };
-    let Some((vendor, class)) = kind.split_once('/') else {
-        return false;
-    };
+    // A missing part is empty, which no word is.
+    let (kind, name) = text.split_once('=').unwrap_or_default();
+    let (vendor, class) = kind.split_once('/').unwrap_or_default();
     let word = |word: &str, inner: &str| {
         word.starts_with(|c: char| c.is_ascii_alphanumeric())
             && word.ends_with(|c: char| c.is_ascii_alphanumeric())

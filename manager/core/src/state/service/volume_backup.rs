@@ -52,10 +52,8 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
             return Err(Error::invalid(at, message).hint("remove one of the two schedules"));
         }
         parse_timetable(&field, &backup.cron, &backup.timezone)?;
-        if let Some(keep) = backup.keep.filter(|keep| !(1..=KEEP_MAX).contains(keep)) {
-            let message = format!("must be between 1 and {KEEP_MAX}, got {keep}");
-            return Err(Error::invalid(format!("{field}.keep"), message));
-        }
+        let keep = backup.keep.unwrap_or(1);
+        check::in_range(&format!("{field}.keep"), keep, 1, KEEP_MAX)?;
         check::valid_text(&format!("{field}.before"), &backup.before)?;
         check::valid_text(&format!("{field}.after"), &backup.after)?;
     }
