@@ -140,13 +140,13 @@ impl Decoder {
             }
             (DecodeStage::Objects, _) if !entry.kind.is_empty() => {
                 Err(Error::unsupported(format!(
-                    "it contains an object of kind {:?}, which skep {} does not support",
+                    "the backup contains an object of kind {:?}, which skep {} does not support",
                     entry.kind,
                     env!("CARGO_PKG_VERSION")
                 ))
                 .hint("use the version of skep that wrote it, or a newer one"))
             }
-            _ => Err(damaged_error("its records are out of order")),
+            _ => Err(damaged_error("the records are out of order")),
         }
     }
 
@@ -155,7 +155,7 @@ impl Decoder {
         if self.stage == DecodeStage::Ended && self.at == self.bytes.len() {
             return Ok(());
         }
-        Err(damaged_error("its end marker is missing"))
+        Err(damaged_error("the end marker is missing"))
     }
 
     /// Reads the backup's first line. Returns false if it is not complete yet.
@@ -177,7 +177,7 @@ impl Decoder {
         let format: u32 = format.parse().map_err(|_| not_a_backup_error())?;
         if format > FORMAT {
             return Err(Error::unsupported(format!(
-                "it has format {format}, written by skep {version}; skep {} reads formats up \
+                "the backup has format {format}, written by skep {version}; skep {} reads formats up \
                  to {FORMAT}",
                 env!("CARGO_PKG_VERSION")
             ))
@@ -190,11 +190,12 @@ impl Decoder {
 }
 
 fn not_a_backup_error() -> Error {
-    Error::precondition("it is not a swarm backup").hint("create one with skep swarm backup FILE")
+    Error::precondition("the file is not a swarm backup")
+        .hint("create one with skep swarm backup FILE")
 }
 
 fn damaged_error(what: &str) -> Error {
-    Error::precondition(format!("it is damaged or incomplete: {what}"))
+    Error::precondition(format!("the backup is damaged or incomplete: {what}"))
         .hint("use another backup, or copy this one again from its original location")
 }
 

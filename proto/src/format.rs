@@ -86,10 +86,11 @@ impl Format {
         match words.as_slice() {
             ["skep", name, format, version] if *name == self.name => {
                 let format = format.parse().ok().filter(|format| *format > 0);
-                let format = format.ok_or_else(|| unreadable("it has no format number"))?;
+                let format =
+                    format.ok_or_else(|| unreadable("the file contains no format version"))?;
                 Ok(Some((format, (*version).to_owned())))
             }
-            _ => Err(unreadable("it has no format number")),
+            _ => Err(unreadable("the file contains no format version")),
         }
     }
 

@@ -127,7 +127,7 @@ pub fn expand_name(text: &str, facts: &TemplateContext) -> Result<String, Templa
         return Ok(text.to_owned());
     }
     if text.len() > NAME_TEMPLATE_BYTES_MAX {
-        let message = format!("it is longer than {NAME_TEMPLATE_BYTES_MAX} bytes");
+        let message = format!("the template is longer than {NAME_TEMPLATE_BYTES_MAX} bytes");
         return Err(TemplateError::new(1, 1, message));
     }
     let mut limits = expansion_limits(NAME_BYTES_MAX);
@@ -384,7 +384,7 @@ fn look_up_content(
 ) -> Result<Value, FuncError> {
     let [Value::String(name)] = arguments else {
         return Err(FuncError::Generic(format!(
-            "{function} takes one quoted name"
+            "{function} expects one argument: a quoted name"
         )));
     };
     match READING.with_borrow_mut(|state| get(state.as_mut()?, name)) {

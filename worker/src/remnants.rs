@@ -37,8 +37,8 @@ pub async fn run_cleanup(client: Arc<Client>, owner: Owner) {
             Err(error) => {
                 tracing::debug!(
                     %error,
-                    "cannot remove containers left over from this host's previous swarm \
-                     membership yet; retrying"
+                    "failed to remove containers left over from this host's previous swarm \
+                     membership; will retry"
                 );
                 RETRY
             }

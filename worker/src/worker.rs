@@ -163,8 +163,10 @@ impl Worker {
         })?;
         let ((store, restored, known), (journal, said), lease) = opened.map_err(|error| {
             let folder = config.data_dir.display();
-            Error::precondition(format!("cannot use the worker's folder {folder}: {error}"))
-                .hint("specify a folder that the daemon can write to, or free some space")
+            Error::precondition(format!(
+                "cannot use the worker's data directory {folder}: {error}"
+            ))
+            .hint("specify a directory that the daemon can write to, or free some space")
         })?;
         let store = Arc::new(store);
         let journal = Arc::new(journal);

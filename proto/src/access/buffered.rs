@@ -218,7 +218,7 @@ impl http_body::Body for ChunkedBody {
 /// Returns the end of an answer that was dropped.
 fn dropped_response_frame() -> Result<Frame<Bytes>, Status> {
     let error = Error::timeout("the response was dropped because it was not read in time")
-        .hint("retry, and read the response promptly");
+        .hint("retry, and read the response without delay");
     let mut trailers = HeaderMap::new();
     Status::from(error).add_header(&mut trailers)?;
     Ok(Frame::trailers(trailers))

@@ -12,10 +12,10 @@ const PARENTHESES_MAX: usize = 32;
 /// Maximum number of `else if` in the blocks around one place.
 const ELSE_IFS_MAX: usize = 100;
 
-/// Returns the template with characters in place of their numbers; fails if it is nested too deeply.
+/// Returns the template with characters in place of their numbers; fails if the template is nested too deeply.
 pub fn prepare(text: &str) -> Result<Cow<'_, str>, TemplateError> {
     let wrong = |at, message| error_at(text.as_bytes(), at, message);
-    let quoted = scan_actions(text).map_err(|at| wrong(at, "it is nested too deeply"))?;
+    let quoted = scan_actions(text).map_err(|at| wrong(at, "the template is nested too deeply"))?;
     if quoted.is_empty() {
         return Ok(Cow::Borrowed(text));
     }

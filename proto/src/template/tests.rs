@@ -175,7 +175,12 @@ fn nesting_is_limited_to_protect_the_parser_stack() {
         chain(&chain("{{if 1}}", 60), 60).replace("{{end}}", "") + &"{{end}}".repeat(3),
     ] {
         let fault = check(&text).unwrap_err();
-        assert_eq!(fault.message, "it is nested too deeply", "{}", &text[..30]);
+        assert_eq!(
+            fault.message,
+            "the template is nested too deeply",
+            "{}",
+            &text[..30]
+        );
     }
 }
 

@@ -26,7 +26,7 @@ pub enum CredentialError {
     #[error("{0}: no certificate found")]
     Empty(&'static str),
     /// Certificate without a node id, role or cluster id.
-    #[error("the certificate does not identify a node, role and cluster")]
+    #[error("the certificate has no node id, role or cluster id")]
     Subject,
     /// Unusable certificate or key, for example because they do not match.
     #[error("invalid certificate or key: {0}")]

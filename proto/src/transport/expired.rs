@@ -44,7 +44,7 @@ impl ExpiredCertificate {
         };
         let (peer, (from_ns, until_ns)) = Peer::from_certificate(leaf)
             .zip(validity_ns(cert))
-            .ok_or_else(|| refused(&"it does not identify a node, role and cluster"))?;
+            .ok_or_else(|| refused(&"the certificate has no node id, role or cluster id"))?;
         let roots = root_store(roots).map_err(|e| refused(&e))?;
         // As of its last second, because it was good until then.
         let last = Duration::from_nanos(u64::try_from(until_ns).unwrap_or(0));
@@ -57,7 +57,7 @@ impl ExpiredCertificate {
         let key = &parsed.public_key().subject_public_key.data;
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
             .verify(&renewal_statement(csr), signature)
-            .map_err(|_| refused(&"the caller does not have its private key"))?;
+            .map_err(|_| refused(&"the caller does not have the matching private key"))?;
         Ok(Self {
             peer,
             issued_ns: from_ns.saturating_add(CERT_BACKDATE_NS),

@@ -22,7 +22,7 @@ pub async fn remove_unused_volumes(client: &Client) -> Result<()> {
     for volume in found.volumes.unwrap_or_default() {
         // Refused if a container has begun to use it meanwhile.
         if let Err(error) = engine::remove(client, &volume.name, false).await {
-            tracing::debug!(%error, volume = volume.name, "cannot remove an ephemeral volume yet");
+            tracing::debug!(%error, volume = volume.name, "failed to remove an ephemeral volume; will retry");
         }
     }
     Ok(())

@@ -44,7 +44,7 @@ pub fn kill_container_process(id: &str, pid: i64) {
         && let Ok(pid) = i32::try_from(pid)
         && let Err(error) = signal::kill(Pid::from_raw(pid), Signal::SIGKILL)
     {
-        tracing::warn!(%error, container = id, "cannot kill a container's process directly");
+        tracing::warn!(%error, container = id, "failed to send SIGKILL to a container's process");
     }
 }
 

@@ -25,7 +25,7 @@ pub async fn run_on_new_thread<T: Send + 'static>(
     started.map_err(|e| RuntimeError::Unavailable(format!("failed to spawn a thread: {e}")))?;
     let exited = |_| {
         Err(io::Error::other(
-            "the network namespace thread exited unexpectedly",
+            "the thread in the container's network namespace exited unexpectedly",
         ))
     };
     Ok(result.await.unwrap_or_else(exited))

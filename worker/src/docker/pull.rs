@@ -249,7 +249,7 @@ fn pull_failure_hint(image: &str, given: bool, why: &str) -> String {
     };
     let login = format!("docker login {registry}");
     format!(
-        "{what}: run {} where you run skep, then skep service update --with-registry-auth",
+        "{what}: run {} on the client machine, then skep service update --with-registry-auth",
         login.trim_end()
     )
 }

@@ -116,7 +116,8 @@ impl CertificateFiles {
         let (key_pem, cert_pem) = split_key_and_certs(&both).ok_or_else(|| {
             let key = key.display();
             let why = format!("{key} does not contain a private key and its certificate");
-            Error::internal(why).hint("restore it, or move the certificates away and join again")
+            Error::internal(why)
+                .hint("restore the key file, or move the certificates aside and rejoin the swarm")
         })?;
         let (key_pem, wrap) = key_wrap::decrypt_private_key(key_pem, wraps, &key)?;
         let files = Self {
@@ -127,7 +128,7 @@ impl CertificateFiles {
         // Reports unusable files here rather than at the first connection.
         files.credentials().map_err(|e| {
             Error::internal(format!("{}: {}", directory.display(), e.message))
-                .hint("restore the certificates, or move them away and join again")
+                .hint("restore the certificates, or move them aside and rejoin the swarm")
         })?;
         Ok(Some((files, wrap)))
     }
@@ -177,7 +178,7 @@ fn restrict_permissions(path: &Path, mode: u32) -> Result<()> {
     tracing::warn!(
         path = %path.display(),
         mode = format!("{now:o}"),
-        "restricted a key file or folder that other users could access"
+        "tightened the permissions of a key file or directory that other users could access"
     );
     fs::set_permissions(path, Permissions::from_mode(now & mode))
         .map_err(io_error("set permissions on", path))

@@ -34,7 +34,7 @@ pub fn decrypt_private_key(
     let unreadable = |why: &str| {
         let path = path.display();
         Error::precondition(format!("cannot read the private key in {path}: {why}")).hint(
-            "restore the whole certificates folder from a single backup; if you have none, run \
+            "restore the whole certificates directory from a single backup; if you have none, run \
              skep swarm leave --force, then join again",
         )
     };

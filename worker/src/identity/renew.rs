@@ -267,12 +267,12 @@ impl RenewalLoop {
 
     fn report_failure(&self, error: &Error) {
         if !send_if_changed(&self.trouble, Some(error.clone())) {
-            tracing::debug!(%error, "cannot renew this node's certificate yet");
+            tracing::debug!(%error, "cannot renew this node's certificate; will retry");
         } else if self.has_expired() {
             tracing::error!(%error, hint = error.hint,
                 "this node's certificate has expired and has not been renewed yet; retrying");
         } else {
-            tracing::warn!(%error, "cannot renew this node's certificate yet");
+            tracing::warn!(%error, "cannot renew this node's certificate; will retry");
         }
     }
 

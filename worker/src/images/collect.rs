@@ -103,7 +103,7 @@ impl ImageCollector {
                 }
                 // A container uses the image, so the next garbage collection retries.
                 Err(error) => tracing::debug!(
-                    image = %id, %error, "cannot remove an unused image yet; retrying"
+                    image = %id, %error, "failed to remove an unused image; will retry"
                 ),
             }
         }

@@ -394,7 +394,7 @@ impl SourceNodes {
                 continue;
             }
             let why = if reasons.is_empty() {
-                "no node has it".to_owned()
+                "no node has the image".to_owned()
             } else {
                 reasons.join("; ")
             };

@@ -433,7 +433,7 @@ impl BlobWriter {
             // The next transfer of the blob starts from the beginning.
             self.claim.discard();
             return Err(io::Error::other(
-                "the image blob's size differs from the previous transfer",
+                "cannot resume the download: the image blob's size has changed",
             ));
         }
         let state = &self.claim.part.state;

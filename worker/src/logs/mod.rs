@@ -77,7 +77,9 @@ impl LogPublishers {
             tokio::spawn(publish::reject_subscription(
                 publish::create_log_client(addr, &self.credentials),
                 subscription.id,
-                format!("this host is already serving {SUBSCRIPTIONS_MAX} log streams; close some"),
+                format!(
+                    "this host is already serving {SUBSCRIPTIONS_MAX} log streams; close some and retry"
+                ),
             ));
             return;
         }

@@ -159,7 +159,7 @@ pub async fn run<R: Runtime>(
                 });
                 let Ok((again, reading)) = read.await else {
                     return tracing::error!(
-                        "load measurement failed on this host; restart skep to resume it"
+                        "resource usage collection failed on this host; restart skep to resume it"
                     );
                 };
                 kernel = again;

@@ -210,7 +210,9 @@ impl Networks {
             return fault.map_or(Ok(network), Err);
         }
         let fault = self.report.borrow().faults.first().cloned();
-        let why = fault.as_deref().unwrap_or("this host is busy");
+        let why = fault
+            .as_deref()
+            .unwrap_or("this host is still applying the network configuration");
         Err(format!("network {} is not ready: {why}", network.name))
     }
 }

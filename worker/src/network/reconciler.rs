@@ -232,8 +232,7 @@ impl Reconciler {
             if let Err(error) = changed {
                 tracing::debug!(
                     %error,
-                    "the kernel's network configuration is not as expected: running a full \
-                     comparison"
+                    "the kernel's network configuration has drifted; running a full reconciliation"
                 );
             } else {
                 let gone = &old.task_addrs() - &new.task_addrs();

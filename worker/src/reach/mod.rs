@@ -69,7 +69,7 @@ async fn connect_to_target<R: Runtime>(
 ) -> Result<Contact, String> {
     if !has_permit {
         return Err(format!(
-            "this host already has {REACHED_MAX} container connections open; close some"
+            "this host already has {REACHED_MAX} container connections open; close some and retry"
         ));
     }
     let older = || {

@@ -330,7 +330,7 @@ impl Session {
                     if let Some(Down::Probe(probe)) = message.message {
                         let echo = WorkerMessage { message: Some(Up::Probe(probe)) };
                         if up.send_timeout(echo, SEND_TIMEOUT).await.is_err() {
-                            return format!("manager {addr} stopped reading from the session");
+                            return format!("manager {addr} stopped reading from the session stream");
                         }
                     } else if let Some(message) = message.message
                         && let Err(why) = self.handle_message(message, &addr, known, &mut is_complete).await
@@ -340,7 +340,7 @@ impl Session {
                 }
                 permit = wait_for_statuses(&self.board, &up) => {
                     let Some(permit) = permit else {
-                        return format!("manager {addr} stopped reading from the session");
+                        return format!("manager {addr} stopped reading from the session stream");
                     };
                     let reports = self.board.take_batch(sequence + 1);
                     if !reports.is_empty() {
@@ -357,7 +357,7 @@ impl Session {
                     let description = self.description.borrow_and_update().clone();
                     let message = WorkerMessage { message: Some(Up::Description(description)) };
                     if up.send_timeout(message, SEND_TIMEOUT).await.is_err() {
-                        return format!("manager {addr} stopped reading from the session");
+                        return format!("manager {addr} stopped reading from the session stream");
                     }
                 }
                 changed = report.changed() => {
@@ -368,7 +368,7 @@ impl Session {
                     // Without network tables there is no network report.
                     let message = WorkerMessage { message: Some(Up::Network(report)) };
                     if self.networks.has_tables() && up.send_timeout(message, SEND_TIMEOUT).await.is_err() {
-                        return format!("manager {addr} stopped reading from the session");
+                        return format!("manager {addr} stopped reading from the session stream");
                     }
                 }
                 Ok(()) = measured.changed() => {

@@ -140,7 +140,7 @@ fn quarantine_file(folder: &Path, path: &Path, why: &str) {
     tracing::warn!(
         file = %path.display(),
         why,
-        "cannot read a stored file: moved it to the damaged-files folder"
+        "cannot read a state file; moved it to the quarantine directory"
     );
     let place = folder.join(DAMAGED);
     let moved = fs::create_dir_all(&place).and_then(|()| match path.file_name() {

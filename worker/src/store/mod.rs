@@ -218,7 +218,7 @@ impl Store {
         {
             tracing::error!(%error, folder = %self.folder.display(),
                 "cannot save tasks to disk; retrying. They keep running, but will wait for a \
-                 leader if the daemon restarts: free some space, or make the folder writable");
+                 leader if the daemon restarts: free some space, or make the directory writable");
         }
         failed.is_none()
     }

@@ -282,7 +282,7 @@ pub fn combined_status(
                 });
             }
             status.error.clear();
-            "stopping its other containers".clone_into(&mut status.message);
+            "stopping the task's other containers".clone_into(&mut status.message);
         }
         TaskState::Running => {
             if let Some((own, role)) = all().find(|(_, role)| !role.is_init() && !role.has_run) {

@@ -158,7 +158,7 @@ impl XattrReader {
             let size = u64::try_from(LENGTH_BYTES_MAX + key.len() + value.len());
             let left = size.ok().and_then(|size| room.checked_sub(size));
             room = left.ok_or_else(|| {
-                let text = "its extended attributes exceed 16 MiB: remove some of them";
+                let text = "the file's extended attributes exceed 16 MiB: remove some of them";
                 io::Error::new(io::ErrorKind::FileTooLarge, text)
             })?;
             records.push((key, value));

@@ -37,7 +37,7 @@ async fn run_in_pool_with_timeout<T: Send + 'static>(
     let looked = tokio::time::timeout(limit, run_in_pool(threads, work)).await;
     looked.unwrap_or_else(|_| {
         Err(RuntimeError::Unavailable(format!(
-            "the volume's disk has not responded for {limit:?}: is it on an unreachable host?"
+            "the volume's disk has not responded for {limit:?}: check whether it is an unreachable network mount"
         )))
     })
 }
@@ -58,7 +58,7 @@ async fn run_in_pool<T: Send + 'static>(
         let _place = place;
         work()
     });
-    let ended = |_| RuntimeError::Unavailable("reading the volume was interrupted".to_owned());
+    let ended = |_| RuntimeError::Unavailable("the volume read was interrupted".to_owned());
     done.await.map_err(ended)
 }
 

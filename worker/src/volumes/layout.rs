@@ -126,7 +126,7 @@ impl VolumeFolder {
     pub fn begin_replace(self) -> Result<ContentReplacement, String> {
         let folder = File::open(&self.0).map_err(|error| error_chain(&error))?;
         folder.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => "the volume is already being written".to_owned(),
+            TryLockError::WouldBlock => "another write to the volume is in progress".to_owned(),
             TryLockError::Error(error) => error_chain(&error),
         })?;
         let new = self.0.join(NEW);
@@ -194,7 +194,7 @@ impl Drop for ContentReplacement {
     fn drop(&mut self) {
         if let Err(error) = remove_tree(&self.new_content_path()) {
             tracing::warn!(%error, folder = %self.new_content_path().display(),
-                "failed to remove a temporary folder");
+                "failed to remove a temporary directory");
         }
         // Closing the file is not enough: a child process that was just forked still has it open.
         let _ = self.folder.unlock();

@@ -52,7 +52,7 @@ use crate::runtime::reached::{Contact, Piece};
 use crate::runtime::{Result, RuntimeError};
 
 /// Error text of a pass that depends on an earlier one with other files.
-const DIFFERS: &str = "the earlier copy has a different file with this name";
+const DIFFERS: &str = "the file does not match the one from the previous copy pass";
 /// Level of compression: several hundred MB per second, and a third larger than the best.
 const LEVEL: i32 = 3;
 /// Buffer size for data that is written, bytes.
@@ -278,7 +278,7 @@ fn restore_from_archive(
         let since = place.last_checkpoint(&asked.copy).unwrap_or_default();
         if !head.since.is_empty() && (asked.copy.is_empty() || head.since != since) {
             return Err(
-                "the archive is an incremental copy and requires the earlier parts".to_owned(),
+                "the archive is an incremental copy and requires the previous copy".to_owned(),
             );
         }
         let replacing = begun.insert(place.begin_replace()?);

@@ -145,7 +145,7 @@ impl Bridges {
         let fault = is_rootless.then(|| rootless_fault(&self.client));
         self.networks.engine_fault.send_replace(fault);
         if let Err(error) = self.recreate_outdated_networks().await {
-            tracing::warn!(%error, "cannot update all outdated engine networks; retrying");
+            tracing::warn!(%error, "cannot update all outdated Docker networks; retrying");
         }
         let actions = vec!["start", "die", "connect", "disconnect", "destroy"];
         let filters = HashMap::from([("type", vec!["container", "network"]), ("event", actions)]);
@@ -378,7 +378,7 @@ impl Bridges {
                 tracing::warn!(
                     %error,
                     network = network.name,
-                    "cannot create an attachable network yet; retrying"
+                    "failed to create an attachable network; will retry"
                 );
                 has_all = false;
             }

@@ -348,7 +348,7 @@ impl Bridges {
                 && let Err(error) = self.remove_network(&found).await
             {
                 tracing::debug!(%error, network = %found.name,
-                    "cannot remove a network from the engine yet; retrying");
+                    "failed to remove a network from Docker Engine; will retry");
                 is_clean = false;
             }
         }

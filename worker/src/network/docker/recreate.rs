@@ -81,7 +81,7 @@ impl Bridges {
         tracing::warn!(
             network = found.name,
             containers = containers.len(),
-            "recreating a network on which the upgraded engine blocks traffic from other hosts"
+            "recreating a network because the upgraded Docker Engine blocks its traffic from other hosts"
         );
         for id in containers.into_iter().filter_map(|container| container.id) {
             let Some(inspected) = self.find_container(&id).await? else {

@@ -46,7 +46,7 @@ pub async fn run(networks: Arc<Networks>) {
         };
         if let Err(error) = held {
             tracing::warn!(%error,
-                "cannot hold connections: services with no tasks will not start on demand");
+                "cannot hold incoming connections: services scaled to zero will not start on demand");
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
@@ -117,7 +117,7 @@ fn release_or_expire(
         let waited_ms = held.waited_ns / 1_000_000;
         let (client, connections) = (&held.client, packets.len());
         tracing::info!(service = name, %client, waited_ms, connections,
-            "released held connections: a task is ready");
+            "released held connections: the service now has a ready task");
         let again = packets.iter();
         let again =
             again.filter(|packet| resend_reaches_service(&group.service, packet.server.port()));

@@ -162,8 +162,9 @@ impl ObservedState {
         }
         if here.ipv6 {
             let listening = ipv6::keep_accepting_router_adverts(&self.links);
-            listening
-                .map_err(|error| format!("cannot keep accepting router advertisements: {error}"))?;
+            listening.map_err(|error| {
+                format!("cannot set accept_ra=2 to keep accepting router advertisements: {error}")
+            })?;
         }
         if here.addr.is_some() {
             apply_sysctls(TUNNEL, false)?;

@@ -214,7 +214,7 @@ async fn ensure_relay(
     namespace.redirect_dns().await?;
     let why = match probe_relay(namespace).await {
         Ok(ProbeResult::Answered) => return Ok(()),
-        Ok(_) => "another DNS server responded".to_owned(),
+        Ok(_) => "a different DNS server answered the test query".to_owned(),
         Err(error) => error.to_string(),
     };
     Err(io::Error::other(format!(

@@ -175,7 +175,7 @@ impl Planner {
         };
         let Some(here) = self.local_host(tables).addr else {
             faults.push(format!(
-                "the swarm knows this host as {}, but multi-host networks need an IP address: \
+                "this host's advertised address is {}, but multi-host networks need an IP address: \
                  join with --advertise-addr",
                 peer.addr
             ));
@@ -187,7 +187,7 @@ impl Planner {
         if let Some(other) = others.find(|addr| Family::from_addr(addr) != Family::from_addr(&here))
         {
             faults.push(format!(
-                "the swarm knows this host as {here} and another as {other}, but networks only \
+                "this host's address is {here} and another host's is {other}, but networks only \
                  connect hosts in the same address family: join with --data-path-addr"
             ));
         }

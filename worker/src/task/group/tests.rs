@@ -324,7 +324,7 @@ fn main_container_exit_stops_the_others_then_the_task() {
     let status = group.status();
     assert_eq!(status.state(), TaskState::Running, "its sidecar still runs");
     assert_eq!(status.container.unwrap().exit_code, Some(1));
-    assert_eq!(status.message, "stopping its other containers");
+    assert_eq!(status.message, "stopping the task's other containers");
     group.settle();
     assert!(group.done.contains(&("proxy".into(), Operation::Stop)));
     let status = group.status();
@@ -344,7 +344,7 @@ fn unstarted_task_is_not_running_while_containers_stop() {
     group.exit("", 1);
     let status = group.status();
     assert_eq!(status.state(), TaskState::Starting);
-    assert_eq!(status.message, "stopping its other containers");
+    assert_eq!(status.message, "stopping the task's other containers");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::{GRACE_NS_DEFAULT, KnownContainerState, TaskMachine};
 use crate::runtime::Phase;
 
 /// Status message while a fenced container stops.
-const STOPPING: &str = "stopping: no response from a leader";
+const STOPPING: &str = "stopping: the node lost contact with the leader";
 
 /// State of a container that is fenced. It stays so.
 #[derive(Debug, Clone, Copy)]
@@ -70,7 +70,7 @@ impl TaskMachine {
     pub(super) fn fenced_outcome(&self) -> (TaskState, &'static str, String) {
         let after_ns = self.assignment.as_ref().map_or(0, |a| a.fence_after_ns);
         let error = format!(
-            "fenced: its node had no response from a leader for {:?}, and stopped the task so \
+            "fenced: the node had no response from a leader for {:?} and stopped the task so \
              that a replacement can use its shared volume",
             Duration::from_nanos(after_ns.unsigned_abs())
         );

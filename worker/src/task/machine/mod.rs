@@ -24,7 +24,7 @@ use outage::StatusCertainty;
 /// Stop grace period of a container whose spec sets none.
 const GRACE_NS_DEFAULT: i64 = 10_000_000_000;
 /// Status message of a task that ended because its engine stopped.
-const WITH_ENGINE: &str = "stopped with its engine";
+const WITH_ENGINE: &str = "stopped because Docker Engine shut down";
 /// First and longest backoff before an operation is retried.
 const RETRY_NS: (i64, i64) = (100_000_000, 5_000_000_000);
 
@@ -448,7 +448,7 @@ impl TaskMachine {
             Health::Starting => {
                 self.advance_state(TaskState::Starting, "starting", now_ns);
                 if self.status.state() == TaskState::Starting {
-                    self.set_message("waiting for its health check to pass", now_ns);
+                    self.set_message("waiting for the health check to pass", now_ns);
                 }
                 NextStep::Idle
             }

@@ -74,7 +74,7 @@ impl TaskMachine {
             // It may run, or the engine may yet start it beside a replacement on the same volume.
             return;
         } else {
-            let message = "abandoned: its engine is not responding";
+            let message = "abandoned: Docker Engine is not responding";
             self.set_final_state(TaskState::Shutdown, message, why.to_owned(), now_ns);
         }
         self.container = KnownContainerState::Unknown;

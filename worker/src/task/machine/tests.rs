@@ -90,7 +90,10 @@ fn task_stopped_with_its_engine_is_marked_shutdown() {
         let mut machine = running();
         let end = ended(&mut machine, seen);
         assert_eq!(end, (TaskState::Shutdown, String::new()));
-        assert_eq!(machine.status().message, "stopped with its engine");
+        assert_eq!(
+            machine.status().message,
+            "stopped because Docker Engine shut down"
+        );
     }
 }
 
