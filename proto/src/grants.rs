@@ -37,17 +37,15 @@ pub fn stack_from_config_labels(labels: &BTreeMap<String, String>) -> &str {
 
 impl Owned for Service {
     fn claimed_owner(&self) -> &str {
-        self.spec
-            .as_ref()
-            .map_or("", |s| stack_from_labels(&s.labels))
+        let spec = self.spec.as_ref();
+        spec.map_or("", |s| stack_from_labels(&s.labels))
     }
 }
 
 impl Owned for Network {
     fn claimed_owner(&self) -> &str {
-        self.spec
-            .as_ref()
-            .map_or("", |s| stack_from_labels(&s.labels))
+        let spec = self.spec.as_ref();
+        spec.map_or("", |s| stack_from_labels(&s.labels))
     }
 }
 
@@ -162,11 +160,7 @@ impl Quota {
     pub fn format(self, amount: i64) -> String {
         match self {
             Self::Replicas => amount.to_string(),
-            Self::ReservedCpu | Self::LimitCpu => {
-                let (whole, rest) = (amount / 1_000_000_000, amount % 1_000_000_000);
-                let text = format!("{whole}.{rest:09}");
-                text.trim_end_matches('0').trim_end_matches('.').to_owned()
-            }
+            Self::ReservedCpu | Self::LimitCpu => crate::human::cpus(amount),
             Self::ReservedMemory | Self::LimitMemory => {
                 let mut units = [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter();
                 match units.find(|(bits, _)| amount != 0 && amount % (1_i64 << bits) == 0) {

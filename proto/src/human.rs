@@ -82,13 +82,8 @@ pub fn bytes(bytes: i64) -> String {
 /// Formats billionths of a CPU: `0.5` for 500000000.
 pub fn cpus(nano: i64) -> String {
     let (whole, rest) = (nano / SECOND_NS, (nano % SECOND_NS).unsigned_abs());
-    let rest = format!("{rest:09}");
-    let rest = rest.trim_end_matches('0');
-    if rest.is_empty() {
-        whole.to_string()
-    } else {
-        format!("{whole}.{rest}")
-    }
+    let text = format!("{whole}.{rest:09}");
+    text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 fn format_significant(value: f64, digits: usize) -> String {

@@ -2,10 +2,11 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes};
 use http_body::{Frame, SizeHint};
+use http_body_util::BodyExt as _;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -116,34 +117,11 @@ pub fn bytes_with_guard(data: Bytes, with: impl Send + 'static) -> Bytes {
     Bytes::from_owner(GuardedBytes { data, _with: with })
 }
 
-/// Body of a response. The call counts as open until all data have gone or are dropped.
-pub(super) struct CountedBody {
-    pub body: Body,
-    pub open: Arc<OpenCall>,
-}
-
-impl http_body::Body for CountedBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        let open = &self.open;
-        Poll::Ready(frame.map(|frame| {
-            frame.map(|frame| frame.map_data(|data| bytes_with_guard(data, open.clone())))
-        }))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
+/// Wraps the body of a response. The call counts as open until all data have gone or are dropped.
+pub(super) fn keep_call_open(body: Body, open: Arc<OpenCall>) -> Body {
+    Body::new(
+        body.map_frame(move |frame| frame.map_data(|data| bytes_with_guard(data, open.clone()))),
+    )
 }
 
 #[cfg(test)]

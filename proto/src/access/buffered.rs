@@ -2,7 +2,6 @@
 //! room that it takes.
 
 use std::collections::VecDeque;
-use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -10,7 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, Response, response};
-use http_body::{Body as _, Frame};
+use http_body::Frame;
+use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_stream::Stream;
@@ -30,6 +30,19 @@ const COPY_BYTES_MAX: usize = 16 << 10;
 pub(super) struct RequestCopy(Arc<Mutex<Option<Vec<u8>>>>);
 
 impl RequestCopy {
+    /// Wraps the body of a request, so that it is copied while it is read.
+    pub fn record(body: Body) -> (Body, Self) {
+        let copy = Self(Arc::new(Mutex::new(Some(Vec::new()))));
+        let recorder = copy.clone();
+        let body = body.map_frame(move |frame| {
+            if let Some(data) = frame.data_ref() {
+                recorder.append(data);
+            }
+            frame
+        });
+        (Body::new(body), copy)
+    }
+
     fn append(&self, data: &[u8]) {
         let mut copy = self.0.lock();
         match copy.as_mut() {
@@ -43,41 +56,6 @@ impl RequestCopy {
         let copy = self.0.lock();
         let data = Bytes::from(copy.clone()?);
         Some(Body::new(BufferedBody([Frame::data(data)].into())))
-    }
-}
-
-/// Body of a request that is copied while it is read.
-pub(super) struct RecordingBody {
-    body: Body,
-    copy: RequestCopy,
-}
-
-impl RecordingBody {
-    pub fn wrap(body: Body) -> (Body, RequestCopy) {
-        let copy = RequestCopy(Arc::new(Mutex::new(Some(Vec::new()))));
-        let copied = Self {
-            body,
-            copy: copy.clone(),
-        };
-        (Body::new(copied), copy)
-    }
-}
-
-impl http_body::Body for RecordingBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        if let Some(Ok(frame)) = &frame
-            && let Some(data) = frame.data_ref()
-        {
-            self.copy.append(data);
-        }
-        Poll::Ready(frame)
     }
 }
 
@@ -116,7 +94,7 @@ impl BufferedResponse {
             frames: VecDeque::new(),
             bytes: 0,
         };
-        while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
+        while let Some(frame) = body.frame().await {
             match frame {
                 Ok(frame) => {
                     whole.bytes += frame.data_ref().map_or(0, Bytes::len);

@@ -11,7 +11,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
 
-use super::body::{CountedBody, LimitedBody};
+use super::body::{LimitedBody, keep_call_open};
 use super::table::{AllowedCallers, Method, method};
 use super::unread::{MethodBudget, ResponseBudgets};
 use super::usage::{OpenCall, RateLimiter};
@@ -132,7 +132,7 @@ where
         let open = Arc::new(open);
         Box::pin(async move {
             let response = answer.await?;
-            Ok(response.map(|body| Body::new(CountedBody { body, open })))
+            Ok(response.map(|body| keep_call_open(body, open)))
         })
     }
 }

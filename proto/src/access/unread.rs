@@ -16,7 +16,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
 
-use super::buffered::{BufferedResponse, RecordingBody, chunked_response};
+use super::buffered::{BufferedResponse, RequestCopy, chunked_response};
 use super::table::Method;
 use crate::shares::Shares;
 use crate::transport::Caller;
@@ -198,7 +198,7 @@ impl MethodBudget {
     {
         let give_up_at = Instant::now() + self.limits.wait;
         let (head, body) = request.into_parts();
-        let (mut body, copy) = RecordingBody::wrap(body);
+        let (mut body, copy) = RequestCopy::record(body);
         let mut waited: Option<OwnedSemaphorePermit> = None;
         loop {
             let request = Request::from_parts(head.clone(), body);

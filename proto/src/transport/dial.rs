@@ -161,18 +161,11 @@ pub fn dial_lazy(addr: &str, trust: &Trust, options: &DialOptions) -> Channel {
 }
 
 /// Formats the root cause of an error, or the error itself if it has none.
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut text = String::new();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text = error.to_string();
-        cause = error.source();
+fn root_cause(mut error: &dyn std::error::Error) -> String {
+    while let Some(cause) = error.source() {
+        error = cause;
     }
-    if text.is_empty() {
-        error.to_string()
-    } else {
-        text
-    }
+    error.to_string()
 }
 
 /// Verifier that accepts any certificate. Only for fetching a root

@@ -14,6 +14,7 @@ use skep_proto::v1::{Way, WayTried, WaysTried};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::port::run_on_new_thread;
+use crate::network::internet_checksum;
 use crate::runtime::{Result, RuntimeError};
 
 /// Timeout for one response. DNS queries and pings are sent twice.
@@ -33,10 +34,8 @@ pub async fn run_connectivity_checks(pid: i64, ways: Vec<Way>) -> Result<WaysTri
         )));
     }
     let tried = run_on_new_thread("ways", move || run_checks_in_namespace(pid, &ways)).await?;
-    tried.map_err(|error| {
-        RuntimeError::Refused(format!(
-            "cannot probe from the container's network: {error}"
-        ))
+    tried.map_err(|e| {
+        RuntimeError::Refused(format!("cannot probe from the container's network: {e}"))
     })
 }
 
@@ -186,18 +185,6 @@ fn ping(addr: IpAddr, bytes: usize) -> io::Result<()> {
 fn write_at(packet: &mut [u8], at: usize, bytes: &[u8]) {
     let places = packet.iter_mut().skip(at);
     places.zip(bytes).for_each(|(place, byte)| *place = *byte);
-}
-
-/// Returns the internet checksum (RFC 1071).
-fn internet_checksum(bytes: &[u8]) -> u16 {
-    let words = bytes.chunks(2).map(|pair| match pair {
-        [high, low] => u32::from(u16::from_be_bytes([*high, *low])),
-        [high] => u32::from(*high) << 8,
-        _ => 0,
-    });
-    let sum = words.sum::<u32>();
-    let sum = (sum & 0xffff) + (sum >> 16);
-    !u16::try_from((sum + (sum >> 16)) & 0xffff).unwrap_or(0)
 }
 
 #[cfg(test)]

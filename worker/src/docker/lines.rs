@@ -113,37 +113,10 @@ fn split_details(message: Bytes) -> (BTreeMap<String, String>, Bytes) {
 /// Parses an RFC 3339 time with up to nine decimals, in UTC or with an offset, to Unix
 /// nanoseconds.
 pub fn parse_time(text: &str) -> Option<i64> {
-    let (date, time) = text.split_once('T')?;
-    let (year, month, day) = parse_three_numbers(date, '-')?;
-    let (clock, offset_s) = match time.strip_suffix('Z') {
-        Some(clock) => (clock, 0),
-        None => {
-            let sign = time.rfind(['+', '-'])?;
-            let (clock, offset) = time.split_at_checked(sign)?;
-            let (hours, minutes) = offset.get(1..)?.split_once(':')?;
-            let seconds = hours.parse::<i64>().ok()? * 3600 + minutes.parse::<i64>().ok()? * 60;
-            let direction = if offset.starts_with('-') { -1 } else { 1 };
-            (clock, direction * seconds)
-        }
-    };
-    let (whole, decimals) = clock.split_once('.').unwrap_or((clock, ""));
-    let (hour, minute, second) = parse_three_numbers(whole, ':')?;
-    let nanos: i64 = format!("{decimals:0<9}").get(..9)?.parse().ok()?;
-    // Days since 1970 in the Gregorian calendar, with the year starting in March.
-    let (y, m) = if month > 2 {
-        (year, month - 3)
-    } else {
-        (year - 1, month + 9)
-    };
-    let leap_days = y.div_euclid(4) - y.div_euclid(100) + y.div_euclid(400);
-    let days = 365 * y + leap_days + (153 * m + 2) / 5 + day - 1 - 719_468;
-    let seconds = days * 86_400 + hour * 3600 + minute * 60 + second - offset_s;
-    seconds.checked_mul(1_000_000_000)?.checked_add(nanos)
-}
-
-fn parse_three_numbers(text: &str, separator: char) -> Option<(i64, i64, i64)> {
-    let mut numbers = text.splitn(3, separator).map(|n| n.parse::<i64>().ok());
-    Some((numbers.next()??, numbers.next()??, numbers.next()??))
+    // RFC 3339 requires the seconds, which jiff does not.
+    let has_seconds = text.get(16..17) == Some(":");
+    let time: jiff::Timestamp = text.parse().ok().filter(|_| has_seconds)?;
+    i64::try_from(time.as_nanosecond()).ok()
 }
 
 #[cfg(test)]

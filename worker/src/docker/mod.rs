@@ -30,8 +30,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bollard::query_parameters::{
-    CreateContainerOptionsBuilder, EventsOptionsBuilder, ListContainersOptionsBuilder,
-    RemoveContainerOptionsBuilder, StopContainerOptionsBuilder,
+    CreateContainerOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
+    StopContainerOptionsBuilder,
 };
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -47,7 +47,7 @@ use self::host::EngineHost;
 use self::pin::SubpathPins;
 use self::probe::Probes;
 use self::pull::ActivePulls;
-use crate::engine::{ACT_TIMEOUT, ASK_TIMEOUT, Client, LABEL_CLUSTER, LABEL_NODE};
+use crate::engine::{ACT_TIMEOUT, ASK_TIMEOUT, Client, LABEL_CLUSTER, LABEL_NODE, recent_events};
 use crate::images::{self, ImageDistributor};
 use crate::network::{Bridges, Joined, Networks};
 use crate::runtime::reached::Contact;
@@ -201,8 +201,7 @@ impl Runtime for DockerRuntime {
 
     async fn describe(&self) -> Result<EngineFacts> {
         let info = self.client.info(ASK_TIMEOUT).await?;
-        let version = self.client.docker().await?.client_version();
-        let api = (version.major_version, version.minor_version);
+        let api = self.client.api_version().await?;
         self.host.set_data_root(info.docker_root_dir);
         let plugins = info.plugins.unwrap_or_default();
         let mut all = vec![("Network", "overlay".to_owned())];
@@ -313,10 +312,9 @@ impl Runtime for DockerRuntime {
     }
 
     async fn create(&self, assignment: &Assignment, files: &[FileMount]) -> Result<Created> {
-        let version = self.client.docker().await?.client_version();
         let engine = Engine {
             architecture: &self.architecture,
-            api: (version.major_version, version.minor_version),
+            api: self.client.api_version().await?,
             hostname: &self.owner.hostname(),
         };
         let request = spec::build_create_request(assignment, &self.owner, engine)?;
@@ -442,13 +440,7 @@ impl Runtime for DockerRuntime {
         filters.insert("type", vec!["container".to_owned()]);
         let actions = ["die", "oom", "destroy", "health_status"];
         filters.insert("event", actions.map(str::to_owned).to_vec());
-        // The request is sent when the stream is first read. `since` lies a second back, so
-        // that events until then are included.
-        let since_s = crate::clock::now_ns() / 1_000_000_000 - 1;
-        let options = EventsOptionsBuilder::default()
-            .since(&since_s.to_string())
-            .filters(&filters)
-            .build();
+        let options = recent_events(&filters);
         let events = docker
             .events(Some(options))
             .take_while(|event| std::future::ready(event.is_ok()))

@@ -78,11 +78,8 @@ pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) 
             })
         }
         What::Ways(ways) => {
-            let tried = connectivity::run_connectivity_checks(
-                container_pid(client, container).await?,
-                ways.ways,
-            )
-            .await?;
+            let pid = container_pid(client, container).await?;
+            let tried = connectivity::run_connectivity_checks(pid, ways.ways).await?;
             Ok(Contact::from_data(tried.encode_to_vec().into()))
         }
         What::Engine(_)

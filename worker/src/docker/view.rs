@@ -33,9 +33,8 @@ pub fn from_inspected(inspected: ContainerInspectResponse) -> Option<View> {
         exit_code: i32::try_from(state.exit_code.unwrap_or_default()).unwrap_or_default(),
         oom_killed: state.oom_killed.unwrap_or_default(),
         error: state.error.unwrap_or_default(),
-        last_line: String::new(),
-        with_engine: false,
         ports: convert_port_map(bindings.unwrap_or_default()),
+        ..View::default()
     })
 }
 

@@ -142,6 +142,12 @@ impl Client {
         .await
     }
 
+    /// Returns the negotiated version of the engine's API.
+    pub(crate) async fn api_version(&self) -> Result<(usize, usize)> {
+        let version = self.docker().await?.client_version();
+        Ok((version.major_version, version.minor_version))
+    }
+
     /// Returns the engine's description of itself.
     pub async fn info(&self, deadline: Duration) -> Result<SystemInfo> {
         let ask = |docker: Docker| async move { docker.info().await };

@@ -5,11 +5,13 @@ mod client;
 pub mod raw_api;
 mod settings;
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 use bollard::auth::DockerCredentials;
+use bollard::query_parameters::{EventsOptions, EventsOptionsBuilder};
 use skep_proto::{Code, Error};
 
 pub use self::client::Client;
@@ -40,6 +42,14 @@ pub fn visible_mount_target(destination: &str) -> &str {
     let below = below.and_then(|rest| rest.strip_prefix('/'));
     let target = below.and_then(|rest| rest.get(rest.find('/')?..));
     target.unwrap_or(destination)
+}
+
+/// Selects the events that match `filters`, from a second ago. The subscription is sent only when
+/// its stream is first polled, and no event before that may be missed.
+pub fn recent_events(filters: &HashMap<&str, Vec<impl Into<String> + Clone>>) -> EventsOptions {
+    let since_s = crate::clock::now_ns() / 1_000_000_000 - 1;
+    let options = EventsOptionsBuilder::default().since(&since_s.to_string());
+    options.filters(filters).build()
 }
 
 /// Parses the registry credentials of a service.

@@ -6,7 +6,7 @@ use std::io;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Empty, Full, Limited, StreamBody};
+use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderValue, UPGRADE};
 use hyper::upgrade::Upgraded;
@@ -29,11 +29,6 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of a chunk of streamed data, in bytes.
 const PIECE_BYTES_MAX: usize = 32 << 10;
 
-/// Returns an empty request body.
-fn empty_body() -> Body {
-    Empty::new().map_err(|never| match never {}).boxed_unsync()
-}
-
 fn json_body(json: &Value) -> Body {
     let body = Full::new(Bytes::from(json.to_string()));
     body.map_err(|never| match never {}).boxed_unsync()
@@ -48,7 +43,7 @@ impl Client {
     /// Sends a request without a body over a new connection; returns the response, or an error for a
     /// failure status.
     pub async fn request(&self, method: Method, target: &str) -> Result<Response<Incoming>> {
-        let answer = self.send(build_request(method, target, empty_body())?);
+        let answer = self.send(build_request(method, target, Body::default())?);
         self.with_timeout(self.answer_timeout, answer).await
     }
 
@@ -66,7 +61,7 @@ impl Client {
         target: &str,
         json: Option<Value>,
     ) -> Result<Value> {
-        let body = json.as_ref().map_or_else(empty_body, json_body);
+        let body = json.as_ref().map_or_else(Body::default, json_body);
         let request = build_request(method, target, body)?;
         let answer = async {
             let answer = self.send(request).await?;

@@ -13,6 +13,8 @@ use parking_lot::Mutex;
 use skep_proto::companions;
 use skep_proto::v1::FileReference;
 
+use crate::store::ignore_missing;
+
 const TMPFS: &str = "tmpfs";
 /// Separates the id of a task and the name of its companion in a folder's name. Neither has one.
 const SEPARATOR: char = '.';
@@ -76,7 +78,7 @@ impl TmpfsDir {
         let folder = self.task_dir(task_id)?;
         create_private_dir(&folder)?;
         let path = folder.join(name);
-        ignore_not_found(fs::remove_file(&path))?;
+        ignore_missing(fs::remove_file(&path))?;
         let mut file: File = OpenOptions::new()
             .write(true)
             .create_new(true)
@@ -93,7 +95,7 @@ impl TmpfsDir {
     pub fn remove_task_dir(&self, task_id: &str) {
         let removed = self
             .task_dir(task_id)
-            .and_then(|folder| ignore_not_found(fs::remove_dir_all(folder)));
+            .and_then(|folder| ignore_missing(fs::remove_dir_all(folder)));
         if let Err(error) = removed {
             tracing::warn!(
                 %error,
@@ -148,10 +150,8 @@ impl TmpfsDir {
                 companion => format!("{task}{SEPARATOR}{companion}"),
             }))
         } else {
-            Err(io::Error::new(
-                ErrorKind::InvalidInput,
-                format!("invalid task id \"{task_id}\""),
-            ))
+            let why = format!("invalid task id \"{task_id}\"");
+            Err(io::Error::new(ErrorKind::InvalidInput, why))
         }
     }
 }
@@ -171,11 +171,4 @@ fn is_tmpfs_mount(folder: &Path) -> io::Result<bool> {
     };
     let apart = fs::metadata(folder)?.dev() != fs::metadata(parent)?.dev();
     Ok(apart && is_in_memory(folder)?)
-}
-
-fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
-    match result {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::keeper::Keeper;
 use super::managers::Managers;
 use super::request::KeyAndCsr;
-use crate::clock::now_ns;
+use crate::clock::{duration_from_ns, now_ns};
 use crate::publish::send_if_changed;
 
 /// Start of the renewal window, as a fraction of the certificate's lifetime. The time within the
@@ -128,10 +128,6 @@ fn role_of(credentials: &Credentials) -> Role {
         PeerRole::Manager => Role::Manager,
         _ => Role::Worker,
     }
-}
-
-fn duration_from_ns(ns: i64) -> Duration {
-    Duration::from_nanos(u64::try_from(ns).unwrap_or(0))
 }
 
 /// Returns when to renew a certificate with this validity; `at`, from 0 to 1, selects the point in

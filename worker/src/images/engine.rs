@@ -212,9 +212,9 @@ fn extract_blobs(
         match copy_and_hash(&mut entry, &mut file).map(|(hasher, _)| hasher.finish()) {
             Ok(digest) if wanted.remove(&digest) || is_blob => {
                 spool.commit_temp_file(&path, &digest, entry.size())?;
-                images
-                    .iter()
-                    .for_each(|image| spool.link_to_image(&digest, image));
+                for image in images {
+                    spool.link_to_image(&digest, image);
+                }
             }
             Ok(_) => std::fs::remove_file(&path)?,
             Err(error) => {
@@ -278,10 +278,7 @@ pub async fn load_image(client: &Client, id: &Digest, archive: ImageArchive) -> 
     let taking = async {
         let mut said = String::new();
         while let Some(info) = answer.next().await {
-            match info {
-                Ok(info) => said.extend(info.stream),
-                Err(error) => return Err(client.convert_error(error)),
-            }
+            said.extend(info.map_err(|error| client.convert_error(error))?.stream);
         }
         let what = format!("the {} failed to load image {id}: {said}", client.name());
         parse_loaded_id(&said).ok_or(RuntimeError::Refused(what))

@@ -5,12 +5,10 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use skep_proto::id::TaskId;
+use skep_proto::names::STACK_LABEL;
 use skep_proto::v1::{Assignment, Assignments};
 
 use crate::runtime::container_name;
-
-/// Label of services that belong to a stack.
-const STACK: &str = "com.docker.stack.namespace";
 
 /// Names of a task, its container and its service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,7 +29,7 @@ impl From<&Assignment> for Named {
     fn from(assignment: &Assignment) -> Self {
         let spec = assignment.spec.as_ref();
         let container = spec.and_then(|spec| spec.container.as_ref());
-        let stack = assignment.service_labels.get(STACK);
+        let stack = assignment.service_labels.get(STACK_LABEL);
         Self {
             container: container_name(assignment),
             image: container.map(|c| c.image.clone()).unwrap_or_default(),

@@ -38,6 +38,7 @@ use tokio::sync::watch;
 
 pub use docker::attached::describe;
 pub use docker::{Bridges, Joined};
+pub(crate) use hold::packet::internet_checksum;
 pub use ipv6::has_ipv6;
 pub use kernel::conntrack::{Asked, attribute, each_connection};
 pub use kernel::own_addrs::{is_of_engine, own_addresses};

@@ -103,17 +103,15 @@ fn read_checksummed<M: Message + Default>(path: &Path) -> io::Result<M> {
     let bytes = fs::read(path)?;
     let damaged = || io::Error::new(ErrorKind::InvalidData, "the file is truncated or corrupt");
     let (sum, message) = bytes.split_first_chunk::<8>().ok_or_else(damaged)?;
-    if u64::from_le_bytes(*sum) == checksum(message) {
-        M::decode(message).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
-    } else {
-        Err(damaged())
+    if u64::from_le_bytes(*sum) != checksum(message) {
+        return Err(damaged());
     }
+    M::decode(message).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
 }
 
 fn write_checksummed(path: &Path, message: &[u8], sync: bool) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(TEMPORARY);
-    let temporary = PathBuf::from(temporary);
     let mut file = fs::OpenOptions::new()
         .write(true)
         .create(true)

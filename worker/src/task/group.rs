@@ -298,7 +298,9 @@ pub fn combined_status(
         TaskState::Ready => {
             let is_unmade = |own: &TaskStatus| own.state() < TaskState::Ready;
             let is_busy = |own: &TaskStatus, role: &CompanionRole| {
-                role.is_init() && own.state() >= TaskState::Starting && !has_completed(own)
+                role.is_init()
+                    && own.state() >= TaskState::Starting
+                    && own.state() != TaskState::Complete
             };
             let mut all = all();
             if let Some((own, role)) = all.find(|(own, r)| is_unmade(own) || is_busy(own, r)) {
@@ -308,10 +310,6 @@ pub fn combined_status(
         _ => {}
     }
     status
-}
-
-fn has_completed(own: &TaskStatus) -> bool {
-    own.state() == TaskState::Complete
 }
 
 fn is_stopped_sidecar(own: &TaskStatus, role: &CompanionRole) -> bool {

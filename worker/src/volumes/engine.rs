@@ -126,9 +126,8 @@ pub async fn create(client: &Client, name: &str, labels: &BTreeMap<String, Strin
 
 /// Removes a volume that no container uses. `force`: succeeds if it does not exist.
 pub async fn remove(client: &Client, name: &str, force: bool) -> Result<()> {
-    let options = RemoveVolumeOptionsBuilder::default().build();
-    let ask =
-        |docker: bollard::Docker| async move { docker.remove_volume(name, Some(options)).await };
+    let options = Some(RemoveVolumeOptionsBuilder::default().build());
+    let ask = |docker: bollard::Docker| async move { docker.remove_volume(name, options).await };
     match client.call(REMOVE_TIMEOUT, ask).await {
         Err(error) if force && is_no_such_volume(&error) => Ok(()),
         Err(error) if is_no_such_volume(&error) => {

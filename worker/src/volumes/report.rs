@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::models::Volume;
-use bollard::query_parameters::EventsOptionsBuilder;
 use futures_util::{FutureExt, StreamExt};
 use prost::Message;
 use skep_proto::names::EPHEMERAL_LABEL;
@@ -20,7 +19,7 @@ use skep_proto::volumes::{
 use tokio::sync::watch;
 
 use super::engine::{ASK_TIMEOUT, list_all};
-use crate::engine::Client;
+use crate::engine::{Client, recent_events};
 use crate::runtime::Result;
 
 /// How long the start of a worker waits for the first report.
@@ -66,12 +65,7 @@ async fn watch_volumes(client: &Client, publish: impl Fn(Option<ReportedVolumes>
         ("type", vec!["volume"]),
         ("event", vec!["create", "destroy", "prune"]),
     ]);
-    // The request is sent when the stream is first read, which is after the first listing.
-    let since_s = crate::clock::now_ns() / 1_000_000_000 - 1;
-    let options = EventsOptionsBuilder::default()
-        .since(&since_s.to_string())
-        .filters(&filters)
-        .build();
+    let options = recent_events(&filters);
     let events = client.docker().await?.events(Some(options));
     let events = events.take_while(|event| std::future::ready(event.is_ok()));
     let mut events = events.boxed().fuse();

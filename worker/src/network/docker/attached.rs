@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::models::{ContainerInspectResponse, EventMessage, EventMessageTypeEnum};
-use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder};
+use bollard::query_parameters::ListContainersOptionsBuilder;
 use futures_util::StreamExt;
 use ipnet::IpNet;
 use skep_proto::v1::{AttachedContainer, AttachedContainers, NodeDescription};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::engine::recent_events;
 use crate::network::Networks;
 use crate::network::docker::members::RunningContainer;
 use crate::network::docker::{Bridges, LABEL_CLUSTER, TIMEOUT};
@@ -149,12 +150,7 @@ impl Bridges {
         }
         let actions = vec!["start", "die", "connect", "disconnect", "destroy"];
         let filters = HashMap::from([("type", vec!["container", "network"]), ("event", actions)]);
-        // Starts one second early, because the engine opens the stream only when it is first read.
-        let since_s = crate::clock::now_ns() / 1_000_000_000 - 1;
-        let options = EventsOptionsBuilder::default()
-            .since(&since_s.to_string())
-            .filters(&filters)
-            .build();
+        let options = recent_events(&filters);
         let mut events = docker.events(Some(options));
         let mut tables = self.networks.tables();
         let mut seen = EngineInventory::default();
@@ -285,10 +281,8 @@ impl Bridges {
         }
         // Containers on other networks may be neighbours of attached ones.
         let options = ListContainersOptionsBuilder::default().build();
-        let list =
-            |docker: bollard::Docker| async move { docker.list_containers(Some(options)).await };
-        let listed = self.client.call(TIMEOUT, list).await?.into_iter();
-        let ids: BTreeSet<String> = listed.filter_map(|container| container.id).collect();
+        let listed = self.client.list_containers(TIMEOUT, options).await?;
+        let ids: BTreeSet<String> = listed.into_iter().filter_map(|c| c.id).collect();
         seen.tasks.retain(|id| ids.contains(id));
         for id in &ids - &seen.tasks {
             self.refresh_container(seen, &id).await?;

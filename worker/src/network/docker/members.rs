@@ -162,9 +162,7 @@ impl Bridges {
             .all(true)
             .filters(&HashMap::from([("id", vec![id])]))
             .build();
-        let list =
-            |docker: bollard::Docker| async move { docker.list_containers(Some(options)).await };
-        let Some(found) = self.client.call(TIMEOUT, list).await?.pop() else {
+        let Some(found) = self.client.list_containers(TIMEOUT, options).await?.pop() else {
             return Ok(false);
         };
         let is_task = found.labels.is_some_and(|l| l.contains_key(LABEL_CLUSTER));

@@ -15,13 +15,13 @@ use bollard::models::{
     ContainerInspectResponse, EndpointIpamConfig, EndpointSettings, Ipam, IpamConfig,
     NetworkConnectRequest, NetworkCreateRequest, NetworkDisconnectRequest,
 };
-use bollard::query_parameters::{InspectContainerOptions, ListNetworksOptionsBuilder};
+use bollard::query_parameters::ListNetworksOptionsBuilder;
 use ipnet::IpNet;
 use skep_proto::names::{NETWORK_KIND_LABEL, NETWORK_NAME_LABEL};
 use skep_proto::v1::{Assignment, HostNetwork};
 use tokio::sync::{Mutex, Notify};
 
-use crate::engine::Client;
+use crate::engine::{Client, LABEL_CLUSTER};
 use crate::network::docker::recreate::{KNOWS_UNPROTECTED, LABEL_API, parse_api_label};
 use crate::network::plan::family::Family;
 use crate::network::plan::items::{bridge_name, unsupported_reason};
@@ -31,8 +31,6 @@ use crate::runtime::{Owner, Result, RuntimeError};
 
 /// Label of an engine's network with the id of the swarm's network.
 const LABEL_NETWORK: &str = "io.skep.network";
-/// Label with the cluster's id. Containers of the swarm's tasks have it as well.
-const LABEL_CLUSTER: &str = "io.skep.cluster";
 /// Timeout of one call to the engine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Retry interval for networks that cannot be removed or created yet.
@@ -158,8 +156,7 @@ impl Bridges {
 
     /// Inspects a container; `None` if it is gone.
     async fn find_container(&self, id: &str) -> Result<Option<ContainerInspectResponse>> {
-        let options = None::<InspectContainerOptions>;
-        let inspect = |docker: Docker| async move { docker.inspect_container(id, options).await };
+        let inspect = |docker: Docker| async move { docker.inspect_container(id, None).await };
         match self.client.call(TIMEOUT, inspect).await {
             Err(RuntimeError::NotFound(_)) => Ok(None),
             found => found.map(Some),
@@ -195,19 +192,18 @@ impl Bridges {
         }
         let name = match (ours, old_name) {
             (Some(ours), _) => ours.name.clone(),
-            (None, Some(name)) => {
-                self.create_network(network, &name, &bridge).await?;
-                name
-            }
+            (None, Some(name)) => name,
             (None, None) => {
-                let mut name = engine_network_name(self.api_version().await?, network);
+                let mut name = engine_network_name(self.client.api_version().await?, network);
                 if all.iter().any(|other| other.name == name) {
                     name = format!("{name}.{}", network.id);
                 }
-                self.create_network(network, &name, &bridge).await?;
                 name
             }
         };
+        if ours.is_none() {
+            self.create_network(network, &name, &bridge).await?;
+        }
         let settled = kernel::configure_new_bridge(&bridge).await;
         // A rootless engine creates its bridges in another network namespace.
         settled.map_err(|why| match self.networks.engine_fault.borrow().clone() {
@@ -220,11 +216,6 @@ impl Bridges {
         }
         self.reconnect_containers(network, &name).await?;
         Ok(name)
-    }
-
-    async fn api_version(&self) -> Result<(usize, usize)> {
-        let version = self.client.docker().await?.client_version();
-        Ok((version.major_version, version.minor_version))
     }
 
     /// Configures the bridge ports of a container that has just started.
@@ -273,7 +264,7 @@ impl Bridges {
             mtu => Ok(mtu),
         };
         let mtu = mtu.map_err(RuntimeError::Unavailable)?;
-        let api = self.api_version().await?;
+        let api = self.client.api_version().await?;
         let words = |pairs: Vec<(String, String)>| Some(HashMap::from_iter(pairs));
         let kind = match (network.ingress, network.internal) {
             (true, _) => "ingress",

@@ -57,7 +57,7 @@ impl Bridges {
 
     /// Whether a network of the engine has to be recreated.
     pub(super) async fn must_recreate(&self, found: &EngineNetwork) -> Result<bool> {
-        let api = self.api_version().await?;
+        let api = self.client.api_version().await?;
         if api < KNOWS_UNPROTECTED || found.created_by.is_some_and(|by| by >= KNOWS_UNPROTECTED) {
             return Ok(false);
         }
@@ -75,9 +75,7 @@ impl Bridges {
             .all(true)
             .filters(&on_it)
             .build();
-        let list =
-            |docker: bollard::Docker| async move { docker.list_containers(Some(options)).await };
-        let containers = self.client.call(TIMEOUT, list).await?;
+        let containers = self.client.list_containers(TIMEOUT, options).await?;
         tracing::warn!(
             network = found.name,
             containers = containers.len(),

@@ -125,9 +125,7 @@ impl PacketLog {
             let mut all = Vec::new();
             while all.len() < PACKETS_MAX {
                 match self.0.try_recv(&mut buffer) {
-                    Ok(length) => all.extend(parse_logged_packets(
-                        buffer.get(..length).unwrap_or_default(),
-                    )),
+                    Ok(n) => all.extend(parse_logged_packets(buffer.get(..n).unwrap_or_default())),
                     Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                     // The receive buffer was full; clients retransmit the lost packets.
                     Err(error) if error.raw_os_error() == Some(Errno::ENOBUFS as i32) => {}

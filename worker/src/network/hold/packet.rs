@@ -125,23 +125,21 @@ pub fn octets(addr: IpAddr) -> Vec<u8> {
 fn transport_checksum(from: IpAddr, to: IpAddr, protocol: u8, segment: &[u8]) -> u16 {
     let length = u32::try_from(segment.len()).unwrap_or(0).to_be_bytes();
     let rest = [length, [0, 0, 0, protocol]].concat();
-    let pseudo = [octets(from), octets(to), rest];
-    let words = |bytes: &[u8]| -> u64 {
-        let pairs = bytes.chunks(2);
-        let word = |pair: &[u8]| match pair {
-            [high, low] => u64::from(u16::from_be_bytes([*high, *low])),
-            [high] => u64::from(*high) << 8,
-            _ => 0,
-        };
-        pairs.map(word).sum()
-    };
-    let mut sum = words(&pseudo.concat()) + words(segment);
-    while sum > 0xffff {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    let sum = !u16::try_from(sum).unwrap_or(0);
+    let sum = internet_checksum(&[&octets(from)[..], &octets(to)[..], &rest[..], segment].concat());
     // In UDP, 0 means "no checksum"; in ones' complement, 0xffff is the same number.
     if sum == 0 { 0xffff } else { sum }
+}
+
+/// Returns the internet checksum (RFC 1071).
+pub fn internet_checksum(bytes: &[u8]) -> u16 {
+    let words = bytes.chunks(2).map(|pair| match pair {
+        [high, low] => u32::from(u16::from_be_bytes([*high, *low])),
+        [high] => u32::from(*high) << 8,
+        _ => 0,
+    });
+    let sum = words.sum::<u32>();
+    let sum = (sum & 0xffff) + (sum >> 16);
+    !u16::try_from((sum + (sum >> 16)) & 0xffff).unwrap_or(0)
 }
 
 #[cfg(test)]

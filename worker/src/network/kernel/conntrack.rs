@@ -190,8 +190,7 @@ pub fn split_message(messages: &[u8]) -> Option<(u16, &[u8], &[u8])> {
 /// Builds a netfilter request about an address family and a resource, such as a log group.
 pub fn build_message(kind: u16, flags: u16, family: u8, id: u16, attributes: &[u8]) -> Vec<u8> {
     let length = u32::try_from(HEADERS + attributes.len()).unwrap_or(0);
-    let mut message = Vec::with_capacity(HEADERS + attributes.len());
-    message.extend(length.to_ne_bytes());
+    let mut message = length.to_ne_bytes().to_vec();
     message.extend(kind.to_ne_bytes());
     message.extend(flags.to_ne_bytes());
     // Rest of the headers: sequence number and port id; then family, version and resource id.
