@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::keeper::Keeper;
 use super::managers::Managers;
 use super::request::KeyAndCsr;
-use crate::clock::now_ns;
+use crate::clock::{duration_from_ns, now_ns};
 use crate::publish::send_if_changed;
 
 /// Start of the renewal window, as a fraction of the certificate's lifetime. The time within the
@@ -128,10 +128,6 @@ fn role_of(credentials: &Credentials) -> Role {
         PeerRole::Manager => Role::Manager,
         _ => Role::Worker,
     }
-}
-
-fn duration_from_ns(ns: i64) -> Duration {
-    Duration::from_nanos(u64::try_from(ns).unwrap_or(0))
 }
 
 /// Returns when to renew a certificate with this validity; `at`, from 0 to 1, selects the point in
@@ -267,12 +263,12 @@ impl RenewalLoop {
 
     fn report_failure(&self, error: &Error) {
         if !send_if_changed(&self.trouble, Some(error.clone())) {
-            tracing::debug!(%error, "cannot renew this node's certificate yet");
+            tracing::debug!(%error, "cannot renew this node's certificate; will retry");
         } else if self.has_expired() {
             tracing::error!(%error, hint = error.hint,
                 "this node's certificate has expired and has not been renewed yet; retrying");
         } else {
-            tracing::warn!(%error, "cannot renew this node's certificate yet");
+            tracing::warn!(%error, "cannot renew this node's certificate; will retry");
         }
     }
 

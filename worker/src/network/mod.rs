@@ -38,6 +38,7 @@ use tokio::sync::watch;
 
 pub use docker::attached::describe;
 pub use docker::{Bridges, Joined};
+pub(crate) use hold::packet::internet_checksum;
 pub use ipv6::has_ipv6;
 pub use kernel::conntrack::{Asked, attribute, each_connection};
 pub use kernel::own_addrs::{is_of_engine, own_addresses};
@@ -210,7 +211,9 @@ impl Networks {
             return fault.map_or(Ok(network), Err);
         }
         let fault = self.report.borrow().faults.first().cloned();
-        let why = fault.as_deref().unwrap_or("this host is busy");
+        let why = fault
+            .as_deref()
+            .unwrap_or("this host is still applying the network configuration");
         Err(format!("network {} is not ready: {why}", network.name))
     }
 }
