@@ -178,14 +178,14 @@ fn isolation_risk(world: &World, task: &Task) -> Option<&'static str> {
     let containers = spec.into_iter().flat_map(|spec| spec.containers());
     let mut mounts = containers.flat_map(|container| &container.mounts);
     if mounts.any(|mount| mount.r#type() == MountType::Volume && !mount.source.is_empty()) {
-        return Some("has a volume, which a drill does not put at risk");
+        return Some("has a volume, and drills never put volume data at risk");
     }
     let spec = service.spec.as_ref()?;
     if spec.is_job() {
         return Some("belongs to a job, which would run twice");
     }
     let never_replace = spec.disconnect.is_some_and(|policy| policy.never_replace);
-    never_replace.then_some("is never replaced when its host is lost")
+    never_replace.then_some("is not rescheduled when its host is lost")
 }
 
 #[cfg(test)]

@@ -70,7 +70,7 @@ impl MemorySwarm {
     pub fn commit(&self, request: &WriteRequest) -> Result<WriteResponse> {
         if request.term != 0 && request.term != self.leadership.borrow().term {
             return Err(Error::unavailable(
-                "the request is for another leader's term",
+                "the request belongs to a different leadership term",
             ));
         }
         let mut world = self.state.lock();

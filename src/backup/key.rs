@@ -17,7 +17,7 @@ pub struct Recipient([u8; KEY_BYTES]);
 impl Recipient {
     #[allow(
         deprecated,
-        reason = "swarms store X25519 recipients, and every version reads them"
+        reason = "swarms store X25519 recipients, which every version can read"
     )]
     pub(super) fn to_age(self) -> Result<age::x25519::Recipient> {
         // A point of low order yields the same shared secret with every key, and `age` panics on it.

@@ -57,7 +57,7 @@ impl DataDir {
         let mode = std::fs::metadata(path).map(|m| m.permissions().mode() & 0o777);
         if mode.is_ok_and(|mode| mode != DIRECTORY_MODE) {
             std::fs::set_permissions(path, Permissions::from_mode(DIRECTORY_MODE))
-                .map_err(|e| failed("cannot restrict the directory to root", &e))?;
+                .map_err(|e| failed("cannot restrict access to the directory to root", &e))?;
         }
         let lock = File::options()
             .create(true)

@@ -93,7 +93,7 @@ async fn serve_drill_requests(
     while let Some(mode) = ends.recv().await {
         match mode {
             EndMode::Kill => {
-                tracing::warn!("a drill is killing this process");
+                tracing::warn!("a failure drill is killing this process");
                 std::process::abort();
             }
             EndMode::Stop => {

@@ -145,7 +145,7 @@ impl Host {
         let started = async {
             let files = self.load_certificates()?.ok_or_else(|| {
                 Error::precondition("this node's certificates are missing").hint(
-                    "restore the certificates folder in the data directory, or leave the swarm \
+                    "restore the certificates directory in the data directory, or leave the swarm \
                      with --force and join again",
                 )
             })?;

@@ -95,7 +95,7 @@ pub async fn run(args: Args) -> Result<()> {
     let result = tokio::select! {
         _ = terminate.recv() => { tracing::info!("SIGTERM: stopping"); Ok(()) }
         _ = interrupt.recv() => { tracing::info!("SIGINT: stopping"); Ok(()) }
-        _ = ended.recv() => { tracing::info!("stopping: requested by a failure drill"); Ok(()) }
+        _ = ended.recv() => { tracing::info!("stopping the daemon at the request of a failure drill"); Ok(()) }
         served = &mut serving => Err(Error::internal(format!(
             "the gRPC server on the local socket stopped: {served:?}"
         ))),

@@ -61,7 +61,7 @@ fn clear_socket_path(path: &Path) -> io::Result<()> {
             fs::rename(path, &aside)?;
             tracing::warn!(
                 to = %aside.display(),
-                "moved aside a directory that occupied the socket's path"
+                "renamed a directory that was blocking the socket path"
             );
             Ok(())
         }),

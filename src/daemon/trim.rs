@@ -41,7 +41,7 @@ pub async fn release_unused_code(shutdown: CancellationToken) {
         let code = release_unused_code as fn(_) -> _ as usize;
         for range in maps.iter().flat_map(|maps| read_only_mappings(maps, code)) {
             if let Err(error) = release_pages(&range) {
-                tracing::debug!(%error, "cannot release unused code pages");
+                tracing::debug!(%error, "cannot release unused code pages from memory");
                 return;
             }
         }

@@ -180,7 +180,7 @@ impl Core {
                 Err(error) => stopped_error(error).message,
             };
             if std::mem::take(&mut is_first) {
-                tracing::warn!(error, "cannot persist this manager's voting eligibility");
+                tracing::warn!(error, "cannot save whether this manager may vote");
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }

@@ -81,7 +81,7 @@ pub struct Consensus {
 }
 
 /// A submitted transaction. Dropping it does not cancel the transaction.
-#[must_use = "the outcome is unknown until this is awaited"]
+#[must_use = "await the proposal to learn whether it was committed"]
 pub struct Proposed(BoxFuture<'static, Result<Arc<Applied>>>);
 
 impl Proposed {
@@ -174,7 +174,7 @@ impl Consensus {
                 Ok(Err(error)) => Err(Error::unavailable(format!(
                     "the leader changed before the commit was confirmed: {error}"
                 ))),
-                Err(_) => Err(stopped_error("the change was still in flight")),
+                Err(_) => Err(stopped_error("the change had not been committed yet")),
             }
         })))
     }

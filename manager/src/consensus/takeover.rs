@@ -123,7 +123,8 @@ async fn replace_leader(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>)
     if recent.len() >= RATE_MAX {
         tracing::warn!(
             leader,
-            "repeated leader failures: waiting for the election timeout instead of a fast takeover"
+            "repeated leader failures: waiting for the election timeout instead of failing over \
+             immediately"
         );
         return true;
     }

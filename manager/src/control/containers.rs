@@ -45,7 +45,7 @@ fn require_container<'a>(
     names.dedup();
     let message = format!("{owner} has no sidecar or init container named {wanted}");
     let hint = match names.join(", ").as_str() {
-        "" => "omit the name: it has only its main container".to_owned(),
+        "" => "omit the container name: there is only a main container".to_owned(),
         names => format!("it has {names}; omit the name for the main container"),
     };
     Err(Error::new(Code::NotFound, message).hint(hint))

@@ -64,8 +64,7 @@ impl PendingAudit {
 impl Drop for PendingAudit {
     fn drop(&mut self) {
         self.write_record(
-            "the connection closed before the node responded: the request may have been carried \
-             out",
+            "the connection closed before the node responded: the request may have taken effect",
         );
     }
 }

@@ -49,7 +49,7 @@ pub(super) fn validate_write(
         return Err(Error::invalid("request_id", message));
     }
     let Some(verb) = &mut request.verb else {
-        let message = "the request has no operation that this version supports";
+        let message = "the requested operation is missing or not supported by this version";
         return Err(Error::invalid("verb", message));
     };
     call.check_verb_allowed(verb)?;

@@ -180,7 +180,7 @@ pub(super) fn describe_request(reach: &Reach) -> String {
         Some(What::RemoveVolume(volume)) => format!("remove volume {}", volume.name),
         Some(What::ReadVolume(volume)) => format!("read volume {}", volume.name),
         Some(What::WriteVolume(volume)) => format!("write volume {}", volume.name),
-        Some(What::OfferVolume(_)) => "offer a volume to another node".to_owned(),
+        Some(What::OfferVolume(_)) => "send a volume to another node".to_owned(),
         Some(What::FetchVolume(_)) => "fetch a volume from another node".to_owned(),
         Some(What::ReadBackup(backup)) => format!("read the backup of volume {}", backup.volume),
         Some(What::TryBackupDestination(_)) => "test the backup destination".to_owned(),

@@ -236,7 +236,7 @@ impl ControlService {
             return Ok(());
         }
         Err(Error::unavailable("this manager is not the leader")
-            .hint("the forwarding manager will look up the current leader"))
+            .hint("the manager that forwarded the request will retry with the current leader"))
     }
 
     /// Responds with a stream that holds `permit`, and ends if the caller loses its authorization.

@@ -59,7 +59,11 @@ impl CloseReason {
             Self::Denied(error) => {
                 return Some(status_with_retry_delay(error.clone(), DENIED_PAUSE));
             }
-            Self::Replaced => return Some(Status::aborted("this node opened another session")),
+            Self::Replaced => {
+                return Some(Status::aborted(
+                    "this session was replaced by a newer one from the same node",
+                ));
+            }
             Self::Removed => Error::permission("this node was removed from the swarm")
                 .hint("skep swarm leave --force, then join again with a new token"),
             Self::Silent => Error::unavailable(

@@ -154,7 +154,7 @@ impl NodeStateChanges {
     /// Commits the changes. Returns false if there was nothing to commit.
     async fn commit(self, term: &LeadershipTerm) -> bool {
         let silent = format!("no heartbeat for {:?}", self.grace);
-        let sessionless = "it sends heartbeats but has not opened a session";
+        let sessionless = "the node sends heartbeats but has not opened a session";
         let lists = [
             (self.suspect, NodeState::Suspect, "connection lost"),
             (self.spared, NodeState::Suspect, LEADER_IN_DOUBT),

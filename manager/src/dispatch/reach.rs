@@ -81,7 +81,7 @@ pub(super) async fn accept_callback(
     node_id: &str,
     mut responses: Streaming<ReachResponse>,
 ) -> Result<mpsc::Receiver<ReachRequest>> {
-    let message = "no client is waiting for this connection any more";
+    let message = "the client is no longer waiting for this connection";
     let nobody = || Error::new(Code::NotFound, message);
     let Ok(Ok(Some(first))) = tokio::time::timeout(FIRST_TIMEOUT, responses.message()).await else {
         return Err(nobody());
@@ -153,7 +153,10 @@ async fn request_callback(
             format!("task {} runs there", task.short_name()),
         )
     } else {
-        (&reach.node, "its volumes are there".to_owned())
+        (
+            &reach.node,
+            "its volumes are stored on that node".to_owned(),
+        )
     };
     let name = world.node(node_id).map_or("", |n| n.hostname());
     let session = term.roster.session(node_id).ok_or_else(|| {

@@ -58,7 +58,7 @@ pub(super) async fn detect_state_rollback(
         world.version()
     };
     if hello.revision > newest {
-        let message = "it has seen a newer state than the managers have";
+        let message = "the node has seen a newer swarm state than the managers have";
         let marked = mark_node_awaited(term, node_id, message.to_owned());
         marked.await.map_err(CloseReason::Refused)?;
         tracing::warn!(

@@ -321,7 +321,7 @@ impl Roster {
         if pulse.beat_ns > 0 && gap_ns > grace_ns / 4 && Duration::from_nanos(gap_ns) > STALL_MIN {
             tracing::warn!(
                 gap_ns,
-                "this manager was stalled: restarting the heartbeat timeout of every node"
+                "this manager was stalled: resetting the heartbeat timeout of every node"
             );
             pulse.floor_ns = now_ns;
         }

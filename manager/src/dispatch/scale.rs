@@ -106,7 +106,8 @@ impl ScalingState {
         match (reports_unknown_metric(service), self.failures, uncounted) {
             (false, FAILURES_MAX.., _) => Some(self.fault.clone()),
             (false, _, Some(node)) => Some(format!(
-                "{} does not report its connections, so the service stays awake; upgrade Skep \
+                "{} does not report its connections, so the service cannot scale to zero; upgrade \
+                 Skep \
                  there, or check its log",
                 node_name(node)
             )),
@@ -202,7 +203,7 @@ impl LeadershipTerm {
         match self.write(verb, WRITE_TIMEOUT).await {
             Ok(_) => tracing::info!(service = name, ?step, %cause, "scaling to zero"),
             Err(error) => {
-                tracing::debug!(service = name, ?step, %error, "failed to commit a scale-to-zero step")
+                tracing::debug!(service = name, ?step, %error, "failed to commit a scale-to-zero state change")
             }
         }
     }

@@ -233,7 +233,7 @@ impl RootAuthority {
         let chain = parse_certificates(&signed)?;
         let Some((leaf, intermediates)) = chain.split_first() else {
             return Err(Error::internal(
-                "the root CA produced no certificate when signing a test request",
+                "the root CA failed to sign a test certificate request",
             ));
         };
         let mut store = rustls::RootCertStore::empty();

@@ -55,7 +55,9 @@ pub(super) fn parse_custom_root(
         if pem.len() > PEM_BYTES_MAX {
             let bytes = pem.len();
             let why = format!("is {bytes} bytes long; at most {PEM_BYTES_MAX} are allowed");
-            return Err(Error::invalid(field, why).hint("provide only the root, in PEM format"));
+            return Err(
+                Error::invalid(field, why).hint("provide only the root certificate, in PEM format")
+            );
         }
     }
     let der = parse_certificate(cert)?;

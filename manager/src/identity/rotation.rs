@@ -63,7 +63,7 @@ pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateR
     if newer.public_key() == RootAuthority::from_root_ca(root)?.public_key() {
         return Err(Error::invalid(
             "ca_key",
-            "is the key of the current root: a new root needs a different key",
+            "is the current root CA's key: a new root CA needs a different key",
         )
         .hint("generate a new key, and create a certificate with it"));
     }

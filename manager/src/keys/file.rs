@@ -142,7 +142,7 @@ pub fn write(path: &Path, content: &KeyFileContent, lock: Option<&UnlockKey>) ->
     let text = serde_json::to_vec_pretty(&written).map_err(|e| Error::internal(e.to_string()))?;
     replace_atomically(path, &text).map_err(|error| {
         Error::precondition(format!("cannot write {}: {error}", path.display()))
-            .hint("the folder must be on a writable disk with free space")
+            .hint("the directory must be on a writable disk with free space")
     })
 }
 

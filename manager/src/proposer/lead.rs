@@ -121,7 +121,7 @@ impl LeaderLoop {
             if let Some(by_ns) = clock.take_correction() {
                 let at_ns = clock.now();
                 if let Err(error) = self.shift_timestamps(&mut world, by_ns, at_ns, term).await {
-                    tracing::warn!(%error, term, "cannot correct the swarm's timestamps");
+                    tracing::warn!(%error, term, "cannot adjust the swarm's timestamps for clock skew");
                     first
                         .into_iter()
                         .for_each(|queued| reject_not_leader(queued.answer));
@@ -194,8 +194,7 @@ impl LeaderLoop {
     ) -> Result<()> {
         tracing::warn!(
             seconds = by_ns / 1_000_000_000,
-            "this host's clock differs from the one that wrote the swarm's timestamps: adjusting \
-             the timestamps to this clock"
+            "clock skew detected: adjusting the swarm's timestamps to this host's clock"
         );
         let shift = Change {
             change: Some(change::Change::Shift(TimeShift { by_ns })),

@@ -194,7 +194,7 @@ impl<'a> VolumeCopyGuard<'a> {
             let task = self.running_task_id()?;
             exec_in_task(self.client, said, &task, &command).await?;
         }
-        released.map_err(|error| error.hint("the tasks restart automatically within a minute"))
+        released.map_err(|error| error.hint("the tasks will restart automatically within a minute"))
     }
 
     async fn wait_until_running(&mut self) -> Result<()> {

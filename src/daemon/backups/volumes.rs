@@ -109,7 +109,9 @@ pub(super) fn backup_part_stream(
             Some(Some(data)) => Some((Ok(BackupPart { data }), (None, Some(pieces)))),
             Some(None) => None,
             None => Some((
-                Err(Error::unavailable("the volume was only partly read")),
+                Err(Error::unavailable(
+                    "the volume could not be read completely",
+                )),
                 (None, None),
             )),
         }
@@ -148,7 +150,7 @@ async fn read_volume(
     if copy.settings.stop && !is_plain {
         let text = "cannot back up the volume with its tasks stopped: it is mounted only while a \
              container uses it";
-        return Err(Error::precondition(text).hint("back it up without the stop option"));
+        return Err(Error::precondition(text).hint("back it up without stopping its tasks"));
     }
     let command = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
     let measures = CopyHooks {

@@ -130,8 +130,8 @@ impl SocketLink {
         let (path, configured) = (self.path.display(), self.engine.display());
         if self.engine.ends_with(DISPLACED_NAME) {
             return Err(Error::precondition(format!(
-                "the engine's socket {configured} has a file name that skep docker-socket link \
-                 reserves for its own use"
+                "the engine's socket {configured} has a file name that is reserved by skep \
+                 docker-socket link"
             ))
             .hint("rename the engine's socket"));
         }

@@ -107,8 +107,8 @@ fn write_manager_health(page: &mut MetricsPage, manager: &Manager) {
     let mut family = page.family(
         "skep_raft_manager_healthy",
         MetricKind::Gauge,
-        "Whether a manager is healthy enough for the quorum (1) or not (0, labelled with the \
-         problem).",
+        "Whether a manager is healthy and counts towards the quorum (1) or not (0, with the \
+         problem as a label).",
     );
     for node in world.managers() {
         let Some(status) = &node.manager else {

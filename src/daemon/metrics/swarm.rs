@@ -134,7 +134,7 @@ pub fn write_swarm_metrics(page: &mut MetricsPage, world: &World) {
     let mut family = page.family(
         "skep_service_tasks_waiting",
         MetricKind::Gauge,
-        "Number of pending tasks of a service, by the most common reason for rejecting a node.",
+        "Number of pending tasks of a service, by the main reason they cannot be scheduled.",
     );
     for (service, stack, tally) in &tallies {
         for (reason, count) in &tally.waiting {

@@ -111,7 +111,7 @@ impl PeerLinkMonitor {
                 tracing::debug!(
                     raft_id = self.id,
                     addr = self.addr,
-                    "failure detection stream to a manager opened"
+                    "opened the failure detection stream to a manager"
                 );
                 beats
             }
@@ -146,7 +146,7 @@ impl PeerLinkMonitor {
                         tracing::debug!(
                             addr = self.addr,
                             error = error.message(),
-                            "failure detection stream to a manager lost"
+                            "lost the failure detection stream to a manager"
                         );
                         break;
                     }
@@ -183,7 +183,7 @@ impl PeerLinkMonitor {
             tracing::debug!(
                 addr,
                 error,
-                "cannot open the replication connection to a manager in advance"
+                "cannot pre-open the replication connection to a manager"
             );
         }
     }

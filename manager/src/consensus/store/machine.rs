@@ -190,7 +190,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let (world, file) = run_blocking(move || {
             if snapshot.verify()? != at {
                 return Err(malformed_error(
-                    "snapshot does not match its announced metadata",
+                    "the received snapshot does not match the metadata that the leader sent",
                 ));
             }
             let world = store.install_snapshot(&at, &snapshot)?;

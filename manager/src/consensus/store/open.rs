@@ -60,7 +60,7 @@ pub fn open(
 ) -> Result<OpenedStore> {
     let store = open_database(dir, keys, force)?;
     store.reencrypt_all(&|| false).map_err(|error| {
-        unusable_store_error(dir, "cannot encrypt it with its newest key", &error)
+        unusable_store_error(dir, "it cannot be re-encrypted with the newest key", &error)
     })?;
     let snapshot = snapshot::find_latest(store.location())
         .map_err(|error| unreadable_store_error(dir, "its snapshots cannot be read", error))?;
@@ -139,7 +139,7 @@ fn require_other_voters(store: &Store) -> Result<()> {
         dir.display()
     ))
     .hint(
-        "keep a copy of the folder. Then restore a backup (`skep swarm leave --force`, `skep \
+        "keep a copy of the directory. Then restore a backup (`skep swarm leave --force`, `skep \
          swarm restore FILE`), or continue without the lost writes (`skep swarm init \
          --force-new-cluster`). If the swarm does have other managers, force-leave it and join \
          again instead",
@@ -148,14 +148,14 @@ fn require_other_voters(store: &Store) -> Result<()> {
 
 fn unwritable_store_error(dir: &Path, error: &std::io::Error) -> Error {
     Error::precondition(format!("cannot use {}: {error}", dir.display()))
-        .hint("the folder must exist on a writable disk and belong to the daemon's user")
+        .hint("the directory must exist on a writable disk and belong to the daemon's user")
 }
 
 fn database_open_error(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error {
     let text = error.as_ref().to_lowercase();
     if text.contains("lock") && error.kind() == rocksdb::ErrorKind::IOError {
         return Error::precondition(format!("another skep daemon is using {}", dir.display()))
-            .hint("stop it first, or give this daemon its own data folder");
+            .hint("stop it first, or give this daemon its own data directory");
     }
     let corrupt = matches!(
         error.kind(),
@@ -169,7 +169,7 @@ fn database_open_error(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error
         return unusable_store_error(dir, "its database is damaged", error);
     }
     Error::precondition(format!("cannot open {}: {error}", path.display())).hint(
-        "the folder must be on a writable disk with free space and belong to the daemon's user",
+        "the directory must be on a writable disk with free space and belong to the daemon's user",
     )
 }
 
@@ -184,7 +184,7 @@ fn unreadable_store_error(dir: &Path, what: &str, error: std::io::Error) -> Erro
 fn unusable_store_error(dir: &Path, what: &str, error: &dyn std::fmt::Display) -> Error {
     Error::internal(format!("{} cannot be used, {what}: {error}", dir.display())).hint(format!(
         "move {} aside, remove this manager from the swarm with `skep node rm --force` on another \
-         manager, and join again; if it is the only manager, restore the folder from a backup",
+         manager, and join again; if it is the only manager, restore the directory from a backup",
         dir.display()
     ))
 }

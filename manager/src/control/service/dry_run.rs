@@ -127,7 +127,7 @@ impl ControlService {
         let place =
             place.map_err(|_| busy_error(&format!("already computing {PLANS_MAX} plans")))?;
         let mut write = request.write.ok_or_else(|| {
-            Error::invalid("write", "is missing: a dry run needs a write to plan")
+            Error::invalid("write", "is missing: specify the operation to dry-run")
         })?;
         prepare_write(&mut write, &call, &world, &self.parts.node_id)?;
         let foresee = self.parts.foresee;

@@ -147,9 +147,9 @@ async fn raise_schema_level(parts: &Parts, world: &World) {
         match commit_verb(parts, Verb::RaiseLevel(RaiseLevel { level })).await {
             Ok(()) => tracing::info!(
                 level,
-                "raised the state's schema level to track volumes and owners"
+                "upgraded the state schema to track volumes and their owners"
             ),
-            Err(error) => tracing::warn!(%error, level, "cannot raise the state's schema level"),
+            Err(error) => tracing::warn!(%error, level, "cannot upgrade the state schema"),
         }
     }
 }

@@ -101,8 +101,9 @@ async fn stream_progress(
             .filter(|moving| moving.id == id)
             .or(ended.as_ref().map(|(moving, _)| moving));
         let moving = moving.cloned().ok_or_else(|| {
-            let text =
-                format!("the move of volume {name} has ended, and its outcome is no longer known");
+            let text = format!(
+                "the move of volume {name} has ended, but its result is no longer available"
+            );
             let hint = format!("skep volume ls --filter name={name} shows where it is");
             Error::precondition(text).hint(hint)
         })?;

@@ -99,7 +99,7 @@ async fn next_message(
         inbound.message().await
     } else {
         let message = tokio::time::timeout(SILENCE_MAX, inbound.message()).await;
-        message.map_err(|_| format!("it sent nothing for {SILENCE_MAX:?}"))?
+        message.map_err(|_| format!("the node sent no log data for {SILENCE_MAX:?}"))?
     };
     Ok(message.unwrap_or_default())
 }

@@ -249,7 +249,9 @@ fn rate_limit_error(headers: &HeaderMap) -> LookupError {
 fn to_header_value(text: String) -> Result<HeaderValue, LookupError> {
     let value = HeaderValue::from_str(&text);
     let mut value = value.map_err(|_| {
-        LookupError::Denied("cannot be sent these credentials: invalid characters".to_owned())
+        LookupError::Denied(
+            "cannot be queried: the credentials contain invalid characters".to_owned(),
+        )
     })?;
     value.set_sensitive(true);
     Ok(value)

@@ -146,7 +146,7 @@ impl<'a> TakeoverPlan<'a> {
                         service: existing.id().to_owned(),
                     };
                     let text = format!(
-                        "service {}: remove the leftover from an earlier takeover",
+                        "service {}: remove the copy left by an earlier takeover",
                         spec.name
                     );
                     setup.add_step(text, Verb::RemoveService(remove));
@@ -244,7 +244,8 @@ impl<'a> TakeoverPlan<'a> {
         }
         if service.activity == ServiceActivity::Active && service.record.running_count() == 0 {
             self.findings.warnings.push(format!(
-                "service {name} has no running task in the Docker Swarm, so it is started but not verified"
+                "service {name} has no running task in the Docker Swarm, so it will be started \
+                 without being verified"
             ));
         }
     }
