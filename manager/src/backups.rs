@@ -224,9 +224,7 @@ impl BackupScheduler {
                 ..RecordBackup::default()
             },
             written: Box::pin(async move {
-                let bytes = written
-                    .await
-                    .unwrap_or_else(|_| Err(backup_timeout_error()))?;
+                let bytes = written.await.map_err(|_| backup_timeout_error())??;
                 let warning = String::new();
                 Ok(Written { bytes, warning })
             }),

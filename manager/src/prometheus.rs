@@ -5,23 +5,17 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, Limited};
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Request, StatusCode, Uri};
 use serde::Deserialize;
 use skep_core::state::World;
-use skep_proto::host::connect;
-use skep_proto::http1::send_request;
 use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::PrometheusMeasure;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::https;
 
 /// Timeout of one query, connecting included.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum size of a response, bytes. One number needs a few hundred.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// Prometheus server, with the credentials for it.
 pub struct Server {
@@ -65,14 +59,11 @@ impl Server {
                 Some(found.file().data.clone())
             }
         };
-        let authorization = match secret {
-            None => None,
-            Some(secret) => Some(authorization_header(&measure.user, secret)?),
-        };
+        let authorization = secret.map(|secret| authorization_header(&measure.user, secret));
         Ok(Self {
             url: measure.url.clone(),
             authorities,
-            authorization,
+            authorization: authorization.transpose()?,
         })
     }
 
@@ -89,32 +80,14 @@ impl Server {
         let url = self.url.trim_end_matches('/');
         let uri = format!("{url}/api/v1/query?query={query}");
         let uri: Uri = uri.parse().map_err(|_| "is not a valid URL".to_owned())?;
-        let is_https = uri.scheme_str() == Some("https");
-        let host = uri.host().unwrap_or_default();
-        let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
-        let path = uri.path_and_query().map_or("/", |path| path.as_str());
-        let authority = uri.authority().map_or("", |authority| authority.as_str());
-        let mut request = Request::get(path).header("host", authority);
+        let mut request = Request::builder();
         if let Some(value) = &self.authorization {
             request = request.header(AUTHORIZATION, value);
         }
-        let request = request
-            .body(Empty::new())
-            .map_err(|e| unreachable_message(&e))?;
-        let stream = connect(&format!("{host}:{port}")).await;
-        let host = host.trim_matches(['[', ']']);
-        let stream = stream.map_err(|error| unreachable_message(&error))?;
-        if is_https {
-            let stream = https::tls_handshake(stream, host, self.authorities.as_deref()).await?;
-            send_http_request(stream, request).await
-        } else {
-            send_http_request(stream, request).await
-        }
+        let authorities = self.authorities.as_deref();
+        let response = https::send(&uri, request, Bytes::new(), authorities).await?;
+        parse_response(response.status(), response.body())
     }
-}
-
-fn unreachable_message(error: &dyn std::fmt::Display) -> String {
-    format!("cannot be reached: {error}")
 }
 
 /// Builds the `Authorization` header: a password if there is a user, else a bearer token.
@@ -131,20 +104,6 @@ fn authorization_header(user: &str, secret: &[u8]) -> Result<HeaderValue, String
     let mut value = value.map_err(|_| "Prometheus: the token must be a single line".to_owned())?;
     value.set_sensitive(true);
     Ok(value)
-}
-
-async fn send_http_request(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    request: Request<Empty<Bytes>>,
-) -> Result<f64, String> {
-    let response = send_request(stream, request).await;
-    let response = response.map_err(|error| unreachable_message(&error))?;
-    let status = response.status();
-    let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX)
-        .collect()
-        .await;
-    let body = body.map_err(|error| format!("sent an incomplete response: {error}"))?;
-    parse_response(status, &body.to_bytes())
 }
 
 /// Percent-encodes a byte of the query.
@@ -195,7 +154,7 @@ fn parse_response(status: StatusCode, body: &[u8]) -> Result<f64, String> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
 

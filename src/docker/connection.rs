@@ -127,11 +127,8 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
                 let response = match &turn {
                     Ok(_) => router.respond_buffered(&matched, &head, body).await,
                     Err(error) => {
-                        WireResponse::new(
-                            finalise_response(Err(error.clone().into())),
-                            head.method(),
-                        )
-                        .await
+                        let response = finalise_response(Err(error.clone().into()));
+                        WireResponse::new(response, head.method()).await
                     }
                 };
                 response.write(&mut stream).await?;

@@ -141,14 +141,11 @@ pub(super) async fn resize(call: &ApiCall<'_>) -> ApiResult {
     };
     let (rows, columns) = (side("h")?, side("w")?);
     let speaker = match &*command.state.lock() {
-        ExecState::Running(speaker) => Some(speaker.clone()),
-        ExecState::Created | ExecState::Starting | ExecState::Ended(_) => None,
-    };
-    let Some(speaker) = speaker else {
-        return Err(ApiError::new(
-            StatusCode::CONFLICT,
-            format!("exec command {id} is not running"),
-        ));
+        ExecState::Running(speaker) => speaker.clone(),
+        ExecState::Created | ExecState::Starting | ExecState::Ended(_) => {
+            let message = format!("exec command {id} is not running");
+            return Err(ApiError::new(StatusCode::CONFLICT, message));
+        }
     };
     let size = TerminalSize { rows, columns };
     speaker.size(size).await?;
@@ -208,18 +205,10 @@ pub(super) async fn start(
     }
     let mut exec = command.exec.clone();
     exec.size = wanted.console_size.map(terminal_size).or(exec.size);
-    let line = match open_task_stream(call, &command.task_id, What::Exec(exec)).await {
-        Ok(reached) => reached,
-        Err(error) => {
-            *command.state.lock() = ExecState::Created;
-            return Err(error);
-        }
-    };
+    let opened = open_task_stream(call, &command.task_id, What::Exec(exec)).await;
+    let line = opened.inspect_err(|_| *command.state.lock() = ExecState::Created)?;
     *command.state.lock() = ExecState::Running(line.to.clone());
-    let ended = {
-        let command = command.clone();
-        move |code| *command.state.lock() = ExecState::Ended(code)
-    };
+    let ended = move |code| *command.state.lock() = ExecState::Ended(code);
     let stream = AttachedStream::new(line, ended);
     if wanted.detach {
         stream.discard_output();

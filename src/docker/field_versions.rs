@@ -47,12 +47,9 @@ const SINCE: &[(Version, &[&str])] = &[
 
 /// Removes the fields that API `version` does not have.
 pub(super) fn strip_newer_fields(spec: &mut Value, version: Version) {
-    for (since, paths) in SINCE {
-        if version < *since {
-            for path in *paths {
-                remove_field(spec, path);
-            }
-        }
+    let newer = SINCE.iter().filter(|(since, _)| version < *since);
+    for path in newer.flat_map(|(_, paths)| *paths) {
+        remove_field(spec, path);
     }
 }
 

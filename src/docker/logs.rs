@@ -97,17 +97,12 @@ impl LogOptions {
         }
         let tail = match query.get("tail") {
             "" | "all" => None,
-            text => match text.parse::<i64>().map(u64::try_from) {
-                Ok(Ok(lines)) => Some(lines),
-                Ok(Err(_)) => {
-                    return Err(ApiError::bad_request("negative tail values not supported"));
-                }
-                Err(_) => {
-                    return Err(ApiError::bad_request(
-                        "tail value must be a positive integer or \"all\"",
-                    ));
-                }
-            },
+            text => {
+                let invalid = "tail value must be a positive integer or \"all\"";
+                let lines: i64 = text.parse().map_err(|_| ApiError::bad_request(invalid))?;
+                let negative = |_| ApiError::bad_request("negative tail values not supported");
+                Some(u64::try_from(lines).map_err(negative)?)
+            }
         };
         Ok(Self {
             follow: query.is_flag_set("follow"),

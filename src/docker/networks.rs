@@ -12,8 +12,8 @@ use skep_compose::parse;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    CreateNetwork, FilterTerm, Network, NetworkAttachment, NetworkSpec, PruneNetworks,
-    RemoveNetwork, ServiceSpec, SwarmState,
+    CreateNetwork, FilterTerm, Network, NetworkSpec, PruneNetworks, RemoveNetwork, ServiceSpec,
+    SwarmState,
 };
 use skep_proto::{Code, Error};
 
@@ -112,7 +112,8 @@ pub(super) async fn name_predefined_networks(
     engine: &Engine,
     spec: &mut ServiceSpec,
 ) -> Result<(), ApiError> {
-    if !network_attachments(spec).any(|attachment| is_engine_id(&attachment.network)) {
+    let attachments = spec.task.as_ref().map_or(&[][..], |task| &task.networks);
+    if !attachments.iter().any(|a| is_engine_id(&a.network)) {
         return Ok(());
     }
     let filters = json!({ "type": ["builtin"] }).to_string();
@@ -131,10 +132,6 @@ pub(super) async fn name_predefined_networks(
         }
     }
     Ok(())
-}
-
-fn network_attachments(spec: &ServiceSpec) -> impl Iterator<Item = &NetworkAttachment> {
-    spec.task.iter().flat_map(|task| &task.networks)
 }
 
 fn is_engine_id(id: &str) -> bool {

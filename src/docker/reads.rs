@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hyper::StatusCode;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{FilterTerm, Kind, Object, RootCa, Service, Task};
+use skep_proto::v1::{FilterTerm, Kind, Object, Service, Task};
 
 use super::error::ApiError;
 use super::response::{ApiResult, json_response};
@@ -28,7 +28,7 @@ pub(super) async fn inspect_swarm(call: &ApiCall<'_>) -> ApiResult {
 pub(super) async fn list_nodes(call: &ApiCall<'_>) -> ApiResult {
     let filters = call.query.parse_filters()?;
     let nodes = call.client().nodes(filters).await?;
-    let root = fetch_root_ca(call).await?;
+    let root = call.client().cluster().await?.root_ca;
     let shown: Vec<_> = nodes
         .iter()
         .map(|node| json::Node::for_api(node, root.as_ref()))
@@ -39,12 +39,8 @@ pub(super) async fn list_nodes(call: &ApiCall<'_>) -> ApiResult {
 /// Answers `GET /nodes/{node}`.
 pub(super) async fn inspect_node(call: &ApiCall<'_>) -> ApiResult {
     let node = call.client().node(call.path_param()).await?;
-    let root = fetch_root_ca(call).await?;
+    let root = call.client().cluster().await?.root_ca;
     json_response(StatusCode::OK, &json::Node::for_api(&node, root.as_ref()))
-}
-
-async fn fetch_root_ca(call: &ApiCall<'_>) -> Result<Option<RootCa>, ApiError> {
-    Ok(call.client().cluster().await?.root_ca)
 }
 
 /// Returns the swarm's networks if `is_needed`, else none.
@@ -168,8 +164,6 @@ pub(super) async fn list_secrets_or_configs(call: &ApiCall<'_>, kind: Kind) -> A
 /// Answers `GET /secrets/{secret}` and `GET /configs/{config}`.
 pub(super) async fn inspect_secret_or_config(call: &ApiCall<'_>, kind: Kind) -> ApiResult {
     let object: Object = call.client().get(kind, call.path_param()).await?;
-    match json::File::new(&object, View::Api) {
-        Some(file) => json_response(StatusCode::OK, &file),
-        None => Err(ApiError::not_found()),
-    }
+    let file = json::File::new(&object, View::Api).ok_or_else(ApiError::not_found)?;
+    json_response(StatusCode::OK, &file)
 }

@@ -196,10 +196,9 @@ impl Router {
     /// because some of them do not reach the managers.
     pub(super) async fn check_access(&self) -> Result<(), Error> {
         if self.is_context {
-            self.client.mark().await.map(|_| ())
-        } else {
-            Ok(())
+            self.client.mark().await?;
         }
+        Ok(())
     }
 
     /// Waits until the client may no longer use an open connection.

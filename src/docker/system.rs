@@ -44,7 +44,7 @@ pub(super) async fn version(call: &ApiCall<'_>) -> ApiResult {
         return Ok(forward_response(response));
     }
     let mut fields = parse_object(response.body())?;
-    let spoken = fields.get("ApiVersion").and_then(Value::as_str);
+    let spoken = fields.get_mut("ApiVersion").and_then(|v| v.as_str());
     if spoken.and_then(Version::parse).is_none_or(|v| v <= NEWEST) {
         return Ok(forward_response(response));
     }
@@ -117,10 +117,6 @@ fn parse_object(body: &[u8]) -> Result<OrderedFields, ApiError> {
 struct OrderedFields(Vec<(String, Value)>);
 
 impl OrderedFields {
-    fn get(&self, name: &str) -> Option<&Value> {
-        self.0.iter().find(|(key, _)| key == name).map(|(_, v)| v)
-    }
-
     fn get_mut(&mut self, name: &str) -> Option<&mut Value> {
         self.0
             .iter_mut()

@@ -39,10 +39,8 @@ impl WireResponse {
     /// Serializes the response to `method`. Its body must be finite, since it is read whole.
     pub async fn new(response: ApiResponse, method: &str) -> Self {
         let (parts, body) = response.into_parts();
-        let body = match body.collect().await {
-            Ok(body) => body.to_bytes(),
-            Err(never) => match never {},
-        };
+        let Ok(body) = body.collect().await;
+        let body = body.to_bytes();
         let status = parts.status;
         let mut head = format!("HTTP/1.1 {status}\r\n").into_bytes();
         for (name, value) in &parts.headers {

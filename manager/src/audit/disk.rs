@@ -275,16 +275,15 @@ pub(super) fn list_segments(dir: Option<&Path>, since_ns: i64) -> Vec<PathBuf> {
 
 /// Reads a file. It may end with part of a record, if the daemon was killed or is writing it.
 pub(super) fn read_segment(path: &Path) -> Result<Vec<AuditRecord>> {
-    let data = match fs::read(path) {
-        Ok(data) => data,
+    match fs::read(path) {
+        Ok(data) => Ok(decode_records(&data).0),
         // It was the oldest, and has just been removed.
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
         Err(error) => {
             let text = format!("cannot read the audit log: {}: {error}", path.display());
-            return Err(Error::internal(text));
+            Err(Error::internal(text))
         }
-    };
-    Ok(decode_records(&data).0)
+    }
 }
 
 /// Returns the records, and the rest of the data from the first part on that is none.

@@ -47,10 +47,8 @@ impl EventHistory {
         });
         let remembering = past.clone();
         tokio::spawn(async move {
-            tokio::select! {
-                () = shutdown.cancelled() => {}
-                () = remembering.record_feed(feed) => {}
-            }
+            let recording = remembering.record_feed(feed);
+            shutdown.run_until_cancelled(recording).await;
         });
         past
     }

@@ -11,10 +11,11 @@ use skep_proto::v1::{
     AuditRecord, ContextRole, IssueOperatorRequest, IssueOperatorResponse, ManagerPeer,
     RecordContext, WriteRequest,
 };
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Code, Result};
 
 use super::service::ControlService;
 use crate::audit::new_audit_record;
+use crate::identity::authorize::require_cluster;
 use crate::identity::{issue_context, random_id};
 use crate::seam::request_for;
 
@@ -28,10 +29,7 @@ impl ControlService {
         deadline: Instant,
     ) -> Result<IssueOperatorResponse> {
         let world = self.fresh_world(deadline).await?;
-        let cluster = world
-            .cluster()
-            .ok_or_else(|| Error::unavailable("this manager has not caught up yet"))?;
-        let (operator, grant) = issue_context(cluster, request)?;
+        let (operator, grant) = issue_context(require_cluster(&world)?, request)?;
         let role = grant.role();
         let verb = Verb::RecordContext(RecordContext { grant: Some(grant) });
         let deed = WriteAction::from_verb(&world, &verb);

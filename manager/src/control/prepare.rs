@@ -5,10 +5,11 @@
 
 use skep_core::state::World;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{RotateRootCa, UpdateCluster, WriteRequest};
+use skep_proto::v1::{UpdateCluster, WriteRequest};
 use skep_proto::{Error, Result, seal};
 
 use super::call::AuthorizedCall;
+use crate::identity::authorize::require_cluster;
 use crate::identity::{begin_rotation, random_id, token_secret};
 
 /// Longest request id, in characters; every id is remembered for a while.
@@ -72,7 +73,7 @@ pub(super) fn add_generated_secrets(
         Verb::UpdateCluster(verb) if !from_manager => add_token_secrets(verb)?,
         Verb::CreateJoinToken(verb) if !from_manager => verb.secret = token_secret()?,
         Verb::RotateRootCa(verb) if verb.root_ca.is_none() => {
-            *verb = prepare_root_rotation(world, verb)?
+            *verb = begin_rotation(require_cluster(world)?, verb)?
         }
         _ => {}
     }
@@ -95,11 +96,4 @@ fn add_token_secrets(verb: &mut UpdateCluster) -> Result<()> {
         verb.unlock_key_secret = seal::random::<{ seal::KEY_BYTES }>()?.to_vec();
     }
     Ok(())
-}
-
-fn prepare_root_rotation(world: &World, asked: &RotateRootCa) -> Result<RotateRootCa> {
-    let cluster = world
-        .cluster()
-        .ok_or_else(|| Error::unavailable("this manager has not received the swarm's state yet"))?;
-    begin_rotation(cluster, asked)
 }

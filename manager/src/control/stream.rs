@@ -8,16 +8,15 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream, Stream};
-use skep_core::state::{Applied, Changed};
+use skep_core::state::Changed;
 use skep_proto::transport::Caller;
 use skep_proto::{Error, Result};
-use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
 use crate::identity::rights;
-use crate::seam::Follow;
+use crate::seam::{Follow, wait_for_change};
 
 /// Conditions that end a stream from outside.
 #[derive(Clone)]
@@ -36,29 +35,22 @@ impl StreamTerminator {
     /// Waits until the stream has to end. Returns the reason.
     async fn wait_for_termination(self) -> Error {
         let mut applied = self.follow.applied();
-        let mut concerned = true;
         loop {
-            if concerned && let Err(refusal) = self.check_still_authorized() {
+            if let Err(refusal) = self.check_still_authorized() {
                 return refusal;
             }
-            let news = tokio::select! {
-                () = self.shutdown.cancelled() => return shutdown_error(),
-                news = applied.recv() => news,
-            };
-            concerned = match news {
-                Ok(applied) => affects_authorization(&applied),
-                Err(RecvError::Lagged(_)) => true,
-                Err(RecvError::Closed) => return shutdown_error(),
-            };
+            let changed = wait_for_change(&mut applied, affects_authorization);
+            if self.shutdown.run_until_cancelled(changed).await != Some(true) {
+                return shutdown_error();
+            }
         }
     }
 }
 
-/// Whether a transaction may affect authorization, which depends on the cluster (removed
-/// nodes, revoked contexts) and on nodes (their roles).
-fn affects_authorization(applied: &Applied) -> bool {
-    let who = |changed: &Changed| matches!(changed, Changed::Cluster(..) | Changed::Node(..));
-    applied.changed.iter().any(who)
+/// Whether a change may affect authorization, which depends on the cluster (removed nodes,
+/// revoked contexts) and on nodes (their roles).
+fn affects_authorization(changed: &Changed) -> bool {
+    matches!(changed, Changed::Cluster(..) | Changed::Node(..))
 }
 
 /// Streams the items until they end or until `ending`, whose reason is then the last item.

@@ -175,8 +175,7 @@ async fn request_callback(
             () = term.token.cancelled() => Err(unknown_outcome_error("the leader changed")),
             met = tokio::time::timeout(CALL_TIMEOUT, meets) => match met {
                 Ok(Ok(line)) => Ok(line),
-                Ok(Err(_)) | Err(_) => Err(Error::new(
-                    Code::Timeout,
+                Ok(Err(_)) | Err(_) => Err(Error::timeout(
                     format!("node {name} did not respond within {CALL_TIMEOUT:?}"),
                 )
                 .hint("its daemon may be an older version: see skep node ls")),

@@ -92,10 +92,9 @@ async fn serve_session(
         }
         Ok(Ok(None) | Err(_)) => return CloseReason::Gone,
         Err(_) => {
-            let error = Error::new(
-                Code::Timeout,
-                format!("the worker sent no hello message within {HELLO_TIMEOUT:?}"),
-            );
+            let error = Error::timeout(format!(
+                "the worker sent no hello message within {HELLO_TIMEOUT:?}"
+            ));
             return CloseReason::Refused(error);
         }
     };

@@ -6,6 +6,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::header::HOST;
+use hyper::http::request::Builder;
+use hyper::{Response, Uri};
 use parking_lot::Mutex;
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::ring::default_provider;
@@ -13,20 +18,52 @@ use rustls::{CertificateError, ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use skep_proto::host::{self, Stream};
+use skep_proto::http1::send_request;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use self::pinned::PinnedVerifier;
 
+/// Maximum size of a response, bytes. A registry's token or a metric needs far less.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// Maximum age of the cached certificate authorities of the system.
 const SYSTEM_AGE_MAX: Duration = Duration::from_secs(3600);
 
 /// TLS configuration with the system's certificate authorities, and when they were read.
 static SYSTEM: Mutex<Option<(Instant, Arc<ClientConfig>)>> = Mutex::new(None);
 
-/// Performs the TLS handshake with the server `host`. `authorities`: the trusted CAs, PEM; `None`:
-/// the system's. An error is a clause about the server, for operators.
-pub async fn tls_handshake(
+/// Sends one request to `uri`, over TLS if its scheme is `https`. `authorities`: the trusted CAs,
+/// PEM; `None`: the system's. An error is a clause about the server, for operators.
+pub async fn send(
+    uri: &Uri,
+    request: Builder,
+    body: Bytes,
+    authorities: Option<&[u8]>,
+) -> Result<Response<Bytes>, String> {
+    let lost = |error: &dyn std::fmt::Display| format!("cannot be reached: {error}");
+    let is_https = uri.scheme_str() == Some("https");
+    let name = uri.host().unwrap_or_default();
+    let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
+    let path = uri.path_and_query().map_or("/", |path| path.as_str());
+    let authority = uri.authority().map_or("", |authority| authority.as_str());
+    let request = request.uri(path).header(HOST, authority);
+    let request = request.body(Full::new(body)).map_err(|e| lost(&e))?;
+    let stream = host::connect(&format!("{name}:{port}")).await;
+    let stream = stream.map_err(|error| lost(&error))?;
+    let response = if is_https {
+        let stream = tls_handshake(stream, name.trim_matches(['[', ']']), authorities).await?;
+        send_request(stream, request).await
+    } else {
+        send_request(stream, request).await
+    };
+    let (head, body) = response.map_err(|error| lost(&error))?.into_parts();
+    let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+    let body = body.map_err(|error| format!("sent an incomplete response: {error}"))?;
+    Ok(Response::from_parts(head, body.to_bytes()))
+}
+
+/// Performs the TLS handshake with the server `host`.
+async fn tls_handshake(
     stream: Stream,
     host: &str,
     authorities: Option<&[u8]>,

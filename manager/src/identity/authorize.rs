@@ -158,7 +158,8 @@ fn context_rights(cluster: &Cluster, peer: &Peer) -> Result<Rights> {
     Rights::for_context(cluster, holder)
 }
 
-fn require_cluster(world: &World) -> Result<&Cluster> {
+/// Returns the swarm's cluster object, or a retryable error while this manager lacks it.
+pub(crate) fn require_cluster(world: &World) -> Result<&Cluster> {
     world.cluster().map(AsRef::as_ref).ok_or_else(|| {
         Error::unavailable("this manager has not caught up yet")
             .hint("try again in a moment, or use another manager")

@@ -14,12 +14,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use skep_core::state::cluster::LABELLED_TOKENS_MAX;
-use skep_core::state::{Applied, Changed, World};
+use skep_core::state::{Changed, World};
 use skep_proto::v1::{
     Cluster, JoinTokens, RootCa, RotateRootCa, WriteRequest, write_request::Verb,
 };
 use skep_proto::{Error, Result};
-use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
 use super::ca::{RootAuthority, require_root};
@@ -27,7 +26,7 @@ use super::own_root::{is_same_certificate, parse_custom_root};
 use super::random::{join_token, random_id, token_secret};
 use super::trust_digest;
 use crate::clock::now_ns;
-use crate::seam::{Follow, Write};
+use crate::seam::{Follow, Write, wait_for_change};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before a failed step is retried.
@@ -56,10 +55,7 @@ pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateR
         .on("cluster")
         .hint("bring back the nodes that are down, or remove them: see skep node ls"));
     }
-    let newer = match own {
-        Some(own) => own,
-        None => RootAuthority::generate(now_ns)?,
-    };
+    let newer = own.map_or_else(|| RootAuthority::generate(now_ns), Ok)?;
     if newer.public_key() == RootAuthority::from_root_ca(root)?.public_key() {
         return Err(Error::invalid(
             "ca_key",
@@ -108,8 +104,8 @@ fn finish_rotation_write(world: &World) -> Option<RotateRootCa> {
 }
 
 /// Whether this change may complete the condition for dropping the old root.
-fn may_complete_rotation(applied: &Applied) -> bool {
-    applied.changed.iter().any(|changed| match changed {
+fn may_complete_rotation(changed: &Changed) -> bool {
+    match changed {
         Changed::Cluster(..) | Changed::Node(_, None) => true,
         Changed::Node(before, Some(after)) => before
             .as_ref()
@@ -120,7 +116,7 @@ fn may_complete_rotation(applied: &Applied) -> bool {
         | Changed::Config(..)
         | Changed::Network(..)
         | Changed::Volume(..) => false,
-    })
+    }
 }
 
 /// Finishes root rotations while this manager leads. Runs until `shutdown`.
@@ -155,15 +151,7 @@ pub async fn finish_rotations(
                 }
             }
         }
-        let concerned = async {
-            loop {
-                match applied.recv().await {
-                    Ok(change) if !may_complete_rotation(&change) => {}
-                    Ok(_) | Err(RecvError::Lagged(_)) => return true,
-                    Err(RecvError::Closed) => return false,
-                }
-            }
-        };
+        let concerned = wait_for_change(&mut applied, may_complete_rotation);
         tokio::select! {
             () = shutdown.cancelled() => return,
             goes_on = concerned => if !goes_on { return },

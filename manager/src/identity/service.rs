@@ -19,7 +19,7 @@ use skep_proto::{Error, Result};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Request, Response, Status};
 
-use super::authorize::{authorize, authorize_expired};
+use super::authorize::{authorize, authorize_expired, require_cluster};
 use super::ca::{Csr, RootAuthority, Subject, require_root};
 use super::random::random_id;
 use super::self_issue::EXPIRY_NS_MAX;
@@ -234,13 +234,6 @@ impl IdentityService {
         managers.sort_by_key(|manager| !leads(&manager.node_id));
         managers
     }
-}
-
-fn require_cluster(world: &World) -> Result<&Cluster> {
-    world.cluster().map(AsRef::as_ref).ok_or_else(|| {
-        Error::unavailable("this manager has not received the cluster state yet")
-            .hint("try again in a moment, or use another manager")
-    })
 }
 
 fn caller_ip(caller: &Caller) -> IpAddr {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use skep_proto::v1::raft_appended::Result as Answer;
 use skep_proto::v1::raft_client::RaftClient;
 use skep_proto::v1::{RaftAppend, RaftAppended};
@@ -77,12 +78,7 @@ impl OpenStream {
     async fn connect(mut client: RaftClient<Channel>, first: RaftAppend) -> Result<Self, Status> {
         let (requests, stream) = mpsc::channel(1);
         let opening = client.append(ReceiverStream::new(stream));
-        let sent = async {
-            requests
-                .send(first)
-                .await
-                .map_err(|_| stream_closed_status())
-        };
+        let sent = requests.send(first).map_err(|_| stream_closed_status());
         let (response, ()) = futures_util::future::try_join(opening, sent).await?;
         Ok(Self {
             requests,

@@ -191,9 +191,7 @@ impl PeerLinkMonitor {
     /// Whether the address refuses connections. Only a refusal proves that the process is gone;
     /// silence may be the network.
     async fn is_connection_refused(&self) -> bool {
-        match tokio::time::timeout(KNOCK_TIMEOUT, host::connect(&self.addr)).await {
-            Ok(Err(error)) => error.kind() == io::ErrorKind::ConnectionRefused,
-            Ok(Ok(_)) | Err(_) => false,
-        }
+        let dialled = tokio::time::timeout(KNOCK_TIMEOUT, host::connect(&self.addr)).await;
+        matches!(dialled, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 }

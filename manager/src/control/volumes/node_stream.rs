@@ -6,7 +6,7 @@ use futures_util::StreamExt;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::reach_response::Item;
 use skep_proto::v1::{Reach, ReachData, ReachRequest, reach_request};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -59,10 +59,8 @@ impl VolumeReceiver {
     pub async fn next(&mut self, limit: Duration) -> Result<Option<ReachData>> {
         loop {
             let response = tokio::time::timeout(limit, self.0.next()).await;
-            let Ok(response) = response else {
-                let message = format!("the node has sent nothing for {limit:?}");
-                return Err(Error::new(Code::Timeout, message));
-            };
+            let silent = |_| Error::timeout(format!("the node has sent nothing for {limit:?}"));
+            let response = response.map_err(silent)?;
             match response.transpose()?.map(|response| response.item) {
                 Some(Some(Item::Data(data))) => return Ok(Some(data)),
                 Some(Some(Item::End(end))) if end.error.is_empty() => return Ok(None),

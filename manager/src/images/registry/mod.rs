@@ -6,15 +6,12 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{
-    ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, LOCATION, RETRY_AFTER,
+    ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, RETRY_AFTER,
     WWW_AUTHENTICATE,
 };
 use hyper::{Method, Request, StatusCode, Uri};
 use serde::Deserialize;
-use skep_proto::host::connect;
-use skep_proto::http1::send_request;
 
 use crate::https;
 use crate::prometheus::percent_encode;
@@ -23,8 +20,6 @@ use crate::prometheus::percent_encode;
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum requests for one digest: redirects, and one more after each of the registry's challenges.
 const REQUESTS_MAX: usize = 6;
-/// Maximum size of a response with a token, bytes.
-const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// Formats of manifests. Lists come first, as their digests are those of multi-platform images.
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
                          application/vnd.docker.distribution.manifest.list.v2+json, \
@@ -219,24 +214,9 @@ impl RegistryClient {
         request: hyper::http::request::Builder,
         body: Bytes,
     ) -> Result<(StatusCode, HeaderMap, Bytes), LookupError> {
-        let lost = |error: &dyn std::fmt::Display| {
-            LookupError::Unreachable(format!("cannot be reached: {error}"))
-        };
-        let host = uri.host().unwrap_or_default();
-        let authority = uri.authority().map_or("", |authority| authority.as_str());
-        let path = uri.path_and_query().map_or("/", |path| path.as_str());
-        let request = request.uri(path).header(HOST, authority);
-        let request = request.body(Full::new(body)).map_err(|e| lost(&e))?;
-        let port = uri.port_u16().unwrap_or(443);
-        let stream = connect(&format!("{host}:{port}")).await;
-        let host = host.trim_matches(['[', ']']);
-        let stream = stream.map_err(|error| lost(&error))?;
-        let stream = https::tls_handshake(stream, host, self.authorities.as_deref()).await;
-        let response = send_request(stream.map_err(LookupError::Unreachable)?, request).await;
-        let (head, body) = response.map_err(|error| lost(&error))?.into_parts();
-        let body = Limited::new(body, TOKEN_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| lost(&error))?;
-        Ok((head.status, head.headers, body.to_bytes()))
+        let response = https::send(uri, request, body, self.authorities.as_deref()).await;
+        let (head, body) = response.map_err(LookupError::Unreachable)?.into_parts();
+        Ok((head.status, head.headers, body))
     }
 }
 
