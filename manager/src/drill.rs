@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{EndManagerRequest, MountType, Node, NodeState, Task, end_manager_request};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::control;
@@ -87,12 +87,8 @@ impl Drills {
         duration: Duration,
         caller: Option<SocketAddr>,
     ) -> Result<()> {
-        let unsupported = || {
-            Error::new(
-                Code::Unsupported,
-                "this manager cannot isolate a host: it has no packet filter",
-            )
-        };
+        let unsupported =
+            || Error::unsupported("this manager cannot isolate a host: it has no packet filter");
         let filter = self.filter.get().ok_or_else(unsupported)?;
         if duration.is_zero() {
             return filter.reconnect().await;

@@ -8,10 +8,13 @@ use std::time::Instant;
 use futures_util::future::BoxFuture;
 use skep_core::state::{Applied, Changed, World};
 use skep_proto::Result;
+use skep_proto::transport::FORWARDED_METADATA;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{WriteRequest, WriteResponse};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
+use tonic::Request;
+use tonic::metadata::MetadataValue;
 
 /// Current leader, as this manager knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -77,6 +80,14 @@ pub(crate) fn request_for(verb: Verb) -> WriteRequest {
         verb: Some(verb),
         ..WriteRequest::default()
     }
+}
+
+/// Marks a call as forwarded, so that the receiver does not forward it again.
+pub(crate) fn forwarded_request<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    let one = MetadataValue::from_static("1");
+    request.metadata_mut().insert(FORWARDED_METADATA, one);
+    request
 }
 
 /// Waits until a change that `matters` may have been applied. Returns false if the state is closed.

@@ -7,13 +7,13 @@ use futures_util::stream::{self, StreamExt};
 use skep_core::resolve::node_name;
 use skep_core::state::World;
 use skep_proto::objects::Identified;
-use skep_proto::transport::{DialOptions, FORWARDED_METADATA, Trust, dial};
+use skep_proto::transport::{DialOptions, Trust, dial};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{AuditRequest, Node};
 use skep_proto::{Error, Result};
-use tonic::metadata::MetadataValue;
 
 use super::{AuditLog, Filter, Records, merge};
+use crate::seam::forwarded_request;
 
 /// Timeout for a manager to begin its answer.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -52,9 +52,7 @@ impl AuditLog {
         let addr = manager.map_or("", |manager| manager.addr.as_str());
         let trust = Trust::Credentials(self.0.credentials.clone());
         let channel = dial(addr, &trust, &DialOptions::default()).await?;
-        let mut request = tonic::Request::new(request.clone());
-        let one = MetadataValue::from_static("1");
-        request.metadata_mut().insert(FORWARDED_METADATA, one);
+        let request = forwarded_request(request.clone());
         let answer = ControlClient::new(channel).audit(request).await?;
         let records = answer.into_inner();
         Ok(records.map(|part| part.map_err(Error::from)).boxed())

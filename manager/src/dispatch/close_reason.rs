@@ -51,10 +51,8 @@ impl CloseReason {
             Self::Busy(back_in) => {
                 let message =
                     format!("too many workers are opening sessions: retry in {back_in:?}");
-                return Some(status_with_retry_delay(
-                    Error::new(Code::Exhausted, message),
-                    *back_in,
-                ));
+                let error = Error::new(Code::Exhausted, message);
+                return Some(status_with_retry_delay(error, *back_in));
             }
             Self::Denied(error) => {
                 return Some(status_with_retry_delay(error.clone(), DENIED_PAUSE));

@@ -4,12 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_proto::transport::{DialOptions, FORWARDED_METADATA, Trust, dial};
+use skep_proto::transport::{DialOptions, Trust, dial};
 use skep_proto::{Error, Result};
 use tokio::time::Instant;
-use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 
 use super::Dispatcher;
 use super::leadership_term::LeadershipTerm;
@@ -74,12 +73,4 @@ pub(super) async fn await_leader_response<T>(
     let late = |_| Error::unavailable("the leader is not responding");
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await;
     Ok(response.map_err(late)??.into_inner())
-}
-
-/// Marks a call as forwarded, so that the receiver does not forward it again.
-pub(super) fn forwarded_request<T>(message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    let one = MetadataValue::from_static("1");
-    request.metadata_mut().insert(FORWARDED_METADATA, one);
-    request
 }

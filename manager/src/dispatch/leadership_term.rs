@@ -24,7 +24,7 @@ use super::roster::{Clock, NodeEntry, Roster, Session};
 use super::wake::WakeQueue;
 use super::{presence, router, scale, wake};
 use crate::metrics;
-use crate::seam::{Follow, Leadership, Write};
+use crate::seam::{Follow, Leadership, Write, request_for};
 
 /// Maximum concurrent writes by sessions; further ones wait in their sessions.
 const WRITES_MAX: usize = 256;
@@ -156,17 +156,13 @@ impl LeadershipTerm {
         session: &Session,
         running: Vec<TaskReport>,
     ) -> Verb {
-        let now_ns = self.shared.clock.now_ns();
         let (addr, description) = session.addr_and_description();
         Verb::NodeSeen(NodeSeen {
             node_id: node_id.to_owned(),
             addr,
             description,
             running,
-            message: self
-                .roster
-                .get_or_insert(node_id, now_ns)
-                .status_warning(now_ns),
+            message: self.node_entry(node_id).status_warning(self.now_ns()),
         })
     }
 
@@ -175,10 +171,8 @@ impl LeadershipTerm {
     pub async fn write(&self, verb: Verb, timeout: Duration) -> Result<WriteResponse> {
         let request = WriteRequest {
             // The dispatcher's writes are idempotent, so no request id is needed.
-            request_id: String::new(),
             term: self.number,
-            verb: Some(verb),
-            ..WriteRequest::default()
+            ..request_for(verb)
         };
         let deposed = || Error::unavailable("this manager is no longer the leader");
         let attempt = async {

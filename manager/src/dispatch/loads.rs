@@ -7,13 +7,12 @@ use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{LoadBatch, LoadRequest, LoadResponse};
 
 use super::Dispatcher;
-use super::lead::{
-    LeaderLocation, await_leader_response, forwarded_request, retry_until_leader_responds,
-};
+use super::lead::{LeaderLocation, await_leader_response, retry_until_leader_responds};
 use super::leadership_term::LeadershipTerm;
 use crate::clock::now_ns;
 use crate::control::Loads;
 use crate::metrics::{Store, query_load};
+use crate::seam::forwarded_request;
 
 /// Maximum load readings of a worker in one message; it keeps fewer.
 const READINGS_MAX: usize = 128;

@@ -9,13 +9,12 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{CheckNetworksRequest, CheckNetworksResponse, HostCheck, Node, Unheard};
 
-use super::lead::{
-    LeaderLocation, await_leader_response, forwarded_request, retry_until_leader_responds,
-};
+use super::lead::{LeaderLocation, await_leader_response, retry_until_leader_responds};
 use super::leadership_term::LeadershipTerm;
 use super::networks::tables::data_path_addr;
 use super::{Dispatcher, MESSAGE_BYTES_MAX};
 use crate::control::Networks;
+use crate::seam::forwarded_request;
 
 impl Networks for Dispatcher {
     fn check(&self, forwarded: bool) -> BoxFuture<'_, Result<CheckNetworksResponse>> {

@@ -26,9 +26,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
 use super::Dispatcher;
-use super::lead::{LeaderLocation, forwarded_request, retry_until_leader_responds};
+use super::lead::{LeaderLocation, retry_until_leader_responds};
 use super::leadership_term::LeadershipTerm;
 use crate::control::{Reaching, Requests, Responses};
+use crate::seam::forwarded_request;
 
 /// Maximum pending callbacks from nodes.
 const ORDERS_MAX: usize = 256;
@@ -209,20 +210,13 @@ impl Reaching for Dispatcher {
 fn relay_requests(line: ContainerConnection, mut requests: Requests) -> Responses {
     let ContainerConnection { to, from } = line;
     let read = CancellationToken::new();
-    let unread = read.clone();
-    tokio::spawn(async move {
-        let carry = async {
-            while let Some(Ok(request)) = requests.next().await {
-                if to.send(request).await.is_err() {
-                    return;
-                }
+    tokio::spawn(read.clone().run_until_cancelled_owned(async move {
+        while let Some(Ok(request)) = requests.next().await {
+            if to.send(request).await.is_err() {
+                return;
             }
-        };
-        tokio::select! {
-            () = unread.cancelled() => {}
-            () = carry => {}
         }
-    });
+    }));
     let state = Some((from, read.drop_guard()));
     stream::unfold(state, |state| async move {
         let (mut from, read) = state?;

@@ -107,8 +107,7 @@ impl ScalingState {
             (false, FAILURES_MAX.., _) => Some(self.fault.clone()),
             (false, _, Some(node)) => Some(format!(
                 "{} does not report its connections, so the service cannot scale to zero; upgrade \
-                 Skep \
-                 there, or check its log",
+                 Skep there, or check its log",
                 node_name(node)
             )),
             (true, 0, None) => Some(String::new()),

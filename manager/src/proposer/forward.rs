@@ -3,14 +3,14 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use skep_proto::transport::{Credentials, DialOptions, FORWARDED_METADATA, Trust, dial_lazy};
+use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{WriteRequest, WriteResponse};
 use skep_proto::{Error, Result};
 use tokio::sync::Mutex;
 use tonic::transport::Channel;
 
-use crate::seam::Leader;
+use crate::seam::{Leader, forwarded_request};
 
 /// Maximum size of a request or response, in bytes; a proposal has a lower limit of its own.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
@@ -49,15 +49,13 @@ impl Forwarder {
         let mut client = ControlClient::new(used.channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let mut request = tonic::Request::new(request);
+        // The leader must not forward again, because two managers that take each other for the
+        // leader would send a request back and forth.
+        let mut request = forwarded_request(request);
         // The leader's timeout is slightly shorter, so that its error still reaches the
         // caller.
         let left = deadline.saturating_duration_since(Instant::now());
         request.set_timeout(left.saturating_sub(Duration::from_millis(20)));
-        // The leader must not forward again, because two managers that take each other for the
-        // leader would send a request back and forth.
-        let one = tonic::metadata::MetadataValue::from_static("1");
-        request.metadata_mut().insert(FORWARDED_METADATA, one);
         match client.write(request).await {
             Ok(response) => Ok(response.into_inner()),
             Err(status) => {

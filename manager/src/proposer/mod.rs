@@ -77,12 +77,7 @@ impl Proposer {
     ) -> Self {
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
         let task = lead::LeaderLoop::new(follow.clone(), propose, requests);
-        tokio::spawn(async move {
-            tokio::select! {
-                () = task.run() => {}
-                () = shutdown.cancelled() => {}
-            }
-        });
+        tokio::spawn(shutdown.run_until_cancelled_owned(task.run()));
         Self {
             follow,
             queue,

@@ -40,12 +40,8 @@ pub(super) async fn open_latest_backup(
     let nodes: Vec<&Arc<Node>> = nodes.filter(is_ready).collect();
     let mut reason = format!("{} is not responding", file.host);
     for node in nodes {
-        match tokio::time::timeout(
-            OPEN_TIMEOUT,
-            open_backup_on_node(parts, node, asked.clone()),
-        )
-        .await
-        {
+        let opened = open_backup_on_node(parts, node, asked.clone());
+        match tokio::time::timeout(OPEN_TIMEOUT, opened).await {
             Ok(Ok(responses)) => return Ok(responses),
             Ok(Err(error)) if node.id() == file.node_id => reason = error.message,
             Ok(Err(_)) | Err(_) => {}

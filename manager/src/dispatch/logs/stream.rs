@@ -16,8 +16,9 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::broker::{WAITING_MAX, subscribe};
 use crate::control::Logs;
-use crate::dispatch::lead::{LeaderLocation, forwarded_request, retry_until_leader_responds};
+use crate::dispatch::lead::{LeaderLocation, retry_until_leader_responds};
 use crate::dispatch::{Dispatcher, MESSAGE_BYTES_MAX};
+use crate::seam::forwarded_request;
 
 /// How far a request to a new leader reaches back before the newest relayed line. Older lines were
 /// all relayed before the change.
@@ -26,13 +27,8 @@ const OVERLAP_NS: i64 = 10_000_000_000;
 const TASKS_MAX: usize = 1_024;
 
 /// Stream of the requested log lines. Bounded, so that a slow reader slows the nodes.
+#[derive(Debug)]
 pub struct LogStream(ReceiverStream<Result<LogsResponse>>);
-
-impl std::fmt::Debug for LogStream {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("LogStream")
-    }
-}
 
 impl Stream for LogStream {
     type Item = Result<LogsResponse>;
@@ -52,7 +48,8 @@ impl Dispatcher {
     /// The reference is unknown or ambiguous, neither stdout nor stderr is requested, or no leader
     /// was found in 10 s.
     pub async fn stream_logs(&self, request: LogsRequest, forwarded: bool) -> Result<LogStream> {
-        let source = self.open_log_source_with_retry(&request, forwarded).await?;
+        let open = || self.open_log_source(&request, forwarded);
+        let source = retry_until_leader_responds(forwarded, open).await?;
         let (out, responses) = mpsc::channel(WAITING_MAX);
         let reader = ResumingLogReader {
             dispatcher: self.clone(),
@@ -68,15 +65,6 @@ impl Dispatcher {
             }
         });
         Ok(LogStream(ReceiverStream::new(responses)))
-    }
-
-    /// Retries until some manager leads and answers.
-    async fn open_log_source_with_retry(
-        &self,
-        request: &LogsRequest,
-        forwarded: bool,
-    ) -> Result<LeaderLogStream> {
-        retry_until_leader_responds(forwarded, || self.open_log_source(request, forwarded)).await
     }
 
     async fn open_log_source(
@@ -131,9 +119,8 @@ impl ResumingLogReader {
                 }
                 Err(error) if error.is_retryable() && resumes => {
                     let request = self.resume.resume_request();
-                    self.dispatcher
-                        .open_log_source_with_retry(&request, false)
-                        .await
+                    let open = || self.dispatcher.open_log_source(&request, false);
+                    retry_until_leader_responds(false, open).await
                 }
                 Err(error) => Err(error),
             };
