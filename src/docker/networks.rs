@@ -276,7 +276,7 @@ fn convert_until_filters(filters: Vec<FilterTerm>) -> Result<Vec<FilterTerm>, Ap
 
 #[cfg(test)]
 mod tests {
-    use skep_proto::v1::TaskSpec;
+    use skep_proto::v1::{NetworkAttachment, TaskSpec};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::UnixListener;
 
