@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{EndManagerRequest, MountType, Node, NodeState, Task, end_manager_request};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::control;
@@ -87,12 +87,8 @@ impl Drills {
         duration: Duration,
         caller: Option<SocketAddr>,
     ) -> Result<()> {
-        let unsupported = || {
-            Error::new(
-                Code::Unsupported,
-                "this manager cannot isolate a host: it has no packet filter",
-            )
-        };
+        let unsupported =
+            || Error::unsupported("this manager cannot isolate a host: it has no packet filter");
         let filter = self.filter.get().ok_or_else(unsupported)?;
         if duration.is_zero() {
             return filter.reconnect().await;
@@ -178,14 +174,14 @@ fn isolation_risk(world: &World, task: &Task) -> Option<&'static str> {
     let containers = spec.into_iter().flat_map(|spec| spec.containers());
     let mut mounts = containers.flat_map(|container| &container.mounts);
     if mounts.any(|mount| mount.r#type() == MountType::Volume && !mount.source.is_empty()) {
-        return Some("has a volume, which a drill does not put at risk");
+        return Some("has a volume, and drills never put volume data at risk");
     }
     let spec = service.spec.as_ref()?;
     if spec.is_job() {
         return Some("belongs to a job, which would run twice");
     }
     let never_replace = spec.disconnect.is_some_and(|policy| policy.never_replace);
-    never_replace.then_some("is never replaced when its host is lost")
+    never_replace.then_some("is not rescheduled when its host is lost")
 }
 
 #[cfg(test)]

@@ -51,15 +51,17 @@ impl CloseReason {
             Self::Busy(back_in) => {
                 let message =
                     format!("too many workers are opening sessions: retry in {back_in:?}");
-                return Some(status_with_retry_delay(
-                    Error::new(Code::Exhausted, message),
-                    *back_in,
-                ));
+                let error = Error::new(Code::Exhausted, message);
+                return Some(status_with_retry_delay(error, *back_in));
             }
             Self::Denied(error) => {
                 return Some(status_with_retry_delay(error.clone(), DENIED_PAUSE));
             }
-            Self::Replaced => return Some(Status::aborted("this node opened another session")),
+            Self::Replaced => {
+                return Some(Status::aborted(
+                    "this session was replaced by a newer one from the same node",
+                ));
+            }
             Self::Removed => Error::permission("this node was removed from the swarm")
                 .hint("skep swarm leave --force, then join again with a new token"),
             Self::Silent => Error::unavailable(

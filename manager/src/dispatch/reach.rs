@@ -26,9 +26,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
 use super::Dispatcher;
-use super::lead::{LeaderLocation, forwarded_request, retry_until_leader_responds};
+use super::lead::{LeaderLocation, retry_until_leader_responds};
 use super::leadership_term::LeadershipTerm;
 use crate::control::{Reaching, Requests, Responses};
+use crate::seam::forwarded_request;
 
 /// Maximum pending callbacks from nodes.
 const ORDERS_MAX: usize = 256;
@@ -81,7 +82,7 @@ pub(super) async fn accept_callback(
     node_id: &str,
     mut responses: Streaming<ReachResponse>,
 ) -> Result<mpsc::Receiver<ReachRequest>> {
-    let message = "no client is waiting for this connection any more";
+    let message = "the client is no longer waiting for this connection";
     let nobody = || Error::new(Code::NotFound, message);
     let Ok(Ok(Some(first))) = tokio::time::timeout(FIRST_TIMEOUT, responses.message()).await else {
         return Err(nobody());
@@ -153,7 +154,10 @@ async fn request_callback(
             format!("task {} runs there", task.short_name()),
         )
     } else {
-        (&reach.node, "its volumes are there".to_owned())
+        (
+            &reach.node,
+            "its volumes are stored on that node".to_owned(),
+        )
     };
     let name = world.node(node_id).map_or("", |n| n.hostname());
     let session = term.roster.session(node_id).ok_or_else(|| {
@@ -172,8 +176,7 @@ async fn request_callback(
             () = term.token.cancelled() => Err(unknown_outcome_error("the leader changed")),
             met = tokio::time::timeout(CALL_TIMEOUT, meets) => match met {
                 Ok(Ok(line)) => Ok(line),
-                Ok(Err(_)) | Err(_) => Err(Error::new(
-                    Code::Timeout,
+                Ok(Err(_)) | Err(_) => Err(Error::timeout(
                     format!("node {name} did not respond within {CALL_TIMEOUT:?}"),
                 )
                 .hint("its daemon may be an older version: see skep node ls")),
@@ -207,20 +210,13 @@ impl Reaching for Dispatcher {
 fn relay_requests(line: ContainerConnection, mut requests: Requests) -> Responses {
     let ContainerConnection { to, from } = line;
     let read = CancellationToken::new();
-    let unread = read.clone();
-    tokio::spawn(async move {
-        let carry = async {
-            while let Some(Ok(request)) = requests.next().await {
-                if to.send(request).await.is_err() {
-                    return;
-                }
+    tokio::spawn(read.clone().run_until_cancelled_owned(async move {
+        while let Some(Ok(request)) = requests.next().await {
+            if to.send(request).await.is_err() {
+                return;
             }
-        };
-        tokio::select! {
-            () = unread.cancelled() => {}
-            () = carry => {}
         }
-    });
+    }));
     let state = Some((from, read.drop_guard()));
     stream::unfold(state, |state| async move {
         let (mut from, read) = state?;

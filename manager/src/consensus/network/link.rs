@@ -111,7 +111,7 @@ impl PeerLinkMonitor {
                 tracing::debug!(
                     raft_id = self.id,
                     addr = self.addr,
-                    "failure detection stream to a manager opened"
+                    "opened the failure detection stream to a manager"
                 );
                 beats
             }
@@ -146,7 +146,7 @@ impl PeerLinkMonitor {
                         tracing::debug!(
                             addr = self.addr,
                             error = error.message(),
-                            "failure detection stream to a manager lost"
+                            "lost the failure detection stream to a manager"
                         );
                         break;
                     }
@@ -183,7 +183,7 @@ impl PeerLinkMonitor {
             tracing::debug!(
                 addr,
                 error,
-                "cannot open the replication connection to a manager in advance"
+                "cannot pre-open the replication connection to a manager"
             );
         }
     }
@@ -191,9 +191,7 @@ impl PeerLinkMonitor {
     /// Whether the address refuses connections. Only a refusal proves that the process is gone;
     /// silence may be the network.
     async fn is_connection_refused(&self) -> bool {
-        match tokio::time::timeout(KNOCK_TIMEOUT, host::connect(&self.addr)).await {
-            Ok(Err(error)) => error.kind() == io::ErrorKind::ConnectionRefused,
-            Ok(Ok(_)) | Err(_) => false,
-        }
+        let dialled = tokio::time::timeout(KNOCK_TIMEOUT, host::connect(&self.addr)).await;
+        matches!(dialled, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 }
