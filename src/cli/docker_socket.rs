@@ -54,7 +54,8 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
                 return Err(error.into());
             }
             ui.status(&format!(
-                "{path} now serves both the swarm and the engine; the engine's own socket is {}",
+                "{path} now serves both the swarm API and the Docker Engine API; the engine's own \
+                 socket is {}",
                 link.engine_socket().display()
             ));
         }

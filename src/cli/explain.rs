@@ -54,7 +54,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let reference = match args.reference.as_deref() {
         Some("") => {
             let error = Error::invalid("SERVICE|TASK|NODE|STACK", "must not be empty");
-            let hint = "omit it to list every problem in the swarm";
+            let hint = "omit the argument to list every problem in the swarm";
             return Err(CommandError::usage(error.hint(hint)));
         }
         reference => reference.unwrap_or_default(),

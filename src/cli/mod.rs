@@ -57,18 +57,18 @@ use crate::ui::{Color, Ui};
 /// Text below the general help.
 const AFTER_HELP: &str = "\
 Exit status:
-  0  done
+  0  success
   1  refused, invalid, not found, or no manager could be reached
-  2  the command line is not understood
+  2  invalid command line
   3  accepted, but some tasks have no node to run on (skep explain says why)
-  4  accepted, but not all tasks run: in time, or because the update paused
-A dry run (--dry-run, skep service plan) says what would come of it instead:
+  4  accepted, but not all tasks started in time, or the update paused
+A dry run (--dry-run, skep service plan) reports the predicted outcome instead:
   0  nothing would change
-  1  something would
-  2  something would, and not all tasks would find a node
-  255  it is refused, or no manager could be reached
+  1  something would change
+  2  something would change, and some tasks could not be scheduled
+  255  the change would be refused, or no manager could be reached
 
-Docker Swarm's verbs, flags and columns hold; `skep COMMAND --help` tells more.";
+Commands, flags and columns match Docker Swarm's; see `skep COMMAND --help` for details.";
 
 /// A Swarm-style cluster manager
 ///

@@ -65,8 +65,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     if args.by == GroupBy::Node && !args.services.is_empty() {
         return Err(super::CommandError::usage(
-            skep_proto::Error::invalid("--by", "node cannot be combined with service names")
-                .hint("omit the services, or use --by task"),
+            skep_proto::Error::invalid(
+                "--by",
+                "grouping by node cannot be combined with service names",
+            )
+            .hint("omit the services, or use --by task"),
         ));
     }
     let request = LoadRequest {

@@ -22,14 +22,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     if !ui.is_out_terminal() {
         return Err(Error::precondition("skep top requires a terminal")
-            .hint("skep stats --no-stream prints the load once")
+            .hint("use skep stats --no-stream to print resource usage once")
             .into());
     }
     if set("TERM").is_none_or(|term| term == "dumb") {
         return Err(Error::precondition(
             "this terminal does not support cursor movement (check TERM)",
         )
-        .hint("skep stats --no-stream prints the load once")
+        .hint("use skep stats --no-stream to print resource usage once")
         .into());
     }
     let client = session.client().await?;

@@ -132,13 +132,13 @@ impl ProgressReporter {
             let clients = clients.iter();
             let clients = clients.map(|c| json!({"at": c.at, "call": drill::label(c.call)}));
             tell("clients", clients.collect());
-            tell("step", json!("Clients are writing and reading"));
+            tell("step", json!("Test clients are sending reads and writes"));
         }
         if let Some(at) = self.progress.ended_at() {
             tell("ended", json!(self.elapsed_ms(at)));
             tell(
                 "step",
-                json!("The leader is gone; checking for lost writes"),
+                json!("The leader is down; checking for lost writes"),
             );
         }
         let samples = self.progress.samples(self.seen);

@@ -22,7 +22,7 @@ pub fn plan(nodes: &[Node]) -> Result<Survivors> {
     let leader = managers
         .iter()
         .find(|n| status(n).leader)
-        .ok_or_else(|| Error::precondition("the swarm has no leader to take down"))?;
+        .ok_or_else(|| Error::precondition("cannot run the drill: the swarm has no leader"))?;
     let others: Vec<String> = managers
         .iter()
         .filter(|n| n.id() != leader.id() && status(n).reachability() == Reachability::Reachable)

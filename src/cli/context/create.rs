@@ -83,8 +83,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     contexts.save(&bundle)?;
     ui.line(&args.name)?;
     ui.hint(&format!(
-        "to use it on another host, run skep context export {name} {name}.skep, then skep context \
-         import there",
+        "to use the context on another host, run skep context export {name} {name}.skep, then run \
+         skep context import on that host",
         name = args.name
     ));
     Ok(())

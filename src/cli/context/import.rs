@@ -32,7 +32,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     Contexts::for_user()?.save(&bundle)?;
     ui.line(&args.name)?;
     ui.status(&format!(
-        "Successfully imported context \"{name}\"; skep context use {name} makes it current.",
+        "Successfully imported context \"{name}\"; to switch to it, run skep context use {name}",
         name = args.name
     ));
     Ok(())

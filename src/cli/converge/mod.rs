@@ -250,7 +250,7 @@ fn idle_job_reason(service: &Service, goal: WaitGoal) -> Option<String> {
     let next = service.schedule_status.as_ref().map_or(0, |s| s.next_at_ns);
     Some(match next {
         _ if schedule.suspended => format!("job {name} is suspended"),
-        0 => format!("job {name} has no next run"),
+        0 => format!("job {name} has no upcoming scheduled run"),
         at => format!("job {name} is scheduled to run at {}", human::rfc3339(at)),
     })
 }

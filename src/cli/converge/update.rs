@@ -77,7 +77,8 @@ fn rolled_back_error(name: &str, status: &UpdateStatus) -> Error {
         first => first,
     };
     Error::precondition(format!("service {name} was rolled back: {why}")).hint(format!(
-        "skep service ps {name} shows the failed tasks, and skep service logs {name} their output"
+        "run skep service ps {name} to list the failed tasks, and skep service logs {name} to see \
+         their output"
     ))
 }
 

@@ -50,7 +50,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut reports: Vec<Report> = Vec::new();
     for round in 1..=args.rounds {
         ui.status(&format!(
-            "round {round} of {}: putting every manager under load; the leader will then be {}",
+            "round {round} of {}: generating load on every manager; the leader will then be {}",
             args.rounds,
             options.mode.done()
         ));

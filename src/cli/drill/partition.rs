@@ -34,7 +34,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ..Options::default()
     };
     let managers = connect_to_managers(&session.client().await?).await?;
-    ui.status("putting the other managers under load, then cutting the leader off from them");
+    ui.status("generating load on the followers, then partitioning the leader from them");
     let (mut minority, progress) = (IsolatedLeaderReport::default(), Progress::default());
     let report = drill::run_round(&managers, &options, 1, &progress, Some(&mut minority)).await?;
     let IsolatedLeaderReport {

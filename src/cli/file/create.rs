@@ -12,7 +12,7 @@ use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
 #[derive(Debug, clap::Args)]
-#[command(about = format!("Make a {} from a file or from standard input", K::WORD))]
+#[command(about = format!("Create a {} from a file or from standard input", K::WORD))]
 pub struct Args<K: SecretOrConfigKind> {
     /// Label (can be repeated)
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::key_value)]

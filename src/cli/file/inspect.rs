@@ -15,7 +15,7 @@ use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
 #[derive(Debug, clap::Args)]
-#[command(about = format!("Show all about {}s", K::WORD))]
+#[command(about = format!("Display detailed information on {}s", K::WORD))]
 pub struct Args<K: SecretOrConfigKind> {
     #[command(flatten)]
     format: FormatFlag,

@@ -11,7 +11,7 @@ use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
 #[derive(Debug, clap::Args)]
-#[command(about = format!("Remove old revisions of {}s that no service can go back to", K::WORD))]
+#[command(about = format!("Remove old revisions of {}s that no service can roll back to", K::WORD))]
 pub struct Args<K: SecretOrConfigKind> {
     /// Also remove the newest revisions that no service uses; needs --force
     #[arg(long, short)]

@@ -17,12 +17,12 @@ use crate::ui::Ui;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    about = format!("Give a {} another content or other labels", K::WORD),
+    about = format!("Update the content or labels of a {}", K::WORD),
     long_about = format!(
-        "Give a {0} another content or other labels\n\n\
-         Another content is a new revision of the same name. Services that use the {0} are \
-         updated to it as their --update-* say; the old revision is kept for as long as one of \
-         them can be rolled back to it.", K::WORD)
+        "Update the content or labels of a {0}\n\n\
+         New content creates a new revision with the same name. Services that use the {0} are \
+         updated according to their --update-* settings; the old revision is kept as long as one \
+         of them can be rolled back to it.", K::WORD)
 )]
 pub struct Args<K: SecretOrConfigKind> {
     /// Add or change a label (can be repeated)

@@ -193,7 +193,7 @@ fn report_write_result(ui: &mut Ui, written: Result<Vec<String>>) -> bool {
 fn print_secret_instructions(ui: &mut Ui, plan: &Plan) {
     for secret in &plan.secrets {
         let place = match secret.service.as_str() {
-            "" => "run the following (optional: no service uses it):".to_owned(),
+            "" => "run this command (optional, as no service uses the secret):".to_owned(),
             service => format!("run the following on a host that runs service {service}:"),
         };
         ui.status(&format!(

@@ -112,7 +112,7 @@ impl VolumeAdoptions {
             match client.change_volume(&used.name, adopt).await {
                 Ok(response) => ui.print_warnings(&response.warnings),
                 Err(error) => {
-                    let why = format!("failed to adopt its volume {}: {error}", used.name);
+                    let why = format!("failed to adopt volume {}: {error}", used.name);
                     let same = self.used.iter_mut().filter(|other| other.name == used.name);
                     same.for_each(|other| other.step = AdoptionStep::Obstacle(why.clone()));
                 }

@@ -101,9 +101,9 @@ impl Args {
         let is_ipv6 = |subnet: &Subnet| subnet.subnet.contains(':');
         if self.ipv6 == Some(false) && (self.ingress || subnets.iter().any(is_ipv6)) {
             let why = if self.ingress {
-                "published ports are also reachable over IPv6 on hosts that support it"
+                "cannot be disabled on the ingress network: published ports also use IPv6"
             } else {
-                "an IPv6 --subnet was specified"
+                "cannot be disabled when an IPv6 --subnet is specified"
             };
             return Err(Error::invalid("--ipv6", why).hint("remove --ipv6=false"));
         }

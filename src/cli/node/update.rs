@@ -133,7 +133,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.wait && !drains {
         return Err(CommandError::usage(
             Error::invalid("--wait", "requires --availability drain")
-                .hint("other node changes take effect immediately"),
+                .hint("only a drain can be waited for; other node changes take effect immediately"),
         ));
     }
     let client = session.client().await?;

@@ -111,7 +111,7 @@ impl ImagePinningFlags {
             return Err(Error::new(
                 Code::NotFound,
                 format!(
-                    "the engine on {} has no image {}",
+                    "the Docker Engine on {} has no image {}",
                     found.hostname, container.image
                 ),
             )

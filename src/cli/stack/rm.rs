@@ -120,7 +120,7 @@ async fn wait_until_removed(
                 tasks.len(),
                 first.short_name(),
             );
-            let hint = "their nodes may be unreachable: check skep node ls";
+            let hint = "the remaining tasks may be on unreachable nodes: check skep node ls";
             let error = Error::new(Code::Timeout, message).hint(hint);
             return Err(CommandError::new(Exit::NotConverged, error));
         }

@@ -47,7 +47,7 @@ impl ComposeSource {
                     DEFAULTS.join(", ")
                 ),
             )
-            .hint("specify one with -c FILE"));
+            .hint("specify a compose file with -c FILE"));
         }
         let options = Options {
             files,

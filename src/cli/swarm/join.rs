@@ -50,7 +50,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         (None, None) => {
             return Err(CommandError::usage(
                 Error::invalid("--token", "a join token is required")
-                    .hint("to get one, run skep swarm join-token worker on a manager"),
+                    .hint("to get a token, run skep swarm join-token worker on a manager"),
             ));
         }
     };

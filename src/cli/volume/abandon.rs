@@ -31,7 +31,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if node.is_some() {
         let error = Error::invalid(
             "VOLUME",
-            "a volume can only be abandoned as a whole, not on a single node",
+            "cannot abandon one node's copy of a volume, only the whole volume",
         );
         let hint = format!(
             "skep volume abandon {name}, or skep volume rm {}",

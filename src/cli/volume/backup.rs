@@ -75,7 +75,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         Err(error) if node.is_some() => ui.warning(&error.message),
         Err(error) => {
             let hint = format!(
-                "to back it up anyway, specify the node: {}/{name}",
+                "to back up the volume anyway, specify the node: {}/{name}",
                 held.node
             );
             return Err(error.hint(hint).into());

@@ -98,7 +98,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let lost = find_lost_volumes(&client, &tasks).await?;
     for other in &lost {
         ui.warning(&format!(
-            "the volume's task also needs volume {other}, which is lost"
+            "the task that mounts this volume also needs volume {other}, which is lost"
         ));
         ui.hint(&format!(
             "skep volume recover {other}, or skep volume abandon {other}"
@@ -197,7 +197,8 @@ async fn open_backup(
                 "the swarm has no record of a backup of volume {name}"
             ));
             return Err(error.hint(format!(
-                "specify one: skep volume recover {name} FILE; or start empty: skep volume \
+                "specify a backup file: skep volume recover {name} FILE; or start with an empty \
+                 volume: skep volume \
                  abandon {name}"
             )));
         }
@@ -237,7 +238,7 @@ async fn open_latest_backup(
 ) -> Result<Input> {
     let VolumeBackupFile { host, path, .. } = file;
     let reason = if !path.starts_with('/') {
-        "it was passed to the backup command".to_owned()
+        "it was handed to the configured backup command, not stored as a file".to_owned()
     } else if file.node_id.is_empty() {
         "no such file on this machine".to_owned()
     } else {
@@ -353,8 +354,9 @@ async fn wait_until_running(
     let ended = before.iter().filter(|task| task.is_terminal());
     let ended: BTreeSet<&str> = ended.map(Identified::id).collect();
     let gave_up = |why: String| {
-        Error::precondition(format!("volume {} was recovered, but {why}", record.name))
-            .hint(format!("skep explain {} shows why", record.service_name))
+        Error::precondition(format!("volume {} was recovered, but {why}", record.name)).hint(
+            format!("run skep explain {} to see why", record.service_name),
+        )
     };
     let deadline = Instant::now() + START_TIMEOUT;
     while Instant::now() < deadline {

@@ -142,7 +142,7 @@ async fn adopt_restored_copy(ui: &mut Ui, client: &Client, target: &RestoreTarge
             format!("the current copy is on {}", copy.hostname)
         }
         (_, Err(error)) => error.message,
-        (_, Ok(_)) => "it is not the current copy".to_owned(),
+        (_, Ok(_)) => "it is not the volume's current copy".to_owned(),
     };
     ui.warning(&format!(
         "tasks will not use the copy of volume {name} on node {node}: {reason}"

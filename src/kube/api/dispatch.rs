@@ -76,7 +76,9 @@ impl Router {
         place: &ResourcePath,
     ) -> ApiResult {
         if !place.kind.verbs.contains(&"get") {
-            return Err(Failure::no_method("this resource can only be created"));
+            return Err(Failure::no_method(
+                "this resource only supports the create verb",
+            ));
         }
         if place.name.is_empty() && call.bool_param("watch") {
             return watch::start_watch(self, call, place).await;

@@ -121,7 +121,7 @@ pub(super) async fn sync_quota_to_grant(
     }
     if old.is_none() {
         warnings.push(format!(
-            "{KIND} {name} limits deployers, not operators or administrators"
+            "{KIND} {name} applies only to the deployer role, not to operators or administrators"
         ));
     }
     Ok(warnings)

@@ -218,7 +218,8 @@ impl Import {
             }
         }
         let Some(test) = test else {
-            let text = "its probe is left out: write a healthcheck that the container can run";
+            let text = "its probe is left out: define a healthcheck command that runs inside the \
+                        container";
             return self.remarks.add(who, text);
         };
         let get = probe.http_get.as_ref();

@@ -195,7 +195,7 @@ impl Import {
             }
             _ => {
                 let all: Vec<&str> = spaces.into_iter().collect();
-                let text = "are merged into one stack: import them separately to keep them apart";
+                let text = "are merged into one stack: import each namespace separately to get separate stacks";
                 self.remarks
                     .add(&format!("namespaces {}", all.join(" and ")), text);
             }

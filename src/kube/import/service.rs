@@ -165,7 +165,9 @@ impl Import {
         let place = (target.to_owned(), format!("{wanted}{protocol}"));
         match self.leads.get(&place) {
             Some(known) if *known != rule => {
-                let text = format!("port {wanted} keeps the mapping from another Service: {known}");
+                let text = format!(
+                    "port {wanted} is already mapped by another Service, whose mapping is kept: {known}"
+                );
                 self.remarks.add(who, text);
             }
             Some(_) => {}
@@ -281,7 +283,7 @@ impl Import {
         let has_policies = !(down.policies.is_empty() && up.policies.is_empty());
         let delay = up.stabilization_window_seconds;
         if has_policies || delay.is_some_and(|seconds| seconds > 0) {
-            let text = "only the scale-down stabilisation window of its behavior is imported";
+            let text = "only scaleDown.stabilizationWindowSeconds is imported from spec.behavior";
             self.remarks.add(who, text);
         }
         if let Some(service) = self.stack.services.get_mut(&key) {

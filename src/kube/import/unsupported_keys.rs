@@ -51,7 +51,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     ),
     reported_key_rule(
         "startingDeadlineSeconds",
-        "a missed run is started once, however late",
+        "a missed scheduled run always starts once, with no deadline",
     ),
     silent_key_rule("failedJobsHistoryLimit", "*"),
     reported_key_rule(
@@ -91,7 +91,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     ),
     silent_key_rule("spec.priority", "0"),
     silent_key_rule("preemptionPolicy", "*"),
-    reported_key_rule("subdomain", "tasks are resolved by their service name"),
+    reported_key_rule("subdomain", "DNS resolves tasks by their service name"),
     reported_key_rule(
         "shareProcessNamespace",
         "each container has its own process namespace",
@@ -115,14 +115,17 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
          preStop that only waits is not needed",
     ),
     silent_key_rule("successThreshold", "1"),
-    reported_key_rule("grpc", "write a healthcheck that the container can run"),
+    reported_key_rule(
+        "grpc",
+        "define a healthcheck command that runs inside the container",
+    ),
     reported_key_rule(
         "valueFrom.resourceFieldRef",
         "a container can read its limits from /sys/fs/cgroup",
     ),
     reported_key_rule(
         "runAsNonRoot",
-        "it is not enforced: set user to choose the container's user",
+        "it is not enforced: set the user field to run the container as non-root",
     ),
     silent_key_rule("procMount", "Default"),
     silent_key_rule("fsGroupChangePolicy", "*"),
@@ -160,7 +163,7 @@ pub fn advice_for_kind(kind: &str) -> &'static str {
         }
         "Namespace" => "a stack is a space of its own",
         "ServiceAccount" | "Role" | "RoleBinding" | "ClusterRole" | "ClusterRoleBinding" => {
-            "tasks are given no access to the swarm"
+            "tasks have no access to the cluster API"
         }
         "NetworkPolicy" => "services can only reach each other on shared networks",
         "PersistentVolume" | "StorageClass" => {

@@ -454,9 +454,11 @@ impl Import {
             ),
         };
         let remark = match text {
-            Some("") => "is empty, which is not allowed: a blank line is stored instead".to_owned(),
+            Some("") => "is empty, which Swarm does not allow: a single newline is stored \
+                  instead"
+                .to_owned(),
             Some(_) => return name,
-            None => format!("is not text: create it with skep {word} create {name} FILE"),
+            None => format!("contains binary data: create it with skep {word} create {name} FILE"),
         };
         self.remarks.add(&format!("{word} {name}"), remark);
         name

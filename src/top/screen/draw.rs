@@ -141,8 +141,8 @@ fn help_lines() -> impl Iterator<Item = Line<'static>> {
         ("Ctrl-Z, q", "suspend, quit"),
     ];
     let notes = [
-        "CPU: 100 % is one CPU; for hosts, all their CPUs.",
-        "Each character of a curve covers 15 seconds.",
+        "CPU: 100 % means one core, or all cores for a host.",
+        "Each character of a sparkline covers 15 seconds.",
     ];
     let keys = keys.map(|(key, text)| Span::styled(format!("{key:20}"), BOLD) + Span::raw(text));
     keys.into_iter()

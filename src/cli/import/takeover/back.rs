@@ -64,9 +64,7 @@ impl Takeover<'_> {
                 ui.hint(UNFINISHED);
                 return Err(CommandError::already_reported(Exit::Failed));
             }
-            Err(error) => ui.warning(&format!(
-                "the services in this swarm remain on standby: {error}"
-            )),
+            Err(error) => ui.warning(&format!("the Skep services remain on standby: {error}")),
         }
         if !any_paused {
             ui.status("The Docker Swarm's services are unchanged.");
@@ -119,7 +117,8 @@ impl Takeover<'_> {
                 self.record_volume_hosts(old, &new, found, service).await?;
             } else if !is_takeover_pending(found) && !is_idle {
                 ui.warning(&format!(
-                    "service {} stays in this swarm because it was not paused by a takeover",
+                    "service {} is not switched back to Docker Swarm because no takeover paused \
+                     it there",
                     service.name
                 ));
                 continue;

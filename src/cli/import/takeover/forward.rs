@@ -402,8 +402,8 @@ impl Takeover<'_> {
             ui.line(&format!("service {}: taken over", member.old.name))?;
         }
         ui.status(
-            "The services remain in the Docker Swarm with no tasks, so that --back can restore \
-             them.",
+            "The original services remain in the Docker Swarm without tasks, so that --back can \
+             restore them.",
         );
         Ok(())
     }

@@ -138,7 +138,10 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if new.nodes.iter().any(|node| !old.node(node.id()).is_null()) {
         let error = Error::invalid(
             "--from-docker",
-            format!("{} points to this swarm", args.from_docker),
+            format!(
+                "{} points to this Skep swarm, not to a Docker Swarm",
+                args.from_docker
+            ),
         );
         return Err(error
             .hint("specify the Docker Engine's own socket on a Docker Swarm manager")

@@ -45,7 +45,7 @@ pub async fn find_source_tasks(
         return Err(Error::precondition(format!(
             "{reference} has no running task to run the check from"
         ))
-        .hint(format!("skep explain {reference} shows why")));
+        .hint(format!("run skep explain {reference} to see why")));
     }
     Ok(tasks)
 }

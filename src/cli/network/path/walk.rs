@@ -147,7 +147,7 @@ impl Topology {
             (nodes.contains(&host.node_id.as_str()) && !faults.is_empty()).then(|| {
                 new_fault(
                     format!("network fault on {}: {}", host.hostname, faults.join("; ")),
-                    "skep network check shows when the fault has cleared",
+                    "run skep network check to see whether the fault has cleared",
                 )
             })
         })
@@ -204,7 +204,7 @@ impl Topology {
             if name.parse::<IpAddr>().is_err() {
                 return Err(new_fault(
                     format!("no such service, task or address: {name}"),
-                    "list them with skep service ls and skep service ps SERVICE",
+                    "list services with skep service ls, and tasks with skep service ps SERVICE",
                 ));
             }
             let mut steps = vec![new_step(CheckKind::Outside, new_probe(name))];
@@ -228,7 +228,7 @@ impl Topology {
         if targets.is_empty() {
             return Err(new_fault(
                 format!("{known} has no running tasks"),
-                format!("skep explain {known} shows why"),
+                format!("run skep explain {known} to see why"),
             ));
         }
 
@@ -369,7 +369,9 @@ impl Topology {
                     let (there, bytes) = (self.node_name(node), step.way.bytes);
                     let found = (!is_open).then(|| {
                         new_fault(
-                            format!("packets of {bytes} bytes do not get from {here} to {there}"),
+                            format!(
+                                "packets of {bytes} bytes are dropped between {here} and {there}"
+                            ),
                             format!(
                                 "the overlay adds 50 bytes per packet: allow an MTU of {} between \
                                  the hosts, or create the network with --opt {MTU}=N",
@@ -499,7 +501,7 @@ impl Topology {
         let addrs = [self.node_addr(&source.node_id), self.node_addr(node)].join(" and ");
         if there {
             return new_fault(
-                format!("no overlay traffic gets from {here} to {at}"),
+                format!("overlay traffic from {here} does not reach {at}"),
                 format!(
                     "open UDP port 4789 (or the --data-path-port) between {addrs}, in both \
                      directions"

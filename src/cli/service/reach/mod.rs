@@ -90,7 +90,7 @@ async fn fetch_running_tasks(client: &Client, reference: &str) -> Result<Vec<Tas
     if tasks.is_empty() {
         return Err(
             Error::precondition(format!("{reference} has no running tasks"))
-                .hint(format!("skep explain {reference} shows why")),
+                .hint(format!("run skep explain {reference} to see why")),
         );
     }
     Ok(tasks)

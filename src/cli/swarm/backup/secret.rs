@@ -52,7 +52,9 @@ impl EncryptionFlags {
                 "passphrase",
                 "must not be empty: a backup contains every secret",
             )
-            .hint("provide one with --passphrase-file, or a public key with --recipient"));
+            .hint(
+                "provide a passphrase with --passphrase-file, or a public key with --recipient",
+            ));
         }
         Ok(Lock::Passphrase(passphrase))
     }

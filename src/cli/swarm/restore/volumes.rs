@@ -71,7 +71,12 @@ fn plan_volume_step(
     // What the swarm has learned since is newer than the backup.
     match now.map(|now| (now.current_copy(), now.copies.is_empty())) {
         Some((Some(copy), _)) => return said(format!("stays on {}", copy.hostname), None),
-        Some((None, false)) => return said("left unchanged, with no current copy".into(), None),
+        Some((None, false)) => {
+            return said(
+                "left unchanged; no node has an up-to-date copy".into(),
+                None,
+            );
+        }
         Some((None, true)) | None => {}
     }
     let holders = || nodes.iter().filter(|node| !node.lacks_volume(name));

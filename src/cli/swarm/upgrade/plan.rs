@@ -237,7 +237,7 @@ fn assess_host(node: &Node, seen: &SwarmSnapshot) -> UpgradeHost {
     let alone = services_only_on_node(seen, node.id());
     if !alone.is_empty() {
         notes.push(format!(
-            "has the only task of {}: it survives a Skep restart, but not a reboot",
+            "runs the only task of {}, which survives a Skep restart but not a reboot",
             alone.join(", ")
         ));
     }

@@ -61,7 +61,7 @@ fn a_swarm_that_is_well_begins_with_a_worker() {
     assert!(plan.is_ready());
     insta::assert_snapshot!(plan.to_text(), @"
     HOST      ROLE      SKEP      NOTES
-    work-9    worker    0.1.0     has the only task of db: it survives a Skep restart, but not a reboot
+    work-9    worker    0.1.0     runs the only task of db, which survives a Skep restart but not a reboot
     work-10   worker    0.1.0
     beta      manager   0.1.0
     gamma     manager   0.1.0
@@ -114,7 +114,7 @@ fn whatever_speaks_against_it_is_named() {
     assert!(!plan.is_ready());
     insta::assert_snapshot!(plan.to_text(), @"
     HOST      ROLE      SKEP      NOTES
-    work-9    worker    0.1.0     has the only task of db: it survives a Skep restart, but not a reboot
+    work-9    worker    0.1.0     runs the only task of db, which survives a Skep restart but not a reboot
     work-10   worker    0.1.0     its daemon is not connected
     beta      manager   0.1.0     the other managers cannot reach it
     gamma     manager   0.1.0

@@ -170,7 +170,8 @@ impl Claims<'_> {
                     mount.set_volume_kind(VolumeKind::Unspecified);
                 }
                 warnings.insert(format!(
-                    "claim {} has separate data on several nodes: use a new claim to share it",
+                    "claim {} holds different data on several nodes: create a new claim to share \
+                     data between pods",
                     owner.name()
                 ));
             } else if is_local && !is_global && mount.volume_kind() == VolumeKind::Unspecified {
@@ -195,7 +196,8 @@ impl Claims<'_> {
         let separate = sources.filter(|(own, _)| folder.is_empty() && !own.is_empty());
         all.extend(separate.map(|(folder, volume)| {
             format!(
-                "claim {name} lacks the folder {folder}, which an earlier version stored as the \
+                "claim {name} does not contain the directory {folder}, which an earlier Skep \
+                 version stored as the \
                  separate volume {volume}: to access it, mount only that subPath"
             )
         }));

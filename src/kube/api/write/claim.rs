@@ -55,7 +55,7 @@ pub(super) async fn create_claim(
     let mut claims = Claims::from_state(&state, space);
     let owner = VolumeOwner::Claim(name.clone());
     let chosen = claims.bindings.bind_own_volume(&owner, |_| true);
-    chosen.ok_or_else(|| Error::internal(format!("claim {name} has no volume")))?;
+    chosen.ok_or_else(|| Error::internal(format!("claim {name} is not bound to a volume")))?;
     record.volumes = claims.bindings.recorded_sources(&owner);
     let mut volumes = claims.volumes_of(name).into_iter();
     if volumes.any(|volume| state.volumes.is_removing(&volume)) {

@@ -37,22 +37,23 @@ fn no_effect_warning(object: &Value) -> Option<&'static str> {
     };
     Some(match text(object, "/kind") {
         "Ingress" => {
-            "no controller serves it: run a proxy such as Traefik or Caddy as a service and \
+            "there is no ingress controller: run a proxy such as Traefik or Caddy as a service and \
              publish its port, or make the Service a NodePort"
         }
         "NetworkPolicy" => {
-            "it is not enforced: services can reach each other on shared networks, that is, \
+            "network policies are not enforced: services can reach each other on shared networks, \
+             that is, \
              within their namespace"
         }
         "RoleBinding" | "ClusterRoleBinding" => {
-            "it grants no permissions: containers cannot access this API, and users get their \
-             role from their context"
+            "it grants no permissions: containers cannot access this API, and a user's role comes \
+             from their Skep context"
         }
         "Service" if text(object, "/spec/type") == "ExternalName" => {
-            "its name does not resolve: connect to the externalName directly"
+            "the Service name does not resolve in DNS: connect to the externalName directly"
         }
         "Service" if is_empty("/spec/selector") => {
-            "it has no endpoints without a selector: connect to its addresses directly"
+            "a Service without a selector has no endpoints: connect to its addresses directly"
         }
         "ServiceAccount" if !is_empty("/imagePullSecrets") => {
             "its imagePullSecrets are not used: pass credentials to the nodes with skep service \

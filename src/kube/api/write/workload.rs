@@ -222,7 +222,8 @@ pub(super) async fn apply_service_spec(
                 mount.set_volume_kind(VolumeKind::Unspecified);
             }
             warnings.push(format!(
-                "claims cannot pin their pods to a node: {}; apply the workload again after the \
+                "cannot pin pods to the node that holds their claim: {}; apply the workload again \
+                 after the \
                  upgrade",
                 error.message
             ));

@@ -124,7 +124,7 @@ fn deepest_failure_is_reported_with_a_remedy() {
     assert_eq!(found("db:5432", &[]), None);
     let all_but_the_node = ["Task(", "Service", "Whole", "Port"];
     let link = found("db", &all_but_the_node).unwrap();
-    assert_eq!(link.what, "no overlay traffic gets from alpha to beta");
+    assert_eq!(link.what, "overlay traffic from alpha does not reach beta");
     assert!(link.remedy.contains("4789"), "{link:?}");
     let node = found("db", &["Task(", "Service", "Whole", "Node("]).unwrap();
     assert_eq!(node.what, "alpha cannot reach beta");
