@@ -5,7 +5,7 @@ use std::fmt::Write;
 use skep_proto::human;
 use skep_proto::v1::{BackupSchedule, BackupStatus};
 
-use crate::cli::values::format_bytes;
+use crate::cli::values::{format_bytes, or_if_empty};
 
 /// Returns the lines of `skep info` on scheduled backups; empty without a schedule.
 pub fn format_schedule(schedule: Option<&BackupSchedule>, status: Option<&BackupStatus>) -> String {
@@ -28,10 +28,7 @@ fn write_schedule(
     schedule: &BackupSchedule,
     status: &BackupStatus,
 ) -> std::fmt::Result {
-    let zone = match schedule.timezone.as_str() {
-        "" => "UTC",
-        zone => zone,
-    };
+    let zone = or_if_empty(&schedule.timezone, "UTC");
     let to = match schedule.directory.as_str() {
         "" => "via the backup command".to_owned(),
         directory => format!("to {directory}"),

@@ -33,10 +33,8 @@ pub struct Args {
 pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     let shells = Shells::builtins();
     let shell = shells.completer(&args.shell).ok_or_else(|| {
-        CommandError::usage(Error::invalid(
-            "SHELL",
-            format!("unsupported shell {}", args.shell),
-        ))
+        let why = format!("unsupported shell {}", args.shell);
+        CommandError::usage(Error::invalid("SHELL", why))
     })?;
     let mut script = Vec::new();
     shell.write_registration("COMPLETE", "skep", "skep", "skep", &mut script)?;
@@ -97,12 +95,8 @@ pub fn complete_stack_names() -> Vec<CompletionCandidate> {
 
 /// Returns the names of contexts, for shell completion.
 pub fn complete_context_names() -> Vec<CompletionCandidate> {
-    Contexts::for_user()
-        .and_then(|c| c.names())
-        .unwrap_or_default()
-        .into_iter()
-        .map(CompletionCandidate::new)
-        .collect()
+    let names = Contexts::for_user().and_then(|c| c.names());
+    to_candidates(names.ok())
 }
 
 /// Returns no candidates on an error, because a shell cannot show it during completion.
@@ -117,13 +111,12 @@ fn collect_candidates(
     };
     let names = runtime.block_on(async { tokio::time::timeout(PATIENCE, names).await });
     runtime.shutdown_background();
-    names
-        .ok()
-        .and_then(Result::ok)
-        .unwrap_or_default()
-        .into_iter()
-        .map(CompletionCandidate::new)
-        .collect()
+    to_candidates(names.ok().and_then(Result::ok))
+}
+
+fn to_candidates(names: Option<Vec<String>>) -> Vec<CompletionCandidate> {
+    let names = names.into_iter().flatten();
+    names.map(CompletionCandidate::new).collect()
 }
 
 async fn connect_client() -> Result<Client> {

@@ -10,6 +10,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Explanation, Problem, Refusal, Task, TaskState};
 
 use super::rows::status_reason;
+use super::values::or_if_empty;
 use super::{CommandError, CommandResult, Session, completion, fail_if, inspect};
 use crate::ui::Ui;
 use crate::ui::table::{columns_with, natural};
@@ -158,10 +159,6 @@ fn write_node_rejections(text: &mut String, refusals: &[Refusal]) {
     if refusals.is_empty() {
         return;
     }
-    let dash = |value: &str| match value {
-        "" => "-".to_owned(),
-        value => value.to_owned(),
-    };
     let header = ["  FILTER", "NODES", "WHY", "NEAREST", "MISSING"];
     let mut rows = vec![header.iter().map(|h| (*h).to_owned()).collect::<Vec<_>>()];
     rows.extend(refusals.iter().map(|r| {
@@ -169,8 +166,8 @@ fn write_node_rejections(text: &mut String, refusals: &[Refusal]) {
             format!("  {}", json::filter_word(r.filter())),
             r.nodes.to_string(),
             r.reason.clone(),
-            dash(&r.nearest),
-            dash(&r.missing),
+            or_if_empty(&r.nearest, "-").to_owned(),
+            or_if_empty(&r.missing, "-").to_owned(),
         ]
     }));
     text.push_str(&columns_with(&rows, 0, 3));

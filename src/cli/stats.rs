@@ -64,13 +64,10 @@ const COLUMNS: &[Column] = &[
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     if args.by == GroupBy::Node && !args.services.is_empty() {
-        return Err(super::CommandError::usage(
-            skep_proto::Error::invalid(
-                "--by",
-                "grouping by node cannot be combined with service names",
-            )
-            .hint("omit the services, or use --by task"),
-        ));
+        let why = "grouping by node cannot be combined with service names";
+        let error =
+            skep_proto::Error::invalid("--by", why).hint("omit the services, or use --by task");
+        return Err(super::CommandError::usage(error));
     }
     let request = LoadRequest {
         services: args.services.clone(),

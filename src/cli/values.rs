@@ -41,6 +41,11 @@ pub fn format_bytes(bytes: u64) -> String {
     human::bytes(i64::try_from(bytes).unwrap_or(i64::MAX))
 }
 
+/// Returns `value`, or `fallback` if it is empty.
+pub fn or_if_empty<'a>(value: &'a str, fallback: &'a str) -> &'a str {
+    if value.is_empty() { fallback } else { value }
+}
+
 /// Formats labels and the like: `app=web,zone=eu`.
 pub fn join_pairs(pairs: &BTreeMap<String, String>, separator: &str) -> String {
     let pairs: Vec<String> = pairs.iter().map(|(k, v)| format!("{k}={v}")).collect();

@@ -109,18 +109,12 @@ fn pad_string(args: &[Value]) -> Result<Value, FuncError> {
     if middle.is_empty() {
         return Ok(Value::String(middle));
     }
-    let spaces = |n: usize| " ".repeat(n.min(PAD_MAX));
-    Ok(Value::String(format!(
-        "{}{middle}{}",
-        spaces(before),
-        spaces(after)
-    )))
+    let [before, after] = [before, after].map(|n| " ".repeat(n.min(PAD_MAX)));
+    Ok(Value::String(format!("{before}{middle}{after}")))
 }
 
 fn truncate_string(args: &[Value]) -> Result<Value, FuncError> {
-    let (whole, length) = (
-        string_arg("truncate", args, 0)?,
-        count_arg("truncate", args, 1)?,
-    );
+    let whole = string_arg("truncate", args, 0)?;
+    let length = count_arg("truncate", args, 1)?;
     Ok(Value::String(whole.chars().take(length).collect()))
 }

@@ -132,10 +132,7 @@ impl Serializer for TemplateSerializer {
         variant: &'static str,
         value: &T,
     ) -> Result {
-        Ok(Go::Map(HashMap::from([(
-            variant.to_owned(),
-            to_template_value(value)?,
-        )])))
+        Ok(wrap_in_variant(Some(variant), to_template_value(value)?))
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<SeqSerializer> {

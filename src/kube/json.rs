@@ -48,6 +48,11 @@ pub fn non_empty(value: impl Into<Value>) -> Value {
     }
 }
 
+/// Returns `value`, or `fallback` if it is empty.
+pub fn or_if_empty<'a>(value: &'a str, fallback: &'a str) -> &'a str {
+    if value.is_empty() { fallback } else { value }
+}
+
 /// Returns the namespace and the name of an object.
 pub fn object_key(object: &Value) -> (String, String) {
     let field = |pointer| text(object, pointer).to_owned();

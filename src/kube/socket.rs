@@ -2,7 +2,7 @@
 //! first byte of each message is the channel.
 
 use std::collections::VecDeque;
-use std::{fmt, io};
+use std::io;
 
 use tungstenite::error::ProtocolError;
 use tungstenite::protocol::frame::Frame;
@@ -28,16 +28,9 @@ pub enum Message {
 }
 
 /// Why the bytes of a client are not WebSocket frames.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct Malformed(&'static str);
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 /// Received bytes as a non-blocking stream. Discards tungstenite's own replies, because the
 /// callers of [`Reader`] send theirs.

@@ -5,6 +5,7 @@ mod columns;
 
 use serde_json::{Map, Value, json};
 
+use crate::json::or_if_empty;
 use crate::text;
 
 /// One column of a table.
@@ -157,10 +158,7 @@ fn format_duration(seconds: i64) -> String {
 
 /// Returns the text at a pointer, or `<none>`.
 fn text_or_none(value: &Value, pointer: &str) -> String {
-    match text(value, pointer) {
-        "" => "<none>".to_owned(),
-        text => text.to_owned(),
-    }
+    or_if_empty(text(value, pointer), "<none>").to_owned()
 }
 
 #[cfg(test)]

@@ -3,8 +3,6 @@
 //! The body is a magic number and an envelope with the object's kind and its bytes. The result is
 //! the JSON that a client would have sent instead.
 
-use std::fmt;
-
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Map, Value, json};
@@ -17,35 +15,24 @@ pub const MAGIC: &[u8] = b"k8s\0";
 const DEPTH_MAX: usize = 32;
 
 /// Why bytes are not the expected protobuf.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// The magic number is missing.
+    #[error("the request body does not begin with the protobuf prefix \"k8s\\0\"")]
     NoMagic,
     /// A field ends beyond the end of the bytes.
+    #[error("the protobuf message is truncated")]
     Truncated,
     /// A field has another wire type than its type needs.
+    #[error("protobuf field {0} has the wrong wire type")]
     WrongType(&'static str),
     /// A text is not UTF-8.
+    #[error("protobuf field {0} is not valid UTF-8")]
     NoText(&'static str),
     /// Messages are nested too deeply.
+    #[error("protobuf messages are nested too deeply")]
     TooDeep,
 }
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoMagic => {
-                f.write_str("the request body does not begin with the protobuf prefix \"k8s\\0\"")
-            }
-            Self::Truncated => f.write_str("the protobuf message is truncated"),
-            Self::WrongType(field) => write!(f, "protobuf field {field} has the wrong wire type"),
-            Self::NoText(field) => write!(f, "protobuf field {field} is not valid UTF-8"),
-            Self::TooDeep => f.write_str("protobuf messages are nested too deeply"),
-        }
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 /// Decodes a body to JSON, `apiVersion` and `kind` included.
 pub fn decode(body: &[u8]) -> Result<Value, Malformed> {

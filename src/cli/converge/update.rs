@@ -5,6 +5,8 @@
 use skep_proto::Error;
 use skep_proto::v1::{Service, UpdateStatus, update_status::State};
 
+use crate::cli::values::or_if_empty;
+
 /// Meaning of an update status for the wait.
 #[derive(Debug)]
 pub enum UpdateProgress {
@@ -72,10 +74,7 @@ fn paused_error(name: &str, what: &str, status: &UpdateStatus) -> Error {
 
 /// Returns the error for an update that was rolled back, with its first failure.
 fn rolled_back_error(name: &str, status: &UpdateStatus) -> Error {
-    let why = match status.first_failure.as_str() {
-        "" => &status.message,
-        first => first,
-    };
+    let why = or_if_empty(&status.first_failure, &status.message);
     Error::precondition(format!("service {name} was rolled back: {why}")).hint(format!(
         "run skep service ps {name} to list the failed tasks, and skep service logs {name} to see \
          their output"

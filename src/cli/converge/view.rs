@@ -15,6 +15,7 @@ use skep_proto::v1::{
 
 use super::{hints, start_failures};
 use crate::cli::rows::status_reason;
+use crate::cli::values::or_if_empty;
 use crate::ui::Progress;
 use crate::ui::progress::bar;
 
@@ -199,13 +200,7 @@ impl ServiceView {
             .slots
             .iter()
             .filter(|s| !s.counts)
-            .map(|s| {
-                if s.reason.is_empty() {
-                    &s.last_error
-                } else {
-                    &s.reason
-                }
-            })
+            .map(|s| or_if_empty(&s.reason, &s.last_error))
             .find(|r| !r.is_empty())
             .map(|r| format!(": {r}"))
             .unwrap_or_default();

@@ -56,14 +56,8 @@ pub async fn run<K: SecretOrConfigKind>(
     if args.quiet {
         return Ok(ui.lines(found.iter().map(|file| &file.meta.id))?);
     }
-    let now_ns = ui.now_ns();
-    ui.data(&render_table(
-        K::KIND,
-        &found,
-        now_ns,
-        args.format.as_deref(),
-    )?)?;
-    Ok(())
+    let table = render_table(K::KIND, &found, ui.now_ns(), args.format.as_deref())?;
+    Ok(ui.data(&table)?)
 }
 
 pub(super) fn render_table(

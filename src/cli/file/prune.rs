@@ -29,13 +29,9 @@ pub async fn run<K: SecretOrConfigKind>(
     session: &Session,
 ) -> CommandResult {
     if args.all && !args.force {
-        return Err(CommandError::usage(
-            Error::invalid(
-                "--all",
-                format!("would remove every {} that no service uses", K::WORD),
-            )
-            .hint("add --force to confirm"),
-        ));
+        let why = format!("would remove every {} that no service uses", K::WORD);
+        let error = Error::invalid("--all", why).hint("add --force to confirm");
+        return Err(CommandError::usage(error));
     }
     let client = session.client().await?;
     let verb = Verb::PruneFiles(PruneFiles {

@@ -7,7 +7,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Network};
 
 use crate::cli::rows::short_id;
-use crate::cli::values::join_pairs;
+use crate::cli::values::{join_pairs, or_if_empty};
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
@@ -58,12 +58,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.quiet {
         return Ok(ui.lines(networks.iter().map(id))?);
     }
-    ui.data(&render_network_table(
-        &networks,
-        id,
-        args.format.as_deref(),
-    )?)?;
-    Ok(())
+    let table = render_network_table(&networks, id, args.format.as_deref())?;
+    Ok(ui.data(&table)?)
 }
 
 fn render_network_table(
@@ -75,10 +71,7 @@ fn render_network_table(
     for network in networks {
         let spec = network.spec.clone().unwrap_or_default();
         let subnets: Vec<&str> = network.subnets.iter().map(|s| s.subnet.as_str()).collect();
-        let driver = match spec.driver.as_str() {
-            "" => OVERLAY,
-            driver => driver,
-        };
+        let driver = or_if_empty(&spec.driver, OVERLAY);
         listing.push(vec![
             id(network),
             spec.name.clone(),

@@ -39,12 +39,7 @@ pub struct RestartArgs {
 
 pub async fn stop(mut args: TargetServices, ui: &mut Ui, session: &Session) -> CommandResult {
     args.waiting = args.waiting.for_stop();
-    let verb = |service| {
-        Verb::SetStopped(SetStopped {
-            service,
-            stopped: true,
-        })
-    };
+    let verb = |service| set_stopped_request(service, true);
     apply_to_each_service(args, &[&verb], ui, session).await
 }
 
@@ -58,12 +53,7 @@ pub async fn start(args: TargetServices, ui: &mut Ui, session: &Session) -> Comm
             Err(error) => return Err(error.into()),
         }
     }
-    let verb = |service| {
-        Verb::SetStopped(SetStopped {
-            service,
-            stopped: false,
-        })
-    };
+    let verb = |service| set_stopped_request(service, false);
     apply_to_each_service(args, &[&verb], ui, session).await
 }
 
@@ -75,6 +65,10 @@ pub async fn restart(args: RestartArgs, ui: &mut Ui, session: &Session) -> Comma
     let service = |service| Verb::RestartService(RestartService { service });
     let task = |task| Verb::ReplaceTask(ReplaceTask { task });
     apply_to_each_service(services, &[&service, &task], ui, session).await
+}
+
+fn set_stopped_request(service: String, stopped: bool) -> Verb {
+    Verb::SetStopped(SetStopped { service, stopped })
 }
 
 /// Request that a reference is turned into.
@@ -107,10 +101,8 @@ async fn apply_to_each_service(
     let mut asked = Vec::new();
     let mut each = BatchOutcome::default();
     for service in &args.services {
-        if let Some(response) = each.record(
-            ui,
-            send_first_matching_request(&client, service, requests).await,
-        ) {
+        let result = send_first_matching_request(&client, service, requests).await;
+        if let Some(response) = each.record(ui, result) {
             ui.line(service)?;
             ui.print_warnings(&response.warnings);
             asked.push(response.id);

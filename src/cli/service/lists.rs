@@ -10,6 +10,7 @@ use super::flags::{
     PlacementChanges, SecretConfigUpdateFlags, add_or_replace, alone, container_mut, task_mut,
     update_list,
 };
+use crate::cli::values::or_if_empty;
 
 /// Flags that add to lists and remove from them.
 #[derive(Debug, Default, clap::Args)]
@@ -144,11 +145,7 @@ impl ListFlags {
             &u.name
         });
         update_by_key(&mut c.devices, &self.device_add, &self.device_rm, |d| {
-            if d.target.is_empty() {
-                &d.source
-            } else {
-                &d.target
-            }
+            or_if_empty(&d.target, &d.source)
         });
         self.apply_hosts(&mut c.hosts);
         update_list(&mut c.groups, &self.group_add, &self.group_rm);

@@ -12,7 +12,7 @@ use skep_proto::{Code, Error};
 
 use super::reach::container_reference;
 use crate::cli::rows::short_id;
-use crate::cli::values::{join_pairs, parse_time};
+use crate::cli::values::{join_pairs, or_if_empty, parse_time};
 use crate::cli::{CommandResult, Session, completion, fail_if};
 use crate::ui::Ui;
 
@@ -127,11 +127,7 @@ pub(in crate::cli) async fn print_logs(
                 Some(Item::Source(source)) => screen.add_source(source),
                 Some(Item::Gap(gap)) => {
                     gaps = true;
-                    let node = if gap.hostname.is_empty() {
-                        &gap.node_id
-                    } else {
-                        &gap.hostname
-                    };
+                    let node = or_if_empty(&gap.hostname, &gap.node_id);
                     ui.warning(&format!(
                         "logs from node {node} are missing: {}",
                         gap.reason

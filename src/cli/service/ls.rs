@@ -63,13 +63,8 @@ pub async fn print_service_table(
     } else {
         client.tasks_to_count().await?
     };
-    ui.data(&render_service_table(
-        &services,
-        &tasks,
-        format,
-        ui.now_ns(),
-    )?)?;
-    Ok(())
+    let table = render_service_table(&services, &tasks, format, ui.now_ns())?;
+    Ok(ui.data(&table)?)
 }
 
 /// Task counts of one service; for a job, of its newest run.

@@ -21,24 +21,23 @@ pub struct Args {
     /// A service and its new number of replicas
     #[arg(value_name = "SERVICE=REPLICAS", required = true, value_parser = parse_scale,
           add = ArgValueCandidates::new(completion::complete_service_names))]
-    scales: Vec<(String, u64)>,
+    scales: Vec<ScaleService>,
 }
 
-fn parse_scale(text: &str) -> Result<(String, u64), String> {
-    text.split_once('=')
+fn parse_scale(text: &str) -> Result<ScaleService, String> {
+    let (service, replicas) = text
+        .split_once('=')
         .and_then(|(service, count)| Some((service.to_owned(), count.parse().ok()?)))
         .filter(|(service, _)| !service.is_empty())
-        .ok_or_else(|| "expected SERVICE=REPLICAS, such as web=5".into())
+        .ok_or("expected SERVICE=REPLICAS, such as web=5")?;
+    Ok(ScaleService { service, replicas })
 }
 
 /// Makes a dry run for each service; the highest exit status is the command's.
 async fn dry_run_each_service(args: &Args, ui: &mut Ui, client: &Client) -> CommandResult {
     let mut worst: Option<CommandError> = None;
-    for (service, replicas) in &args.scales {
-        let verb = Verb::ScaleService(ScaleService {
-            service: service.clone(),
-            replicas: *replicas,
-        });
+    for scale in &args.scales {
+        let verb = Verb::ScaleService(scale.clone());
         if let Err(ending) = plan::print_dry_run(ui, client, &args.dry_run, verb).await {
             if let Some(error) = &ending.error {
                 ui.error(error);
@@ -61,13 +60,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let mut scaled = Vec::new();
     let mut each = BatchOutcome::default();
-    for (service, replicas) in &args.scales {
-        let verb = Verb::ScaleService(ScaleService {
-            service: service.clone(),
-            replicas: *replicas,
-        });
+    for scale in &args.scales {
+        let verb = Verb::ScaleService(scale.clone());
         if let Some(response) = each.record(ui, client.write(verb).await) {
-            ui.line(&format!("{service} scaled to {replicas}"))?;
+            ui.line(&format!("{} scaled to {}", scale.service, scale.replicas))?;
             ui.print_service_warnings(
                 skep_client::written_service_name(&response),
                 &response.warnings,

@@ -198,8 +198,7 @@ async fn open_backup(
             ));
             return Err(error.hint(format!(
                 "specify a backup file: skep volume recover {name} FILE; or start with an empty \
-                 volume: skep volume \
-                 abandon {name}"
+                 volume: skep volume abandon {name}"
             )));
         }
     };

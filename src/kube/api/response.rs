@@ -21,6 +21,7 @@ use super::limits::{Reservation, too_many_requests};
 use super::request::{ApiRequest, Target};
 use crate::failure::Failure;
 use crate::gzip::gzip;
+use crate::json::or_if_empty;
 
 /// HTTP response, complete or streamed.
 pub(super) type HttpResponse = Response<Body>;
@@ -188,9 +189,8 @@ pub(super) fn to_object_failure(error: Error, about: &Target) -> Failure {
         Code::OutOfSequence => Failure::conflict(about.kind, name),
         Code::Invalid | Code::Ambiguous | Code::Precondition | Code::Unsupported => {
             // Without a field, older versions of kubectl print no reason at all.
-            let mut places = [&error.field, &error.object].into_iter();
-            let place = places.find(|place| !place.is_empty());
-            Failure::invalid(about.kind, name, place.map_or("", String::as_str), &why)
+            let place = or_if_empty(&error.field, &error.object);
+            Failure::invalid(about.kind, name, place, &why)
         }
         _ => to_general_failure(&error),
     }

@@ -10,6 +10,7 @@ use skep_proto::v1::{
 use super::Import;
 use super::pod::PodContext;
 use super::types::{Container, Probe, Resources, Security};
+use crate::json::or_if_empty;
 
 impl Import {
     /// Converts a container to a task that has only this one. `spec` has the settings of its pod.
@@ -197,14 +198,8 @@ impl Import {
         };
         let test_of = |probe: &Probe| match (&probe.exec, &probe.http_get, &probe.tcp_socket) {
             (Some(exec), ..) => Some(probe::exec_check(&exec.command)),
-            (_, Some(get), _) => port(&get.port).map(|port| {
-                let scheme = if get.scheme.is_empty() {
-                    "http"
-                } else {
-                    &*get.scheme
-                };
-                probe::http_check(scheme, port, &get.path)
-            }),
+            (_, Some(get), _) => port(&get.port)
+                .map(|port| probe::http_check(or_if_empty(&get.scheme, "http"), port, &get.path)),
             (_, _, Some(socket)) => port(&socket.port).map(probe::tcp_check),
             _ => None,
         };

@@ -12,6 +12,7 @@ use super::budget::ByteBudget;
 use super::data::Kind;
 use super::pod::PodContext;
 use super::types::{Container, KeyRef, Meta, Source, StringMap, Variables};
+use crate::json::or_if_empty;
 
 /// Value of a variable.
 #[derive(Debug, Clone)]
@@ -304,10 +305,7 @@ fn resolve_field_ref(pod: &Meta, path: &str) -> Option<Variable> {
         "metadata.name" => Variable::from_template("{{.Task.Name}}"),
         "metadata.uid" => Variable::from_template("{{.Task.ID}}"),
         "spec.nodeName" => Variable::from_template("{{.Node.Hostname}}"),
-        "metadata.namespace" => match &*pod.namespace {
-            "" => Variable::from_literal("default"),
-            space => Variable::from_literal(space),
-        },
+        "metadata.namespace" => Variable::from_literal(or_if_empty(&pod.namespace, "default")),
         _ => return None,
     })
 }

@@ -12,6 +12,7 @@ use skep_proto::v1::{EndpointMode, PortMode, Scaling};
 use super::rollout::resolve_int_or_percent;
 use super::types::{Autoscaler, Budget, Service, ServicePort, StringMap};
 use super::{ConvertedWorkload, Import};
+use crate::json::or_if_empty;
 
 /// Beginning of an alias that leads to the tasks, also if the service has an address.
 const TASKS: &str = "tasks.";
@@ -37,10 +38,7 @@ fn port_owners(stack: &ImportedStack) -> PortOwners {
 
 /// Returns a port's protocol in lower case; an empty one is TCP.
 fn normalize_protocol(word: &str) -> String {
-    match word {
-        "" => "tcp".to_owned(),
-        word => word.to_ascii_lowercase(),
-    }
+    or_if_empty(word, "tcp").to_ascii_lowercase()
 }
 
 impl ConvertedWorkload {

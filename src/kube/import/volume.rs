@@ -14,7 +14,7 @@ use super::claim::{self, ClaimBindings, VolumeOwner};
 use super::data::{self, Kind};
 use super::pod::PodContext;
 use super::types::{Container, Item, PodSpec, Projection, Volume, VolumeMount};
-use crate::json::items_at;
+use crate::json::{items_at, or_if_empty};
 use crate::text;
 
 /// Number of bytes of a mounted file that count as one byte of its workload. The service's spec has only
@@ -415,11 +415,7 @@ impl Import {
             let source = self.add_config_or_secret(kind, name, &item.key, data);
             let bits = item.mode.or(*of.default_mode).or(mode);
             let reference = FileReference {
-                target: if target.is_empty() {
-                    source.clone()
-                } else {
-                    target
-                },
+                target: or_if_empty(&target, &source).to_owned(),
                 name: source,
                 mode: bits.unwrap_or_default() & 0o7777,
                 ..FileReference::default()
@@ -454,9 +450,7 @@ impl Import {
             ),
         };
         let remark = match text {
-            Some("") => "is empty, which Swarm does not allow: a single newline is stored \
-                  instead"
-                .to_owned(),
+            Some("") => "is empty, which is not allowed: a newline is stored instead".to_owned(),
             Some(_) => return name,
             None => format!("contains binary data: create it with skep {word} create {name} FILE"),
         };

@@ -6,7 +6,6 @@ mod json;
 mod strategic;
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use serde_json::{Map, Value};
 
@@ -16,16 +15,9 @@ pub use json::json_patch;
 pub use strategic::strategic;
 
 /// Why a patch cannot be applied.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct Refused(pub String);
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for Refused {}
 
 /// Applies a JSON merge patch (RFC 7386): null removes a field, objects are merged, and everything
 /// else replaces the old value.

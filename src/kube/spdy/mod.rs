@@ -6,8 +6,6 @@
 
 mod inflate;
 
-use std::fmt;
-
 pub use crate::compat::spdy::*;
 use inflate::Inflater;
 
@@ -74,16 +72,9 @@ impl OpenedStream {
 }
 
 /// Why the bytes of a client are not SPDY.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct Malformed(&'static str);
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 /// Why a stream is reset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

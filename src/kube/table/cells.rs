@@ -5,7 +5,7 @@ use std::borrow::Borrow;
 use serde_json::{Value, json};
 
 use super::{format_age, format_duration, text_or_none};
-use crate::json::{fields_at, items_at, value_at};
+use crate::json::{fields_at, items_at, or_if_empty, value_at};
 use crate::{at, text};
 
 /// Maximum addresses or ports in a cell.
@@ -83,11 +83,8 @@ pub(super) fn format_ready_containers(pod: &Value) -> String {
 }
 
 fn status_reason(status: &Value) -> &str {
-    let reasons = ["/state/waiting/reason", "/state/terminated/reason"];
-    let mut reasons = reasons.into_iter().map(|pointer| text(status, pointer));
-    reasons
-        .find(|reason| !reason.is_empty())
-        .unwrap_or_default()
+    let waiting = text(status, "/state/waiting/reason");
+    or_if_empty(waiting, text(status, "/state/terminated/reason"))
 }
 
 /// Returns how far the init containers are, such as `Init:0/2`; `None` once they are done.
@@ -142,10 +139,7 @@ pub(super) fn external_ip(service: &Value) -> String {
 /// Returns `80:31009/TCP` for a port with a node port, else `80/TCP`.
 pub(super) fn service_ports(service: &Value) -> String {
     let ports = items_at(service, "/spec/ports").map(|port| {
-        let protocol = match text(port, "/protocol") {
-            "" => "TCP",
-            protocol => protocol,
-        };
+        let protocol = or_if_empty(text(port, "/protocol"), "TCP");
         match (number_at(port, "/port"), number_at(port, "/nodePort")) {
             (port, 0) => format!("{port}/{protocol}"),
             (port, node) => format!("{port}:{node}/{protocol}"),
@@ -222,16 +216,9 @@ pub(super) fn format_last_schedule(job: &Value, now: i64) -> String {
 }
 
 /// Joins the first texts of a list, and counts the others, as in `a,b,c + 2 more...`.
-fn join_truncated(all: impl Iterator<Item = String>) -> String {
-    let (mut shown, mut others) = (Vec::new(), 0);
-    for text in all {
-        if shown.len() < SHOWN_MAX {
-            shown.push(text)
-        } else {
-            others += 1;
-        }
-    }
-    match others {
+fn join_truncated(mut all: impl Iterator<Item = String>) -> String {
+    let shown: Vec<String> = all.by_ref().take(SHOWN_MAX).collect();
+    match all.count() {
         0 => shown.join(","),
         others => format!("{} + {others} more...", shown.join(",")),
     }
@@ -263,23 +250,14 @@ pub(super) fn format_endpoints(object: &Value) -> String {
 
 pub(super) fn endpoint_slice_ports(slice: &Value) -> String {
     let ports = items_at(slice, "/ports").map(|port| number_at(port, "/port").to_string());
-    text_or_unset(join_truncated(ports))
+    or_if_empty(&join_truncated(ports), "<unset>").to_owned()
 }
 
 pub(super) fn endpoint_slice_addresses(slice: &Value) -> String {
     let addresses =
         items_at(slice, "/endpoints").flat_map(|endpoint| items_at(endpoint, "/addresses"));
-    text_or_unset(join_truncated(
-        addresses.filter_map(Value::as_str).map(str::to_owned),
-    ))
-}
-
-fn text_or_unset(text: String) -> String {
-    if text.is_empty() {
-        "<unset>".to_owned()
-    } else {
-        text
-    }
+    let addresses = addresses.filter_map(Value::as_str).map(str::to_owned);
+    or_if_empty(&join_truncated(addresses), "<unset>").to_owned()
 }
 
 /// Returns the short forms of a claim's access modes, such as `RWO`.
@@ -312,8 +290,7 @@ pub(super) fn autoscaler_targets(scaler: &Value) -> String {
         let wanted = percent(metric, "/resource/target/averageUtilization");
         let wanted = wanted.unwrap_or_else(|| {
             let amount = text(metric, "/resource/target/averageValue");
-            let amount = Some(amount).filter(|amount| !amount.is_empty());
-            amount.unwrap_or("<auto>").to_owned()
+            or_if_empty(amount, "<auto>").to_owned()
         });
         format!("{name}: {now}/{wanted}")
     });
@@ -324,11 +301,7 @@ pub(super) fn autoscaler_targets(scaler: &Value) -> String {
 pub(super) fn ingress_hosts(ingress: &Value) -> String {
     let hosts = items_at(ingress, "/spec/rules").map(|rule| text(rule, "/host"));
     let hosts: Vec<&str> = hosts.filter(|host| !host.is_empty()).collect();
-    if hosts.is_empty() {
-        "*".to_owned()
-    } else {
-        hosts.join(",")
-    }
+    or_if_empty(&hosts.join(","), "*").to_owned()
 }
 
 pub(super) fn ingress_ports(ingress: &Value) -> &'static str {

@@ -62,7 +62,8 @@ impl CreateFlags {
         }
         task.generic_resources = self.generic_resource;
         let mut rules = self.affinity;
-        rules.extend(self.anti_affinity.into_iter().map(to_anti_affinity));
+        let anti_affinities = self.anti_affinity.into_iter();
+        rules.extend(anti_affinities.map(|rule| Affinity { away: true, ..rule }));
         if !rules.is_empty() {
             task.placement.get_or_insert_default().affinities = rules;
         }
@@ -150,10 +151,6 @@ impl UpdateFlags {
             }
         }
     }
-}
-
-fn to_anti_affinity(rule: Affinity) -> Affinity {
-    Affinity { away: true, ..rule }
 }
 
 /// Parses a placement preference: `spread=node.labels.zone`.

@@ -197,8 +197,8 @@ impl Claims<'_> {
         all.extend(separate.map(|(folder, volume)| {
             format!(
                 "claim {name} does not contain the directory {folder}, which an earlier Skep \
-                 version stored as the \
-                 separate volume {volume}: to access it, mount only that subPath"
+                 version stored as the separate volume {volume}: to access it, mount only that \
+                 subPath"
             )
         }));
         if let VolumeOwner::Template { .. } = owner

@@ -7,7 +7,7 @@ use skep_proto::v1::{Availability, Node, NodeState, Role};
 use super::super::template;
 use super::pod::strip_port;
 use super::{format_time, status_condition};
-use crate::json::set_field;
+use crate::json::{or_if_empty, set_field};
 
 /// Maximum pods of a node that Kubernetes' tools are told; Skep has no such limit.
 const PODS: &str = "1000";
@@ -92,8 +92,5 @@ pub(super) fn to_object(node: &Node) -> Value {
 }
 
 fn reported_or_local_version(reported: &str) -> &str {
-    match reported {
-        "" => env!("CARGO_PKG_VERSION"),
-        version => version,
-    }
+    or_if_empty(reported, env!("CARGO_PKG_VERSION"))
 }

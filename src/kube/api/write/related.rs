@@ -42,8 +42,7 @@ fn no_effect_warning(object: &Value) -> Option<&'static str> {
         }
         "NetworkPolicy" => {
             "network policies are not enforced: services can reach each other on shared networks, \
-             that is, \
-             within their namespace"
+             that is, within their namespace"
         }
         "RoleBinding" | "ClusterRoleBinding" => {
             "it grants no permissions: containers cannot access this API, and a user's role comes \

@@ -223,8 +223,7 @@ pub(super) async fn apply_service_spec(
             }
             warnings.push(format!(
                 "cannot pin pods to the node that holds their claim: {}; apply the workload again \
-                 after the \
-                 upgrade",
+                 after the upgrade",
                 error.message
             ));
             write_service(client, spec, now, is_dry, warnings).await
