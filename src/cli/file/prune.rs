@@ -11,7 +11,7 @@ use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
 #[derive(Debug, clap::Args)]
-#[command(about = format!("Remove old revisions of {}s that no service can go back to", K::WORD))]
+#[command(about = format!("Remove old revisions of {}s that no service can roll back to", K::WORD))]
 pub struct Args<K: SecretOrConfigKind> {
     /// Also remove the newest revisions that no service uses; needs --force
     #[arg(long, short)]
@@ -29,13 +29,9 @@ pub async fn run<K: SecretOrConfigKind>(
     session: &Session,
 ) -> CommandResult {
     if args.all && !args.force {
-        return Err(CommandError::usage(
-            Error::invalid(
-                "--all",
-                format!("would remove every {} that no service uses", K::WORD),
-            )
-            .hint("add --force to confirm"),
-        ));
+        let why = format!("would remove every {} that no service uses", K::WORD);
+        let error = Error::invalid("--all", why).hint("add --force to confirm");
+        return Err(CommandError::usage(error));
     }
     let client = session.client().await?;
     let verb = Verb::PruneFiles(PruneFiles {

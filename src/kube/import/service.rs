@@ -12,6 +12,7 @@ use skep_proto::v1::{EndpointMode, PortMode, Scaling};
 use super::rollout::resolve_int_or_percent;
 use super::types::{Autoscaler, Budget, Service, ServicePort, StringMap};
 use super::{ConvertedWorkload, Import};
+use crate::json::or_if_empty;
 
 /// Beginning of an alias that leads to the tasks, also if the service has an address.
 const TASKS: &str = "tasks.";
@@ -37,10 +38,7 @@ fn port_owners(stack: &ImportedStack) -> PortOwners {
 
 /// Returns a port's protocol in lower case; an empty one is TCP.
 fn normalize_protocol(word: &str) -> String {
-    match word {
-        "" => "tcp".to_owned(),
-        word => word.to_ascii_lowercase(),
-    }
+    or_if_empty(word, "tcp").to_ascii_lowercase()
 }
 
 impl ConvertedWorkload {
@@ -165,7 +163,9 @@ impl Import {
         let place = (target.to_owned(), format!("{wanted}{protocol}"));
         match self.leads.get(&place) {
             Some(known) if *known != rule => {
-                let text = format!("port {wanted} keeps the mapping from another Service: {known}");
+                let text = format!(
+                    "port {wanted} is already mapped by another Service, whose mapping is kept: {known}"
+                );
                 self.remarks.add(who, text);
             }
             Some(_) => {}
@@ -281,7 +281,7 @@ impl Import {
         let has_policies = !(down.policies.is_empty() && up.policies.is_empty());
         let delay = up.stabilization_window_seconds;
         if has_policies || delay.is_some_and(|seconds| seconds > 0) {
-            let text = "only the scale-down stabilisation window of its behavior is imported";
+            let text = "only scaleDown.stabilizationWindowSeconds is imported from spec.behavior";
             self.remarks.add(who, text);
         }
         if let Some(service) = self.stack.services.get_mut(&key) {
