@@ -167,7 +167,10 @@ fn flags(data: &[u8]) {
     );
     let _ = (parse::security_option(text), parse::swappiness(text));
     let _ = (parse::swap(text), parse::size(text), parse::cpus(text));
-    let _ = (parse::point_in_time(text, 0), parse::until_filter(text));
+    let _ = (
+        parse::parse_timestamp_or_duration(text, 0),
+        parse::parse_until_filter(text),
+    );
     let _ = (parse::attachment(text), parse::addresses(text));
     let _ = (parse::duration(text), parse::ratio(text), parse::env(text));
     let _ = (parse::key_value(text), parse::filter(text));
@@ -175,12 +178,12 @@ fn flags(data: &[u8]) {
     let _ = (
         parse::ulimit(text),
         parse::port(text),
-        parse::shell_words(text),
+        parse::split_shell_words(text),
     );
-    let _ = (parse::percent(text), parse::scheduled_peak(text));
+    let _ = (parse::percent(text), parse::parse_scheduled_minimum(text));
     let _ = (
-        parse::prometheus_query(text),
-        parse::placement_strategy(text),
+        parse::parse_prometheus_query(text),
+        parse::parse_placement_strategy(text),
     );
 }
 

@@ -20,7 +20,7 @@ use crate::seam::{Follow, wait_for_change};
 const RETRY: Duration = Duration::from_secs(3);
 
 /// Follows the swarm's unlock key until `shutdown`.
-pub(crate) async fn follow_autolock(
+pub(crate) async fn watch_autolock_setting(
     consensus: Consensus,
     keys: Arc<ManagerKeys>,
     shutdown: CancellationToken,

@@ -205,7 +205,7 @@ impl BackupScheduler {
                         .display()
                         .to_string(),
                     record,
-                    written: destination.write_after(copy, aliases),
+                    written: destination.write_with_aliases(copy, aliases),
                 }));
             }
         };

@@ -70,7 +70,7 @@ pub mod dispatch_liveness {
 
     skep_proto::renamed! {
         type Rush = crate::dispatch::liveness::MassReconnect;
-        type Vital = crate::dispatch::liveness::VitalSigns;
+        type Vital = crate::dispatch::liveness::NodeLiveness;
     }
 
     impl Timing {
@@ -100,7 +100,7 @@ pub mod keys {
     impl ManagerKeys {
         skep_proto::renamed! {
             fn wrapped_with(&self, key: Option<&Key>) -> Result<()> = record_wrapping_key;
-            fn needs_level(&self, level: u32) -> Result<()> = record_level;
+            fn needs_level(&self, level: u32) -> Result<()> = record_schema_level;
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::manager::{Cut, EndMode};
 use crate::seam::Follow;
 
 /// Packet filter of a manager's host.
-pub trait Isolate: Send + Sync + 'static {
+pub trait HostIsolator: Send + Sync + 'static {
     /// Drops the traffic between `host` and this manager's cluster port for `duration`, in place of
     /// any earlier isolation. It has to end by itself, even if this process dies.
     fn isolate(&self, host: IpAddr, duration: Duration) -> BoxFuture<'_, Result<()>>;
@@ -26,13 +26,13 @@ pub trait Isolate: Send + Sync + 'static {
 }
 
 /// Serves the drills of one manager.
-pub(crate) struct Drills {
+pub(crate) struct DrillService {
     pub follow: Arc<dyn Follow>,
     pub end: mpsc::Sender<EndMode>,
-    pub filter: OnceLock<Arc<dyn Isolate>>,
+    pub filter: OnceLock<Arc<dyn HostIsolator>>,
 }
 
-impl control::EndManager for Drills {
+impl control::EndManager for DrillService {
     fn end(
         &self,
         request: EndManagerRequest,
@@ -68,7 +68,7 @@ impl control::EndManager for Drills {
     }
 }
 
-impl Drills {
+impl DrillService {
     /// Fails unless this manager leads in `term`; 0: in any.
     fn require_leader(&self, term: u64) -> Result<()> {
         let leadership = self.follow.leadership().borrow().clone();
@@ -150,7 +150,7 @@ fn address_to_isolate(
     let mut tasks = world
         .tasks_on_node(node_id)
         .filter(|task| !task.is_terminal());
-    match tasks.find_map(|task| Some((task, isolation_risk(world, task)?))) {
+    match tasks.find_map(|task| Some((task, unsafe_to_isolate_reason(world, task)?))) {
         Some((task, risk)) => refuse(
             format!("task {} on {name} {risk}", task.short_name()),
             "choose a host without such tasks",
@@ -166,7 +166,7 @@ fn node_ip(node: &Node) -> Option<IpAddr> {
 }
 
 /// Returns why a task must not be given up while its container still runs.
-fn isolation_risk(world: &World, task: &Task) -> Option<&'static str> {
+fn unsafe_to_isolate_reason(world: &World, task: &Task) -> Option<&'static str> {
     let service = world.service(&task.service_id)?;
     let spec = service
         .template(task.template_version)

@@ -26,20 +26,20 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::audit::AuditLog;
-use crate::autolock::follow_autolock;
+use crate::autolock::watch_autolock_setting;
 use crate::backups::{BackupScheduler, BackupTarget, Destination};
 use crate::bootstrap;
 use crate::clock::now_ns;
 use crate::consensus::{self, Consensus};
 use crate::control::{self, ControlService};
 use crate::dispatch::Dispatcher;
-use crate::drill::{Drills, Isolate};
+use crate::drill::{DrillService, HostIsolator};
 use crate::identity::{IdentityOptions, IdentityService, finish_rotations, issue_to_itself};
 use crate::images::ImagesService;
 use crate::keys::ManagerKeys;
 use crate::proposer::Proposer;
 use crate::roles;
-use crate::seam::{Follow, Write, request_for};
+use crate::seam::{Follow, Write, new_write_request};
 use crate::serve::serve;
 use crate::volume_backups::VolumeDestination;
 
@@ -109,7 +109,7 @@ pub struct Manager {
     proposer: Proposer,
     control: ControlService,
     images: ImagesService,
-    drills: Arc<Drills>,
+    drills: Arc<DrillService>,
     servers: tokio::sync::Mutex<Vec<JoinHandle<()>>>,
     shutdown: CancellationToken,
 }
@@ -155,7 +155,7 @@ impl Manager {
         // Beside the Raft log, which is removed when this node is demoted.
         let audit = config.dir.with_file_name("audit");
         let audit = AuditLog::open(Some(audit), config.credentials.clone());
-        let drills = Arc::new(Drills {
+        let drills = Arc::new(DrillService {
             follow: follow.clone(),
             end: config.end.clone(),
             filter: Default::default(),
@@ -177,14 +177,18 @@ impl Manager {
         });
         let images = ImagesService::new(follow.clone(), credentials.clone(), node_id.clone())
             .with_audit_log(audit);
-        tokio::spawn(images.clone().follow_tags(write.clone(), shutdown.clone()));
+        tokio::spawn(
+            images
+                .clone()
+                .poll_image_tags(write.clone(), shutdown.clone()),
+        );
         tokio::spawn(control.run_volume_mover());
         tokio::spawn(finish_rotations(
             follow.clone(),
             write.clone(),
             shutdown.clone(),
         ));
-        tokio::spawn(follow_autolock(
+        tokio::spawn(watch_autolock_setting(
             consensus.clone(),
             config.keys.clone(),
             shutdown.clone(),
@@ -234,7 +238,7 @@ impl Manager {
     /// Joins the Raft group of `managers`: registers this manager's address, and waits until the
     /// leader has added it.
     pub async fn join(&self, managers: &[String], deadline: Instant) -> Result<()> {
-        let request = request_for(Verb::SetManager(SetManager {
+        let request = new_write_request(Verb::SetManager(SetManager {
             node_id: self.config.node_id.clone(),
             manager: Some(ManagerStatus {
                 raft_id: self.config.raft_id,
@@ -261,7 +265,7 @@ impl Manager {
         }
         // The leader's verdict may still be from before this manager had caught up.
         let settled = deadline.min(Instant::now() + VERDICT_TIMEOUT);
-        while self.problems().contains_key(&me) && Instant::now() < settled {
+        while self.unhealthy_managers().contains_key(&me) && Instant::now() < settled {
             tokio::time::sleep(LOOK_PAUSE).await;
         }
         Ok(())
@@ -283,7 +287,7 @@ impl Manager {
     }
 
     /// Lets drills cut other hosts off from this manager with `filter`. Only the first call counts.
-    pub fn isolate_with(&self, filter: Arc<dyn Isolate>) {
+    pub fn set_host_isolator(&self, filter: Arc<dyn HostIsolator>) {
         self.drills.filter.get_or_init(|| filter);
     }
 
@@ -349,8 +353,8 @@ impl Manager {
     }
 
     /// Returns the unhealthy managers by their Raft id, each with the reason.
-    pub fn problems(&self) -> std::collections::BTreeMap<u64, String> {
-        self.consensus.problems()
+    pub fn unhealthy_managers(&self) -> std::collections::BTreeMap<u64, String> {
+        self.consensus.unhealthy_members()
     }
 
     /// Waits until this manager's consensus has stopped because of a failure, such as a full disk,
@@ -362,7 +366,7 @@ impl Manager {
 
     /// Whether the disk of a manager's folder is full or read-only, so that a start that failed may
     /// succeed later. Blocks.
-    pub fn lacks_space(dir: &Path) -> bool {
+    pub fn is_disk_unwritable(dir: &Path) -> bool {
         consensus::check_free_space(dir).is_some()
     }
 
@@ -400,7 +404,7 @@ impl Manager {
                 cut_off.join(", ")
             ));
         }
-        let outdated = skep_core::explain::outdated_state_problem(&world);
+        let outdated = skep_core::explain::stale_leader_state_problem(&world);
         info.warnings
             .extend(outdated.map(|p| format!("{}; {}", p.what, p.notes.join("; "))));
         if leadership.leader.is_none() {
@@ -424,7 +428,7 @@ impl Manager {
         if let Some(error) = self.consensus.fatal().borrow().as_ref() {
             info.warnings
                 .push(format!("this manager cannot write to its disk: {error}"));
-        } else if let Some(problem) = self.problems().get(&self.consensus.raft_id()) {
+        } else if let Some(problem) = self.unhealthy_managers().get(&self.consensus.raft_id()) {
             info.warnings
                 .push(format!("this manager is not healthy: {problem}"));
         }
@@ -495,7 +499,9 @@ impl Manager {
                 node_id: node.id().to_owned(),
                 manager: None,
             });
-            self.proposer.write(request_for(hide), deadline).await?;
+            self.proposer
+                .write(new_write_request(hide), deadline)
+                .await?;
         }
         Ok(())
     }
@@ -528,7 +534,7 @@ impl std::fmt::Debug for Manager {
 fn demotion_request(node: &Node) -> WriteRequest {
     let mut spec = node.spec.clone().unwrap_or_default();
     spec.set_role(Role::Worker);
-    request_for(Verb::UpdateNode(UpdateNode {
+    new_write_request(Verb::UpdateNode(UpdateNode {
         node: node.id().to_owned(),
         version: node.meta().version,
         spec: Some(spec),

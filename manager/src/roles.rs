@@ -15,7 +15,7 @@ use skep_proto::v1::{ManagerStatus, Node, Role, SetManager, write_request::Verb}
 use tokio_util::sync::CancellationToken;
 
 use crate::consensus::{Consensus, Member, MemberStatus, RaftId};
-use crate::seam::{Follow, Write, request_for, wait_for_change};
+use crate::seam::{Follow, Write, new_write_request, wait_for_change};
 
 /// Interval between two checks of the Raft group without events.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -187,7 +187,7 @@ async fn apply_repair(
         }
         MembershipRepair::Remove(raft_id) => consensus.remove_member(*raft_id, deadline).await,
         MembershipRepair::Show(node_id, manager) => {
-            let request = request_for(Verb::SetManager(SetManager {
+            let request = new_write_request(Verb::SetManager(SetManager {
                 node_id: node_id.clone(),
                 manager: manager.clone(),
             }));

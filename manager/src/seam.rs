@@ -75,7 +75,7 @@ pub trait Write: Send + Sync + 'static {
 }
 
 /// Returns a request for `verb` without an id, for any term.
-pub(crate) fn request_for(verb: Verb) -> WriteRequest {
+pub(crate) fn new_write_request(verb: Verb) -> WriteRequest {
     WriteRequest {
         verb: Some(verb),
         ..WriteRequest::default()

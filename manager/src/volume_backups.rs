@@ -43,7 +43,7 @@ pub trait VolumeDestination: Send + Sync + 'static {
 
     /// Writes a backup whose predecessors may be named otherwise, and count towards those to keep.
     /// `aliases` are the names that it would have had then.
-    fn write_after(
+    fn write_with_aliases(
         &self,
         copy: VolumeCopy,
         _aliases: Vec<String>,
@@ -74,7 +74,7 @@ pub(crate) fn next_due_backup(
         (settings.before, settings.after) = Default::default();
     }
     let name = |owner: &String| volume_file_name(cluster.id(), owner, &of.volume, now);
-    let (owner, earlier) = of.backup_file_owners(world);
+    let (owner, earlier) = of.backup_file_prefixes(world);
     let copy = VolumeCopy {
         schedule,
         name: name(&owner),

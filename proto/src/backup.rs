@@ -28,11 +28,11 @@ const ENTRY_BYTES_MAX: u64 = 16 << 20;
 
 /// Returns the first line of a backup in the newest format.
 pub fn first_line() -> String {
-    first_line_for_level(FORMAT)
+    format_line_for_level(FORMAT)
 }
 
 /// Returns the first line of a backup of a state with this level.
-pub fn first_line_for_level(level: u32) -> String {
+pub fn format_line_for_level(level: u32) -> String {
     format!("skep backup {level} {}\n", env!("CARGO_PKG_VERSION"))
 }
 
@@ -115,7 +115,7 @@ impl Decoder {
             return if rest.is_empty() {
                 Ok(None)
             } else {
-                Err(damaged_error("unexpected data after the end marker"))
+                Err(corrupt_backup_error("unexpected data after the end marker"))
             };
         }
         let Some((start, end)) = message_bounds(rest)? else {
@@ -123,7 +123,7 @@ impl Decoder {
         };
         let message = rest.get(start..end).unwrap_or_default();
         let entry = BackupEntry::decode(message)
-            .map_err(|error| damaged_error(&format!("cannot read a record: {error}")))?;
+            .map_err(|error| corrupt_backup_error(&format!("cannot read a record: {error}")))?;
         self.at += end;
         match (self.stage, entry.entry) {
             (DecodeStage::Head, Some(Entry::Head(head))) => {
@@ -146,7 +146,7 @@ impl Decoder {
                 ))
                 .hint("use the version of skep that wrote it, or a newer one"))
             }
-            _ => Err(damaged_error("the records are out of order")),
+            _ => Err(corrupt_backup_error("the records are out of order")),
         }
     }
 
@@ -155,7 +155,7 @@ impl Decoder {
         if self.stage == DecodeStage::Ended && self.at == self.bytes.len() {
             return Ok(());
         }
-        Err(damaged_error("the end marker is missing"))
+        Err(corrupt_backup_error("the end marker is missing"))
     }
 
     /// Reads the backup's first line. Returns false if it is not complete yet.
@@ -194,7 +194,7 @@ fn not_a_backup_error() -> Error {
         .hint("create one with skep swarm backup FILE")
 }
 
-fn damaged_error(what: &str) -> Error {
+fn corrupt_backup_error(what: &str) -> Error {
     Error::precondition(format!("the backup is damaged or incomplete: {what}"))
         .hint("use another backup, or copy this one again from its original location")
 }
@@ -212,11 +212,11 @@ fn message_bounds(bytes: &[u8]) -> Result<Option<(usize, usize)>> {
             break;
         }
         if start > 4 {
-            return Err(damaged_error("invalid record length"));
+            return Err(corrupt_backup_error("invalid record length"));
         }
     }
     if length > ENTRY_BYTES_MAX {
-        return Err(damaged_error("invalid record length"));
+        return Err(corrupt_backup_error("invalid record length"));
     }
     let end = start + usize::try_from(length).unwrap_or(usize::MAX - start);
     Ok((end <= bytes.len()).then_some((start, end)))

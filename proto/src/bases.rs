@@ -7,17 +7,17 @@ use crate::v1::{CompanionKind, ResourceRequirements, TaskSpec};
 pub fn cpu_base(task: Option<&TaskSpec>) -> i64 {
     let main = task.and_then(|task| container_cpus(task.resources.as_ref()));
     let main = main.unwrap_or(1_000_000_000);
-    sidecar_amounts(task, container_cpus).fold(main, i64::saturating_add)
+    sidecar_resource_amounts(task, container_cpus).fold(main, i64::saturating_add)
 }
 
 /// Returns the memory that 100% stand for: the reservation, else the limit, of the task's main
 /// container and of its sidecars.
 pub fn memory_base(task: Option<&TaskSpec>) -> Option<i64> {
     let main = container_memory(task?.resources.as_ref())?;
-    Some(sidecar_amounts(task, container_memory).fold(main, i64::saturating_add))
+    Some(sidecar_resource_amounts(task, container_memory).fold(main, i64::saturating_add))
 }
 
-fn sidecar_amounts(
+fn sidecar_resource_amounts(
     task: Option<&TaskSpec>,
     amount: fn(Option<&ResourceRequirements>) -> Option<i64>,
 ) -> impl Iterator<Item = i64> {

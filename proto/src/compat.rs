@@ -72,7 +72,7 @@ pub mod backup {
     use crate::v1::{BackupHead, Object};
 
     crate::renamed! {
-        fn first_line_of(level: u32) -> String = crate::backup::first_line_for_level;
+        fn first_line_of(level: u32) -> String = crate::backup::format_line_for_level;
         fn head(head: BackupHead) -> Vec<u8> = crate::backup::encode_head;
         fn object(object: Object) -> Vec<u8> = crate::backup::encode_object;
         fn end(objects: u64) -> Vec<u8> = crate::backup::encode_end;

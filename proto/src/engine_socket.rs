@@ -9,7 +9,7 @@ pub const LINKED_NAME: &str = "docker.skep.sock";
 pub const DISPLACED_NAME: &str = "docker.engine.sock";
 
 /// Returns the path on which the engine itself answers: `path`, unless it is linked to the daemon.
-pub fn real_engine_socket(path: &Path) -> PathBuf {
+pub fn resolve_engine_socket(path: &Path) -> PathBuf {
     match fs::canonicalize(path) {
         Ok(real) if real.ends_with(LINKED_NAME) => real.with_file_name(DISPLACED_NAME),
         _ => path.to_owned(),

@@ -47,16 +47,16 @@ impl ContainerSpec {
 impl FileReference {
     /// Returns the path of a secret in its container.
     pub fn secret_path(&self) -> String {
-        self.path_below(SECRETS_FOLDER)
+        self.resolve_target_path(SECRETS_FOLDER)
     }
 
     /// Returns the path of a config in its container.
     pub fn config_path(&self) -> String {
-        self.path_below("")
+        self.resolve_target_path("")
     }
 
     /// Returns the target, which defaults to the name, relative to `folder` unless it is absolute.
-    fn path_below(&self, folder: &str) -> String {
+    fn resolve_target_path(&self, folder: &str) -> String {
         let target = match self.target.as_str() {
             "" => &self.name,
             target => target,

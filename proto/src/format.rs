@@ -31,7 +31,7 @@ pub struct Format {
 
 impl Format {
     /// Returns the newest format that this version knows.
-    fn newest(&self) -> usize {
+    fn latest_version(&self) -> usize {
         self.steps.len() + 1
     }
 
@@ -42,7 +42,7 @@ impl Format {
             Error::precondition(format!("cannot use {}: {error}", folder.display()))
                 .hint("the directory must be on a writable disk with free space; no data was lost")
         };
-        let newest = self.newest();
+        let newest = self.latest_version();
         let mut format = match self.read_marker(folder)? {
             Some((format, version)) if format > newest => {
                 let own = env!("CARGO_PKG_VERSION");
@@ -58,7 +58,7 @@ impl Format {
             Some((format, _)) if format == newest => return Ok(()),
             Some((format, _)) => format,
             // A new folder has nothing to migrate.
-            None if is_new_folder(folder).map_err(failed)? => newest,
+            None if is_new_directory(folder).map_err(failed)? => newest,
             None => 1,
         };
         for step in self.steps.iter().skip(format - 1) {
@@ -115,7 +115,7 @@ pub fn remove_marker(folder: &Path) -> io::Result<()> {
     }
 }
 
-fn is_new_folder(folder: &Path) -> io::Result<bool> {
+fn is_new_directory(folder: &Path) -> io::Result<bool> {
     match fs::read_dir(folder) {
         // A crash may have left the unfinished name of the format.
         Ok(mut entries) => {

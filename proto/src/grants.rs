@@ -11,15 +11,15 @@ use crate::v1::{
 };
 
 /// An object that belongs to a stack, or to none.
-pub trait Owned: Identified {
+pub trait StackOwned: Identified {
     /// Returns the stack that the object's labels name; empty if they name none.
-    fn claimed_owner(&self) -> &str;
+    fn claimed_stack(&self) -> &str;
 
     /// Returns the stack that owns the object; empty if none does. An object that was stored
     /// before owners were recorded belongs to the stack of its labels.
     fn owner_stack(&self) -> &str {
         let recorded = self.meta().owner.as_deref();
-        recorded.unwrap_or_else(|| self.claimed_owner())
+        recorded.unwrap_or_else(|| self.claimed_stack())
     }
 }
 
@@ -35,34 +35,34 @@ pub fn stack_from_config_labels(labels: &BTreeMap<String, String>) -> &str {
         .map_or_else(|| stack_from_labels(labels), KubeKey::stack)
 }
 
-impl Owned for Service {
-    fn claimed_owner(&self) -> &str {
+impl StackOwned for Service {
+    fn claimed_stack(&self) -> &str {
         let spec = self.spec.as_ref();
         spec.map_or("", |s| stack_from_labels(&s.labels))
     }
 }
 
-impl Owned for Network {
-    fn claimed_owner(&self) -> &str {
+impl StackOwned for Network {
+    fn claimed_stack(&self) -> &str {
         let spec = self.spec.as_ref();
         spec.map_or("", |s| stack_from_labels(&s.labels))
     }
 }
 
-impl Owned for Secret {
-    fn claimed_owner(&self) -> &str {
+impl StackOwned for Secret {
+    fn claimed_stack(&self) -> &str {
         stack_from_labels(&self.file().labels)
     }
 }
 
-impl Owned for Config {
-    fn claimed_owner(&self) -> &str {
+impl StackOwned for Config {
+    fn claimed_stack(&self) -> &str {
         stack_from_config_labels(&self.file().labels)
     }
 }
 
-impl Owned for SwarmVolume {
-    fn claimed_owner(&self) -> &str {
+impl StackOwned for SwarmVolume {
+    fn claimed_stack(&self) -> &str {
         &self.stack
     }
 }
@@ -157,7 +157,7 @@ impl Quota {
     }
 
     /// Formats an amount exactly, as flags take it: `3`, `0.5`, `512MiB`.
-    pub fn format(self, amount: i64) -> String {
+    pub fn format_quantity(self, amount: i64) -> String {
         match self {
             Self::Replicas => amount.to_string(),
             Self::ReservedCpu | Self::LimitCpu => crate::human::cpus(amount),
@@ -178,10 +178,10 @@ impl Quota {
             let others = task.companions.iter().map(|c| c.resources.as_ref());
             std::iter::once(task.resources.as_ref()).chain(others)
         });
-        all.map(move |resources| resources.map_or(0, |resources| self.amount(resources)))
+        all.map(move |resources| resources.map_or(0, |resources| self.container_amount(resources)))
     }
 
-    fn amount(self, resources: &ResourceRequirements) -> i64 {
+    fn container_amount(self, resources: &ResourceRequirements) -> i64 {
         let reserved = resources.reservations.unwrap_or_default();
         let limits = resources.limits.as_ref();
         match self {
@@ -244,7 +244,7 @@ mod tests {
             (Quota::LimitMemory, 2 << 30, "2GiB"),
             (Quota::LimitMemory, 1_000, "1000"),
         ] {
-            assert_eq!(quota.format(amount), text);
+            assert_eq!(quota.format_quantity(amount), text);
         }
     }
 }

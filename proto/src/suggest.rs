@@ -17,7 +17,7 @@ pub fn similar_names<'a>(typed: &str, names: impl IntoIterator<Item = &'a str>) 
     let typed = typed.as_bytes();
     let (mut scoped, mut mistyped) = (BTreeSet::new(), BTreeSet::new());
     for name in names {
-        if is_name_part(typed, name.as_bytes()) {
+        if is_name_component(typed, name.as_bytes()) {
             scoped.insert(name);
         } else if is_typo(typed, name.as_bytes()) {
             mistyped.insert(name);
@@ -43,7 +43,7 @@ impl Error {
 }
 
 /// Whether `name` is `STACK_part` or `part_NAME`.
-fn is_name_part(part: &[u8], name: &[u8]) -> bool {
+fn is_name_component(part: &[u8], name: &[u8]) -> bool {
     let is = |side: Option<&[u8]>| side.is_some_and(|side| side.eq_ignore_ascii_case(part));
     let mut separators = name.iter().enumerate().filter(|(_, byte)| **byte == b'_');
     separators.any(|(at, _)| is(name.get(..at)) || is(name.get(at + 1..)))

@@ -152,7 +152,7 @@ pub fn expand_file(
     ) {
         Ok(text) => Ok(text.into_bytes()),
         // The error message may quote a secret that a function received.
-        Err(fault) if reading.saw_secret() => Err(TemplateError {
+        Err(fault) if reading.has_read_secret() => Err(TemplateError {
             message:
                 "cannot expand the template (the reason is hidden because it may contain a secret)"
                     .to_owned(),
@@ -366,7 +366,7 @@ impl LookupGuard {
         Self
     }
 
-    fn saw_secret(&self) -> bool {
+    fn has_read_secret(&self) -> bool {
         READING.with_borrow(|state| state.as_ref().is_some_and(|s| s.saw_secret))
     }
 }

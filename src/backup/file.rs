@@ -259,7 +259,7 @@ impl Content {
 
     /// Lets `look` read the beginning of the content, at most `limit` bytes, without consuming it.
     pub(super) fn peek<T>(&mut self, limit: u64, look: impl FnOnce(&mut dyn Read) -> T) -> T {
-        let mut recording = RecordingReader {
+        let mut recording = TeeReader {
             from: std::mem::replace(&mut self.reader, Box::new(io::empty())),
             seen: Vec::new(),
         };
@@ -300,12 +300,12 @@ impl Content {
 }
 
 /// Reader that keeps what it has read.
-struct RecordingReader {
+struct TeeReader {
     from: Box<dyn Read + Send>,
     seen: Vec<u8>,
 }
 
-impl Read for RecordingReader {
+impl Read for TeeReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let length = self.from.read(into)?;
         self.seen.extend(into.iter().take(length));

@@ -36,10 +36,10 @@ pub enum Opener {
 impl Lock {
     /// Writes the header of a new file to `inner`. Returns a writer that encrypts the content.
     pub fn seal<W: Write>(&self, inner: W) -> Result<Sealing<W>> {
-        self.seal_with_work_factor(inner, WORK)
+        self.encrypt_with_work_factor(inner, WORK)
     }
 
-    fn seal_with_work_factor<W: Write>(&self, inner: W, work: u8) -> Result<Sealing<W>> {
+    fn encrypt_with_work_factor<W: Write>(&self, inner: W, work: u8) -> Result<Sealing<W>> {
         let encryptor = match self {
             Self::Passphrase(passphrase) => {
                 let mut recipient = age::scrypt::Recipient::new(passphrase.as_str().into());
@@ -151,7 +151,7 @@ mod tests {
     const LITTLE: u8 = 4;
 
     fn sealed(lock: &Lock, content: &[u8]) -> Vec<u8> {
-        let mut sealing = lock.seal_with_work_factor(Vec::new(), LITTLE).unwrap();
+        let mut sealing = lock.encrypt_with_work_factor(Vec::new(), LITTLE).unwrap();
         sealing.write_all(content).unwrap();
         sealing.finish().unwrap()
     }

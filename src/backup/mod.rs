@@ -13,5 +13,5 @@ mod stream;
 pub use file::{Content, Input, Output, SWARM, Subject, VOLUME};
 pub use header::{Header, Opener};
 pub use key::{Identity, Lock, Recipient};
-pub(crate) use origin::VolumeBackupOrigin;
+pub(crate) use origin::VolumeBackupMetadata;
 pub use stream::{Opening, Sealing};

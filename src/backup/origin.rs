@@ -15,7 +15,7 @@ const HEAD_BYTES_MAX: u64 = 4 << 20;
 
 /// Origin of a volume's backup.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
-pub(crate) struct VolumeBackupOrigin {
+pub(crate) struct VolumeBackupMetadata {
     #[serde(rename = "skep.volume")]
     version: u32,
     /// Name of the volume.
@@ -25,10 +25,10 @@ pub(crate) struct VolumeBackupOrigin {
     pub created: i64,
 }
 
-impl VolumeBackupOrigin {
+impl VolumeBackupMetadata {
     /// Reads the origin without consuming the content. Fails unless a node could begin to restore it.
     pub fn from_content(content: &mut Content) -> Result<Self> {
-        let refused = match content.peek(HEAD_BYTES_MAX, read_origin) {
+        let refused = match content.peek(HEAD_BYTES_MAX, read_backup_metadata) {
             Ok(Some(origin)) if origin.version <= VERSION => return Ok(origin),
             Ok(Some(_)) => {
                 "the backup was created by a newer version of Skep; upgrade Skep to restore it"
@@ -41,7 +41,7 @@ impl VolumeBackupOrigin {
     }
 }
 
-fn read_origin(archive: &mut dyn Read) -> io::Result<Option<VolumeBackupOrigin>> {
+fn read_backup_metadata(archive: &mut dyn Read) -> io::Result<Option<VolumeBackupMetadata>> {
     let mut archive = tar::Archive::new(Bounded::new(zstd::Decoder::new(archive)?));
     let first = archive.entries()?.next().transpose()?;
     let first = first.filter(|entry| entry.header().entry_type().is_pax_global_extensions());
@@ -86,7 +86,7 @@ mod tests {
         let whole = archive(EntryType::XGlobalHeader, 1);
         let mut read = content(&whole);
         assert_eq!(
-            VolumeBackupOrigin::from_content(&mut read).unwrap().name,
+            VolumeBackupMetadata::from_content(&mut read).unwrap().name,
             "data"
         );
         assert_eq!(read.piece().unwrap().unwrap(), whole);
@@ -95,7 +95,7 @@ mod tests {
             (archive(EntryType::XGlobalHeader, 2), "newer version"),
             (whole[..20].to_vec(), "incomplete"),
         ] {
-            let error = VolumeBackupOrigin::from_content(&mut content(&bytes)).unwrap_err();
+            let error = VolumeBackupMetadata::from_content(&mut content(&bytes)).unwrap_err();
             assert!(error.message.contains(reason), "{error}");
         }
     }

@@ -2,7 +2,7 @@
 
 use skep_proto::Result;
 
-use super::{CommandResult, fail_if};
+use super::{CommandResult, exit_if_failed};
 use crate::ui::Ui;
 
 /// Whether any item has failed.
@@ -26,7 +26,7 @@ impl BatchOutcome {
 
     /// Returns an error if any item failed.
     pub fn finish(self) -> CommandResult {
-        fail_if(self.failed)
+        exit_if_failed(self.failed)
     }
 }
 

@@ -26,7 +26,7 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let client = session.client().await?.with_via("dashboard");
+    let client = session.client().await?.with_interface_name("dashboard");
     // Reports a missing swarm or permission here instead of in the browser.
     client.cluster().await?;
     let here = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);

@@ -51,7 +51,7 @@ pub struct CommandError {
 pub type CommandResult = Result<(), CommandError>;
 
 /// Ends a command whose failures, if there are any, have been reported already.
-pub(crate) fn fail_if(failed: bool) -> CommandResult {
+pub(crate) fn exit_if_failed(failed: bool) -> CommandResult {
     if failed {
         Err(CommandError::already_reported(Exit::Failed))
     } else {

@@ -11,7 +11,7 @@ use skep_proto::v1::{Explanation, Problem, Refusal, Task, TaskState};
 
 use super::rows::status_reason;
 use super::values::or_if_empty;
-use super::{CommandError, CommandResult, Session, completion, fail_if, inspect};
+use super::{CommandError, CommandResult, Session, completion, exit_if_failed, inspect};
 use crate::ui::Ui;
 use crate::ui::table::{columns_with, natural};
 
@@ -64,7 +64,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let text = format_explanation(&explanation, ui.now_ns());
     args.format
         .print_formatted_or_text(ui, ExplanationOutput::from(&explanation), &text)?;
-    fail_if(reference.is_empty() && !explanation.problems.is_empty())
+    exit_if_failed(reference.is_empty() && !explanation.problems.is_empty())
 }
 
 impl From<&Explanation> for ExplanationOutput {

@@ -61,7 +61,7 @@ struct SwarmInfo {
     #[serde(flatten)]
     backups: BackupInfo,
     #[serde(flatten)]
-    level: StateLevel,
+    level: StateLevelInfo,
 }
 
 /// Scheduled backups of the swarm, if it has any.
@@ -92,14 +92,14 @@ impl BackupInfo {
 /// Level of the swarm's state; all 0 where it is unknown.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct StateLevel {
+struct StateLevelInfo {
     state_level: u32,
     newest_state_level: u32,
     /// Managers that do not know the newest level.
     held_back_by: Vec<String>,
 }
 
-impl std::fmt::Display for StateLevel {
+impl std::fmt::Display for StateLevelInfo {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.state_level)?;
         if self.state_level >= self.newest_state_level {
@@ -173,7 +173,7 @@ fn info_from_response(info: InfoResponse) -> Info {
             certificate_not_after: (info.cert_not_after_ns != 0)
                 .then(|| human::rfc3339(info.cert_not_after_ns)),
             backups: BackupInfo::from_schedule(info.backup.as_ref(), info.backup_status.as_ref()),
-            level: StateLevel {
+            level: StateLevelInfo {
                 state_level: info.level,
                 newest_state_level: info.newest_level,
                 held_back_by: info.behind,
@@ -250,7 +250,7 @@ fn write_info(text: &mut String, info: &Info) -> std::fmt::Result {
     Ok(())
 }
 
-impl StateLevel {
+impl StateLevelInfo {
     /// Returns the level of a remote swarm, from what its managers know.
     fn from_cluster(cluster: &Cluster, nodes: &[Node]) -> Self {
         let managers = || nodes.iter().filter_map(|n| Some((n, n.manager.as_ref()?)));
@@ -293,7 +293,7 @@ struct RemoteSwarmInfo {
     #[serde(flatten)]
     backups: BackupInfo,
     #[serde(flatten)]
-    level: StateLevel,
+    level: StateLevelInfo,
 }
 
 impl RemoteSwarmInfo {
@@ -320,7 +320,7 @@ impl RemoteSwarmInfo {
                 .count(),
             services,
             tasks,
-            level: StateLevel::from_cluster(cluster, nodes),
+            level: StateLevelInfo::from_cluster(cluster, nodes),
             backups: BackupInfo::from_schedule(
                 cluster.spec.as_ref().and_then(|spec| spec.backup.as_ref()),
                 cluster.backup.as_ref(),

@@ -48,7 +48,7 @@ pub(crate) use skep_compose::parse;
 use skep_proto::Error;
 use tokio::runtime::Builder;
 
-use error::fail_if;
+use error::exit_if_failed;
 pub use error::{CommandError, CommandResult, Exit};
 pub use session::{Connection, Session};
 

@@ -44,13 +44,13 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let options = Options {
         service,
         colour: ui.is_coloured(),
-        unicode: is_utf8(locale.as_deref()),
+        unicode: is_utf8_locale(locale.as_deref()),
     };
     Ok(top::run(client, options, ui).await?)
 }
 
 /// Whether a locale uses UTF-8. Assumed if none is set, because modern terminals do.
-fn is_utf8(locale: Option<&str>) -> bool {
+fn is_utf8_locale(locale: Option<&str>) -> bool {
     let Some(locale) = locale else { return true };
     let set = locale.rsplit('.').next().unwrap_or_default();
     set.to_ascii_lowercase()
@@ -60,7 +60,7 @@ fn is_utf8(locale: Option<&str>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::is_utf8;
+    use super::is_utf8_locale;
 
     #[test]
     fn locale_determines_the_character_set() {
@@ -73,7 +73,7 @@ mod tests {
             (Some("de_DE.ISO-8859-1"), false),
         ];
         for (locale, has) in cases {
-            assert_eq!(is_utf8(locale), has, "{locale:?}");
+            assert_eq!(is_utf8_locale(locale), has, "{locale:?}");
         }
     }
 }

@@ -26,7 +26,7 @@ pub fn parse_time(
     now_ns: i64,
 ) -> Result<Option<i64>, CommandError> {
     let time = text
-        .map(|text| parse::point_in_time(text, now_ns))
+        .map(|text| parse::parse_timestamp_or_duration(text, now_ns))
         .transpose();
     time.map_err(|why| CommandError::usage(Error::invalid(flag, why)))
 }

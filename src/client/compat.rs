@@ -29,7 +29,7 @@ pub mod root {
             fn inside(daemon: Routes, timeout: Duration) -> Self = Self::in_process;
             fn inside_for(behalf: Option<OnBehalfOf>, daemon: Routes, timeout: Duration) -> Self
                 = Self::in_process_for;
-            fn through(self, via: &'static str) -> Self = with_via;
+            fn through(self, via: &'static str) -> Self = with_interface_name;
         }
 
         #[deprecated = "use `call_with_timeout`"]

@@ -94,7 +94,10 @@ impl Endpoint {
             .connect_with_connector_lazy(connector);
         Self {
             server: Server::Local(path.to_owned()),
-            transport: super::foreign_socket::detect_foreign_server(from_channel(channel), path),
+            transport: super::foreign_socket::with_wrong_server_detection(
+                from_channel(channel),
+                path,
+            ),
         }
     }
 

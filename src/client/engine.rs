@@ -6,7 +6,7 @@ use std::time::Duration;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response};
-use skep_proto::engine_socket::real_engine_socket;
+use skep_proto::engine_socket::resolve_engine_socket;
 use skep_proto::http1::send_request;
 use skep_proto::{Error, Result};
 use tokio::net::UnixStream;
@@ -50,7 +50,7 @@ impl Engine {
     }
 
     async fn open_connection(&self) -> Result<UnixStream> {
-        UnixStream::connect(real_engine_socket(&self.socket))
+        UnixStream::connect(resolve_engine_socket(&self.socket))
             .await
             .map_err(|error| {
                 Error::unavailable(format!(

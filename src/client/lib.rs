@@ -79,7 +79,7 @@ pub use follow::{Changes, Follower, Part, Scope, Tasks, managers};
 pub use hold::{CopyHooks, Holds, VolumeCopyGuard};
 pub use reach::{ContainerMessage, ContainerReceiver, ContainerSender, ContainerStream};
 pub use transport::Transport;
-pub use volumes::Inventory;
+pub use volumes::VolumeInventory;
 pub use volumes::{HeldVolume, Volumes, split as split_volume};
 
 /// Initial retry delay; doubles with each attempt.
@@ -87,7 +87,7 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(25);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(400);
 
 /// Returns the name of the service that was written; empty if it was another object.
-pub fn written_service_name(response: &WriteResponse) -> &str {
+pub fn service_name_from_response(response: &WriteResponse) -> &str {
     match response.object.as_ref().and_then(|o| o.object.as_ref()) {
         Some(object::Object::Service(service)) => service.name(),
         _ => "",
@@ -148,7 +148,7 @@ impl Client {
 
     /// Names the interface that the user works with, for the audit log.
     #[must_use]
-    pub fn with_via(mut self, via: &'static str) -> Self {
+    pub fn with_interface_name(mut self, via: &'static str) -> Self {
         for endpoint in &mut self.endpoints {
             endpoint.transport = transport::with_audit_interface(endpoint.transport.clone(), via);
         }

@@ -1,6 +1,6 @@
 //! Asks whether the caller may do something, without doing it, and how much of its quotas a stack uses.
 
-use skep_proto::grants::{Owned, Quota, grant_name};
+use skep_proto::grants::{Quota, StackOwned, grant_name};
 use skep_proto::names::{KUBE_DEFAULT_SPACE, STACK_LABEL};
 use skep_proto::v1::check_rights_request::Deed;
 use skep_proto::v1::reach::What;

@@ -86,13 +86,13 @@ impl Volumes {
 
 /// Volumes of several nodes, including the recorded copies on nodes that did not answer.
 #[derive(Debug, Clone, Default)]
-pub struct Inventory {
+pub struct VolumeInventory {
     pub volumes: Volumes,
     /// Why nodes did not answer, by id, since a removed node may share its hostname with a new one.
     errors: BTreeMap<String, String>,
 }
 
-impl Inventory {
+impl VolumeInventory {
     /// Returns why the node of a copy did not answer; `None` if it did.
     pub fn unreachable_reason(&self, held: &HeldVolume) -> Option<&str> {
         self.errors.get(&held.node_id).map(String::as_str)
@@ -140,7 +140,7 @@ impl Client {
     }
 
     /// Lists the volumes of all nodes, and which of them cannot be reached.
-    pub async fn volume_inventory(&self, request: VolumesRequest) -> Result<Inventory> {
+    pub async fn volume_inventory(&self, request: VolumesRequest) -> Result<VolumeInventory> {
         let limit = if request.sizes {
             SIZES_TIMEOUT
         } else {
@@ -179,7 +179,7 @@ impl Client {
         all.silent.sort();
         let key = |held: &HeldVolume| (held.volume.name.clone(), held.node.clone());
         all.held.sort_by_cached_key(key);
-        Ok(Inventory {
+        Ok(VolumeInventory {
             volumes: all,
             errors,
         })
@@ -210,7 +210,7 @@ impl Client {
     }
 
     /// Lists all copies that `NAME` or `NODE/NAME` may refer to.
-    pub async fn volume_copies(&self, reference: &str, sizes: bool) -> Result<Inventory> {
+    pub async fn volume_copies(&self, reference: &str, sizes: bool) -> Result<VolumeInventory> {
         let (node, name) = split(reference);
         if name.is_empty() || node == Some("") {
             return Err(Error::invalid(

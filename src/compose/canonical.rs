@@ -7,7 +7,7 @@ use skep_proto::suggest;
 
 use super::schema::Shape;
 use super::tree::{Map, MergeMode, Node, SourceLocation, Value, error_at, join_path};
-use crate::parse::shell_words;
+use crate::parse::split_shell_words;
 
 /// Position of a value in the tree, with the context for resolving paths in it.
 #[derive(Debug, Clone)]
@@ -244,7 +244,7 @@ fn normalize_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
 
 fn normalize_command(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     if let Some(line) = node.scalar() {
-        let words = shell_words(line).map_err(|e| place.error(&node.at, e))?;
+        let words = split_shell_words(line).map_err(|e| place.error(&node.at, e))?;
         let words = words.into_iter().map(|word| Node::text(word, &node.at));
         return Ok(Node::new(Value::Seq(words.collect()), &node.at));
     }

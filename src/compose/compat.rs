@@ -101,6 +101,6 @@ pub mod root {
 pub mod text {
     skep_proto::renamed! {
         fn odd_blank(text: &str, line: u64) -> Option<String>
-            = crate::text::describe_odd_whitespace;
+            = crate::text::describe_non_ascii_whitespace;
     }
 }

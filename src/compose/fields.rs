@@ -41,16 +41,16 @@ macro_rules! fields {
 
 fields! {
     /// Container hostname
-    hostname: Text(verbatim), flag("hostname", "NAME", Container), key("hostname"),
+    hostname: Text(parse_any_string), flag("hostname", "NAME", Container), key("hostname"),
         json("Hostname", Docker), label("Hostname"), kube("hostname");
     /// Container domain name, which completes the hostname
-    domainname: Text(domain_name), flag("domainname", "NAME", Container), key("domainname"),
+    domainname: Text(parse_domain_name), flag("domainname", "NAME", Container), key("domainname"),
         json("Domainname", Skep), label("Domainname");
     /// Username or UID, with group or GID after a colon
-    user: Text(verbatim), flag("user", "USER[:GROUP]", Container, 'u'), key("user"),
+    user: Text(parse_any_string), flag("user", "USER[:GROUP]", Container, 'u'), key("user"),
         json("User", Docker), label("User"), kube("securityContext.runAsUser");
     /// Working directory in the container
-    dir: Text(verbatim), flag("workdir", "DIR", Container, 'w'), key("working_dir"),
+    dir: Text(parse_any_string), flag("workdir", "DIR", Container, 'w'), key("working_dir"),
         json("Dir", Docker), label("Dir"), kube("workingDir");
     /// Allocate a pseudo-TTY
     tty: Bool, flag("tty", "BOOL", Container, 't'), key("tty"),
@@ -65,7 +65,7 @@ fields! {
     /// Run an init process that forwards signals and reaps processes
     init: Bool, flag("init", "BOOL", Container), key("init"), json("Init", Docker), label("Init");
     /// Signal to stop the container
-    stop_signal: Text(verbatim), flag("stop-signal", "SIGNAL", Container), key("stop_signal"),
+    stop_signal: Text(parse_any_string), flag("stop-signal", "SIGNAL", Container), key("stop_signal"),
         json("StopSignal", Docker), label("Stop Signal"), kube("lifecycle.stopSignal");
     /// Time to wait before force killing the container [default: 10s]
     stop_grace_period_ns: Duration, flag("stop-grace-period", "DURATION", Container),
@@ -85,7 +85,7 @@ fields! {
     shm_size_bytes: Size, flag("shm-size", "BYTES", Host), key("shm_size"),
         json("ShmSize", Skep), label("Shm Size"), kube("emptyDir.sizeLimit");
     /// Container isolation mode; on Linux there is only default
-    isolation: Text(verbatim), flag("isolation", "WORD", Host), key("isolation"),
+    isolation: Text(parse_any_string), flag("isolation", "WORD", Host), key("isolation"),
         json("Isolation", Docker);
 }
 
@@ -223,15 +223,15 @@ fn value_if_set<T: Clone + Default + PartialEq + Into<Value>>(value: &T) -> Opti
 }
 
 /// Accepts any text; the managers validate it.
-fn verbatim(text: &str) -> Parsed<String> {
+fn parse_any_string(text: &str) -> Parsed<String> {
     Ok(text.to_owned())
 }
 
 /// Accepts a domain name within the kernel's limit of 64 bytes, or nothing.
-fn domain_name(text: &str) -> Parsed<String> {
+fn parse_domain_name(text: &str) -> Parsed<String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if text.len() > 64 || !text.chars().all(is_allowed) {
         return Err("expected a domain name of at most 64 characters, such as example.com".into());
     }
-    verbatim(text)
+    parse_any_string(text)
 }

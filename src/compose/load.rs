@@ -81,7 +81,7 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<ComposeProject> {
         Error::invalid("--compose-file", "no compose file was given").hint("-c compose.yaml")
     })?;
     let here = files.folder();
-    let folder = parent_folder(&here, first);
+    let folder = parent_dir(&here, first);
     let loader = Loader {
         files,
         unfilled: options.unfilled,
@@ -128,7 +128,7 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<ComposeProject> {
 }
 
 /// Returns a file's folder; for the standard input, the working directory.
-fn parent_folder(here: &Path, file: &Path) -> PathBuf {
+fn parent_dir(here: &Path, file: &Path) -> PathBuf {
     if file.as_os_str() == "-" {
         return here.to_owned();
     }

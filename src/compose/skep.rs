@@ -188,14 +188,17 @@ fn read_scaling(view: &View<'_>) -> Result<Option<Scaling>> {
         return Ok(None);
     }
     let peaks = view.get("peak").items();
-    let peaks = peaks.filter_map(|peak| peak.parse_with(parse::scheduled_peak).transpose());
+    let peaks =
+        peaks.filter_map(|peak| peak.parse_with(parse::parse_scheduled_minimum).transpose());
     Ok(Some(Scaling {
         min: view.get("min").parse_number()?.unwrap_or(1),
         max: view.get("max").parse_number()?.unwrap_or_default(),
         cpu_percent: view.get("cpu").parse_or_default(parse::percent)?,
         memory_percent: view.get("memory").parse_or_default(parse::percent)?,
         connections: view.get("connections").parse_number()?.unwrap_or_default(),
-        prometheus: view.get("prometheus").parse_with(parse::prometheus_query)?,
+        prometheus: view
+            .get("prometheus")
+            .parse_with(parse::parse_prometheus_query)?,
         peaks: peaks.collect::<Result<_>>()?,
         window_ns: view.get("window").parse_with(parse::duration)?,
         idle_ns: view.get("idle").parse_with(parse::duration)?,

@@ -37,7 +37,7 @@ pub fn decode(data: Vec<u8>) -> Result<String, String> {
 
 /// Describes a non-ASCII space that parsers do not accept as whitespace. Searches the line where
 /// the parser stopped (counted from 1) and the one before.
-pub fn describe_odd_whitespace(text: &str, line: u64) -> Option<String> {
+pub fn describe_non_ascii_whitespace(text: &str, line: u64) -> Option<String> {
     let line = usize::try_from(line).ok().filter(|line| *line > 0)?;
     let is_odd = |c: &char| c.is_whitespace() && !c.is_ascii() || *c == '\u{200b}';
     let lines = text.lines().take(line).skip(line.saturating_sub(2));
@@ -97,14 +97,14 @@ mod tests {
         let text = "a: 1\nb:\u{a0}2\nc: 3\nd: 4\n";
         for line in [2, 3] {
             assert!(
-                describe_odd_whitespace(text, line)
+                describe_non_ascii_whitespace(text, line)
                     .unwrap()
                     .contains("U+00A0"),
                 "{line}"
             );
         }
         for line in [0, 1, 4, 9] {
-            assert_eq!(describe_odd_whitespace(text, line), None, "{line}");
+            assert_eq!(describe_non_ascii_whitespace(text, line), None, "{line}");
         }
     }
 

@@ -31,7 +31,7 @@ pub fn parse(file: &str, text: &str) -> Result<Vec<Node>> {
             file: file.clone(),
             line,
         };
-        let hint = text::describe_odd_whitespace(text, line);
+        let hint = text::describe_non_ascii_whitespace(text, line);
         error_at(&at, "", error).hint(hint.unwrap_or_default())
     })?;
     let source = SourceFile { file, text };

@@ -88,7 +88,7 @@ impl ActiveNode {
                 && matches!(host.data.read_node(), Ok(Some(saved)) if saved.raft_member);
             match open_manager(&host, &node, raft_id, &credentials, force_new_cluster).await {
                 Ok(started) => manager = Some(started),
-                Err(error) if resumes && Manager::lacks_space(&host.data.raft_path()) => {
+                Err(error) if resumes && Manager::is_disk_unwritable(&host.data.raft_path()) => {
                     tracing::error!(
                         %error,
                         "this node's manager cannot start yet; its tasks keep running"
@@ -121,7 +121,7 @@ impl ActiveNode {
             host.settings.hostname.clone(),
             host.settings.engine_socket.display().to_string(),
             credentials.clone(),
-            with_own_addr(
+            add_own_addr(
                 node.managers.clone(),
                 is_manager.then(|| node.advertise_addr.clone()),
             ),
@@ -156,7 +156,7 @@ impl ActiveNode {
                 listed: worker.managers(),
                 given,
             },
-            renewal::local_issuer(&manager),
+            renewal::local_certificate_issuer(&manager),
             token.clone(),
         );
         let notices = worker.notices();
@@ -302,7 +302,7 @@ impl ActiveNode {
     pub async fn stop(&self) {
         self.token.cancel();
         let manager = async {
-            if let Some(manager) = self.retire_manager().await {
+            if let Some(manager) = self.take_manager_permanently().await {
                 manager.hand_over(Instant::now() + HAND_OVER_TIMEOUT).await;
                 manager.stop().await;
             }
@@ -332,7 +332,7 @@ impl ActiveNode {
         self.token.cancel();
         // Ends the tasks first, because the session that reports their end needs a manager.
         self.remove_all_tasks().await;
-        if let Some(manager) = self.retire_manager().await {
+        if let Some(manager) = self.take_manager_permanently().await {
             manager.stop().await;
         }
         Ok(())
@@ -352,7 +352,7 @@ impl ActiveNode {
     }
 
     /// Takes the manager for good; a failed one is not started again.
-    async fn retire_manager(&self) -> Option<Arc<Manager>> {
+    async fn take_manager_permanently(&self) -> Option<Arc<Manager>> {
         self.token.cancel();
         let _restarting = self.restarting.lock().await;
         self.take_manager()
@@ -463,7 +463,7 @@ async fn handle_leader_notices(active: Arc<ActiveNode>, mut notices: mpsc::Recei
                     "{what}; run skep swarm leave --force before joining again"
                 ));
                 active.remove_all_tasks().await;
-                if let Some(manager) = active.retire_manager().await {
+                if let Some(manager) = active.take_manager_permanently().await {
                     manager.stop().await;
                 }
                 return;
@@ -478,7 +478,7 @@ fn registry_config_path() -> PathBuf {
         .unwrap_or_else(|| Path::new("/root").join(".docker/config.json"))
 }
 
-fn with_own_addr(mut managers: Vec<String>, own: Option<String>) -> Vec<String> {
+fn add_own_addr(mut managers: Vec<String>, own: Option<String>) -> Vec<String> {
     if let Some(own) = own
         && !managers.contains(&own)
     {

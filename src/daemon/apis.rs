@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use skep_client::Client;
 use skep_client::engine::Engine;
-use skep_docker::{OtherApi, Router, Stream};
+use skep_docker::{Router, SecondaryApi, Stream};
 use skep_kube::api as kube;
 use skep_proto::transport::OnBehalfOf;
 use tonic::service::Routes;
@@ -31,7 +31,7 @@ struct KubeApi {
     daemon: Routes,
 }
 
-impl OtherApi for KubeApi {
+impl SecondaryApi for KubeApi {
     fn handles(&self, path: &str, user_agent: &[u8]) -> bool {
         kube::is_kube_request(path, user_agent)
     }

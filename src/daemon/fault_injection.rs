@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use skep_manager::drill::Isolate;
+use skep_manager::drill::HostIsolator;
 use skep_manager::manager::{EndMode, Manager};
 use skep_proto::{Error, Result};
 use tokio::io::AsyncWriteExt;
@@ -34,7 +34,7 @@ pub fn register_drill_handlers(
     stop: mpsc::Sender<()>,
     port: u16,
 ) {
-    manager.isolate_with(Arc::new(PacketFilter { port }));
+    manager.set_host_isolator(Arc::new(PacketFilter { port }));
     tokio::spawn(serve_drill_requests(ends, stop, port));
 }
 
@@ -42,7 +42,7 @@ struct PacketFilter {
     port: u16,
 }
 
-impl Isolate for PacketFilter {
+impl HostIsolator for PacketFilter {
     fn isolate(&self, host: IpAddr, duration: Duration) -> BoxFuture<'_, Result<()>> {
         tracing::warn!(%host, ?duration, "a drill is disconnecting a host from this manager");
         Box::pin(async move { run_nft(&host_isolation_script(self.port, host, duration)).await })

@@ -44,7 +44,7 @@ pub(super) async fn wait_for_removal(
 }
 
 /// Returns the function with which this host's manager, if there is one, renews its own certificate.
-pub(super) fn local_issuer(manager: &Arc<Mutex<Option<Arc<Manager>>>>) -> Own {
+pub(super) fn local_certificate_issuer(manager: &Arc<Mutex<Option<Arc<Manager>>>>) -> Own {
     let manager = manager.clone();
     Arc::new(move |csr_pem, asked_for| {
         let manager = manager.lock();

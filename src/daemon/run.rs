@@ -87,7 +87,7 @@ pub async fn run(args: Args) -> Result<()> {
     tokio::spawn(skep_worker::check_host(
         settings.engine_socket.to_string_lossy().into_owned(),
     ));
-    tokio::spawn(trim::release_unused_code(shutdown.clone()));
+    tokio::spawn(trim::release_unused_code_pages(shutdown.clone()));
     host.resume().await;
 
     let mut terminate = register_signal(SignalKind::terminate())?;

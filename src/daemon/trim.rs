@@ -29,7 +29,7 @@ pub fn disable_huge_pages() {
 /// Drops the program's code and constants from resident memory, again and again. The kernel maps 64
 /// KiB around each page that is used, so with time most of the code counts as resident. The part that
 /// is still needed comes back from the page cache.
-pub async fn release_unused_code(shutdown: CancellationToken) {
+pub async fn release_unused_code_pages(shutdown: CancellationToken) {
     let mut after = AFTER;
     while shutdown
         .run_until_cancelled(tokio::time::sleep(after))
@@ -38,7 +38,7 @@ pub async fn release_unused_code(shutdown: CancellationToken) {
     {
         after = EVERY;
         let maps = tokio::fs::read_to_string("/proc/self/maps").await;
-        let code = release_unused_code as fn(_) -> _ as usize;
+        let code = release_unused_code_pages as fn(_) -> _ as usize;
         for range in maps.iter().flat_map(|maps| read_only_mappings(maps, code)) {
             if let Err(error) = release_pages(&range) {
                 tracing::debug!(%error, "cannot release unused code pages from memory");

@@ -48,7 +48,7 @@ pub(super) enum RequestedChange {
     },
 }
 
-async fn to_write_verb(client: &Client, change: RequestedChange) -> Result<Verb> {
+async fn build_write_request(client: &Client, change: RequestedChange) -> Result<Verb> {
     use steer_update::Action;
     let steer = |service, action: Action| {
         Verb::SteerUpdate(SteerUpdate {
@@ -96,7 +96,7 @@ async fn to_write_verb(client: &Client, change: RequestedChange) -> Result<Verb>
 
 /// Names the fields in warnings by their flags.
 fn translate_warnings(warnings: &[String]) -> Vec<String> {
-    let terms = skep_client::terms::Terms::from_args([]);
+    let terms = skep_client::terms::Terminology::from_args([]);
     warnings
         .iter()
         .map(|w| terms.translate_warning("", w))
@@ -105,14 +105,14 @@ fn translate_warnings(warnings: &[String]) -> Vec<String> {
 
 /// Applies a change.
 pub(super) async fn apply_change(client: &Client, change: RequestedChange) -> Result<Value> {
-    let verb = to_write_verb(client, change).await?;
+    let verb = build_write_request(client, change).await?;
     let response = client.write(verb).await?;
     Ok(json!({ "warnings": translate_warnings(&response.warnings) }))
 }
 
 /// Returns the dry run of a change.
 pub(super) async fn plan_change(client: &Client, change: RequestedChange) -> Result<Value> {
-    let verb = to_write_verb(client, change).await?;
+    let verb = build_write_request(client, change).await?;
     Ok(plan_json(&client.plan(verb).await?))
 }
 
@@ -190,7 +190,7 @@ fn explanation_view(explanation: &Explanation) -> ExplanationView<'_> {
     let verdicts = groups.map(|(verdict, tasks)| PendingTasks {
         tasks,
         summary: &verdict.summary,
-        refusals: refusals_json(verdict),
+        refusals: node_rejections_json(verdict),
     });
     ExplanationView {
         headline: &explanation.headline,
@@ -199,7 +199,7 @@ fn explanation_view(explanation: &Explanation) -> ExplanationView<'_> {
     }
 }
 
-fn refusals_json(verdict: &Verdict) -> Vec<Value> {
+fn node_rejections_json(verdict: &Verdict) -> Vec<Value> {
     let refusals = verdict.refusals.iter().map(|refusal| {
         json!({
             "nodes": refusal.nodes,

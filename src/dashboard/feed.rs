@@ -25,7 +25,7 @@ pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
     let mut seen_ns = i64::try_from(since.as_nanosecond()).unwrap_or(0);
     loop {
         board.wait_for_viewer().await;
-        match follow_swarm(&client, &board, &mut seen_ns).await {
+        match watch_swarm(&client, &board, &mut seen_ns).await {
             Ok(()) => board.mark_stale(),
             Err(error) => {
                 tracing::debug!(%error, "cannot watch the swarm; retrying");
@@ -37,7 +37,7 @@ pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
 }
 
 /// Follows the swarm until an error, or until there are no viewers.
-async fn follow_swarm(client: &Client, board: &ViewerHub, seen_ns: &mut i64) -> Result<()> {
+async fn watch_swarm(client: &Client, board: &ViewerHub, seen_ns: &mut i64) -> Result<()> {
     let mut follower = Follower::start(client, seen_ns).await?;
     let cluster = client.cluster().await?;
     publish_changes(board, &follower.read(client).await?);

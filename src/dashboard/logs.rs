@@ -36,7 +36,7 @@ struct LogEntry<'a> {
 }
 
 /// Streams log lines until the viewer leaves.
-pub(super) async fn follow(
+pub(super) async fn stream_logs(
     client: &Arc<Client>,
     wanted: LogQuery,
 ) -> Result<impl Stream<Item = Bytes> + Send + use<>> {

@@ -219,9 +219,9 @@ impl ServerState {
             "do" => {
                 response::json_response(&calls::apply_change(client, read_json(body).await?).await?)
             }
-            "logs" => {
-                response::json_lines_response(logs::follow(client, read_json(body).await?).await?)
-            }
+            "logs" => response::json_lines_response(
+                logs::stream_logs(client, read_json(body).await?).await?,
+            ),
             "shell" => response::json_lines_response(
                 self.shells.open(client, read_json(body).await?).await?,
             ),

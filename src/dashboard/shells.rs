@@ -110,7 +110,7 @@ impl ShellRegistry {
                 return Some((response::encode_json_line(&first), (None, shell)));
             }
             let mut shell = shell?;
-            let (part, is_over) = to_page_message(shell.from.next().await);
+            let (part, is_over) = to_browser_message(shell.from.next().await);
             let rest = if is_over { None } else { Some(shell) };
             Some((response::encode_json_line(&part), (None, rest)))
         }))
@@ -131,7 +131,7 @@ impl ShellRegistry {
 }
 
 /// Returns a message for the page, and whether it is the last one.
-fn to_page_message(heard: Result<ContainerMessage>) -> (Value, bool) {
+fn to_browser_message(heard: Result<ContainerMessage>) -> (Value, bool) {
     match heard {
         Ok(ContainerMessage::Data(data)) => {
             (json!({ "data": BASE64_STANDARD.encode(&data.data) }), false)
@@ -154,11 +154,11 @@ mod tests {
             data: vec![0, 255, 27].into(),
         };
         assert_eq!(
-            to_page_message(Ok(ContainerMessage::Data(data))),
+            to_browser_message(Ok(ContainerMessage::Data(data))),
             (json!({"data": "AP8b"}), false)
         );
         assert_eq!(
-            to_page_message(Ok(ContainerMessage::End(3))),
+            to_browser_message(Ok(ContainerMessage::End(3))),
             (json!({"exit": 3}), true)
         );
     }

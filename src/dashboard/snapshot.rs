@@ -11,7 +11,7 @@ use skep_client::Scope;
 const EVENTS_MAX: usize = 256;
 
 /// Objects of one kind by id, as JSON.
-type Table = BTreeMap<String, String>;
+type JsonObjectsById = BTreeMap<String, String>;
 
 /// Kind of object that the dashboard shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,7 +37,7 @@ impl Kind {
 /// All objects that viewers know.
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {
-    tables: BTreeMap<Kind, Table>,
+    tables: BTreeMap<Kind, JsonObjectsById>,
     /// Ids of each service's tasks, sorted.
     of_service: BTreeMap<String, Vec<String>>,
     problems: String,
@@ -87,14 +87,14 @@ impl Delta {
         format!("{{{}}}", fields.join(","))
     }
 
-    fn record_change(&mut self, table: &mut Table, kind: Kind, id: &str, object: String) {
+    fn record_change(&mut self, table: &mut JsonObjectsById, kind: Kind, id: &str, object: String) {
         if table.get(id) != Some(&object) {
             self.changed.entry(kind).or_default().push(object.clone());
             table.insert(id.to_owned(), object);
         }
     }
 
-    fn record_removal(&mut self, table: &mut Table, kind: Kind, id: String) {
+    fn record_removal(&mut self, table: &mut JsonObjectsById, kind: Kind, id: String) {
         if table.remove(&id).is_some() {
             self.gone.entry(kind).or_default().push(id);
         }
@@ -174,7 +174,8 @@ impl Snapshot {
 
     /// Returns the complete state as a delta, for a new viewer.
     pub fn to_full_delta(&self) -> Delta {
-        let all = |(kind, table): (&Kind, &Table)| (*kind, table.values().cloned().collect());
+        let all =
+            |(kind, table): (&Kind, &JsonObjectsById)| (*kind, table.values().cloned().collect());
         Delta {
             changed: self.tables.iter().map(all).collect(),
             problems: Some(match self.problems.as_str() {

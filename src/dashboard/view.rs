@@ -100,8 +100,8 @@ pub(super) struct Service<'a> {
     stopped: bool,
     ports: Vec<Port>,
     networks: Vec<&'a str>,
-    limits: Limits,
-    update: Option<Update<'a>>,
+    limits: ResourceLimits,
+    update: Option<UpdateStatusView<'a>>,
     version: u64,
     updated: i64,
     /// Whether the service has a previous spec to roll back to.
@@ -119,13 +119,13 @@ struct Port {
 }
 
 #[derive(Debug, Default, Serialize)]
-struct Limits {
+struct ResourceLimits {
     cpus: f64,
     memory: i64,
 }
 
 #[derive(Debug, Serialize)]
-struct Update<'a> {
+struct UpdateStatusView<'a> {
     state: &'static str,
     done: u64,
     slots: u64,
@@ -140,7 +140,7 @@ impl<'a> From<&'a v1::Service> for Service<'a> {
         let task = spec.and_then(|s| s.task.as_ref());
         let limits = task
             .and_then(|t| t.resources.as_ref()?.limits.as_ref())
-            .map(|l| Limits {
+            .map(|l| ResourceLimits {
                 cpus: nano_to_cpus(l.nano_cpus),
                 memory: l.memory_bytes,
             });
@@ -169,14 +169,17 @@ impl<'a> From<&'a v1::Service> for Service<'a> {
                 .map(|n| n.network.as_str())
                 .collect(),
             limits: limits.unwrap_or_default(),
-            update: service.update_status.as_ref().map(|status| Update {
-                state: status.state().word(),
-                done: status.done,
-                slots: status.slots,
-                failures: status.failures,
-                since: status.started_at_ns / MS,
-                message: &status.message,
-            }),
+            update: service
+                .update_status
+                .as_ref()
+                .map(|status| UpdateStatusView {
+                    state: status.state().word(),
+                    done: status.done,
+                    slots: status.slots,
+                    failures: status.failures,
+                    since: status.started_at_ns / MS,
+                    message: &status.message,
+                }),
             version: service.meta().version,
             updated: service.meta().updated_at_ns / MS,
             previous: service.previous_spec.is_some(),

@@ -167,7 +167,7 @@ impl ViewerHub {
             messages,
         };
         stream::unfold(viewer, |mut viewer| async move {
-            let message = viewer.next().await?;
+            let message = viewer.next_message().await?;
             Some((message, viewer))
         })
     }
@@ -191,7 +191,7 @@ impl Drop for Viewer {
 }
 
 impl Viewer {
-    async fn next(&mut self) -> Option<Bytes> {
+    async fn next_message(&mut self) -> Option<Bytes> {
         loop {
             if let Some(message) = self.ready.pop() {
                 return Some(message);

@@ -24,7 +24,7 @@ use super::relay::relay;
 use super::response::finalise_response;
 use super::router::{MatchedRoute, Router};
 use super::routes::ReplyMode;
-use super::wire::{PIECE_TIMEOUT, WireResponse, with_timeout};
+use super::wire::{PIECE_TIMEOUT, SerializedResponse, with_timeout};
 
 /// Maximum concurrent connections; more wait to be accepted.
 const CONNECTIONS_MAX: usize = 4_096;
@@ -48,7 +48,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// Another API that shares the listeners and the authentication of this one.
-pub trait OtherApi: Send + Sync {
+pub trait SecondaryApi: Send + Sync {
     /// Whether a request with this path and user agent is for that API.
     fn handles(&self, path: &str, user_agent: &[u8]) -> bool;
 
@@ -107,7 +107,7 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
             Ok(Ok(ReadHeadOutcome::Malformed)) => return stream.write_all(BAD_REQUEST).await,
             Ok(Err(error)) => return Err(error),
         };
-        if let Some(api) = router.other_api_for_request(head.path(), head.user_agent()) {
+        if let Some(api) = router.secondary_api_for_request(head.path(), head.user_agent()) {
             let stream = Box::new(prepend_buffered(stream, bytes));
             let served = api.serve(stream, router.caller_identity(), router.engine().clone());
             return tokio::select! {
@@ -118,7 +118,7 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
         let Some(matched) = MatchedRoute::find(head.method(), head.path()) else {
             break head;
         };
-        match head.plain_body_length() {
+        match head.simple_body_length() {
             Some(length)
                 if length <= PLAIN_BYTES_MAX && matched.reply_mode() != ReplyMode::Streamed =>
             {
@@ -128,7 +128,7 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
                     Ok(_) => router.respond_buffered(&matched, &head, body).await,
                     Err(error) => {
                         let response = finalise_response(Err(error.clone().into()));
-                        WireResponse::new(response, head.method()).await
+                        SerializedResponse::new(response, head.method()).await
                     }
                 };
                 response.write(&mut stream).await?;

@@ -1,7 +1,7 @@
 //! Errors in Docker's format: its status codes, and the messages that clients and scripts match.
 
 use hyper::StatusCode;
-use skep_client::terms::Terms;
+use skep_client::terms::Terminology;
 use skep_proto::v1::SwarmState;
 use skep_proto::{Code, Error};
 
@@ -85,7 +85,7 @@ impl From<ConversionError> for ApiError {
 impl From<Error> for ApiError {
     /// Uses Swarm's message where it has one, else Skep's own with its hint.
     fn from(error: Error) -> Self {
-        let error = match Terms::Docker.translate_error(&error) {
+        let error = match Terminology::Docker.translate_error(&error) {
             // One request of `docker stack deploy` follows another, so the service is named.
             Some(mut error) if error.object.starts_with("service ") => {
                 error.field = format!("{}: {}", error.object, error.field);

@@ -108,7 +108,7 @@ pub(super) fn percent_encode(text: &str) -> String {
 /// Replaces ids of the engine's predefined networks in a service spec by their names, because only
 /// this engine knows the ids. Sends one request for all, because only the managers limit how many
 /// networks a service has.
-pub(super) async fn name_predefined_networks(
+pub(super) async fn resolve_predefined_network_names(
     engine: &Engine,
     spec: &mut ServiceSpec,
 ) -> Result<(), ApiError> {
@@ -167,7 +167,7 @@ pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
         let services = call.client().services(Vec::new()).await?;
         let tasks = call.client().tasks(Vec::new()).await?;
         let nodes = call.client().nodes(Vec::new()).await?;
-        shown = shown.with_members(&services, &tasks, &nodes);
+        shown = shown.with_services_and_peers(&services, &tasks, &nodes);
     }
     let mut shown = to_json(&shown)?;
     if let Some(containers) = local_containers(call, network.id()).await?
@@ -266,7 +266,7 @@ pub(super) async fn prune(call: &ApiCall<'_>) -> ApiResult {
 /// Converts Docker's time formats in `until` filters to the managers' format.
 fn convert_until_filters(filters: Vec<FilterTerm>) -> Result<Vec<FilterTerm>, ApiError> {
     let filters = filters.into_iter().map(|term| match term.key.as_str() {
-        "until" => parse::until_filter(&term.value)
+        "until" => parse::parse_until_filter(&term.value)
             .map(|value| FilterTerm { value, ..term })
             .map_err(ApiError::bad_request),
         _ => Ok(term),
@@ -313,10 +313,13 @@ mod tests {
             }),
             ..ServiceSpec::default()
         };
-        name_predefined_networks(&Engine::from_socket(&socket), &mut spec)
+        resolve_predefined_network_names(&Engine::from_socket(&socket), &mut spec)
             .await
             .unwrap();
-        let names: Vec<&str> = network_attachments(&spec)
+        let names: Vec<&str> = spec
+            .task
+            .iter()
+            .flat_map(|task| &task.networks)
             .map(|on| on.network.as_str())
             .collect();
         assert_eq!(names, ["back", "host", &id("b"), &id("c"), "host"]);

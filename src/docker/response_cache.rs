@@ -13,7 +13,7 @@ use skep_proto::v1::StateMark;
 use skep_proto::{Error, Result};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use super::wire::WireResponse;
+use super::wire::SerializedResponse;
 
 /// Maximum size of the cache, bytes; when it is full, all entries are evicted.
 const BYTES_MAX: usize = 8 << 20;
@@ -25,13 +25,13 @@ const ASKING_MAX: usize = 4_096;
 const GATHER: Duration = Duration::from_millis(1);
 
 /// Channel on which a read receives the marker of the newest state.
-type StateMarkSender = oneshot::Sender<Result<StateMark>>;
+type StateVersionSender = oneshot::Sender<Result<StateMark>>;
 
 /// Cache of responses by request target.
 #[derive(Debug)]
 pub(super) struct ResponseCache {
     shared: Arc<CacheState>,
-    requests: mpsc::Sender<StateMarkSender>,
+    requests: mpsc::Sender<StateVersionSender>,
 }
 
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ struct CacheState {
 struct CacheEntries {
     /// Responses by request target, with the newest state marker that was known before each was
     /// made.
-    by_target: HashMap<String, (Option<StateMark>, WireResponse)>,
+    by_target: HashMap<String, (Option<StateMark>, SerializedResponse)>,
     bytes: usize,
     newest: Option<StateMark>,
 }
@@ -76,14 +76,14 @@ impl ResponseCache {
     pub async fn get_or_compute(
         &self,
         target: &str,
-        new: impl Future<Output = WireResponse>,
-    ) -> Result<WireResponse> {
+        new: impl Future<Output = SerializedResponse>,
+    ) -> Result<SerializedResponse> {
         let (cached, mut mark) = {
             let entries = self.shared.entries.lock();
             (entries.by_target.get(target).cloned(), entries.newest)
         };
         if let Some((from, response)) = cached {
-            mark = Some(self.latest_state_mark().await?);
+            mark = Some(self.latest_state_version().await?);
             if mark == from {
                 return Ok(response);
             }
@@ -99,7 +99,7 @@ impl ResponseCache {
         Ok(response)
     }
 
-    async fn latest_state_mark(&self) -> Result<StateMark> {
+    async fn latest_state_version(&self) -> Result<StateMark> {
         let stopped = || Error::unavailable("this daemon is stopping");
         let (sender, receiver) = oneshot::channel();
         self.requests.send(sender).await.map_err(|_| stopped())?;
@@ -109,7 +109,12 @@ impl ResponseCache {
 
 impl CacheEntries {
     /// Stores a response; returns whether it is the only entry.
-    fn insert(&mut self, target: &str, mark: Option<StateMark>, response: &WireResponse) -> bool {
+    fn insert(
+        &mut self,
+        target: &str,
+        mark: Option<StateMark>,
+        response: &SerializedResponse,
+    ) -> bool {
         if let Some((_, old)) = self.by_target.remove(target) {
             self.bytes -= target.len() + old.size_bytes();
         }
@@ -138,7 +143,7 @@ async fn run_quorum_checks<F, M>(
     shared: Arc<CacheState>,
     idle: Duration,
     mut newest: M,
-    mut received: mpsc::Receiver<StateMarkSender>,
+    mut received: mpsc::Receiver<StateVersionSender>,
 ) where
     F: Future<Output = Result<StateMark>>,
     M: FnMut() -> F,
@@ -172,8 +177,8 @@ async fn run_quorum_checks<F, M>(
 /// again together; without the wait, the first of them would get a quorum check alone, and the
 /// others would wait for it to end.
 async fn fill_batch(
-    received: &mut mpsc::Receiver<StateMarkSender>,
-    round: &mut Vec<StateMarkSender>,
+    received: &mut mpsc::Receiver<StateVersionSender>,
+    round: &mut Vec<StateVersionSender>,
     expected: usize,
 ) {
     let others = async {
@@ -214,13 +219,13 @@ mod tests {
             })
         }
 
-        async fn read(&self, cache: &ResponseCache, target: &str) -> (usize, WireResponse) {
+        async fn read(&self, cache: &ResponseCache, target: &str) -> (usize, SerializedResponse) {
             let before = self.made.load(Ordering::SeqCst);
             let made = async {
                 self.made.fetch_add(1, Ordering::SeqCst);
                 let version = self.version.load(Ordering::SeqCst);
                 let answer = json_response(StatusCode::OK, &format!("{target}{version}"));
-                WireResponse::new(finalise_response(answer), "GET").await
+                SerializedResponse::new(finalise_response(answer), "GET").await
             };
             let said = cache.get_or_compute(target, made).await.unwrap();
             (self.made.load(Ordering::SeqCst) - before, said)
@@ -231,7 +236,7 @@ mod tests {
     async fn response_is_cached_until_state_changes() {
         let swarm = Arc::new(Swarm::default());
         let cache = swarm.cache(IDLE);
-        let says = |said: WireResponse, text: &str| {
+        let says = |said: SerializedResponse, text: &str| {
             let body = String::from_utf8(said.body().to_vec()).unwrap();
             assert_eq!(body.trim_end(), format!("{text:?}"));
         };

@@ -19,7 +19,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::service::Routes;
 
 use super::body::RequestBody;
-use super::connection::OtherApi;
+use super::connection::SecondaryApi;
 use super::error::ApiError;
 use super::exec::ExecRegistry;
 use super::head::RequestHead;
@@ -28,7 +28,7 @@ use super::response::{ApiResponse, ApiResult, finalise_response};
 use super::response_cache::ResponseCache;
 use super::routes::{ANY, ROUTES, ReplyMode, Route};
 use super::version::{NEWEST, Version};
-use super::wire::WireResponse;
+use super::wire::SerializedResponse;
 
 /// Timeout for calls to the swarm, as in Docker.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -60,7 +60,7 @@ struct RouterState {
     commands: ExecRegistry,
     cache: ResponseCache,
     reads: Shares<String>,
-    other_api: Option<Box<dyn OtherApi>>,
+    other_api: Option<Box<dyn SecondaryApi>>,
 }
 
 /// Turn of a read, which ends when this is dropped.
@@ -145,7 +145,7 @@ impl Router {
     pub fn new(
         engine_socket: &Path,
         daemon: Routes,
-        other_api: Option<Box<dyn OtherApi>>,
+        other_api: Option<Box<dyn SecondaryApi>>,
     ) -> Arc<Self> {
         let client = Arc::new(Client::in_process(daemon.clone(), CALL_TIMEOUT));
         let marks = client.clone();
@@ -259,11 +259,11 @@ impl Router {
     }
 
     /// Returns the other API on these listeners, if the request is for it.
-    pub(super) fn other_api_for_request(
+    pub(super) fn secondary_api_for_request(
         &self,
         path: &str,
         user_agent: &[u8],
-    ) -> Option<&dyn OtherApi> {
+    ) -> Option<&dyn SecondaryApi> {
         let api = self.shared.other_api.as_deref();
         api.filter(|api| api.handles(path, user_agent))
     }
@@ -285,14 +285,14 @@ impl Router {
         matched: &MatchedRoute,
         head: &RequestHead,
         body: Bytes,
-    ) -> WireResponse {
+    ) -> SerializedResponse {
         // Boxed, so that the future of an idle connection stays small.
         let new = Box::pin(async {
             let result = match head.to_request(body) {
                 Ok(request) => self.handle(matched, request).await,
                 Err(error) => Err(error),
             };
-            WireResponse::new(self.finalise_response(result).await, head.method()).await
+            SerializedResponse::new(self.finalise_response(result).await, head.method()).await
         });
         if self.is_context || matched.reply_mode() != ReplyMode::Cached {
             return new.await;
@@ -302,7 +302,7 @@ impl Router {
             Ok(response) => response,
             Err(error) => {
                 let response = self.finalise_response(Err(error.into())).await;
-                WireResponse::new(response, head.method()).await
+                SerializedResponse::new(response, head.method()).await
             }
         }
     }

@@ -29,13 +29,13 @@ pub(super) async fn with_timeout<T>(piece: impl Future<Output = io::Result<T>>) 
 
 /// Serialized response without its `Date` header.
 #[derive(Debug, Clone)]
-pub(super) struct WireResponse {
+pub(super) struct SerializedResponse {
     pub status: StatusCode,
     head: Bytes,
     body: Bytes,
 }
 
-impl WireResponse {
+impl SerializedResponse {
     /// Serializes the response to `method`. Its body must be finite, since it is read whole.
     pub async fn new(response: ApiResponse, method: &str) -> Self {
         let (parts, body) = response.into_parts();

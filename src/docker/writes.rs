@@ -18,7 +18,7 @@ use super::networks;
 use super::pin::pin_digest;
 use super::response::{ApiResult, empty_response, json_response};
 use super::router::ApiCall;
-use crate::json::{RoundTripDetails, file, node};
+use crate::json::{RoundTripHints, file, node};
 
 /// Header with registry credentials; Skep stores its value unchanged.
 const REGISTRY_AUTH: &str = "x-registry-auth";
@@ -34,7 +34,7 @@ fn convert_spec(
     wanted: crate::json::ServiceSpec,
     base: ServiceSpec,
 ) -> Result<ServiceSpec, ApiError> {
-    let form = RoundTripDetails::new(&wanted);
+    let form = RoundTripHints::new(&wanted);
     let mut spec = wanted.merge_onto(base)?;
     form.store_in_spec(&mut spec);
     Ok(spec)
@@ -44,7 +44,7 @@ fn convert_spec(
 pub(super) async fn create_service(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted = body::read_service_spec(sent, call.version).await?;
     let mut spec = convert_spec(wanted, ServiceSpec::default())?;
-    networks::name_predefined_networks(call.router.engine(), &mut spec).await?;
+    networks::resolve_predefined_network_names(call.router.engine(), &mut spec).await?;
     set_registry_auth(&mut spec, &call.headers)?;
     let unpinned = pin_digest(call, &mut spec, None).await;
     let verb = CreateService { spec: Some(spec) };
@@ -75,7 +75,7 @@ pub(super) async fn update_service(call: &ApiCall<'_>, sent: RequestBody) -> Api
     let old = service.spec.unwrap_or_default();
     let before = old.task.clone();
     let mut spec = convert_spec(wanted, old)?;
-    networks::name_predefined_networks(call.router.engine(), &mut spec).await?;
+    networks::resolve_predefined_network_names(call.router.engine(), &mut spec).await?;
     set_registry_auth(&mut spec, &call.headers)?;
     match call.query.get("registryAuthFrom") {
         "" | "spec" => {}
@@ -113,9 +113,10 @@ pub(super) async fn update_service(call: &ApiCall<'_>, sent: RequestBody) -> Api
 
 /// Returns the warnings about a service, with the names of Docker's fields; null if there are none.
 fn translate_warnings(done: &WriteResponse) -> Option<Vec<String>> {
-    let service = skep_client::written_service_name(done);
-    let translate =
-        |warning: &String| skep_client::terms::Terms::Docker.translate_warning(service, warning);
+    let service = skep_client::service_name_from_response(done);
+    let translate = |warning: &String| {
+        skep_client::terms::Terminology::Docker.translate_warning(service, warning)
+    };
     (!done.warnings.is_empty()).then(|| done.warnings.iter().map(translate).collect())
 }
 

@@ -55,7 +55,7 @@ impl HostDrill {
     /// drill runs.
     pub async fn prepare(managers: &[Manager], all: &[Node], node: Node) -> Result<Self> {
         let leader = find_manager(managers, check_safe_to_isolate(all, &node)?)?.clone();
-        let mut tasks = leader.tasks(vec![term("node", node.id())]).await?;
+        let mut tasks = leader.list_tasks(vec![term("node", node.id())]).await?;
         // The tasks of global services have no slot, and stay.
         tasks.retain(|task| is_running(task) && task.slot != 0);
         tasks.sort_by_key(Task::short_name);
@@ -143,8 +143,8 @@ impl HostDrill {
         let services = self.tasks.iter().map(|task| task.service_id.as_str());
         let services = BTreeSet::from_iter(services).into_iter();
         let filters = services.map(|id| term("service", id)).collect();
-        let tasks = self.leader.tasks(filters).await?;
-        Ok((self.leader.nodes().await?, tasks))
+        let tasks = self.leader.list_tasks(filters).await?;
+        Ok((self.leader.list_nodes().await?, tasks))
     }
 
     fn node_has_state(&self, nodes: &[Node], state: NodeState) -> bool {
@@ -162,7 +162,7 @@ impl HostDrill {
             isolate_node_number: self.node.number,
         });
         request.set_timeout(LEASE);
-        let response = self.leader.control().end_manager(request).await;
+        let response = self.leader.control_client().end_manager(request).await;
         match response.map_err(Error::from) {
             Err(error) if error.message.contains("a drill ends only the leader") => Err(
                 Error::precondition("the leader's version of Skep does not support host drills")

@@ -172,7 +172,7 @@ pub(super) fn create_service_request(name: String) -> WriteRequest {
 
 async fn create_service(manager: &Manager, name: String) -> Result<String> {
     let request = with_timeout(create_service_request(name.clone()), CALL_TIMEOUT);
-    manager.control().write(request).await?;
+    manager.control_client().write(request).await?;
     Ok(name)
 }
 
@@ -183,7 +183,7 @@ pub async fn read_leader(manager: &Manager) -> Result<String> {
         ..ListRequest::default()
     });
     request.set_timeout(CALL_TIMEOUT);
-    let list = manager.control().list(request).await?.into_inner();
+    let list = manager.control_client().list(request).await?.into_inner();
     list.objects
         .into_iter()
         .find_map(|object| match object.object {

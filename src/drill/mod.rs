@@ -137,14 +137,14 @@ impl Manager {
             ..ListRequest::default()
         };
         let response = self
-            .control()
+            .control_client()
             .list(with_timeout(list, CHECK_TIMEOUT))
             .await?;
         let objects = response.into_inner().objects.into_iter();
         Ok(objects.filter_map(|o| select(o.object?)).collect())
     }
 
-    async fn nodes(&self) -> Result<Vec<Node>> {
+    async fn list_nodes(&self) -> Result<Vec<Node>> {
         let select = |object| match object {
             Object::Node(node) => Some(node),
             _ => None,
@@ -152,7 +152,7 @@ impl Manager {
         self.list(Kind::Node, Vec::new(), select).await
     }
 
-    async fn tasks(&self, filters: Vec<FilterTerm>) -> Result<Vec<Task>> {
+    async fn list_tasks(&self, filters: Vec<FilterTerm>) -> Result<Vec<Task>> {
         let select = |object| match object {
             Object::Task(task) => Some(task),
             _ => None,
@@ -160,7 +160,7 @@ impl Manager {
         self.list(Kind::Task, filters, select).await
     }
 
-    fn control(&self) -> ControlClient<Channel> {
+    fn control_client(&self) -> ControlClient<Channel> {
         ControlClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 }

@@ -60,9 +60,9 @@ pub(super) async fn probe_isolated_leader(
         ..WriteRequest::default()
     };
     let create = create_service_request(format!("{prefix}-minority"));
-    let (mut reader, mut writer) = (manager.control(), manager.control());
+    let (mut reader, mut writer) = (manager.control_client(), manager.control_client());
     // The removal goes first, so that it does not just wait behind an entry that cannot commit.
-    let mut remover = manager.control();
+    let mut remover = manager.control_client();
     let (read, removal, write) = tokio::join!(
         reader.list(with_timeout(list, PROBE_TIMEOUT)),
         remover.write(with_timeout(remove, PROBE_TIMEOUT)),

@@ -20,7 +20,7 @@ struct ProgressState {
 
 impl Progress {
     /// Sets the clients, and the log to which they append their calls.
-    pub(super) fn begin(&self, clients: Vec<Client>, samples: Arc<Mutex<Vec<Sample>>>) {
+    pub(super) fn start_round(&self, clients: Vec<Client>, samples: Arc<Mutex<Vec<Sample>>>) {
         let mut state = self.0.lock();
         state.clients = clients;
         state.samples = samples;

@@ -47,7 +47,7 @@ pub(crate) async fn run_round(
     progress: &Progress,
     mut minority: Option<&mut IsolatedLeaderReport>,
 ) -> Result<Report> {
-    let plan = plan_via_any_manager(managers).await?;
+    let plan = fetch_failover_plan(managers).await?;
     let leader = find_manager(managers, &plan.leader)?;
     if options.mode == Mode::Cut && is_local_addr(&leader.addr) {
         return Err(Error::precondition(format!(
@@ -68,7 +68,7 @@ pub(crate) async fn run_round(
     let prefix = format!("skep-drill-{:08x}-{round}", rand::random::<u32>());
 
     let load = LoadGenerator::start(&survivors, options, &prefix);
-    progress.begin(load.clients.clone(), load.sample_log());
+    progress.start_round(load.clients.clone(), load.sample_log());
     tokio::time::sleep(options.settle).await;
     let end = match take_down_leader(leader, plan.term, options).await {
         Ok(end) => end,
@@ -106,7 +106,7 @@ pub(crate) async fn run_round(
     let tasks_after = running_tasks(witness).await?;
     remove_drill_services(witness, &prefix).await;
 
-    let new_leader_id = first_success_after(&samples, Call::Read, end.gone_at, |s| {
+    let new_leader_id = first_successful_call_after(&samples, Call::Read, end.gone_at, |s| {
         s.result.as_ref().is_ok_and(|l| *l != leader.node_id)
     });
     let new_leader = new_leader_id
@@ -146,7 +146,7 @@ struct FailureTimes {
 }
 
 /// Returns the first successful call sent after the leader had gone that `good` accepts.
-fn first_success_after(
+fn first_successful_call_after(
     samples: &[Sample],
     call: Call,
     gone_at: Instant,
@@ -161,7 +161,7 @@ fn first_success_after(
 /// Returns how long after the leader's failure the new leader first served a call. Counts only
 /// calls sent after the old leader had gone, which it cannot have served.
 fn recovery_time(samples: &[Sample], call: Call, end: FailureTimes) -> Option<Duration> {
-    first_success_after(samples, call, end.gone_at, |_| true).map(|s| s.ended - end.at)
+    first_successful_call_after(samples, call, end.gone_at, |_| true).map(|s| s.ended - end.at)
 }
 
 /// Ends the leader of `term`. Time counts from the request for a process, which ends at once; for a
@@ -181,7 +181,7 @@ async fn take_down_leader(leader: &Manager, term: u64, options: &Options) -> Res
     });
     request.set_timeout(END_TIMEOUT);
     let told_at = Instant::now();
-    let answer = leader.control().end_manager(request).await;
+    let answer = leader.control_client().end_manager(request).await;
     let gone_at = Instant::now();
     let is_cut = options.mode == Mode::Cut;
     // A process that aborts does not answer.
@@ -240,7 +240,7 @@ async fn wait_for_old_leader(
 ) -> Option<Duration> {
     let began = Instant::now();
     while began.elapsed() < patience {
-        let is_back = witness.nodes().await.is_ok_and(|nodes| {
+        let is_back = witness.list_nodes().await.is_ok_and(|nodes| {
             nodes.iter().any(|n| {
                 n.id() == node_id
                     && n.manager
@@ -271,7 +271,7 @@ fn count_changed_tasks(
 
 /// Returns the running tasks with their container ids.
 async fn running_tasks(manager: &Manager) -> Result<BTreeMap<String, String>> {
-    let tasks = manager.tasks(Vec::new()).await?;
+    let tasks = manager.list_tasks(Vec::new()).await?;
     let running = tasks.into_iter().filter(is_running).map(|task| {
         let id = task.id().to_owned();
         let container = task.status.and_then(|s| s.container).unwrap_or_default();
@@ -286,11 +286,11 @@ pub(super) fn is_running(task: &Task) -> bool {
 
 /// Finds the leader and the survivors by the first manager that knows of enough survivors. Others may be
 /// down, or may not have reached all managers yet since they were started.
-async fn plan_via_any_manager(managers: &[Manager]) -> Result<Survivors> {
+async fn fetch_failover_plan(managers: &[Manager]) -> Result<Survivors> {
     let mut refused = None;
     let mut why = Error::precondition("the swarm has no managers");
     for manager in managers {
-        match manager.nodes().await {
+        match manager.list_nodes().await {
             Ok(nodes) => match plan(&nodes) {
                 Ok(plan) => return Ok(plan),
                 Err(error) => refused = Some(error),
@@ -323,7 +323,7 @@ async fn remove_drill_services(manager: &Manager, prefix: &str) {
             ..WriteRequest::default()
         });
         request.set_timeout(CHECK_TIMEOUT);
-        if let Err(error) = manager.control().write(request).await {
+        if let Err(error) = manager.control_client().write(request).await {
             tracing::warn!(%error, "cannot remove one of the drill's services");
         }
     }

@@ -28,15 +28,15 @@ impl std::fmt::Debug for Template {
 impl Template {
     /// Parses the argument of `--format`; the escapes `\t` and `\n` are also accepted.
     pub fn parse(text: &str) -> Result<Self> {
-        Self::parse_with(text, funcs::ROWS)
+        Self::parse_with_functions(text, funcs::ROWS)
     }
 
     /// Parses a template for the header line, where functions leave the headers unchanged.
     fn parse_for_headers(text: &str) -> Result<Self> {
-        Self::parse_with(text, funcs::HEADERS)
+        Self::parse_with_functions(text, funcs::HEADERS)
     }
 
-    fn parse_with(text: &str, functions: &[(&str, gtmpl_ng::Func)]) -> Result<Self> {
+    fn parse_with_functions(text: &str, functions: &[(&str, gtmpl_ng::Func)]) -> Result<Self> {
         let mut template = gtmpl_ng::Template::default();
         for (name, function) in functions {
             template.add_func(name, *function);

@@ -44,7 +44,7 @@ impl<T> ByLabel<T> {
     pub fn candidates<'a>(&'a self, selector: &Labels) -> impl Iterator<Item = &'a T> + use<'a, T> {
         let asked = selector
             .required_labels()
-            .map(|(key, values)| self.positions_with(key, values));
+            .map(|(key, values)| self.positions_for_label(key, values));
         let rarest = asked.min_by_key(|lists| lists.iter().map(|list| list.len()).sum::<usize>());
         let places: Cow<'a, [usize]> = match rarest.as_deref() {
             None => Cow::Borrowed(&self.all),
@@ -60,7 +60,7 @@ impl<T> ByLabel<T> {
     }
 
     /// Returns the places of what has one of some values at a key, a list for each value; `None`: any.
-    fn positions_with(&self, key: &str, values: Option<&[String]>) -> Vec<&[usize]> {
+    fn positions_for_label(&self, key: &str, values: Option<&[String]>) -> Vec<&[usize]> {
         let Some(known) = self.places.get(key) else {
             return Vec::new();
         };

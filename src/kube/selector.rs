@@ -17,7 +17,7 @@ pub const PARTS_MAX: usize = 1_000;
 const BYTES_MAX: usize = 64 << 10;
 
 /// Refuses a selector with too many parts. Commas separate both conditions and values.
-fn check_part_count(selector: &str) -> Result<(), String> {
+fn check_term_limit(selector: &str) -> Result<(), String> {
     match selector.split(',').count() {
         0..=PARTS_MAX => Ok(()),
         parts => Err(format!(
@@ -87,7 +87,7 @@ impl<'a> FromIterator<(&'a str, &'a str)> for Labels {
 impl Labels {
     /// Parses a selector such as `app=web,tier in (a,b),!old`. An error tells what is wrong.
     pub fn parse(selector: &str) -> Result<Self, String> {
-        check_part_count(selector)?;
+        check_term_limit(selector)?;
         let mut terms = Vec::new();
         let mut rest = selector.trim();
         while !rest.is_empty() {
@@ -211,7 +211,7 @@ pub struct Fields(Vec<FieldRequirement>);
 impl Fields {
     /// Parses a selector such as `metadata.name=web,status.phase!=Failed`.
     pub fn parse(selector: &str) -> Result<Self, String> {
-        check_part_count(selector)?;
+        check_term_limit(selector)?;
         let parts = selector.split(',').filter(|part| !part.trim().is_empty());
         let conditions = parts.map(|part| {
             let (path, value, is_not) = match part.split_once("!=") {
@@ -253,7 +253,7 @@ impl Fields {
             let is_equal = match at(object, &one.pointer) {
                 Some(Value::String(text)) => *text == one.value,
                 Some(Value::Null) | None => one.value.is_empty(),
-                Some(other) => formats_to_text(other, &one.value),
+                Some(other) => value_equals_text(other, &one.value),
             };
             is_equal != one.is_not
         })
@@ -271,7 +271,7 @@ impl Write for TextComparator<'_> {
     }
 }
 
-fn formats_to_text(value: &Value, text: &str) -> bool {
+fn value_equals_text(value: &Value, text: &str) -> bool {
     let mut rest = TextComparator(text);
     write!(rest, "{value}").is_ok() && rest.0.is_empty()
 }

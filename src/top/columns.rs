@@ -13,7 +13,7 @@ use skep_proto::v1::{Availability, NodeState, TaskState};
 
 use super::gauges::{STEPS, nano_to_cpus};
 use super::render::{BAD, BOLD, CURVE, DIM, GOOD, PLAIN, WARNING, clip_line};
-use super::swarm::{Host, Service, Swarm, Task};
+use super::swarm::{Host, Service, SwarmSnapshot, Task};
 
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -36,7 +36,7 @@ impl Row {
         }
     }
 
-    pub fn name(&self, swarm: &Swarm) -> String {
+    pub fn name(&self, swarm: &SwarmSnapshot) -> String {
         match self {
             Self::Host(host) => host.name.clone(),
             Self::Service(service) => service.name.clone(),
@@ -174,7 +174,7 @@ pub(super) fn build_table<'a>(
     columns: &[(&Column, usize)],
     (sort, is_descending): (Field, bool),
     rows: impl Iterator<Item = &'a Row>,
-    swarm: &Swarm,
+    swarm: &SwarmSnapshot,
     now_ns: i64,
 ) -> Table<'static> {
     let build_row = |content: &dyn Fn(&Column, usize) -> (Style, String)| {
@@ -200,7 +200,7 @@ pub(super) fn build_table<'a>(
 }
 
 /// Draws CPU use over the last minutes.
-pub(super) fn cpu_sparkline(swarm: &Swarm, row: &Row) -> String {
+pub(super) fn cpu_sparkline(swarm: &SwarmSnapshot, row: &Row) -> String {
     let Some(gauge) = swarm.gauges.get(row.id()) else {
         return String::new();
     };
@@ -209,7 +209,7 @@ pub(super) fn cpu_sparkline(swarm: &Swarm, row: &Row) -> String {
 }
 
 fn format_cell(
-    swarm: &Swarm,
+    swarm: &SwarmSnapshot,
     row: &Row,
     field: Field,
     width: usize,
@@ -233,7 +233,7 @@ fn format_cell(
             Row::Host(_) | Row::Service(_) => Default::default(),
         },
         Field::Tasks => task_count_cell(swarm, row),
-        Field::Cpu => or_unknown(cpu_share(swarm, row).map(percent)),
+        Field::Cpu => or_unknown(cpu_usage(swarm, row).map(percent)),
         Field::Curve => {
             let skipped = STEPS.saturating_sub(width);
             (
@@ -242,7 +242,7 @@ fn format_cell(
             )
         }
         Field::Memory => match row {
-            Row::Host(_) => or_unknown(memory_share(swarm, row).map(percent)),
+            Row::Host(_) => or_unknown(memory_usage_ratio(swarm, row).map(percent)),
             _ => or_unknown(load.map(|l| human::bytes(l.memory_bytes))),
         },
         Field::Connections => or_unknown(load.map(|l| format!("{:.0}", l.connections))),
@@ -251,12 +251,12 @@ fn format_cell(
             Row::Task(task) if task.since_ns > 0 => (PLAIN, format_age(now_ns - task.since_ns)),
             _ => Default::default(),
         },
-        Field::Note => note_cell(swarm, row),
+        Field::Note => problem_cell(swarm, row),
     }
 }
 
 /// Returns CPU use: as a share of all CPUs for a host, in CPUs for a service or task.
-pub(super) fn cpu_share(swarm: &Swarm, row: &Row) -> Option<f64> {
+pub(super) fn cpu_usage(swarm: &SwarmSnapshot, row: &Row) -> Option<f64> {
     let gauge = swarm.gauges.get(row.id())?;
     let used = nano_to_cpus(gauge.latest.as_ref()?.nano_cpus);
     Some(match row {
@@ -265,7 +265,7 @@ pub(super) fn cpu_share(swarm: &Swarm, row: &Row) -> Option<f64> {
     })
 }
 
-fn memory_share(swarm: &Swarm, row: &Row) -> Option<f64> {
+fn memory_usage_ratio(swarm: &SwarmSnapshot, row: &Row) -> Option<f64> {
     let gauge = swarm.gauges.get(row.id())?;
     let used = gauge.latest.as_ref()?.memory_bytes;
     Some(used as f64 / gauge.memory_bytes.max(1) as f64)
@@ -287,7 +287,7 @@ pub(super) fn format_age(ns: i64) -> String {
     }
 }
 
-fn state_cell(swarm: &Swarm, row: &Row) -> (Style, String) {
+fn state_cell(swarm: &SwarmSnapshot, row: &Row) -> (Style, String) {
     match row {
         Row::Host(host) => {
             let style = match host.state {
@@ -307,7 +307,7 @@ fn state_cell(swarm: &Swarm, row: &Row) -> (Style, String) {
     }
 }
 
-pub(super) fn task_state_cell(swarm: &Swarm, task: &Task) -> (Style, String) {
+pub(super) fn task_state_cell(swarm: &SwarmSnapshot, task: &Task) -> (Style, String) {
     if swarm.is_task_lost(task) {
         return (BAD, "lost".to_owned());
     }
@@ -326,7 +326,7 @@ pub(super) fn task_state_cell(swarm: &Swarm, task: &Task) -> (Style, String) {
     (style, word.to_owned())
 }
 
-fn task_count_cell(swarm: &Swarm, row: &Row) -> (Style, String) {
+fn task_count_cell(swarm: &SwarmSnapshot, row: &Row) -> (Style, String) {
     match row {
         Row::Host(host) => (PLAIN, swarm.running_task_count(&host.id).to_string()),
         Row::Service(service) => {
@@ -346,7 +346,7 @@ fn task_count_cell(swarm: &Swarm, row: &Row) -> (Style, String) {
 }
 
 /// Returns the text of the column for notes, which says what is wrong.
-fn note_cell(swarm: &Swarm, row: &Row) -> (Style, String) {
+fn problem_cell(swarm: &SwarmSnapshot, row: &Row) -> (Style, String) {
     match row {
         Row::Host(host) if host.is_unreachable => {
             (BAD, "unreachable from other managers".to_owned())
@@ -364,14 +364,14 @@ fn note_cell(swarm: &Swarm, row: &Row) -> (Style, String) {
         Row::Service(service) => {
             let tasks = swarm.tasks.get(&service.id);
             let tasks = tasks.into_iter().flatten();
-            let mut notes = tasks.map(|task| task_note_cell(task));
+            let mut notes = tasks.map(|task| task_problem_cell(task));
             notes.find(|note| !note.1.is_empty()).unwrap_or_default()
         }
-        Row::Task(task) => task_note_cell(task),
+        Row::Task(task) => task_problem_cell(task),
     }
 }
 
-fn task_note_cell(task: &Task) -> (Style, String) {
+fn task_problem_cell(task: &Task) -> (Style, String) {
     match &task.verdict {
         Some(verdict) => (WARNING, verdict.summary.clone()),
         None if task.failures > 0 => {
@@ -392,15 +392,15 @@ pub(super) enum SortKey {
     Text(String),
 }
 
-pub(super) fn sort_key(swarm: &Swarm, row: &Row, field: Field) -> SortKey {
+pub(super) fn sort_key(swarm: &SwarmSnapshot, row: &Row, field: Field) -> SortKey {
     let load = |figure: fn(&skep_proto::v1::LoadPoint) -> f64| {
         SortKey::Number(swarm.gauges.latest(row.id()).map_or(-1.0, figure))
     };
     match field {
         Field::Name => SortKey::Text(natural_sort_key(&row.name(swarm))),
-        Field::Cpu | Field::Curve => SortKey::Number(cpu_share(swarm, row).unwrap_or(-1.0)),
+        Field::Cpu | Field::Curve => SortKey::Number(cpu_usage(swarm, row).unwrap_or(-1.0)),
         Field::Memory => match row {
-            Row::Host(_) => SortKey::Number(memory_share(swarm, row).unwrap_or(-1.0)),
+            Row::Host(_) => SortKey::Number(memory_usage_ratio(swarm, row).unwrap_or(-1.0)),
             _ => load(|l| l.memory_bytes as f64),
         },
         Field::Connections => load(|l| l.connections),

@@ -11,10 +11,10 @@ use ratatui::widgets::{Block, Borders, Widget};
 use skep_proto::human;
 use skep_proto::v1::LoadRequest;
 
-use super::columns::{Row, cpu_share, cpu_sparkline, format_age, format_bytes, task_state_cell};
+use super::columns::{Row, cpu_sparkline, cpu_usage, format_age, format_bytes, task_state_cell};
 use super::gauges::with_history;
 use super::render::{BAD, BOLD, CURVE, DIM, PLAIN, WARNING, draw_lines, wrap};
-use super::swarm::{Swarm, Task};
+use super::swarm::{SwarmSnapshot, Task};
 use crate::ui::plain::one_line;
 
 /// Maximum log lines kept.
@@ -89,7 +89,7 @@ impl DetailView {
         self.scrollback = self.scrollback.saturating_add_signed(-rows).min(last);
     }
 
-    pub fn draw(&self, swarm: &Swarm, now_ns: i64, area: Rect, buffer: &mut Buffer) {
+    pub fn draw(&self, swarm: &SwarmSnapshot, now_ns: i64, area: Rect, buffer: &mut Buffer) {
         let width = usize::from(area.width);
         let lines = match &self.subject {
             DetailTarget::Service(_) => Vec::new(),
@@ -143,7 +143,7 @@ fn wrap_lines(style: Style, text: &str, width: usize) -> Vec<Line<'static>> {
 
 /// Formats the properties of a task.
 fn describe_task(
-    swarm: &Swarm,
+    swarm: &SwarmSnapshot,
     task: &std::sync::Arc<Task>,
     width: usize,
     now_ns: i64,
@@ -170,7 +170,7 @@ fn describe_task(
             0 => String::new(),
             limit => format!(" of {}", human::bytes(limit)),
         };
-        let share = cpu_share(swarm, &row).unwrap_or_default() * 100.0;
+        let share = cpu_usage(swarm, &row).unwrap_or_default() * 100.0;
         let memory = human::bytes(load.memory_bytes);
         lines.push(Line::from(vec![
             format!("CPU {share:.1} % ").into(),

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::gauges::with_history;
-use super::screen::Update;
+use super::screen::ScreenUpdate;
 
 /// Polling interval for the managers' reachability, which has no events.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -21,12 +21,12 @@ const LOAD_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Sends changes of the swarm to the screen until `updates` is closed.
-pub(super) async fn follow_swarm(client: Arc<Client>, updates: Sender<Update>) {
+pub(super) async fn watch_swarm(client: Arc<Client>, updates: Sender<ScreenUpdate>) {
     let now = jiff::Timestamp::now().as_nanosecond();
     let mut seen_ns = i64::try_from(now).unwrap_or(0);
     while !updates.is_closed() {
         if let Err(error) = stream_changes(&client, &updates, &mut seen_ns).await {
-            let _ = updates.send(Update::Stale(error.to_string())).await;
+            let _ = updates.send(ScreenUpdate::Stale(error.to_string())).await;
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -34,15 +34,15 @@ pub(super) async fn follow_swarm(client: Arc<Client>, updates: Sender<Update>) {
 
 async fn stream_changes(
     client: &Client,
-    updates: &Sender<Update>,
+    updates: &Sender<ScreenUpdate>,
     seen_ns: &mut i64,
 ) -> Result<()> {
     let mut follower = Follower::start(client, seen_ns).await?;
     let cluster = client.cluster().await?;
     let name = cluster.spec.map(|s| s.name).unwrap_or_default();
-    let _ = updates.send(Update::Name(name)).await;
+    let _ = updates.send(ScreenUpdate::Name(name)).await;
     let changes = follower.read(client).await?;
-    let _ = updates.send(Update::Changes(changes)).await;
+    let _ = updates.send(ScreenUpdate::Changes(changes)).await;
     let mut poll = interval(POLL_INTERVAL);
     poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !updates.is_closed() {
@@ -53,7 +53,7 @@ async fn stream_changes(
             }
             _ = poll.tick() => managers(client).await?,
         };
-        let _ = updates.send(Update::Changes(changes)).await;
+        let _ = updates.send(ScreenUpdate::Changes(changes)).await;
     }
     Ok(())
 }
@@ -62,7 +62,7 @@ async fn stream_changes(
 pub(super) async fn poll_load(
     client: Arc<Client>,
     mut task_request: watch::Receiver<Option<LoadRequest>>,
-    updates: Sender<Update>,
+    updates: Sender<ScreenUpdate>,
 ) {
     let (mut has_history, mut has_task_history) = (false, false);
     let mut poll = interval(LOAD_INTERVAL);
@@ -72,7 +72,7 @@ pub(super) async fn poll_load(
             _ = poll.tick() => {
                 let request = LoadRequest { without_tasks: true, ..LoadRequest::default() };
                 let request = if has_history { request } else { with_history(request) };
-                has_history |= send_load(&client, request, &updates, Update::Load).await;
+                has_history |= send_load(&client, request, &updates, ScreenUpdate::Load).await;
             }
             changed = task_request.changed() => {
                 if changed.is_err() {
@@ -86,7 +86,7 @@ pub(super) async fn poll_load(
             if has_task_history {
                 (request.past_ns, request.step_ns) = (0, 0);
             }
-            has_task_history |= send_load(&client, request, &updates, Update::TaskLoad).await;
+            has_task_history |= send_load(&client, request, &updates, ScreenUpdate::TaskLoad).await;
         }
     }
 }
@@ -95,8 +95,8 @@ pub(super) async fn poll_load(
 async fn send_load(
     client: &Client,
     request: LoadRequest,
-    updates: &Sender<Update>,
-    kind: fn(skep_proto::v1::LoadResponse) -> Update,
+    updates: &Sender<ScreenUpdate>,
+    kind: fn(skep_proto::v1::LoadResponse) -> ScreenUpdate,
 ) -> bool {
     match client.load(request).await {
         Ok(load) => updates.send(kind(load)).await.is_ok(),

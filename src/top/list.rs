@@ -10,7 +10,7 @@ use unicode_width::UnicodeWidthStr;
 use super::columns::{self, Column, Field, Row, sort_key};
 use super::gauges::with_history;
 use super::render::{DIM, SELECTED, draw_lines};
-use super::swarm::{Swarm, Task};
+use super::swarm::{SwarmSnapshot, Task};
 use crate::ui::plain::one_line;
 
 /// Kind of objects that a list shows.
@@ -87,7 +87,7 @@ impl List {
         }
     }
 
-    fn collect_rows(&self, swarm: &Swarm) -> Vec<Row> {
+    fn collect_rows(&self, swarm: &SwarmSnapshot) -> Vec<Row> {
         let task = |t: &std::sync::Arc<Task>| Row::Task(t.clone());
         match &self.kind {
             ListKind::Services => {
@@ -113,7 +113,7 @@ impl List {
     }
 
     /// Rebuilds the rows if they are outdated.
-    fn rebuild(&mut self, swarm: &Swarm) {
+    fn rebuild(&mut self, swarm: &SwarmSnapshot) {
         if !std::mem::take(&mut self.is_stale) {
             return;
         }
@@ -187,7 +187,7 @@ impl List {
     }
 
     /// Draws titles and rows.
-    pub fn draw(&mut self, swarm: &Swarm, now_ns: i64, area: Rect, buffer: &mut Buffer) {
+    pub fn draw(&mut self, swarm: &SwarmSnapshot, now_ns: i64, area: Rect, buffer: &mut Buffer) {
         self.rebuild(swarm);
         let height = usize::from(area.height).saturating_sub(1).max(1);
         // Scrolls so that the selected row is visible, and no space is left below the last one. The
@@ -215,7 +215,7 @@ impl List {
 }
 
 /// Whether an object's name, state or host contains a text in lower case.
-fn row_matches_filter(swarm: &Swarm, row: &Row, needle: &str) -> bool {
+fn row_matches_filter(swarm: &SwarmSnapshot, row: &Row, needle: &str) -> bool {
     let has = |text: &str| text.to_lowercase().contains(needle);
     has(&row.name(swarm))
         || match row {

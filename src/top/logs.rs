@@ -10,23 +10,27 @@ use tokio::sync::mpsc::Sender;
 
 use super::detail::LogLine;
 use super::render::{DIM, PLAIN, WARNING};
-use super::screen::Update;
+use super::screen::ScreenUpdate;
 
 /// Number of earlier log lines to request per task.
 const TAIL: u64 = 200;
 
 /// Sends log lines to the screen until the log ends or `updates` is closed.
-pub(super) async fn follow(client: &Client, target: String, updates: Sender<Update>) {
+pub(super) async fn stream_logs(client: &Client, target: String, updates: Sender<ScreenUpdate>) {
     let end = match forward_lines(client, &target, &updates).await {
         Ok(()) => "the log has ended".to_owned(),
         Err(error) => format!("the log has ended: {error}"),
     };
     let _ = updates
-        .send(Update::Log(target, vec![notice_line(end)]))
+        .send(ScreenUpdate::Log(target, vec![notice_line(end)]))
         .await;
 }
 
-async fn forward_lines(client: &Client, target: &str, updates: &Sender<Update>) -> Result<()> {
+async fn forward_lines(
+    client: &Client,
+    target: &str,
+    updates: &Sender<ScreenUpdate>,
+) -> Result<()> {
     let request = LogsRequest {
         reference: target.to_owned(),
         follow: true,
@@ -39,7 +43,7 @@ async fn forward_lines(client: &Client, target: &str, updates: &Sender<Update>) 
     let mut names = BTreeMap::new();
     while let Some(response) = logs.message().await? {
         let lines = to_log_lines(&mut names, response);
-        let update = |lines| Update::Log(target.to_owned(), lines);
+        let update = |lines| ScreenUpdate::Log(target.to_owned(), lines);
         if !lines.is_empty() && updates.send(update(lines)).await.is_err() {
             return Ok(());
         }

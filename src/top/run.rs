@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, interval, sleep_until};
 
 use super::render::TerminalCapabilities;
-use super::screen::{Action, Screen, Update};
+use super::screen::{Action, Screen, ScreenUpdate};
 use super::{feed, logs};
 use crate::ui::Ui;
 use crate::ui::full::Full;
@@ -47,7 +47,7 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
     let (updates, mut receiver) = mpsc::channel(UPDATES_MAX);
     let (load, requests) = watch::channel(None);
     let tasks = [
-        tokio::spawn(feed::follow_swarm(client.clone(), updates.clone())),
+        tokio::spawn(feed::watch_swarm(client.clone(), updates.clone())),
         tokio::spawn(feed::poll_load(client.clone(), requests, updates.clone())),
     ];
     let mut session = Session {
@@ -115,7 +115,7 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
 struct Session {
     screen: Screen,
     client: Arc<Client>,
-    updates: mpsc::Sender<Update>,
+    updates: mpsc::Sender<ScreenUpdate>,
     load: watch::Sender<Option<skep_proto::v1::LoadRequest>>,
     /// Id of the service or task whose log is followed, and the Tokio task that does.
     log: Option<(String, JoinHandle<()>)>,
@@ -139,7 +139,7 @@ impl Session {
         }
         if let Some(target) = wanted {
             let (client, updates, id) = (self.client.clone(), self.updates.clone(), target.clone());
-            let task = tokio::spawn(async move { logs::follow(&client, id, updates).await });
+            let task = tokio::spawn(async move { logs::stream_logs(&client, id, updates).await });
             self.log = Some((target, task));
         }
     }
@@ -150,14 +150,14 @@ impl Session {
             let verb = Verb::ScaleService(ScaleService { service, replicas });
             let result = match client.write(verb).await {
                 Ok(response) if response.warnings.is_empty() => {
-                    Update::Succeeded(format!("Scaling to {replicas}."))
+                    ScreenUpdate::Succeeded(format!("Scaling to {replicas}."))
                 }
-                Ok(response) => Update::Failed(
-                    skep_client::terms::Terms::from_args([])
+                Ok(response) => ScreenUpdate::Failed(
+                    skep_client::terms::Terminology::from_args([])
                         .translate_warning("", &response.warnings.join("; ")),
                 ),
-                Err(error) if error.hint.is_empty() => Update::Failed(error.to_string()),
-                Err(error) => Update::Failed(format!("{error} ({})", error.hint)),
+                Err(error) if error.hint.is_empty() => ScreenUpdate::Failed(error.to_string()),
+                Err(error) => ScreenUpdate::Failed(format!("{error} ({})", error.hint)),
             };
             let _ = updates.send(result).await;
         });

@@ -65,7 +65,7 @@ pub(super) struct TaskCounts {
 
 /// All objects of the swarm.
 #[derive(Debug, Default)]
-pub(super) struct Swarm {
+pub(super) struct SwarmSnapshot {
     pub name: String,
     pub hosts: BTreeMap<String, Arc<Host>>,
     pub services: BTreeMap<String, Arc<Service>>,
@@ -77,7 +77,7 @@ pub(super) struct Swarm {
     running_by_host: BTreeMap<String, u64>,
 }
 
-impl Swarm {
+impl SwarmSnapshot {
     /// Applies the result of a read of changed objects.
     pub fn apply(&mut self, changes: Changes) {
         if let Some(part) = changes.nodes {

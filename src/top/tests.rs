@@ -13,7 +13,7 @@ use skep_proto::v1::{
 use super::detail::LogLine;
 use super::gauges::STEP_NS;
 use super::render::{PLAIN, TerminalCapabilities};
-use super::screen::{Action, Screen, Update};
+use super::screen::{Action, Screen, ScreenUpdate};
 
 const NOW: i64 = 1_767_225_600_000_000_000;
 
@@ -124,10 +124,10 @@ fn all<T>(found: Vec<T>) -> Option<Part<T>> {
 /// Returns a screen of a swarm with a pending task, and one on a host that is down.
 fn screen() -> Screen {
     let mut screen = Screen::new(None);
-    screen.apply_update(Update::Name("production".into()));
+    screen.apply_update(ScreenUpdate::Name("production".into()));
     let web = (1..=10).map(|slot| task("s1", "web", slot, if slot < 10 { "n1" } else { "" }));
     let db = vec![task("s2", "db", 1, "n3")];
-    screen.apply_update(Update::Changes(Changes {
+    screen.apply_update(ScreenUpdate::Changes(Changes {
         nodes: all(vec![
             node("n1", "alpha", NodeState::Ready),
             node("n2", "beta", NodeState::Ready),
@@ -140,7 +140,7 @@ fn screen() -> Screen {
         }),
         ..Changes::default()
     }));
-    screen.apply_update(Update::Load(LoadResponse {
+    screen.apply_update(ScreenUpdate::Load(LoadResponse {
         services: vec![
             load("s1", &[10, 50, 100, 200, 150], 700),
             load("s2", &[], 0),
@@ -215,8 +215,11 @@ fn a_waiting_task_says_why() {
         style: PLAIN,
     };
     let lines = vec![line("a\x1b[2Jb"), line(&"long ".repeat(20))];
-    screen.apply_update(Update::Log("s1t10".into(), lines));
-    screen.apply_update(Update::Log("other".into(), vec![line("of another task")]));
+    screen.apply_update(ScreenUpdate::Log("s1t10".into(), lines));
+    screen.apply_update(ScreenUpdate::Log(
+        "other".into(),
+        vec![line("of another task")],
+    ));
     let task = render(&mut screen, 80, 22);
     insta::assert_snapshot!(format!("{tasks}\n=====\n{task}"));
 }
@@ -271,7 +274,7 @@ fn the_selection_stays_on_its_row() {
     press(&mut screen, KeyCode::Down);
     press(&mut screen, KeyCode::Down);
     assert_eq!(selected(&mut screen), "web");
-    screen.apply_update(Update::Changes(Changes {
+    screen.apply_update(ScreenUpdate::Changes(Changes {
         services: Some(Part {
             scope: Scope::Ids(vec!["s2".into()]),
             found: vec![service("s2", "zoo", 1)],
@@ -299,7 +302,7 @@ fn a_service_is_scaled_from_its_row() {
             replicas: 12
         })
     );
-    screen.apply_update(Update::Failed("no\x1b quorum".into()));
+    screen.apply_update(ScreenUpdate::Failed("no\x1b quorum".into()));
     assert!(render(&mut screen, 80, 24).contains("no\\u{1b} quorum"));
 }
 
@@ -325,7 +328,7 @@ fn keys_never_fail_on_an_empty_swarm_or_a_tiny_screen() {
                 rows
             );
         }
-        screen.apply_update(Update::Changes(Changes::default()));
+        screen.apply_update(ScreenUpdate::Changes(Changes::default()));
     }
     press(&mut screen, KeyCode::Esc);
     let control = KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL);
@@ -336,8 +339,8 @@ fn keys_never_fail_on_an_empty_swarm_or_a_tiny_screen() {
 fn names_stay_text_on_every_screen_of_every_size() {
     let name = "a\x1b[2J\u{202e}\n日本";
     let mut screen = screen();
-    screen.apply_update(Update::Name(name.into()));
-    screen.apply_update(Update::Changes(Changes {
+    screen.apply_update(ScreenUpdate::Name(name.into()));
+    screen.apply_update(ScreenUpdate::Changes(Changes {
         services: all(vec![service("s1", name, 10)]),
         ..Changes::default()
     }));
@@ -365,8 +368,8 @@ fn names_stay_text_on_every_screen_of_every_size() {
 #[test]
 fn a_lost_connection_is_shown_until_data_arrives() {
     let mut screen = screen();
-    screen.apply_update(Update::Stale("no manager answers".into()));
+    screen.apply_update(ScreenUpdate::Stale("no manager answers".into()));
     assert!(render(&mut screen, 80, 24).contains("Not up to date: no manager answers"));
-    screen.apply_update(Update::Changes(Changes::default()));
+    screen.apply_update(ScreenUpdate::Changes(Changes::default()));
     assert!(!render(&mut screen, 80, 24).contains("Not up to date"));
 }

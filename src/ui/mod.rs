@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use skep_client::terms::Terms;
+use skep_client::terms::Terminology;
 use skep_proto::Error;
 
 use plain::plain;
@@ -46,7 +46,7 @@ pub struct Ui {
     color: bool,
     columns: Option<usize>,
     fixed_now_ns: Option<i64>,
-    terms: Terms,
+    terms: Terminology,
 }
 
 impl std::fmt::Debug for Ui {
@@ -77,7 +77,9 @@ impl Ui {
                 Color::Auto => err_tty && !plain,
             },
             fixed_now_ns: None,
-            terms: Terms::from_args(std::env::args_os().filter_map(|arg| arg.into_string().ok())),
+            terms: Terminology::from_args(
+                std::env::args_os().filter_map(|arg| arg.into_string().ok()),
+            ),
         }
     }
 
@@ -93,7 +95,7 @@ impl Ui {
             color: false,
             columns,
             fixed_now_ns: Some(now_ns),
-            terms: Terms::from_args([]),
+            terms: Terminology::from_args([]),
         };
         (ui, captured)
     }
@@ -139,7 +141,10 @@ impl Ui {
     }
 
     /// Writes lines of data to stdout.
-    pub(crate) fn lines(&mut self, lines: impl IntoIterator<Item: AsRef<str>>) -> io::Result<()> {
+    pub(crate) fn write_lines(
+        &mut self,
+        lines: impl IntoIterator<Item: AsRef<str>>,
+    ) -> io::Result<()> {
         lines
             .into_iter()
             .try_for_each(|line| self.line(line.as_ref()))
@@ -186,7 +191,7 @@ impl Ui {
     }
 
     /// Sets the terms in which fields are named; at first they are flags.
-    pub(crate) fn set_field_naming(&mut self, terms: Terms) {
+    pub(crate) fn set_field_naming(&mut self, terms: Terminology) {
         self.terms = terms;
     }
 

@@ -12,7 +12,7 @@ pub fn read(prompt: &str, bytes_max: u64) -> io::Result<String> {
     let mut shown = io::stderr();
     write!(shown, "{prompt}")?;
     shown.flush()?;
-    let quiet = NoEchoGuard::begin()?;
+    let quiet = NoEchoGuard::disable_echo()?;
     let read = read_bounded_line(io::stdin().lock(), bytes_max);
     drop(quiet);
     writeln!(shown)?;
@@ -31,7 +31,7 @@ fn read_bounded_line(from: impl BufRead, bytes_max: u64) -> io::Result<String> {
 struct NoEchoGuard(Termios);
 
 impl NoEchoGuard {
-    fn begin() -> io::Result<Self> {
+    fn disable_echo() -> io::Result<Self> {
         let before = tcgetattr(io::stdin())?;
         let mut quiet = before.clone();
         quiet.local_flags.remove(LocalFlags::ECHO);

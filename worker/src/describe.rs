@@ -37,7 +37,7 @@ pub fn without_engine(hostname: &str, error: &str) -> NodeDescription {
 }
 
 /// Copies the state of encrypted networks into `description` whenever it changes.
-pub async fn publish_encryption(
+pub async fn publish_encryption_state(
     mut known: watch::Receiver<Option<Encryption>>,
     description: watch::Sender<NodeDescription>,
 ) {

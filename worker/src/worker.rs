@@ -26,7 +26,7 @@ use crate::runtime::Runtime;
 use crate::session::{IdentityClaim, Session, SessionState};
 use crate::store::{Journal, Store};
 use crate::task::{Lease, StatusBoard, TaskLoop, TasksHandle};
-use crate::volumes::{VolumePeers, report};
+use crate::volumes::{VolumeTransfers, report};
 use crate::{describe, platform, remnants};
 
 /// Time allowed for killing a container beyond its grace period.
@@ -83,7 +83,7 @@ impl Worker {
         runtime.set_fallback_auth(config.registry_config.clone());
         let open = |addr| open_image_service(&config, runtime.client(), addr);
         let images = config.peer_addr.map(open).transpose()?;
-        let peers = Arc::new(VolumePeers::new(config.credentials.clone()));
+        let peers = Arc::new(VolumeTransfers::new(config.credentials.clone()));
         let mut port = 0;
         if let Some((images, listener)) = &images {
             runtime.images = Some(images.clone());
@@ -225,12 +225,12 @@ impl Worker {
             networks.clone(),
             config.data_dir.clone(),
         ));
-        if runtime.shares_host() {
+        if runtime.runs_on_local_host() {
             others.spawn(crate::host_use::publish_ports_and_routes(
                 describe_sender.clone(),
             ));
         }
-        others.spawn(describe::publish_encryption(
+        others.spawn(describe::publish_encryption_state(
             networks.encryption.subscribe(),
             describe_sender.clone(),
         ));

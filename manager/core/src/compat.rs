@@ -6,18 +6,18 @@ pub mod level {
     use skep_proto::Error;
     use skep_proto::v1::{Change, WriteRequest};
 
-    use crate::level::NewerField;
+    use crate::level::UnsupportedField;
     use crate::state::World;
 
     skep_proto::renamed! {
-        type Newer = crate::level::NewerField;
-        fn needed(request: &WriteRequest, level: u32) -> Option<NewerField>
+        type Newer = crate::level::UnsupportedField;
+        fn needed(request: &WriteRequest, level: u32) -> Option<UnsupportedField>
             = crate::level::required_level;
         fn lowered(changes: Vec<Change>, level: u32) -> (Vec<Change>, bool)
             = crate::level::downgrade_changes;
         fn behind(world: &World, known: &BTreeMap<u64, u32>, level: u32) -> Vec<String>
             = crate::level::outdated_managers;
-        fn refused(newer: &NewerField, behind: &[String]) -> Error
+        fn refused(newer: &UnsupportedField, behind: &[String]) -> Error
             = crate::level::unsupported_error;
     }
 }
@@ -35,7 +35,7 @@ pub mod planner {
 
     skep_proto::renamed! {
         fn at_home(service: &Service, slot: u64, node_id: &str) -> Service
-            = crate::planner::with_slot_home;
+            = crate::planner::with_slot_home_node;
         fn waits_for(task: &Task) -> Option<&str> = crate::planner::dependency_wait_message;
     }
 
@@ -47,7 +47,7 @@ pub mod planner {
         node_id: &str,
         now: Nanos,
     ) -> Option<String> {
-        crate::planner::unfit_reason(world, service, slot, node_id, now)
+        crate::planner::node_rejection_reason(world, service, slot, node_id, now)
     }
 }
 
@@ -87,7 +87,7 @@ pub mod planner_volume_backups {
 
     #[deprecated = "use `scheduled_on_node`"]
     pub fn on<'a>(world: &'a World, node: Option<&'a str>) -> impl Iterator<Item = SlotVolume<'a>> {
-        crate::planner::volume_backups::scheduled_on_node(world, node)
+        crate::planner::volume_backups::scheduled_volumes_on_node(world, node)
     }
 
     skep_proto::renamed! {
@@ -104,7 +104,7 @@ pub mod planner_volume_backups {
 
     #[deprecated = "writes return this warning in their response"]
     pub fn warning(world: &World, spec: &ServiceSpec) -> Option<String> {
-        crate::explain::volume_backups::warning(world, spec)
+        crate::explain::volume_backups::missing_destination_warning(world, spec)
     }
 
     impl<'a> SlotVolume<'a> {
@@ -149,7 +149,7 @@ pub mod read_volumes {
 pub mod redact {
     use skep_proto::v1::Object;
 
-    skep_proto::renamed! { fn listed(object: Object) -> Object = crate::redact::for_listing; }
+    skep_proto::renamed! { fn listed(object: Object) -> Object = crate::redact::redact_for_listing; }
 }
 
 pub mod rights {
@@ -334,7 +334,7 @@ pub mod state_network_attached {
         world: &'a World,
         network_id: &'a str,
     ) -> Option<(&'a Arc<Node>, &'a AttachedContainer)> {
-        crate::state::network::attached::first_container_on(world, network_id)
+        crate::state::network::attached::first_container_on_network(world, network_id)
     }
 }
 

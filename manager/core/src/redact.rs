@@ -31,7 +31,7 @@ pub fn object(mut object: Object) -> Object {
 
 /// Redacts an object for a list or for a write's response.
 /// Also removes a config's data, which may be large.
-pub fn for_listing(mut object: Object) -> Object {
+pub fn redact_for_listing(mut object: Object) -> Object {
     if let Some(object::Object::Config(config)) = &mut object.object
         && let Some(spec) = &mut config.spec
     {
@@ -52,7 +52,7 @@ pub fn without_data(spec: &FileSpec) -> FileSpec {
 
 /// Removes registry credentials from all specs of a service, and converts them to the form of responses.
 pub fn service(service: &mut Service) {
-    label_form::service_to_labels(service);
+    label_form::service_to_label_form(service);
     let specs = service.spec.iter_mut().chain(&mut service.previous_spec);
     let templates = service.templates.iter_mut().flat_map(|t| &mut t.task);
     let tasks = specs.flat_map(|spec| &mut spec.task).chain(templates);

@@ -43,11 +43,11 @@ pub fn config<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Config>> 
 /// Like [`config`], but also finds the configs that stand for Kubernetes objects.
 pub(crate) fn config_or_kube_object(world: &World, reference: &str) -> Result<Arc<Config>> {
     require_reference("config", reference)?;
-    let by_id = world.config_or_kube_view(reference);
-    if let Some(config) = by_id.or_else(|| world.config_or_kube_view_named(reference)) {
+    let by_id = world.config_or_kube_object_by_id(reference);
+    if let Some(config) = by_id.or_else(|| world.config_or_kube_object_by_name(reference)) {
         return Ok(config);
     }
-    let matches = world.configs_and_kube_views(|id, _| id.starts_with(reference));
+    let matches = world.configs_and_kube_objects(|id, _| id.starts_with(reference));
     let found = require_unique_match("config", reference, matches.iter().collect(), |c| {
         c.name().to_owned()
     });

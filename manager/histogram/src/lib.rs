@@ -54,18 +54,18 @@ impl<T> Histogram<T> {
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats {
             samples: self.total(),
-            p0_1: self.value_at(1),
-            p1: self.value_at(10),
-            p5: self.value_at(50),
-            p10: self.value_at(100),
-            p50: self.value_at(500),
-            p90: self.value_at(900),
-            p99: self.value_at(990),
-            p99_9: self.value_at(999),
+            p0_1: self.value_at_permille(1),
+            p1: self.value_at_permille(10),
+            p5: self.value_at_permille(50),
+            p10: self.value_at_permille(100),
+            p50: self.value_at_permille(500),
+            p90: self.value_at_permille(900),
+            p99: self.value_at_permille(990),
+            p99_9: self.value_at_permille(999),
         }
     }
 
-    fn value_at(&self, permille: u128) -> u64 {
+    fn value_at_permille(&self, permille: u128) -> u64 {
         let rank = u128::from(self.total()) * permille;
         let mut below = 0u128;
         for (bucket, count) in self.counts.iter().enumerate() {

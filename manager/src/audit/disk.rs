@@ -42,7 +42,7 @@ const READS_MAX: usize = 4_096;
 const ENDING: &str = "log";
 
 /// The thread that writes the log.
-pub(super) struct Writer {
+pub(super) struct AuditLogWriter {
     dir: Option<PathBuf>,
     limits: AuditLogLimits,
     live: broadcast::Sender<Arc<AuditRecord>>,
@@ -57,7 +57,7 @@ pub(super) struct Writer {
     is_failing: bool,
 }
 
-impl Writer {
+impl AuditLogWriter {
     pub fn new(
         dir: Option<PathBuf>,
         limits: AuditLogLimits,
@@ -80,7 +80,7 @@ impl Writer {
     /// Starts a thread that writes records until all handles of the log are dropped.
     pub fn start(mut self, queued: mpsc::Receiver<WriterMessage>) {
         let mut unopened = self.dir.clone();
-        let started = host::spawn_consumer("audit", queued, AT_ONCE_MAX, move |messages| {
+        let started = host::spawn_batch_consumer("audit", queued, AT_ONCE_MAX, move |messages| {
             if let Some(dir) = unopened.take() {
                 // If it fails, the first write begins a file.
                 let _ = self.open_newest_segment(&dir);
@@ -97,7 +97,7 @@ impl Writer {
         let mut syncs = Vec::new();
         for message in messages {
             match message {
-                WriterMessage::Read(record) if self.is_repeated(&record) => {}
+                WriterMessage::Read(record) if self.is_duplicate_record(&record) => {}
                 WriterMessage::Write(record) | WriterMessage::Read(record) => {
                     records.push(self.fill_in_time_and_user(record));
                 }
@@ -139,7 +139,7 @@ impl Writer {
         record
     }
 
-    fn is_repeated(&mut self, record: &AuditRecord) -> bool {
+    fn is_duplicate_record(&mut self, record: &AuditRecord) -> bool {
         let now = now_ns();
         if self.reads.len() >= READS_MAX {
             self.reads.retain(|_, at_ns| now - *at_ns < REPEATED_NS);

@@ -28,7 +28,7 @@ enum ManagerLogState {
 
 impl ManagerLog {
     /// Reads the next message. Returns what has to be told to the reader at once.
-    async fn read(&mut self) -> Option<AuditGap> {
+    async fn read_next_message(&mut self) -> Option<AuditGap> {
         match self.records.next().await {
             None => self.state = ManagerLogState::Ended,
             Some(Err(error)) => {
@@ -77,7 +77,7 @@ async fn next_merged_item(sources: &mut [ManagerLog]) -> Option<Item> {
             if !batch.is_empty() {
                 return Some(to_batch_response(batch));
             }
-            if let Some(gap) = source.read().await {
+            if let Some(gap) = source.read_next_message().await {
                 return Some(Item::Gap(gap));
             }
             continue;
@@ -96,7 +96,9 @@ async fn next_merged_item(sources: &mut [ManagerLog]) -> Option<Item> {
         let live = sources
             .iter_mut()
             .filter(|source| source.state == ManagerLogState::Live);
-        let reads: Vec<_> = live.map(|source| source.read().boxed()).collect();
+        let reads: Vec<_> = live
+            .map(|source| source.read_next_message().boxed())
+            .collect();
         if reads.is_empty() {
             return None;
         }

@@ -91,7 +91,7 @@ impl AuditLog {
         let (queue, queued) = mpsc::channel(QUEUE_MAX);
         let (live, _) = broadcast::channel(LIVE_MAX);
         let lost = Arc::new(AtomicU64::new(0));
-        let writer = disk::Writer::new(dir.clone(), limits, live.clone(), lost.clone());
+        let writer = disk::AuditLogWriter::new(dir.clone(), limits, live.clone(), lost.clone());
         let log = Self(Arc::new(AuditLogInner {
             dir,
             credentials,
@@ -154,12 +154,12 @@ impl AuditLog {
                 since_ns = records.last().map_or(since_ns, |last| last.at_ns + 1);
                 records.retain(|record| filter.wants(record));
                 for batch in records.chunks(BATCH_MAX) {
-                    if !send_item(out, to_batch_response(batch.to_vec())).await {
+                    if !send_response_item(out, to_batch_response(batch.to_vec())).await {
                         return Ok(());
                     }
                 }
             }
-            if !follow || (!is_live && !send_item(out, Item::Live(AuditLive {})).await) {
+            if !follow || (!is_live && !send_response_item(out, Item::Live(AuditLive {})).await) {
                 return Ok(());
             }
             is_live = true;
@@ -173,7 +173,7 @@ impl AuditLog {
                     Ok(record) => {
                         since_ns = record.at_ns + 1;
                         let batch = || to_batch_response(vec![AuditRecord::clone(&record)]);
-                        if filter.wants(&record) && !send_item(out, batch()).await {
+                        if filter.wants(&record) && !send_response_item(out, batch()).await {
                             return Ok(());
                         }
                     }
@@ -191,7 +191,7 @@ fn to_batch_response(records: Vec<AuditRecord>) -> Item {
 }
 
 /// Sends a part of the response. Returns false if nobody reads it any more.
-async fn send_item(out: &mpsc::Sender<Result<AuditResponse>>, item: Item) -> bool {
+async fn send_response_item(out: &mpsc::Sender<Result<AuditResponse>>, item: Item) -> bool {
     let response = AuditResponse { item: Some(item) };
     out.send(Ok(response)).await.is_ok()
 }

@@ -16,7 +16,7 @@ use skep_proto::{Result, host};
 use tokio::sync::{Notify, watch};
 
 use super::convert::{log_id_from_proto, log_id_to_proto};
-use super::core::{Core, stopped_error};
+use super::core::{ConsensusCore, consensus_stopped_error};
 use super::reads;
 use super::store::Store;
 use super::types::{LogId, RaftId, Vote};
@@ -55,7 +55,7 @@ impl VotingEligibility {
         *self.abstains.borrow()
     }
 
-    pub(super) fn watch_abstaining(&self) -> watch::Receiver<bool> {
+    pub(super) fn subscribe_to_abstention(&self) -> watch::Receiver<bool> {
         self.abstains.subscribe()
     }
 
@@ -127,7 +127,7 @@ impl VotingEligibility {
     }
 }
 
-impl Core {
+impl ConsensusCore {
     /// Compares the log with the entry that another manager knows this one to have had.
     pub(super) async fn check_for_lost_entries(
         &self,
@@ -177,7 +177,7 @@ impl Core {
             let error = match host::spawn_blocking(move || work(&store)).await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => error.to_string(),
-                Err(error) => stopped_error(error).message,
+                Err(error) => consensus_stopped_error(error).message,
             };
             if std::mem::take(&mut is_first) {
                 tracing::warn!(error, "cannot save whether this manager may vote");
@@ -188,14 +188,14 @@ impl Core {
 }
 
 /// Begins abstentions that voters' answers call for, and ends all of them.
-pub(super) async fn run_lost_write_recovery(core: Arc<Core>) {
+pub(super) async fn run_lost_write_recovery(core: Arc<ConsensusCore>) {
     tokio::select! {
         () = check_suspected_lost_writes(&core) => {}
-        () = end_abstentions(&core) => {}
+        () = resume_voting_when_caught_up(&core) => {}
     }
 }
 
-async fn check_suspected_lost_writes(core: &Core) {
+async fn check_suspected_lost_writes(core: &ConsensusCore) {
     loop {
         core.eligibility.doubt.notified().await;
         let own = core.eligibility.acknowledged_log_id(core.me.raft_id);
@@ -206,8 +206,8 @@ async fn check_suspected_lost_writes(core: &Core) {
 
 /// Stores each abstention, so that it outlasts a restart, and ends it once this manager has caught
 /// up.
-async fn end_abstentions(core: &Core) {
-    let mut abstains = core.eligibility.watch_abstaining();
+async fn resume_voting_when_caught_up(core: &ConsensusCore) {
+    let mut abstains = core.eligibility.subscribe_to_abstention();
     while abstains.wait_for(|abstains| *abstains).await.is_ok() {
         tracing::warn!(
             "this manager has lost acknowledged writes (damaged log or restored disk?): it will \

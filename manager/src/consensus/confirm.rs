@@ -15,17 +15,17 @@ use skep_proto::Result;
 use skep_proto::v1::RaftConfirmRequest;
 
 use super::convert::vote_to_proto;
-use super::core::{Core, is_quorum, stopped_error};
+use super::core::{ConsensusCore, consensus_stopped_error, is_quorum};
 use super::types::{LogId, RaftId, Vote};
 
 /// Delay before another manager is asked as well (hedged request).
 const PATIENCE: Duration = Duration::from_millis(10);
 
-impl Core {
+impl ConsensusCore {
     /// Returns this manager's vote: the leader that it follows, or itself.
     pub(super) async fn current_vote(&self) -> Result<Vote> {
         let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await;
-        vote.map_err(stopped_error)
+        vote.map_err(consensus_stopped_error)
     }
 
     /// Returns the log index that a reader must have applied, if a majority follows this manager.
@@ -39,7 +39,7 @@ impl Core {
             let group = state.membership_state.effective().membership().clone();
             (*state.vote_ref(), state.cluster_committed().copied(), group)
         });
-        let (vote, committed, group) = state.await.map_err(stopped_error)?;
+        let (vote, committed, group) = state.await.map_err(consensus_stopped_error)?;
         let me = self.me.raft_id;
         let leads = vote.committed && vote.leader_id.node_id == me;
         // A leader knows all writes acknowledged before its term only once it has committed an
@@ -62,7 +62,7 @@ impl Core {
                     return Ok(None);
                 };
                 expected.insert(id);
-                asked.push(async move { (id, self.is_followed_by(id, vote).await) });
+                asked.push(async move { (id, self.member_confirms_leadership(id, vote).await) });
             }
             match tokio::time::timeout(PATIENCE, asked.next()).await {
                 Ok(Some((id, true))) => {
@@ -77,7 +77,7 @@ impl Core {
         Ok(Some(index))
     }
 
-    async fn is_followed_by(&self, id: RaftId, vote: Vote) -> bool {
+    async fn member_confirms_leadership(&self, id: RaftId, vote: Vote) -> bool {
         let Some(member) = self.member(id) else {
             return false;
         };

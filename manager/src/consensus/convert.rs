@@ -13,8 +13,8 @@ use skep_proto::v1::{
 };
 
 use super::types::{
-    Entry, Group, LeaderId, LogId, Member, Proposal, RaftId, SnapshotMeta, StoredGroup, TypeConfig,
-    Vote,
+    Entry, LeaderId, LogId, Member, Proposal, RaftGroupMembership, RaftId, SnapshotMeta,
+    StoredGroupMembership, TypeConfig, Vote,
 };
 
 /// Result of an append request.
@@ -60,7 +60,7 @@ pub(super) fn member_from_proto(member: RaftMember) -> (RaftId, Member) {
     (member.raft_id, Member { node_id, addr })
 }
 
-pub(super) fn membership_to_proto(group: &Group) -> RaftMembership {
+pub(super) fn membership_to_proto(group: &RaftGroupMembership) -> RaftMembership {
     let voters = group.get_joint_config().iter().map(|voters| RaftVoters {
         raft_ids: voters.iter().copied().collect(),
     });
@@ -71,15 +71,15 @@ pub(super) fn membership_to_proto(group: &Group) -> RaftMembership {
     }
 }
 
-pub(super) fn membership_from_proto(group: RaftMembership) -> io::Result<Group> {
+pub(super) fn membership_from_proto(group: RaftMembership) -> io::Result<RaftGroupMembership> {
     let voters = group.voters.into_iter();
     let voters: Vec<BTreeSet<RaftId>> = voters.map(|v| v.raft_ids.into_iter().collect()).collect();
     let members: BTreeMap<_, _> = group.members.into_iter().map(member_from_proto).collect();
     if voters.is_empty() && members.is_empty() {
-        return Ok(Group::default());
+        return Ok(RaftGroupMembership::default());
     }
     Membership::new(voters, members)
-        .map_err(|error| malformed_error(format!("membership: {error}")))
+        .map_err(|error| malformed_message_error(format!("membership: {error}")))
 }
 
 pub(super) fn entry_to_proto(entry: &Entry) -> RaftEntry {
@@ -99,7 +99,7 @@ pub(super) fn entry_to_proto(entry: &Entry) -> RaftEntry {
 
 pub(super) fn entry_from_proto(entry: RaftEntry) -> io::Result<Entry> {
     let Some(log_id) = entry.log_id.as_ref().map(log_id_from_proto) else {
-        return Err(malformed_error("Raft log entry has no log id"));
+        return Err(malformed_message_error("Raft log entry has no log id"));
     };
     let payload = match entry.payload {
         None => EntryPayload::Blank,
@@ -164,7 +164,9 @@ pub(super) fn append_result_from_proto(answer: &RaftAppended) -> io::Result<Appe
         Some(raft_appended::Result::HigherVote(vote)) => {
             Ok(Err(StreamAppendError::HigherVote(vote_from_proto(vote))))
         }
-        None => Err(malformed_error("Raft append response has no result")),
+        None => Err(malformed_message_error(
+            "Raft append response has no result",
+        )),
     }
 }
 
@@ -181,16 +183,16 @@ pub(super) fn snapshot_meta_from_proto(header: RaftSnapshotHeader) -> io::Result
     let at = header.membership_at.as_ref().map(log_id_from_proto);
     Ok(SnapshotMeta {
         last_log_id: header.last.as_ref().map(log_id_from_proto),
-        last_membership: StoredGroup::new(at, group),
+        last_membership: StoredGroupMembership::new(at, group),
     })
 }
 
 pub(super) fn require_vote(vote: Option<&RaftVote>) -> io::Result<Vote> {
     vote.map(vote_from_proto)
-        .ok_or_else(|| malformed_error("Raft message has no vote"))
+        .ok_or_else(|| malformed_message_error("Raft message has no vote"))
 }
 
-pub(super) fn malformed_error(what: impl Into<String>) -> io::Error {
+pub(super) fn malformed_message_error(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
 }
 

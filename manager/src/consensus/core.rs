@@ -15,12 +15,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::abstain::VotingEligibility;
 use super::disk::DiskHealth;
-use super::evidence::PeerEvidence;
+use super::evidence::PeerFailureDetector;
 use super::health::HealthHistory;
-use super::metrics::CommitHistogram;
+use super::metrics::CommitLatencyHistogram;
 use super::network::PeerConnections;
 use super::store::{Published, StoreLocation, WeakStore};
-use super::types::{Group, LogId, Member, Raft, RaftId, TypeConfig, Vote};
+use super::types::{LogId, Member, Raft, RaftGroupMembership, RaftId, TypeConfig, Vote};
 use crate::seam::Leadership;
 
 /// This manager's identity in the Raft group.
@@ -33,7 +33,7 @@ pub(super) struct LocalMember {
 }
 
 /// State of consensus, shared by its Tokio tasks, the gRPC service and every handle.
-pub(super) struct Core {
+pub(super) struct ConsensusCore {
     pub me: LocalMember,
     pub raft: Raft,
     pub place: StoreLocation,
@@ -41,7 +41,7 @@ pub(super) struct Core {
     pub store: WeakStore,
     pub published: Arc<Published>,
     pub peers: Arc<PeerConnections>,
-    pub evidence: Arc<PeerEvidence>,
+    pub evidence: Arc<PeerFailureDetector>,
     pub eligibility: Arc<VotingEligibility>,
     pub disk: DiskHealth,
     pub history: parking_lot::Mutex<HealthHistory>,
@@ -56,18 +56,18 @@ pub(super) struct Core {
     /// Manager that last confirmed this one's leadership; asked first the next time.
     pub quickest: AtomicU64,
     /// Durations of the commits that this manager proposed.
-    pub commits: Arc<CommitHistogram>,
+    pub commits: Arc<CommitLatencyHistogram>,
     /// Serializes membership changes.
     pub changing: Mutex<()>,
     pub stop: CancellationToken,
 }
 
-impl Core {
+impl ConsensusCore {
     pub(super) fn metrics(&self) -> WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>> {
         self.raft.metrics()
     }
 
-    pub(super) fn link_heartbeat(&self) -> RaftLinkBeat {
+    pub(super) fn build_link_heartbeat(&self) -> RaftLinkBeat {
         RaftLinkBeat {
             raft_id: self.me.raft_id,
             boot: self.me.boot,
@@ -99,15 +99,15 @@ impl Core {
         self.raft
             .with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()))
             .await
-            .map_err(stopped_error)
+            .map_err(consensus_stopped_error)
     }
 
     /// Returns the effective membership, which counts for elections and commits.
-    pub(super) async fn effective_membership(&self) -> Result<Group> {
+    pub(super) async fn effective_membership(&self) -> Result<RaftGroupMembership> {
         self.raft
             .with_raft_state(|state| state.membership_state.effective().membership().clone())
             .await
-            .map_err(stopped_error)
+            .map_err(consensus_stopped_error)
     }
 
     /// Whether `id` is this manager, or one with an open connection to it.
@@ -131,13 +131,13 @@ impl Core {
     }
 }
 
-pub(super) fn stopped_error(error: impl std::fmt::Display) -> Error {
+pub(super) fn consensus_stopped_error(error: impl std::fmt::Display) -> Error {
     Error::unavailable(format!("consensus has stopped on this manager: {error}"))
         .hint("see the daemon's log; the other managers continue without it")
 }
 
 /// Whether `those` are a majority in each voter set of the (joint) membership.
-pub(super) fn is_quorum(group: &Group, those: impl Fn(RaftId) -> bool) -> bool {
+pub(super) fn is_quorum(group: &RaftGroupMembership, those: impl Fn(RaftId) -> bool) -> bool {
     let sets = group.get_joint_config();
     let has_majority = |voters: &BTreeSet<RaftId>| {
         voters.iter().filter(|id| those(**id)).count() > voters.len() / 2
@@ -156,12 +156,12 @@ mod tests {
         let members: BTreeMap<_, _> = (1..=5).map(|id| (id, Member::default())).collect();
         let old = BTreeSet::from([1, 2, 3]);
         let new = BTreeSet::from([3, 4, 5]);
-        let group = Group::new(vec![old.clone(), new], members.clone()).unwrap();
+        let group = RaftGroupMembership::new(vec![old.clone(), new], members.clone()).unwrap();
         assert!(!is_quorum(&group, |id| id <= 3));
         assert!(is_quorum(&group, |id| (2..=4).contains(&id)));
-        let group = Group::new(vec![old], members).unwrap();
+        let group = RaftGroupMembership::new(vec![old], members).unwrap();
         assert!(is_quorum(&group, |id| id <= 2));
         assert!(!is_quorum(&group, |id| id == 2));
-        assert!(!is_quorum(&Group::default(), |_| true));
+        assert!(!is_quorum(&RaftGroupMembership::default(), |_| true));
     }
 }

@@ -12,8 +12,8 @@ use nix::unistd::geteuid;
 use skep_proto::host;
 use tokio::sync::{Notify, watch};
 
-use super::core::Core;
-use super::health::{Problem, STALL};
+use super::core::ConsensusCore;
+use super::health::{HealthProblem, STALL};
 
 /// Interval between two checks of the free space.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -27,7 +27,7 @@ const PROBE: &str = "probe";
 /// State of the store's disk.
 #[derive(Debug, Default)]
 pub(super) struct DiskHealth {
-    pub problem: watch::Sender<Option<Problem>>,
+    pub problem: watch::Sender<Option<HealthProblem>>,
     /// Time at which the last test write ended.
     probed: watch::Sender<Option<Instant>>,
     wanted: Notify,
@@ -50,14 +50,14 @@ impl DiskHealth {
         }
     }
 
-    fn set_problem(&self, problem: Option<Problem>) {
+    fn set_problem(&self, problem: Option<HealthProblem>) {
         self.problem
             .send_if_modified(|old| std::mem::replace(old, problem) != problem);
     }
 }
 
-/// Keeps [`Core::disk`] current.
-pub(super) async fn watch_disk(core: Arc<Core>) {
+/// Keeps [`ConsensusCore::disk`] current.
+pub(super) async fn watch_disk(core: Arc<ConsensusCore>) {
     let disk = &core.disk;
     let mut with_write = false;
     loop {
@@ -71,7 +71,7 @@ pub(super) async fn watch_disk(core: Arc<Core>) {
         let checked = match tokio::time::timeout(STALL, &mut check).await {
             Ok(checked) => checked,
             Err(_) => {
-                disk.set_problem(Some(Problem::DiskHangs));
+                disk.set_problem(Some(HealthProblem::DiskHangs));
                 check.await
             }
         };
@@ -88,10 +88,10 @@ pub(super) async fn watch_disk(core: Arc<Core>) {
 }
 
 /// Tells whether the file system of `dir` is read-only or full. Blocks.
-pub(crate) fn check_free_space(dir: &Path) -> Option<Problem> {
+pub(crate) fn check_free_space(dir: &Path) -> Option<HealthProblem> {
     let stats = statvfs(dir).ok()?;
     if stats.flags().contains(FsFlags::ST_RDONLY) {
-        return Some(Problem::DiskReadOnly);
+        return Some(HealthProblem::DiskReadOnly);
     }
     // Root may use the reserved blocks.
     let blocks = if geteuid().is_root() {
@@ -103,7 +103,7 @@ pub(crate) fn check_free_space(dir: &Path) -> Option<Problem> {
     // Some file systems report no size, or no number of inodes.
     let is_full = (stats.blocks() > 0 && bytes < FREE_BYTES_MIN)
         || (stats.files() > 0 && stats.files_free() == 0);
-    is_full.then_some(Problem::DiskFull)
+    is_full.then_some(HealthProblem::DiskFull)
 }
 
 fn try_test_write(dir: &Path) -> io::Result<()> {
@@ -113,10 +113,10 @@ fn try_test_write(dir: &Path) -> io::Result<()> {
     written.and(fs::remove_file(path))
 }
 
-fn classify_write_error(error: &io::Error) -> Problem {
+fn classify_write_error(error: &io::Error) -> HealthProblem {
     match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Problem::DiskFull,
-        ErrorKind::ReadOnlyFilesystem => Problem::DiskReadOnly,
-        _ => Problem::DiskFails,
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => HealthProblem::DiskFull,
+        ErrorKind::ReadOnlyFilesystem => HealthProblem::DiskReadOnly,
+        _ => HealthProblem::DiskFails,
     }
 }

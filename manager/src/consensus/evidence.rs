@@ -16,7 +16,7 @@ const RESTART: Duration = Duration::from_secs(1);
 
 /// Reason why a process counts as gone.
 #[derive(Debug, Clone, Copy)]
-enum GoneReason {
+enum PeerDownReason {
     /// The process's connection ended, and its address refuses connections.
     Refused,
     /// Another process has answered at the manager's address since this time.
@@ -28,7 +28,7 @@ enum GoneReason {
 pub(super) struct PeerObservations {
     /// Boot number of each manager's process that a connection is open to.
     up: BTreeMap<RaftId, u64>,
-    gone: BTreeMap<RaftId, GoneReason>,
+    gone: BTreeMap<RaftId, PeerDownReason>,
     /// Boot number of each manager's last known process.
     last: BTreeMap<RaftId, u64>,
     /// Newest level of the state that each manager's last known process knows.
@@ -43,16 +43,16 @@ impl PeerObservations {
     }
 
     /// Whether the manager's process is gone. A silent host does not count as gone.
-    pub(super) fn is_gone(&self, id: RaftId) -> bool {
+    pub(super) fn is_confirmed_dead(&self, id: RaftId) -> bool {
         match self.gone.get(&id) {
-            Some(GoneReason::Refused) => true,
-            Some(GoneReason::Restarted(at)) => at.elapsed() < RESTART,
+            Some(PeerDownReason::Refused) => true,
+            Some(PeerDownReason::Restarted(at)) => at.elapsed() < RESTART,
             None => false,
         }
     }
 
     fn may_ignore_lease(&self, current: &Vote) -> bool {
-        self.is_gone(current.leader_id.node_id)
+        self.is_confirmed_dead(current.leader_id.node_id)
             || self
                 .handover
                 .is_some_and(|(vote, at)| vote == *current && at.elapsed() < HANDOVER)
@@ -61,9 +61,9 @@ impl PeerObservations {
 
 /// Shared observations, with notification of changes.
 #[derive(Debug, Default)]
-pub(super) struct PeerEvidence(watch::Sender<PeerObservations>);
+pub(super) struct PeerFailureDetector(watch::Sender<PeerObservations>);
 
-impl PeerEvidence {
+impl PeerFailureDetector {
     /// Returns a receiver for the current observations and their changes.
     pub(super) fn watch(&self) -> watch::Receiver<PeerObservations> {
         self.0.subscribe()
@@ -73,8 +73,8 @@ impl PeerEvidence {
         self.0.borrow().is_up(id)
     }
 
-    pub(super) fn is_gone(&self, id: RaftId) -> bool {
-        self.0.borrow().is_gone(id)
+    pub(super) fn is_confirmed_dead(&self, id: RaftId) -> bool {
+        self.0.borrow().is_confirmed_dead(id)
     }
 
     /// Returns the newest level of the state that a manager knows; `None` if it has not been reached.
@@ -97,7 +97,8 @@ impl PeerEvidence {
         self.0.send_modify(|seen| {
             seen.up.insert(id, boot);
             if seen.last.insert(id, boot).is_some_and(|last| last != boot) {
-                seen.gone.insert(id, GoneReason::Restarted(Instant::now()));
+                seen.gone
+                    .insert(id, PeerDownReason::Restarted(Instant::now()));
             } else {
                 seen.gone.remove(&id);
             }
@@ -112,7 +113,7 @@ impl PeerEvidence {
     /// Records that the manager's address refuses connections.
     pub(super) fn record_connection_refused(&self, id: RaftId) {
         self.0
-            .send_if_modified(|seen| seen.gone.insert(id, GoneReason::Refused).is_none());
+            .send_if_modified(|seen| seen.gone.insert(id, PeerDownReason::Refused).is_none());
     }
 
     /// Records that a manager was elected, which proves that it is not gone.
@@ -130,15 +131,16 @@ impl PeerEvidence {
         });
     }
 
-    pub(super) fn record_handover(&self, vote: Vote) {
+    pub(super) fn record_leadership_transfer(&self, vote: Vote) {
         self.0
             .send_modify(|seen| seen.handover = Some((vote, Instant::now())));
     }
 
     /// Waits up to `patience` for evidence that `id` is gone, because this manager's own connection
     /// may break later than those of others.
-    pub(super) async fn wait_until_gone(&self, id: RaftId, patience: Duration) -> bool {
-        self.wait_until(patience, |seen| seen.is_gone(id)).await
+    pub(super) async fn wait_until_confirmed_dead(&self, id: RaftId, patience: Duration) -> bool {
+        self.wait_until(patience, |seen| seen.is_confirmed_dead(id))
+            .await
     }
 
     /// Whether an election may ignore the lease of the leader that this manager follows
@@ -168,7 +170,7 @@ mod tests {
 
     #[tokio::test]
     async fn lost_link_alone_does_not_justify_an_election() {
-        let (evidence, vote) = (PeerEvidence::default(), Vote::new_committed(3, 1));
+        let (evidence, vote) = (PeerFailureDetector::default(), Vote::new_committed(3, 1));
         evidence.record_connected(1, 7);
         evidence.record_disconnected(1);
         assert!(!evidence.may_ignore_lease(vote, SOON).await);
@@ -178,7 +180,7 @@ mod tests {
 
     #[tokio::test]
     async fn restarted_leader_process_counts_as_lost() {
-        let (evidence, vote) = (PeerEvidence::default(), Vote::new_committed(3, 1));
+        let (evidence, vote) = (PeerFailureDetector::default(), Vote::new_committed(3, 1));
         evidence.record_connected(1, 7);
         evidence.record_disconnected(1);
         evidence.record_connected(1, 7);
@@ -191,8 +193,8 @@ mod tests {
 
     #[tokio::test]
     async fn handover_justifies_an_election_for_its_term_only() {
-        let evidence = PeerEvidence::default();
-        evidence.record_handover(Vote::new_committed(3, 1));
+        let evidence = PeerFailureDetector::default();
+        evidence.record_leadership_transfer(Vote::new_committed(3, 1));
         assert!(
             evidence
                 .may_ignore_lease(Vote::new_committed(3, 1), SOON)

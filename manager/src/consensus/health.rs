@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ServerState};
 
-use super::core::{Core, is_quorum};
-use super::types::{Group, LogId, RaftId, TypeConfig};
+use super::core::{ConsensusCore, is_quorum};
+use super::types::{LogId, RaftGroupMembership, RaftId, TypeConfig};
 
 /// How long a manager may take to answer or to write before it is unhealthy.
 pub(super) const STALL: Duration = Duration::from_secs(4);
@@ -25,7 +25,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// Reason why a manager is not healthy. The texts have no figures, because metrics use them as
 /// labels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Problem {
+pub(crate) enum HealthProblem {
     Unreachable,
     NoInboundConnections,
     Silent,
@@ -39,7 +39,7 @@ pub(crate) enum Problem {
     DiskFails,
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for HealthProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Unreachable => "it cannot be reached",
@@ -60,7 +60,7 @@ impl fmt::Display for Problem {
 }
 
 /// Unhealthy members, each with the reason.
-pub(crate) type Problems = BTreeMap<RaftId, String>;
+pub(crate) type UnhealthyMembers = BTreeMap<RaftId, String>;
 
 /// Missing connections between running managers, as (from, to), and since when they are missing.
 type MissingLinks = BTreeMap<(RaftId, RaftId), Instant>;
@@ -69,12 +69,12 @@ type MissingLinks = BTreeMap<(RaftId, RaftId), Instant>;
 #[derive(Debug, Default)]
 pub(super) struct HealthHistory {
     gaps: MissingLinks,
-    tenure: Option<TermObservations>,
+    tenure: Option<LeaderTermStats>,
 }
 
 /// Observations of a leader in one term.
 #[derive(Debug)]
-struct TermObservations {
+struct LeaderTermStats {
     term: u64,
     /// Samples of the commit index that are younger than [`STALL`], oldest first.
     commits: VecDeque<(Instant, Option<LogId>)>,
@@ -85,7 +85,7 @@ struct TermObservations {
     connected: BTreeMap<RaftId, (Instant, Option<LogId>)>,
 }
 
-impl TermObservations {
+impl LeaderTermStats {
     fn new(term: u64, connected: &BTreeSet<RaftId>, now: Instant) -> Self {
         Self {
             term,
@@ -119,19 +119,19 @@ impl TermObservations {
         matched: Option<LogId>,
         silence: Option<Duration>,
         now: Instant,
-    ) -> Option<Problem> {
+    ) -> Option<HealthProblem> {
         let (since, missed) = self.connected.get(&id)?;
         if now.duration_since(*since) > STALL && silence.is_none_or(|silence| silence > STALL) {
-            return Some(Problem::Silent);
+            return Some(HealthProblem::Silent);
         }
-        (matched < self.due.max(*missed)).then_some(Problem::Behind)
+        (matched < self.due.max(*missed)).then_some(HealthProblem::Behind)
     }
 }
 
 /// This manager's own assessment of the group.
 #[derive(Debug, Default)]
 pub(super) struct HealthAssessment {
-    pub problems: Problems,
+    pub problems: UnhealthyMembers,
     /// Term in which this manager leads, if it does.
     pub leads_in: Option<u64>,
     /// Whether a quorum of the others is healthy but cannot connect to this manager.
@@ -140,9 +140,9 @@ pub(super) struct HealthAssessment {
     pub is_unsettled: bool,
 }
 
-impl Core {
+impl ConsensusCore {
     /// Returns the unhealthy members: as the leader sees them, or else as this manager does.
-    pub(super) fn unhealthy_members(&self) -> Problems {
+    pub(super) fn unhealthy_members(&self) -> UnhealthyMembers {
         let mut problems = self
             .leader_health_assessment()
             .unwrap_or_else(|| self.assess_health().problems);
@@ -155,13 +155,13 @@ impl Core {
         for id in group.learner_ids() {
             problems
                 .entry(id)
-                .or_insert_with(|| Problem::Learner.to_string());
+                .or_insert_with(|| HealthProblem::Learner.to_string());
         }
         problems
     }
 
     /// Returns the assessment of the leader, if that is another manager and it sends one.
-    fn leader_health_assessment(&self) -> Option<Problems> {
+    fn leader_health_assessment(&self) -> Option<UnhealthyMembers> {
         let leadership = self.leadership.borrow().clone();
         let leader = leadership.leader?.raft_id;
         let report = self.reports.borrow().get(&leader).cloned()?;
@@ -169,14 +169,19 @@ impl Core {
     }
 
     /// Returns the problem that this manager knows of itself.
-    pub(super) fn own_health_problem(&self) -> Option<Problem> {
+    pub(super) fn own_health_problem(&self) -> Option<HealthProblem> {
         let disk = *self.disk.problem.borrow();
-        disk.or_else(|| self.fatal.borrow().as_ref().map(|_| Problem::StoreFailed))
-            .or_else(|| {
-                self.eligibility
-                    .is_abstaining()
-                    .then_some(Problem::LostWrites)
-            })
+        disk.or_else(|| {
+            self.fatal
+                .borrow()
+                .as_ref()
+                .map(|_| HealthProblem::StoreFailed)
+        })
+        .or_else(|| {
+            self.eligibility
+                .is_abstaining()
+                .then_some(HealthProblem::LostWrites)
+        })
     }
 
     /// Assesses all members from this manager's own observations.
@@ -190,8 +195,8 @@ impl Core {
         let connected: BTreeSet<RaftId> =
             members().filter(|id| self.is_connected_to(*id)).collect();
         let HealthHistory { gaps, tenure } = &mut *history;
-        let tenure = observe_term(tenure, &metrics, &connected, now);
-        let mut problems = Problems::new();
+        let tenure = update_term_stats(tenure, &metrics, &connected, now);
+        let mut problems = UnhealthyMembers::new();
         for id in members() {
             let reported = match reports.get(&id) {
                 _ if id == me => self.own_health_problem().map(|problem| problem.to_string()),
@@ -199,7 +204,7 @@ impl Core {
                 _ => None,
             };
             let problem = match (connected.contains(&id), reported) {
-                (false, None) => Some(Problem::Unreachable.to_string()),
+                (false, None) => Some(HealthProblem::Unreachable.to_string()),
                 (false, Some(last)) => Some(format!("it is offline, and last reported: {last}")),
                 (true, Some(problem)) => Some(problem),
                 (true, None) => tenure.and_then(|tenure| {
@@ -218,7 +223,8 @@ impl Core {
                 gaps.insert((from, to), *before.get(&(from, to)).unwrap_or(&now));
             }
         }
-        let is_unreachable = blame_missing_links(&mut problems, gaps, group, me, now);
+        let is_unreachable =
+            mark_partitioned_members_unhealthy(&mut problems, gaps, group, me, now);
         HealthAssessment {
             leads_in: tenure.map(|tenure| tenure.term),
             is_unreachable,
@@ -229,17 +235,17 @@ impl Core {
 }
 
 /// Updates and returns the observations of this term, if this manager leads.
-fn observe_term<'a>(
-    tenure: &'a mut Option<TermObservations>,
+fn update_term_stats<'a>(
+    tenure: &'a mut Option<LeaderTermStats>,
     metrics: &RaftMetrics<TypeConfig>,
     connected: &BTreeSet<RaftId>,
     now: Instant,
-) -> Option<&'a TermObservations> {
+) -> Option<&'a LeaderTermStats> {
     let (leads, term) = (metrics.state == ServerState::Leader, metrics.current_term);
     tenure.take_if(|tenure| !leads || tenure.term != term);
     if leads {
         tenure
-            .get_or_insert_with(|| TermObservations::new(term, connected, now))
+            .get_or_insert_with(|| LeaderTermStats::new(term, connected, now))
             .observe(metrics.cluster_committed, connected, now);
     }
     tenure.as_ref()
@@ -261,10 +267,10 @@ fn time_since_response(metrics: &RaftMetrics<TypeConfig>, id: RaftId) -> Option<
 
 /// Blames one end of each lasting gap, so that the healthy managers can all connect to each other.
 /// Returns whether this manager is to blame: a quorum of the others lacks only connections to it.
-fn blame_missing_links(
-    problems: &mut Problems,
+fn mark_partitioned_members_unhealthy(
+    problems: &mut UnhealthyMembers,
     gaps: &MissingLinks,
-    group: &Group,
+    group: &RaftGroupMembership,
     me: RaftId,
     now: Instant,
 ) -> bool {
@@ -277,7 +283,7 @@ fn blame_missing_links(
     };
     let is_unreachable = is_quorum(group, lacks_only_me);
     if is_unreachable {
-        problems.insert(me, Problem::NoInboundConnections.to_string());
+        problems.insert(me, HealthProblem::NoInboundConnections.to_string());
     }
     for ((from, to), _) in gaps.iter().filter(|(_, since)| lasts(since)) {
         if let Some(member) = group.get_node(to)
@@ -307,36 +313,38 @@ mod tests {
     #[test]
     fn member_gets_a_grace_period_to_respond_and_write() {
         let (start, connected) = (Instant::now(), BTreeSet::from([1, 2]));
-        let mut tenure = TermObservations::new(1, &connected, start);
+        let mut tenure = LeaderTermStats::new(1, &connected, start);
         tenure.observe(entry(10), &connected, start);
         assert_eq!(tenure.member_problem(2, None, None, start), None);
         let later = start + 2 * STALL;
         tenure.observe(entry(500), &connected, later);
         assert_eq!(tenure.member_problem(2, entry(10), ANSWERS, later), None);
         let behind = tenure.member_problem(2, entry(9), ANSWERS, later);
-        assert_eq!(behind, Some(Problem::Behind));
+        assert_eq!(behind, Some(HealthProblem::Behind));
         let silent = tenure.member_problem(2, entry(500), Some(2 * STALL), later);
-        assert_eq!(silent, Some(Problem::Silent));
+        assert_eq!(silent, Some(HealthProblem::Silent));
     }
 
     #[test]
     fn returning_member_is_unhealthy_until_caught_up() {
         let now = Instant::now();
-        let mut tenure = TermObservations::new(1, &BTreeSet::from([1]), now);
+        let mut tenure = LeaderTermStats::new(1, &BTreeSet::from([1]), now);
         tenure.observe(entry(10), &BTreeSet::from([1, 2]), now);
         let behind = tenure.member_problem(2, entry(9), None, now);
-        assert_eq!(behind, Some(Problem::Behind));
+        assert_eq!(behind, Some(HealthProblem::Behind));
         assert_eq!(tenure.member_problem(2, entry(10), None, now), None);
     }
 
     /// Returns the members that manager 1 of three blames for gaps of this age.
     fn blamed(missing: &[(RaftId, RaftId)], age: Duration) -> Vec<RaftId> {
         let members: BTreeMap<_, _> = (1..=3).map(|id| (id, Member::default())).collect();
-        let group = Group::new(vec![members.keys().copied().collect()], members).unwrap();
+        let group =
+            RaftGroupMembership::new(vec![members.keys().copied().collect()], members).unwrap();
         let since = Instant::now();
         let gaps = missing.iter().map(|gap| (*gap, since)).collect();
-        let mut problems = Problems::new();
-        let is_unreachable = blame_missing_links(&mut problems, &gaps, &group, 1, since + age);
+        let mut problems = UnhealthyMembers::new();
+        let is_unreachable =
+            mark_partitioned_members_unhealthy(&mut problems, &gaps, &group, 1, since + age);
         assert_eq!(is_unreachable, problems.contains_key(&1));
         problems.into_keys().collect()
     }

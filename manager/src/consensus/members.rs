@@ -15,8 +15,8 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::convert::member_to_proto;
-use super::core::{Core, stopped_error};
-use super::types::{Group, LogId, Member, RaftId, TypeConfig, Vote};
+use super::core::{ConsensusCore, consensus_stopped_error};
+use super::types::{LogId, Member, RaftGroupMembership, RaftId, TypeConfig, Vote};
 use crate::seam::Leader;
 
 /// Timeout for connecting back to a joining manager at its own address.
@@ -60,7 +60,7 @@ pub(super) enum MembershipChange {
 
 type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
-impl Core {
+impl ConsensusCore {
     /// Returns all members, ordered by Raft id.
     pub(super) fn member_statuses(&self) -> Vec<MemberStatus> {
         let metrics = self.metrics().borrow_watched().clone();
@@ -291,7 +291,7 @@ impl Core {
                     }
                 }
                 if metrics.changed().await.is_err() {
-                    return Err(stopped_error("shutting down"));
+                    return Err(consensus_stopped_error("shutting down"));
                 }
             }
         };
@@ -303,7 +303,7 @@ impl Core {
         })
     }
 
-    fn check_quorum_without(&self, group: &Group, leaving: RaftId) -> Result<()> {
+    fn check_quorum_without(&self, group: &RaftGroupMembership, leaving: RaftId) -> Result<()> {
         let mut stay: BTreeSet<RaftId> = group.voter_ids().collect();
         if !stay.remove(&leaving) {
             return Ok(());
@@ -348,7 +348,7 @@ impl Core {
         let (me, vote) = (self.me.raft_id, self.current_vote().await?);
         tracing::info!(successor, "transferring leadership");
         let triggered = self.raft.trigger().transfer_leader(successor).await;
-        triggered.map_err(stopped_error)?;
+        triggered.map_err(consensus_stopped_error)?;
         let elsewhere = self.wait_for_leadership(deadline, |now| {
             !now.is_self && now.leader.as_ref().is_some_and(|l| l.raft_id != me)
         });
@@ -383,7 +383,7 @@ impl Core {
         request.leadership_transfer = true;
         let voted = tokio::time::timeout(RESIGN_TIMEOUT, self.raft.vote(request)).await;
         match voted {
-            Ok(Err(fatal)) => Err(stopped_error(fatal)),
+            Ok(Err(fatal)) => Err(consensus_stopped_error(fatal)),
             Ok(Ok(_)) | Err(_) => Ok(()),
         }
     }
@@ -418,7 +418,7 @@ impl Core {
 
 /// Finishes changes that were interrupted between their two steps, by a deadline or a new leader.
 /// Raft stays in joint consensus until then, and needs a majority of the old voters and of the new.
-pub(super) async fn finish_interrupted_changes(core: Arc<Core>) {
+pub(super) async fn finish_interrupted_membership_changes(core: Arc<ConsensusCore>) {
     let mut metrics = core.metrics();
     loop {
         if core.voters_after_joint_consensus().is_none() {
@@ -458,7 +458,7 @@ fn map_membership_result<T>(result: Result<T, WriteError>) -> Result<()> {
         Err(RaftError::APIError(error)) => Err(Error::unavailable(format!(
             "the leader changed during the membership change: {error}"
         ))),
-        Err(RaftError::Fatal(fatal)) => Err(stopped_error(fatal)),
+        Err(RaftError::Fatal(fatal)) => Err(consensus_stopped_error(fatal)),
     }
 }
 

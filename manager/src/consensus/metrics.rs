@@ -15,13 +15,13 @@ const BOUNDS_US: [u64; 12] = [
 
 /// Histogram of this manager's commit durations since its start.
 #[derive(Debug, Default)]
-pub(super) struct CommitHistogram {
+pub(super) struct CommitLatencyHistogram {
     /// Commits per bucket; the last bucket has no upper bound.
     classes: [AtomicU64; BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
 }
 
-impl CommitHistogram {
+impl CommitLatencyHistogram {
     /// Records the duration of a commit.
     pub fn record(&self, duration: Duration) {
         let us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn commit_histogram_buckets_are_cumulative() {
-        let commits = CommitHistogram::default();
+        let commits = CommitLatencyHistogram::default();
         for us in [1, 500, 501, 9_000_000] {
             commits.record(Duration::from_micros(us));
         }

@@ -53,7 +53,7 @@ use tokio::sync::{broadcast, mpsc, watch};
 
 pub use config::{Config, Timers};
 pub(crate) use disk::check_free_space;
-pub(crate) use health::{Problem, Problems};
+pub(crate) use health::{HealthProblem, UnhealthyMembers};
 pub use members::MemberStatus;
 pub use metrics::{CommitDurations, Figures};
 pub use network::RaftService;
@@ -61,7 +61,7 @@ pub use types::{Member, PROPOSAL_BYTES_MAX, RaftId, TypeConfig};
 
 use skep_core::state::{Applied, World};
 
-use self::core::{Core, stopped_error};
+use self::core::{ConsensusCore, consensus_stopped_error};
 use self::members::MembershipChange;
 use self::network::MESSAGE_BYTES_MAX;
 use self::types::{LeaderId, Proposal};
@@ -74,7 +74,7 @@ const LAST_REPORT: Duration = Duration::from_millis(50);
 /// [`Consensus::shutdown`], or abruptly when the last clone is dropped.
 #[derive(Clone)]
 pub struct Consensus {
-    core: Arc<Core>,
+    core: Arc<ConsensusCore>,
     readers: mpsc::Sender<reads::PendingRead>,
     /// Last field, so that its threads end after everything else is dropped.
     threads: Arc<start::ConsensusRuntime>,
@@ -113,7 +113,7 @@ impl Consensus {
                     .hint("run `skep swarm leave` first"));
             }
             Err(RaftError::APIError(error)) => return Err(Error::internal(error.to_string())),
-            Err(RaftError::Fatal(fatal)) => return Err(stopped_error(fatal)),
+            Err(RaftError::Fatal(fatal)) => return Err(consensus_stopped_error(fatal)),
         }
         let Some(led) = self.core.wait_for_leadership(deadline, |l| l.is_self).await else {
             return Err(Error::timeout(
@@ -135,7 +135,11 @@ impl Consensus {
 
     /// Whether this manager belongs to a Raft group, or is being added to one.
     pub async fn is_member(&self) -> Result<bool> {
-        self.core.raft.is_initialized().await.map_err(stopped_error)
+        self.core
+            .raft
+            .is_initialized()
+            .await
+            .map_err(consensus_stopped_error)
     }
 
     /// Commits and applies a transaction, but only while this manager leads in `term`. After a
@@ -160,7 +164,7 @@ impl Consensus {
             .with_leader(LeaderId::new(term, self.core.me.raft_id))
             .responder(responder)
             .await
-            .map_err(stopped_error)?;
+            .map_err(consensus_stopped_error)?;
         Ok(Proposed(Box::pin(async move {
             match completed.await {
                 Ok(Ok(done)) => {
@@ -174,7 +178,9 @@ impl Consensus {
                 Ok(Err(error)) => Err(Error::unavailable(format!(
                     "the leader changed before the commit was confirmed: {error}"
                 ))),
-                Err(_) => Err(stopped_error("the change had not been committed yet")),
+                Err(_) => Err(consensus_stopped_error(
+                    "the change had not been committed yet",
+                )),
             }
         })))
     }
@@ -203,12 +209,12 @@ impl Consensus {
     }
 
     /// Returns the unhealthy members, each with the reason.
-    pub(crate) fn problems(&self) -> Problems {
+    pub(crate) fn unhealthy_members(&self) -> UnhealthyMembers {
         self.core.unhealthy_members()
     }
 
     /// Returns the same after a test write to the disk of every member. Takes seconds if one hangs.
-    pub(crate) async fn probe_disks(&self) -> Problems {
+    pub(crate) async fn probe_disks(&self) -> UnhealthyMembers {
         self.core.probe_disks().await
     }
 
@@ -268,10 +274,13 @@ impl Consensus {
             };
             store.reencrypt_all(&|| core.stop.is_cancelled())
         });
-        sealed.await.map_err(stopped_error)?.map_err(|error| {
-            Error::internal(format!("failed to re-encrypt the store: {error}"))
-                .hint("free up disk space; re-encryption is retried when the manager starts")
-        })
+        sealed
+            .await
+            .map_err(consensus_stopped_error)?
+            .map_err(|error| {
+                Error::internal(format!("failed to re-encrypt the store: {error}"))
+                    .hint("free up disk space; re-encryption is retried when the manager starts")
+            })
     }
 
     /// Returns an error once this manager can no longer take part in consensus because its disk
@@ -287,7 +296,7 @@ impl Consensus {
         let error = fatal.borrow().clone();
         let _ = tokio::time::timeout(LAST_REPORT, self.core.disk.probe()).await;
         tokio::time::sleep(LAST_REPORT).await;
-        error.unwrap_or_else(|| stopped_error("shutting down"))
+        error.unwrap_or_else(|| consensus_stopped_error("shutting down"))
     }
 
     /// Stops consensus and closes the store. Transfer the leadership first; otherwise the others

@@ -10,8 +10,8 @@ use skep_proto::v1::{RaftProbeRequest, RaftReport};
 use tonic::Code;
 
 use super::convert::log_id_from_proto;
-use super::core::{Core, is_quorum};
-use super::health::{HealthAssessment, Problem, Problems, STALL, matched_log_id};
+use super::core::{ConsensusCore, is_quorum};
+use super::health::{HealthAssessment, HealthProblem, STALL, UnhealthyMembers, matched_log_id};
 use super::types::{Member, RaftId};
 
 /// Interval between a leader's assessments.
@@ -26,14 +26,14 @@ const HANDOVER_PAUSE: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = STALL.saturating_add(Duration::from_millis(500));
 
 /// Keeps this manager's report current.
-pub(super) async fn refresh_health_report(core: Arc<Core>) {
+pub(super) async fn refresh_health_report(core: Arc<ConsensusCore>) {
     let mut seen = core.evidence.watch();
     let mut reports = core.reports.subscribe();
     let mut leadership = core.leadership.subscribe();
     let mut members = core.members.subscribe();
     let mut disk = core.disk.problem.subscribe();
     let mut fatal = core.fatal.subscribe();
-    let mut abstains = core.eligibility.watch_abstaining();
+    let mut abstains = core.eligibility.subscribe_to_abstention();
     loop {
         let assessment = core.assess_health();
         let is_timed = assessment.is_unsettled || assessment.leads_in.is_some();
@@ -59,7 +59,7 @@ pub(super) async fn refresh_health_report(core: Arc<Core>) {
 
 /// Transfers the leadership whenever this manager leads, is unhealthy, and the healthy others are
 /// a quorum.
-pub(super) async fn hand_over_if_unhealthy(core: Arc<Core>) {
+pub(super) async fn transfer_leadership_if_unhealthy(core: Arc<ConsensusCore>) {
     let me = core.me.raft_id;
     let mut own = core.report.subscribe();
     while own.changed().await.is_ok() {
@@ -81,7 +81,7 @@ pub(super) async fn hand_over_if_unhealthy(core: Arc<Core>) {
     }
 }
 
-impl Core {
+impl ConsensusCore {
     /// Updates the report that the links announce.
     pub(super) fn publish_health_report(&self, assessment: HealthAssessment) {
         self.eligibility.set_unreachable(assessment.is_unreachable);
@@ -141,7 +141,7 @@ impl Core {
 
     /// Returns the unhealthy members after a test write on all others, because a disk that hangs or
     /// fails goes unnoticed while the swarm is idle.
-    pub(super) async fn probe_disks(&self) -> Problems {
+    pub(super) async fn probe_disks(&self) -> UnhealthyMembers {
         let known = self.unhealthy_members();
         let members = self.members.borrow().clone();
         let untested = members.iter().filter(|(id, _)| !known.contains_key(*id));
@@ -171,8 +171,8 @@ impl Core {
             Ok(Ok(answer)) => Some(answer.into_inner().problem),
             // An older version answers, and only the leader's view tells more about it.
             Ok(Err(status)) if status.code() == Code::Unimplemented => None,
-            Ok(Err(_)) => Some(Problem::Unreachable.to_string()),
-            Err(_) => Some(Problem::Silent.to_string()),
+            Ok(Err(_)) => Some(HealthProblem::Unreachable.to_string()),
+            Err(_) => Some(HealthProblem::Silent.to_string()),
         }
     }
 }

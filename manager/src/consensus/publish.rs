@@ -11,7 +11,7 @@ use openraft::{Instant as _, ServerState};
 use skep_proto::Error;
 
 use super::config::Timers;
-use super::core::Core;
+use super::core::ConsensusCore;
 use super::types::{TypeConfig, Vote};
 use crate::seam::{Leader, Leadership};
 
@@ -22,7 +22,7 @@ type ServerMetrics = RaftServerMetrics<TypeConfig>;
 /// Raft publishes all its metrics at every step, and takes some tens of steps per second even when
 /// idle. So only the few metrics that change with the leadership are followed here, together with a
 /// timer.
-pub(super) async fn publish_raft_state(core: Arc<Core>, timers: Timers) {
+pub(super) async fn publish_raft_state(core: Arc<ConsensusCore>, timers: Timers) {
     let mut server = core.raft.server_metrics();
     let mut figures = core.metrics();
     let mut reached = core.published.reached.subscribe();
@@ -67,7 +67,11 @@ pub(super) async fn publish_raft_state(core: Arc<Core>, timers: Timers) {
 
 /// Returns how long this manager may still claim to lead if no majority answers, because a new
 /// leader may have been elected without its knowledge.
-fn remaining_lease(core: &Core, server: &ServerMetrics, unheard_max: Duration) -> Duration {
+fn remaining_lease(
+    core: &ConsensusCore,
+    server: &ServerMetrics,
+    unheard_max: Duration,
+) -> Duration {
     if server.state != ServerState::Leader || server.membership_config.voter_ids().count() <= 1 {
         return unheard_max;
     }
@@ -78,7 +82,11 @@ fn remaining_lease(core: &Core, server: &ServerMetrics, unheard_max: Duration) -
 }
 
 /// Publishes the leadership. Returns how long the result stays valid if nothing changes.
-fn publish_leadership(core: &Core, server: &ServerMetrics, unheard_max: Duration) -> Duration {
+fn publish_leadership(
+    core: &ConsensusCore,
+    server: &ServerMetrics,
+    unheard_max: Duration,
+) -> Duration {
     let me = core.me.raft_id;
     let running = core.metrics().borrow_watched().running_state.is_ok();
     let leads = running && server.state == ServerState::Leader;
@@ -86,7 +94,7 @@ fn publish_leadership(core: &Core, server: &ServerMetrics, unheard_max: Duration
         .current_leader
         .filter(|id| running && (*id == me) == leads)
         // A leader whose process is gone is not published, even if it was elected.
-        .filter(|id| *id == me || !core.evidence.is_gone(*id))
+        .filter(|id| *id == me || !core.evidence.is_confirmed_dead(*id))
         .and_then(|raft_id| {
             let member = server.membership_config.get_node(&raft_id)?;
             Some(Leader {
@@ -123,7 +131,7 @@ fn publish_leadership(core: &Core, server: &ServerMetrics, unheard_max: Duration
     heard_for
 }
 
-fn publish_members(core: &Core, server: &ServerMetrics) {
+fn publish_members(core: &ConsensusCore, server: &ServerMetrics) {
     let nodes = server.membership_config.nodes();
     let new: BTreeMap<_, _> = nodes.map(|(id, member)| (*id, member.clone())).collect();
     core.members.send_if_modified(|old| {
@@ -136,7 +144,7 @@ fn publish_members(core: &Core, server: &ServerMetrics) {
     });
 }
 
-fn publish_fatal_error(core: &Core, fatal: &Fatal<TypeConfig>) {
+fn publish_fatal_error(core: &ConsensusCore, fatal: &Fatal<TypeConfig>) {
     let error = match fatal {
         Fatal::Stopped => return,
         Fatal::Panicked => Error::internal("consensus failed on this manager"),

@@ -15,7 +15,7 @@ use skep_proto::{Code, Error, Result};
 use tokio::sync::{mpsc, oneshot};
 
 use super::convert::{log_id_from_proto, vote_to_proto};
-use super::core::{Core, stopped_error};
+use super::core::{ConsensusCore, consensus_stopped_error};
 use super::types::{LogId, RaftId, Vote};
 use crate::seam::wait_for_new_leader;
 
@@ -45,7 +45,7 @@ pub(super) async fn linearizable_read(
     };
     let waited = tokio::time::timeout_at(deadline.into(), exchange).await;
     let answer = waited.map_err(|_| read_timeout_error())?;
-    answer.unwrap_or_else(|| Err(stopped_error("shutting down")))
+    answer.unwrap_or_else(|| Err(consensus_stopped_error("shutting down")))
 }
 
 fn read_timeout_error() -> Error {
@@ -56,7 +56,10 @@ fn read_timeout_error() -> Error {
 }
 
 /// Runs one leadership check at a time for the queued reads, until consensus stops.
-pub(super) async fn serve_reads(core: Arc<Core>, mut readers: mpsc::Receiver<PendingRead>) {
+pub(super) async fn serve_reads(
+    core: Arc<ConsensusCore>,
+    mut readers: mpsc::Receiver<PendingRead>,
+) {
     let mut round = Vec::new();
     loop {
         tokio::select! {
@@ -66,7 +69,7 @@ pub(super) async fn serve_reads(core: Arc<Core>, mut readers: mpsc::Receiver<Pen
         let latest = round.iter().map(|reader| reader.deadline).max();
         let result = tokio::select! {
             result = quorum_confirmed_state(&core, latest.unwrap_or_else(Instant::now)) => result,
-            () = core.stop.cancelled() => Err(stopped_error("shutting down")),
+            () = core.stop.cancelled() => Err(consensus_stopped_error("shutting down")),
         };
         for reader in round.drain(..) {
             let _ = reader.answer.send(result.clone());
@@ -75,7 +78,10 @@ pub(super) async fn serve_reads(core: Arc<Core>, mut readers: mpsc::Receiver<Pen
 }
 
 /// Returns the state once it has everything that a quorum confirms as committed now.
-pub(super) async fn quorum_confirmed_state(core: &Core, deadline: Instant) -> Result<Arc<World>> {
+pub(super) async fn quorum_confirmed_state(
+    core: &ConsensusCore,
+    deadline: Instant,
+) -> Result<Arc<World>> {
     let mut leadership = core.leadership.subscribe();
     loop {
         let asked = leadership.borrow_and_update().clone();
@@ -91,7 +97,7 @@ pub(super) async fn quorum_confirmed_state(core: &Core, deadline: Instant) -> Re
                 let applied = reached.wait_for(|at| at.is_some_and(|at| at.index >= index.index));
                 return match tokio::time::timeout_at(deadline.into(), applied).await {
                     Ok(Ok(_)) => Ok(core.published.world.load_full()),
-                    Ok(Err(_)) => Err(stopped_error("shutting down")),
+                    Ok(Err(_)) => Err(consensus_stopped_error("shutting down")),
                     Err(_) => Err(read_timeout_error()),
                 };
             }
@@ -106,7 +112,7 @@ pub(super) async fn quorum_confirmed_state(core: &Core, deadline: Instant) -> Re
     }
 }
 
-impl Core {
+impl ConsensusCore {
     /// Returns the log index that a reader must have applied, as confirmed by a quorum.
     async fn read_index(&self) -> Result<LogId> {
         let leader = self.leadership.borrow().leader.clone();
@@ -148,7 +154,7 @@ impl Core {
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(
                 Error::unavailable("the leader cannot reach a majority of the managers"),
             ),
-            Err(RaftError::Fatal(fatal)) => Err(stopped_error(fatal)),
+            Err(RaftError::Fatal(fatal)) => Err(consensus_stopped_error(fatal)),
         }
     }
 }

@@ -13,8 +13,8 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::abstain::VotingEligibility;
-use super::core::{Core, LocalMember, stopped_error};
-use super::evidence::PeerEvidence;
+use super::core::{ConsensusCore, LocalMember, consensus_stopped_error};
+use super::evidence::PeerFailureDetector;
 use super::network::{Network, PeerConnections, maintain_peer_links};
 use super::store::{self, OpenedStore, Published};
 use super::types::Raft;
@@ -70,7 +70,7 @@ impl ConsensusRuntime {
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T> {
         let task = self.handle.spawn(work);
-        task.await.map_err(stopped_error)
+        task.await.map_err(consensus_stopped_error)
     }
 }
 
@@ -105,9 +105,9 @@ pub(super) async fn start(config: Config) -> Result<Consensus> {
     let tasks = [
         abstain::run_lost_write_recovery(core.clone()).boxed(),
         disk::watch_disk(core.clone()).boxed(),
-        members::finish_interrupted_changes(core.clone()).boxed(),
+        members::finish_interrupted_membership_changes(core.clone()).boxed(),
         monitor::refresh_health_report(core.clone()).boxed(),
-        monitor::hand_over_if_unhealthy(core.clone()).boxed(),
+        monitor::transfer_leadership_if_unhealthy(core.clone()).boxed(),
     ];
     for task in tasks {
         handle.spawn(stop.clone().run_until_cancelled_owned(task));
@@ -123,16 +123,16 @@ async fn build_core(
     config: Config,
     peers: Arc<PeerConnections>,
     stop: CancellationToken,
-) -> Result<Arc<Core>> {
+) -> Result<Arc<ConsensusCore>> {
     let raft_config = Arc::new(config.to_openraft()?);
     let published = Arc::new(Published::default());
     let outputs = published.clone();
     let opened = host::spawn_blocking(move || open_store(config, outputs)).await;
-    let (opened, config) = opened.map_err(stopped_error)??;
+    let (opened, config) = opened.map_err(consensus_stopped_error)??;
     let (place, weak) = (opened.store.location().clone(), opened.store.weak());
     let (log, machine) = (opened.log, opened.machine);
     drop(opened.store);
-    let evidence = Arc::new(PeerEvidence::default());
+    let evidence = Arc::new(PeerFailureDetector::default());
     let eligibility = Arc::new(VotingEligibility::new(config.raft_id, opened.lost_writes));
     let network = Network {
         peers: peers.clone(),
@@ -148,7 +148,7 @@ async fn build_core(
                 config.dir.display()
             ))
         })?;
-    Ok(Arc::new(Core {
+    Ok(Arc::new(ConsensusCore {
         me: LocalMember {
             raft_id: config.raft_id,
             member: config.to_member(),
@@ -202,9 +202,12 @@ fn open_store(mut config: Config, published: Arc<Published>) -> Result<(OpenedSt
 }
 
 /// Stops Raft and waits until the store is closed.
-pub(super) async fn stop(core: Arc<Core>) -> Result<()> {
+pub(super) async fn stop(core: Arc<ConsensusCore>) -> Result<()> {
     core.stop.cancel();
-    core.raft.shutdown().await.map_err(stopped_error)?;
+    core.raft
+        .shutdown()
+        .await
+        .map_err(consensus_stopped_error)?;
     let closed = tokio::time::timeout(CLOSE_TIMEOUT, core.place.closed());
     if closed.await.is_err() {
         tracing::warn!("timed out waiting for the Raft store to close during shutdown");

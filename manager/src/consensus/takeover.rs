@@ -16,7 +16,7 @@ use openraft::raft::TransferLeaderRequest;
 use skep_proto::v1::RaftEvidenceRequest;
 
 use super::convert::{log_id_from_proto, vote_from_proto};
-use super::core::{Core, is_quorum};
+use super::core::{ConsensusCore, is_quorum};
 use super::types::{LogId, Member, RaftId, Vote};
 
 /// Timeout for the other voters' answers.
@@ -34,13 +34,13 @@ const RATE_MAX: usize = 5;
 const RATE_SPAN: Duration = Duration::from_secs(5);
 
 /// Watches for a dead leader until consensus stops.
-pub(super) async fn watch_leader(core: Arc<Core>) {
+pub(super) async fn watch_leader(core: Arc<ConsensusCore>) {
     let mut seen = core.evidence.watch();
     let mut recent = VecDeque::new();
     let mut asked = (Vote::new(0, 0), 0);
     loop {
         let again = match core.vote_and_last_log_id().await {
-            Ok((vote, _)) if is_leader_gone(&core, &vote) => {
+            Ok((vote, _)) if is_leader_dead(&core, &vote) => {
                 if asked.0 != vote {
                     asked = (vote, 0);
                 }
@@ -58,9 +58,9 @@ pub(super) async fn watch_leader(core: Arc<Core>) {
     }
 }
 
-fn is_leader_gone(core: &Core, vote: &Vote) -> bool {
+fn is_leader_dead(core: &ConsensusCore, vote: &Vote) -> bool {
     let leader = vote.leader_id.node_id;
-    vote.committed && leader != core.me.raft_id && core.evidence.is_gone(leader)
+    vote.committed && leader != core.me.raft_id && core.evidence.is_confirmed_dead(leader)
 }
 
 /// Last log id and Raft id of a voter; the greatest should lead.
@@ -68,7 +68,7 @@ type CandidateRank = (Option<LogId>, RaftId);
 
 /// Replaces the dead leader of `vote`, or leaves that to a voter ahead of this one. `false`: not
 /// enough others confirm the failure yet.
-async fn replace_leader(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>) -> bool {
+async fn replace_leader(core: &ConsensusCore, vote: Vote, recent: &mut VecDeque<Instant>) -> bool {
     let (Ok(group), Ok((current, last))) = (
         core.effective_membership().await,
         core.vote_and_last_log_id().await,
@@ -114,7 +114,7 @@ async fn replace_leader(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>)
     let turn = STAGGER.saturating_mul(u32::try_from(before_us).unwrap_or(u32::MAX));
     tokio::time::sleep(turn).await;
     match core.vote_and_last_log_id().await {
-        Ok((now, _)) if now == vote && is_leader_gone(core, &vote) => {}
+        Ok((now, _)) if now == vote && is_leader_dead(core, &vote) => {}
         _ => return true,
     }
     while recent.front().is_some_and(|at| at.elapsed() > RATE_SPAN) {
@@ -146,7 +146,7 @@ async fn replace_leader(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>)
 
 /// Returns a voter's state, if it also sees that `leader` is gone.
 async fn poll_voter(
-    core: &Core,
+    core: &ConsensusCore,
     id: RaftId,
     member: &Member,
     leader: RaftId,

@@ -8,10 +8,10 @@ use std::time::Duration;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 
-use super::core::Core;
+use super::core::ConsensusCore;
 
 /// Sends a leader's heartbeats at the interval `every` until consensus stops.
-pub(super) async fn send_heartbeats(core: Arc<Core>, every: Duration) {
+pub(super) async fn send_heartbeats(core: Arc<ConsensusCore>, every: Duration) {
     let mut server = core.raft.server_metrics();
     loop {
         let leads = server.borrow_watched().state == ServerState::Leader;

@@ -32,8 +32,8 @@ pub(super) type LeaderId = openraft::type_config::alias::LeaderIdOf<TypeConfig>;
 pub(super) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(super) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub(super) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
-pub(super) type Group = Membership<RaftId, Member>;
-pub(super) type StoredGroup = StoredMembership<LeaderId, RaftId, Member>;
+pub(super) type RaftGroupMembership = Membership<RaftId, Member>;
+pub(super) type StoredGroupMembership = StoredMembership<LeaderId, RaftId, Member>;
 pub(super) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 pub(super) type Snapshot =
     openraft::type_config::alias::SnapshotOf<TypeConfig, super::store::SnapshotFile>;

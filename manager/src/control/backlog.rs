@@ -15,7 +15,7 @@ use skep_proto::Result;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::feed::{Feed, FeedItem};
+use super::feed::{ChangeFeed, ChangeFeedItem};
 
 /// Maximum memory of unread news, by estimate. Once it is exceeded, the next item replaces all of them by
 /// their number.
@@ -34,22 +34,22 @@ pub(super) struct WatcherBacklog {
 }
 
 struct SharedBacklog {
-    unread: Mutex<UnreadQueue>,
+    unread: Mutex<UnreadItemQueue>,
     more: Notify,
 }
 
 impl WatcherBacklog {
     /// Starts to read the feed. Leaves out transactions that `filter` does not concern.
-    pub fn start(mut feed: Feed, filter: EventFilter) -> Self {
+    pub fn start(mut feed: ChangeFeed, filter: EventFilter) -> Self {
         let shared = Arc::new(SharedBacklog {
-            unread: Mutex::new(UnreadQueue::new(BYTES_MAX)),
+            unread: Mutex::new(UnreadItemQueue::new(BYTES_MAX)),
             more: Notify::new(),
         });
         let filled = shared.clone();
         let reading = tokio::spawn(async move {
             loop {
                 let news = feed.next().await;
-                if let Ok(FeedItem::Applied(applied)) = &news
+                if let Ok(ChangeFeedItem::Applied(applied)) = &news
                     && !applied.changed.iter().any(|c| filter.concerns(c))
                 {
                     continue;
@@ -69,7 +69,7 @@ impl WatcherBacklog {
     }
 
     /// Waits for the next item. Fails when this manager stops, and must not be called again then.
-    pub async fn next(&self) -> Result<FeedItem> {
+    pub async fn next(&self) -> Result<ChangeFeedItem> {
         loop {
             let next = self.shared.unread.lock().pop();
             match next {
@@ -81,13 +81,13 @@ impl WatcherBacklog {
 }
 
 /// Queue of unread news with their sizes.
-struct UnreadQueue {
-    news: VecDeque<(Result<FeedItem>, usize)>,
+struct UnreadItemQueue {
+    news: VecDeque<(Result<ChangeFeedItem>, usize)>,
     bytes: usize,
     bytes_max: usize,
 }
 
-impl UnreadQueue {
+impl UnreadItemQueue {
     fn new(bytes_max: usize) -> Self {
         Self {
             news: VecDeque::new(),
@@ -96,7 +96,7 @@ impl UnreadQueue {
         }
     }
 
-    fn push(&mut self, news: Result<FeedItem>) {
+    fn push(&mut self, news: Result<ChangeFeedItem>) {
         if self.bytes > self.bytes_max || self.news.len() >= ITEMS_MAX {
             self.discard_all();
         }
@@ -105,7 +105,7 @@ impl UnreadQueue {
         self.news.push_back((news, bytes));
     }
 
-    fn pop(&mut self) -> Option<Result<FeedItem>> {
+    fn pop(&mut self) -> Option<Result<ChangeFeedItem>> {
         let (news, bytes) = self.news.pop_front()?;
         self.bytes -= bytes;
         Some(news)
@@ -115,38 +115,38 @@ impl UnreadQueue {
     fn discard_all(&mut self) {
         let unread = std::mem::take(&mut self.news).into_iter();
         let missed = unread.map(|(news, _)| match news {
-            Ok(FeedItem::Missed(missed)) => missed,
+            Ok(ChangeFeedItem::Missed(missed)) => missed,
             _ => 1,
         });
         let missed = missed.sum();
         self.news
-            .push_back((Ok(FeedItem::Missed(missed)), ITEM_BYTES));
+            .push_back((Ok(ChangeFeedItem::Missed(missed)), ITEM_BYTES));
         self.bytes = ITEM_BYTES;
     }
 }
 
 /// Returns about how much memory an item keeps.
-fn estimated_size(news: &Result<FeedItem>) -> usize {
+fn estimated_size(news: &Result<ChangeFeedItem>) -> usize {
     match news {
-        Ok(FeedItem::Applied(applied)) => ITEM_BYTES + changed_objects_size(applied),
+        Ok(ChangeFeedItem::Applied(applied)) => ITEM_BYTES + changed_objects_size(applied),
         _ => ITEM_BYTES,
     }
 }
 
 fn changed_objects_size(applied: &Applied) -> usize {
-    fn before_and_after_size<T: Message>(before: &Option<Arc<T>>, after: &Option<Arc<T>>) -> usize {
+    fn object_change_size<T: Message>(before: &Option<Arc<T>>, after: &Option<Arc<T>>) -> usize {
         let objects = before.iter().chain(after);
         objects.map(|object| object.encoded_len()).sum()
     }
     let sizes = applied.changed.iter().map(|changed| match changed {
-        Changed::Cluster(before, after) => before_and_after_size(before, after),
-        Changed::Node(before, after) => before_and_after_size(before, after),
-        Changed::Service(before, after) => before_and_after_size(before, after),
+        Changed::Cluster(before, after) => object_change_size(before, after),
+        Changed::Node(before, after) => object_change_size(before, after),
+        Changed::Service(before, after) => object_change_size(before, after),
         Changed::Task(..) => TASK_BYTES,
-        Changed::Secret(before, after) => before_and_after_size(before, after),
-        Changed::Config(before, after) => before_and_after_size(before, after),
-        Changed::Network(before, after) => before_and_after_size(before, after),
-        Changed::Volume(before, after) => before_and_after_size(before, after),
+        Changed::Secret(before, after) => object_change_size(before, after),
+        Changed::Config(before, after) => object_change_size(before, after),
+        Changed::Network(before, after) => object_change_size(before, after),
+        Changed::Volume(before, after) => object_change_size(before, after),
     });
     sizes.sum()
 }
@@ -175,15 +175,15 @@ mod tests {
     #[test]
     fn events_over_the_limit_are_dropped_and_counted() {
         let all: Vec<_> = (1..=9).map(|version| of_a_config(version, 2_000)).collect();
-        let mut unread = UnreadQueue::new(8_000);
+        let mut unread = UnreadItemQueue::new(8_000);
         for applied in &all {
-            unread.push(Ok(FeedItem::Applied(applied.clone())));
+            unread.push(Ok(ChangeFeedItem::Applied(applied.clone())));
         }
         let kept = all.iter().filter(|applied| Arc::strong_count(applied) > 1);
         let kept: Vec<u64> = kept.map(|applied| applied.version).collect();
         let told = std::iter::from_fn(|| unread.pop()).map(|news| match news {
-            Ok(FeedItem::Applied(applied)) => (applied.version, 0),
-            Ok(FeedItem::Missed(missed)) => (0, missed),
+            Ok(ChangeFeedItem::Applied(applied)) => (applied.version, 0),
+            Ok(ChangeFeedItem::Missed(missed)) => (0, missed),
             _ => panic!(),
         });
         let told: Vec<_> = told.collect();
@@ -195,12 +195,12 @@ mod tests {
 
     #[test]
     fn backlog_of_small_events_is_bounded() {
-        let mut unread = UnreadQueue::new(usize::MAX);
+        let mut unread = UnreadItemQueue::new(usize::MAX);
         for _ in 0..=ITEMS_MAX {
-            unread.push(Ok(FeedItem::Led(Vec::new())));
+            unread.push(Ok(ChangeFeedItem::Led(Vec::new())));
         }
         assert_eq!(unread.news.len(), 2);
         let first = unread.pop().unwrap();
-        assert!(matches!(first, Ok(FeedItem::Missed(missed)) if missed == 8_192));
+        assert!(matches!(first, Ok(ChangeFeedItem::Missed(missed)) if missed == 8_192));
     }
 }

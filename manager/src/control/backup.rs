@@ -34,24 +34,24 @@ pub(crate) fn stream_backup(
     };
     let (parts, receiver) = mpsc::channel(2);
     tokio::spawn(async move {
-        let mut data = backup::first_line_for_level(world.level()).into_bytes();
+        let mut data = backup::format_line_for_level(world.level()).into_bytes();
         data.extend(backup::encode_head(head));
         let mut count = 0;
         for object in world.objects() {
             count += 1;
             data.extend(backup::encode_object(object));
-            if data.len() >= PART_BYTES && !send_part(&parts, &mut data).await {
+            if data.len() >= PART_BYTES && !send_backup_chunk(&parts, &mut data).await {
                 return;
             }
         }
         data.extend(backup::encode_end(count));
-        send_part(&parts, &mut data).await;
+        send_backup_chunk(&parts, &mut data).await;
     });
     Ok(ReceiverStream::new(receiver))
 }
 
 /// Sends the data collected so far. Returns false if the client has stopped reading.
-async fn send_part(parts: &mpsc::Sender<Result<BackupPart>>, data: &mut Vec<u8>) -> bool {
+async fn send_backup_chunk(parts: &mpsc::Sender<Result<BackupPart>>, data: &mut Vec<u8>) -> bool {
     let part = BackupPart {
         data: std::mem::take(data).into(),
     };

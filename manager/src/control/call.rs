@@ -101,7 +101,7 @@ impl AuthorizedCall {
     }
 
     /// Waits for `work` until the call's deadline; `what` names it in the error.
-    pub async fn wait_for<T>(
+    pub async fn await_with_deadline<T>(
         &self,
         what: &str,
         work: impl Future<Output = Result<T>>,
@@ -111,7 +111,7 @@ impl AuthorizedCall {
     }
 
     /// Refuses a verb reserved for managers if an operator sends it.
-    pub fn check_verb_allowed(&self, verb: &Verb) -> Result<()> {
+    pub fn check_operation_allowed(&self, verb: &Verb) -> Result<()> {
         if self.from_manager || !is_manager_only(verb) {
             return Ok(());
         }

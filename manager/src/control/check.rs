@@ -16,7 +16,7 @@ use skep_proto::v1::{RefusedWrite, Transaction, WriteRequest};
 ///
 /// # Errors
 /// The first error among `writes`, with which the check ends.
-pub(super) fn find_refused_writes(
+pub(super) fn find_rejected_writes(
     rights: &Rights,
     world: &World,
     writes: impl IntoIterator<Item = Result<WriteRequest>>,
@@ -109,7 +109,7 @@ mod tests {
         };
         let writes = writes.iter().cloned().map(Ok);
         let now = swarm.now + 1;
-        let refused = find_refused_writes(rights, &swarm.world, writes, now, Seed(1), complete);
+        let refused = find_rejected_writes(rights, &swarm.world, writes, now, Seed(1), complete);
         (refused.unwrap(), completed)
     }
 

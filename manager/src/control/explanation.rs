@@ -8,7 +8,7 @@ use skep_proto::{Code, Error, Result};
 
 /// Returns the full id of the service, task or node that `reference` names, or an empty one
 /// for the whole swarm. The error applies if no stack has that name either.
-pub(super) fn resolve_subject(world: &World, reference: &str) -> Result<String> {
+pub(super) fn resolve_explain_target(world: &World, reference: &str) -> Result<String> {
     if reference.is_empty() {
         return Ok(String::new());
     }

@@ -13,7 +13,7 @@ use crate::clock::now_ns;
 use crate::seam::{Follow, Leadership};
 
 /// One subscription to the feed.
-pub(super) struct Feed {
+pub(super) struct ChangeFeed {
     follow: Arc<dyn Follow>,
     applied: broadcast::Receiver<Arc<Applied>>,
     leadership: watch::Receiver<Leadership>,
@@ -21,7 +21,7 @@ pub(super) struct Feed {
 }
 
 /// An item of the feed.
-pub(super) enum FeedItem {
+pub(super) enum ChangeFeedItem {
     Applied(Arc<Applied>),
     /// Another manager became the leader.
     Led(Vec<FilterableEvent>),
@@ -29,7 +29,7 @@ pub(super) enum FeedItem {
     Missed(u64),
 }
 
-impl Feed {
+impl ChangeFeed {
     /// Subscribes at once, so that no transaction committed after the call is missed.
     pub fn new(follow: Arc<dyn Follow>) -> Self {
         let applied = follow.applied();
@@ -48,19 +48,19 @@ impl Feed {
     }
 
     /// Waits for the next item. Fails when this manager stops.
-    pub async fn next(&mut self) -> Result<FeedItem> {
+    pub async fn next(&mut self) -> Result<ChangeFeedItem> {
         loop {
             tokio::select! {
                 biased;
                 applied = self.applied.recv() => return match applied {
-                    Ok(applied) => Ok(FeedItem::Applied(applied)),
-                    Err(RecvError::Lagged(missed)) => Ok(FeedItem::Missed(missed)),
+                    Ok(applied) => Ok(ChangeFeedItem::Applied(applied)),
+                    Err(RecvError::Lagged(missed)) => Ok(ChangeFeedItem::Missed(missed)),
                     Err(RecvError::Closed) => Err(shutdown_error()),
                 },
                 changed = self.leadership.changed() => {
                     changed.map_err(|_| shutdown_error())?;
                     if let Some(happened) = self.leader_change_events() {
-                        return Ok(FeedItem::Led(happened));
+                        return Ok(ChangeFeedItem::Led(happened));
                     }
                 }
             }

@@ -11,7 +11,7 @@ use skep_core::state::Nanos;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::feed::{Feed, FeedItem};
+use super::feed::{ChangeFeed, ChangeFeedItem};
 use crate::seam::Follow;
 
 /// Maximum events kept, the same number as in Docker.
@@ -36,7 +36,7 @@ struct EventBuffer {
 impl EventHistory {
     /// Starts recording events, until `shutdown`.
     pub fn start(follow: Arc<dyn Follow>, shutdown: CancellationToken) -> Arc<Self> {
-        let feed = Feed::new(follow);
+        let feed = ChangeFeed::new(follow);
         let version = feed.world().version();
         let past = Arc::new(Self {
             buffer: Mutex::new(EventBuffer {
@@ -47,21 +47,21 @@ impl EventHistory {
         });
         let remembering = past.clone();
         tokio::spawn(async move {
-            let recording = remembering.record_feed(feed);
+            let recording = remembering.record_events_from_feed(feed);
             shutdown.run_until_cancelled(recording).await;
         });
         past
     }
 
-    async fn record_feed(&self, mut feed: Feed) {
+    async fn record_events_from_feed(&self, mut feed: ChangeFeed) {
         while let Ok(news) = feed.next().await {
             match news {
-                FeedItem::Applied(applied) => {
+                ChangeFeedItem::Applied(applied) => {
                     self.add_events(lasting_events(&applied), applied.version);
                 }
-                FeedItem::Led(happened) => self.add_events(happened, 0),
+                ChangeFeedItem::Led(happened) => self.add_events(happened, 0),
                 // Ignored, because few events of such a burst would have been kept anyway.
-                FeedItem::Missed(_) => {}
+                ChangeFeedItem::Missed(_) => {}
             }
         }
     }

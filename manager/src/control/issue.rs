@@ -17,7 +17,7 @@ use super::service::ControlService;
 use crate::audit::new_audit_record;
 use crate::identity::authorize::require_cluster;
 use crate::identity::{issue_context, random_id};
-use crate::seam::request_for;
+use crate::seam::new_write_request;
 
 impl ControlService {
     /// Issues a certificate to a user of this host's socket. Its rights are committed first, so that
@@ -28,14 +28,14 @@ impl ControlService {
         origin: &Origin,
         deadline: Instant,
     ) -> Result<IssueOperatorResponse> {
-        let world = self.fresh_world(deadline).await?;
+        let world = self.linearizable_read(deadline).await?;
         let (operator, grant) = issue_context(require_cluster(&world)?, request)?;
         let role = grant.role();
         let verb = Verb::RecordContext(RecordContext { grant: Some(grant) });
         let deed = WriteAction::from_verb(&world, &verb);
         let write = WriteRequest {
             request_id: random_id()?,
-            ..request_for(verb)
+            ..new_write_request(verb)
         };
         if let Err(error) = self.parts.write.write(write, deadline).await {
             // A leader of an older version does not know the verb, and accepts the certificate.

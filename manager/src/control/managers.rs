@@ -7,7 +7,7 @@ use skep_core::state::World;
 use skep_proto::v1::{Explanation, Node, Object, Problem, Reachability, object};
 
 use super::parts::Members;
-use crate::consensus::{self, Problems};
+use crate::consensus::{self, UnhealthyMembers};
 
 /// Adds the reason to each manager among `objects` that is shown as unreachable.
 pub(super) fn annotate_health<'a>(
@@ -26,7 +26,7 @@ pub(super) fn annotate_health<'a>(
 }
 
 /// Returns the problem of a node, if it is an unhealthy manager.
-pub(super) fn node_problem(node: &Node, unhealthy: &Problems) -> Option<Problem> {
+pub(super) fn manager_health_problem(node: &Node, unhealthy: &UnhealthyMembers) -> Option<Problem> {
     let problem = unhealthy.get(&node.manager.as_ref()?.raft_id)?;
     Some(Problem {
         about: format!("manager {}", node_name(node)),
@@ -41,7 +41,7 @@ pub(super) fn add_health_to_explanation(
     explanation: &mut Explanation,
     world: &World,
     voters: &BTreeSet<u64>,
-    unhealthy: &Problems,
+    unhealthy: &UnhealthyMembers,
 ) {
     let healthy = voters.iter().filter(|id| !unhealthy.contains_key(id));
     let quorum = match healthy.count().saturating_sub(voters.len() / 2 + 1) {
@@ -59,7 +59,7 @@ pub(super) fn add_health_to_explanation(
         let mut named: Vec<_> = unhealthy.iter().map(|(id, why)| (name(*id), why)).collect();
         named.sort();
         let names: Vec<&str> = named.iter().map(|(name, _)| *name).collect();
-        let unreachable = consensus::Problem::Unreachable.to_string();
+        let unreachable = consensus::HealthProblem::Unreachable.to_string();
         let mut notes = Vec::new();
         let state = if unhealthy.values().all(|why| *why == unreachable) {
             "cannot be reached"
@@ -87,10 +87,10 @@ pub(super) fn add_health_to_explanation(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::Problem::{DiskFull, Learner, Unreachable};
+    use crate::consensus::HealthProblem::{DiskFull, Learner, Unreachable};
     use crate::control::explanation::set_summary_line;
 
-    fn explained(voters: u64, unhealthy: &[(u64, consensus::Problem)]) -> Explanation {
+    fn explained(voters: u64, unhealthy: &[(u64, consensus::HealthProblem)]) -> Explanation {
         let mut explanation = Explanation {
             notes: vec!["checked 2 services, 3 nodes".to_owned()],
             ..Explanation::default()

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::reach::Reaching;
 use crate::audit::AuditLog;
-use crate::consensus::{Consensus, Problem};
+use crate::consensus::{Consensus, HealthProblem};
 use crate::seam::{Follow, Write};
 
 /// Everything that a [`ControlService`](super::ControlService) depends on.
@@ -68,7 +68,7 @@ pub trait Members: Send + Sync + 'static {
     fn problems(&self) -> BTreeMap<u64, String> {
         let seen = self.reachability().into_iter();
         seen.filter(|(_, reachability)| *reachability != Reachability::Reachable)
-            .map(|(id, _)| (id, Problem::Unreachable.to_string()))
+            .map(|(id, _)| (id, HealthProblem::Unreachable.to_string()))
             .collect()
     }
 
@@ -117,7 +117,7 @@ pub trait EndManager: Send + Sync + 'static {
 
 impl Members for Consensus {
     fn reachability(&self) -> BTreeMap<u64, Reachability> {
-        let problems = self.problems();
+        let problems = self.unhealthy_members();
         let ids = self.members().into_iter().map(|member| member.raft_id);
         ids.map(|id| match problems.get(&id) {
             Some(_) => (id, Reachability::Unreachable),
@@ -127,7 +127,7 @@ impl Members for Consensus {
     }
 
     fn voters(&self) -> BTreeMap<u64, bool> {
-        let problems = self.problems();
+        let problems = self.unhealthy_members();
         self.members()
             .into_iter()
             .filter(|member| member.voter)
@@ -136,7 +136,7 @@ impl Members for Consensus {
     }
 
     fn problems(&self) -> BTreeMap<u64, String> {
-        Consensus::problems(self)
+        Consensus::unhealthy_members(self)
     }
 
     fn probe(&self) -> BoxFuture<'_, BTreeMap<u64, String>> {

@@ -10,14 +10,14 @@ use super::reach::Responses;
 use crate::audit::AuditLog;
 
 /// A record whose result is not known yet. It is written exactly once, at the latest when dropped.
-pub(super) struct PendingAudit {
+pub(super) struct PendingAuditRecord {
     log: AuditLog,
     record: Option<AuditRecord>,
     /// A change is done when the node confirms it; a read or a session as soon as it has begun.
     is_change: bool,
 }
 
-impl PendingAudit {
+impl PendingAuditRecord {
     /// Holds the record of a connection for `what`; without one, nothing is written.
     pub fn new(log: AuditLog, record: Option<AuditRecord>, what: Option<&What>) -> Self {
         let is_change = matches!(
@@ -40,16 +40,16 @@ impl PendingAudit {
 
     /// Passes the responses on, and writes the record at the first one that decides the result.
     pub fn record_on_response(mut self, opened: Result<Responses>) -> Result<Responses> {
-        let responses = opened.inspect_err(|error| self.record_refusal(error))?;
+        let responses = opened.inspect_err(|error| self.record_denial(error))?;
         let followed = responses.inspect(move |response| match response {
-            Err(error) => self.record_refusal(error),
+            Err(error) => self.record_denial(error),
             Ok(response) if self.is_change && !matches!(response.item, Some(Item::End(_))) => {}
             Ok(_) => self.write_record(""),
         });
         Ok(followed.boxed())
     }
 
-    fn record_refusal(&mut self, error: &Error) {
+    fn record_denial(&mut self, error: &Error) {
         self.write_record(&error.to_string());
     }
 
@@ -61,7 +61,7 @@ impl PendingAudit {
     }
 }
 
-impl Drop for PendingAudit {
+impl Drop for PendingAuditRecord {
     fn drop(&mut self) {
         self.write_record(
             "the connection closed before the node responded: the request may have taken effect",

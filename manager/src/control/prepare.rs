@@ -53,7 +53,7 @@ pub(super) fn validate_write(
         let message = "the requested operation is missing or not supported by this version";
         return Err(Error::invalid("verb", message));
     };
-    call.check_verb_allowed(verb)?;
+    call.check_operation_allowed(verb)?;
     match verb {
         Verb::UpdateNode(verb) if verb.node == SELF => self_node_id.clone_into(&mut verb.node),
         Verb::RemoveNode(verb) if verb.node == SELF => self_node_id.clone_into(&mut verb.node),

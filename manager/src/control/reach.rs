@@ -89,7 +89,11 @@ pub(super) fn find_running_task<'a>(world: &'a World, reference: &str) -> Result
 
 /// Adds the names of `task` to its responses, and turns the container's refusal into an
 /// error.
-pub(super) fn with_task_names(responses: Responses, world: &World, task: &Task) -> Responses {
+pub(super) fn annotate_with_task_names(
+    responses: Responses,
+    world: &World,
+    task: &Task,
+) -> Responses {
     let object = format!("task {}", task.short_name());
     let hostname = world.node(&task.node_id).map_or("", |n| n.hostname());
     let names = Reached {
@@ -99,11 +103,11 @@ pub(super) fn with_task_names(responses: Responses, world: &World, task: &Task) 
         hostname: hostname.to_owned(),
         tty: false,
     };
-    with_target_names(responses, names, object)
+    annotate_with_target_names(responses, names, object)
 }
 
 /// Adds `names` to the first response, and turns a refusal into an error about `object`.
-fn with_target_names(responses: Responses, names: Reached, object: String) -> Responses {
+fn annotate_with_target_names(responses: Responses, names: Reached, object: String) -> Responses {
     let named = responses.map(move |response| {
         let mut item = response?.item;
         match &mut item {
@@ -125,14 +129,14 @@ fn with_target_names(responses: Responses, names: Reached, object: String) -> Re
 }
 
 /// Adds a node's names to its first response, and turns a refusal into an error about the node.
-pub(super) fn with_node_names(responses: Responses, node: &Node) -> Responses {
+pub(super) fn annotate_with_node_names(responses: Responses, node: &Node) -> Responses {
     let name = resolve::node_name(node);
     let names = Reached {
         node_id: node.id().to_owned(),
         hostname: name.to_owned(),
         ..Reached::default()
     };
-    with_target_names(responses, names, format!("node {name}"))
+    annotate_with_target_names(responses, names, format!("node {name}"))
 }
 
 /// Writes to the daemon's log, because a shell in a container bypasses everything that the swarm's

@@ -10,7 +10,7 @@ use skep_proto::v1::{AuditRecord, Object, Reach, WriteResponse, object};
 use skep_proto::{Code, Error, Result};
 
 use super::call::AuthorizedCall;
-use super::pending::PendingAudit;
+use super::pending::PendingAuditRecord;
 use super::service::ControlService;
 use crate::audit::new_audit_record;
 
@@ -44,7 +44,7 @@ impl ControlService {
         };
         let record = AuditRecord {
             refused,
-            ..self.audit_record(&call.origin, deed.action, object)
+            ..self.build_audit_record(&call.origin, deed.action, object)
         };
         match answer.map_err(Error::code) {
             Ok(_) | Err(Code::Permission | Code::Timeout) => self.audit_log().write(record),
@@ -73,12 +73,12 @@ impl ControlService {
         &self,
         call: &AuthorizedCall,
         reach: &Reach,
-    ) -> PendingAudit {
+    ) -> PendingAuditRecord {
         let (_, action, _) = describe_container_access(reach.what.as_ref());
         let is_listing = matches!(action, "top" | "stats" | "image ports" | "volume ls");
         let record =
             (!is_listing && !call.from_manager).then(|| self.connection_audit_record(call, reach));
-        PendingAudit::new(self.audit_log().clone(), record, reach.what.as_ref())
+        PendingAuditRecord::new(self.audit_log().clone(), record, reach.what.as_ref())
     }
 
     /// Creates the record of a connection. Its object is a task, a volume, or else a node.
@@ -92,7 +92,7 @@ impl ControlService {
         };
         AuditRecord {
             detail,
-            ..self.audit_record(&call.origin, action, object)
+            ..self.build_audit_record(&call.origin, action, object)
         }
     }
 
@@ -106,7 +106,7 @@ impl ControlService {
         if !call.from_manager {
             self.audit_log().read(AuditRecord {
                 refused: refused.map(|e| e.message.clone()).unwrap_or_default(),
-                ..self.audit_record(&call.origin, call.action, object.to_owned())
+                ..self.build_audit_record(&call.origin, call.action, object.to_owned())
             });
         }
     }
@@ -119,12 +119,17 @@ impl ControlService {
             return allowed;
         };
         if let Err(error) = allowed {
-            return Err(self.record_refusal(&call.origin, reading.action, &reading.object, error));
+            return Err(self.record_denied_call(
+                &call.origin,
+                reading.action,
+                &reading.object,
+                error,
+            ));
         }
         if !call.from_manager && !call.origin.is_daemon() {
             self.audit_log().read(AuditRecord {
                 detail: reading.detail,
-                ..self.audit_record(&call.origin, reading.action, reading.object)
+                ..self.build_audit_record(&call.origin, reading.action, reading.object)
             });
         }
         Ok(())
@@ -133,13 +138,13 @@ impl ControlService {
     /// Records a read of secrets or keys, which changes nothing and may be repeated by programs.
     pub(super) fn record_read(&self, call: &AuthorizedCall, action: &str, object: &str) {
         if !call.from_manager {
-            let record = self.audit_record(&call.origin, action, object.to_owned());
+            let record = self.build_audit_record(&call.origin, action, object.to_owned());
             self.audit_log().read(record);
         }
     }
 
     /// Records a refused call, and returns its error.
-    pub(super) fn record_refusal(
+    pub(super) fn record_denied_call(
         &self,
         origin: &Origin,
         action: &str,
@@ -149,7 +154,7 @@ impl ControlService {
         if error.code() == Code::Permission {
             let record = AuditRecord {
                 refused: error.to_string(),
-                ..self.audit_record(origin, action, object.to_owned())
+                ..self.build_audit_record(origin, action, object.to_owned())
             };
             self.audit_log().read(record);
         }
@@ -162,7 +167,7 @@ impl ControlService {
         node.map_or_else(String::new, |node| node.hostname().to_owned())
     }
 
-    fn audit_record(&self, origin: &Origin, action: &str, object: String) -> AuditRecord {
+    fn build_audit_record(&self, origin: &Origin, action: &str, object: String) -> AuditRecord {
         new_audit_record(origin, action, object, &self.world(), self.node_id())
     }
 }

@@ -38,7 +38,7 @@ use super::prepare::prepare_write;
 use super::quorum::check_demotion;
 use super::reach::split_first_message;
 use super::stream::{StreamTerminator, stream_until_terminated};
-use super::watch::Watcher;
+use super::watch::EventWatcher;
 use super::{backup, containers, managers, volumes};
 use crate::audit::{AuditLog, Filter};
 use crate::clock::now_ns;
@@ -98,7 +98,7 @@ impl ControlService {
 
     /// Moves volumes and deletes discarded copies while this manager leads; ends with the manager.
     pub(crate) fn run_volume_mover(&self) -> impl Future<Output = ()> + use<> {
-        volumes::run_mover(self.parts.clone())
+        volumes::run_volume_jobs(self.parts.clone())
     }
 
     /// Returns the gRPC server for a listener: the cluster's, or the host's local one.
@@ -120,7 +120,7 @@ impl ControlService {
         &self.parts.node_id
     }
 
-    pub(super) async fn fresh_world(&self, deadline: Instant) -> Result<Arc<World>> {
+    pub(super) async fn linearizable_read(&self, deadline: Instant) -> Result<Arc<World>> {
         self.parts.follow.fresh_world(deadline).await
     }
 
@@ -132,16 +132,17 @@ impl ControlService {
         action: &'static str,
     ) -> Result<AuthorizedCall> {
         let path = format!("/skep.v1.Control/{method}");
-        AuthorizedCall::authorize(&self.world(), request, &path, action)
-            .map_err(|error| self.record_refusal(&Origin::from_request(request), action, "", error))
+        AuthorizedCall::authorize(&self.world(), request, &path, action).map_err(|error| {
+            self.record_denied_call(&Origin::from_request(request), action, "", error)
+        })
     }
 
     /// Returns a state with all acknowledged writes. The caller is authorized by it once more, since
     /// its context may have been revoked through another manager.
-    async fn fresh_world_for(&self, call: &AuthorizedCall) -> Result<Arc<World>> {
-        let world = self.fresh_world(call.deadline).await?;
+    async fn authorized_linearizable_read(&self, call: &AuthorizedCall) -> Result<Arc<World>> {
+        let world = self.linearizable_read(call.deadline).await?;
         call.reauthorize(&world)
-            .map_err(|error| self.record_refusal(&call.origin, call.action, "", error))?;
+            .map_err(|error| self.record_denied_call(&call.origin, call.action, "", error))?;
         Ok(world)
     }
 
@@ -175,7 +176,7 @@ impl ControlService {
                 admitted => admitted.is_ok(),
             };
         if !has_passed {
-            let world = self.fresh_world_for(call).await?;
+            let world = self.authorized_linearizable_read(call).await?;
             self.authorize_and_prepare_write(call, &mut request, &world)?;
         }
         match NameGenerator::for_request(&request) {
@@ -302,13 +303,14 @@ impl Control for ControlService {
             Err(error) => {
                 // The context may have been created, or created again, through another manager.
                 if error.object.starts_with("context ") {
-                    self.fresh_world(Instant::now() + CATCH_UP_TIMEOUT).await?;
+                    self.linearizable_read(Instant::now() + CATCH_UP_TIMEOUT)
+                        .await?;
                 }
                 let world = self.world();
                 AuthorizedCall::authorize(&world, &request, path, action).map_err(|error| {
                     // A refusal names the role that this very write needs.
                     let error = role_denial_error(&world, &request, verb).unwrap_or(error);
-                    self.record_refusal(&Origin::from_request(&request), action, object, error)
+                    self.record_denied_call(&Origin::from_request(&request), action, object, error)
                 })?
             }
         };
@@ -329,7 +331,7 @@ impl Control for ControlService {
         let mut object = match read::get_at_version(&self.world(), &self.read_view(), &request) {
             Some(object) => object,
             None => {
-                let world = self.fresh_world_for(&call).await?;
+                let world = self.authorized_linearizable_read(&call).await?;
                 read::get(&world, &self.read_view(), &request)?
             }
         };
@@ -341,7 +343,7 @@ impl Control for ControlService {
 
     async fn mark(&self, request: Request<MarkRequest>) -> RpcResult<StateMark> {
         let call = self.authorize_call(&request, "Mark", "reading")?;
-        let world = self.fresh_world_for(&call).await?;
+        let world = self.authorized_linearizable_read(&call).await?;
         Ok(Response::new(StateMark {
             manager: self.process_mark,
             version: world.version(),
@@ -350,7 +352,7 @@ impl Control for ControlService {
 
     async fn list(&self, request: Request<ListRequest>) -> RpcResult<ListResponse> {
         let call = self.authorize_call(&request, "List", "ls")?;
-        let world = self.fresh_world_for(&call).await?;
+        let world = self.authorized_linearizable_read(&call).await?;
         let mut list = read::list(&world, &self.read_view(), request.get_ref())?;
         if request.get_ref().kind() == Kind::Secret {
             self.record_read(&call, "secret ls", "");
@@ -370,8 +372,8 @@ impl Control for ControlService {
         let call = self.authorize_call(&request, "Watch", "events")?;
         let slot = self.streams.try_acquire(&call.caller)?;
         let asked = request.get_ref();
-        let watcher = Watcher::new(self.parts.follow.clone(), self.node_id(), asked)?;
-        let watcher = watcher.starting_at(&self.past, asked.since_ns).await;
+        let watcher = EventWatcher::new(self.parts.follow.clone(), self.node_id(), asked)?;
+        let watcher = watcher.with_history_since(&self.past, asked.since_ns).await;
         Ok(self.respond_with_stream(&call, watcher.into_stream(), slot))
     }
 
@@ -403,7 +405,7 @@ impl Control for ControlService {
         request: Request<CheckRightsRequest>,
     ) -> RpcResult<CheckRightsResponse> {
         let call = self.authorize_call(&request, "CheckRights", "reading")?;
-        let refused = self.permission_denial(&call, request.get_ref()).await?;
+        let refused = self.find_permission_error(&call, request.get_ref()).await?;
         Ok(Response::new(CheckRightsResponse { refused }))
     }
 
@@ -413,7 +415,7 @@ impl Control for ControlService {
         let mut asked = request.into_inner();
         // The forwarding manager has resolved the reference.
         if !call.forwarded && asked.labels.is_empty() {
-            let world = self.fresh_world_for(&call).await?;
+            let world = self.authorized_linearizable_read(&call).await?;
             asked.reference = containers::resolve_reference(&world, &asked.reference)?;
         }
         let lines = self.parts.logs.logs(asked, call.forwarded).await?;
@@ -443,7 +445,7 @@ impl Control for ControlService {
         let call = self.authorize_call(&request, "EndManager", "drill")?;
         let remote = call.caller.remote();
         let end = self.parts.ender.end(request.into_inner(), remote);
-        let ended = call.wait_for("the network partition", end).await;
+        let ended = call.await_with_deadline("the network partition", end).await;
         self.record_call_outcome(&call, "", ended.as_ref().err());
         ended?;
         Ok(Response::new(EndManagerResponse {}))
@@ -455,13 +457,17 @@ impl Control for ControlService {
     ) -> RpcResult<CheckNetworksResponse> {
         let call = self.authorize_call(&request, "CheckNetworks", "network check")?;
         let check = self.parts.networks.check(call.forwarded);
-        Ok(Response::new(call.wait_for("a leader", check).await?))
+        Ok(Response::new(
+            call.await_with_deadline("a leader", check).await?,
+        ))
     }
 
     async fn load(&self, request: Request<LoadRequest>) -> RpcResult<LoadResponse> {
         let call = self.authorize_call(&request, "Load", "stats")?;
         let load = self.parts.loads.load(request.into_inner(), call.forwarded);
-        Ok(Response::new(call.wait_for("a leader", load).await?))
+        Ok(Response::new(
+            call.await_with_deadline("a leader", load).await?,
+        ))
     }
 
     async fn get_unlock_key(
@@ -469,7 +475,7 @@ impl Control for ControlService {
         request: Request<UnlockKeyRequest>,
     ) -> RpcResult<UnlockKeyResponse> {
         let call = self.authorize_call(&request, "GetUnlockKey", "swarm unlock-key")?;
-        let world = self.fresh_world_for(&call).await?;
+        let world = self.authorized_linearizable_read(&call).await?;
         self.record_read(&call, call.action, "");
         let key = world.cluster().and_then(|c| cluster::unlock_key(c));
         let key = key.map(UnlockKey::from_bytes).transpose()?;
@@ -483,7 +489,7 @@ impl Control for ControlService {
         let slot = self.backups.clone().try_acquire_owned();
         let slot =
             slot.map_err(|_| busy_error(&format!("already creating {BACKUPS_MAX} backups")))?;
-        let world = self.fresh_world_for(&call).await?;
+        let world = self.authorized_linearizable_read(&call).await?;
         let term = self.parts.follow.leadership().borrow().term;
         tracing::info!(caller = ?call.caller, version = world.version(), "creating a backup");
         self.record_read(&call, call.action, "");
@@ -508,7 +514,7 @@ impl Control for ControlService {
     async fn volumes(&self, request: Request<VolumesRequest>) -> RpcResult<Self::VolumesStream> {
         let call = self.authorize_call(&request, "Volumes", "volume ls")?;
         let slot = self.streams.try_acquire(&call.caller)?;
-        let world = self.fresh_world_for(&call).await?;
+        let world = self.authorized_linearizable_read(&call).await?;
         let nodes = volumes::list_volumes(&self.parts, world, request.into_inner())?;
         Ok(self.respond_with_stream(&call, nodes, slot))
     }
@@ -519,7 +525,7 @@ impl Control for ControlService {
     ) -> RpcResult<Self::MoveVolumeStream> {
         let call = self.authorize_call(&request, "MoveVolume", "volume move")?;
         let slot = self.streams.try_acquire(&call.caller)?;
-        let world = self.fresh_world_for(&call).await?;
+        let world = self.authorized_linearizable_read(&call).await?;
         let asked = request.into_inner();
         let name = asked.name.clone();
         let moved = volumes::start_move(&self.parts, world, &call.caller, asked).await;

@@ -13,13 +13,13 @@ use skep_proto::Result;
 use skep_proto::v1::{Event, WatchRequest};
 
 use super::backlog::WatcherBacklog;
-use super::feed::{Feed, FeedItem};
+use super::feed::{ChangeFeed, ChangeFeedItem};
 use super::history::EventHistory;
 use crate::clock::now_ns;
 use crate::seam::Follow;
 
 /// One watcher's subscription, filter and position.
-pub(super) struct Watcher {
+pub(super) struct EventWatcher {
     follow: Arc<dyn Follow>,
     filter: EventFilter,
     /// News since the call; `None` if only past events were asked for.
@@ -32,14 +32,14 @@ pub(super) struct Watcher {
     sent_version: u64,
 }
 
-impl Watcher {
+impl EventWatcher {
     /// Subscribes at once, so that no transaction committed after the call is missed.
     pub fn new(
         follow: Arc<dyn Follow>,
         self_node_id: &str,
         request: &WatchRequest,
     ) -> Result<Self> {
-        let feed = Feed::new(follow.clone());
+        let feed = ChangeFeed::new(follow.clone());
         let world = follow.world();
         let filter = EventFilter::new(&world, self_node_id, &request.filters, request.tasks)?;
         let backlog = (!request.past).then(|| WatcherBacklog::start(feed, filter.clone()));
@@ -54,7 +54,7 @@ impl Watcher {
     }
 
     /// Starts with the events since `since_ns`, unless that is 0.
-    pub async fn starting_at(mut self, past: &EventHistory, since_ns: i64) -> Self {
+    pub async fn with_history_since(mut self, past: &EventHistory, since_ns: i64) -> Self {
         if since_ns != 0 {
             let version = self.follow.world().version();
             let (happened, reached) = past.events_since(since_ns, version).await;
@@ -91,10 +91,12 @@ impl Watcher {
                 return Ok(None);
             };
             match backlog.next().await? {
-                FeedItem::Applied(applied) if applied.version <= self.sent_version => {}
-                FeedItem::Applied(applied) => self.current = Some((applied, 0)),
-                FeedItem::Led(happened) => self.enqueue(happened),
-                FeedItem::Missed(missed) => return Ok(Some(self.missed_events_notice(missed))),
+                ChangeFeedItem::Applied(applied) if applied.version <= self.sent_version => {}
+                ChangeFeedItem::Applied(applied) => self.current = Some((applied, 0)),
+                ChangeFeedItem::Led(happened) => self.enqueue(happened),
+                ChangeFeedItem::Missed(missed) => {
+                    return Ok(Some(self.missed_events_notice(missed)));
+                }
             }
         }
     }

@@ -32,23 +32,28 @@ impl<'a> ConnectionCounts<'a> {
     }
 
     /// Returns the evidence on a service, and the host whose count is the oldest.
-    pub fn idle_evidence(&mut self, service: &Service) -> (ConnectionActivity, Option<&'a Node>) {
+    pub fn connection_activity(
+        &mut self,
+        service: &Service,
+    ) -> (ConnectionActivity, Option<&'a Node>) {
         let loads = self.term.loads.lock();
         let world = self.world;
         let present = || world.nodes().filter(|node| node.state() != NodeState::Down);
         self.oldest = self
             .oldest
-            .or_else(|| oldest_connection_count(&loads, present()));
+            .or_else(|| least_recently_reporting_node(&loads, present()));
         let tasks = world.tasks_of_service(service.id());
         let live = tasks.filter(|task| task.is_live());
-        let hosts =
-            oldest_connection_count(&loads, live.filter_map(|task| world.node(&task.node_id)));
+        let hosts = least_recently_reporting_node(
+            &loads,
+            live.filter_map(|task| world.node(&task.node_id)),
+        );
         let counts = self.oldest.into_iter().chain(hosts);
         let last = counts.min_by_key(|(at, _)| *at);
         let forwards = |node: &Arc<Node>| loads.is_forwarding(node.id(), service.id());
         let nanos = |ns: u64| i64::try_from(ns).unwrap_or(i64::MAX);
         let evidence = ConnectionActivity {
-            used_at: nanos(loads.last_used_at(service.id())),
+            used_at: nanos(loads.last_connection_ns(service.id())),
             counted_at: nanos(last.map_or(0, |(at, _)| at)),
             is_forwarded: !is_about_to_sleep(service) || present().any(forwards),
         };
@@ -56,10 +61,10 @@ impl<'a> ConnectionCounts<'a> {
     }
 }
 
-fn oldest_connection_count<'a>(
+fn least_recently_reporting_node<'a>(
     loads: &Store,
     nodes: impl Iterator<Item = &'a Arc<Node>>,
 ) -> Option<(u64, &'a Arc<Node>)> {
-    let counts = nodes.map(|node| (loads.connections_counted_at(node.id()), node));
+    let counts = nodes.map(|node| (loads.last_connection_report_ns(node.id()), node));
     counts.min_by_key(|(at, _)| *at)
 }

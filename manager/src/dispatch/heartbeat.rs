@@ -18,7 +18,7 @@ pub(super) const REPLIES_MAX: usize = 4;
 const SILENT_PERIODS: u32 = 60;
 
 /// Answers one node's heartbeats until either side closes the stream.
-pub(super) async fn run(
+pub(super) async fn serve_heartbeats(
     term: Arc<LeadershipTerm>,
     member: Arc<NodeEntry>,
     inbound: Streaming<Heartbeat>,
@@ -29,7 +29,7 @@ pub(super) async fn run(
         member: &member,
         broken: false,
     };
-    member.on_heartbeats_opened();
+    member.on_heartbeat_stream_opened();
     term.roster.record_new_connection(term.now_ns());
     let ending = tokio::select! {
         biased;
@@ -80,7 +80,7 @@ struct ConnectionGuard<'a> {
 impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
         let now_ns = self.term.now_ns();
-        self.member.on_heartbeats_closed(self.broken, now_ns);
+        self.member.on_heartbeat_stream_closed(self.broken, now_ns);
         if self.broken {
             self.term.stirred.notify_one();
         }

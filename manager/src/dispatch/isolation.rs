@@ -1,7 +1,7 @@
 //! Delays marking silent nodes down while the fault is more likely the leader's own: most nodes fell
 //! silent at once, or the leader was stalled. Pure, like [`super::liveness`].
 
-use super::liveness::{Timing, VitalSigns};
+use super::liveness::{NodeLiveness, Timing};
 
 /// Grace periods of silence after which a node is down, whatever the others do.
 const SILENT_GRACES_MAX: u64 = 15;
@@ -15,7 +15,7 @@ pub struct IsolationDetector {
     until_ns: u64,
 }
 
-fn silence_ns(vital: &VitalSigns, now_ns: u64) -> u64 {
+fn time_since_last_contact_ns(vital: &NodeLiveness, now_ns: u64) -> u64 {
     now_ns.saturating_sub(vital.heard_ns.unwrap_or(0).max(vital.expected_ns))
 }
 
@@ -24,7 +24,7 @@ impl IsolationDetector {
     /// be alive; `stalled_ns`: the end of the leader's last stall, or 0.
     pub fn update<'a>(
         &mut self,
-        vitals: impl Iterator<Item = &'a VitalSigns>,
+        vitals: impl Iterator<Item = &'a NodeLiveness>,
         stalled_ns: u64,
         timing: Timing,
         now_ns: u64,
@@ -33,7 +33,7 @@ impl IsolationDetector {
         for vital in vitals {
             all += 1;
             // Nodes that were cut off together reach the end of their grace periods one by one.
-            quiet += usize::from(silence_ns(vital, now_ns) >= timing.grace_ns / 2);
+            quiet += usize::from(time_since_last_contact_ns(vital, now_ns) >= timing.grace_ns / 2);
         }
         let is_mass = quiet >= 2 && quiet * 2 > all;
         let last_ns = if is_mass { now_ns } else { stalled_ns };
@@ -46,12 +46,13 @@ impl IsolationDetector {
     /// Whether a node that is due to be marked down is spared for now.
     pub fn should_delay_marking_down(
         &self,
-        vital: &VitalSigns,
+        vital: &NodeLiveness,
         timing: Timing,
         now_ns: u64,
     ) -> bool {
         now_ns < self.until_ns
-            && silence_ns(vital, now_ns) < timing.grace_ns.saturating_mul(SILENT_GRACES_MAX)
+            && time_since_last_contact_ns(vital, now_ns)
+                < timing.grace_ns.saturating_mul(SILENT_GRACES_MAX)
     }
 }
 
@@ -66,11 +67,11 @@ mod tests {
 
     /// Whether the first of the nodes that were last heard at these times is spared.
     fn spares(doubt: &mut IsolationDetector, heard: &[u64], stalled_ns: u64, now_ns: u64) -> bool {
-        let vital = |at: &u64| VitalSigns {
+        let vital = |at: &u64| NodeLiveness {
             heard_ns: Some(*at),
-            ..VitalSigns::default()
+            ..NodeLiveness::default()
         };
-        let vitals: Vec<VitalSigns> = heard.iter().map(vital).collect();
+        let vitals: Vec<NodeLiveness> = heard.iter().map(vital).collect();
         doubt.update(vitals.iter(), stalled_ns, TIMING, now_ns);
         doubt.should_delay_marking_down(&vitals[0], TIMING, now_ns)
     }

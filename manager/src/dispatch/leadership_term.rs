@@ -18,13 +18,13 @@ use super::drain::DrainTracker;
 use super::liveness::Timing;
 use super::logs::Broker;
 use super::members::MemberCache;
-use super::networks::{EncodedPartCache, NetworkSubscriptions};
-use super::reach::PendingCallbacks;
+use super::networks::{EncodedSectionCache, NetworkSubscriptions};
+use super::reach::PendingReverseConnections;
 use super::roster::{Clock, NodeEntry, Roster, Session};
-use super::wake::WakeQueue;
+use super::wake::WakeUpQueue;
 use super::{presence, router, scale, wake};
 use crate::metrics;
-use crate::seam::{Follow, Leadership, Write, request_for};
+use crate::seam::{Follow, Leadership, Write, new_write_request};
 
 /// Maximum concurrent writes by sessions; further ones wait in their sessions.
 const WRITES_MAX: usize = 256;
@@ -82,15 +82,15 @@ pub(super) struct LeadershipTerm {
     /// Subscriptions of nodes to network changes.
     pub interests: NetworkSubscriptions,
     /// Entries of the network tables that are the same for all hosts.
-    pub parts: EncodedPartCache,
+    pub parts: EncodedSectionCache,
     /// Tasks being drained until all hosts have confirmed.
     pub drains: DrainTracker,
     /// Pending callbacks from nodes, which connect clients to containers.
-    pub reaches: PendingCallbacks,
+    pub reaches: PendingReverseConnections,
     /// Resource use of hosts and tasks.
     pub loads: Mutex<metrics::Store>,
     /// Services without a ready task for which hosts hold connections.
-    pub wakes: WakeQueue,
+    pub wakes: WakeUpQueue,
     /// Limits concurrent session handshakes.
     pub handshakes: HandshakeLimiter,
     period_ns: AtomicU64,
@@ -111,11 +111,11 @@ impl LeadershipTerm {
             stirred: Notify::new(),
             logs: Broker::default(),
             interests: NetworkSubscriptions::default(),
-            parts: EncodedPartCache::default(),
+            parts: EncodedSectionCache::default(),
             drains: DrainTracker::default(),
-            reaches: PendingCallbacks::default(),
+            reaches: PendingReverseConnections::default(),
             loads: Mutex::default(),
-            wakes: WakeQueue::default(),
+            wakes: WakeUpQueue::default(),
             handshakes: HandshakeLimiter::default(),
             period_ns: AtomicU64::new(timing.period_ns),
             writes: Semaphore::new(WRITES_MAX),
@@ -150,7 +150,7 @@ impl LeadershipTerm {
     }
 
     /// Returns the write that marks the node of `session` as ready, with these tasks.
-    pub fn node_ready_write(
+    pub fn node_ready_operation(
         &self,
         node_id: &str,
         session: &Session,
@@ -172,7 +172,7 @@ impl LeadershipTerm {
         let request = WriteRequest {
             // The dispatcher's writes are idempotent, so no request id is needed.
             term: self.number,
-            ..request_for(verb)
+            ..new_write_request(verb)
         };
         let deposed = || Error::unavailable("this manager is no longer the leader");
         let attempt = async {
@@ -214,7 +214,7 @@ pub(super) async fn run_while_leader(
         tasks.spawn(presence::watch_nodes(term.clone()));
         tasks.spawn(presence::detect_stalls(term.clone()));
         tasks.spawn(scale::run_autoscaler(term.clone()));
-        tasks.spawn(wake::process_wake_reports(term.clone()));
+        tasks.spawn(wake::process_wake_up_requests(term.clone()));
         current.send_replace(Some(term.clone()));
         let why = tokio::select! {
             () = shared.shutdown.cancelled() => "shutting down",

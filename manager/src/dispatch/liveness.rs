@@ -49,7 +49,7 @@ impl Timing {
 
 /// Observations of one node by this leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct VitalSigns {
+pub struct NodeLiveness {
     /// Time from which the node is expected to be heard: the start of the leader's term, the node's
     /// registration, or the end of a stall of the leader.
     pub expected_ns: u64,
@@ -69,7 +69,7 @@ pub struct VitalSigns {
     pub left: bool,
 }
 
-impl VitalSigns {
+impl NodeLiveness {
     /// Whether the node has all that its liveness is judged by: a committed session and heartbeats.
     /// A node without them may still be queued.
     pub fn is_settled(&self) -> bool {
@@ -151,7 +151,7 @@ pub enum Step {
 /// the latest time for the next check.
 pub fn judge(
     state: NodeState,
-    vital: &VitalSigns,
+    vital: &NodeLiveness,
     timing: Timing,
     now_ns: u64,
 ) -> (Option<Step>, Option<u64>) {
@@ -163,7 +163,7 @@ pub fn judge(
         return (None, None);
     }
     let Some(heard_ns) = vital.heard_ns else {
-        return judge_unseen(state, vital.expected_ns, timing, now_ns);
+        return evaluate_unseen_node(state, vital.expected_ns, timing, now_ns);
     };
     let graces = if vital.session && !vital.beaten {
         FRESH_GRACES
@@ -196,7 +196,7 @@ pub fn judge(
 }
 
 /// Judges a node that this leader has not heard from yet.
-fn judge_unseen(
+fn evaluate_unseen_node(
     state: NodeState,
     expected_ns: u64,
     timing: Timing,
@@ -226,24 +226,24 @@ mod tests {
         grace_ns: 2_000,
     };
 
-    fn connected(heard_ns: u64) -> VitalSigns {
-        VitalSigns {
+    fn connected(heard_ns: u64) -> NodeLiveness {
+        NodeLiveness {
             heard_ns: Some(heard_ns),
             session: true,
             beaten: true,
-            ..VitalSigns::default()
+            ..NodeLiveness::default()
         }
     }
 
-    fn lost(heard_ns: u64, lost_ns: u64) -> VitalSigns {
-        VitalSigns {
+    fn lost(heard_ns: u64, lost_ns: u64) -> NodeLiveness {
+        NodeLiveness {
             heard_ns: Some(heard_ns),
             sessionless_ns: lost_ns,
-            ..VitalSigns::default()
+            ..NodeLiveness::default()
         }
     }
 
-    fn say(state: NodeState, vital: VitalSigns, now_ns: u64) -> Option<Step> {
+    fn say(state: NodeState, vital: NodeLiveness, now_ns: u64) -> Option<Step> {
         judge(state, &vital, TIMING, now_ns).0
     }
 
@@ -292,9 +292,9 @@ mod tests {
 
     #[test]
     fn new_leader_restarts_the_grace_period() {
-        let vital = VitalSigns {
+        let vital = NodeLiveness {
             expected_ns: 10_000,
-            ..VitalSigns::default()
+            ..NodeLiveness::default()
         };
         assert_eq!(say(NodeState::Ready, vital, 11_999), None);
         assert_eq!(say(NodeState::Ready, vital, 12_000), Some(Step::Suspect));
@@ -386,9 +386,9 @@ mod tests {
         // Arrivals have stopped, so each node has the grace period from the last arrival.
         rush.note((3_000, 900), (900, second), 9 * second);
         assert_eq!(rush.floor_ns(), second);
-        let vital = VitalSigns {
+        let vital = NodeLiveness {
             expected_ns: rush.floor_ns(),
-            ..VitalSigns::default()
+            ..NodeLiveness::default()
         };
         assert_eq!(say(NodeState::Suspect, vital, second + 3_999), None);
         let silent = say(NodeState::Suspect, vital, second + 4_000);

@@ -36,7 +36,7 @@ impl MemberCache {
             })
         });
         let managers: Vec<ManagerPeer> = managers.collect();
-        let mut known = self.lock_current(world);
+        let mut known = self.lock_and_refresh(world);
         if known.list.managers != managers {
             let removed = known.list.removed.clone();
             known.list = Arc::new(Managers { managers, removed });
@@ -46,12 +46,12 @@ impl MemberCache {
 
     /// Returns a function that says whether a node exists and its certificates are not revoked.
     pub fn member_predicate<'a>(&self, world: &'a World) -> impl Fn(&str) -> bool + use<'a> {
-        let removed = self.lock_current(world).removed.clone();
+        let removed = self.lock_and_refresh(world).removed.clone();
         move |id| world.node(id).is_some() && !removed.contains(id)
     }
 
     /// Reads the removed nodes again if the cluster is another one.
-    fn lock_current(&self, world: &World) -> MutexGuard<'_, CachedMembers> {
+    fn lock_and_refresh(&self, world: &World) -> MutexGuard<'_, CachedMembers> {
         let mut known = self.0.lock();
         let cluster = world.cluster();
         if known.cluster.as_ref().map(Arc::as_ptr) == cluster.map(Arc::as_ptr) {

@@ -51,7 +51,7 @@ fn network_status(term: &LeadershipTerm) -> CheckNetworksResponse {
         .collect();
     let hosts = world.nodes().map(|node| {
         let session = term.roster.session(node.id());
-        let state = session.map(|session| session.network_state());
+        let state = session.map(|session| session.network_sync_state());
         let connected = state.is_some();
         let mut state = state.unwrap_or_default();
         if let Some(report) = &mut state.report

@@ -19,7 +19,7 @@ use skep_proto::v1::{
 use super::assignment::{assignments_of, build_assignment, find_secret_or_config};
 use super::close_reason::CloseReason;
 use super::mailbox::PendingMessages;
-use super::networks::SentEntries;
+use super::networks::SentNetworkEntries;
 use super::outbox::QueuedMessage;
 use super::router::role_needing_renewal;
 use super::session::WorkerSession;
@@ -57,8 +57,8 @@ impl WorkerSession<'_> {
             self.session.mailbox.request_cert_renewal(role);
         }
         let mut held = FileRefCounts::default();
-        let mut sent = SentEntries::default();
-        let world = self.send_tables(world, &mut sent).await?;
+        let mut sent = SentNetworkEntries::default();
+        let world = self.send_full_network_tables(world, &mut sent).await?;
         let mut revision = self.send_all_assignments(&world, &mut held).await?;
         loop {
             let due = self.session.mailbox.take_pending().await;
@@ -87,10 +87,10 @@ impl WorkerSession<'_> {
                 }
             }
             let world = if due.resync || due.tables {
-                self.send_tables(world, &mut sent).await?
+                self.send_full_network_tables(world, &mut sent).await?
             } else {
                 let reached = due.version.max(revision);
-                self.send_table_changes(world, &due, reached, &mut sent)
+                self.send_network_table_changes(world, &due, reached, &mut sent)
                     .await?
             };
             if due.resync {

@@ -28,11 +28,11 @@ const PREFIX_LEN: usize = 5;
 /// Sending side of the queue; an error ends the session.
 pub(super) type Outbox = mpsc::Sender<Result<QueuedMessage, Status>>;
 
-type Messages = mpsc::Receiver<Result<QueuedMessage, Status>>;
+type QueuedMessageReceiver = mpsc::Receiver<Result<QueuedMessage, Status>>;
 
 /// Receiving side of the queue, on its way to [`attach_streaming_body`] in the extensions of a response.
 #[derive(Clone)]
-pub(super) struct OutboxReceiver(Arc<Mutex<Option<Messages>>>);
+pub(super) struct OutboxReceiver(Arc<Mutex<Option<QueuedMessageReceiver>>>);
 
 /// Message that waits for its worker. It only refers to the list of managers and removed nodes,
 /// because a changed one is queued for all workers at once; it is copied when the message is sent.
@@ -106,7 +106,7 @@ pub(super) fn attach_streaming_body(mut response: Response<Body>) -> Response<Bo
 }
 
 /// Returns a body that ends with the first error, or without one when the queue is closed.
-fn streaming_body(messages: Messages) -> Body {
+fn streaming_body(messages: QueuedMessageReceiver) -> Body {
     let end = stream::iter([Err(Status::ok(""))]);
     let frames = ReceiverStream::new(messages).chain(end).flat_map(|queued| {
         let frames = match queued.and_then(QueuedMessage::encode) {

@@ -16,7 +16,7 @@ use skep_proto::v1::{Node, NodeLost, NodeState};
 use super::close_reason::CloseReason;
 use super::isolation::IsolationDetector;
 use super::leadership_term::LeadershipTerm;
-use super::liveness::{Step, Timing, VitalSigns, judge};
+use super::liveness::{NodeLiveness, Step, Timing, judge};
 
 /// Debounce after a sign of life or of loss, so that concurrent ones are committed together.
 const GATHER: Duration = Duration::from_millis(5);
@@ -96,13 +96,13 @@ fn evaluate_node_liveness(
     };
     let mut next_ns: Option<u64> = None;
     let entry = |node: &Node| term.roster.get_or_insert(node.id(), now_ns);
-    let mut vitals: Vec<(&Arc<Node>, VitalSigns)> = world
+    let mut vitals: Vec<(&Arc<Node>, NodeLiveness)> = world
         .nodes()
         .filter(|node| is_member(node.id()))
-        .map(|node| (node, entry(node).vital_signs(floor_ns)))
+        .map(|node| (node, entry(node).liveness(floor_ns)))
         .collect();
     // A down node is not expected to connect; one awaited after a restore may take any time.
-    let to_come = |(node, vital): &&(&Arc<Node>, VitalSigns)| {
+    let to_come = |(node, vital): &&(&Arc<Node>, NodeLiveness)| {
         !vital.is_settled() && node.state() != NodeState::Down && !node.is_awaited()
     };
     let to_come = vitals.iter().filter(to_come).count();
@@ -113,7 +113,7 @@ fn evaluate_node_liveness(
     for (_, vital) in &mut vitals {
         vital.expected_ns = vital.expected_ns.max(rush_ns);
     }
-    let is_due = |(node, vital): &(&Arc<Node>, VitalSigns)| {
+    let is_due = |(node, vital): &(&Arc<Node>, NodeLiveness)| {
         judge(node.state(), vital, timing, now_ns).0 == Some(Step::Silent)
     };
     if vitals.iter().any(is_due) {
@@ -209,7 +209,7 @@ async fn mark_node_ready(term: &LeadershipTerm, node_id: &str) {
     let Some(session) = term.roster.session(node_id) else {
         return;
     };
-    let verb = term.node_ready_write(node_id, &session, Vec::new());
+    let verb = term.node_ready_operation(node_id, &session, Vec::new());
     if let Err(error) = term.write(verb, WRITE_TIMEOUT).await {
         tracing::warn!(%error, node_id, "cannot mark a node as ready again");
     }

@@ -42,9 +42,9 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pending callbacks from nodes, by the id of the request to connect.
 #[derive(Default)]
-pub(super) struct PendingCallbacks(Mutex<BTreeMap<String, PendingCallback>>);
+pub(super) struct PendingReverseConnections(Mutex<BTreeMap<String, PendingReverseConnection>>);
 
-struct PendingCallback {
+struct PendingReverseConnection {
     node_id: String,
     met: oneshot::Sender<ContainerConnection>,
 }
@@ -55,7 +55,7 @@ struct ContainerConnection {
     from: BoxStream<'static, Result<ReachResponse>>,
 }
 
-impl PendingCallbacks {
+impl PendingReverseConnections {
     fn register(&self, id: &str, node_id: &str) -> Result<oneshot::Receiver<ContainerConnection>> {
         let mut orders = self.0.lock();
         if orders.len() >= ORDERS_MAX {
@@ -64,12 +64,12 @@ impl PendingCallbacks {
         }
         let (met, meets) = oneshot::channel();
         let node_id = node_id.to_owned();
-        orders.insert(id.to_owned(), PendingCallback { node_id, met });
+        orders.insert(id.to_owned(), PendingReverseConnection { node_id, met });
         Ok(meets)
     }
 
     /// Removes and returns the pending callback, if this node was asked for it.
-    fn take(&self, id: &str, node_id: &str) -> Option<PendingCallback> {
+    fn take(&self, id: &str, node_id: &str) -> Option<PendingReverseConnection> {
         let mut orders = self.0.lock();
         let ours = orders.get(id).is_some_and(|o| o.node_id == node_id);
         ours.then(|| orders.remove(id)).flatten()
@@ -77,7 +77,7 @@ impl PendingCallbacks {
 }
 
 /// Hands a node's callback to the client that waits for it. Returns the requests for the node.
-pub(super) async fn accept_callback(
+pub(super) async fn accept_reverse_connection(
     term: &LeadershipTerm,
     node_id: &str,
     mut responses: Streaming<ReachResponse>,
@@ -105,7 +105,7 @@ pub(super) async fn accept_callback(
 impl Dispatcher {
     async fn try_connect(&self, reach: &Reach, forwarded: bool) -> Result<ContainerConnection> {
         let channel = match self.locate_leader(forwarded).await? {
-            LeaderLocation::Us(term) => return request_callback(&term, reach).await,
+            LeaderLocation::Us(term) => return request_reverse_connection(&term, reach).await,
             LeaderLocation::Other(channel) => channel,
         };
         let (to, requests) = mpsc::channel(WAITING_MAX);
@@ -139,7 +139,7 @@ fn unknown_outcome_error(why: &str) -> Error {
 }
 
 /// Tells the task's node to call back, and waits for the callback.
-async fn request_callback(
+async fn request_reverse_connection(
     term: &Arc<LeadershipTerm>,
     reach: &Reach,
 ) -> Result<ContainerConnection> {

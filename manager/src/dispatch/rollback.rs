@@ -33,7 +33,8 @@ pub(super) async fn detect_state_rollback(
             != Some(hello.term)
         {
             // Fails on a leader that was deposed, which is the usual cause of a newer term.
-            let marked = mark_node_awaited(term, node_id, format!("{NEWER_TERM}{}", hello.term));
+            let marked =
+                mark_node_awaiting_reconnect(term, node_id, format!("{NEWER_TERM}{}", hello.term));
             marked.await.map_err(CloseReason::Refused)?;
         }
         if !term.is_outdated.swap(true, Ordering::Relaxed) {
@@ -59,7 +60,7 @@ pub(super) async fn detect_state_rollback(
     };
     if hello.revision > newest {
         let message = "the node has seen a newer swarm state than the managers have";
-        let marked = mark_node_awaited(term, node_id, message.to_owned());
+        let marked = mark_node_awaiting_reconnect(term, node_id, message.to_owned());
         marked.await.map_err(CloseReason::Refused)?;
         tracing::warn!(
             node_id,
@@ -72,7 +73,11 @@ pub(super) async fn detect_state_rollback(
     Ok(())
 }
 
-async fn mark_node_awaited(term: &LeadershipTerm, node_id: &str, message: String) -> Result<()> {
+async fn mark_node_awaiting_reconnect(
+    term: &LeadershipTerm,
+    node_id: &str,
+    message: String,
+) -> Result<()> {
     let verb = Verb::NodeLost(NodeLost {
         node_ids: vec![node_id.to_owned()],
         state: NodeState::Unknown.into(),

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::claim::{DuplicateHost, SessionClaim};
 use super::close_reason::CloseReason;
-use super::liveness::{MassReconnect, VitalSigns};
+use super::liveness::{MassReconnect, NodeLiveness};
 use super::mailbox::Mailbox;
 
 /// Maximum sessions that one node may open within [`OPENINGS_WINDOW`] (rate limit).
@@ -106,12 +106,12 @@ impl Session {
     }
 
     /// Returns how far the host has applied its network tables.
-    pub fn network_state(&self) -> NetworkState {
+    pub fn network_sync_state(&self) -> NetworkState {
         self.networks.lock().clone()
     }
 
     /// Records that network tables of this revision are being sent.
-    pub fn record_tables_sent(&self, revision: u64) {
+    pub fn record_network_tables_sent(&self, revision: u64) {
         self.networks.lock().sent_revision = revision;
     }
 
@@ -227,7 +227,7 @@ impl NodeEntry {
     /// Marks the session as committed. Returns false when another one replaced it.
     pub fn mark_session_committed(&self, session: &Session) -> bool {
         let mut links = self.links.lock();
-        let current = links.is_current(session);
+        let current = links.is_current_session(session);
         links.accepted |= current;
         current
     }
@@ -241,7 +241,7 @@ impl NodeEntry {
     /// Closes the session. Does nothing when another one replaced it.
     pub fn close_session(&self, session: &Session, left: bool, now_ns: u64) {
         let mut links = self.links.lock();
-        if links.is_current(session) {
+        if links.is_current_session(session) {
             links.session = None;
             links.accepted = false;
             links.left = left;
@@ -255,14 +255,14 @@ impl NodeEntry {
     }
 
     /// Records a new heartbeat connection.
-    pub fn on_heartbeats_opened(&self) {
+    pub fn on_heartbeat_stream_opened(&self) {
         let mut links = self.links.lock();
         links.heartbeats = links.heartbeats.saturating_add(1);
         links.beaten = true;
     }
 
     /// Records the end of a heartbeat connection; `broken` if it was not closed on purpose.
-    pub fn on_heartbeats_closed(&self, broken: bool, now_ns: u64) {
+    pub fn on_heartbeat_stream_closed(&self, broken: bool, now_ns: u64) {
         let mut links = self.links.lock();
         links.heartbeats = links.heartbeats.saturating_sub(1);
         if broken && links.heartbeats == 0 {
@@ -272,10 +272,10 @@ impl NodeEntry {
 
     /// Returns the input for [`judge`](super::liveness::judge). `floor_ns`: the end of the leader's
     /// last stall, or 0.
-    pub fn vital_signs(&self, floor_ns: u64) -> VitalSigns {
+    pub fn liveness(&self, floor_ns: u64) -> NodeLiveness {
         let heard_ns = self.heard_ns.load(Ordering::Relaxed);
         let links = self.links.lock();
-        VitalSigns {
+        NodeLiveness {
             expected_ns: links.expected_ns.max(floor_ns),
             heard_ns: (heard_ns > 0).then_some(heard_ns),
             session: links.session.is_some() && links.accepted,
@@ -289,7 +289,7 @@ impl NodeEntry {
 }
 
 impl NodeConnections {
-    fn is_current(&self, session: &Session) -> bool {
+    fn is_current_session(&self, session: &Session) -> bool {
         matches!(&self.session, Some(current) if current.serial == session.serial)
     }
 }
@@ -409,9 +409,9 @@ mod tests {
         assert_eq!(member.open_session(&new, 3).unwrap().unwrap().serial, 1);
         assert!(!member.mark_session_committed(&old));
         member.close_session(&old, false, 4);
-        assert!(member.vital_signs(0).opening);
+        assert!(member.liveness(0).opening);
         assert!(member.mark_session_committed(&new));
-        assert!(member.vital_signs(0).session);
+        assert!(member.liveness(0).session);
     }
 
     #[test]
@@ -427,12 +427,12 @@ mod tests {
     #[test]
     fn one_of_two_heartbeat_connections_may_break() {
         let member = NodeEntry::new(1);
-        member.on_heartbeats_opened();
-        member.on_heartbeats_opened();
-        member.on_heartbeats_closed(true, 5);
-        assert_eq!(member.vital_signs(0).broken_ns, None);
-        member.on_heartbeats_closed(true, 6);
-        assert_eq!(member.vital_signs(0).broken_ns, Some(6));
+        member.on_heartbeat_stream_opened();
+        member.on_heartbeat_stream_opened();
+        member.on_heartbeat_stream_closed(true, 5);
+        assert_eq!(member.liveness(0).broken_ns, None);
+        member.on_heartbeat_stream_closed(true, 6);
+        assert_eq!(member.liveness(0).broken_ns, Some(6));
     }
 
     #[test]
@@ -442,14 +442,14 @@ mod tests {
         let first = session(1);
         member.open_session(&first, 2);
         member.mark_session_committed(&first);
-        assert!(!member.vital_signs(0).is_settled());
-        member.on_heartbeats_opened();
-        assert!(member.vital_signs(0).is_settled());
+        assert!(!member.liveness(0).is_settled());
+        member.on_heartbeat_stream_opened();
+        assert!(member.liveness(0).is_settled());
         // The next session counts the heartbeat connection that is already open.
         let second = session(2);
         member.open_session(&second, 3);
         member.mark_session_committed(&second);
-        assert!(member.vital_signs(0).is_settled());
+        assert!(member.liveness(0).is_settled());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_core::planner::has_waiting_dependents;
-use skep_core::planner::scaling::{ClosingStep, Figures, Scaler, TaskFigures};
+use skep_core::planner::scaling::{Figures, ScaleToZeroStep, Scaler, TaskFigures};
 use skep_core::resolve::node_name;
 use skep_core::state::World;
 use skep_core::state::service::scaling::hold_ns;
@@ -66,16 +66,16 @@ pub(super) async fn run_autoscaler(term: Arc<LeadershipTerm>) {
             let at = term.monotonic_ns();
             let mut uncounted = None;
             if service.replicas() > 0 && service.spec.as_ref().and_then(hold_ns).is_some() {
-                let (evidence, oldest) = counts.idle_evidence(service);
+                let (evidence, oldest) = counts.connection_activity(service);
                 scaling.scaler.observe(evidence);
                 let is_old = at - evidence.counted_at.max(began_at) > UNCOUNTED_NS_MAX;
                 uncounted = oldest.filter(|_| is_old);
             }
             if is_about_to_sleep(service) {
-                let (step, cause) = match scaling.scaler.confirm_closing(service, at) {
-                    ClosingStep::Wait => continue,
-                    ClosingStep::Reopen => (Step::Reopen, String::new()),
-                    ClosingStep::Sleep(cause) => (Step::Sleep, cause),
+                let (step, cause) = match scaling.scaler.confirm_scale_to_zero(service, at) {
+                    ScaleToZeroStep::Wait => continue,
+                    ScaleToZeroStep::Reopen => (Step::Reopen, String::new()),
+                    ScaleToZeroStep::Sleep(cause) => (Step::Sleep, cause),
                 };
                 term.commit_scale_to_zero_step(service, step, cause).await;
                 continue;
@@ -103,7 +103,7 @@ impl ScalingState {
     /// Returns why a metric of the service is unknown if its state does not say so yet, or an empty
     /// text if it says so and all are known again.
     fn metric_status_change(&self, service: &Service, uncounted: Option<&Node>) -> Option<String> {
-        match (reports_unknown_metric(service), self.failures, uncounted) {
+        match (has_unavailable_metric(service), self.failures, uncounted) {
             (false, FAILURES_MAX.., _) => Some(self.fault.clone()),
             (false, _, Some(node)) => Some(format!(
                 "{} does not report its connections, so the service cannot scale to zero; upgrade \
@@ -122,7 +122,7 @@ fn is_autoscaled(service: &Service) -> bool {
 }
 
 /// Whether the service's state reports an unknown metric.
-fn reports_unknown_metric(service: &Service) -> bool {
+fn has_unavailable_metric(service: &Service) -> bool {
     matches!(&service.scaled, Some(last) if last.from == last.to)
 }
 

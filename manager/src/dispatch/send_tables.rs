@@ -9,42 +9,43 @@ use skep_proto::v1::leader_message::Message;
 use super::close_reason::CloseReason;
 use super::mailbox::PendingMessages;
 use super::networks::tables::{
-    SentEntries, Tables, build_delta_tables, build_full_tables, needed_networks,
+    SentNetworkEntries, Tables, build_delta_tables, build_full_tables, required_networks,
 };
 use super::session::WorkerSession;
 
 impl WorkerSession<'_> {
     /// Sends the full network tables. The returned state is read after the host's subscriptions
     /// were recorded, so that the host misses no change.
-    pub(super) async fn send_tables(
+    pub(super) async fn send_full_network_tables(
         &self,
         mut world: Arc<World>,
-        sent: &mut SentEntries,
+        sent: &mut SentNetworkEntries,
     ) -> Result<Arc<World>, CloseReason> {
         loop {
-            let needed = needed_networks(&world, self.node_id, world.tasks_on_node(self.node_id));
+            let needed = required_networks(&world, self.node_id, world.tasks_on_node(self.node_id));
             let (networks, peers) = &needed;
             self.term.interests.add(self.node_id, networks);
             if *peers {
                 self.term.interests.subscribe_to_peers(self.node_id);
             }
             world = self.term.world();
-            if needed_networks(&world, self.node_id, world.tasks_on_node(self.node_id)) == needed {
+            if required_networks(&world, self.node_id, world.tasks_on_node(self.node_id)) == needed
+            {
                 break;
             }
         }
         let tables = build_full_tables(&world, self.node_id, sent);
-        self.send_built_tables(&world, tables).await?;
+        self.send_network_tables(&world, tables).await?;
         Ok(world)
     }
 
     /// Sends the recorded changes, and full tables of networks where the host has its first task.
-    pub(super) async fn send_table_changes(
+    pub(super) async fn send_network_table_changes(
         &self,
         mut world: Arc<World>,
         due: &PendingMessages,
         revision: u64,
-        sent: &mut SentEntries,
+        sent: &mut SentNetworkEntries,
     ) -> Result<Arc<World>, CloseReason> {
         let ids = due.dirty.iter();
         let own: Vec<Arc<Task>> = ids
@@ -55,7 +56,7 @@ impl WorkerSession<'_> {
         if due.networks.is_empty() && own.is_empty() {
             return Ok(world);
         }
-        let (networks, peers) = needed_networks(&world, self.node_id, &own);
+        let (networks, peers) = required_networks(&world, self.node_id, &own);
         let new: Vec<&String> = networks.difference(&sent.networks).collect();
         if !new.is_empty() || (peers && !sent.peers) {
             self.term.interests.add(self.node_id, new);
@@ -77,21 +78,21 @@ impl WorkerSession<'_> {
                     .interests
                     .unsubscribe_from_network(self.node_id, id);
             }
-            self.send_built_tables(&world, tables).await?;
+            self.send_network_tables(&world, tables).await?;
         }
         Ok(world)
     }
 
     /// Sends tables that were built from `world`. What they share with those of other hosts may be
     /// newer; the host is sent the changes since `world` in any case.
-    async fn send_built_tables(&self, world: &World, tables: Tables) -> Result<(), CloseReason> {
+    async fn send_network_tables(&self, world: &World, tables: Tables) -> Result<(), CloseReason> {
         let Tables { own, shared } = tables;
         let newest = || self.term.world();
         let parts = &self.term.parts;
         let (shared, turn) = parts
-            .acquire_encodings(&shared, world.version(), newest)
+            .acquire_encoded_sections(&shared, world.version(), newest)
             .await;
-        self.session.record_tables_sent(own.revision);
+        self.session.record_network_tables_sent(own.revision);
         let queued = self.queue_message(Message::Networks(own), None, shared);
         tokio::join!(queued, turn.release()).0
     }

@@ -109,7 +109,12 @@ impl Dispatch for Service {
         let (term, peer, _) = self.authorize_as_leader(&request).await?;
         let member = term.node_entry(&peer.node_id);
         let (replies, messages) = mpsc::channel(heartbeat::REPLIES_MAX);
-        tokio::spawn(heartbeat::run(term, member, request.into_inner(), replies));
+        tokio::spawn(heartbeat::serve_heartbeats(
+            term,
+            member,
+            request.into_inner(),
+            replies,
+        ));
         Ok(Response::new(ReceiverStream::new(messages)))
     }
 
@@ -127,7 +132,8 @@ impl Dispatch for Service {
         request: Request<Streaming<ReachResponse>>,
     ) -> RpcResult<Self::ReachedStream> {
         let (term, peer, _) = self.authorize_as_leader(&request).await?;
-        let requests = reach::accept_callback(&term, &peer.node_id, request.into_inner()).await?;
+        let requests =
+            reach::accept_reverse_connection(&term, &peer.node_id, request.into_inner()).await?;
         Ok(Response::new(ReceiverStream::new(requests).map(Ok).boxed()))
     }
 }

@@ -232,18 +232,18 @@ impl WorkerSession<'_> {
         if is_awaited {
             // Adopts newer tasks first, because otherwise the ended ones in their slots are
             // replaced.
-            let version = self.commit_ready(running).await?;
+            let version = self.commit_node_ready(running).await?;
             statuses::commit_ended_tasks(self.term, &world, self.node_id, ended).await?;
             return Ok(version);
         }
         statuses::commit_ended_tasks(self.term, &world, self.node_id, ended).await?;
-        self.commit_ready(running).await
+        self.commit_node_ready(running).await
     }
 
     /// Commits that the node is ready and runs these tasks. Returns the state version.
-    async fn commit_ready(&self, running: Vec<TaskReport>) -> Result<u64> {
+    async fn commit_node_ready(&self, running: Vec<TaskReport>) -> Result<u64> {
         let term = self.term;
-        let verb = term.node_ready_write(self.node_id, self.session, running);
+        let verb = term.node_ready_operation(self.node_id, self.session, running);
         Ok(term.write(verb, ANNOUNCE_TIMEOUT).await?.version)
     }
 
@@ -257,7 +257,7 @@ impl WorkerSession<'_> {
             let received = tokio::select! {
                 received = inbound.message() => received,
                 () = self.session.redescribe.notified() => {
-                    match self.commit_ready(Vec::new()).await {
+                    match self.commit_node_ready(Vec::new()).await {
                         Ok(_) => continue,
                         Err(error) => return CloseReason::Refused(error),
                     }
@@ -290,11 +290,12 @@ impl WorkerSession<'_> {
                     return CloseReason::Refused(error);
                 }
                 Some(Message::Network(report)) => {
-                    self.term.on_tables_applied(self.node_id, report.revision);
+                    self.term
+                        .on_network_tables_applied(self.node_id, report.revision);
                     self.session.store_network_report(report);
                 }
                 Some(Message::Load(batch)) => self.term.record_load_metrics(self.node_id, &batch),
-                Some(Message::Held(held)) => self.term.queue_wake_report(held),
+                Some(Message::Held(held)) => self.term.queue_wake_up_request(held),
                 Some(Message::Probe(probe)) => {
                     self.session.probed.send_replace(probe.number);
                 }
@@ -308,7 +309,7 @@ impl WorkerSession<'_> {
         let term = self.term;
         let description = fill_missing_fields(&term.world(), self.node_id, description);
         self.session.set_description(description);
-        let verb = term.node_ready_write(self.node_id, self.session, Vec::new());
+        let verb = term.node_ready_operation(self.node_id, self.session, Vec::new());
         term.write(verb, DESCRIBE_TIMEOUT).await.map(|_| ())
     }
 }

@@ -24,13 +24,13 @@ const SERVICES_MAX: usize = 1024;
 
 /// Pending reports of hosts that hold connections, by service.
 #[derive(Debug, Default)]
-pub(super) struct WakeQueue {
-    reports: Mutex<WakeReports>,
+pub(super) struct WakeUpQueue {
+    reports: Mutex<WakeUpRequests>,
     more: Notify,
 }
 
 #[derive(Debug, Default)]
-struct WakeReports {
+struct WakeUpRequests {
     /// Reports that are still to be processed, by service id.
     services: BTreeMap<ServiceId, HeldService>,
     /// Waiting times already reported, with their service's id: a repeated report must not count
@@ -38,8 +38,8 @@ struct WakeReports {
     known: BTreeSet<(ServiceId, i64)>,
 }
 
-impl WakeReports {
-    fn add_report(&mut self, report: HeldService) {
+impl WakeUpRequests {
+    fn add_request(&mut self, report: HeldService) {
         let id = ServiceId::from(&report.service_id);
         if report.waited_ns <= 0 {
             self.services.entry(id).or_insert(report);
@@ -56,7 +56,7 @@ impl WakeReports {
 
 impl LeadershipTerm {
     /// Queues a host's report on the connections that it holds.
-    pub fn queue_wake_report(&self, held: HeldConnections) {
+    pub fn queue_wake_up_request(&self, held: HeldConnections) {
         let world = self.world();
         let mut reports = self.wakes.reports.lock();
         for service in held.services {
@@ -67,7 +67,7 @@ impl LeadershipTerm {
                 _ => world.service(&service.service_id).is_some(),
             };
             if counts && reports.services.len() < SERVICES_MAX {
-                reports.add_report(service);
+                reports.add_request(service);
             }
         }
         if !reports.services.is_empty() {
@@ -76,7 +76,7 @@ impl LeadershipTerm {
     }
 
     /// Commits the effect of a report: starts the first task, or records how long a client waited.
-    async fn commit_wake_report(&self, held: HeldService) {
+    async fn commit_wake_up_request(&self, held: HeldService) {
         let world = self.world();
         let Some(service) = affected_service(&world, &held) else {
             return;
@@ -117,14 +117,14 @@ fn affected_service<'a>(world: &'a World, held: &HeldService) -> Option<&'a Arc<
 }
 
 /// Processes the hosts' reports until the leadership ends.
-pub(super) async fn process_wake_reports(term: Arc<LeadershipTerm>) {
+pub(super) async fn process_wake_up_requests(term: Arc<LeadershipTerm>) {
     loop {
         tokio::select! {
             () = term.token.cancelled() => return,
             () = term.wakes.more.notified() => {}
         }
         let asked = std::mem::take(&mut term.wakes.reports.lock().services).into_values();
-        join_all(asked.map(|held| term.commit_wake_report(held))).await;
+        join_all(asked.map(|held| term.commit_wake_up_request(held))).await;
     }
 }
 
@@ -139,14 +139,14 @@ mod tests {
             waited_ns,
             ..HeldService::default()
         };
-        let mut reports = WakeReports::default();
-        reports.add_report(report(0));
-        reports.add_report(report(7));
+        let mut reports = WakeUpRequests::default();
+        reports.add_request(report(0));
+        reports.add_request(report(7));
         assert_eq!(reports.services["web"], report(7), "it has a task by now");
         reports.services.clear();
-        reports.add_report(report(7));
+        reports.add_request(report(7));
         assert!(reports.services.is_empty());
-        reports.add_report(report(0));
+        reports.add_request(report(0));
         assert_eq!(reports.services["web"], report(0));
     }
 }

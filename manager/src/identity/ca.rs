@@ -173,7 +173,7 @@ impl RootAuthority {
 
     /// Returns a certificate for this root's name and key, signed by `older`, so that a node that
     /// trusts only the older root accepts this one through it.
-    pub(super) fn cross_signed_by(&self, older: &Self, now_ns: i64) -> Result<Vec<u8>> {
+    pub(super) fn cross_sign_with(&self, older: &Self, now_ns: i64) -> Result<Vec<u8>> {
         let mut params = root_cert_params(now_ns)?;
         self.copy_subject_into(&mut params)?;
         let certificate = params
@@ -254,9 +254,9 @@ impl RootAuthority {
 
     /// Returns this root as the successor of `older`: cross-signed by it, and verified to be
     /// accepted by nodes that trust either.
-    pub(super) fn into_successor_of(mut self, older: &RootCa, now_ns: i64) -> Result<RootCa> {
+    pub(super) fn into_rotated_root(mut self, older: &RootCa, now_ns: i64) -> Result<RootCa> {
         let before = Self::from_root_ca(older)?;
-        self.root.cross_pem = self.cross_signed_by(&before, now_ns)?;
+        self.root.cross_pem = self.cross_sign_with(&before, now_ns)?;
         self.root.previous_pem = older.cert_pem.clone();
         for roots in [&self.root.cert_pem, &older.cert_pem] {
             self.verify_trusted_by(roots, now_ns).map_err(|e| {

@@ -17,7 +17,7 @@ use super::random::random_id;
 const REQUEST_ID_LEN_MAX: usize = 64;
 
 /// A well-formed join request.
-pub(super) struct ValidatedJoin {
+pub(super) struct ValidatedJoinRequest {
     request_id: String,
     pub token: JoinToken,
     csr: Csr,
@@ -32,7 +32,7 @@ pub(super) struct Validity {
     pub not_after_ns: i64,
 }
 
-impl ValidatedJoin {
+impl ValidatedJoinRequest {
     /// Validates everything that can be checked without the swarm's state.
     pub fn parse(request: IssueRequest) -> Result<Self> {
         if request.request_id.is_empty() || request.request_id.len() > REQUEST_ID_LEN_MAX {
@@ -57,7 +57,7 @@ impl ValidatedJoin {
     /// same key with the same request id gives the same write, so a retry creates no second node.
     /// Another key gives another write, so no caller gets a certificate for a node that another one
     /// requested.
-    pub fn into_register_write(
+    pub fn into_registration_request(
         self,
         granted: TokenGrant,
         times: Validity,

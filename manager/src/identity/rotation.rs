@@ -63,7 +63,7 @@ pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateR
         )
         .hint("generate a new key, and create a certificate with it"));
     }
-    let new = newer.into_successor_of(root, now_ns)?;
+    let new = newer.into_rotated_root(root, now_ns)?;
     // One for each token that there may be, because some may be made in the meantime.
     let secrets = match cluster.labelled_tokens.as_slice() {
         [] => 0,
@@ -83,7 +83,7 @@ pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateR
 }
 
 /// Returns the write that drops the old root, once every node trusts the new one.
-fn finish_rotation_write(world: &World) -> Option<RotateRootCa> {
+fn finish_rotation_request(world: &World) -> Option<RotateRootCa> {
     let cluster = world.cluster()?;
     let root = cluster.root_ca.as_ref()?;
     if root.previous_pem.is_empty() {
@@ -131,7 +131,7 @@ pub async fn finish_rotations(
         let now = leadership.borrow_and_update().clone();
         let mut failed = false;
         if now.is_self
-            && let Some(verb) = finish_rotation_write(&follow.world())
+            && let Some(verb) = finish_rotation_request(&follow.world())
         {
             let request = random_id().map(|request_id| WriteRequest {
                 request_id,

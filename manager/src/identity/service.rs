@@ -82,7 +82,7 @@ impl IdentityService {
     }
 
     async fn handle_issue(&self, request: IssueRequest, from: IpAddr) -> Result<IssueResponse> {
-        let wanted = register::ValidatedJoin::parse(request)?;
+        let wanted = register::ValidatedJoinRequest::parse(request)?;
         let deadline = Instant::now() + CALL_TIMEOUT;
         // Linearizable read, because a token that was just rotated must not work anywhere.
         let world = self.follow.fresh_world(deadline).await?;
@@ -96,7 +96,7 @@ impl IdentityService {
             not_after_ns,
         };
         let (csr, write) =
-            wanted.into_register_write(granted, validity, from, &trust_digest(cluster))?;
+            wanted.into_registration_request(granted, validity, from, &trust_digest(cluster))?;
         let node = register::registered_node(self.write.write(write, deadline).await?, role)?;
         // A retry finds the node that the first attempt registered, and its expiry.
         let not_after_ns = if node.cert_not_after_ns.saturating_sub(now_ns) > expiry_ns / 2 {

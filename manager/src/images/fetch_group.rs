@@ -16,14 +16,14 @@ const HOLDS: Duration = Duration::from_secs(1);
 
 /// Nodes with tasks that use the same image. Each list is ordered by id.
 #[derive(Debug, Default)]
-pub struct FetchGroup {
+pub struct ImagePullGroup {
     /// Nodes that have the image.
     pub holders: Vec<String>,
     /// Nodes that still fetch it.
     pub fetching: Vec<String>,
 }
 
-impl FetchGroup {
+impl ImagePullGroup {
     /// Collects the nodes that use the same image as this task of the service, or as its companion.
     fn new(world: &World, service: &Service, task: &Task, companion: &str) -> Self {
         let wanted = container_image(service, task, companion);
@@ -56,16 +56,16 @@ fn contains_id(ids: &[String], id: &str) -> bool {
 }
 
 /// Service, template version and name of a container. An empty name is the main container's.
-type Key = (String, u64, String);
+type PullGroupKey = (String, u64, String);
 
 /// Groups with the time at which each ends.
-type CachedGroups = BTreeMap<Key, (Instant, Arc<FetchGroup>)>;
+type CachedGroups = BTreeMap<PullGroupKey, (Instant, Arc<ImagePullGroup>)>;
 
 /// Groups of the last moment. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct FetchGroupCache(Arc<Mutex<CachedGroups>>);
+pub struct PullGroupCache(Arc<Mutex<CachedGroups>>);
 
-impl FetchGroupCache {
+impl PullGroupCache {
     /// Returns the group of the node `asker`, whose task `task_id` needs its image, or that of a
     /// companion (`TASK/NAME`). Empty if there is no such task.
     pub fn group_for_task(
@@ -74,7 +74,7 @@ impl FetchGroupCache {
         asker: &str,
         task_id: &str,
         now: Instant,
-    ) -> Arc<FetchGroup> {
+    ) -> Arc<ImagePullGroup> {
         let (task_id, companion) = companions::split(task_id);
         let task = world.task(task_id);
         let Some((task, service)) = task.and_then(|t| Some((t, world.service(&t.service_id)?)))
@@ -97,7 +97,7 @@ impl FetchGroupCache {
             return group.clone();
         }
         groups.retain(|_, (until, _)| now < *until);
-        let group = Arc::new(FetchGroup::new(world, service, task, companion));
+        let group = Arc::new(ImagePullGroup::new(world, service, task, companion));
         groups.insert(key, (now + HOLDS, group.clone()));
         group
     }

@@ -29,7 +29,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl ImagesService {
     /// Follows tags whenever this manager leads, until `shutdown`.
-    pub(crate) async fn follow_tags(self, write: Arc<dyn Write>, shutdown: CancellationToken) {
+    pub(crate) async fn poll_image_tags(self, write: Arc<dyn Write>, shutdown: CancellationToken) {
         let mut leadership = self.follow.leadership();
         loop {
             let now = leadership.borrow_and_update().clone();
@@ -37,12 +37,12 @@ impl ImagesService {
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 changed = leadership.wait_for(is_over) => if changed.is_err() { return },
-                () = self.follow_tags_as_leader(&*write, now.term), if now.is_self => {}
+                () = self.poll_image_tags_as_leader(&*write, now.term), if now.is_self => {}
             }
         }
     }
 
-    async fn follow_tags_as_leader(&self, write: &dyn Write, term: u64) {
+    async fn poll_image_tags_as_leader(&self, write: &dyn Write, term: u64) {
         let begun = Instant::now();
         let now = || Nanos::try_from(begun.elapsed().as_nanos()).unwrap_or(Nanos::MAX);
         let mut tags = LookupSchedule::default();

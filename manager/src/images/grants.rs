@@ -15,9 +15,9 @@ const GRANTS_MAX: usize = 65_536;
 
 /// Expiry of each read permission, by node and image id. Clones share the permissions.
 #[derive(Debug, Clone, Default)]
-pub struct ReadGrants(Arc<Mutex<BTreeMap<(NodeId, String), Instant>>>);
+pub struct ImageReadGrants(Arc<Mutex<BTreeMap<(NodeId, String), Instant>>>);
 
-impl ReadGrants {
+impl ImageReadGrants {
     /// Grants the node access to the image.
     pub fn grant(&self, node_id: &str, image_id: &str, now: Instant) {
         if image_id.is_empty() {
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn grant_is_for_one_node_and_expires() {
-        let (grants, now) = (ReadGrants::default(), Instant::now());
+        let (grants, now) = (ImageReadGrants::default(), Instant::now());
         grants.grant("a", "sha256:1", now);
         let ids = ["sha256:0".to_owned(), "sha256:1".to_owned()];
         assert!(grants.allows("a", &ids, now));

@@ -30,8 +30,8 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 use tonic::{Request, Response, Status};
 
-use self::fetch_group::FetchGroupCache;
-use self::grants::ReadGrants;
+use self::fetch_group::PullGroupCache;
+use self::grants::ImageReadGrants;
 use self::nodes::NodeClients;
 pub(crate) use self::nodes::{node_timeout_error, peer_addr};
 
@@ -59,8 +59,8 @@ pub struct ImagesService {
     nodes: NodeClients,
     /// Id of this manager's node.
     node_id: String,
-    grants: ReadGrants,
-    groups: FetchGroupCache,
+    grants: ImageReadGrants,
+    groups: PullGroupCache,
     audit: Option<AuditLog>,
 }
 
@@ -79,8 +79,8 @@ impl ImagesService {
             follow,
             nodes: NodeClients::new(credentials),
             node_id,
-            grants: ReadGrants::default(),
-            groups: FetchGroupCache::default(),
+            grants: ImageReadGrants::default(),
+            groups: PullGroupCache::default(),
             audit: None,
         }
     }
@@ -151,7 +151,7 @@ impl ImagesService {
                 .look_up_image(node, request.clone(), MEANING_TIMEOUT)
         });
         let found = join_all(asked).await;
-        agreed_image_id(found.into_iter().flatten().collect())
+        unanimous_image_id(found.into_iter().flatten().collect())
     }
 }
 
@@ -173,7 +173,7 @@ async fn image_id_aliases(service: &ImagesService, world: &World, id: &str) -> V
 
 /// Returns the image id, if all engines that know the name mean the same image. Engines may have
 /// different ids for the same image.
-fn agreed_image_id(found: Vec<ResolvedImage>) -> Option<String> {
+fn unanimous_image_id(found: Vec<ResolvedImage>) -> Option<String> {
     let mut known = found.into_iter().filter(|image| !image.image_id.is_empty());
     let first = known.next()?;
     let ids = |image: &ResolvedImage| -> BTreeSet<String> {
@@ -280,7 +280,7 @@ impl Images for ImagesService {
         // Linearizable read, so that a service that was just created is not missing.
         let world = self.follow.fresh_world(deadline).await?;
         authorize(&world, &caller, &[PeerRole::Worker, PeerRole::Manager])?;
-        Ok(Response::new(sources::needed_images(&world)))
+        Ok(Response::new(sources::images_in_use(&world)))
     }
 
     async fn may_read(&self, request: Request<MayReadRequest>) -> RpcResult<MayReadResponse> {
@@ -320,8 +320,8 @@ mod tests {
         let known = image("config", &["manifest"]);
         let lacks = ResolvedImage::default();
         let all = vec![lacks.clone(), known.clone(), image("manifest", &[])];
-        assert_eq!(agreed_image_id(all).as_deref(), Some("config"));
-        assert_eq!(agreed_image_id(vec![known, image("another", &[])]), None);
-        assert_eq!(agreed_image_id(vec![lacks]), None);
+        assert_eq!(unanimous_image_id(all).as_deref(), Some("config"));
+        assert_eq!(unanimous_image_id(vec![known, image("another", &[])]), None);
+        assert_eq!(unanimous_image_id(vec![lacks]), None);
     }
 }

@@ -9,7 +9,7 @@ use skep_proto::companions;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{ImageSource, NeededImages, TaskSpec, TaskState};
 
-use super::fetch_group::{FetchGroup, container_image};
+use super::fetch_group::{ImagePullGroup, container_image};
 use super::nodes::{image_source, is_up};
 
 /// Maximum nodes in one chain, because a longer one is more likely to break.
@@ -18,8 +18,8 @@ pub const CHAIN_MAX: usize = 32;
 const HOLDERS_MAX: usize = 8;
 
 /// Returns the sources for the node `asker`, which needs the image of this group.
-pub fn choose_sources(world: &World, asker: &str, group: &FetchGroup) -> Vec<ImageSource> {
-    let FetchGroup { holders, fetching } = group;
+pub fn choose_sources(world: &World, asker: &str, group: &ImagePullGroup) -> Vec<ImageSource> {
+    let ImagePullGroup { holders, fetching } = group;
     let mut ids: Vec<(&str, bool)> = Vec::new();
     let place = fetching.partition_point(|id| id.as_str() < asker);
     if place % CHAIN_MAX != 0
@@ -76,7 +76,7 @@ pub fn is_fetching(world: &World, node_id: &str, image_ids: &[String]) -> bool {
 
 /// Returns the images that services may still start: those of their specs, including the previous
 /// one, and of the templates of existing tasks.
-pub fn needed_images(world: &World) -> NeededImages {
+pub fn images_in_use(world: &World) -> NeededImages {
     let (mut names, mut ids) = (BTreeSet::new(), BTreeSet::new());
     for service in world.services() {
         let specs = [&service.spec, &service.previous_spec];
@@ -103,7 +103,7 @@ mod tests {
         Record, Service, Task, TaskSpec, TaskStatus, Template, record,
     };
 
-    use super::super::fetch_group::FetchGroupCache;
+    use super::super::fetch_group::PullGroupCache;
     use super::*;
 
     fn meta(id: &str) -> Option<Meta> {
@@ -195,10 +195,10 @@ mod tests {
     }
 
     fn asked(world: &World, asker: &str) -> String {
-        asked_at(world, asker, &FetchGroupCache::default(), Instant::now())
+        asked_at(world, asker, &PullGroupCache::default(), Instant::now())
     }
 
-    fn asked_at(world: &World, asker: &str, groups: &FetchGroupCache, now: Instant) -> String {
+    fn asked_at(world: &World, asker: &str, groups: &PullGroupCache, now: Instant) -> String {
         let group = groups.group_for_task(world, asker, &format!("on-{asker}"), now);
         let sources = choose_sources(world, asker, &group);
         let names = sources.iter().map(|s| {
@@ -251,8 +251,8 @@ mod tests {
 
     #[test]
     fn images_of_every_template_are_needed() {
-        assert_eq!(needed_images(&world(Vec::new())).names, ["new", "old"]);
-        assert!(needed_images(&World::default()).names.is_empty());
+        assert_eq!(images_in_use(&world(Vec::new())).names, ["new", "old"]);
+        assert!(images_in_use(&World::default()).names.is_empty());
     }
 
     #[test]
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn relay_chain_is_cached_briefly() {
-        let (groups, now) = (FetchGroupCache::default(), Instant::now());
+        let (groups, now) = (PullGroupCache::default(), Instant::now());
         let mut world = world(vec![
             task("a", TaskState::Preparing, 2),
             task("c", TaskState::Preparing, 2),

@@ -219,7 +219,7 @@ impl ManagerKeys {
 
     /// Records the level of the state before anything of it is stored. From then on, a version of Skep
     /// that does not know the level is refused the keys.
-    pub fn record_level(&self, level: u32) -> Result<()> {
+    pub fn record_schema_level(&self, level: u32) -> Result<()> {
         let mut held = self.held.lock();
         if level <= held.level {
             return Ok(());

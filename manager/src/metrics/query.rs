@@ -21,7 +21,7 @@ const POINTS_MAX: usize = 80_000;
 
 /// Period that a response covers, in time slots.
 #[derive(Debug, Clone, Copy)]
-struct Window {
+struct TimeWindow {
     now_ns: u64,
     from: u32,
     step: u32,
@@ -31,7 +31,7 @@ struct Window {
     epoch_ns: i64,
 }
 
-impl Window {
+impl TimeWindow {
     fn from_request(request: &LoadRequest, now_ns: u64, wall_ns: i64) -> Result<Self> {
         let slots = |field: &str, ns: i64| {
             let ns =
@@ -96,7 +96,7 @@ fn add_values<V: Value>(sums: &mut IntervalSums<V>, values: Vec<Option<V>>) {
 struct ResponseBuilder<'a> {
     store: &'a Store,
     world: &'a World,
-    window: Window,
+    window: TimeWindow,
     by_service: BTreeMap<&'a str, Vec<&'a TaskMetrics>>,
     by_node: BTreeMap<&'a str, Vec<&'a TaskMetrics>>,
     points: usize,
@@ -113,7 +113,7 @@ pub fn query_load(
     let mut reader = ResponseBuilder {
         store,
         world,
-        window: Window::from_request(request, now_ns, wall_ns)?,
+        window: TimeWindow::from_request(request, now_ns, wall_ns)?,
         by_service: BTreeMap::new(),
         by_node: BTreeMap::new(),
         points: 0,

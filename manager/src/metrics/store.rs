@@ -254,7 +254,7 @@ impl Store {
     }
 
     /// Returns when a host last counted its connections; 0 if it has not.
-    pub fn connections_counted_at(&self, node_id: &str) -> u64 {
+    pub fn last_connection_report_ns(&self, node_id: &str) -> u64 {
         self.hosts.get(node_id).map_or(0, |host| host.counted_ns)
     }
 
@@ -265,7 +265,7 @@ impl Store {
     }
 
     /// Returns when a host last found a connection to a service; 0 if none has within an hour.
-    pub fn last_used_at(&self, service_id: &str) -> u64 {
+    pub fn last_connection_ns(&self, service_id: &str) -> u64 {
         self.used.get(service_id).copied().unwrap_or(0)
     }
 

@@ -467,13 +467,13 @@ fn a_repeated_count_keeps_its_own_time() {
     };
     take(100, 0);
     take(150, 50);
-    assert_eq!(store.connections_counted_at("n1"), 100 * SECOND);
-    assert_eq!(store.last_used_at("s1"), 100 * SECOND);
+    assert_eq!(store.last_connection_report_ns("n1"), 100 * SECOND);
+    assert_eq!(store.last_connection_ns("s1"), 100 * SECOND);
     assert!(store.is_forwarding("n1", "s1"));
     assert_eq!(
         (
-            store.connections_counted_at("n2"),
-            store.last_used_at("unknown")
+            store.last_connection_report_ns("n2"),
+            store.last_connection_ns("unknown")
         ),
         (0, 0)
     );

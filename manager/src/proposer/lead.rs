@@ -60,7 +60,7 @@ impl LeaderLoop {
                 }
                 failed_in = Some(now.term);
                 tracing::info!(term = now.term, "leading");
-                let why = self.lead(now.term).await;
+                let why = self.run_term(now.term).await;
                 tracing::info!(term = now.term, why, "no longer the leader");
                 self.reject_queued_writes();
                 continue;
@@ -76,7 +76,7 @@ impl LeaderLoop {
     }
 
     /// Leads in `term` until the leadership is lost or a commit fails. Returns the reason.
-    async fn lead(&mut self, term: u64) -> &'static str {
+    async fn run_term(&mut self, term: u64) -> &'static str {
         let mut world = (*self.follow.world()).clone();
         let mut planner = Planner::new(&world);
         let mut clock = Clock::resume_from(&world);

@@ -63,7 +63,7 @@ impl<R> Bounded<R> {
     }
 
     /// Follows the archive through the bytes that were read last.
-    fn track_bytes(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    fn scan_bytes(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() && self.part != MetadataPart::Rest {
             let mut take = |left: &mut u64| {
                 let most = usize::try_from(*left).map_or(bytes.len(), |left| left.min(bytes.len()));
@@ -77,28 +77,28 @@ impl<R> Bounded<R> {
             self.content.extend_from_slice(take(&mut self.missing));
             if self.before == 0 && self.missing == 0 {
                 let content = std::mem::take(&mut self.content);
-                self.parse_part(&content)?;
+                self.parse_metadata(&content)?;
             }
         }
         Ok(())
     }
 
-    fn expect_part(&mut self, before: u64, part: MetadataPart, size: u64) {
+    fn expect_metadata(&mut self, before: u64, part: MetadataPart, size: u64) {
         self.before = before;
         self.part = part;
         self.missing = size;
     }
 
-    fn parse_part(&mut self, content: &[u8]) -> io::Result<()> {
+    fn parse_metadata(&mut self, content: &[u8]) -> io::Result<()> {
         match self.part {
             MetadataPart::Header => return self.parse_header(content),
             MetadataPart::Attributes => {
                 self.size = pax_file_size(content);
-                self.expect_part(self.after, MetadataPart::Header, BLOCK_BYTES);
+                self.expect_metadata(self.after, MetadataPart::Header, BLOCK_BYTES);
             }
             MetadataPart::Holes => {
                 let mut list = GnuExtSparseHeader::new();
-                fill_block(list.as_mut_bytes(), content);
+                copy_into_block(list.as_mut_bytes(), content);
                 let is_empty = |part: &&tar::GnuSparseHeader| {
                     !part.is_empty() && part.length().is_ok_and(|length| length == 0)
                 };
@@ -109,9 +109,9 @@ impl<R> Bounded<R> {
                     return Err(self.limit_error("a sparse file map has empty entries"));
                 }
                 if list.is_extended() {
-                    self.expect_part(0, MetadataPart::Holes, BLOCK_BYTES)
+                    self.expect_metadata(0, MetadataPart::Holes, BLOCK_BYTES)
                 } else {
-                    self.expect_part(self.after, MetadataPart::Header, BLOCK_BYTES)
+                    self.expect_metadata(self.after, MetadataPart::Header, BLOCK_BYTES)
                 }
             }
             MetadataPart::Rest => {}
@@ -121,7 +121,7 @@ impl<R> Bounded<R> {
 
     fn parse_header(&mut self, content: &[u8]) -> io::Result<()> {
         let mut header = Header::new_old();
-        fill_block(header.as_mut_bytes(), content);
+        copy_into_block(header.as_mut_bytes(), content);
         let is_end = content.iter().all(|byte| *byte == 0);
         // Where the size cannot be read, the archive is refused by the one who reads it.
         let Some(size) = header.entry_size().ok().filter(|_| !is_end) else {
@@ -140,9 +140,9 @@ impl<R> Bounded<R> {
                 self.after = data;
                 let gnu = header.as_gnu().filter(|_| kind.is_gnu_sparse());
                 if gnu.is_some_and(tar::GnuHeader::is_extended) {
-                    self.expect_part(0, MetadataPart::Holes, BLOCK_BYTES)
+                    self.expect_metadata(0, MetadataPart::Holes, BLOCK_BYTES)
                 } else {
-                    self.expect_part(data, MetadataPart::Header, BLOCK_BYTES)
+                    self.expect_metadata(data, MetadataPart::Header, BLOCK_BYTES)
                 }
                 return Ok(());
             }
@@ -155,10 +155,10 @@ impl<R> Bounded<R> {
         let is_known = header.as_gnu().is_some() || header.as_ustar().is_some();
         if is_known && kind.is_pax_local_extensions() {
             self.after = padded_size(size) - size;
-            self.expect_part(0, MetadataPart::Attributes, size);
+            self.expect_metadata(0, MetadataPart::Attributes, size);
         } else {
             self.size = self.size.filter(|_| is_known);
-            self.expect_part(padded_size(size), MetadataPart::Header, BLOCK_BYTES);
+            self.expect_metadata(padded_size(size), MetadataPart::Header, BLOCK_BYTES);
         }
         Ok(())
     }
@@ -176,12 +176,12 @@ impl<R> Bounded<R> {
 impl<R: Read> Read for Bounded<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let length = self.archive.read(into)?;
-        self.track_bytes(into.get(..length).unwrap_or_default())?;
+        self.scan_bytes(into.get(..length).unwrap_or_default())?;
         Ok(length)
     }
 }
 
-fn fill_block(block: &mut [u8], content: &[u8]) {
+fn copy_into_block(block: &mut [u8], content: &[u8]) {
     for (to, from) in block.iter_mut().zip(content) {
         *to = *from;
     }
@@ -307,7 +307,7 @@ mod tests {
         for length in [1, 7, 512, 5000, archive.len()] {
             let mut followed = Bounded::new(io::empty());
             for piece in archive.chunks(length) {
-                followed.track_bytes(piece).unwrap();
+                followed.scan_bytes(piece).unwrap();
             }
             assert_eq!(
                 followed.part,

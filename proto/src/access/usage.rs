@@ -35,7 +35,7 @@ struct CallerUsage {
 }
 
 impl CallerUsage {
-    fn recent_calls(self, per_second: u32, now: Instant) -> f64 {
+    fn recent_call_count(self, per_second: u32, now: Instant) -> f64 {
         let passed = now.saturating_duration_since(self.at).as_secs_f64();
         (self.begun - passed * f64::from(per_second)).max(0.0)
     }
@@ -97,7 +97,7 @@ impl RateLimiter {
             at: now,
         });
         let rate = method.per_second_max;
-        let begun = used.recent_calls(rate, now);
+        let begun = used.recent_call_count(rate, now);
         let refused = if used.open >= method.concurrent_max {
             Some(format!("{} open", method.concurrent_max))
         } else if rate > 0 && begun + 1.0 > f64::from(rate) * BURST_SECONDS {
@@ -135,7 +135,7 @@ impl UsageTable {
         let is_used = |key: &UsageKey, used: &CallerUsage| {
             let (UsageKey::Source(_, path) | UsageKey::Name(_, path)) = key;
             let rate = super::method(path).map_or(0, |method| method.per_second_max);
-            used.open > 0 || (rate > 0 && used.recent_calls(rate, now) > 0.0)
+            used.open > 0 || (rate > 0 && used.recent_call_count(rate, now) > 0.0)
         };
         self.all.retain(|key, used| is_used(key, used));
         self.prune_at = self.all.len().saturating_mul(2);

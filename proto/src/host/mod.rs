@@ -36,7 +36,7 @@ pub trait Simulation {
     fn blocking_delay(&self) -> SimulationFuture<()>;
 
     /// Returns a value for a threshold that a short simulation would never reach.
-    fn threshold(&self, usual: u64) -> u64;
+    fn scale_threshold(&self, usual: u64) -> u64;
 }
 
 thread_local! {
@@ -59,7 +59,7 @@ pub fn is_simulated() -> bool {
 
 /// Returns `usual`, or a lower value in a simulation, so that what is rare happens there too.
 pub fn simulated_threshold_or(usual: u64) -> u64 {
-    current_simulation().map_or(usual, |simulation| simulation.threshold(usual))
+    current_simulation().map_or(usual, |simulation| simulation.scale_threshold(usual))
 }
 
 /// Runs `work` where it may block on a disk or use a processor for long. It must not wait for a
@@ -79,7 +79,7 @@ pub fn spawn_blocking<T: Send + 'static>(
 
 /// Starts a thread that passes what has arrived in `queue` to `work`, in batches of up to
 /// `batch_max`, until all senders are dropped.
-pub fn spawn_consumer<T: Send + 'static>(
+pub fn spawn_batch_consumer<T: Send + 'static>(
     name: &str,
     mut queue: mpsc::Receiver<T>,
     batch_max: usize,

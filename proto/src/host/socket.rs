@@ -24,7 +24,7 @@ pub fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
     socket.set_reuseaddr(true)?;
-    drop_task_packets(&socket)?;
+    block_task_source_ports(&socket)?;
     socket.bind(addr)?;
     socket.listen(BACKLOG)
 }
@@ -51,7 +51,7 @@ pub const TASK_SOURCE_PORTS: RangeInclusive<u32> = 600..=1023;
 
 /// Has the kernel drop the packets from [`TASK_SOURCE_PORTS`] before a handshake. Unlike a firewall
 /// rule, this also works on a host that carries no network.
-fn drop_task_packets(listener: &TcpSocket) -> io::Result<()> {
+fn block_task_source_ports(listener: &TcpSocket) -> io::Result<()> {
     // Opcodes of classic BPF. The filter of a TCP socket sees a packet from its TCP header on.
     const LOAD_HALF_WORD: u16 = 0x28;
     const JUMP_IF_AT_LEAST: u16 = 0x35;

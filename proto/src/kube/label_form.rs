@@ -20,9 +20,9 @@ const VOLUMES_LABEL: &str = "io.skep.kubernetes.volumes";
 /// Converts an object to the typed form. Objects that are not of Kubernetes' API stay as they are.
 pub fn to_typed_form(object: &mut Object) {
     match &mut object.object {
-        Some(object::Object::Service(service)) => service_to_typed(service),
+        Some(object::Object::Service(service)) => service_to_typed_form(service),
         Some(object::Object::Config(config)) => {
-            if let Some(typed) = take_object(config) {
+            if let Some(typed) = take_kube_object(config) {
                 *object = typed.into();
             }
         }
@@ -33,7 +33,7 @@ pub fn to_typed_form(object: &mut Object) {
 /// Converts an object to the label form: the inverse of [`to_typed_form`].
 pub fn to_label_form(object: &mut Object) {
     match &mut object.object {
-        Some(object::Object::Service(service)) => service_to_labels(service),
+        Some(object::Object::Service(service)) => service_to_label_form(service),
         Some(object::Object::KubeObject(typed)) => *object = to_config(typed).into(),
         _ => {}
     }
@@ -51,7 +51,7 @@ pub fn kube_key_from_labels(labels: &Labels) -> Option<KubeKey<'_>> {
 
 /// Moves the object that a config stands for out of it. Returns `None` and leaves the config as it is
 /// if it stands for none.
-pub fn take_object(config: &mut Config) -> Option<KubeObject> {
+pub fn take_kube_object(config: &mut Config) -> Option<KubeObject> {
     let spec = config.spec.as_mut()?;
     Some(KubeObject {
         kind: spec.labels.remove(KUBE_LABEL)?,
@@ -174,7 +174,7 @@ pub fn service_labels(service: &Service) -> Labels {
 }
 
 /// Returns a verb with its service's spec in the typed form.
-pub fn verb_to_typed(verb: &Verb) -> Cow<'_, Verb> {
+pub fn verb_to_typed_form(verb: &Verb) -> Cow<'_, Verb> {
     let spec = match verb {
         Verb::CreateService(verb) => verb.spec.as_ref(),
         Verb::UpdateService(verb) => verb.spec.as_ref(),
@@ -185,20 +185,20 @@ pub fn verb_to_typed(verb: &Verb) -> Cow<'_, Verb> {
     }
     let mut typed = verb.clone();
     match &mut typed {
-        Verb::CreateService(verb) => verb.spec.iter_mut().for_each(spec_to_typed),
-        Verb::UpdateService(verb) => verb.spec.iter_mut().for_each(spec_to_typed),
+        Verb::CreateService(verb) => verb.spec.iter_mut().for_each(spec_to_typed_form),
+        Verb::UpdateService(verb) => verb.spec.iter_mut().for_each(spec_to_typed_form),
         _ => {}
     }
     Cow::Owned(typed)
 }
 
 /// Converts all specs of a service to the typed form.
-pub fn service_to_typed(service: &mut Service) {
-    service.specs_mut().for_each(spec_to_typed);
+pub fn service_to_typed_form(service: &mut Service) {
+    service.specs_mut().for_each(spec_to_typed_form);
 }
 
 /// Converts all specs of a service to the label form.
-pub fn service_to_labels(service: &mut Service) {
+pub fn service_to_label_form(service: &mut Service) {
     for spec in service.specs_mut() {
         if let Some(workload) = spec.kube_workload.take() {
             set_workload(spec, workload);
@@ -206,7 +206,7 @@ pub fn service_to_labels(service: &mut Service) {
     }
 }
 
-fn spec_to_typed(spec: &mut ServiceSpec) {
+fn spec_to_typed_form(spec: &mut ServiceSpec) {
     if let Some(workload) = spec.labels.remove(KUBE_OBJECT_LABEL) {
         spec.kube_workload = Some(workload);
     }
@@ -275,11 +275,11 @@ mod tests {
             ..Service::default()
         };
         let mut service = original.clone();
-        service_to_typed(&mut service);
+        service_to_typed_form(&mut service);
         let is_typed = |s: &mut ServiceSpec| s.labels.is_empty() && s.kube_workload.is_some();
         assert!(service.specs_mut().all(is_typed));
         assert_eq!(service_labels(&service), spec("a").labels);
-        service_to_labels(&mut service);
+        service_to_label_form(&mut service);
         assert_eq!(service, original);
     }
 

@@ -30,7 +30,7 @@ impl<'a> KubeKey<'a> {
     }
 
     /// Whether `newer` is the same object. Objects of earlier versions gain a name.
-    pub fn is_same_as(self, newer: Self) -> bool {
+    pub fn is_same_object(self, newer: Self) -> bool {
         (self.kind, self.namespace) == (newer.kind, newer.namespace)
             && ["", newer.name].contains(&self.name)
     }

@@ -32,7 +32,7 @@ const HEADER_BYTES: usize = 5;
 /// Number of bytes after which a long first message counts as complete.
 const HELLO_BYTES: usize = 4_096;
 
-pub(super) struct Admission {
+pub(super) struct AdmissionControl {
     credentials: Credentials,
     options: AcceptOptions,
     /// Limits on connections before the end of their handshake: in total, and per address.
@@ -47,7 +47,7 @@ pub(super) struct Admission {
     certified_of: Shares<String>,
 }
 
-impl Admission {
+impl AdmissionControl {
     pub fn new(credentials: Credentials, options: AcceptOptions) -> Self {
         Self {
             credentials,

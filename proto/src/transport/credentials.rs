@@ -13,7 +13,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::clock_skew::{ClientVerifier, ServerVerifier};
-use super::expired::renewal_statement;
+use super::expired::renewal_signing_payload;
 use super::peer::Peer;
 
 /// Error in the PEM files of credentials.
@@ -100,7 +100,7 @@ impl Credentials {
             .ok_or_else(|| {
                 rustls::Error::General("the key is not an ECDSA P-256 key".to_owned())
             })?;
-        Ok(signer.sign(&renewal_statement(csr_pem))?)
+        Ok(signer.sign(&renewal_signing_payload(csr_pem))?)
     }
 
     pub(super) fn server_config(&self) -> Arc<ServerConfig> {

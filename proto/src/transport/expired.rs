@@ -18,7 +18,7 @@ use crate::{Error, Result};
 const PURPOSE: &[u8] = b"skep: renew an expired certificate\n";
 
 /// Returns what the owner of an expired certificate signs: its request for a new one.
-pub(super) fn renewal_statement(csr_pem: &[u8]) -> Vec<u8> {
+pub(super) fn renewal_signing_payload(csr_pem: &[u8]) -> Vec<u8> {
     [PURPOSE, csr_pem].concat()
 }
 
@@ -56,7 +56,7 @@ impl ExpiredCertificate {
         let (_, parsed) = X509Certificate::from_der(leaf).map_err(|e| refused(&e))?;
         let key = &parsed.public_key().subject_public_key.data;
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
-            .verify(&renewal_statement(csr), signature)
+            .verify(&renewal_signing_payload(csr), signature)
             .map_err(|_| refused(&"the caller does not have the matching private key"))?;
         Ok(Self {
             peer,

@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::admission::Admission;
+use super::admission::AdmissionControl;
 use super::connection::TlsConnection;
 use super::credentials::Credentials;
 use super::peer::PeerRole;
@@ -183,7 +183,7 @@ fn accept_loop(
     ways: RoleChannels,
     threads: Handle,
 ) {
-    let door = Arc::new(Admission::new(credentials, options));
+    let door = Arc::new(AdmissionControl::new(credentials, options));
     tokio::spawn(async move {
         loop {
             let next = async { (door.acquire_accept_permit().await, listener.accept().await) };

@@ -49,10 +49,10 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut listing = Listing::new(COLUMNS);
     let names = contexts.names()?;
     if args.quiet && !args.all {
-        ui.lines(std::iter::once(DEFAULT_CONTEXT).chain(names.iter().map(String::as_str)))?;
+        ui.write_lines(std::iter::once(DEFAULT_CONTEXT).chain(names.iter().map(String::as_str)))?;
         return Ok(());
     }
-    let mut swarm = fetch_swarm_contexts(args, session).await?;
+    let mut swarm = fetch_context_grants(args, session).await?;
     let is_table = args.format.as_deref().is_none_or(|f| f.trim() == "table");
     let mut shown = vec![DEFAULT_CONTEXT.to_owned()];
     let mut row = |name: &str, cluster: String, managers: String, rights: [String; 3]| {
@@ -107,7 +107,7 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     }
     if args.quiet {
-        ui.lines(&shown)?;
+        ui.write_lines(&shown)?;
         return Ok(());
     }
     ui.data(&listing.render(args.format.as_deref())?)?;
@@ -116,32 +116,32 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
 
 /// Contexts that the managers have recorded, without those that were shown.
 #[derive(Default)]
-struct SwarmContexts {
+struct ContextGrants {
     id: String,
     contexts: Vec<ContextGrant>,
 }
 
 /// Asks the managers. Without `--all` it is an addition, so that errors are ignored.
-async fn fetch_swarm_contexts(
+async fn fetch_context_grants(
     args: &Args,
     session: &Session,
-) -> Result<SwarmContexts, skep_proto::Error> {
+) -> Result<ContextGrants, skep_proto::Error> {
     let cluster = if args.all {
         session.client().await?.cluster().await?
     } else {
         let asked = async { session.local_client(PATIENCE).await?.cluster().await.ok() };
         match tokio::time::timeout(PATIENCE, asked).await {
             Ok(Some(cluster)) => cluster,
-            Ok(None) | Err(_) => return Ok(SwarmContexts::default()),
+            Ok(None) | Err(_) => return Ok(ContextGrants::default()),
         }
     };
-    Ok(SwarmContexts {
+    Ok(ContextGrants {
         id: cluster.id().to_owned(),
         contexts: cluster.contexts,
     })
 }
 
-impl SwarmContexts {
+impl ContextGrants {
     /// Returns role, scope and expiry of a context whose file is here.
     fn take_access_columns(&mut self, bundle: &Bundle) -> [String; 3] {
         let Some(peer) = bundle.peer() else {

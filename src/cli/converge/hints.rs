@@ -1,7 +1,7 @@
 //! Hints of the errors that end a wait for a service or a job.
 
 /// Returns the hint for tasks that keep failing before they run.
-pub(super) fn for_failing_tasks(name: &str) -> String {
+pub(super) fn failing_tasks_hint(name: &str) -> String {
     format!(
         "the swarm keeps retrying: run skep explain {name} to see why the tasks fail, or skep \
          service update {name} to change the service"
@@ -9,7 +9,7 @@ pub(super) fn for_failing_tasks(name: &str) -> String {
 }
 
 /// Returns the hint for tasks that no node can take.
-pub(super) fn for_unplaced_tasks(name: &str) -> String {
+pub(super) fn unscheduled_tasks_hint(name: &str) -> String {
     format!(
         "skep explain {name} shows what is missing; the tasks start as soon as a suitable node is \
          available"
@@ -17,7 +17,7 @@ pub(super) fn for_unplaced_tasks(name: &str) -> String {
 }
 
 /// Returns the hint for tasks that take longer than the wait.
-pub(super) fn for_slow_tasks(name: &str) -> String {
+pub(super) fn slow_tasks_hint(name: &str) -> String {
     format!(
         "the operation continues in the background: see skep service ps {name} and skep explain \
          {name}"

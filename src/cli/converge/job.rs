@@ -122,18 +122,18 @@ impl JobView {
         let why = self.rows.first()?.never_starts.as_ref()?;
         let all = self.rows.iter().all(|r| r.never_starts.is_some());
         all.then(|| {
-            Error::precondition(format!("job {name}: {why}")).hint(hints::for_failing_tasks(name))
+            Error::precondition(format!("job {name}: {why}")).hint(hints::failing_tasks_hint(name))
         })
     }
 
     /// Returns the error for tasks that have no node.
-    pub fn unplaced_error(&self, name: &str) -> Error {
+    pub fn unschedulable_error(&self, name: &str) -> Error {
         let why = self
             .rows
             .first()
             .map_or("no suitable node", |r| r.reason.as_str());
         Error::precondition(format!("job {name} cannot be scheduled: {why}"))
-            .hint(hints::for_unplaced_tasks(name))
+            .hint(hints::unscheduled_tasks_hint(name))
     }
 
     /// Returns the error for a failed run, with the reason of its newest failed task.
@@ -171,7 +171,7 @@ impl JobView {
             self.total,
             why.unwrap_or_default()
         ))
-        .hint(hints::for_slow_tasks(name))
+        .hint(hints::slow_tasks_hint(name))
     }
 
     /// Draws the progress of the job's run.

@@ -22,7 +22,7 @@ use crate::cli::values::parse_duration;
 use crate::ui::{Progress, Ui};
 use job::JobView;
 use update::UpdateProgress;
-use view::ServiceView;
+use view::ServiceProgress;
 
 /// Polling interval; an event triggers a poll sooner.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -206,7 +206,7 @@ async fn poll_until_converged(
             wait.blocked_since = None;
         }
         let result = if service.is_job() {
-            if let Some(reason) = idle_job_reason(&service, waiting.goal) {
+            if let Some(reason) = skip_wait_reason(&service, waiting.goal) {
                 progress.footer(&reason);
                 return Ok(());
             }
@@ -214,7 +214,8 @@ async fn poll_until_converged(
             view.show_progress(progress);
             wait.evaluate_job(progress, &service, &view, &tasks, waiting)
         } else {
-            let view = ServiceView::new(&service, &tasks, &nodes, waiting.goal == WaitGoal::Scale);
+            let view =
+                ServiceProgress::new(&service, &tasks, &nodes, waiting.goal == WaitGoal::Scale);
             view.show_progress(progress);
             wait.evaluate_service(progress, &service, &view, waiting)
         };
@@ -238,7 +239,7 @@ async fn find_blocking_volume_move(client: &Client, tasks: &[Task]) -> Result<Op
 }
 
 /// Returns why there is nothing to wait for, if the job is stopped or waits for its schedule.
-fn idle_job_reason(service: &Service, goal: WaitGoal) -> Option<String> {
+fn skip_wait_reason(service: &Service, goal: WaitGoal) -> Option<String> {
     let name = service.name();
     if service.is_stopped() {
         return Some(format!("job {name} is stopped"));
@@ -308,10 +309,10 @@ impl WaitState {
             self.most_running = view.progress_score();
             self.progress_at = now;
         }
-        if self.is_unschedulable_too_long(view.is_unschedulable(), waiting, now) {
-            return abort_wait(Exit::NotPlaced, view.unplaced_error(name));
+        if self.has_scheduling_timed_out(view.is_unschedulable(), waiting, now) {
+            return abort_wait(Exit::NotPlaced, view.unschedulable_error(name));
         }
-        self.fail_if_persistent(view.start_failure_error(name), now)
+        self.fail_if_error_persists(view.start_failure_error(name), now)
             .or_else(|| {
                 let patience = self.exceeded_stall_timeout(waiting, now)?;
                 abort_wait(Exit::NotConverged, view.stalled_error(name, patience))
@@ -323,14 +324,14 @@ impl WaitState {
         &mut self,
         progress: &mut Progress<'_>,
         service: &Service,
-        view: &ServiceView,
+        view: &ServiceProgress,
         waiting: &WaitFlags,
     ) -> Option<CommandResult> {
         let name = service.name();
         let now = Instant::now();
         let said = match waiting.goal {
             WaitGoal::Scale => UpdateProgress::Nothing,
-            goal => update::interpret_status(name, service, goal == WaitGoal::Rollback),
+            goal => update::classify_update_status(name, service, goal == WaitGoal::Rollback),
         };
         match said {
             UpdateProgress::Failed(error) => {
@@ -359,7 +360,7 @@ impl WaitState {
                     .checked_sub(extra_monitor_period(service))
                     .unwrap_or(now);
                 return self
-                    .fail_if_persistent(view.start_failure_error(name), now)
+                    .fail_if_error_persists(view.start_failure_error(name), now)
                     .or_else(|| self.fail_if_stalled(name, view, waiting, excused));
             }
             UpdateProgress::Nothing => {}
@@ -387,15 +388,19 @@ impl WaitState {
             progress.footer("verify: Detected task failure");
         }
         self.record_progress(service, view, now);
-        if self.is_unschedulable_too_long(view.is_unschedulable(), waiting, now) {
-            return abort_wait(Exit::NotPlaced, view.unplaced_error(name));
+        if self.has_scheduling_timed_out(view.is_unschedulable(), waiting, now) {
+            return abort_wait(Exit::NotPlaced, view.unschedulable_error(name));
         }
-        self.fail_if_persistent(view.start_failure_error(name), now)
+        self.fail_if_error_persists(view.start_failure_error(name), now)
             .or_else(|| self.fail_if_stalled(name, view, waiting, now))
     }
 
     /// Ends the wait with `error` once it has persisted for `HOPELESS_PATIENCE`.
-    fn fail_if_persistent(&mut self, error: Option<Error>, now: Instant) -> Option<CommandResult> {
+    fn fail_if_error_persists(
+        &mut self,
+        error: Option<Error>,
+        now: Instant,
+    ) -> Option<CommandResult> {
         let Some(error) = error else {
             self.hopeless_since = None;
             return None;
@@ -405,7 +410,7 @@ impl WaitState {
             .then(|| Err(CommandError::new(Exit::NotConverged, error)))
     }
 
-    fn record_progress(&mut self, service: &Service, view: &ServiceView, now: Instant) {
+    fn record_progress(&mut self, service: &Service, view: &ServiceProgress, now: Instant) {
         let done = service.update_status.as_ref().map_or(0, |s| s.done);
         if view.running_count() > self.most_running || done > self.most_done {
             self.most_running = self.most_running.max(view.running_count());
@@ -417,7 +422,7 @@ impl WaitState {
     fn fail_if_stalled(
         &self,
         name: &str,
-        view: &ServiceView,
+        view: &ServiceProgress,
         waiting: &WaitFlags,
         now: Instant,
     ) -> Option<CommandResult> {
@@ -434,7 +439,7 @@ impl WaitState {
     }
 
     /// Whether the missing tasks have been without a node for too long.
-    fn is_unschedulable_too_long(
+    fn has_scheduling_timed_out(
         &mut self,
         is_blocked: bool,
         waiting: &WaitFlags,
@@ -464,7 +469,7 @@ fn extra_monitor_period(service: &Service) -> Duration {
 
 /// Returns how long tasks are watched outside an update. Nothing is rolled back then, so the health
 /// check does not prolong it.
-fn monitor_period(service: &Service, view: &ServiceView) -> Duration {
+fn monitor_period(service: &Service, view: &ServiceProgress) -> Duration {
     if view.is_empty() {
         return Duration::ZERO;
     }

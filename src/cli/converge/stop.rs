@@ -59,7 +59,7 @@ pub async fn wait_until_stopped(
         let (service, tasks, nodes) = fetch_service_state(client, id).await?;
         let name = service.name();
         let failed = |message| {
-            let error = Error::precondition(message).hint(hints::for_slow_tasks(name));
+            let error = Error::precondition(message).hint(hints::slow_tasks_hint(name));
             Err(CommandError::new(Exit::NotConverged, error))
         };
         if !service.is_stopped() {

@@ -23,15 +23,17 @@ pub enum UpdateProgress {
 }
 
 /// Interprets the service's update status. `goes_back`: a rollback is the goal, not a failure.
-pub fn interpret_status(name: &str, service: &Service, goes_back: bool) -> UpdateProgress {
+pub fn classify_update_status(name: &str, service: &Service, goes_back: bool) -> UpdateProgress {
     let Some(status) = &service.update_status else {
         return UpdateProgress::Nothing;
     };
     match status.state() {
         State::Updating | State::RollbackStarted => UpdateProgress::UnderWay,
         State::Canary => UpdateProgress::Canary(status.message.clone()),
-        State::Paused => UpdateProgress::Failed(paused_error(name, "update", status)),
-        State::RollbackPaused => UpdateProgress::Failed(paused_error(name, "rollback", status)),
+        State::Paused => UpdateProgress::Failed(update_paused_error(name, "update", status)),
+        State::RollbackPaused => {
+            UpdateProgress::Failed(update_paused_error(name, "rollback", status))
+        }
         State::RollbackCompleted if !goes_back => {
             UpdateProgress::Failed(rolled_back_error(name, status))
         }
@@ -60,7 +62,7 @@ pub fn format_progress(service: &Service) -> String {
     )
 }
 
-fn paused_error(name: &str, what: &str, status: &UpdateStatus) -> Error {
+fn update_paused_error(name: &str, what: &str, status: &UpdateStatus) -> Error {
     let error = Error::precondition(format!("service {what} paused: {}", status.message));
     error.hint(if status.by_operator {
         format!("to continue: skep service resume {name}")
@@ -112,16 +114,16 @@ mod tests {
     fn rollback_fails_an_update_but_completes_a_rollback() {
         let back = with(State::RollbackCompleted);
         assert!(matches!(
-            interpret_status("web", &back, false),
+            classify_update_status("web", &back, false),
             UpdateProgress::Failed(_)
         ));
         assert!(matches!(
-            interpret_status("web", &back, true),
+            classify_update_status("web", &back, true),
             UpdateProgress::Over
         ));
         let paused = with(State::RollbackPaused);
         assert!(matches!(
-            interpret_status("web", &paused, true),
+            classify_update_status("web", &paused, true),
             UpdateProgress::Failed(_)
         ));
     }
@@ -131,7 +133,7 @@ mod tests {
         let mut back = with(State::RollbackCompleted);
         let status = back.update_status.as_mut().unwrap();
         status.first_failure = "web.2 is failed: task: non-zero exit (1)".into();
-        let UpdateProgress::Failed(error) = interpret_status("web", &back, false) else {
+        let UpdateProgress::Failed(error) = classify_update_status("web", &back, false) else {
             panic!("it is no success");
         };
         assert_eq!(

@@ -28,19 +28,19 @@ const STATE_WIDTH: usize = 9;
 
 /// Current tasks of a service, one per slot or node.
 #[derive(Debug)]
-pub struct ServiceView {
+pub struct ServiceProgress {
     wanted: u64,
     running: u64,
     is_global: bool,
     is_stopped: bool,
     is_rollback: bool,
-    slots: Vec<SlotView>,
+    slots: Vec<SlotProgress>,
     /// Reasons of slots whose last task failed and is not restarted.
     given_up: Vec<String>,
 }
 
 #[derive(Debug)]
-struct SlotView {
+struct SlotProgress {
     label: String,
     state: TaskState,
     desired: TaskState,
@@ -54,7 +54,7 @@ struct SlotView {
     never_starts: Option<String>,
 }
 
-impl ServiceView {
+impl ServiceProgress {
     /// Builds the view from a service, all its tasks and all nodes. `any_template`: tasks count
     /// whatever task template they were created from.
     pub fn new(service: &Service, tasks: &[Task], nodes: &[Node], any_template: bool) -> Self {
@@ -85,7 +85,7 @@ impl ServiceView {
                 continue;
             }
             let is_down = node(&current.node_id).is_some_and(|n| n.state() == NodeState::Down);
-            slots.push(SlotView {
+            slots.push(SlotProgress {
                 label: if number == 0 {
                     hostname(&on)
                 } else {
@@ -151,7 +151,7 @@ impl ServiceView {
 
     /// Returns whether every missing task waits because the scheduler found no node for it.
     pub fn is_unschedulable(&self) -> bool {
-        let waiting: Vec<&SlotView> = self.slots.iter().filter(|s| !s.counts).collect();
+        let waiting: Vec<&SlotProgress> = self.slots.iter().filter(|s| !s.counts).collect();
         if waiting.is_empty() {
             return self.is_global && self.wanted == 0 && !self.is_stopped;
         }
@@ -171,13 +171,13 @@ impl ServiceView {
             Error::precondition(format!(
                 "service {name}: {running} of {wanted} tasks running; {why}"
             ))
-            .hint(hints::for_failing_tasks(name)),
+            .hint(hints::failing_tasks_hint(name)),
         )
     }
 
     /// Returns the error for tasks that have no node.
-    pub fn unplaced_error(&self, name: &str) -> Error {
-        let unplaced: Vec<&SlotView> = self.slots.iter().filter(|s| s.unplaced).collect();
+    pub fn unschedulable_error(&self, name: &str) -> Error {
+        let unplaced: Vec<&SlotProgress> = self.slots.iter().filter(|s| s.unplaced).collect();
         let why = unplaced
             .first()
             .map_or("no suitable node", |s| s.reason.as_str());
@@ -191,7 +191,7 @@ impl ServiceView {
                 self.wanted
             )
         })
-        .hint(hints::for_unplaced_tasks(name))
+        .hint(hints::unscheduled_tasks_hint(name))
     }
 
     /// Returns the error for a service without progress for `patience`.
@@ -208,7 +208,7 @@ impl ServiceView {
             "service {name}: {} of {} tasks running, with no progress for {patience:?}{why}",
             self.running, self.wanted
         ))
-        .hint(hints::for_slow_tasks(name))
+        .hint(hints::slow_tasks_hint(name))
     }
 
     /// Draws the progress of the service's tasks.
@@ -231,7 +231,7 @@ impl ServiceView {
 
     fn progress_rows(&self, with_bars: bool) -> BTreeMap<String, String> {
         let all = self.slots.len() <= ROWS_MAX;
-        let shown: Vec<&SlotView> = self
+        let shown: Vec<&SlotProgress> = self
             .slots
             .iter()
             .filter(|s| all || !s.counts)
@@ -256,7 +256,7 @@ pub(super) fn align_labelled_rows<'a>(
     rows.into_iter().enumerate().map(row).collect()
 }
 
-impl SlotView {
+impl SlotProgress {
     fn to_progress_line(&self, with_bar: bool) -> String {
         if !self.reason.is_empty() {
             return if self.state <= TaskState::Pending || self.node.is_empty() {
@@ -329,8 +329,8 @@ mod tests {
     use crate::cli::rows::tests::{node, service, task};
     use skep_proto::v1::{Placement, UpdateStatus, Verdict, service_spec::Mode};
 
-    fn view(service: &Service, tasks: &[Task]) -> ServiceView {
-        ServiceView::new(service, tasks, &[node("n1", "alpha", None)], false)
+    fn view(service: &Service, tasks: &[Task]) -> ServiceProgress {
+        ServiceProgress::new(service, tasks, &[node("n1", "alpha", None)], false)
     }
 
     fn running(id: &str, slot: u64) -> Task {
@@ -364,7 +364,7 @@ mod tests {
         if let Some(status) = &mut lost.status {
             status.set_state(NodeState::Down);
         }
-        assert!(!ServiceView::new(&web, &[running("a", 1)], &[lost], false).is_converged());
+        assert!(!ServiceProgress::new(&web, &[running("a", 1)], &[lost], false).is_converged());
     }
 
     #[test]
@@ -382,7 +382,7 @@ mod tests {
         let newest = web.templates[1].task.as_mut().unwrap();
         newest.force_update = 1;
         assert!(!view(&web, &[running("a", 1)]).is_converged());
-        assert!(ServiceView::new(&web, &[running("a", 1)], &[], true).is_converged());
+        assert!(ServiceProgress::new(&web, &[running("a", 1)], &[], true).is_converged());
     }
 
     #[test]
@@ -391,7 +391,7 @@ mod tests {
         assert!(view(&web, &[running("a", 1), pending("b", 2)]).is_unschedulable());
         let starting = task("a", 1, TaskState::Starting, TaskState::Running, 1);
         assert!(!view(&web, &[starting, pending("b", 2)]).is_unschedulable());
-        let error = view(&web, &[running("a", 1), pending("b", 2)]).unplaced_error("web");
+        let error = view(&web, &[running("a", 1), pending("b", 2)]).unschedulable_error("web");
         assert_eq!(
             error.message,
             "service web: 1 of 2 tasks has no node: no suitable node (1 drained)"

@@ -65,11 +65,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     } else if reports.len() > 1 {
         ui.data(&drill::summary(&reports))?;
     }
-    check_reports(&reports)
+    ensure_drill_passed(&reports)
 }
 
 /// Fails if a write was lost or a task changed.
-pub(super) fn check_reports(reports: &[Report]) -> CommandResult {
+pub(super) fn ensure_drill_passed(reports: &[Report]) -> CommandResult {
     let lost: usize = reports.iter().map(|r| r.writes_lost).sum();
     let changed: usize = reports.iter().map(|r| r.tasks_changed).sum();
     if lost == 0 && changed == 0 {

@@ -51,7 +51,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.format == "json" {
         print_json(ui, &to_json(name, &report))?;
     } else {
-        ui.lines(format_report_lines(name, &report))?;
+        ui.write_lines(format_report_lines(name, &report))?;
     }
     let waiting = report.tasks.iter().filter(|t| t.running.is_none()).count();
     let why = match (waiting, report.back_after) {

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use skep_proto::{Code, Error};
 
 use super::super::{CommandError, CommandResult, Exit, Session};
-use super::failover::check_reports;
+use super::failover::ensure_drill_passed;
 use super::{COLUMNS, connect_to_managers, print_json};
 use crate::cli::values::parse_duration;
 use crate::drill::{self, CallOutcome, IsolatedLeaderReport, Mode, Options, Progress};
@@ -65,7 +65,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         let has = if caught_up { "has" } else { "does not have" };
         ui.line(&format!("{name} after the partition: {has} every write"))?;
     }
-    check_reports(reports)?;
+    ensure_drill_passed(reports)?;
     let any = |wanted: CallOutcome| reactions.iter().any(|(_, reaction)| *reaction == wanted);
     let (why, hint) = if any(CallOutcome::Answered) {
         (

@@ -54,7 +54,7 @@ pub async fn run<K: SecretOrConfigKind>(
     let mut found = StoredSecretOrConfig::list(&client, K::KIND, args.filter).await?;
     found.sort_by(|a, b| natural(&a.spec.name, &b.spec.name));
     if args.quiet {
-        return Ok(ui.lines(found.iter().map(|file| &file.meta.id))?);
+        return Ok(ui.write_lines(found.iter().map(|file| &file.meta.id))?);
     }
     let table = render_table(K::KIND, &found, ui.now_ns(), args.format.as_deref())?;
     Ok(ui.data(&table)?)

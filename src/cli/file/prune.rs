@@ -39,6 +39,6 @@ pub async fn run<K: SecretOrConfigKind>(
         all: args.all,
     });
     let response = client.write(verb).await?;
-    ui.lines(&response.related)?;
+    ui.write_lines(&response.related)?;
     Ok(())
 }

@@ -10,12 +10,12 @@ use skep_proto::v1::write_request::Verb;
 
 use super::Args;
 use super::swarm::DockerSwarmClient;
-use super::volumes::{ExistingObjects, VolumeAdoptions};
+use super::volumes::{ExistingObjects, VolumeAdoptionPlan};
 use crate::cli::node::update_spec;
 use crate::cli::stack::apply::{create_network_request, upsert_service_request};
 use crate::cli::stored_file::StoredSecretOrConfig;
 use crate::cli::values::join_pairs;
-use crate::cli::{CommandError, CommandResult, Session, fail_if};
+use crate::cli::{CommandError, CommandResult, Session, exit_if_failed};
 use crate::ui::Ui;
 
 pub async fn run(socket: &str, args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -42,7 +42,7 @@ pub async fn run(socket: &str, args: &Args, ui: &mut Ui, session: &Session) -> C
     };
     let mut plan = plan(&there, &here);
     let remarks = std::mem::take(&mut plan.remarks);
-    let mut volumes = VolumeAdoptions::new(&plan, &there, &tasks, present);
+    let mut volumes = VolumeAdoptionPlan::new(&plan, &there, &tasks, present);
     if plan.is_empty() && volumes.is_empty() {
         ui.status("Everything in the Docker Swarm has already been imported.");
     }
@@ -70,7 +70,7 @@ pub async fn run(socket: &str, args: &Args, ui: &mut Ui, session: &Session) -> C
         ui.error(error);
     }
     print_secret_instructions(ui, &plan);
-    fail_if(failed || !plan.refused.is_empty())
+    exit_if_failed(failed || !plan.refused.is_empty())
 }
 
 pub(super) async fn fetch_existing_names(client: &Client) -> Result<ExistingNames> {
@@ -99,7 +99,7 @@ pub(super) async fn fetch_existing_names(client: &Client) -> Result<ExistingName
     })
 }
 
-fn print_plan(ui: &mut Ui, plan: &Plan, volumes: &VolumeAdoptions) -> Result<(), CommandError> {
+fn print_plan(ui: &mut Ui, plan: &Plan, volumes: &VolumeAdoptionPlan) -> Result<(), CommandError> {
     for network in &plan.networks {
         ui.line(&format!("network {}: create", network.name))?;
     }
@@ -132,18 +132,18 @@ async fn apply_plan(
     ui: &mut Ui,
     client: &Client,
     plan: &Plan,
-    volumes: &mut VolumeAdoptions,
+    volumes: &mut VolumeAdoptionPlan,
     stopped: bool,
 ) -> Result<bool, CommandError> {
     let mut failed = false;
     for network in &plan.networks {
         ui.line(&format!("Creating network {}", network.name))?;
-        failed |= !try_write(ui, client, create_network_request(network)).await;
+        failed |= !write_and_report(ui, client, create_network_request(network)).await;
     }
     for config in &plan.configs {
         ui.line(&format!("Creating config {}", config.name))?;
         let verb = create_secret_or_config(Kind::Config, config.clone());
-        failed |= !try_write(ui, client, verb).await;
+        failed |= !write_and_report(ui, client, verb).await;
     }
     for (node, labels) in &plan.labels {
         ui.line(&format!("Updating node {node}"))?;
@@ -170,13 +170,13 @@ async fn apply_plan(
         let mut spec = service.clone();
         spec.stopped |= stopped;
         volumes.stop_service_if_data_at_risk(ui, &mut spec);
-        failed |= !try_write(ui, client, upsert_service_request(spec, None)).await;
+        failed |= !write_and_report(ui, client, upsert_service_request(spec, None)).await;
     }
     Ok(failed)
 }
 
 /// Returns whether the write succeeded. Reports a failure, which does not stop the migration.
-pub(super) async fn try_write(ui: &mut Ui, client: &Client, verb: Verb) -> bool {
+pub(super) async fn write_and_report(ui: &mut Ui, client: &Client, verb: Verb) -> bool {
     report_write_result(ui, client.write(verb).await.map(|done| done.warnings))
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use skep_client::engine::Engine;
 use skep_docker::import::plan::{DockerObjects, str_at_pointer};
 use skep_docker::import::takeover::array_at_pointer;
-use skep_docker::import::takeover::old::OldSwarm;
+use skep_docker::import::takeover::old::SourceSwarm;
 use skep_proto::{Code, Error, Result};
 
 /// Attempts to update a service that changes in between; Docker's own status updates count as changes.
@@ -138,12 +138,12 @@ impl DockerSwarmClient {
     }
 
     /// Reads all that a takeover needs to know.
-    pub async fn fetch_snapshot(&self) -> Result<OldSwarm> {
+    pub async fn fetch_snapshot(&self) -> Result<SourceSwarm> {
         let (objects, tasks) = self.fetch_objects_and_tasks().await?;
-        Ok(OldSwarm {
+        Ok(SourceSwarm {
             settings: self.get("/swarm").await?,
             attachments: self.list_tasks_filtered("runtime", &["attachment"]).await?,
-            ..OldSwarm::new(objects, tasks)?
+            ..SourceSwarm::new(objects, tasks)?
         })
     }
 

@@ -39,13 +39,13 @@ impl ExistingObjects {
 
 /// Volumes of the services that are to be created, or were and have not been started.
 #[derive(Debug)]
-pub struct VolumeAdoptions {
+pub struct VolumeAdoptionPlan {
     used: Vec<UsedVolume>,
     /// Services of an earlier import that lacked volumes.
     held: Vec<Service>,
 }
 
-impl VolumeAdoptions {
+impl VolumeAdoptionPlan {
     pub fn new(
         plan: &Plan,
         there: &DockerObjects,
@@ -130,7 +130,7 @@ impl VolumeAdoptions {
             }
             ui.line(&format!("Updating service {}", spec.name))?;
             let update = upsert_service_request(spec, Some(service));
-            succeeded &= super::docker::try_write(ui, client, update).await;
+            succeeded &= super::docker::write_and_report(ui, client, update).await;
         }
         Ok(succeeded)
     }

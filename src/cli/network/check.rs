@@ -3,7 +3,7 @@
 use skep_proto::Result;
 use skep_proto::v1::HostCheck;
 
-use crate::cli::{CommandResult, Session, fail_if};
+use crate::cli::{CommandResult, Session, exit_if_failed};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
 use crate::ui::table::natural;
@@ -30,7 +30,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut hosts = client.check_networks().await?;
     hosts.sort_by(|a, b| natural(&a.hostname, &b.hostname));
     ui.data(&render_host_table(&hosts, args.format.as_deref())?)?;
-    fail_if(hosts.iter().any(|host| state_name(host) != READY))
+    exit_if_failed(hosts.iter().any(|host| state_name(host) != READY))
 }
 
 const READY: &str = "ready";

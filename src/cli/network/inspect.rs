@@ -34,7 +34,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let shown = networks.iter().map(|found| {
         let shown = network::Network::from(found).with_containers(found, nodes);
         if args.verbose {
-            shown.with_members(services, tasks, nodes)
+            shown.with_services_and_peers(services, tasks, nodes)
         } else {
             shown
         }

@@ -56,7 +56,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     };
     if args.quiet {
-        return Ok(ui.lines(networks.iter().map(id))?);
+        return Ok(ui.write_lines(networks.iter().map(id))?);
     }
     let table = render_network_table(&networks, id, args.format.as_deref())?;
     Ok(ui.data(&table)?)

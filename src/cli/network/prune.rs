@@ -22,7 +22,7 @@ pub struct Args {
 fn parse_filter(text: &str) -> Result<FilterTerm, String> {
     let mut term = parse::filter(text)?;
     if term.key == "until" {
-        term.value = parse::until_filter(&term.value)?;
+        term.value = parse::parse_until_filter(&term.value)?;
     }
     Ok(term)
 }
@@ -42,6 +42,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if !response.related.is_empty() {
         ui.status("Deleted Networks:");
     }
-    ui.lines(&response.related)?;
+    ui.write_lines(&response.related)?;
     Ok(())
 }

@@ -47,7 +47,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut nodes = client.nodes(args.filter).await?;
     nodes.sort_by(|a, b| natural(a.hostname(), b.hostname()).then_with(|| a.id().cmp(b.id())));
     if args.quiet {
-        return Ok(ui.lines(nodes.iter().map(|node| node.id()))?);
+        return Ok(ui.write_lines(nodes.iter().map(|node| node.id()))?);
     }
     // On a remote connection no node is the client's own, because any manager may answer.
     let own = if client.is_local() {

@@ -167,7 +167,7 @@ impl DrainVolumeMoves {
                     if !moving.is_active() && !is_on_node(record, node.id()) => {}
                 (Some(moving), ..) => {
                     let text = describe_move(moving, names, with_bytes);
-                    let is_stuck = !moving.is_active() || is_failing_on_target(moving);
+                    let is_stuck = !moving.is_active() || is_move_failing_on_target(moving);
                     moves.is_active |= !is_stuck;
                     if is_stuck && moves.trouble.is_none() {
                         moves.trouble = Some(stuck_move_error(node, record, &text, moving));
@@ -193,7 +193,7 @@ impl DrainVolumeMoves {
     }
 }
 
-fn is_failing_on_target(moving: &VolumeMove) -> bool {
+fn is_move_failing_on_target(moving: &VolumeMove) -> bool {
     moving.stage() == Stage::Starting && !moving.error.is_empty()
 }
 
@@ -204,7 +204,7 @@ fn describe_move(moving: &VolumeMove, names: &NameResolver, with_bytes: bool) ->
         &moving.error,
     );
     match moving.stage() {
-        _ if is_failing_on_target(moving) => format!("is on {to}: {error}"),
+        _ if is_move_failing_on_target(moving) => format!("is on {to}: {error}"),
         Stage::Copying if with_bytes => {
             let bytes = format_bytes(moving.bytes);
             format!("is being copied to {to}: {bytes}")

@@ -226,7 +226,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let response = client.write(verb).await?;
     ui.line(&response.id)?;
     ui.print_service_warnings(
-        skep_client::written_service_name(&response),
+        skep_client::service_name_from_response(&response),
         &response.warnings,
     );
     converge(ui, &client, &response.id, &waiting).await

@@ -36,7 +36,7 @@ impl ImagePinningFlags {
     }
 
     /// Returns whether the image has to be resolved even if its name is unchanged.
-    pub fn is_resolve_forced(&self) -> bool {
+    pub fn should_force_resolve(&self) -> bool {
         self.image_from_here || self.should_build()
     }
 
@@ -80,13 +80,13 @@ impl ImagePinningFlags {
     ) -> Result<Option<ResolvedImage>> {
         let request = ResolveImageRequest {
             reference: container.image.clone(),
-            local: self.is_resolve_forced(),
+            local: self.should_force_resolve(),
             registry_auth: container.registry_auth.clone(),
         };
         let mut images = client.images()?;
         match client.call_with_timeout(images.resolve(request)).await {
             Ok(found) => Ok(Some(found)),
-            Err(error) if self.is_resolve_forced() => Err(error),
+            Err(error) if self.should_force_resolve() => Err(error),
             // A manager of an earlier version does not support the request.
             Err(error) if error.code() == Code::Unsupported => Ok(None),
             Err(error) => Ok(Some(ResolvedImage {
@@ -107,7 +107,7 @@ impl ImagePinningFlags {
         found: ResolvedImage,
     ) -> Result<()> {
         let container = task.container_named(name).cloned().unwrap_or_default();
-        if self.is_resolve_forced() && found.image_id.is_empty() {
+        if self.should_force_resolve() && found.image_id.is_empty() {
             return Err(Error::new(
                 Code::NotFound,
                 format!(

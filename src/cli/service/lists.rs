@@ -133,18 +133,18 @@ impl ListFlags {
             &self.container_label_rm,
         );
         update_map(&mut c.sysctls, &self.sysctl_add, &self.sysctl_rm);
-        update_by_key(&mut c.env, &self.env_add, &self.env_rm, |e| {
+        update_list_by_key(&mut c.env, &self.env_add, &self.env_rm, |e| {
             e.split('=').next().unwrap_or(e)
         });
         let remove = self.mount_rm.iter().map(|path| path.trim_end_matches('/'));
         let remove: Vec<String> = remove.map(str::to_owned).collect();
-        update_by_key(&mut c.mounts, &self.mount_add, &remove, |m| {
+        update_list_by_key(&mut c.mounts, &self.mount_add, &remove, |m| {
             m.target.trim_end_matches('/')
         });
-        update_by_key(&mut c.ulimits, &self.ulimit_add, &self.ulimit_rm, |u| {
+        update_list_by_key(&mut c.ulimits, &self.ulimit_add, &self.ulimit_rm, |u| {
             &u.name
         });
-        update_by_key(&mut c.devices, &self.device_add, &self.device_rm, |d| {
+        update_list_by_key(&mut c.devices, &self.device_add, &self.device_rm, |d| {
             or_if_empty(&d.target, &d.source)
         });
         self.apply_hosts(&mut c.hosts);
@@ -245,7 +245,12 @@ fn update_map(map: &mut BTreeMap<String, String>, add: &[Pair], rm: &[String]) {
 }
 
 /// Removes items by key, then adds new ones; each replaces an old one with the same key.
-fn update_by_key<T: Clone>(items: &mut Vec<T>, add: &[T], rm: &[String], key: impl Fn(&T) -> &str) {
+fn update_list_by_key<T: Clone>(
+    items: &mut Vec<T>,
+    add: &[T],
+    rm: &[String],
+    key: impl Fn(&T) -> &str,
+) {
     items.retain(|item| !rm.iter().any(|r| r == key(item)));
     add_or_replace(items, add, key);
 }

@@ -13,7 +13,7 @@ use skep_proto::{Code, Error};
 use super::reach::container_reference;
 use crate::cli::rows::short_id;
 use crate::cli::values::{join_pairs, or_if_empty, parse_time};
-use crate::cli::{CommandResult, Session, completion, fail_if};
+use crate::cli::{CommandResult, Session, completion, exit_if_failed};
 use crate::ui::Ui;
 
 /// Delay before a broken log stream is requested again.
@@ -40,7 +40,7 @@ pub(in crate::cli) struct LogFlags {
     follow: bool,
     /// Number of lines to show from the end of each task's logs, or all
     #[arg(long, short = 'n', value_name = "N", default_value = "all", value_parser = parse_tail)]
-    tail: Tail,
+    tail: TailLimit,
     /// Show logs since a time such as 2026-01-02T15:04:05Z, or a duration ago such as 10m
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
@@ -67,14 +67,14 @@ pub(in crate::cli) struct LogFlags {
 
 /// Number of lines to show; `None` for all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Tail(Option<u64>);
+struct TailLimit(Option<u64>);
 
-fn parse_tail(text: &str) -> Result<Tail, String> {
+fn parse_tail(text: &str) -> Result<TailLimit, String> {
     match text {
-        "all" => Ok(Tail(None)),
+        "all" => Ok(TailLimit(None)),
         _ => text
             .parse()
-            .map(|n| Tail(Some(n)))
+            .map(|n| TailLimit(Some(n)))
             .map_err(|_| "expected a number of lines such as 100, or all".into()),
     }
 }
@@ -149,7 +149,7 @@ pub(in crate::cli) async fn print_logs(
             }
         }
     }
-    fail_if(gaps)
+    exit_if_failed(gaps)
 }
 
 /// Returns the request that resumes the logs after the newest line shown.

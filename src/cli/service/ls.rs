@@ -56,7 +56,7 @@ pub async fn print_service_table(
 ) -> CommandResult {
     services.sort_by(|a, b| natural(a.name(), b.name()));
     if quiet {
-        return Ok(ui.lines(services.iter().map(|s| short_id(s.id())))?);
+        return Ok(ui.write_lines(services.iter().map(|s| short_id(s.id())))?);
     }
     let tasks = if services.is_empty() {
         Vec::new()

@@ -53,9 +53,9 @@ fn write_service(
     write_update_status(text, service, now_ns)?;
     let task = spec.task.clone().unwrap_or_default();
     write_placement(text, &task)?;
-    write_rollout(text, "UpdateConfig", "Update order", spec.update.as_ref())?;
+    write_update_config(text, "UpdateConfig", "Update order", spec.update.as_ref())?;
     let rollback = spec.rollback.as_ref();
-    write_rollout(text, "RollbackConfig", "Rollback order", rollback)?;
+    write_update_config(text, "RollbackConfig", "Rollback order", rollback)?;
     write_image_auto_update(text, service, &spec, now_ns)?;
     write_restart_policy(text, &task)?;
     write_relocation_settings(text, service, &spec)?;
@@ -141,7 +141,7 @@ fn write_placement(text: &mut String, task: &TaskSpec) -> Result {
     Ok(())
 }
 
-fn write_rollout(
+fn write_update_config(
     text: &mut String,
     title: &str,
     order: &str,

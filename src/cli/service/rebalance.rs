@@ -49,7 +49,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             client.write(verb).await.map(|done| done.warnings)
         };
         let lines = each.record(ui, said).unwrap_or_default();
-        ui.lines(lines)?;
+        ui.write_lines(lines)?;
     }
     each.finish()
 }

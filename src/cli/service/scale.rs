@@ -65,7 +65,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         if let Some(response) = each.record(ui, client.write(verb).await) {
             ui.line(&format!("{} scaled to {}", scale.service, scale.replicas))?;
             ui.print_service_warnings(
-                skep_client::written_service_name(&response),
+                skep_client::service_name_from_response(&response),
                 &response.warnings,
             );
             scaled.push(response.id);

@@ -28,7 +28,7 @@ pub struct Args {
     service: String,
 }
 
-async fn control_update(
+async fn send_update_action(
     action: Action,
     reference: &str,
     waiting: Option<&WaitFlags>,
@@ -52,7 +52,7 @@ async fn control_update(
 }
 
 pub async fn pause(args: PauseArgs, ui: &mut Ui, session: &Session) -> CommandResult {
-    control_update(Action::Pause, &args.service, None, ui, session).await
+    send_update_action(Action::Pause, &args.service, None, ui, session).await
 }
 
 /// Resumes, promotes or aborts an update, and waits for the service.
@@ -62,5 +62,5 @@ pub async fn run(action: Action, args: Args, ui: &mut Ui, session: &Session) -> 
         // A rollback may be resumed as well, so a completed one is no failure here.
         _ => args.waiting.for_rollback(),
     };
-    control_update(action, &args.service, Some(&waiting), ui, session).await
+    send_update_action(action, &args.service, Some(&waiting), ui, session).await
 }

@@ -19,14 +19,14 @@ pub struct Args {
     stack: String,
     /// Kind of the objects
     #[arg(value_name = "KIND", value_enum)]
-    kind: OwnedKind,
+    kind: AdoptableKind,
     /// Name or id of an object
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum OwnedKind {
+enum AdoptableKind {
     Service,
     Network,
     Secret,
@@ -37,11 +37,11 @@ enum OwnedKind {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let kind = match args.kind {
-        OwnedKind::Service => Kind::Service,
-        OwnedKind::Network => Kind::Network,
-        OwnedKind::Secret => Kind::Secret,
-        OwnedKind::Config => Kind::Config,
-        OwnedKind::Volume => Kind::Volume,
+        AdoptableKind::Service => Kind::Service,
+        AdoptableKind::Network => Kind::Network,
+        AdoptableKind::Secret => Kind::Secret,
+        AdoptableKind::Config => Kind::Config,
+        AdoptableKind::Volume => Kind::Volume,
     };
     let mut each = BatchOutcome::default();
     for name in args.names {

@@ -85,7 +85,7 @@ pub fn upsert_service_request(spec: ServiceSpec, now: Option<&Service>) -> Verb 
 }
 
 /// Drops the warnings about dependencies that are missing only until the deploy has created them.
-pub fn drop_in_stack_dependency_warnings(stack: &Stack, warnings: &mut Vec<String>) {
+pub fn remove_internal_dependency_warnings(stack: &Stack, warnings: &mut Vec<String>) {
     warnings.retain(|warning| {
         let rest = warning.strip_prefix("service ");
         let missing = rest.and_then(|rest| rest.split_once(" does not exist yet"));
@@ -278,7 +278,7 @@ pub async fn show_plan(
         plan::DryRunOutcome::Something
     };
     if !how.is_machine_readable() {
-        ui.lines(&changes)?;
+        ui.write_lines(&changes)?;
     }
     for service in &stack.services {
         let now = present.services.get(&service.spec.name);
@@ -306,7 +306,7 @@ pub async fn show_plan(
             container.configs.retain(|f| !is_new(Kind::Config, &f.name));
         }
         let mut plan = plan::request_plan(client, upsert_service_request(spec, now)).await?;
-        drop_in_stack_dependency_warnings(stack, &mut plan.warnings);
+        remove_internal_dependency_warnings(stack, &mut plan.warnings);
         if has_stand_in {
             let fields = &mut plan.fields;
             fields.retain(|f| !(f.path.starts_with("task.networks") && f.after == STAND_IN));

@@ -26,7 +26,7 @@ pub async fn validate_deploy(
     let (about, verbs): (Vec<String>, Vec<Verb>) =
         planned_writes(stack, present).into_iter().unzip();
     let refused = client.check(verbs).await?;
-    let errors = attach_objects_to_errors(&about, refused);
+    let errors = add_object_names_to_errors(&about, refused);
     if errors.is_empty() {
         return Ok(());
     }
@@ -65,7 +65,7 @@ fn planned_writes(stack: &Stack, present: &DeployedStack) -> Vec<(String, Verb)>
 }
 
 /// Returns the refusals to report, each with its object.
-fn attach_objects_to_errors(about: &[String], refused: Vec<(usize, Error)>) -> Vec<Error> {
+fn add_object_names_to_errors(about: &[String], refused: Vec<(usize, Error)>) -> Vec<Error> {
     // Ignores version conflicts, because the actual write detects them.
     let refused = refused.into_iter();
     let refused = refused.filter(|(_, error)| error.code() != Code::OutOfSequence);
@@ -86,9 +86,9 @@ mod tests {
     fn a_refusal_names_the_service_and_the_key() {
         let about = ["service shop_db".to_owned(), "service shop_web".to_owned()];
         let taken = Error::invalid("endpoint.ports[0].published_port", "port '80' is in use");
-        let errors = attach_objects_to_errors(&about, vec![(1, taken)]);
+        let errors = add_object_names_to_errors(&about, vec![(1, taken)]);
         let (mut ui, seen) = Ui::captured(None, 0);
-        ui.set_field_naming(skep_client::terms::Terms::Compose(Default::default()));
+        ui.set_field_naming(skep_client::terms::Terminology::Compose(Default::default()));
         ui.error(&errors[0]);
         assert_eq!(
             seen.err(),
@@ -101,10 +101,10 @@ mod tests {
         let about = ["secret shop_key".to_owned(), "service shop_web".to_owned()];
         let large = Error::invalid("data", "is too large");
         let missing = Error::invalid("task.container.secrets[0]", "secret not found");
-        let errors = attach_objects_to_errors(&about, vec![(0, large), (1, missing)]);
+        let errors = add_object_names_to_errors(&about, vec![(0, large), (1, missing)]);
         assert_eq!(errors.len(), 1);
         assert_eq!(errors[0].object, "secret shop_key");
         let moved = Error::new(Code::OutOfSequence, "changed meanwhile");
-        assert!(attach_objects_to_errors(&about, vec![(1, moved)]).is_empty());
+        assert!(add_object_names_to_errors(&about, vec![(1, moved)]).is_empty());
     }
 }

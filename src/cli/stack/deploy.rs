@@ -305,7 +305,7 @@ async fn deploy_services(
             }
         }
         let mut response = client.write(verb).await?;
-        apply::drop_in_stack_dependency_warnings(stack, &mut response.warnings);
+        apply::remove_internal_dependency_warnings(stack, &mut response.warnings);
         ui.print_service_warnings(name, &response.warnings);
         changed.push(response.id);
     }

@@ -244,8 +244,12 @@ fn render_grant_table(grant: &StackGrant, used: &[i64], format: Option<&str>) ->
     for (quota, used) in Quota::ALL.into_iter().zip(used) {
         let limit = quota
             .limit(grant)
-            .map_or(ANY.to_owned(), |limit| quota.format(limit));
-        listing.push(vec![quota.name().to_owned(), limit, quota.format(*used)]);
+            .map_or(ANY.to_owned(), |limit| quota.format_quantity(limit));
+        listing.push(vec![
+            quota.name().to_owned(),
+            limit,
+            quota.format_quantity(*used),
+        ]);
     }
     listing.render(format)
 }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::apply;
 use super::deployed::{DeployedStack, FILES};
 use crate::cli::values::parse_duration;
-use crate::cli::{CommandError, CommandResult, Exit, Session, completion, fail_if};
+use crate::cli::{CommandError, CommandResult, Exit, Session, completion, exit_if_failed};
 use crate::ui::Ui;
 
 /// Polling interval while tasks stop.
@@ -81,7 +81,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             }
         }
     }
-    fail_if(failed)
+    exit_if_failed(failed)
 }
 
 /// Whether the object existed and was removed. Reports other failures.

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use skep_client::terms::{ComposeService, Terms};
+use skep_client::terms::{ComposeService, Terminology};
 use skep_compose::{self as stack, ComposeProject, Disk, Options, Stack};
 use skep_proto::{Error, Result};
 
@@ -70,13 +70,13 @@ impl ComposeSource {
         }
         let stack = stack::convert(&name, &loaded, &Disk)?;
         ui.print_warnings(&stack.warnings);
-        ui.set_field_naming(compose_field_names(&loaded, &stack));
+        ui.set_field_naming(compose_field_naming(&loaded, &stack));
         Ok(stack)
     }
 }
 
 /// Returns the terms in which the managers' messages about the stack are shown: the keys of its files.
-fn compose_field_names(loaded: &ComposeProject, stack: &Stack) -> Terms {
+fn compose_field_naming(loaded: &ComposeProject, stack: &Stack) -> Terminology {
     let services = stack.services.iter().map(|service| {
         let spec = &service.spec;
         let key = spec.name.strip_prefix(&format!("{}_", stack.name));
@@ -93,5 +93,5 @@ fn compose_field_names(loaded: &ComposeProject, stack: &Stack) -> Terms {
         written.companions = companions.map(|c| c.name.clone()).collect();
         (spec.name.clone(), written)
     });
-    Terms::Compose(services.collect())
+    Terminology::Compose(services.collect())
 }

@@ -45,7 +45,7 @@ pub struct Settings {
           default_missing_value = "true")]
     ignore_volumes: Option<bool>,
     /// Placement strategy for choosing among suitable nodes: spread or binpack
-    #[arg(long, value_name = "WORD", value_parser = parse::placement_strategy)]
+    #[arg(long, value_name = "WORD", value_parser = parse::parse_placement_strategy)]
     placement_strategy: Option<PlacementStrategy>,
     /// Remove workers that are down for so long, such as 24h; 0 removes none [default: 0]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_client::{HeldVolume, Inventory, Volumes};
+use skep_client::{HeldVolume, VolumeInventory, Volumes};
 use skep_docker::json::volume::{copy_state_name, owner_state_name, stage_name};
 use skep_proto::Result;
 use skep_proto::human;
@@ -81,7 +81,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let inventory = client.volume_inventory(request).await?;
     let volumes = &inventory.volumes;
     if args.quiet {
-        ui.lines(volumes.references())?;
+        ui.write_lines(volumes.references())?;
     } else {
         let records = volumes.held.iter().any(|held| held.volume.record.is_some());
         let columns: &[Column] = match (args.size, records) {
@@ -176,7 +176,7 @@ fn format_copy_state(held: &HeldVolume, unreachable: bool) -> String {
 }
 
 fn render_volume_table(
-    all: &Inventory,
+    all: &VolumeInventory,
     columns: &'static [Column],
     format: Option<&str>,
 ) -> Result<String> {

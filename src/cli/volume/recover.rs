@@ -21,7 +21,7 @@ use skep_proto::{Code, Error, Result};
 use tokio::runtime::Handle;
 
 use super::restore::{RestoreTarget, upload_backup};
-use crate::backup::{Content, Input, VOLUME, VolumeBackupOrigin};
+use crate::backup::{Content, Input, VOLUME, VolumeBackupMetadata};
 use crate::cli::swarm::backup::secret::DecryptionFlags;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
@@ -105,7 +105,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ));
     }
     if lost.is_empty() && !args.detach {
-        let text = match wait_until_running(&client, &record, &tasks).await? {
+        let text = match wait_for_running_task(&client, &record, &tasks).await? {
             Some(task) => format!("{task} runs on {host}."),
             None => "No task currently mounts the volume.".to_owned(),
         };
@@ -203,10 +203,10 @@ async fn open_backup(
         }
     };
     let is_stdin = args.file.as_deref() == Some(Path::new("-"));
-    let opener = args.open.decryption_key_for(&input, is_stdin).await?;
+    let opener = args.open.read_decryption_key(&input, is_stdin).await?;
     let (origin, content) = run_blocking(move || {
         let mut content = input.content(opener.as_ref())?;
-        Ok((VolumeBackupOrigin::from_content(&mut content)?, content))
+        Ok((VolumeBackupMetadata::from_content(&mut content)?, content))
     })
     .await?;
     let file = content.name();
@@ -344,7 +344,7 @@ async fn find_lost_volumes(client: &Client, tasks: &[Task]) -> Result<Vec<String
 
 /// Waits until a task runs with the current copy. Returns its name; `None` if no task is to run.
 /// `before`: the tasks when the wait begins.
-async fn wait_until_running(
+async fn wait_for_running_task(
     client: &Client,
     record: &SwarmVolume,
     before: &[Task],

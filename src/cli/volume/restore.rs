@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use super::backup::CopyProgress;
 use super::task_flags::{Flags, to_stderr};
-use crate::backup::{Content, Input, VOLUME, VolumeBackupOrigin};
+use crate::backup::{Content, Input, VOLUME, VolumeBackupMetadata};
 use crate::cli::swarm::backup::secret::DecryptionFlags;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
@@ -54,12 +54,12 @@ pub(super) struct RestoreTarget {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let target = find_target(&client, &qualify_with_node(&client, &args.volume).await?).await?;
+    let target = find_target(&client, &add_node_prefix(&client, &args.volume).await?).await?;
     let input = Input::open_as(&args.file, VOLUME)?;
     let is_stdin = args.file == Path::new("-");
-    let opener = args.open.decryption_key_for(&input, is_stdin).await?;
+    let opener = args.open.read_decryption_key(&input, is_stdin).await?;
     let mut content = input.content(opener.as_ref())?;
-    VolumeBackupOrigin::from_content(&mut content)?;
+    VolumeBackupMetadata::from_content(&mut content)?;
     let mut care = VolumeCopyGuard::new(&client, args.care.into(), target.held.clone());
     if let Some(container) = care.leaves_running() {
         return Err(Error::precondition(format!(
@@ -78,7 +78,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     };
     // Before the tasks may start again.
     if written.is_ok() {
-        adopt_restored_copy(ui, &client, &target).await;
+        register_restored_copy(ui, &client, &target).await;
     }
     let ended = care.end(to_stderr(ui)).await;
     let bytes = written.map_err(|error| {
@@ -101,7 +101,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Adds the node of the current copy to a reference that names none, if the volume has a single one.
-async fn qualify_with_node(client: &Client, reference: &str) -> Result<String> {
+async fn add_node_prefix(client: &Client, reference: &str) -> Result<String> {
     let record = match split_volume(reference) {
         (None, name) => client.volume_record(name).await?,
         (Some(_), _) => None,
@@ -124,7 +124,7 @@ async fn qualify_with_node(client: &Client, reference: &str) -> Result<String> {
 }
 
 /// Tells the swarm where the restored data is. Warns if its tasks will not use it.
-async fn adopt_restored_copy(ui: &mut Ui, client: &Client, target: &RestoreTarget) {
+async fn register_restored_copy(ui: &mut Ui, client: &Client, target: &RestoreTarget) {
     let RestoreTarget { name, node, .. } = target;
     let adopt = Action::Adopt(AdoptVolume {
         node: target.node_id.clone(),

@@ -18,7 +18,7 @@ use table::{Row, TABLE};
 
 /// Vocabulary of one interface.
 #[derive(Debug, Clone)]
-pub enum Terms {
+pub enum Terminology {
     /// The command line, with the flags that were typed.
     Flags(BTreeSet<String>),
     /// A compose file, with its services by their names in the swarm.
@@ -38,7 +38,7 @@ pub struct ComposeService {
     pub companions: Vec<String>,
 }
 
-impl Terms {
+impl Terminology {
     /// Returns the terms of a command line with these arguments.
     pub fn from_args(args: impl IntoIterator<Item = String>) -> Self {
         let flags = args.into_iter().filter(|arg| arg.starts_with("--"));
@@ -92,11 +92,9 @@ impl Terms {
         };
         let mut term = match self {
             Self::Docker => return Some(docker_api_field_path(&rows, path)),
-            Self::Kube => choose_typed_alternative(&row.kube, |_| None),
-            Self::Flags(typed) => {
-                choose_typed_alternative(&row.flags, |term| flag_as_typed(typed, term))
-            }
-            Self::Compose(_) => choose_typed_alternative(&row.keys, |key| {
+            Self::Kube => select_flag_used(&row.kube, |_| None),
+            Self::Flags(typed) => select_flag_used(&row.flags, |term| flag_as_entered(typed, term)),
+            Self::Compose(_) => select_flag_used(&row.keys, |key| {
                 written?.has_key(key).then(|| key.to_owned())
             }),
         };
@@ -140,7 +138,7 @@ fn rows_for_path(path: &[Segment<'_>]) -> Option<Vec<&'static Row>> {
 }
 
 /// Returns those of the alternatives that were `typed`, or else the first.
-fn choose_typed_alternative(alternatives: &str, typed: impl Fn(&str) -> Option<String>) -> String {
+fn select_flag_used(alternatives: &str, typed: impl Fn(&str) -> Option<String>) -> String {
     let found: Vec<String> = alternatives.split(',').filter_map(typed).collect();
     if found.is_empty() {
         alternatives.split(',').take(1).collect()
@@ -150,7 +148,7 @@ fn choose_typed_alternative(alternatives: &str, typed: impl Fn(&str) -> Option<S
 }
 
 /// Returns a term such as `--mount source` with its flag as it was typed.
-fn flag_as_typed(typed: &BTreeSet<String>, term: &str) -> Option<String> {
+fn flag_as_entered(typed: &BTreeSet<String>, term: &str) -> Option<String> {
     let (flag, rest) = term.split_at(term.find(' ').unwrap_or(term.len()));
     let flag = typed.get(&format!("{flag}-add")).or(typed.get(flag))?;
     Some(format!("{flag}{rest}"))

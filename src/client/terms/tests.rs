@@ -2,19 +2,19 @@ use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 
 use super::*;
 
-fn flags(line: &str) -> Terms {
-    Terms::from_args(line.split(' ').map(str::to_owned))
+fn flags(line: &str) -> Terminology {
+    Terminology::from_args(line.split(' ').map(str::to_owned))
 }
 
-fn compose(keys: &[&str]) -> Terms {
+fn compose(keys: &[&str]) -> Terminology {
     let written = ComposeService {
         keys: keys.iter().map(|key| (*key).to_owned()).collect(),
         companions: vec!["proxy".to_owned()],
     };
-    Terms::Compose([("shop_web".to_owned(), written)].into())
+    Terminology::Compose([("shop_web".to_owned(), written)].into())
 }
 
-fn term(terms: &Terms, field: &str) -> Option<String> {
+fn term(terms: &Terminology, field: &str) -> Option<String> {
     let error = Error::invalid(field, "is wrong").on("service shop_web");
     terms.translate_error(&error).map(|error| error.field)
 }
@@ -48,7 +48,12 @@ fn every_field_of_a_spec_has_terms() {
     ];
     let mut missing: Vec<String> = specs.iter().flat_map(|(m, p)| paths(m, p)).collect();
     missing.retain(|path| {
-        let all = [flags(""), compose(&[]), Terms::Docker, Terms::Kube];
+        let all = [
+            flags(""),
+            compose(&[]),
+            Terminology::Docker,
+            Terminology::Kube,
+        ];
         all.iter()
             .any(|terms| term(terms, path).is_none_or(|term| term.is_empty()))
     });
@@ -98,7 +103,7 @@ fn every_json_field_of_a_service_exists() {
         include_str!("../../docker/json/snapshots/skep_docker__json__every_field__service.snap");
     let mut unknown = BTreeSet::new();
     for path in paths("ServiceSpec", "") {
-        let term = term(&Terms::Docker, &path).unwrap();
+        let term = term(&Terminology::Docker, &path).unwrap();
         let parts = term.split('.').map(str::to_owned);
         unknown.extend(parts.filter(|part| !snapshot.contains(&format!("\"{part}\":"))));
     }
@@ -137,26 +142,26 @@ fn a_field_is_named_as_it_was_typed() {
             "ipam.config.ip_range",
         ),
         (
-            Terms::Docker,
+            Terminology::Docker,
             source,
             "TaskTemplate.ContainerSpec.Mounts[1].Source",
         ),
         (
-            Terms::Docker,
+            Terminology::Docker,
             "task.resources.limits.swap_bytes",
             "TaskTemplate.Resources.SwapBytes",
         ),
         (
-            Terms::Docker,
+            Terminology::Docker,
             sidecar,
             "TaskTemplate.Companions[0].ContainerSpec.Healthcheck.Retries",
         ),
         (
-            Terms::Docker,
+            Terminology::Docker,
             "spec.subnets[0].range",
             "IPAM.Config[0].IPRange",
         ),
-        (Terms::Kube, memory, "resources.limits.memory"),
+        (Terminology::Kube, memory, "resources.limits.memory"),
     ] {
         assert_eq!(term(&terms, field).as_deref(), Some(expected));
     }

@@ -30,7 +30,7 @@ pub fn find_owning_services(services: &View<'_>) -> Result<BTreeMap<String, Stri
     let mut owners = BTreeMap::new();
     let count = services.entries().count();
     for (name, service) in services.entries() {
-        let Some(first) = joined_service(&service) else {
+        let Some(first) = network_mode_service(&service) else {
             continue;
         };
         // A container may join another one that has joined a third.
@@ -42,7 +42,7 @@ pub fn find_owning_services(services: &View<'_>) -> Result<BTreeMap<String, Stri
                 let known: Vec<&str> = services.entries().map(|(name, _)| name).collect();
                 return Err(mode.error(suggest::unknown("service", owner, &known)));
             }
-            match joined_service(&found) {
+            match network_mode_service(&found) {
                 None => break,
                 Some(next) => owner = next,
             }
@@ -57,7 +57,7 @@ pub fn find_owning_services(services: &View<'_>) -> Result<BTreeMap<String, Stri
 }
 
 /// Returns the service whose network namespace this one joins.
-pub fn joined_service<'a>(service: &View<'a>) -> Option<&'a str> {
+pub fn network_mode_service<'a>(service: &View<'a>) -> Option<&'a str> {
     let mode = service.get("network_mode").as_str()?;
     mode.strip_prefix(OF_SERVICE)
 }
@@ -69,7 +69,7 @@ pub fn add_companion_to_service(
     view: &View<'_>,
     owner: &mut DesiredService,
 ) -> Result<()> {
-    let joined = joined_service(view).unwrap_or_default();
+    let joined = network_mode_service(view).unwrap_or_default();
     for &key in OF_THE_OWNER {
         let message =
             format!("this container shares the network of {joined}; set {key} there instead");
@@ -117,7 +117,7 @@ fn warn_ignored_keys(project: &Project<'_>, name: &str, view: &View<'_>) {
         .chain(of_skep.map(|key| format!("x-skep.{key}")))
         .collect();
     if !keys.is_empty() {
-        let of = joined_service(view).unwrap_or_default();
+        let of = network_mode_service(view).unwrap_or_default();
         project.warnings.borrow_mut().push(format!(
             "{} is ignored ({name}): this container runs in the tasks of service {of}, whose \
              settings apply",

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::OF_THE_ENGINE;
-use super::companion::joined_service;
+use super::companion::network_mode_service;
 use crate::schema::{self, Shape};
 use crate::tree::{Node, Value, join_path};
 use crate::view::View;
@@ -58,7 +58,8 @@ pub fn ignored_key_warnings(root: &View<'_>) -> Vec<String> {
     }
     let elsewhere = services.entries().filter(|(_, service)| {
         let mode = service.get("network_mode").as_str();
-        mode.is_some_and(|mode| !OF_THE_ENGINE.contains(&mode)) && joined_service(service).is_none()
+        mode.is_some_and(|mode| !OF_THE_ENGINE.contains(&mode))
+            && network_mode_service(service).is_none()
     });
     let elsewhere: Vec<&str> = elsewhere.map(|(name, _)| name).collect();
     if !elsewhere.is_empty() {

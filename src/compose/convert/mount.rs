@@ -104,7 +104,7 @@ fn resolve_named_volume(project: &Project<'_>, mount: &mut Mount, view: &View<'_
     let volume = project.volumes.get(&key);
     mount.source = project.full_name(&key, &volume);
     let kind = volume.get("x-skep").get("kind");
-    mount.set_volume_kind(kind.parse_or_default(parse::volume_kind)?);
+    mount.set_volume_kind(kind.parse_or_default(parse::parse_volume_kind)?);
     if is_external(&volume) {
         return Ok(());
     }

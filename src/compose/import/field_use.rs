@@ -52,7 +52,7 @@ impl FieldUsageNode {
     }
 
     /// Returns the path of the value at which deserializing failed, such as `parts[1].size`.
-    pub fn failure_path(self: Rc<Self>) -> String {
+    pub fn error_path(self: Rc<Self>) -> String {
         let (mut path, mut place) = (String::new(), self);
         loop {
             let last = place.inner.borrow().last().cloned();

@@ -45,18 +45,18 @@ impl Serialize for Text {
 }
 
 /// Whether the value is its type's default, which is not written.
-fn unset<T: Default + PartialEq>(value: &T) -> bool {
+fn is_default_value<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
 /// Writes a count. Numbers of stack files are signed.
-fn count<S: Serializer>(number: &Option<u64>, to: S) -> Result<S::Ok, S::Error> {
+fn serialize_count<S: Serializer>(number: &Option<u64>, to: S) -> Result<S::Ok, S::Error> {
     let number = number.map(|n| i64::try_from(n).unwrap_or(i64::MAX));
     number.serialize(to)
 }
 
 /// Writes each port once.
-fn each_once<S: Serializer>(ports: &[Port], to: S) -> Result<S::Ok, S::Error> {
+fn serialize_unique_ports<S: Serializer>(ports: &[Port], to: S) -> Result<S::Ok, S::Error> {
     let mut known = BTreeSet::new();
     let ports: Vec<&Port> = ports.iter().filter(|port| known.insert(*port)).collect();
     ports.serialize(to)
@@ -67,7 +67,10 @@ fn each_once<S: Serializer>(ports: &[Port], to: S) -> Result<S::Ok, S::Error> {
 pub const VOLUME_KIND: &str = "x-skep.kind";
 
 /// Writes volumes, each with its [`VOLUME_KIND`].
-fn with_kinds<S: Serializer>(volumes: &BTreeMap<String, Volume>, to: S) -> Result<S::Ok, S::Error> {
+fn serialize_volumes_with_kind<S: Serializer>(
+    volumes: &BTreeMap<String, Volume>,
+    to: S,
+) -> Result<S::Ok, S::Error> {
     #[derive(Serialize)]
     #[serde(untagged)]
     enum Entry {
@@ -98,7 +101,7 @@ macro_rules! sections {
         $(#[$meta])*
         #[derive(Debug, Clone, Default, PartialEq, Serialize)]
         pub struct $name {
-            $($(#[$field_meta])* #[serde(skip_serializing_if = "unset")] pub $field: $kind,)*
+            $($(#[$field_meta])* #[serde(skip_serializing_if = "is_default_value")] pub $field: $kind,)*
         }
     )*};
 }
@@ -109,7 +112,7 @@ sections! {
         name: String,
         services: BTreeMap<String, Service>,
         networks: BTreeMap<String, Network>,
-        #[serde(serialize_with = "with_kinds")]
+        #[serde(serialize_with = "serialize_volumes_with_kind")]
         volumes: BTreeMap<String, Volume>,
         configs: BTreeMap<String, Content>,
         secrets: BTreeMap<String, Content>,
@@ -128,7 +131,7 @@ sections! {
         tty: bool,
         stdin_open: bool,
         init: bool,
-        #[serde(serialize_with = "each_once")]
+        #[serde(serialize_with = "serialize_unique_ports")]
         ports: Vec<Port>,
         network_mode: String,
         networks: BTreeMap<String, Attachment>,
@@ -223,7 +226,7 @@ sections! {
     /// Replicas, placement, resources and update policy.
     Deploy {
         mode: String,
-        #[serde(serialize_with = "count")]
+        #[serde(serialize_with = "serialize_count")]
         replicas: Option<u64>,
         endpoint_mode: String,
         labels: BTreeMap<String, Text>,
@@ -235,7 +238,7 @@ sections! {
 
     /// Policy of updates or rollbacks.
     Rollout {
-        #[serde(serialize_with = "count")]
+        #[serde(serialize_with = "serialize_count")]
         parallelism: Option<u64>,
         delay: String,
         monitor: String,
@@ -247,7 +250,7 @@ sections! {
     Restart {
         condition: String,
         delay: String,
-        #[serde(serialize_with = "count")]
+        #[serde(serialize_with = "serialize_count")]
         max_attempts: Option<u64>,
         window: String,
     }
@@ -256,7 +259,7 @@ sections! {
     Placement {
         constraints: Vec<Text>,
         preferences: Vec<Preference>,
-        #[serde(serialize_with = "count")]
+        #[serde(serialize_with = "serialize_count")]
         max_replicas_per_node: Option<u64>,
     }
 
@@ -280,13 +283,13 @@ sections! {
     /// `x-skep`: settings that compose has no key for.
     Skep {
         schedule: Option<Schedule>,
-        #[serde(serialize_with = "count")]
+        #[serde(serialize_with = "serialize_count")]
         max_concurrent: Option<u64>,
-        #[serde(serialize_with = "count")]
+        #[serde(serialize_with = "serialize_count")]
         max_unavailable: Option<u64>,
         drain_period: String,
         progress_deadline: String,
-        #[serde(serialize_with = "count")]
+        #[serde(serialize_with = "serialize_count")]
         canary: Option<u64>,
         auto_promote: bool,
         priority: Option<i64>,
@@ -299,9 +302,9 @@ sections! {
 
     /// Scaling of a service by load.
     Scale {
-        #[serde(serialize_with = "count")]
+        #[serde(serialize_with = "serialize_count")]
         min: Option<u64>,
-        #[serde(serialize_with = "count")]
+        #[serde(serialize_with = "serialize_count")]
         max: Option<u64>,
         cpu: String,
         memory: String,
@@ -314,7 +317,7 @@ sections! {
         timezone: Text,
         concurrency: String,
         missed: String,
-        #[serde(serialize_with = "count")]
+        #[serde(serialize_with = "serialize_count")]
         history_limit: Option<u64>,
         suspended: bool,
     }

@@ -53,7 +53,7 @@ pub fn parse_documents(text: &str) -> Result<Vec<Value>> {
         let error = error.without_snippet();
         let line = error.location().map_or(0, |l| l.line());
         let wrong = Error::invalid(format!("line {line}"), error.to_string());
-        wrong.hint(text::describe_odd_whitespace(text, line).unwrap_or_default())
+        wrong.hint(text::describe_non_ascii_whitespace(text, line).unwrap_or_default())
     })?;
     Ok(found.into_iter().map(strip_nulls).collect())
 }
@@ -107,7 +107,7 @@ impl ObjectReader {
         let value = strip_nulls(value.clone());
         let place: Rc<FieldUsageNode> = Rc::default();
         let object = T::deserialize(TrackedValue::root(&value, &place)).map_err(|error| {
-            Error::invalid(who, format!("{}: {error}", place.clone().failure_path()))
+            Error::invalid(who, format!("{}: {error}", place.clone().error_path()))
         })?;
         let mut ignored = Vec::new();
         place.collect_unknown_keys(&mut Vec::new(), &mut ignored);

@@ -21,7 +21,7 @@ impl Remarks {
     }
 
     /// Tells the user to label nodes, if a constraint or preference has a label as its `key`.
-    pub(super) fn require_node_label(&mut self, who: &str, key: &str) {
+    pub(super) fn add_node_label_hint(&mut self, who: &str, key: &str) {
         if let Some(label) = key.strip_prefix("node.labels.") {
             let text = format!(
                 "asks nodes for the label {label}: skep node update --label-add {label}=VALUE NODE"
@@ -34,22 +34,22 @@ impl Remarks {
     pub fn for_object(&self, who: &str) -> Vec<String> {
         let found = self.found.iter();
         let own = found.filter(|(_, (_, names))| names.contains_key(who));
-        sort_by_number(own.map(|(text, (number, _))| (*number, format!("{who}: {text}"))))
+        sort_by_insertion_order(own.map(|(text, (number, _))| (*number, format!("{who}: {text}"))))
     }
 
     /// Formats the remarks, one per line.
     pub fn lines(self) -> Vec<String> {
         let found = self.found.into_iter();
-        sort_by_number(found.map(|(text, (number, names))| {
+        sort_by_insertion_order(found.map(|(text, (number, names))| {
             let names = names.into_iter().map(|(name, number)| (number, name));
-            let names = sort_by_number(names).join(", ");
+            let names = sort_by_insertion_order(names).join(", ");
             (number, format!("{names}: {text}"))
         }))
     }
 }
 
 /// Returns texts in the order of their numbers.
-fn sort_by_number(numbered: impl Iterator<Item = (usize, String)>) -> Vec<String> {
+fn sort_by_insertion_order(numbered: impl Iterator<Item = (usize, String)>) -> Vec<String> {
     let texts: BTreeMap<usize, String> = numbered.collect();
     texts.into_values().collect()
 }

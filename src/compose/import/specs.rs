@@ -202,7 +202,7 @@ pub fn gpu_request(count: u64) -> GpuRequest {
 
 /// Returns a policy that restarts a failed task at most `most` times. For 0 the condition is `none`,
 /// because zero attempts mean no limit.
-pub fn restart_after_failures(most: u64) -> RestartPolicy {
+pub fn on_failure_restart_policy(most: u64) -> RestartPolicy {
     let condition = match most {
         0 => RestartCondition::None,
         _ => RestartCondition::OnFailure,

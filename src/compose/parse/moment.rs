@@ -4,7 +4,7 @@ use super::{Parsed, duration};
 
 /// Returns Unix nanoseconds for a time such as `2026-01-02T15:04:05Z`, a day, Unix seconds, or
 /// a duration before `now_ns`.
-pub fn point_in_time(text: &str, now_ns: i64) -> Parsed<i64> {
+pub fn parse_timestamp_or_duration(text: &str, now_ns: i64) -> Parsed<i64> {
     if let Ok(ago_ns) = duration(text) {
         return Ok(now_ns.saturating_sub(ago_ns));
     }
@@ -29,9 +29,9 @@ pub fn point_in_time(text: &str, now_ns: i64) -> Parsed<i64> {
 }
 
 /// Parses the time of an `until` filter; returns Unix seconds, as managers expect.
-pub fn until_filter(text: &str) -> Parsed<String> {
+pub fn parse_until_filter(text: &str) -> Parsed<String> {
     let now_ns = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or(i64::MAX);
-    let ns = point_in_time(text, now_ns)?;
+    let ns = parse_timestamp_or_duration(text, now_ns)?;
     Ok(format!("{}.{:09}", ns / 1_000_000_000, ns % 1_000_000_000))
 }
 
@@ -42,19 +42,29 @@ mod tests {
     #[test]
     fn time_is_a_timestamp_or_relative_duration() {
         let now = 1_767_323_045_000_000_000;
-        assert_eq!(point_in_time("10s", now), Ok(now - 10_000_000_000));
+        assert_eq!(
+            parse_timestamp_or_duration("10s", now),
+            Ok(now - 10_000_000_000)
+        );
         for text in [
             "2026-01-02T03:04:05Z",
             "2026-01-02T04:04:05+01:00",
             "1767323045",
             "2026-01-02T03:04:05",
         ] {
-            assert_eq!(point_in_time(text, 0), Ok(now), "{text}");
+            assert_eq!(parse_timestamp_or_duration(text, 0), Ok(now), "{text}");
         }
-        assert_eq!(point_in_time("2026-01-02", 0), Ok(now - 11_045_000_000_000));
-        assert!(point_in_time("yesterday", now).unwrap_err().contains("10m"));
         assert_eq!(
-            until_filter("1767323045"),
+            parse_timestamp_or_duration("2026-01-02", 0),
+            Ok(now - 11_045_000_000_000)
+        );
+        assert!(
+            parse_timestamp_or_duration("yesterday", now)
+                .unwrap_err()
+                .contains("10m")
+        );
+        assert_eq!(
+            parse_until_filter("1767323045"),
             Ok("1767323045.000000000".to_owned())
         );
     }

@@ -66,7 +66,7 @@ fn set_field(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
         ("volume-driver", Some(driver)) => mount.volume_driver = driver.to_owned(),
         ("volume-subpath", Some(path)) => mount.volume_subpath = path.to_owned(),
         ("volume-kind", Some(word)) => {
-            mount.set_volume_kind(volume_kind(word).map_err(|e| format!("{key}: {e}"))?);
+            mount.set_volume_kind(parse_volume_kind(word).map_err(|e| format!("{key}: {e}"))?);
         }
         ("volume-opt", Some(pair)) => mount.volume_options.extend([parse_pair(key, pair)?]),
         ("volume-label", Some(pair)) => mount.volume_labels.extend([parse_pair(key, pair)?]),
@@ -97,7 +97,7 @@ fn set_field(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
 }
 
 /// Parses the declared kind of a volume.
-pub fn volume_kind(word: &str) -> Parsed<VolumeKind> {
+pub fn parse_volume_kind(word: &str) -> Parsed<VolumeKind> {
     VolumeKind::from_word(word)
         .filter(|kind| *kind != VolumeKind::Unspecified)
         .ok_or_else(|| format!("expected single, per-node or shared, got {word:?}"))

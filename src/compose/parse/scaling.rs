@@ -23,7 +23,7 @@ pub fn percent(text: &str) -> Parsed<u32> {
 
 /// Parses a scheduled minimum: a cron expression, a time zone if it is not UTC, and a number, such
 /// as `0 8 * * 1-5 Europe/Berlin=10`.
-pub fn scheduled_peak(text: &str) -> Parsed<ScalePeak> {
+pub fn parse_scheduled_minimum(text: &str) -> Parsed<ScalePeak> {
     let example = "expected CRON=REPLICAS such as \"0 8 * * 1-5=10\"";
     let (when, min) = text.rsplit_once('=').ok_or(example)?;
     let min = min.trim().parse().map_err(|_| example)?;
@@ -44,7 +44,7 @@ pub fn scheduled_peak(text: &str) -> Parsed<ScalePeak> {
 /// Parses a Prometheus query: `url=http://prom:9090,per-task=100,query=sum(rate(hits[1m]))`. The
 /// query is the last field, because it may contain commas. `ca` names a config, `secret` a secret
 /// with a token, or with the password of `user`.
-pub fn prometheus_query(text: &str) -> Parsed<PrometheusMeasure> {
+pub fn parse_prometheus_query(text: &str) -> Parsed<PrometheusMeasure> {
     let example = "expected url=http://HOST:9090,per-task=100,query=PROMQL";
     let (rest, query) = text.split_once("query=").ok_or(example)?;
     let mut measure = PrometheusMeasure {
@@ -93,11 +93,11 @@ fn set_field(rule: &mut Scaling, name: &str, value: &str) -> Parsed<()> {
         "cpu" => rule.cpu_percent = percent(value)?,
         "memory" => rule.memory_percent = percent(value)?,
         "connections" => rule.connections = number()?,
-        "prometheus" => rule.prometheus = Some(prometheus_query(value)?),
+        "prometheus" => rule.prometheus = Some(parse_prometheus_query(value)?),
         "peak" => {
             rule.peaks = value
                 .split(';')
-                .map(scheduled_peak)
+                .map(parse_scheduled_minimum)
                 .collect::<Parsed<_>>()?
         }
         "window" => rule.window_ns = Some(duration(value)?),
@@ -123,24 +123,27 @@ mod tests {
         assert_eq!(percent("70%"), Ok(70));
         assert_eq!(percent(" 120 % "), Ok(120));
         assert!(percent("0%").is_err() && percent("much").is_err());
-        let morning = scheduled_peak("0 8 * * 1-5 Europe/Berlin=10").unwrap();
+        let morning = parse_scheduled_minimum("0 8 * * 1-5 Europe/Berlin=10").unwrap();
         assert_eq!((morning.cron.as_str(), morning.min), ("0 8 * * 1-5", 10));
         assert_eq!(morning.timezone, "Europe/Berlin");
-        let often = scheduled_peak("*/5 * * * MON = 3").unwrap();
+        let often = parse_scheduled_minimum("*/5 * * * MON = 3").unwrap();
         assert_eq!(
             (often.cron.as_str(), often.timezone.as_str()),
             ("*/5 * * * MON", "")
         );
-        assert!(scheduled_peak("0 8 * * *").is_err() && scheduled_peak("0 8 * * *=many").is_err());
+        assert!(
+            parse_scheduled_minimum("0 8 * * *").is_err()
+                && parse_scheduled_minimum("0 8 * * *=many").is_err()
+        );
         let text = "url=http://prom:9090/,per-task=100,query=sum(rate(hits{a=\"b\",c=\"d\"}[1m]))";
-        let measure = prometheus_query(text).unwrap();
+        let measure = parse_prometheus_query(text).unwrap();
         assert_eq!(measure.url, "http://prom:9090");
         assert_eq!(measure.query, "sum(rate(hits{a=\"b\",c=\"d\"}[1m]))");
         let text = "url=https://prom,ca=root,user=skep,secret=prom,per-task=1,query=up";
-        let measure = prometheus_query(text).unwrap();
+        let measure = parse_prometheus_query(text).unwrap();
         let names = [measure.ca, measure.user, measure.secret];
         assert_eq!(names, ["root", "skep", "prom"]);
-        assert!(prometheus_query("http://prom:9090").is_err());
+        assert!(parse_prometheus_query("http://prom:9090").is_err());
     }
 
     #[test]

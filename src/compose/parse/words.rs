@@ -7,7 +7,7 @@ use super::Parsed;
 
 /// Splits at whitespace. Single and double quotes, backslashes and line continuations work as
 /// in a shell; nothing is expanded.
-pub fn shell_words(text: &str) -> Parsed<Vec<String>> {
+pub fn split_shell_words(text: &str) -> Parsed<Vec<String>> {
     let text = text.replace("\r\n", "\n");
     let mut words = Vec::new();
     let mut word: Option<String> = None;
@@ -50,7 +50,7 @@ pub fn shell_words(text: &str) -> Parsed<Vec<String>> {
 }
 
 /// Parses `spread`, `binpack`, or `default` for no preference.
-pub fn placement_strategy(text: &str) -> Parsed<PlacementStrategy> {
+pub fn parse_placement_strategy(text: &str) -> Parsed<PlacementStrategy> {
     word(text)
 }
 
@@ -80,10 +80,10 @@ mod tests {
             ("\"a \\\nb\"", &["a b"]),
         ];
         for (text, split) in cases {
-            assert_eq!(shell_words(text).unwrap(), split, "{text}");
+            assert_eq!(split_shell_words(text).unwrap(), split, "{text}");
         }
         for text in ["'a", "\"a", "a\\"] {
-            assert!(shell_words(text).is_err(), "{text}");
+            assert!(split_shell_words(text).is_err(), "{text}");
         }
     }
 }

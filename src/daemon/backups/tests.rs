@@ -160,7 +160,7 @@ async fn partially_read_volume_leaves_no_file() {
                 out.send(None).await.unwrap();
             }
         });
-        let parts = volumes::backup_part_stream(begin, pieces);
+        let parts = volumes::backup_chunk_stream(begin, pieces);
         let written = scheduled
             .write_backup(schedule.clone(), name(1), Vec::new(), parts, None)
             .await;
@@ -170,7 +170,7 @@ async fn partially_read_volume_leaves_no_file() {
     // Nothing is read for a directory that is missing.
     let missing = due(&key, &folder.path().join("missing"), "", 1).schedule;
     let (begin, begun) = oneshot::channel();
-    let parts = volumes::backup_part_stream(begin, mpsc::channel(1).1);
+    let parts = volumes::backup_chunk_stream(begin, mpsc::channel(1).1);
     scheduled
         .write_backup(missing, name(2), Vec::new(), parts, None)
         .await

@@ -47,10 +47,10 @@ impl VolumeBackupWriter {
 
 impl VolumeDestination for VolumeBackupWriter {
     fn write(&self, copy: VolumeCopy) -> BoxFuture<'_, Result<Written>> {
-        self.write_after(copy, Vec::new())
+        self.write_with_aliases(copy, Vec::new())
     }
 
-    fn write_after(
+    fn write_with_aliases(
         &self,
         copy: VolumeCopy,
         aliases: Vec<String>,
@@ -67,7 +67,7 @@ impl VolumeDestination for VolumeBackupWriter {
                 schedule,
                 name,
                 aliases,
-                backup_part_stream(begin, pieces),
+                backup_chunk_stream(begin, pieces),
                 None,
             );
             let (written, read) = tokio::select! {
@@ -96,7 +96,7 @@ fn stalled_error() -> Error {
 
 /// Returns the content as a stream, whose first chunk begins the copy: tasks do not stop for a
 /// destination that is missing. Fails unless the chunks end with a `None`.
-pub(super) fn backup_part_stream(
+pub(super) fn backup_chunk_stream(
     begin: oneshot::Sender<()>,
     pieces: mpsc::Receiver<Option<Bytes>>,
 ) -> BoxStream<'static, Result<BackupPart>> {

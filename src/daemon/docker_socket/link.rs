@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use serde::{Deserialize, Serialize};
-use skep_proto::engine_socket::real_engine_socket;
+use skep_proto::engine_socket::resolve_engine_socket;
 use skep_proto::{Error, Result};
 use skep_worker::docker::socket::{
     DEFAULT_PATHS, DISPLACED_NAME, LINKED_NAME, is_same_file, socket_metadata,
@@ -32,7 +32,7 @@ pub(crate) struct SocketLink {
 }
 
 /// Returns the file in which a daemon tells the command line its paths.
-fn published_paths_file(local: &Path) -> PathBuf {
+fn socket_paths_file(local: &Path) -> PathBuf {
     task_socket_path(local).with_file_name("link.json")
 }
 
@@ -63,21 +63,21 @@ impl SocketLink {
     }
 
     /// Writes the paths beside the local socket, for [`Self::load`].
-    pub(super) fn publish_paths(&self, local: &Path) -> Result<()> {
-        let file = published_paths_file(local);
+    pub(super) fn save_paths(&self, local: &Path) -> Result<()> {
+        let file = socket_paths_file(local);
         let text = serde_json::to_vec(self).map_err(io::Error::other);
         let written = text.and_then(|text| fs::write(&file, text));
         written.map_err(|error| io_error(&file, &error))
     }
 
     /// Removes the paths that an earlier daemon has published.
-    pub(super) fn remove_published_paths(local: &Path) {
-        let _ = fs::remove_file(published_paths_file(local));
+    pub(super) fn remove_saved_paths(local: &Path) {
+        let _ = fs::remove_file(socket_paths_file(local));
     }
 
     /// Reads the paths of the daemon with this local socket.
     pub fn load(local: &Path) -> Result<Self> {
-        let file = published_paths_file(local);
+        let file = socket_paths_file(local);
         let read = fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?));
         read.map_err(|error: io::Error| match error.kind() {
             ErrorKind::NotFound => Error::precondition(format!(
@@ -101,7 +101,7 @@ impl SocketLink {
 
     /// Returns the path on which the engine itself answers.
     pub fn engine_socket(&self) -> PathBuf {
-        real_engine_socket(&self.engine)
+        resolve_engine_socket(&self.engine)
     }
 
     /// Returns whether the link is in place.
@@ -141,7 +141,7 @@ impl SocketLink {
                     .hint("start it: systemctl start docker"),
             );
         };
-        match socket_metadata(&real_engine_socket(&self.path)) {
+        match socket_metadata(&resolve_engine_socket(&self.path)) {
             Some(found) if !is_same_file(&found, &engine) => Err(Error::precondition(format!(
                 "{path} is not this node's Docker Engine socket ({configured})"
             ))

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_proto::engine_socket::real_engine_socket;
+use skep_proto::engine_socket::resolve_engine_socket;
 use skep_proto::{Error, Result};
 use skep_worker::docker::socket::socket_metadata;
 use tokio::net::UnixStream;
@@ -69,7 +69,7 @@ pub(super) async fn start(
         let restored = stand_ins.link.restore_engine_socket();
         stand_ins.log_link_error(restored);
     }
-    SocketLink::remove_published_paths(&settings.socket);
+    SocketLink::remove_saved_paths(&settings.socket);
     let _ = fs::remove_file(task_socket_path(&settings.socket));
     if settings.docker_socket.is_some()
         && let Err(error) = stand_ins
@@ -115,7 +115,7 @@ impl ProxySockets {
         }
         self.serve(&path, shutdown).await?;
         self.for_tasks = Some(path);
-        let published = self.link.publish_paths(local);
+        let published = self.link.save_paths(local);
         self.log_link_error(published);
         Ok(())
     }
@@ -130,7 +130,7 @@ impl ProxySockets {
     /// Gives a socket the group and mode of the engine's. Those of an engine that runs as another user
     /// are not copied, because its users do not control the host.
     fn copy_engine_permissions(&self, path: &Path) {
-        let engine = socket_metadata(&real_engine_socket(&self.engine));
+        let engine = socket_metadata(&resolve_engine_socket(&self.engine));
         if let Some(engine) = engine.filter(|e| e.uid() == nix::unistd::geteuid().as_raw())
             && let Err(error) = chown(path, None, Some(engine.gid()))
                 .and_then(|()| fs::set_permissions(path, engine.permissions()))
@@ -150,7 +150,7 @@ impl ProxySockets {
     }
 
     async fn reconcile(&mut self) {
-        let engine = socket_metadata(&real_engine_socket(&self.engine));
+        let engine = socket_metadata(&resolve_engine_socket(&self.engine));
         let seen = engine.map(|file| (file.ino(), file.mtime_nsec(), file.mode(), file.gid()));
         if seen != self.seen {
             self.seen = seen;

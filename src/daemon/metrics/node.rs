@@ -103,7 +103,7 @@ pub fn write_manager_metrics(page: &mut MetricsPage, manager: &Manager, store_by
 }
 
 fn write_manager_health(page: &mut MetricsPage, manager: &Manager) {
-    let (world, problems) = (manager.world(), manager.problems());
+    let (world, problems) = (manager.world(), manager.unhealthy_managers());
     let mut family = page.family(
         "skep_raft_manager_healthy",
         MetricKind::Gauge,

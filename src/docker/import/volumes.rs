@@ -141,7 +141,7 @@ fn last_volume_uses<'a>(
     tasks.sort_by_key(|task| task_recency_key(task));
     let mounts = spec.containers().flat_map(|container| &container.mounts);
     let mut uses = BTreeMap::new();
-    for mount in mounts.filter(|mount| is_single_copy_volume(spec, mount)) {
+    for mount in mounts.filter(|mount| is_node_local_volume(spec, mount)) {
         for task in tasks.iter().filter(|task| has_mount(task, &mount.source)) {
             if let Ok(name) =
                 template::expand_name(&mount.source, &template_context(spec, old, task))
@@ -160,7 +160,7 @@ fn last_volume_uses<'a>(
 }
 
 /// Whether the mount is of a named volume whose data is on one host.
-fn is_single_copy_volume(spec: &ServiceSpec, mount: &Mount) -> bool {
+fn is_node_local_volume(spec: &ServiceSpec, mount: &Mount) -> bool {
     let has = |words: &[&str]| has_placeholder(mount, words);
     let is_alone = spec.replicas() <= 1 && spec.max_concurrent() <= 1;
     mount.r#type() == MountType::Volume

@@ -57,7 +57,7 @@ pub use mount::mount_type_name;
 pub use network::NetworkIndex;
 pub use node::Node;
 pub use privileges::{app_armor_mode_name, seccomp_mode_name};
-pub(crate) use round_trip::RoundTripDetails;
+pub(crate) use round_trip::RoundTripHints;
 pub use service::Service;
 pub(crate) use service::ServiceStatus;
 pub use spec::ServiceSpec;

@@ -44,7 +44,7 @@ pub struct Network {
     #[serde(skip_serializing_if = "super::is_default")]
     peers: Vec<Peer>,
     #[serde(skip_serializing_if = "super::is_default")]
-    services: BTreeMap<String, Member>,
+    services: BTreeMap<String, NetworkService>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -87,18 +87,18 @@ struct Peer {
 /// Service on the network.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Member {
+struct NetworkService {
     #[serde(rename = "VIP")]
     vip: String,
     ports: Vec<String>,
     #[serde(rename = "LocalLBIndex")]
     index: u32,
-    tasks: Vec<MemberTask>,
+    tasks: Vec<NetworkTask>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct MemberTask {
+struct NetworkTask {
     name: String,
     #[serde(rename = "EndpointID")]
     id: String,
@@ -169,7 +169,7 @@ impl Network {
     }
 
     /// Adds the services, tasks and nodes on the network.
-    pub fn with_members(
+    pub fn with_services_and_peers(
         mut self,
         services: &[v1::Service],
         tasks: &[v1::Task],
@@ -186,7 +186,7 @@ impl Network {
             status.map(|status| status.addr.clone()).unwrap_or_default()
         };
         let mut hosts = BTreeMap::new();
-        let mut members: BTreeMap<String, Member> = BTreeMap::new();
+        let mut members: BTreeMap<String, NetworkService> = BTreeMap::new();
         for service in services {
             if let Some(vip) = on(&service.virtual_addresses) {
                 let member = members.entry(service.name().to_owned()).or_default();
@@ -202,7 +202,7 @@ impl Network {
                 hosts.insert(task.node_id.clone(), host.clone());
             }
             let member = members.entry(task.service_name.clone()).or_default();
-            member.tasks.push(MemberTask {
+            member.tasks.push(NetworkTask {
                 name: task.name(),
                 id: task.id().to_owned(),
                 ip,

@@ -17,7 +17,7 @@ use super::{View, is_default};
 #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct RoundTripDetails {
+pub(crate) struct RoundTripHints {
     /// There was no `EndpointSpec`. Docker's own client always writes one, and so all services have
     /// one that were not created this way.
     no_endpoint: bool,
@@ -33,7 +33,7 @@ pub(crate) struct RoundTripDetails {
     empty_options: Vec<(String, OptionsKind)>,
 }
 
-impl RoundTripDetails {
+impl RoundTripHints {
     /// Records the details of a client's spec.
     pub fn new(spec: &ServiceSpec) -> Self {
         let task = &spec.task_template;
@@ -109,8 +109,8 @@ fn regroup_generic_resources(entries: &[Generic]) -> Vec<Generic> {
 }
 
 /// Converts a spec for Docker's API, as its author wrote it.
-pub(super) fn service_as_written(written: &v1::ServiceSpec) -> ServiceSpec {
-    let form = RoundTripDetails::from_spec(written);
+pub(super) fn restore_client_service_spec(written: &v1::ServiceSpec) -> ServiceSpec {
+    let form = RoundTripHints::from_spec(written);
     let mut shown = ServiceSpec::new(written, View::Api);
     shown.labels.remove(FORM_LABEL);
     if shown.endpoint_spec.is_none() && !form.no_endpoint {
@@ -121,9 +121,12 @@ pub(super) fn service_as_written(written: &v1::ServiceSpec) -> ServiceSpec {
 }
 
 /// Converts the task template of a spec for Docker's API, as its author wrote it.
-pub(super) fn task_as_written(written: &v1::ServiceSpec, template: &v1::TaskSpec) -> TaskSpec {
+pub(super) fn restore_client_task_spec(
+    written: &v1::ServiceSpec,
+    template: &v1::TaskSpec,
+) -> TaskSpec {
     let mut shown = TaskSpec::new(template, View::Api);
-    RoundTripDetails::from_spec(written).apply_to_task(&mut shown);
+    RoundTripHints::from_spec(written).apply_to_task(&mut shown);
     shown
 }
 
@@ -135,14 +138,14 @@ mod tests {
 
     fn stored(sent: &Value) -> v1::ServiceSpec {
         let wanted: ServiceSpec = serde_json::from_value(sent.clone()).unwrap();
-        let form = RoundTripDetails::new(&wanted);
+        let form = RoundTripHints::new(&wanted);
         let mut spec = wanted.merge_onto(v1::ServiceSpec::default()).unwrap();
         form.store_in_spec(&mut spec);
         spec
     }
 
     fn shown(spec: &v1::ServiceSpec) -> Value {
-        serde_json::to_value(service_as_written(spec)).unwrap()
+        serde_json::to_value(restore_client_service_spec(spec)).unwrap()
     }
 
     fn unusual() -> Value {

@@ -89,9 +89,9 @@ impl Service {
         let written = written.unwrap_or(&empty);
         let previous = service.previous_wording.as_deref();
         let previous = previous.or(service.previous_spec.as_ref());
-        let spec = round_trip::service_as_written(written);
+        let spec = round_trip::restore_client_service_spec(written);
         let endpoint = Endpoint::for_api(service, written, spec.endpoint_spec.as_ref(), networks);
-        let specs = (spec, previous.map(round_trip::service_as_written));
+        let specs = (spec, previous.map(round_trip::restore_client_service_spec));
         Self::from_parts(service, specs, endpoint, View::Api)
     }
 

@@ -118,10 +118,10 @@ impl Task {
         networks: &NetworkIndex,
     ) -> Self {
         let mut shown = Self::for_view(task, service, View::Api);
-        let written = service.and_then(|service| spec_as_written(service, task.template_version));
+        let written = service.and_then(|service| original_spec(service, task.template_version));
         let template = written.and_then(|spec| spec.task.as_ref());
         if let Some(spec) = written {
-            shown.spec = template.map(|task| round_trip::task_as_written(spec, task));
+            shown.spec = template.map(|task| round_trip::restore_client_task_spec(spec, task));
         }
         shown.networks_attachments =
             networks.attachments(&sort_addresses(&task.addresses, template));
@@ -176,7 +176,7 @@ impl Task {
 
 /// Returns the spec that a template comes from, as it was written; `None` if it is neither the
 /// service's present nor its previous one.
-fn spec_as_written(service: &v1::Service, template_version: u64) -> Option<&v1::ServiceSpec> {
+fn original_spec(service: &v1::Service, template_version: u64) -> Option<&v1::ServiceSpec> {
     let template = &service.template(template_version)?.task;
     let specs = [
         (&service.spec, &service.wording),

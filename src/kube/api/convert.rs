@@ -17,7 +17,7 @@ use skep_proto::{Error, Result};
 use super::names;
 use super::stored::collect_strings;
 use super::view::selects_pod_template;
-use super::workload::{Workload, pod_template_of};
+use super::workload::{Workload, get_pod_template};
 use crate::json::{display_name, value_at};
 use crate::selector::Labels;
 use crate::{import, text};
@@ -36,19 +36,19 @@ pub(super) struct ConvertedWorkload {
 }
 
 /// A workload that is compared with the objects around it, of which there may be thousands.
-pub(super) struct WorkloadMatcher<'a> {
+pub(super) struct RelatedObjectMatcher<'a> {
     workload: &'a Value,
     template: &'a Value,
     /// All texts of the template.
     words: OnceCell<BTreeSet<&'a str>>,
 }
 
-impl<'a> WorkloadMatcher<'a> {
+impl<'a> RelatedObjectMatcher<'a> {
     /// Prepares the comparison.
     pub fn new(workload: &'a Value) -> Self {
         Self {
             workload,
-            template: pod_template_of(workload),
+            template: get_pod_template(workload),
             words: OnceCell::new(),
         }
     }
@@ -126,7 +126,7 @@ pub(super) fn convert_workload(
     workload: &Value,
     around: &[Value],
 ) -> Result<ConvertedWorkload> {
-    let own = WorkloadMatcher::new(workload);
+    let own = RelatedObjectMatcher::new(workload);
     let around = around.iter().filter(|object| own.is_affected_by(object));
     let objects = std::iter::once(workload)
         .chain(around)
@@ -262,7 +262,7 @@ fn extend_update_monitor(spec: &mut ServiceSpec) {
 
 /// Marks a container whose input ends with its first client (`kubectl run -i`).
 fn mark_stdin_once(spec: &mut ServiceSpec, workload: &Value) {
-    let template = pod_template_of(workload);
+    let template = get_pod_template(workload);
     let is_once = template.pointer("/spec/containers/0/stdinOnce") == Some(&Value::Bool(true));
     let task = spec.task.as_mut();
     if let (true, Some(container)) = (is_once, task.and_then(|task| task.container.as_mut())) {
@@ -273,13 +273,13 @@ fn mark_stdin_once(spec: &mut ServiceSpec, workload: &Value) {
 
 impl ConvertedWorkload {
     /// Returns the remarks on one object, each on a line.
-    pub fn remarks_for_object(&self, object: &Value) -> Vec<String> {
+    pub fn warnings_for_object(&self, object: &Value) -> Vec<String> {
         self.remarks.for_object(&display_name(object))
     }
 }
 
 /// Returns a workload's object without what its users did not write.
-pub(super) fn user_authored_object(workload: &Workload<'_>) -> Value {
+pub(super) fn manifest_for_workload(workload: &Workload<'_>) -> Value {
     let mut object = workload.record.object.clone();
     if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
         metadata.insert("namespace".to_owned(), workload.space.into());
@@ -319,7 +319,7 @@ mod tests {
         assert_eq!(made.spec.container().unwrap().image, "web:1");
         assert!(!made.spec.labels.contains_key(STACK_LABEL));
         assert!(
-            made.remarks_for_object(&deployment()).is_empty(),
+            made.warnings_for_object(&deployment()).is_empty(),
             "{:?}",
             made.remarks
         );
@@ -394,7 +394,7 @@ mod tests {
         let mut labels = made.spec.containers().map(|container| &container.labels);
         assert!(labels.all(|labels| !labels.contains_key(STACK_LABEL)));
         assert!(
-            made.remarks_for_object(&two).is_empty(),
+            made.warnings_for_object(&two).is_empty(),
             "{:?}",
             made.remarks
         );
@@ -451,7 +451,7 @@ mod tests {
         let workloads = objects.iter().filter(|o| o["spec"]["template"].is_object());
         assert_eq!(workloads.clone().count(), 2);
         for workload in workloads {
-            let own = WorkloadMatcher::new(workload);
+            let own = RelatedObjectMatcher::new(workload);
             let parts = objects
                 .iter()
                 .filter(|o| *o == workload || own.is_affected_by(o));
@@ -502,7 +502,7 @@ mod tests {
         };
         assert_eq!(service.id(), "");
         let workload = Workload::from_service(&service);
-        let again = convert_workload("default", &user_authored_object(&workload), &[]).unwrap();
+        let again = convert_workload("default", &manifest_for_workload(&workload), &[]).unwrap();
         assert_eq!(again.spec.name, spec.name);
         assert_eq!(again.spec.replicas(), 3);
         assert_eq!(again.spec.container().unwrap().image, "web:1");

@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 
 use super::path::ResourcePath;
 use super::request::ApiRequest;
-use super::response::{ApiResult, to_general_failure};
+use super::response::{ApiResult, to_api_error};
 use super::router::Router;
 use super::spdy::{Session, disconnect_error};
 use super::upgrade::{self, Protocol, StreamTransport};
@@ -75,7 +75,7 @@ pub(super) async fn handle_exec_or_attach(
     let client = router.client().clone();
     // Clients show a refusal only before the connection is switched.
     let allowed = client.check_reach(&id, what.clone()).await;
-    allowed.map_err(|e| to_general_failure(&e))?;
+    allowed.map_err(|e| to_api_error(&e))?;
     let count = legacy::expected_stream_count(call);
     tokio::spawn(async move {
         let talk = async {

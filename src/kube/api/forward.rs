@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use super::path::ResourcePath;
 use super::request::ApiRequest;
-use super::response::{ApiResult, to_general_failure};
+use super::response::{ApiResult, to_api_error};
 use super::router::Router;
 use super::spdy::{Session, Stream};
 use super::upgrade::{self, Protocol, StreamTransport};
@@ -48,7 +48,7 @@ pub(super) async fn handle_port_forward(
     let (client, task) = (router.client().clone(), task.id().to_owned());
     // Each connection is checked, too, but clients expect a refusal here.
     let allowed = client.check_reach(&task, What::Port(ReachPort::default()));
-    allowed.await.map_err(|e| to_general_failure(&e))?;
+    allowed.await.map_err(|e| to_api_error(&e))?;
     tokio::spawn(async move {
         let served = match upgrade.await {
             Ok(stream) => {

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use skep_proto::v1::update_status::State as Update;
 use skep_proto::v1::{Service, TaskSpec, UpdateStatus};
 
-use super::stored::Record;
-use super::workload::{REVISION, Workload, pod_template_of};
+use super::stored::ObjectRecord;
+use super::workload::{REVISION, Workload, get_pod_template};
 use crate::json::{items_at, value_at};
 use crate::patch;
 
@@ -93,7 +93,7 @@ impl History {
     }
 
     /// Adds the stored form to that of the record.
-    pub fn write_to(&self, record: &mut Value) {
+    pub fn write_to_record(&self, record: &mut Value) {
         if self.number == 0 {
             return;
         }
@@ -162,7 +162,7 @@ fn revision_snapshot(object: &Value) -> Value {
     if let Value::Object(annotations) = &mut annotations {
         annotations.retain(|name, _| ![APPLIED, REVISION].contains(&name.as_str()));
     }
-    json!({"template": pod_template_of(object), "annotations": annotations})
+    json!({"template": get_pod_template(object), "annotations": annotations})
 }
 
 /// Returns a value without empty fields.
@@ -184,7 +184,7 @@ pub(super) fn current_revision(now: &Workload<'_>) -> u64 {
     let own = &now.record.history;
     let before = service_before_update(now.service).map_or(0, |before| {
         let before = Workload::from_service(&before).record;
-        let template = |object| strip_empty_fields(pod_template_of(object));
+        let template = |object| strip_empty_fields(get_pod_template(object));
         if template(&before.object) == template(&now.record.object) {
             before.history.previous_revision()
         } else {
@@ -310,7 +310,7 @@ fn failed_revision(
 /// Returns the earlier revisions in a service's record, the newest first.
 fn earlier_revisions(service: &Service) -> Vec<Revision> {
     // As it was written, because the patches begin there.
-    let Some(record) = Record::from_service(service) else {
+    let Some(record) = ObjectRecord::from_service(service) else {
         return Vec::new();
     };
     let mut state = revision_snapshot(&record.object);
@@ -340,10 +340,10 @@ mod tests {
 
     /// Returns the service after a client wrote `object` over the one of `now`.
     fn written(now: Option<&Service>, object: &Value) -> Service {
-        let record = Record {
+        let record = ObjectRecord {
             object: object.clone(),
             history: now.map_or_else(History::default, |now| History::for_update(now, object)),
-            ..Record::default()
+            ..ObjectRecord::default()
         };
         let container = ContainerSpec {
             image: text(object).to_owned(),

@@ -15,7 +15,7 @@ use skep_proto::Result;
 
 use super::path::ResourcePath;
 use super::request::ApiRequest;
-use super::response::{self, ApiResult, to_general_failure, to_object_failure};
+use super::response::{self, ApiResult, to_api_error, to_object_api_error};
 use super::router::Router;
 use super::state::State;
 use super::view::{self, DetailLevel, ObjectFilter};
@@ -83,13 +83,13 @@ pub(super) async fn handle_list(
 ) -> ApiResult {
     let selected = ListQuery::from_request(call, place)?;
     let mut page = Page::from_request(call, place.kind)?;
-    let (recent, limits) = (router.recent_lists(), router.limits());
+    let (recent, limits) = (router.list_cache(), router.limits());
     if let Some((version, ..)) = page.after
         && let Some(first) = recent.cached_state(&selected.key, version)
     {
         // Refuses a client whose context was revoked since.
         let allowed = router.client().mark().await;
-        allowed.map_err(|e| to_general_failure(&e))?;
+        allowed.map_err(|e| to_api_error(&e))?;
         let made = async { selected.encode_page(call, &first.1, &page) };
         let body = limits.run_list_request(made).await?;
         return response::list_response(call, body, router.new_reservation(&limits.unsent));
@@ -98,11 +98,11 @@ pub(super) async fn handle_list(
     let about = place.target();
     // Before the turn, because it fails without a quorum.
     let version = router.client().mark().await;
-    let version = version.map_err(|e| to_object_failure(e, &about))?.version;
+    let version = version.map_err(|e| to_object_api_error(e, &about))?.version;
     let made = async {
         let state = selected.read_state(version, router.client()).await;
-        let state = state.map_err(|e| to_object_failure(e, &about))?;
-        if page.limit.is_some() && size_if_cacheable(&state).is_none() {
+        let state = state.map_err(|e| to_object_api_error(e, &about))?;
+        if page.limit.is_some() && cacheable_size(&state).is_none() {
             // Everything would be read again for each page.
             page.limit = None;
         }
@@ -124,7 +124,7 @@ impl ListQuery {
             )));
         }
         Ok(Self {
-            key: call.selection_key(),
+            key: call.query_cache_key(),
             kind: place.kind,
             space: place.space.clone(),
             labels,
@@ -253,13 +253,13 @@ pub(super) struct ObjectFingerprint {
 
 impl ObjectFingerprint {
     /// Returns an object with nothing but its identity.
-    pub fn stub_object(&self) -> Value {
+    pub fn to_stub_object(&self) -> Value {
         serde_json::from_str(&self.identity).unwrap_or_default()
     }
 }
 
 /// Returns about how much memory a list takes as a client knows it, bytes.
-pub(super) fn snapshot_bytes(known: &ListSnapshot) -> usize {
+pub(super) fn estimate_snapshot_size(known: &ListSnapshot) -> usize {
     let texts = |((space, name), seen): (&(String, String), &ObjectFingerprint)| {
         space.len() + name.len() + seen.identity.len()
     };
@@ -327,21 +327,21 @@ struct CacheEntry {
 
 /// Returns the size of a state that is held for the next pages and watches of its list, bytes; `None` if it
 /// is not: it is too large, or has kept objects, which may be.
-fn size_if_cacheable(state: &State) -> Option<usize> {
+fn cacheable_size(state: &State) -> Option<usize> {
     let bytes = state.kept.is_empty().then(|| state.estimated_bytes())?;
     (bytes <= LIST_BYTES_MAX).then_some(bytes)
 }
 
 /// Recent lists of a client by what they select and their version.
 #[derive(Default)]
-pub(super) struct RecentLists {
+pub(super) struct ListCache {
     /// Lists of all clients, because the limits hold for them together.
     lists: Arc<Mutex<VecDeque<CacheEntry>>>,
     /// Identifies the client: others may have rights to see less.
     client: String,
 }
 
-impl RecentLists {
+impl ListCache {
     /// Returns the lists of another client.
     pub fn for_client(&self, client: String) -> Self {
         Self {
@@ -358,7 +358,7 @@ impl RecentLists {
     /// Remembers a list that a watch may continue.
     pub fn cache_list(&self, selected: ListQuery, state: State) {
         let (key, version) = (selected.key.clone(), state.version);
-        if let Some(size) = size_if_cacheable(&state) {
+        if let Some(size) = cacheable_size(&state) {
             let held = CachedList::State(Arc::new((selected, state)));
             return self.insert(&key, version, size, held);
         }
@@ -367,7 +367,7 @@ impl RecentLists {
 
     /// Remembers what the client of a watch knows.
     pub fn cache_snapshot(&self, key: &str, version: u64, known: Arc<ListSnapshot>) {
-        let size = snapshot_bytes(&known);
+        let size = estimate_snapshot_size(&known);
         if size <= LIST_BYTES_MAX {
             self.insert(key, version, size, CachedList::Known(known));
         }
@@ -518,7 +518,7 @@ mod tests {
 
     #[test]
     fn recent_lists_are_cached_by_version_and_oldest_evicted() {
-        let recent = RecentLists::default();
+        let recent = ListCache::default();
         for version in 0..u64::try_from(LISTS_MAX).unwrap() + 1 {
             recent.cache_list(pods(""), state(version, 2));
         }

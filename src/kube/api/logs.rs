@@ -9,7 +9,7 @@ use skep_proto::v1::{LogsRequest, LogsResponse, Task};
 
 use super::path::ResourcePath;
 use super::request::ApiRequest;
-use super::response::{self, ApiResult, to_object_failure};
+use super::response::{self, ApiResult, to_object_api_error};
 use super::router::Router;
 use super::view;
 use crate::failure::Failure;
@@ -51,7 +51,7 @@ pub(super) async fn handle_pod_log(
         ..LogsRequest::default()
     };
     let lines = router.client().logs(request).await;
-    let lines = lines.map_err(|e| to_object_failure(e, &about))?;
+    let lines = lines.map_err(|e| to_object_api_error(e, &about))?;
     let printer = LogFormatter {
         has_times: call.bool_param("timestamps"),
         left: call.integer_param("limitBytes")?,

@@ -54,7 +54,10 @@ fn format_amount(quota: Quota, amount: i64) -> String {
     if is_cpu(quota) && amount % 1_000_000_000 != 0 {
         return format!("{}m", amount / 1_000_000);
     }
-    quota.format(amount).trim_end_matches('B').to_owned()
+    quota
+        .format_quantity(amount)
+        .trim_end_matches('B')
+        .to_owned()
 }
 
 /// Returns the grant after an object went from `old` to `new`, beside `others`: the lowest limit

@@ -206,7 +206,7 @@ impl ApiRequest {
     }
 
     /// Identifies what a list or watch selects.
-    pub fn selection_key(&self) -> String {
+    pub fn query_cache_key(&self) -> String {
         let (labels, fields) = (
             self.query_param("labelSelector"),
             self.query_param("fieldSelector"),

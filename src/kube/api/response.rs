@@ -174,10 +174,10 @@ pub(super) fn add_warnings(mut answer: HttpResponse, warnings: &[String]) -> Htt
 }
 
 /// Converts a manager's error on an object.
-pub(super) fn to_object_failure(error: Error, about: &Target) -> Failure {
+pub(super) fn to_object_api_error(error: Error, about: &Target) -> Failure {
     let name = about.name.as_str();
     let is_workload = error.object.starts_with("service ");
-    let translated = skep_client::terms::Terms::Kube.translate_error(&error);
+    let translated = skep_client::terms::Terminology::Kube.translate_error(&error);
     let error = translated.filter(|_| is_workload).unwrap_or(error);
     let why = match error.hint.as_str() {
         "" => error.message.clone(),
@@ -192,12 +192,12 @@ pub(super) fn to_object_failure(error: Error, about: &Target) -> Failure {
             let place = or_if_empty(&error.field, &error.object);
             Failure::invalid(about.kind, name, place, &why)
         }
-        _ => to_general_failure(&error),
+        _ => to_api_error(&error),
     }
 }
 
 /// Converts a manager's error that is not about one object.
-pub(super) fn to_general_failure(error: &Error) -> Failure {
+pub(super) fn to_api_error(error: &Error) -> Failure {
     let said = match error.hint.as_str() {
         "" => error.to_string(),
         hint => format!("{error} ({hint})"),

@@ -14,7 +14,7 @@ use skep_proto::v1::{
 
 use super::names;
 use super::request::ApiRequest;
-use super::response::{ApiResult, json_response, to_general_failure};
+use super::response::{ApiResult, json_response, to_api_error};
 use crate::json::object_without_nulls;
 use crate::kinds::{KINDS, Kind};
 use crate::{patch, text};
@@ -40,7 +40,7 @@ pub(super) async fn handle_access_review(client: &Client, call: &ApiRequest) -> 
     let deed = asked.map_or(SwarmAction::Read, action_for_attributes);
     let refused = denial_reason(client, deed)
         .await
-        .map_err(|e| to_general_failure(&e))?;
+        .map_err(|e| to_api_error(&e))?;
     let status = object_without_nulls([
         ("allowed", json!(refused.is_none())),
         ("reason", json!(refused)),
@@ -86,17 +86,19 @@ fn action_for_attributes(asked: &Value) -> SwarmAction {
         "Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" | "Pod"
             if get("subresource") != "eviction" =>
         {
-            SwarmAction::Write(workload_write_verb(space, name))
+            SwarmAction::Write(workload_write_request(space, name))
         }
-        "Secret" if is_read => SwarmAction::ReadSecret(stored_object_write_verb(kind, space, name)),
+        "Secret" if is_read => {
+            SwarmAction::ReadSecret(stored_object_write_request(kind, space, name))
+        }
         // All resources, those that are unknown here, nodes and evictions, which drain a node.
         "" | "Node" | "Pod" => SwarmAction::Write(Verb::UpdateNode(UpdateNode::default())),
-        _ => SwarmAction::Write(stored_object_write_verb(kind, space, name)),
+        _ => SwarmAction::Write(stored_object_write_request(kind, space, name)),
     }
 }
 
 /// Returns the write of a workload; without a name, of any in the namespace.
-fn workload_write_verb(space: &str, name: &str) -> Verb {
+fn workload_write_request(space: &str, name: &str) -> Verb {
     let mut spec = ServiceSpec {
         name: match space {
             "" => String::new(),
@@ -111,7 +113,7 @@ fn workload_write_verb(space: &str, name: &str) -> Verb {
 }
 
 /// Returns the write of the config that holds an object of another kind.
-fn stored_object_write_verb(kind: Option<&Kind>, space: &str, name: &str) -> Verb {
+fn stored_object_write_request(kind: Option<&Kind>, space: &str, name: &str) -> Verb {
     let (kind, is_namespaced) = kind.map_or(("", true), |kind| (kind.kind, kind.is_namespaced));
     let (space, name) = match (is_namespaced, space) {
         (true, "") => ("", ""),

@@ -8,9 +8,9 @@ use skep_proto::transport::{Caller, OnBehalfOf};
 use tonic::service::Routes;
 
 use super::limits::{CapacityPool, Limits, Reservation};
-use super::list::RecentLists;
+use super::list::ListCache;
 use super::request::Target;
-use super::response::to_object_failure;
+use super::response::to_object_api_error;
 use super::state::State;
 
 use crate::failure::Failure;
@@ -22,7 +22,7 @@ const AUDIT_NAME: &str = "kubernetes";
 pub struct Router {
     client: Arc<Client>,
     engine: Engine,
-    recent: RecentLists,
+    recent: ListCache,
     limits: Arc<Limits>,
     /// Identifies the client among those that share the limits.
     identity: String,
@@ -35,7 +35,7 @@ impl Router {
         Arc::new(Self {
             client,
             engine,
-            recent: RecentLists::default(),
+            recent: ListCache::default(),
             limits: Arc::default(),
             identity: String::new(),
         })
@@ -85,14 +85,14 @@ impl Router {
         let read = State::read(&self.client, about.kind.kind, &about.space, &about.name);
         Box::pin(read)
             .await
-            .map_err(|e| to_object_failure(e, about))
+            .map_err(|e| to_object_api_error(e, about))
     }
 
     pub(super) fn engine(&self) -> &Engine {
         &self.engine
     }
 
-    pub(super) fn recent_lists(&self) -> &RecentLists {
+    pub(super) fn list_cache(&self) -> &ListCache {
         &self.recent
     }
 

@@ -22,8 +22,8 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::history::History;
-use super::workload::pod_template_of;
-use crate::import::claim::SourcesByFolder;
+use super::workload::get_pod_template;
+use crate::import::claim::VolumeSourcesBySubPath;
 use crate::json::set_field;
 
 /// Kinds of kept objects that change how workloads run.
@@ -39,7 +39,7 @@ const READS_MAX: usize = 16;
 
 /// An object, and what each manager of fields applied last.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Record {
+pub(super) struct ObjectRecord {
     pub object: Value,
     /// By the manager's name, for server-side apply.
     pub applied: Map<String, Value>,
@@ -48,10 +48,10 @@ pub(super) struct Record {
     /// Template that a paused Deployment gets when it is resumed; null if none waits.
     pub waiting: Value,
     /// Volumes of a claim, or of the claims of a template.
-    pub volumes: SourcesByFolder,
+    pub volumes: VolumeSourcesBySubPath,
 }
 
-impl Record {
+impl ObjectRecord {
     /// Parses a stored record; `None` if it is not one.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let mut stored: Value = serde_json::from_slice(text).ok()?;
@@ -67,7 +67,7 @@ impl Record {
             applied,
             history,
             waiting: fields.remove("waiting").unwrap_or_default(),
-            volumes: SourcesByFolder::new(),
+            volumes: VolumeSourcesBySubPath::new(),
         })
     }
 
@@ -96,7 +96,7 @@ impl Record {
         if !self.waiting.is_null() {
             set_field(&mut stored, "waiting", self.waiting.clone());
         }
-        self.history.write_to(&mut stored);
+        self.history.write_to_record(&mut stored);
         stored.to_string()
     }
 }
@@ -105,7 +105,7 @@ impl Record {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct StoredObject {
     pub meta: Meta,
-    pub record: Record,
+    pub record: ObjectRecord,
 }
 
 /// Returns the name of an object's config. A hash, because names of configs are shorter.
@@ -118,7 +118,7 @@ fn config_name(kind: &str, space: &str, name: &str) -> String {
 }
 
 /// Returns the key that an object has according to its JSON.
-fn kube_key(object: &Value) -> KubeKey<'_> {
+fn key_from_json(object: &Value) -> KubeKey<'_> {
     KubeKey {
         kind: text(object, "/kind"),
         namespace: text(object, "/metadata/namespace"),
@@ -133,7 +133,7 @@ fn backing_config_name(object: &KubeObject) -> &str {
 
 fn to_kube_object(object: object::Object) -> Option<KubeObject> {
     match object {
-        object::Object::Config(mut config) => label_form::take_object(&mut config),
+        object::Object::Config(mut config) => label_form::take_kube_object(&mut config),
         _ => None,
     }
 }
@@ -197,10 +197,10 @@ pub(super) async fn list_object_summaries(
             None => unread.push(listed),
             Some(name) => all.push(StoredObject {
                 meta: listed.meta().clone(),
-                record: Record {
+                record: ObjectRecord {
                     object: json!({"kind": kind, "metadata": {"name": name, "namespace": space}}),
                     volumes: volume_sources(&listed),
-                    ..Record::default()
+                    ..ObjectRecord::default()
                 },
             }),
         }
@@ -209,7 +209,7 @@ pub(super) async fn list_object_summaries(
     Ok(all)
 }
 
-fn volume_sources(object: &KubeObject) -> SourcesByFolder {
+fn volume_sources(object: &KubeObject) -> VolumeSourcesBySubPath {
     serde_json::from_str(object.volumes()).unwrap_or_default()
 }
 
@@ -232,7 +232,7 @@ pub(super) async fn related_objects(
 ) -> Result<Vec<Value>> {
     let mut words = BTreeSet::new();
     for workload in workloads {
-        collect_strings(pod_template_of(workload), &mut words);
+        collect_strings(get_pod_template(workload), &mut words);
     }
     // They are referred to by their names.
     let named = ["ConfigMap", "Secret"];
@@ -265,10 +265,10 @@ pub(super) fn collect_strings<'a>(value: &'a Value, words: &mut BTreeSet<&'a str
 /// record, because the key decides who may write it, and it is found by the name.
 fn from_config(config: object::Object) -> Option<StoredObject> {
     let stored = to_kube_object(config)?;
-    let mut record = Record::parse(&stored.record)?;
+    let mut record = ObjectRecord::parse(&stored.record)?;
     record.volumes = volume_sources(&stored);
-    let key = kube_key(&record.object);
-    let is_consistent = stored.key().is_same_as(key)
+    let key = key_from_json(&record.object);
+    let is_consistent = stored.key().is_same_object(key)
         && backing_config_name(&stored) == config_name(key.kind, key.namespace, key.name);
     is_consistent.then(|| StoredObject {
         record,
@@ -279,10 +279,10 @@ fn from_config(config: object::Object) -> Option<StoredObject> {
 /// Creates or replaces an object's config; `before` is the version that the change is based on.
 pub(super) async fn save_object(
     client: &Client,
-    record: &Record,
+    record: &ObjectRecord,
     before: Option<&StoredObject>,
 ) -> Result<Meta> {
-    let key = kube_key(&record.object);
+    let key = key_from_json(&record.object);
     let volumes = (!record.volumes.is_empty()).then(|| json!(record.volumes).to_string());
     let spec = FileSpec {
         name: config_name(key.kind, key.namespace, key.name),
@@ -326,29 +326,32 @@ mod tests {
 
     #[test]
     fn records_are_read_back_as_they_were_written() {
-        let mut record = Record {
+        let mut record = ObjectRecord {
             object: json!({"kind": "Service", "metadata": {"name": "web"}}),
-            ..Record::default()
+            ..ObjectRecord::default()
         };
         assert_eq!(
-            Record::parse(record.serialize().as_bytes()),
+            ObjectRecord::parse(record.serialize().as_bytes()),
             Some(record.clone())
         );
         record
             .applied
             .insert("helm".to_owned(), json!({"spec": {}}));
         record.waiting = json!({"spec": {}});
-        assert_eq!(Record::parse(record.serialize().as_bytes()), Some(record));
-        assert_eq!(Record::parse(b"{}"), None);
-        assert_eq!(Record::parse(b"x"), None);
+        assert_eq!(
+            ObjectRecord::parse(record.serialize().as_bytes()),
+            Some(record)
+        );
+        assert_eq!(ObjectRecord::parse(b"{}"), None);
+        assert_eq!(ObjectRecord::parse(b"x"), None);
     }
 
     #[test]
     fn record_with_mismatched_labels_is_ignored() {
         let config = |place: &str, space: &str, name: Option<&str>| {
-            let record = Record {
+            let record = ObjectRecord {
                 object: json!({"kind": "Secret", "metadata": {"name": "key", "namespace": "bank"}}),
-                ..Record::default()
+                ..ObjectRecord::default()
             };
             let labels = [(KUBE_LABEL, "Secret"), (KUBE_SPACE_LABEL, space)];
             let name = name.map(|name| (KUBE_NAME_LABEL, name));

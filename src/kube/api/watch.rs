@@ -20,11 +20,11 @@ use tonic::Streaming;
 
 use super::limits::{Reservation, too_many_requests};
 use super::list::{
-    ListQuery, ListSnapshot, ObjectFingerprint, build_snapshot, snapshot_bytes, to_table,
+    ListQuery, ListSnapshot, ObjectFingerprint, build_snapshot, estimate_snapshot_size, to_table,
 };
 use super::path::ResourcePath;
 use super::request::ApiRequest;
-use super::response::{self, ApiResult, to_general_failure};
+use super::response::{self, ApiResult, to_api_error};
 use super::router::Router;
 use super::state::backing_swarm_kinds;
 use super::workload::Workload;
@@ -93,10 +93,7 @@ pub(super) async fn start_watch(
                 let why = format!("Invalid value: {text:?}");
                 Failure::invalid(place.kind, "", "resourceVersion", &why)
             })?;
-            match router
-                .recent_lists()
-                .cached_snapshot(&selected.key, version)
-            {
+            match router.list_cache().cached_snapshot(&selected.key, version) {
                 Some(known) => known,
                 // As an event, after which clients list again.
                 None => {
@@ -118,7 +115,7 @@ pub(super) async fn start_watch(
     };
     // Subscribes before the first read, so that no change is missed.
     let events = router.client().watch(request).await;
-    let events = events.map_err(|e| to_general_failure(&e))?;
+    let events = events.map_err(|e| to_api_error(&e))?;
     let watch = Watch {
         router: router.clone(),
         call: call.clone(),
@@ -143,7 +140,7 @@ pub(super) async fn start_watch(
             Ok(Some(lines)) => Some((lines, Some(watch))),
             Ok(None) => None,
             Err(error) => {
-                let status = to_general_failure(&error).status();
+                let status = to_api_error(&error).status();
                 Some((encode_event("ERROR", &status), None))
             }
         }
@@ -211,7 +208,7 @@ impl Watch {
             });
         let items = self.selected.objects(&state);
         let now = build_snapshot(&items);
-        if !self.room.resize(snapshot_bytes(&now)) {
+        if !self.room.resize(estimate_snapshot_size(&now)) {
             let why = "the watches on this host have reached their memory limit";
             return Err(Error::new(Code::Exhausted, why)
                 .hint("narrow the watch with a selector or a namespace, or use another manager"));
@@ -223,7 +220,7 @@ impl Watch {
             let kind = match self.known.get(&key) {
                 Some(old) if Some(old.digest) == digest => continue,
                 // Another object of the same name: the old one is gone.
-                Some(old) if text(&old.stub_object(), UID) != text(item, UID) => {
+                Some(old) if text(&old.to_stub_object(), UID) != text(item, UID) => {
                     let old = self.last_known_object(&key, old);
                     self.write_event("DELETED", &old, &mut out);
                     "ADDED"
@@ -259,7 +256,7 @@ impl Watch {
             let mark = json!({"kind": kind.kind, "apiVersion": api, "metadata": metadata});
             out.extend_from_slice(&encode_event("BOOKMARK", &mark));
             let known = self.known.clone();
-            let recent = self.router.recent_lists();
+            let recent = self.router.list_cache();
             recent.cache_snapshot(&self.selected.key, state.version, known);
         }
         self.next_read = Instant::now() + READ_PAUSE.max(began.elapsed() * READ_PAUSES);
@@ -269,7 +266,7 @@ impl Watch {
     /// Returns an object as the client is told of its removal.
     fn last_known_object(&self, key: &(String, String), old: &ObjectFingerprint) -> Value {
         let last = self.last.get(key);
-        last.unwrap_or_else(|| old.stub_object())
+        last.unwrap_or_else(|| old.to_stub_object())
     }
 
     fn write_event(&mut self, kind: &str, object: &Value, out: &mut Vec<u8>) {

@@ -6,7 +6,7 @@ use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{Concurrency, Service, Task, TaskSpec};
 
 use super::state::State;
-use super::stored::Record;
+use super::stored::ObjectRecord;
 use super::{names, template};
 use crate::json::{non_empty, object_without_nulls, value_at};
 use crate::text;
@@ -32,21 +32,21 @@ pub(super) struct Workload<'a> {
     pub space: &'a str,
     pub name: &'a str,
     /// The object as it was written, or derived from the service.
-    pub record: Record,
+    pub record: ObjectRecord,
 }
 
 impl<'a> Workload<'a> {
     /// Returns the workload that a service is.
     pub fn from_service(service: &'a Service) -> Self {
         let (space, name) = names::namespaced_name(service);
-        let record = Record::from_service(service).map(|mut record| {
+        let record = ObjectRecord::from_service(service).map(|mut record| {
             // Scaled, or given another image, by other clients.
             sync_from_service(&mut record.object, service);
             record
         });
-        let record = record.unwrap_or_else(|| Record {
-            object: derive_object(service, name),
-            ..Record::default()
+        let record = record.unwrap_or_else(|| ObjectRecord {
+            object: object_from_service(service, name),
+            ..ObjectRecord::default()
         });
         let kind = text(&record.object, "/kind");
         let kind = KINDS.iter().copied().find(|known| *known == kind);
@@ -66,7 +66,7 @@ impl<'a> Workload<'a> {
 
     /// Returns the pod template.
     pub fn template(&self) -> &Value {
-        pod_template_of(&self.record.object)
+        get_pod_template(&self.record.object)
     }
 
     /// Returns all task records of the service.
@@ -90,12 +90,12 @@ pub(super) fn is_paused(object: &Value) -> bool {
 }
 
 /// Returns the pod template of an object; a Pod is its own.
-pub(super) fn pod_template_of(object: &Value) -> &Value {
-    value_at(object, template_pointer(text(object, "/kind")))
+pub(super) fn get_pod_template(object: &Value) -> &Value {
+    value_at(object, pod_template_pointer(text(object, "/kind")))
 }
 
 /// Returns where objects of a kind have their pod template.
-fn template_pointer(kind: &str) -> &'static str {
+fn pod_template_pointer(kind: &str) -> &'static str {
     match kind {
         "Pod" => "",
         "CronJob" => "/spec/jobTemplate/spec/template",
@@ -121,7 +121,7 @@ fn sync_from_service(object: &mut Value, service: &Service) {
     if has_replicas && let Some(Value::Object(spec)) = object.get_mut("spec") {
         spec.insert("replicas".to_owned(), json!(service.replicas()));
     }
-    let pointer = template_pointer(text(object, "/kind"));
+    let pointer = pod_template_pointer(text(object, "/kind"));
     let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
     if let (Some(template), Some(task)) = (object.pointer_mut(pointer), task) {
         template::sync_images(template, task);
@@ -129,7 +129,7 @@ fn sync_from_service(object: &mut Value, service: &Service) {
 }
 
 /// Builds the object of a service that was not made through Kubernetes' API.
-fn derive_object(service: &Service, name: &str) -> Value {
+fn object_from_service(service: &Service, name: &str) -> Value {
     let spec = service.spec.clone().unwrap_or_default();
     let task: TaskSpec = spec.task.clone().unwrap_or_default();
     let kind = workload_kind(service);

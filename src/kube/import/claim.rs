@@ -27,7 +27,7 @@ pub enum VolumeOwner {
 
 /// Sources of an owner's mounts by folder. The empty folder is the whole volume; other entries are the
 /// separate volumes that earlier versions made for a `subPath`.
-pub type SourcesByFolder = BTreeMap<String, String>;
+pub type VolumeSourcesBySubPath = BTreeMap<String, String>;
 
 impl VolumeOwner {
     /// Returns the claim's name; for a template, without the pod's ordinal.
@@ -40,7 +40,7 @@ impl VolumeOwner {
 
     /// Returns the source that earlier versions gave a folder. They shortened names, so two owners may
     /// have the same.
-    pub fn legacy_source(&self, space: &str, folder: &str) -> String {
+    pub fn legacy_volume_name(&self, space: &str, folder: &str) -> String {
         match self {
             Self::Claim(name) => format!(
                 "{space}_{}",
@@ -58,13 +58,16 @@ impl VolumeOwner {
     }
 
     /// Whether this or an earlier version may have given a folder this source.
-    pub fn may_have_source(&self, space: &str, folder: &str, source: &str) -> bool {
-        let is_candidate = || self.candidate_sources(space).contains(&source.to_owned());
-        source == self.legacy_source(space, folder) || (folder.is_empty() && is_candidate())
+    pub fn is_possible_volume_name(&self, space: &str, folder: &str, source: &str) -> bool {
+        let is_candidate = || {
+            self.candidate_volume_names(space)
+                .contains(&source.to_owned())
+        };
+        source == self.legacy_volume_name(space, folder) || (folder.is_empty() && is_candidate())
     }
 
     /// Returns the sources that it can be bound to, the preferred one first.
-    fn candidate_sources(&self, space: &str) -> Vec<String> {
+    fn candidate_volume_names(&self, space: &str) -> Vec<String> {
         let is_plain = |name: &str| {
             space.len() <= SPACE_MAX && !name.contains('_') && units::sanitize_name(name) == name
         };
@@ -95,7 +98,7 @@ impl VolumeOwner {
     }
 
     /// Whether both are the same, or one is a claim that has its name from the other.
-    fn is_related(&self, other: &Self) -> bool {
+    fn is_same_or_derived(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Claim(claim), template @ Self::Template { .. })
             | (template @ Self::Template { .. }, Self::Claim(claim)) => {
@@ -125,7 +128,7 @@ fn split_ordinal(name: &str) -> Option<(&str, u32)> {
 }
 
 /// Returns the folder that a `subPath` names; empty for the whole volume.
-pub fn sub_path_folder(sub_path: &str) -> String {
+pub fn normalize_sub_path(sub_path: &str) -> String {
     let parts = sub_path.split('/').filter(|part| !["", "."].contains(part));
     parts.collect::<Vec<_>>().join("/")
 }
@@ -150,21 +153,21 @@ pub fn volume_ordinal(source: &str, name: &str) -> Option<u32> {
 
 /// How a source ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum SourceSuffix {
+enum VolumeNameSuffix {
     Plain,
     Number(u32),
     EachPod,
 }
 
-fn split_suffix(source: &str) -> (String, SourceSuffix) {
+fn split_suffix(source: &str) -> (String, VolumeNameSuffix) {
     let of_pods = source.strip_suffix(SLOT).or(source.strip_suffix(INDEX));
     let (stem, end) = match (
         of_pods.and_then(|s| s.strip_suffix('-')),
         split_ordinal(source),
     ) {
-        (Some(stem), _) => (stem, SourceSuffix::EachPod),
-        (None, Some((stem, number))) => (stem, SourceSuffix::Number(number)),
-        (None, None) => (source, SourceSuffix::Plain),
+        (Some(stem), _) => (stem, VolumeNameSuffix::EachPod),
+        (None, Some((stem, number))) => (stem, VolumeNameSuffix::Number(number)),
+        (None, None) => (source, VolumeNameSuffix::Plain),
     };
     (stem.to_owned(), end)
 }
@@ -173,8 +176,8 @@ fn split_suffix(source: &str) -> (String, SourceSuffix) {
 #[derive(Debug)]
 pub struct ClaimBindings {
     space: String,
-    sources: BTreeMap<VolumeOwner, SourcesByFolder>,
-    owners: BTreeMap<(String, SourceSuffix), BTreeSet<VolumeOwner>>,
+    sources: BTreeMap<VolumeOwner, VolumeSourcesBySubPath>,
+    owners: BTreeMap<(String, VolumeNameSuffix), BTreeSet<VolumeOwner>>,
     /// By [`VolumeOwner::name`]. If two have the same, the claims of that name are those of the first.
     templates: BTreeMap<String, VolumeOwner>,
 }
@@ -205,12 +208,12 @@ impl ClaimBindings {
     }
 
     /// Iterates over all owners, with what was recorded for them.
-    pub fn iter(&self) -> impl Iterator<Item = (&VolumeOwner, &SourcesByFolder)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&VolumeOwner, &VolumeSourcesBySubPath)> {
         self.sources.iter()
     }
 
     /// Returns what was recorded for an owner itself.
-    pub fn recorded_sources(&self, owner: &VolumeOwner) -> SourcesByFolder {
+    pub fn recorded_sources(&self, owner: &VolumeOwner) -> VolumeSourcesBySubPath {
         self.sources.get(owner).cloned().unwrap_or_default()
     }
 
@@ -221,7 +224,7 @@ impl ClaimBindings {
     }
 
     /// Returns the sources that an owner's mounts get: for a claim of a StatefulSet, its pod's volumes.
-    pub fn effective_sources(&self, owner: &VolumeOwner) -> SourcesByFolder {
+    pub fn effective_sources(&self, owner: &VolumeOwner) -> VolumeSourcesBySubPath {
         let VolumeOwner::Claim(claim) = owner else {
             return self.recorded_sources(owner);
         };
@@ -238,15 +241,15 @@ impl ClaimBindings {
         let (stem, end) = split_suffix(source);
         let between = |from, to| self.owners.range((stem.clone(), from)..=(stem.clone(), to));
         let overlapping = match end {
-            SourceSuffix::Plain => vec![between(end, end)],
-            SourceSuffix::Number(_) => vec![
+            VolumeNameSuffix::Plain => vec![between(end, end)],
+            VolumeNameSuffix::Number(_) => vec![
                 between(end, end),
-                between(SourceSuffix::EachPod, SourceSuffix::EachPod),
+                between(VolumeNameSuffix::EachPod, VolumeNameSuffix::EachPod),
             ],
-            SourceSuffix::EachPod => vec![between(SourceSuffix::Number(0), end)],
+            VolumeNameSuffix::EachPod => vec![between(VolumeNameSuffix::Number(0), end)],
         };
         let mut owners = overlapping.into_iter().flatten().flat_map(|(_, all)| all);
-        owners.find(|other| !owner.is_related(other))
+        owners.find(|other| !owner.is_same_or_derived(other))
     }
 
     /// Returns the source of an owner's whole volume, and chooses one if it has none. A template takes
@@ -255,11 +258,11 @@ impl ClaimBindings {
     pub fn bind(&mut self, owner: &VolumeOwner, is_used: impl Fn(&str) -> bool) -> Option<String> {
         self.effective_sources(owner)
             .remove("")
-            .or_else(|| self.bind_own_volume(owner, is_used))
+            .or_else(|| self.bind_dedicated_volume(owner, is_used))
     }
 
     /// Like [`Self::bind`], but gives a claim a volume of its own even while a StatefulSet's takes its place.
-    pub fn bind_own_volume(
+    pub fn bind_dedicated_volume(
         &mut self,
         owner: &VolumeOwner,
         is_used: impl Fn(&str) -> bool,
@@ -269,7 +272,7 @@ impl ClaimBindings {
         }
         let mut used = self.claims_matching_template(owner);
         used.retain(|(_, name)| is_used(name));
-        let mut candidates = owner.candidate_sources(&self.space).into_iter();
+        let mut candidates = owner.candidate_volume_names(&self.space).into_iter();
         let source = candidates.find(|source| {
             let fits = |(at, name): &(u32, &str)| volume_name(source, *at) == *name;
             self.conflicting_owner(owner, source).is_none() && used.iter().all(fits)

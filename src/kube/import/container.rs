@@ -7,12 +7,12 @@ use skep_proto::v1::{
     self, ContainerSpec, HealthCheck, ResourceLimits, Seccomp, TaskSpec, seccomp,
 };
 
-use super::Import;
+use super::Importer;
 use super::pod::PodContext;
 use super::types::{Container, Probe, Resources, Security};
 use crate::json::or_if_empty;
 
-impl Import {
+impl Importer {
     /// Converts a container to a task that has only this one. `spec` has the settings of its pod.
     pub(super) fn convert_container(
         &mut self,

@@ -38,12 +38,12 @@ impl Kind {
 
 /// All ConfigMaps and Secrets of a manifest.
 #[derive(Debug, Default)]
-pub struct DataStore {
+pub struct ConfigMapSecretStore {
     kept: BTreeMap<(Kind, String), Rc<Contents>>,
     used: BTreeSet<(Kind, String)>,
 }
 
-impl DataStore {
+impl ConfigMapSecretStore {
     /// Stores the contents of a ConfigMap or Secret.
     pub fn insert(&mut self, kind: &str, who: &str, data: Data) -> Result<()> {
         let kind = match kind {

@@ -7,7 +7,7 @@ use skep_compose::import::file::Text;
 use skep_compose::import::units;
 use skep_proto::Result;
 
-use super::Import;
+use super::Importer;
 use super::budget::ByteBudget;
 use super::data::Kind;
 use super::pod::PodContext;
@@ -80,14 +80,16 @@ impl<'a> Environment<'a> {
         let mut unknown = Vec::new();
         for piece in split_variable_references(text) {
             let next: Cow<'_, str> = match &piece {
-                Segment::Text(text) => text.into(),
-                Segment::Name(name) => match self.known.get(name).and_then(|k| k.plain.as_ref()) {
-                    Some(value) => value.into(),
-                    None => {
-                        unknown.push(name.clone());
-                        format!("$({name})").into()
+                ValueSegment::Text(text) => text.into(),
+                ValueSegment::Name(name) => {
+                    match self.known.get(name).and_then(|k| k.plain.as_ref()) {
+                        Some(value) => value.into(),
+                        None => {
+                            unknown.push(name.clone());
+                            format!("$({name})").into()
+                        }
                     }
-                },
+                }
             };
             self.allowance.take(next.len())?;
             out.push_str(&next);
@@ -103,8 +105,8 @@ impl<'a> Environment<'a> {
         let mut made = Variable::from_literal("");
         for piece in split_variable_references(text) {
             let next = match &piece {
-                Segment::Text(text) => Cow::Owned(Variable::from_literal(text)),
-                Segment::Name(name) => match self.known.get(name) {
+                ValueSegment::Text(text) => Cow::Owned(Variable::from_literal(text)),
+                ValueSegment::Name(name) => match self.known.get(name) {
                     Some(value) => Cow::Borrowed(value),
                     None => Cow::Owned(Variable::from_literal(&format!("$({name})"))),
                 },
@@ -118,13 +120,13 @@ impl<'a> Environment<'a> {
     }
 }
 
-enum Segment {
+enum ValueSegment {
     Text(String),
     Name(String),
 }
 
 /// Splits a text at `$(NAME)`; `$$` is a literal dollar sign, and any other one stays as it is.
-fn split_variable_references(text: &str) -> Vec<Segment> {
+fn split_variable_references(text: &str) -> Vec<ValueSegment> {
     let mut pieces = Vec::new();
     let mut plain = String::new();
     let mut rest = text;
@@ -139,8 +141,8 @@ fn split_variable_references(text: &str) -> Vec<Segment> {
             plain.push('$');
             rest = after;
         } else if let Some((name, after)) = name {
-            pieces.push(Segment::Text(std::mem::take(&mut plain)));
-            pieces.push(Segment::Name(name.to_owned()));
+            pieces.push(ValueSegment::Text(std::mem::take(&mut plain)));
+            pieces.push(ValueSegment::Name(name.to_owned()));
             rest = after;
         } else {
             plain.push('$');
@@ -148,11 +150,11 @@ fn split_variable_references(text: &str) -> Vec<Segment> {
         }
     }
     plain.push_str(rest);
-    pieces.push(Segment::Text(plain));
+    pieces.push(ValueSegment::Text(plain));
     pieces
 }
 
-impl Import {
+impl Importer {
     /// Converts the variables of a container. Its pod supplies names and labels for field references.
     pub(super) fn convert_environment<'a>(
         &mut self,

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use super::types::StringMap;
-use super::{ConvertedWorkload, Import};
+use super::{ConvertedWorkload, Importer};
 use crate::by_label::ByLabel;
 use crate::selector::Labels;
 
-/// Places of workloads in [`Import::made`].
+/// Places of workloads in [`Importer::made`].
 pub struct WorkloadIndex {
     by_label: ByLabel<usize>,
     /// By kind and name.
@@ -31,7 +31,7 @@ fn label_pairs(labels: &StringMap) -> impl Iterator<Item = (&str, &str)> {
     labels.iter().map(|(key, value)| (key.as_str(), &**value))
 }
 
-impl Import {
+impl Importer {
     /// Returns the places of the first `most` workloads that `fits` accepts. `labels` only narrow the
     /// search: `fits` has to check them, and may accept no workload without them.
     pub(super) fn find_by_labels(

@@ -27,7 +27,7 @@ use skep_proto::{Error, Result};
 
 use crate::json::{display_name, value_at};
 use crate::{selector, text};
-use data::DataStore;
+use data::ConfigMapSecretStore;
 use types::{ContainerPort, Meta, StringMap};
 pub use unsupported_keys::UNSUPPORTED_KEYS;
 use unsupported_keys::advice_for_kind;
@@ -65,13 +65,13 @@ struct ConvertedWorkload {
 
 /// State of the import of a Kubernetes manifest.
 #[derive(Default)]
-struct Import {
+struct Importer {
     stack: ImportedStack,
     remarks: Remarks,
     /// First value that no service can run with.
     invalid: Option<Error>,
     objects: read::ObjectReader,
-    shelf: DataStore,
+    shelf: ConfigMapSecretStore,
     /// Whether the stack has other parts, whose names this import cannot see.
     is_partial: bool,
     /// Namespace of the objects; `None` if they have several.
@@ -107,12 +107,12 @@ pub fn import(manifest: &str) -> Result<Imported> {
         selector::check_size(selector)
             .map_err(|why| Error::invalid(display_name(object), format!("its selector {why}")))?;
     }
-    convert(false, objects).map(Import::into_imported)
+    convert(false, objects).map(Importer::into_result)
 }
 
 /// Converts one workload, with the objects around it, to a part of its namespace's stack file.
 pub fn import_for_api(objects: Vec<Value>) -> Result<Imported> {
-    convert(true, objects).map(Import::into_imported)
+    convert(true, objects).map(Importer::into_result)
 }
 
 /// Converts one workload, with the objects around it, to specs. An invalid value is an error here,
@@ -124,10 +124,10 @@ pub(crate) fn convert_to_specs(objects: Vec<Value>) -> Result<(ImportedStack, Re
         .map_or(Ok((import.stack, import.remarks)), Err)
 }
 
-fn convert(is_partial: bool, mut objects: Vec<Value>) -> Result<Import> {
-    let mut import = Import {
+fn convert(is_partial: bool, mut objects: Vec<Value>) -> Result<Importer> {
+    let mut import = Importer {
         is_partial,
-        ..Import::default()
+        ..Importer::default()
     };
     import.set_stack_name(&objects);
     import.bind_claim_templates(&objects);
@@ -169,8 +169,8 @@ fn flatten_lists(document: Value, objects: &mut Vec<Value>, depth: usize) -> Res
     Ok(())
 }
 
-impl Import {
-    fn into_imported(self) -> Imported {
+impl Importer {
+    fn into_result(self) -> Imported {
         Imported::new(&self.stack, self.remarks)
     }
 
@@ -300,7 +300,7 @@ impl Import {
     }
 
     fn finish(&mut self) {
-        self.apply_headless_names();
+        self.add_headless_service_aliases();
         std::mem::take(&mut self.objects).report_unused_keys(UNSUPPORTED_KEYS, &mut self.remarks);
         for who in self.shelf.unused_objects() {
             self.remarks.add(&who, "is left out: no container uses it");

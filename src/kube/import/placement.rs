@@ -2,7 +2,7 @@
 
 use skep_proto::v1::{Affinity, Placement};
 
-use super::Import;
+use super::Importer;
 use super::types::{Expression, Pod, Selector, StringMap};
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -38,7 +38,7 @@ impl Selector {
     }
 }
 
-impl Import {
+impl Importer {
     /// Converts the scheduling rules of a pod, whose service has the key `service`.
     pub(super) fn convert_placement(&mut self, who: &str, pod: &Pod, service: &str) -> Placement {
         let spec = &pod.spec;

@@ -8,7 +8,7 @@ use skep_compose::parse;
 use skep_proto::Result;
 use skep_proto::v1::{Companion, CompanionKind, ContainerSpec, DnsConfig, PortMode};
 
-use super::Import;
+use super::Importer;
 use super::budget::ByteBudget;
 use super::types::{Container, Pod};
 use super::volume::PodVolumes;
@@ -28,7 +28,7 @@ pub struct PodContext<'a> {
     pub allowance: ByteBudget<'a>,
 }
 
-impl Import {
+impl Importer {
     /// Converts a pod to a service, which has the workload's name. Returns its key; an empty one
     /// if the pod has no container.
     pub(super) fn convert_pod(

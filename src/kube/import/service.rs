@@ -11,7 +11,7 @@ use skep_proto::v1::{EndpointMode, PortMode, Scaling};
 
 use super::rollout::resolve_int_or_percent;
 use super::types::{Autoscaler, Budget, Service, ServicePort, StringMap};
-use super::{ConvertedWorkload, Import};
+use super::{ConvertedWorkload, Importer};
 use crate::json::or_if_empty;
 
 /// Beginning of an alias that leads to the tasks, also if the service has an address.
@@ -69,7 +69,7 @@ fn resolve_port(known: &BTreeMap<String, u16>, port: &ServicePort) -> Option<u16
     known.get(&wanted).copied().or_else(|| wanted.parse().ok())
 }
 
-impl Import {
+impl Importer {
     /// Converts a Kubernetes Service to a network alias of its workload and to published ports.
     pub(super) fn convert_service(&mut self, who: &str, service: &Service) {
         let (name, spec) = (&*service.metadata.name, &service.spec);
@@ -128,7 +128,7 @@ impl Import {
 
     /// Gives services the names of headless Kubernetes Services, which lead to the tasks
     /// themselves.
-    pub(super) fn apply_headless_names(&mut self) {
+    pub(super) fn add_headless_service_aliases(&mut self) {
         for made in std::mem::take(&mut self.made) {
             let target = &made.service;
             for (who, name) in &made.headless {

@@ -9,7 +9,7 @@ use skep_proto::names::{ACCESS_LABEL, EPHEMERAL_LABEL, KUBE_DEFAULT_SPACE};
 use skep_proto::v1::{ContainerSpec, FileReference, Mount, MountType, VolumeKind};
 use skep_proto::{Error, Result};
 
-use super::Import;
+use super::Importer;
 use super::claim::{self, ClaimBindings, VolumeOwner};
 use super::data::{self, Kind};
 use super::pod::PodContext;
@@ -41,7 +41,7 @@ impl<'a> PodVolumes<'a> {
         let mut times: BTreeMap<&str, usize> = BTreeMap::new();
         for container in spec.containers.iter().chain(&spec.init_containers) {
             for mount in &container.volume_mounts {
-                let folder = (&*mount.name, mounted_folder(mount));
+                let folder = (&*mount.name, mount_sub_path(mount));
                 *folders.entry(folder).or_default() += 1;
                 *times.entry(&*mount.name).or_default() += 1;
             }
@@ -66,7 +66,7 @@ impl<'a> PodVolumes<'a> {
         let times = if self.is_mounted_without_sub_path(&mount.name) {
             self.mounts.get(&*mount.name)
         } else {
-            self.folders.get(&(&*mount.name, mounted_folder(mount)))
+            self.folders.get(&(&*mount.name, mount_sub_path(mount)))
         };
         times.is_some_and(|times| *times > 1)
     }
@@ -80,11 +80,11 @@ impl<'a> PodVolumes<'a> {
 }
 
 /// Returns the folder of a volume that is mounted; empty for the whole volume.
-fn mounted_folder(mount: &VolumeMount) -> &str {
+fn mount_sub_path(mount: &VolumeMount) -> &str {
     mount.sub_path.trim_matches('/')
 }
 
-impl Import {
+impl Importer {
     /// Converts all mounts of a container.
     pub(super) fn convert_mounts(
         &mut self,
@@ -191,7 +191,7 @@ impl Import {
         } else {
             volume.set_volume_kind(VolumeKind::Single);
         }
-        let folder = claim::sub_path_folder(&mount.sub_path);
+        let folder = claim::normalize_sub_path(&mount.sub_path);
         let separate = if common.volumes.is_mounted_without_sub_path(&mount.name) {
             ""
         } else {
@@ -200,12 +200,13 @@ impl Import {
         // Earlier imports put no namespace before the volumes of a StatefulSet.
         let (earlier, now) = match owner {
             VolumeOwner::Claim(_) => (
-                owner.legacy_source("STACK", separate),
+                owner.legacy_volume_name("STACK", separate),
                 format!("STACK_{key}"),
             ),
-            VolumeOwner::Template { .. } => {
-                (owner.legacy_source(KUBE_DEFAULT_SPACE, separate), source)
-            }
+            VolumeOwner::Template { .. } => (
+                owner.legacy_volume_name(KUBE_DEFAULT_SPACE, separate),
+                source,
+            ),
         };
         if earlier != now {
             let text = format!(
@@ -246,7 +247,7 @@ impl Import {
         } else if let Some(nfs) = &volume.nfs {
             common.allowance.take(nfs.server.len() + nfs.path.len())?;
             let mode = if *nfs.read_only { "ro" } else { "rw" };
-            let path = join_path(&nfs.path, mounted_folder(mount));
+            let path = join_path(&nfs.path, mount_sub_path(mount));
             let options = [
                 ("type", "nfs".into()),
                 ("o", format!("addr={},{mode}", nfs.server)),
@@ -263,7 +264,7 @@ impl Import {
             new_mount(MountType::Volume, key, mount)
         } else if let Some(path) = &volume.host_path {
             common.allowance.take(path.path.len())?;
-            let source = join_path(&path.path, mounted_folder(mount));
+            let source = join_path(&path.path, mount_sub_path(mount));
             let mut made = new_mount(MountType::Bind, source, mount);
             made.create_mountpoint = *path.kind == *"DirectoryOrCreate";
             made.propagation = match &*mount.mount_propagation {
@@ -290,9 +291,9 @@ impl Import {
                 }
                 // Unless the whole volume is mounted too, each folder is a volume.
                 let (own, subpath) = if common.volumes.is_mounted_without_sub_path(&mount.name) {
-                    ("", mounted_folder(mount))
+                    ("", mount_sub_path(mount))
                 } else {
-                    (mounted_folder(mount), "")
+                    (mount_sub_path(mount), "")
                 };
                 // With an underscore, like those of claims that set their name.
                 let identity = format!("{who}/{}/{own}", mount.name);

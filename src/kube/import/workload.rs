@@ -1,18 +1,18 @@
 //! Workloads: Deployments and similar kinds, StatefulSets, DaemonSets, jobs and their schedules.
 
-use skep_compose::import::specs::{ImportedService, restart_after_failures};
+use skep_compose::import::specs::{ImportedService, on_failure_restart_policy};
 use skep_compose::import::units;
 use skep_proto::Result;
 use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{Concurrency, ReplicatedJob, RestartCondition, RestartPolicy, Schedule};
 
 use super::types::{Workload, WorkloadSpec};
-use super::{ConvertedWorkload, Import, rollout};
+use super::{ConvertedWorkload, Importer, rollout};
 
 /// Default number of retries of a job in Kubernetes.
 const BACKOFF_LIMIT: u64 = 6;
 
-impl Import {
+impl Importer {
     /// Converts a workload to a service.
     pub(super) fn convert_workload(
         &mut self,
@@ -124,7 +124,7 @@ fn convert_bare_pod(service: &mut ImportedService, spec: &WorkloadSpec) {
 /// Converts a job's completions, parallelism and retries.
 fn convert_job(service: &mut ImportedService, spec: &WorkloadSpec) {
     let retries = spec.backoff_limit.unwrap_or(BACKOFF_LIMIT);
-    service.task().restart = Some(restart_after_failures(retries));
+    service.task().restart = Some(on_failure_restart_policy(retries));
     service.is_counted = true;
     let at_once = spec.parallelism.unwrap_or(1).max(1);
     let total = spec.completions.unwrap_or(at_once);

@@ -23,7 +23,7 @@ struct PatchBudget {
 }
 
 impl PatchBudget {
-    fn charge_bytes(&mut self, value: &Value) -> Result<(), Refused> {
+    fn count_copied_bytes(&mut self, value: &Value) -> Result<(), Refused> {
         self.carried_bytes += value.to_string().len();
         if self.carried_bytes > CARRIED_BYTES_MAX {
             return Err(Refused(format!(
@@ -34,7 +34,7 @@ impl PatchBudget {
         Ok(())
     }
 
-    fn charge_shifted_items(&mut self, path: &str, items: usize) -> Result<(), Refused> {
+    fn count_shifted_items(&mut self, path: &str, items: usize) -> Result<(), Refused> {
         self.shifted += items;
         if self.shifted > SHIFTED_MAX {
             return Err(Refused(format!(
@@ -91,12 +91,12 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
                     return Err(Refused(format!("{from} cannot be moved into itself")));
                 }
                 let moved = remove_at_path(target, from, &mut used)?;
-                used.charge_bytes(&moved)?;
+                used.count_copied_bytes(&moved)?;
                 add_at_path(target, path, moved, &mut used)?;
             }
             "copy" => {
                 let value = value_at_path_mut(target, need("from")?)?.clone();
-                used.charge_bytes(&value)?;
+                used.count_copied_bytes(&value)?;
                 add_at_path(target, path, value, &mut used)?;
             }
             other => {
@@ -155,7 +155,7 @@ fn add_at_path(
                 number => number.parse().map_err(|_| path_not_found(path))?,
             };
             let behind = items.len().checked_sub(at);
-            used.charge_shifted_items(path, behind.ok_or_else(|| path_not_found(path))?)?;
+            used.count_shifted_items(path, behind.ok_or_else(|| path_not_found(path))?)?;
             items.insert(at, value);
         }
         Some(_) => return Err(path_not_found(path)),
@@ -175,7 +175,7 @@ fn remove_at_path(
         }
         Some((Value::Array(items), last)) => match last.parse() {
             Ok(at) if at < items.len() => {
-                used.charge_shifted_items(path, items.len() - at)?;
+                used.count_shifted_items(path, items.len() - at)?;
                 Ok(items.remove(at))
             }
             _ => Err(path_not_found(path)),

@@ -93,7 +93,7 @@ fn merge_field(
 
 /// The items of a list that have the same key.
 #[derive(Debug, Default)]
-struct SameKeyItems {
+struct MergeKeyGroup {
     places: Vec<usize>,
     /// Changes that had this key so far.
     changes: usize,
@@ -114,7 +114,7 @@ fn merge_items(
     if changes.iter().any(directive) {
         old.clear();
     }
-    let mut known: BTreeMap<String, SameKeyItems> = BTreeMap::new();
+    let mut known: BTreeMap<String, MergeKeyGroup> = BTreeMap::new();
     for (place, item) in old.iter().enumerate() {
         let same = known.entry(merge_key_value(item, key)).or_default();
         same.places.push(place);

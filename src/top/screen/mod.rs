@@ -11,7 +11,7 @@ use super::columns::{Field, Row};
 use super::detail::{DetailTarget, DetailView, LogLine};
 use super::list::{List, ListKind};
 use super::render::{BAD, GOOD, WARNING};
-use super::swarm::Swarm;
+use super::swarm::SwarmSnapshot;
 
 /// Maximum digits of a number of replicas, and characters of a filter.
 const DIGITS_MAX: usize = 9;
@@ -20,7 +20,7 @@ const TABS: [&str; 3] = ["Services", "Hosts", "Tasks"];
 
 /// Message to the screen.
 #[derive(Debug)]
-pub(super) enum Update {
+pub(super) enum ScreenUpdate {
     Name(String),
     Changes(Changes),
     /// Load of all services and hosts.
@@ -74,7 +74,7 @@ enum NestedView {
 
 #[derive(Debug)]
 pub(super) struct Screen {
-    pub swarm: Swarm,
+    pub swarm: SwarmSnapshot,
     tabs: [List; 3],
     tab: usize,
     nested: Vec<NestedView>,
@@ -92,7 +92,7 @@ impl Screen {
     /// Creates a screen that starts with all services, or with the tasks of one.
     pub fn new(service: Option<String>) -> Self {
         Self {
-            swarm: Swarm::default(),
+            swarm: SwarmSnapshot::default(),
             tabs: [ListKind::Services, ListKind::Hosts, ListKind::Tasks].map(List::new),
             tab: 0,
             nested: Vec::new(),
@@ -134,25 +134,25 @@ impl Screen {
     }
 
     /// Applies a message to the screen's state.
-    pub fn apply_update(&mut self, update: Update) {
+    pub fn apply_update(&mut self, update: ScreenUpdate) {
         match update {
-            Update::Name(name) => self.swarm.name = name,
-            Update::Changes(changes) => {
+            ScreenUpdate::Name(name) => self.swarm.name = name,
+            ScreenUpdate::Changes(changes) => {
                 self.swarm.apply(changes);
                 (self.stale_reason, self.has_data) = (None, true);
                 self.open_initial_service();
             }
-            Update::Load(load) => self.swarm.gauges.update_swarm(load),
-            Update::TaskLoad(load) => self.swarm.gauges.update_tasks(load),
-            Update::Log(id, lines) => {
+            ScreenUpdate::Load(load) => self.swarm.gauges.update_swarm(load),
+            ScreenUpdate::TaskLoad(load) => self.swarm.gauges.update_tasks(load),
+            ScreenUpdate::Log(id, lines) => {
                 if let Some(detail) = self.current_detail().filter(|d| d.id() == id) {
                     detail.append_log(lines);
                 }
                 return;
             }
-            Update::Succeeded(text) => self.message = Some((GOOD, text)),
-            Update::Failed(text) => self.message = Some((BAD, text)),
-            Update::Stale(text) => self.stale_reason = Some(text),
+            ScreenUpdate::Succeeded(text) => self.message = Some((GOOD, text)),
+            ScreenUpdate::Failed(text) => self.message = Some((BAD, text)),
+            ScreenUpdate::Stale(text) => self.stale_reason = Some(text),
         }
         self.tabs.iter_mut().for_each(List::invalidate);
         for view in &mut self.nested {

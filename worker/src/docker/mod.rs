@@ -56,7 +56,7 @@ use crate::runtime::{
     Result, Runtime, RuntimeError, View, container_name, container_spec,
 };
 use crate::task::StatusBoard;
-use crate::volumes::VolumePeers;
+use crate::volumes::VolumeTransfers;
 
 /// Engine's error text for an address that another container still holds.
 const IN_USE: &str = "Address already in use";
@@ -83,7 +83,7 @@ pub struct DockerRuntime {
     /// Other nodes, which are asked for images before registries.
     pub(crate) images: Option<Arc<ImageDistributor>>,
     /// Other nodes, to which volumes move.
-    pub(crate) peers: Option<Arc<VolumePeers>>,
+    pub(crate) peers: Option<Arc<VolumeTransfers>>,
     /// Limits concurrent creates, starts and removes of containers.
     acts: Semaphore,
     stops: Semaphore,
@@ -195,7 +195,7 @@ async fn acquire_permit(semaphore: &Semaphore) -> Result<tokio::sync::SemaphoreP
 }
 
 impl Runtime for DockerRuntime {
-    fn shares_host(&self) -> bool {
+    fn runs_on_local_host(&self) -> bool {
         true
     }
 
@@ -308,7 +308,7 @@ impl Runtime for DockerRuntime {
 
     fn resolv_conf(&self, assignment: &Assignment) -> Option<String> {
         let config = resolver::ResolverConfig::for_task_with_ndots(assignment)?;
-        (!resolver::mounts_own_resolv_conf(assignment)).then(|| config.to_resolv_conf())
+        (!resolver::has_resolv_conf_mount(assignment)).then(|| config.to_resolv_conf())
     }
 
     async fn create(&self, assignment: &Assignment, files: &[FileMount]) -> Result<Created> {
@@ -338,7 +338,7 @@ impl Runtime for DockerRuntime {
         let options = CreateContainerOptionsBuilder::default()
             .name(&container_name(assignment))
             .build();
-        let accesses = access::requested_access(&body);
+        let accesses = access::requested_permissions(&body);
         let turn = acquire_permit(&self.acts).await?;
         let _placeholders =
             subpath::prepare_subpath_mounts(&self.client, engine, assignment, &mut body).await?;
@@ -351,7 +351,7 @@ impl Runtime for DockerRuntime {
         self.verify_volumes(&created.id, assignment, expected)
             .await?;
         notes.extend(created.warnings);
-        notes.extend(access::grant_access(&self.client, accesses).await);
+        notes.extend(access::apply_permissions(&self.client, accesses).await);
         Ok(Created {
             id: created.id,
             notes,

@@ -46,7 +46,7 @@ pub fn open_in_volume(root: &Path, path: &str) -> io::Result<OwnedFd> {
             return Err(io::Error::other("the path escapes the volume"));
         }
         walked.push(part);
-        create_dir_like(&here, part, &model)?;
+        create_dir_with_same_owner(&here, part, &model)?;
         here = openat(&here, part, HANDLE | OFlags::NOFOLLOW, Mode::empty())?;
         if file_type(&here)? == FileType::Symlink {
             let inside = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
@@ -71,7 +71,7 @@ fn file_type(file: &OwnedFd) -> io::Result<FileType> {
 }
 
 /// Creates a folder with the mode and owner of `model`, unless the name exists.
-fn create_dir_like(parent: &OwnedFd, name: &str, model: &Stat) -> io::Result<()> {
+fn create_dir_with_same_owner(parent: &OwnedFd, name: &str, model: &Stat) -> io::Result<()> {
     let mode = Mode::from_raw_mode(model.st_mode);
     match mkdirat(parent, name, mode) {
         Err(Errno::EXIST) => return Ok(()),

@@ -96,13 +96,13 @@ impl ActivePulls {
             loop {
                 tokio::select! {
                     result = &mut run => {
-                        pulls.forget(&key, false);
+                        pulls.remove_pull(&key, false);
                         sender.send_replace(PullState::Done(result));
                         return;
                     }
                     () = sender.closed() => {
                         // Another task may have started to wait for the pull in the meantime.
-                        if pulls.forget(&key, true) {
+                        if pulls.remove_pull(&key, true) {
                             return;
                         }
                     }
@@ -113,7 +113,7 @@ impl ActivePulls {
     }
 
     /// Forgets a pull and returns `true`; with `if_unwanted`, only if nobody waits for it.
-    fn forget(&self, key: &PullKey, if_unwanted: bool) -> bool {
+    fn remove_pull(&self, key: &PullKey, if_unwanted: bool) -> bool {
         let mut under_way = self.under_way.lock();
         let wanted = under_way.get(key).is_some_and(|s| s.receiver_count() > 0);
         if if_unwanted && wanted {

@@ -29,7 +29,11 @@ impl ResolverConfig {
         }
         let host = std::fs::read_to_string(RESOLV_CONF).unwrap_or_default();
         let config = Self::merge(&host, container.dns.as_ref());
-        config.options.iter().any(|o| is_ndots(o)).then_some(config)
+        config
+            .options
+            .iter()
+            .any(|o| is_ndots_option(o))
+            .then_some(config)
     }
 
     /// Takes each list from the task if it has one, and else from the host's resolv.conf, as the engine
@@ -70,7 +74,7 @@ impl ResolverConfig {
 
     /// Replaces the options that the engine gets.
     pub fn hide_ndots_from_engine(mut self, body: &mut ContainerCreateBody) {
-        self.options.retain(|option| !is_ndots(option));
+        self.options.retain(|option| !is_ndots_option(option));
         if self.options.is_empty() {
             self.options.push(NEUTRAL.to_owned());
         }
@@ -79,7 +83,7 @@ impl ResolverConfig {
 }
 
 /// Whether a task mounts a resolv.conf of its own.
-pub fn mounts_own_resolv_conf(assignment: &Assignment) -> bool {
+pub fn has_resolv_conf_mount(assignment: &Assignment) -> bool {
     let containers = assignment.spec.iter().flat_map(|spec| &spec.container);
     let mut targets = containers.flat_map(|container| {
         let mounts = container.mounts.iter().map(|mount| mount.target.clone());
@@ -90,7 +94,7 @@ pub fn mounts_own_resolv_conf(assignment: &Assignment) -> bool {
     targets.any(|target| std::path::Path::new(&target) == std::path::Path::new(RESOLV_CONF))
 }
 
-fn is_ndots(option: &str) -> bool {
+fn is_ndots_option(option: &str) -> bool {
     option.starts_with("ndots")
 }
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use bollard::models::{ContainerCreateBody, Mount, MountType};
-pub use skep_proto::engine_socket::{DISPLACED_NAME, LINKED_NAME, real_engine_socket};
+pub use skep_proto::engine_socket::{DISPLACED_NAME, LINKED_NAME, resolve_engine_socket};
 
 /// Paths at which Docker's clients expect the socket. Both are one file.
 pub const DEFAULT_PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
@@ -50,8 +50,8 @@ impl EngineSocket {
         if !is_known && source.extension().is_none_or(|end| end != "sock") {
             return false;
         }
-        match socket_metadata(&real_engine_socket(source)) {
-            Some(found) => socket_metadata(&real_engine_socket(&self.engine))
+        match socket_metadata(&resolve_engine_socket(source)) {
+            Some(found) => socket_metadata(&resolve_engine_socket(&self.engine))
                 .is_some_and(|engine| is_same_file(&found, &engine)),
             None => is_known,
         }
@@ -98,7 +98,7 @@ impl EngineSocket {
                 return None;
             }
             Some(if keeps_engine {
-                real_engine_socket(&self.engine).display().to_string()
+                resolve_engine_socket(&self.engine).display().to_string()
             } else {
                 swarm.display().to_string()
             })
@@ -177,11 +177,11 @@ mod tests {
     fn a_link_to_the_daemon_is_bypassed() {
         let run = tempfile::tempdir().unwrap();
         let path = run.path().canonicalize().unwrap().join("docker.sock");
-        assert_eq!(real_engine_socket(&path), path);
+        assert_eq!(resolve_engine_socket(&path), path);
         UnixListener::bind(path.with_file_name(LINKED_NAME)).unwrap();
         symlink(LINKED_NAME, &path).unwrap();
         assert_eq!(
-            real_engine_socket(&path),
+            resolve_engine_socket(&path),
             path.with_file_name(DISPLACED_NAME)
         );
     }

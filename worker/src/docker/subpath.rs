@@ -92,7 +92,7 @@ pub async fn prepare_subpath_mounts(
     body: &mut ContainerCreateBody,
 ) -> Result<Vec<PlaceholderDir>> {
     let mut placeholders = Vec::new();
-    let accesses = access::requested_access(body);
+    let accesses = access::requested_permissions(body);
     let host = body.host_config.get_or_insert_default();
     let mounts = host.mounts.clone().unwrap_or_default();
     for (index, mount) in mounts.iter().enumerate() {
@@ -108,13 +108,13 @@ pub async fn prepare_subpath_mounts(
         // First, because the folder inherits from the volume's root.
         let mut own = accesses.clone();
         own.retain(|(volume, _)| volume == name);
-        if let Some(why) = access::grant_access(client, own).await.pop() {
+        if let Some(why) = access::apply_permissions(client, own).await.pop() {
             return Err(RuntimeError::Refused(why));
         }
         if engine.supports(API_1_45) {
             subpath.open(|_, _| Ok(())).await?;
         } else {
-            bind_to_pin(host, index, &subpath.pin);
+            replace_with_bind_mount(host, index, &subpath.pin);
             placeholders.push(subpath.open(|_, pin| PlaceholderDir::new(pin)).await?);
         }
     }
@@ -141,7 +141,7 @@ async fn create_volume(client: &Client, mount: &Mount) -> Result<Volume> {
 }
 
 /// Replaces a mount by a bind mount of its pin, and adds the whole volume at a masked path.
-fn bind_to_pin(host: &mut HostConfig, index: usize, pin: &Path) {
+fn replace_with_bind_mount(host: &mut HostConfig, index: usize, pin: &Path) {
     let mounts = host.mounts.get_or_insert_default();
     let Some(mount) = mounts.get_mut(index) else {
         return;
@@ -226,7 +226,7 @@ mod tests {
             mounts: Some(vec![mount]),
             ..HostConfig::default()
         };
-        bind_to_pin(&mut host, 0, Path::new("/pin"));
+        replace_with_bind_mount(&mut host, 0, Path::new("/pin"));
         let [bound, whole] = &host.mounts.unwrap()[..] else {
             panic!("two mounts");
         };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bollard::models::{ContainerInspectResponse, ContainerSummary, SystemInfo};
 use bollard::query_parameters::ListContainersOptions;
 use bollard::{API_DEFAULT_VERSION, Docker};
-use skep_proto::engine_socket::real_engine_socket;
+use skep_proto::engine_socket::resolve_engine_socket;
 use tokio::sync::Mutex;
 
 use super::ASK_TIMEOUT;
@@ -78,7 +78,7 @@ impl Client {
         // the timeouts of all those before them.
         self.with_timeout(self.connect_timeout, async {
             let mut kept = self.docker.lock().await;
-            let path = real_engine_socket(self.socket_path());
+            let path = resolve_engine_socket(self.socket_path());
             if let Some((_, docker)) = kept.as_ref().filter(|(known, _)| *known == path) {
                 return Ok(docker.clone());
             }

@@ -99,7 +99,7 @@ impl Client {
 
     /// Opens a new connection to the engine.
     pub async fn connect(&self) -> Result<UnixStream> {
-        let path = skep_proto::engine_socket::real_engine_socket(self.socket_path());
+        let path = skep_proto::engine_socket::resolve_engine_socket(self.socket_path());
         let stream = UnixStream::connect(path).await;
         stream.map_err(|e| self.transport_error(&e))
     }

@@ -15,11 +15,11 @@ use super::files::CertificateFiles;
 #[derive(Debug)]
 pub struct Keeper {
     data_dir: PathBuf,
-    wrap: Mutex<WrapState>,
+    wrap: Mutex<KeyWrapState>,
 }
 
 #[derive(Debug, Default)]
-struct WrapState {
+struct KeyWrapState {
     /// Wrapping key for the next save; `None` for plaintext.
     wanted: Option<Key>,
     /// Wrapping key of the private key on disk; `None` if that is plaintext or not known.
@@ -41,7 +41,7 @@ impl Keeper {
         let loaded = CertificateFiles::load_wrapped(&self.data_dir, wraps)?;
         let (files, on_disk) = loaded.unzip();
         let on_disk = on_disk.flatten();
-        *wrap = WrapState {
+        *wrap = KeyWrapState {
             wanted: on_disk.clone(),
             on_disk,
         };
@@ -77,7 +77,7 @@ impl Keeper {
     /// Forgets the wrapping keys, after the node has left its swarm. The next private key is saved
     /// as plaintext unless [`Self::wrap_with`] sets a new one.
     pub fn forget(&self) {
-        *self.wrap.lock() = WrapState::default();
+        *self.wrap.lock() = KeyWrapState::default();
     }
 }
 

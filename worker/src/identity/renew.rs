@@ -73,7 +73,7 @@ impl Renewer {
         own: Own,
         shutdown: CancellationToken,
     ) -> Self {
-        let (role_sender, role) = watch::channel(role_of(&credentials));
+        let (role_sender, role) = watch::channel(certificate_role(&credentials));
         let (trouble_sender, trouble) = watch::channel(None);
         let (wish, wishes) = watch::channel((0, None));
         let work = RenewalLoop {
@@ -123,7 +123,7 @@ impl Renewer {
     }
 }
 
-fn role_of(credentials: &Credentials) -> Role {
+fn certificate_role(credentials: &Credentials) -> Role {
     match credentials.peer().role {
         PeerRole::Manager => Role::Manager,
         _ => Role::Worker,
@@ -167,7 +167,7 @@ struct RenewedCertificate {
 impl RenewalLoop {
     async fn run(mut self, mut wishes: watch::Receiver<RenewalRequest>) {
         loop {
-            self.wait_until_due(&mut wishes).await;
+            self.wait_for_renewal_time(&mut wishes).await;
             let mut expected = wishes.borrow_and_update().1;
             let (mut failures, mut role_tries) = (0u32, 0u32);
             let began = Instant::now();
@@ -211,7 +211,7 @@ impl RenewalLoop {
     }
 
     /// Waits until the renewal time, or until a renewal is requested.
-    async fn wait_until_due(&self, wishes: &mut watch::Receiver<RenewalRequest>) {
+    async fn wait_for_renewal_time(&self, wishes: &mut watch::Receiver<RenewalRequest>) {
         let (from_ns, until_ns) = self.validity();
         let at_ns = renew_at_ns(from_ns, until_ns, rand::random());
         loop {

@@ -19,10 +19,10 @@ use tonic::transport::Channel;
 
 use super::digest::Digest;
 use super::engine::{self, ImageArchive};
-use super::ids::IdAliases;
+use super::ids::ImageIdAliases;
 use super::in_flight::Progress;
 use super::manifest::ImageDescription;
-use super::spool::{BlobWriter, Spool, SpooledBlob, WriteClaim};
+use super::spool::{BlobWriteLock, BlobWriter, Spool, SpooledBlob};
 use crate::engine::Client;
 use crate::platform::architecture;
 use crate::runtime::{Result, RuntimeError};
@@ -51,7 +51,7 @@ const CONFIG_BYTES_MAX: u64 = 8 << 20;
 #[derive(Clone)]
 pub struct FetchContext {
     pub client: Arc<Client>,
-    pub ids: Arc<IdAliases>,
+    pub ids: Arc<ImageIdAliases>,
     pub spool: Arc<Spool>,
     pub credentials: Credentials,
 }
@@ -344,7 +344,7 @@ impl SourceNodes {
         id: &Digest,
         digest: &Digest,
         at: usize,
-        claim: WriteClaim,
+        claim: BlobWriteLock,
         most: u64,
     ) -> Result<(), ImageFetchError> {
         let broken = |error: io::Error| {

@@ -37,12 +37,12 @@ type AliasTable = BTreeMap<String, AliasEntry>;
 
 /// Cache of the ids of one engine's images, persisted in a file.
 #[derive(Debug)]
-pub struct IdAliases {
+pub struct ImageIdAliases {
     file: PathBuf,
     table: Mutex<AliasTable>,
 }
 
-impl IdAliases {
+impl ImageIdAliases {
     /// Loads the cache from `file`; starts with an empty one if it cannot be read.
     pub fn open(file: PathBuf) -> Self {
         let text = std::fs::read(&file).unwrap_or_default();
@@ -154,8 +154,8 @@ mod tests {
             config: Some((config.clone(), Bytes::from_static(b"{\"rootfs\": 0}"))),
             ..ImageDescription::default()
         };
-        IdAliases::open(file.clone()).record_image(&described, &config);
-        let ids = IdAliases::open(file);
+        ImageIdAliases::open(file.clone()).record_image(&described, &config);
+        let ids = ImageIdAliases::open(file);
         let image = ImageInspect {
             id: Some(config.to_string()),
             repo_digests: Some(vec![format!("r:5000/web@{registry}")]),

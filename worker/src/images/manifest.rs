@@ -189,12 +189,12 @@ pub fn build_manifest(
 /// Generates an archive's `index.json` with one image, by its index or manifest.
 pub fn build_index(digest: &Digest, data: &[u8]) -> String {
     #[derive(Deserialize)]
-    struct MediaTypeProbe {
+    struct MediaTypeField {
         #[serde(rename = "mediaType")]
         media_type: Option<String>,
         manifests: Option<serde::de::IgnoredAny>,
     }
-    let typed = serde_json::from_slice::<MediaTypeProbe>(data).ok();
+    let typed = serde_json::from_slice::<MediaTypeField>(data).ok();
     let is_index = typed.as_ref().is_some_and(|t| t.manifests.is_some());
     let by_kind = if is_index { INDEX } else { MANIFEST };
     let media_type = typed.and_then(|t| t.media_type);

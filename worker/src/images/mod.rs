@@ -40,14 +40,14 @@ use tonic::{Response, Status};
 use self::collect::ImageCollector;
 use self::digest::Digest;
 use self::fetch::FetchContext;
-use self::ids::IdAliases;
+use self::ids::ImageIdAliases;
 use self::in_flight::{InFlightTransfers, Progress, wait_for_result};
 use self::permit::ReadPermits;
 use self::spool::Spool;
 use crate::engine::Client;
 use crate::runtime::{Result, RuntimeError};
 use crate::session::{SessionState, dial_options};
-use crate::volumes::VolumePeers;
+use crate::volumes::VolumeTransfers;
 
 /// Timeout for a manager's answer about images.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -113,7 +113,7 @@ impl ImageDistributor {
         Arc::new(Self {
             means: FetchContext {
                 client,
-                ids: Arc::new(IdAliases::open(folder.with_extension("ids.json"))),
+                ids: Arc::new(ImageIdAliases::open(folder.with_extension("ids.json"))),
                 spool: Spool::open(folder),
                 credentials,
             },
@@ -155,7 +155,7 @@ impl ImageDistributor {
     }
 
     /// Serves images to the other nodes, and the volumes of `peers`, until it is aborted.
-    pub async fn run(self: Arc<Self>, listener: TcpListener, peers: Arc<VolumePeers>) {
+    pub async fn run(self: Arc<Self>, listener: TcpListener, peers: Arc<VolumeTransfers>) {
         let cleaning = self.means.spool.clone().run_cleanup();
         let images = self.clone();
         tokio::select! {

@@ -50,7 +50,7 @@ impl ImageDistributor {
             return Ok(BlobSource::Ready(part));
         }
         match self.fetches.subscribe(id) {
-            Some(_) if !self.may_reader_wait(reader) => Err(still_downloading_error(id)),
+            Some(_) if !self.can_peer_wait_for_download(reader) => Err(still_downloading_error(id)),
             Some(fetch) => Ok(BlobSource::Arriving(fetch)),
             None => Ok(BlobSource::Export(self.export_to_spool(id))),
         }
@@ -93,14 +93,16 @@ impl ImageDistributor {
         };
         // The blob may also be arriving for another image that contains it.
         match (spool.find_in_image(&ids.all_ids(id), digest), exported) {
-            (Some(part), _) if part.is_complete() || self.may_reader_wait(reader) => Ok(part),
+            (Some(part), _) if part.is_complete() || self.can_peer_wait_for_download(reader) => {
+                Ok(part)
+            }
             (Some(_), _) => Err(still_downloading_error(id)),
             (None, Ok(())) => Err(absent()),
             (None, Err(error)) => Err(to_peer_error(error)),
         }
     }
 
-    fn may_reader_wait(&self, reader: &str) -> bool {
+    fn can_peer_wait_for_download(&self, reader: &str) -> bool {
         reader > self.means.credentials.peer().node_id.as_str()
     }
 

@@ -24,7 +24,7 @@ use super::offer::BlobSource;
 use super::resolve::resolve_image;
 use crate::engine::{parse_credentials, to_peer_error};
 use crate::runtime::RuntimeError;
-use crate::volumes::VolumePeers;
+use crate::volumes::VolumeTransfers;
 
 /// Maximum concurrent blob transfers; further readers are told to ask another node.
 const READS_MAX: usize = 256;
@@ -41,7 +41,7 @@ type RpcResult<T> = Result<Response<T>, Status>;
 type RpcStream<T> = BoxStream<'static, Result<T, Status>>;
 
 /// Serves requests for images and volumes until the Tokio task is aborted.
-pub async fn serve(images: Arc<ImageDistributor>, peers: &VolumePeers, listener: TcpListener) {
+pub async fn serve(images: Arc<ImageDistributor>, peers: &VolumeTransfers, listener: TcpListener) {
     let options = AcceptOptions {
         pending_max: 1_024,
         // Callers without a certificate get no answer on this port.

@@ -195,7 +195,7 @@ impl Spool {
 
     /// Waits until the blob exists in an image with one of these ids, complete or still arriving.
     pub async fn wait_for_blob(&self, ids: &BTreeSet<Digest>, digest: &Digest) -> Arc<SpooledBlob> {
-        self.wait_for_matching(ids, digest, |_| true).await
+        self.wait_for_matching_blob(ids, digest, |_| true).await
     }
 
     /// Waits until the blob is complete, in an image with one of these ids.
@@ -204,11 +204,11 @@ impl Spool {
         ids: &BTreeSet<Digest>,
         digest: &Digest,
     ) -> Arc<SpooledBlob> {
-        self.wait_for_matching(ids, digest, SpooledBlob::is_complete)
+        self.wait_for_matching_blob(ids, digest, SpooledBlob::is_complete)
             .await
     }
 
-    async fn wait_for_matching(
+    async fn wait_for_matching_blob(
         &self,
         ids: &BTreeSet<Digest>,
         digest: &Digest,
@@ -239,13 +239,16 @@ impl Spool {
     }
 
     /// Returns the blob's spool file, and the sole right to write it if this call created it.
-    pub fn claim_blob(self: &Arc<Self>, digest: &Digest) -> (Arc<SpooledBlob>, Option<WriteClaim>) {
+    pub fn claim_blob(
+        self: &Arc<Self>,
+        digest: &Digest,
+    ) -> (Arc<SpooledBlob>, Option<BlobWriteLock>) {
         if let Some(part) = self.get(digest) {
             return (part, None);
         }
         let part = SpooledBlob::new(self.folder.join(digest.hex()), WriteProgress::default());
         self.insert(digest, &part);
-        let claim = WriteClaim {
+        let claim = BlobWriteLock {
             spool: self.clone(),
             digest: digest.clone(),
             part: part.clone(),
@@ -309,13 +312,13 @@ impl Spool {
 /// Exclusive right to write a blob. If dropped before the blob is complete, all readers fail; the
 /// data stays on disk, to be resumed.
 #[derive(Debug)]
-pub struct WriteClaim {
+pub struct BlobWriteLock {
     spool: Arc<Spool>,
     digest: Digest,
     part: Arc<SpooledBlob>,
 }
 
-impl Drop for WriteClaim {
+impl Drop for BlobWriteLock {
     fn drop(&mut self) {
         self.part.state.send_if_modified(|state| {
             let open = state.end.is_none();
@@ -334,7 +337,7 @@ impl Drop for WriteClaim {
     }
 }
 
-impl WriteClaim {
+impl BlobWriteLock {
     /// Removes the blob's file, unless a complete blob has replaced it.
     fn discard(&self) {
         let parts = self.spool.parts.lock();
@@ -409,7 +412,7 @@ pub fn copy_and_hash(from: &mut impl Read, to: &mut impl Write) -> io::Result<(H
 
 /// Writes and hashes a blob on its own thread.
 pub struct BlobWriter {
-    claim: WriteClaim,
+    claim: BlobWriteLock,
     written: u64,
     chunks: mpsc::Sender<Bytes>,
     thread: JoinHandle<io::Result<Digest>>,

@@ -25,7 +25,7 @@ struct CgroupMount {
 
 impl CgroupMount {
     /// Returns the folder of a cgroup, if it is below the mount point.
-    fn folder(&self, cgroup: &str) -> Option<PathBuf> {
+    fn cgroup_dir(&self, cgroup: &str) -> Option<PathBuf> {
         let below = cgroup.strip_prefix(self.root.trim_end_matches('/'))?;
         if !below.starts_with('/') || below.contains("/../") {
             return None;
@@ -96,7 +96,7 @@ impl CgroupMounts {
         let in_v1 = |controller: &str| {
             let mut lines = lines.iter();
             let (_, path) = lines.find(|(all, _)| all.split(',').any(|one| one == controller))?;
-            self.controllers.get(controller)?.folder(path)
+            self.controllers.get(controller)?.cgroup_dir(path)
         };
         if let Some(cpuacct) = in_v1("cpuacct") {
             return Some(Cgroup::V1 {
@@ -110,7 +110,7 @@ impl CgroupMounts {
         let (_, path) = lines
             .iter()
             .find(|(controllers, _)| controllers.is_empty())?;
-        self.unified.as_ref()?.folder(path).map(Cgroup::V2)
+        self.unified.as_ref()?.cgroup_dir(path).map(Cgroup::V2)
     }
 }
 
@@ -170,7 +170,7 @@ impl Cgroup {
                 pids,
                 blkio,
             } => {
-                let cpu_ns = parse::single_number(files.try_read(cpuacct, "cpuacct.usage")?)?;
+                let cpu_ns = parse::parse_single_number(files.try_read(cpuacct, "cpuacct.usage")?)?;
                 let mut load = TaskLoad {
                     cpu_ns,
                     ..TaskLoad::default()
@@ -180,7 +180,7 @@ impl Cgroup {
                 }
                 if let Some(memory) = memory {
                     let usage = files.read_or_empty(memory, "memory.usage_in_bytes");
-                    load.memory_usage_bytes = parse::single_number(usage).unwrap_or(0);
+                    load.memory_usage_bytes = parse::parse_single_number(usage).unwrap_or(0);
                     let limit = files.read_or_empty(memory, "memory.limit_in_bytes");
                     load.memory_limit_bytes = parse::limit_bytes(limit);
                     let stat = files.read_or_empty(memory, "memory.stat");
@@ -213,7 +213,7 @@ fn read_v2_usage(folder: &Path, files: &mut FileReader) -> Option<TaskLoad> {
         ..TaskLoad::default()
     };
     let usage = files.read_or_empty(folder, "memory.current");
-    load.memory_usage_bytes = parse::single_number(usage).unwrap_or(0);
+    load.memory_usage_bytes = parse::parse_single_number(usage).unwrap_or(0);
     load.memory_limit_bytes = parse::limit_bytes(files.read_or_empty(folder, "memory.max"));
     let stat = files.read_or_empty(folder, "memory.stat");
     let cache = parse::value_for_key(stat, "inactive_file").unwrap_or(0);
@@ -226,7 +226,7 @@ fn read_v2_usage(folder: &Path, files: &mut FileReader) -> Option<TaskLoad> {
 }
 
 fn parse_count(text: &str) -> u32 {
-    let number = parse::single_number(text).unwrap_or(0);
+    let number = parse::parse_single_number(text).unwrap_or(0);
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 

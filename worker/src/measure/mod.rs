@@ -29,7 +29,7 @@ pub use self::labels::{Named, TaskLabels};
 use self::traffic::TrafficMeter;
 use crate::network::Networks;
 use crate::network::tables::Tables;
-use crate::runtime::simulated::SimulatedMeter;
+use crate::runtime::simulated::SimulatedMetrics;
 use crate::runtime::{Meter, Runtime};
 use crate::task::StatusBoard;
 
@@ -205,7 +205,7 @@ fn running_containers(reports: Vec<TaskReport>) -> Vec<RunningContainer> {
     running
 }
 
-impl SimulatedMeter {
+impl SimulatedMetrics {
     fn read(self, running: &[RunningContainer], passed: Duration) -> LoadReading {
         let load = |task: &RunningContainer| synthetic::task_load(self.seed, &task.task_id, passed);
         let tasks: Vec<TaskLoad> = running.iter().map(load).collect();
@@ -265,7 +265,7 @@ impl KernelUsageReader {
             host: Some(host::read_host_load(&self.folder, &mut self.files)),
             tasks,
             traffic: self.traffic.read(tables, is_applied),
-            count: self.traffic.last_count(),
+            count: self.traffic.last_connection_count(),
             ..LoadReading::default()
         }
     }

@@ -10,17 +10,19 @@ const LIMIT_NONE: u64 = 1 << 60;
 /// Returns the number after `key` in a file with lines of the form `key value`.
 pub fn value_for_key(text: &str, key: &str) -> Option<u64> {
     text.lines()
-        .find_map(|line| single_number(line.strip_prefix(key)?.strip_prefix(' ')?))
+        .find_map(|line| parse_single_number(line.strip_prefix(key)?.strip_prefix(' ')?))
 }
 
 /// Parses a file that contains a single number.
-pub fn single_number(text: &str) -> Option<u64> {
+pub fn parse_single_number(text: &str) -> Option<u64> {
     text.trim().parse().ok()
 }
 
 /// Returns a limit in bytes; 0 if there is none.
 pub fn limit_bytes(text: &str) -> u64 {
-    single_number(text).filter(|n| *n < LIMIT_NONE).unwrap_or(0)
+    parse_single_number(text)
+        .filter(|n| *n < LIMIT_NONE)
+        .unwrap_or(0)
 }
 
 /// Returns the bytes read and written, over all devices, from `io.stat` of cgroup v2.
@@ -104,7 +106,7 @@ pub fn pressure_stalls(cpu: &str, memory: &str, io: &str) -> Pressure {
     let total = |text: &str, who: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(who))?;
         let (_, microseconds) = line.split_once("total=")?;
-        Some(single_number(microseconds)?.saturating_mul(1000))
+        Some(parse_single_number(microseconds)?.saturating_mul(1000))
     };
     let total = |text, who| total(text, who).unwrap_or(0);
     Pressure {

@@ -236,7 +236,7 @@ impl TrafficMeter {
         }
         if self.addresses.is_empty() {
             self.tally = TrafficCounters::default();
-            self.record_count(start, tables, is_applied);
+            self.record_connection_count(start, tables, is_applied);
             return Vec::new();
         }
         if !self.is_accounting {
@@ -254,7 +254,7 @@ impl TrafficMeter {
             match listed {
                 Ok(()) => {
                     self.tally.count_connections(&self.addresses, connections);
-                    self.record_count(start, tables, is_applied);
+                    self.record_connection_count(start, tables, is_applied);
                 }
                 Err(error) => tracing::debug!(%error, "cannot list conntrack entries"),
             }
@@ -264,7 +264,7 @@ impl TrafficMeter {
         self.tally.counters.values().cloned().collect()
     }
 
-    fn record_count(&mut self, at: Instant, tables: &Tables, is_applied: bool) {
+    fn record_connection_count(&mut self, at: Instant, tables: &Tables, is_applied: bool) {
         self.counted_at = Some(at);
         if is_applied {
             self.forwarded.clear();
@@ -273,7 +273,7 @@ impl TrafficMeter {
     }
 
     /// Returns the result of the last count, with its age.
-    pub fn last_count(&self) -> Option<ConnectionCount> {
+    pub fn last_connection_count(&self) -> Option<ConnectionCount> {
         let age = self.counted_at?.elapsed();
         Some(ConnectionCount {
             age_ns: u64::try_from(age.as_nanos()).unwrap_or(u64::MAX),
@@ -416,10 +416,10 @@ mod tests {
     #[test]
     fn service_counts_as_forwarded_until_new_rules_apply() {
         let mut traffic = TrafficMeter::default();
-        assert_eq!(traffic.last_count(), None);
+        assert_eq!(traffic.last_connection_count(), None);
         let mut forwarded = |tables: &Tables, is_applied| {
-            traffic.record_count(Instant::now(), tables, is_applied);
-            traffic.last_count().unwrap().forwarded
+            traffic.record_connection_count(Instant::now(), tables, is_applied);
+            traffic.last_connection_count().unwrap().forwarded
         };
         assert_eq!(forwarded(&tables(), true), ["web"]);
         assert_eq!(forwarded(&Tables::default(), false), ["web"]);

@@ -44,7 +44,7 @@ fn generate_services(network: &str, from: u16, to: u16) -> Vec<Backends> {
 }
 
 /// Applies a change of the network tables; returns the milliseconds until the kernel has it.
-fn time_change(host: &Host, change: NetworkTables) -> f64 {
+fn measure_change(host: &Host, change: NetworkTables) -> f64 {
     let revision = change.revision;
     let start = Instant::now();
     host.networks.apply_change(change).unwrap();
@@ -60,7 +60,7 @@ fn time_change(host: &Host, change: NetworkTables) -> f64 {
 }
 
 /// Measures updates of one task that becomes ready and unready in turn.
-fn time_single_updates(host: &Host, revision: &mut u64) -> Vec<f64> {
+fn measure_single_updates(host: &Host, revision: &mut u64) -> Vec<f64> {
     let change = |revision: u64| {
         let mut service = generate_services("big", 0, 1).remove(0);
         service.partial = true;
@@ -75,7 +75,7 @@ fn time_single_updates(host: &Host, revision: &mut u64) -> Vec<f64> {
     (0..CHANGES)
         .map(|_| {
             *revision += 1;
-            time_change(host, change(*revision))
+            measure_change(host, change(*revision))
         })
         .collect()
 }
@@ -110,11 +110,11 @@ fn bench_large_tables() {
         }],
         ..NetworkTables::default()
     };
-    time_change(&host, first);
+    measure_change(&host, first);
     let mut revision = 1;
-    let few = time_single_updates(&host, &mut revision);
+    let few = measure_single_updates(&host, &mut revision);
     revision += 1;
-    let all = time_change(
+    let all = measure_change(
         &host,
         NetworkTables {
             revision,
@@ -122,7 +122,7 @@ fn bench_large_tables() {
             ..NetworkTables::default()
         },
     );
-    let many = time_single_updates(&host, &mut revision);
+    let many = measure_single_updates(&host, &mut revision);
     let figures = serde_json::json!({
         "1,000 services with 10 endpoints each come at once": [all],
         "one endpoint, with 9 others": few,

@@ -111,7 +111,7 @@ impl Networks {
     }
 
     /// Returns a reason for each encrypted network that this host cannot carry.
-    fn encryption_faults(&self, tables: &Tables) -> Vec<String> {
+    fn encryption_errors(&self, tables: &Tables) -> Vec<String> {
         let encryption = self.encryption.borrow().clone().unwrap_or_default();
         let networks = tables.networks.values();
         networks

@@ -23,12 +23,12 @@ pub async fn check_host(engine_socket: String) {
         }
     };
     if settings.is_rootless {
-        tracing::error!("{}", rootless_fault(&client));
+        tracing::error!("{}", rootless_engine_error(&client));
     }
 }
 
 /// Returns the fault of a rootless engine.
-pub(crate) fn rootless_fault(client: &Client) -> String {
+pub(crate) fn rootless_engine_error(client: &Client) -> String {
     format!(
         "the {} is rootless, so the swarm's networks and published ports cannot reach its \
          containers: set --engine to the socket of an engine that runs as root",
@@ -38,13 +38,13 @@ pub(crate) fn rootless_fault(client: &Client) -> String {
 
 /// Returns the fault if `nft` is too old; an error if it cannot be run.
 pub(crate) async fn check_nft_version() -> Result<Option<String>, String> {
-    Ok(nft_version_fault(
+    Ok(nft_version_error(
         &run_program("nft", &["--version"], "").await?,
     ))
 }
 
 /// Judges the output of `nft --version`. A version that cannot be read gets the benefit of the doubt.
-fn nft_version_fault(printed: &str) -> Option<String> {
+fn nft_version_error(printed: &str) -> Option<String> {
     let version = printed.split_whitespace().nth(1)?.strip_prefix('v')?;
     let mut numbers = version.split('.').map(str::parse::<u32>);
     let found = (numbers.next()?.ok()?, numbers.next()?.ok()?);
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn only_a_version_known_to_be_old_is_a_fault() {
-        let old = nft_version_fault("nftables v0.9.8 (E.D.S.)\n").unwrap();
+        let old = nft_version_error("nftables v0.9.8 (E.D.S.)\n").unwrap();
         assert!(
             old.contains("0.9.8") && old.contains("1.0 or newer"),
             "{old}"
@@ -73,7 +73,7 @@ mod tests {
             "nftables v1.10",
             "",
         ] {
-            assert_eq!(nft_version_fault(printed), None, "{printed}");
+            assert_eq!(nft_version_error(printed), None, "{printed}");
         }
     }
 }

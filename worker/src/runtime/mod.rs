@@ -224,7 +224,7 @@ pub enum Meter {
     /// Counters in the kernel of this host.
     Kernel,
     /// No source, because resource use is simulated like the containers.
-    Simulated(simulated::SimulatedMeter),
+    Simulated(simulated::SimulatedMetrics),
 }
 
 /// Callback for the progress of a pull, as text.
@@ -233,7 +233,7 @@ pub type Progress = Box<dyn Fn(String) + Send + Sync>;
 /// Runs containers. Every call has its own timeout and can safely be retried.
 pub trait Runtime: Send + Sync + 'static {
     /// Whether containers run on the host of this process, and so compete for its ports and routes.
-    fn shares_host(&self) -> bool {
+    fn runs_on_local_host(&self) -> bool {
         false
     }
 

@@ -162,7 +162,7 @@ impl Simulated {
     }
 
     /// Returns the simulated engine's state, or an error if it is down.
-    fn lock_if_up(&self) -> Result<MutexGuard<'_, EngineState>> {
+    fn lock_if_available(&self) -> Result<MutexGuard<'_, EngineState>> {
         let engine = self.engine.lock();
         if engine.behaviour.is_down {
             return Err(RuntimeError::Unavailable(
@@ -173,7 +173,7 @@ impl Simulated {
     }
 
     fn with_container<T>(&self, reference: &str, change: impl FnOnce(&mut View) -> T) -> Result<T> {
-        let mut engine = self.lock_if_up()?;
+        let mut engine = self.lock_if_available()?;
         let missing = || RuntimeError::NotFound(format!("no such container: {reference}"));
         let (_, view) = engine.find_container(reference).ok_or_else(missing)?;
         Ok(change(view))
@@ -182,7 +182,7 @@ impl Simulated {
 
 /// Load of a simulated runtime's containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SimulatedMeter {
+pub struct SimulatedMetrics {
     /// Seed of the random numbers that determine every task's load.
     pub seed: u64,
     /// Number of the host's CPUs.
@@ -193,7 +193,7 @@ pub struct SimulatedMeter {
 
 impl Runtime for Simulated {
     async fn describe(&self) -> Result<EngineFacts> {
-        let engine = self.lock_if_up()?;
+        let engine = self.lock_if_available()?;
         Ok(EngineFacts {
             engine: EngineDescription {
                 version: "simulated".into(),
@@ -206,7 +206,7 @@ impl Runtime for Simulated {
     }
 
     async fn ping(&self) -> Result<()> {
-        self.lock_if_up().map(|_| ())
+        self.lock_if_available().map(|_| ())
     }
 
     async fn list(&self) -> Result<Vec<Listed>> {
@@ -215,7 +215,12 @@ impl Runtime for Simulated {
             task_id: view.task_id.clone(),
             phase: view.phase,
         };
-        Ok(self.lock_if_up()?.containers.values().map(listed).collect())
+        Ok(self
+            .lock_if_available()?
+            .containers
+            .values()
+            .map(listed)
+            .collect())
     }
 
     async fn inspect(&self, container: &str) -> Result<Option<View>> {
@@ -229,16 +234,21 @@ impl Runtime for Simulated {
     async fn pull(&self, assignment: &Assignment, progress: Progress) -> Result<()> {
         let image = image_name(assignment);
         progress(format!("pulling {image}"));
-        if self.lock_if_up()?.behaviour.images_missing.contains(&image) {
+        if self
+            .lock_if_available()?
+            .behaviour
+            .images_missing
+            .contains(&image)
+        {
             return Err(RuntimeError::Refused(format!("no such image: {image}")));
         }
         Ok(())
     }
 
     async fn create(&self, assignment: &Assignment, _files: &[FileMount]) -> Result<Created> {
-        let wait = self.lock_if_up()?.behaviour.create;
+        let wait = self.lock_if_available()?.behaviour.create;
         tokio::time::sleep(wait).await;
-        let mut engine = self.lock_if_up()?;
+        let mut engine = self.lock_if_available()?;
         let image = image_name(assignment);
         if engine.behaviour.images_missing.contains(&image) {
             return Err(RuntimeError::NoSuchImage(format!("No such image: {image}")));
@@ -260,7 +270,7 @@ impl Runtime for Simulated {
 
     async fn start(&self, id: &str, _assignment: &Assignment) -> Result<()> {
         let (wait, with_health) = {
-            let engine = self.lock_if_up()?;
+            let engine = self.lock_if_available()?;
             (engine.behaviour.start, engine.behaviour.with_health)
         };
         tokio::time::sleep(wait).await;
@@ -274,7 +284,7 @@ impl Runtime for Simulated {
     }
 
     async fn stop(&self, id: &str, _grace_ns: i64) -> Result<()> {
-        let wait = self.lock_if_up()?.behaviour.stop;
+        let wait = self.lock_if_available()?.behaviour.stop;
         tokio::time::sleep(wait).await;
         self.with_container(id, |view| {
             if view.phase == Phase::Running {
@@ -286,7 +296,7 @@ impl Runtime for Simulated {
     }
 
     async fn remove(&self, id: &str) -> Result<()> {
-        let mut engine = self.lock_if_up()?;
+        let mut engine = self.lock_if_available()?;
         if let Some((name, _)) = engine.find_container(id) {
             engine.containers.remove(&name);
         }
@@ -294,7 +304,7 @@ impl Runtime for Simulated {
     }
 
     async fn events(&self) -> Result<BoxStream<'static, Event>> {
-        drop(self.lock_if_up()?);
+        drop(self.lock_if_available()?);
         // The stream of a lagging subscriber ends, so that it resubscribes and inspects every
         // container.
         let stream = BroadcastStream::new(self.events.subscribe())
@@ -342,7 +352,7 @@ impl Runtime for Simulated {
         let behaviour = &self.engine.lock().behaviour;
         let whole = |number: i64| u64::try_from(number).unwrap_or(0);
         let cpus = whole(behaviour.resources.nano_cpus) / 1_000_000_000;
-        Meter::Simulated(SimulatedMeter {
+        Meter::Simulated(SimulatedMetrics {
             seed: behaviour.load_seed,
             cpus: u32::try_from(cpus).unwrap_or(u32::MAX),
             memory_bytes: whole(behaviour.resources.memory_bytes),

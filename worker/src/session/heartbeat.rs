@@ -153,7 +153,7 @@ impl AdaptiveTimeout {
     }
 
     /// Returns the time without a reply after which the leader counts as lost.
-    fn silence_limit(&self, every: Duration) -> Duration {
+    fn current_timeout(&self, every: Duration) -> Duration {
         (every * SILENT_PERIODS).max(SILENT_MIN) * self.times
     }
 }
@@ -224,9 +224,9 @@ async fn run_heartbeat_stream(
     // A leader that has just opened a session is alive, and may have many to open; one that
     // fell silent may hang, and gets a shorter timeout.
     let mut options = dialer::dial_options();
-    let mut first = FIRST_TIMEOUT.max(patience.silence_limit(target.period));
+    let mut first = FIRST_TIMEOUT.max(patience.current_timeout(target.period));
     if *sequence > 0 {
-        first = patience.silence_limit(target.period);
+        first = patience.current_timeout(target.period);
         options.handshake_timeout = Some(first);
     }
     let channel = match dial(&target.addr, &trust, &options).await {
@@ -252,7 +252,7 @@ async fn run_heartbeat_stream(
     let mut ticks = new_ticker(every);
     let mut last = Instant::now();
     loop {
-        let silent = patience.silence_limit(every);
+        let silent = patience.current_timeout(every);
         tokio::select! {
             // Reads waiting replies before checking the timeout.
             biased;
@@ -310,29 +310,29 @@ mod tests {
     fn silence_timeout_grows_after_a_false_alarm() {
         let every = Duration::from_millis(100);
         let mut patience = AdaptiveTimeout::for_leader("a:1");
-        assert_eq!(patience.silence_limit(every), SILENT_MIN);
+        assert_eq!(patience.current_timeout(every), SILENT_MIN);
         patience.record_response();
         assert_eq!(
-            patience.silence_limit(every),
+            patience.current_timeout(every),
             SILENT_MIN,
             "it was not silent"
         );
         patience.was_silent = true;
         assert_eq!(
-            patience.silence_limit(every),
+            patience.current_timeout(every),
             SILENT_MIN,
             "it has yet to answer"
         );
         patience.record_response();
-        assert_eq!(patience.silence_limit(every), SILENT_MIN * 2);
+        assert_eq!(patience.current_timeout(every), SILENT_MIN * 2);
         for _ in 0..9 {
             patience.was_silent = true;
             patience.record_response();
         }
-        assert_eq!(patience.silence_limit(every), SILENT_MIN * PATIENCE_MAX);
+        assert_eq!(patience.current_timeout(every), SILENT_MIN * PATIENCE_MAX);
         let slow = Duration::from_secs(2);
         assert_eq!(
-            AdaptiveTimeout::for_leader("a:1").silence_limit(slow),
+            AdaptiveTimeout::for_leader("a:1").current_timeout(slow),
             slow * SILENT_PERIODS
         );
     }

@@ -152,7 +152,7 @@ impl LeaderSearch {
 
     /// Returns whether to ask `addr` at once because another manager named it. Limited, since
     /// managers may name each other.
-    pub fn should_follow_hint(&mut self, addr: &str) -> bool {
+    pub fn should_follow_redirect(&mut self, addr: &str) -> bool {
         if self.hinted.len() >= 64 && !self.hinted.contains_key(addr) {
             return false;
         }
@@ -278,7 +278,9 @@ mod tests {
     #[test]
     fn redirect_loop_causes_no_request_storm() {
         let mut seek = seek(&["a:1"]);
-        let followed = (0..1000).filter(|_| seek.should_follow_hint("b:1")).count();
+        let followed = (0..1000)
+            .filter(|_| seek.should_follow_redirect("b:1"))
+            .count();
         assert_eq!(followed, HINTS_MAX as usize);
     }
 }

@@ -157,7 +157,7 @@ impl Session {
             if let Some(hint) = refused.hint
                 && !under_way.contains(&hint)
                 && hint != addr
-                && seek.should_follow_hint(&hint)
+                && seek.should_follow_redirect(&hint)
             {
                 under_way.insert(hint.clone());
                 asked.push(self.try_open_session(dialer.channel(&hint), hint, Duration::ZERO));

@@ -16,7 +16,7 @@ const DAMAGED: &str = "damaged";
 const TEMPORARY: &str = ".tmp";
 
 /// Creates the worker's folders, readable by their owner only.
-pub fn create_folders(folder: &Path) -> io::Result<()> {
+pub fn create_directories(folder: &Path) -> io::Result<()> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)

@@ -104,7 +104,7 @@ impl Store {
     pub fn open(folder: &Path) -> std::io::Result<(Self, Vec<StoredTask>, KnownManagers)> {
         let newer = |error: Error| io::Error::other(format!("{error} ({})", error.hint));
         FORMAT.open(folder).map_err(newer)?;
-        files::create_folders(folder)?;
+        files::create_directories(folder)?;
         let stored = files::read_tasks(folder)?;
         let known = files::read_managers(folder);
         let mut pending = PendingChanges::default();

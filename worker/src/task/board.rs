@@ -65,7 +65,7 @@ impl StatusBoard {
     }
 
     /// Sets the state of a companion, and the name or id of its container.
-    pub fn set_companion(&self, id: &str, state: TaskState, container: &str) {
+    pub fn set_companion_state(&self, id: &str, state: TaskState, container: &str) {
         let place = (container.to_owned(), state);
         self.inner.lock().companions.insert(id.to_owned(), place);
     }

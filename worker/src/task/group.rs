@@ -148,7 +148,7 @@ pub fn coordinate_companions(
 ) -> Option<i64> {
     if main.has_ended() {
         for (machine, _) in members {
-            machine.stop_with_main(main);
+            machine.stop_with_main_container(main);
         }
         return None;
     }

@@ -47,7 +47,7 @@ fn sanitise_line(data: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(data);
     // A carriage return restarts the line, so a terminal shows only the text after the last one.
     let text = text.trim_end().rsplit('\r').next().unwrap_or_default();
-    let plain = strip_escapes(text);
+    let plain = strip_terminal_escapes(text);
     let words: Vec<&str> = plain.split_whitespace().collect();
     let line = words.join(" ");
     if line.is_empty() {
@@ -60,7 +60,7 @@ fn sanitise_line(data: &[u8]) -> Option<String> {
 }
 
 /// Removes terminal escape sequences, zero-width characters and text direction controls.
-fn strip_escapes(text: &str) -> String {
+fn strip_terminal_escapes(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();
     while let Some(c) = chars.next() {

@@ -53,7 +53,7 @@ impl Lease {
     }
 
     /// Returns whether no leader has answered a message that was sent within `period_ns`.
-    pub fn has_lapsed(&self, period_ns: i64) -> bool {
+    pub fn has_expired(&self, period_ns: i64) -> bool {
         let renewed_ns = self.renewed_ns.load(Ordering::Relaxed);
         renewed_ns <= 0 || uptime_ns().saturating_sub(renewed_ns) >= period_ns
     }
@@ -80,15 +80,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let lease = Lease::open(folder.path());
         lease.renew(uptime_ns());
-        assert!(lease.has_lapsed(i64::MAX), "there was no session");
+        assert!(lease.has_expired(i64::MAX), "there was no session");
         lease.set_session_open(true);
         lease.renew(uptime_ns() - SECOND);
         lease.renew(1);
         lease.save().unwrap();
         let lease = Lease::open(folder.path());
-        assert!(lease.has_lapsed(SECOND) && !lease.has_lapsed(60 * SECOND));
+        assert!(lease.has_expired(SECOND) && !lease.has_expired(60 * SECOND));
         let text = fs::read_to_string(&lease.file).unwrap();
         fs::write(&lease.file, format!("x{}", &text[1..])).unwrap();
-        assert!(Lease::open(folder.path()).has_lapsed(60 * SECOND));
+        assert!(Lease::open(folder.path()).has_expired(60 * SECOND));
     }
 }

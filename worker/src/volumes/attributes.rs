@@ -48,7 +48,7 @@ pub fn encode_record(key: &[u8], value: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the byte that an escape at the start of `text` stands for, and the text after it.
-fn strip_escape(text: &[u8]) -> Option<(u8, &[u8])> {
+fn decode_percent_escape(text: &[u8]) -> Option<(u8, &[u8])> {
     let mut escapes = ESCAPES.iter();
     escapes.find_map(|(byte, escape)| Some((*byte, text.strip_prefix(*escape)?)))
 }
@@ -58,7 +58,7 @@ fn strip_escape(text: &[u8]) -> Option<(u8, &[u8])> {
 fn escape_xattr_name(mut name: &[u8]) -> Vec<u8> {
     let mut escaped = Vec::new();
     while let Some((first, rest)) = name.split_first() {
-        let is_plain = *first == b'%' && strip_escape(name).is_none();
+        let is_plain = *first == b'%' && decode_percent_escape(name).is_none();
         match ESCAPES.iter().find(|(byte, _)| byte == first && !is_plain) {
             Some((_, escape)) => escaped.extend_from_slice(escape),
             None => escaped.push(*first),
@@ -71,7 +71,7 @@ fn escape_xattr_name(mut name: &[u8]) -> Vec<u8> {
 fn unescape_xattr_name(mut text: &[u8]) -> Vec<u8> {
     let mut name = Vec::new();
     while let Some((first, rest)) = text.split_first() {
-        let (byte, rest) = strip_escape(text).unwrap_or((*first, rest));
+        let (byte, rest) = decode_percent_escape(text).unwrap_or((*first, rest));
         name.push(byte);
         text = rest;
     }

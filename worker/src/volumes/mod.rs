@@ -45,7 +45,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use self::head::ArchiveHeader;
 use self::layout::{ContentReplacement, CopyPass, VolumeFolder};
 use self::mark::Checkpoint;
-pub use self::serve::VolumePeers;
+pub use self::serve::VolumeTransfers;
 use self::unpack::UnpackDirs;
 use crate::engine::Client;
 use crate::runtime::reached::{Contact, Piece};
@@ -65,7 +65,7 @@ const PIECES_MAX: usize = 4;
 /// Opens the stream that `what` describes. `peers`: `None` if this node gives others nothing.
 pub async fn handle_request(
     client: &Arc<Client>,
-    peers: Option<&VolumePeers>,
+    peers: Option<&VolumeTransfers>,
     what: What,
 ) -> Result<Contact> {
     let peers = || {

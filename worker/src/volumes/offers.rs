@@ -15,10 +15,10 @@ const HOLDS: Duration = Duration::from_secs(60);
 
 /// Offers that nobody has read yet, by their ids. There are no more than connections of managers.
 #[derive(Debug, Default)]
-pub struct VolumeOffers(Mutex<BTreeMap<String, Offer>>);
+pub struct TransferOffers(Mutex<BTreeMap<String, TransferOffer>>);
 
 #[derive(Debug)]
-struct Offer {
+struct TransferOffer {
     read: ReadVolume,
     /// Id of the node that may read the volume.
     reader: NodeId,
@@ -31,7 +31,7 @@ struct Offer {
 pub struct OfferGuard {
     /// Names the offer. It is of no use to other nodes than the reader.
     pub id: String,
-    offers: Arc<VolumeOffers>,
+    offers: Arc<TransferOffers>,
     _withdraws: DropGuard,
 }
 
@@ -41,12 +41,12 @@ impl Drop for OfferGuard {
     }
 }
 
-impl VolumeOffers {
+impl TransferOffers {
     /// Offers a volume until the returned value is dropped.
     pub fn create(self: &Arc<Self>, asked: OfferVolume, now: Instant) -> OfferGuard {
         let id = format!("{:032x}", rand::random::<u128>());
         let withdrawn = CancellationToken::new();
-        let offer = Offer {
+        let offer = TransferOffer {
             read: asked.read.unwrap_or_default(),
             reader: asked.reader.into(),
             until: now + HOLDS,
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn offer_is_for_one_node_and_one_read_and_expires() {
-        let (offers, now) = (Arc::new(VolumeOffers::default()), Instant::now());
+        let (offers, now) = (Arc::new(TransferOffers::default()), Instant::now());
         let make = || {
             let read = ReadVolume {
                 name: "data".into(),

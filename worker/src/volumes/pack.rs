@@ -63,14 +63,14 @@ struct Packer<W: Write> {
 }
 
 /// A folder whose entries are being written.
-struct Folder {
+struct OpenDir {
     file: File,
     /// Path within the volume.
     path: PathBuf,
     entries: ReadDir,
 }
 
-impl Folder {
+impl OpenDir {
     fn open(at: &Path, path: PathBuf) -> io::Result<Self> {
         let file = open_nofollow(at, OFlag::O_DIRECTORY)?;
         let entries = fs::read_dir(fd_path(&file))?;
@@ -127,12 +127,12 @@ fn build_tar_header(meta: &Metadata, kind: EntryType) -> Header {
 
 impl<W: Write> Packer<W> {
     fn write_tree(&mut self, root: &Path) -> io::Result<()> {
-        let mut folders = vec![Folder::open(root, PathBuf::new())?];
+        let mut folders = vec![OpenDir::open(root, PathBuf::new())?];
         while let Some(folder) = folders.last_mut() {
             let Some(entry) = folder.entries.next() else {
                 // After its content, which would change its time again when it is unpacked.
                 if let Some(folder) = folders.pop() {
-                    self.write_folder(&folder)?;
+                    self.write_directory(&folder)?;
                 }
                 continue;
             };
@@ -146,7 +146,7 @@ impl<W: Write> Packer<W> {
             let at = fd_path(&folder.file).join(&name);
             let packed = match fs::symlink_metadata(&at) {
                 Ok(meta) if meta.is_dir() => {
-                    Folder::open(&at, path.clone()).map(|folder| folders.push(folder))
+                    OpenDir::open(&at, path.clone()).map(|folder| folders.push(folder))
                 }
                 Ok(meta) if meta.is_file() => self.write_file(&at, &path),
                 Ok(meta) => self.write_special_file(&at, &path, &meta),
@@ -164,7 +164,7 @@ impl<W: Write> Packer<W> {
         Ok(())
     }
 
-    fn write_folder(&mut self, folder: &Folder) -> io::Result<()> {
+    fn write_directory(&mut self, folder: &OpenDir) -> io::Result<()> {
         let meta = folder.file.metadata()?;
         let mut records = self.reader.read_from_file(&folder.file)?;
         records.extend(attributes::mtime_records(&meta));
@@ -285,12 +285,12 @@ impl<W: Write> Packer<W> {
     /// The archive library refuses long paths that are not UTF-8.
     fn set_name_field(&mut self, field: &mut [u8], path: &Path, long: EntryType) -> io::Result<()> {
         let bytes = path.as_os_str().as_bytes();
-        fill_field(field, bytes);
+        copy_into_field(field, bytes);
         if bytes.len() <= field.len() {
             return Ok(());
         }
         let mut header = Header::new_gnu();
-        fill_field(&mut header.as_old_mut().name, LONG_NAME);
+        copy_into_field(&mut header.as_old_mut().name, LONG_NAME);
         self.write_extension(header, long, &[bytes, b"\0"].concat())
     }
 
@@ -312,7 +312,7 @@ impl<W: Write> Packer<W> {
 }
 
 /// Copies as much of `bytes` as fits into a header's field.
-fn fill_field(field: &mut [u8], bytes: &[u8]) {
+fn copy_into_field(field: &mut [u8], bytes: &[u8]) {
     for (to, from) in field.iter_mut().zip(bytes) {
         *to = *from;
     }

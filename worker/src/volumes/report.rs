@@ -87,7 +87,7 @@ async fn list_named_volumes(
 ) -> Result<ReportedVolumes> {
     let listed = list_all(client).await?;
     let mut volumes = listed.volumes.unwrap_or_default();
-    volumes.retain(is_named);
+    volumes.retain(is_named_volume);
     if engine_id.is_none() && volumes.iter().any(|volume| copy_id_label(volume).is_none()) {
         *engine_id = client.info(ASK_TIMEOUT).await?.id;
     }
@@ -97,7 +97,7 @@ async fn list_named_volumes(
     Ok(report)
 }
 
-fn is_named(volume: &Volume) -> bool {
+fn is_named_volume(volume: &Volume) -> bool {
     let Volume { name, labels, .. } = volume;
     let is_random = name.len() == ANONYMOUS_DIGITS && name.bytes().all(|b| b.is_ascii_hexdigit());
     let is_marked = labels.contains_key(ANONYMOUS_LABEL) || labels.contains_key(EPHEMERAL_LABEL);
@@ -151,11 +151,11 @@ mod tests {
 
     #[test]
     fn anonymous_and_ephemeral_volumes_are_not_reported() {
-        assert!(is_named(&volume("data", &[])));
-        assert!(is_named(&volume("cafe", &[])));
-        assert!(!is_named(&volume(&"0a".repeat(32), &[])));
-        assert!(!is_named(&volume("x", &[(ANONYMOUS_LABEL, "")])));
-        assert!(!is_named(&volume("x", &[(EPHEMERAL_LABEL, "true")])));
+        assert!(is_named_volume(&volume("data", &[])));
+        assert!(is_named_volume(&volume("cafe", &[])));
+        assert!(!is_named_volume(&volume(&"0a".repeat(32), &[])));
+        assert!(!is_named_volume(&volume("x", &[(ANONYMOUS_LABEL, "")])));
+        assert!(!is_named_volume(&volume("x", &[(EPHEMERAL_LABEL, "true")])));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use skep_proto::v1::{OfferVolume, ReadOfferedVolume, ReadVolume, VolumeChunk};
 use tonic::{Request, Response, Status};
 
 use super::PIECES_MAX;
-use super::offers::VolumeOffers;
+use super::offers::TransferOffers;
 use crate::engine::{Client, to_peer_error};
 use crate::runtime::Result as RuntimeResult;
 use crate::runtime::reached::{Contact, Piece};
@@ -27,18 +27,18 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(900);
 
 /// Gives volumes to other nodes and gets them from there, as managers say.
-pub struct VolumePeers {
+pub struct VolumeTransfers {
     pub(super) credentials: Credentials,
-    offers: Arc<VolumeOffers>,
+    offers: Arc<TransferOffers>,
 }
 
-impl std::fmt::Debug for VolumePeers {
+impl std::fmt::Debug for VolumeTransfers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Peers").finish_non_exhaustive()
     }
 }
 
-impl VolumePeers {
+impl VolumeTransfers {
     /// `credentials` are shown to the other nodes.
     pub fn new(credentials: Credentials) -> Self {
         Self {
@@ -70,7 +70,7 @@ type ChunkSender = Writer<Result<VolumeChunk, Status>>;
 /// Gives the volumes of this host's engine to the nodes that they are offered to.
 pub struct VolumePeerService {
     pub client: Arc<Client>,
-    pub offers: Arc<VolumeOffers>,
+    pub offers: Arc<TransferOffers>,
 }
 
 #[tonic::async_trait]

@@ -7,7 +7,7 @@ use skep_proto::v1::{
 
 use super::Foresee;
 use crate::resolve::node_name;
-use crate::state::volume::{owning_service, volumes_current_on_node};
+use crate::state::volume::{owning_service, volumes_with_current_copy_on};
 use crate::state::{Nanos, Seed, World};
 use crate::verbs;
 
@@ -25,7 +25,7 @@ pub(super) fn plan_node_change(
     let is_drained = after
         .node(id)
         .is_some_and(|node| node.availability() == Availability::Drain);
-    let volumes = volumes_current_on_node(&after, id).filter_map(|volume| {
+    let volumes = volumes_with_current_copy_on(&after, id).filter_map(|volume| {
         let moving = volume.r#move.as_ref();
         let moving = moving.filter(|m| m.from_node_id == *id && m.stage() != Stage::Done);
         let mut planned = PlannedVolume {

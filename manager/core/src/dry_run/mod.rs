@@ -86,7 +86,7 @@ pub fn plan(
     let spec = |service: &Option<Service>| service.as_ref().and_then(|s| s.spec.clone());
     response.fields = diff::diff_fields(spec(&response.before), spec(&response.after));
     add_task_actions(world, &forecast, &id, &mut response);
-    add_verdicts(&forecast, &id, &mut response);
+    add_unschedulable_reasons(&forecast, &id, &mut response);
     if forecast.cut_short {
         response.warnings.push(
             "the plan is incomplete because the change takes too many steps to simulate; tasks \
@@ -166,7 +166,7 @@ fn add_task_actions(world: &World, forecast: &Forecast, id: &str, response: &mut
 }
 
 /// Collects the reasons why tasks would stay unplaced, without duplicates.
-fn add_verdicts(forecast: &Forecast, id: &str, response: &mut PlanResponse) {
+fn add_unschedulable_reasons(forecast: &Forecast, id: &str, response: &mut PlanResponse) {
     let seen = &mut response.verdicts;
     for task in forecast.last.tasks_of_service(id) {
         // Skips tasks that only wait for services that have to start before theirs.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use skep_proto::v1::{Explanation, Problem, Service, Task, TaskState, update_status::State};
 
-use super::node::{node_problem, outdated_state_problem, removal_notes};
+use super::node::{node_problem, removal_notes, stale_leader_state_problem};
 use super::note::{Note, merge_notes, plain_note};
 use super::service::{
-    finished_slot_notes, live_tasks, summarise_service, update_progress_notes, wake_failure_note,
+    live_tasks, summarise_service, terminated_slot_notes, update_progress_notes, wake_failure_note,
 };
-use super::task::{crash_loop_note, failures_in_a_row, not_running_note};
+use super::task::{consecutive_failure_count, crash_loop_note, not_running_note};
 use super::{backups, node, quotas, volume, volume_backups};
 use crate::planner::backoff::PATIENT;
 use crate::state::{Nanos, World};
@@ -46,7 +46,7 @@ pub(super) fn explain_swarm(world: &World, now: Nanos) -> Explanation {
         pluralise(count_u64(world.services()), "service"),
         pluralise(count_u64(world.nodes()), "node")
     );
-    let problems = outdated_state_problem(world).into_iter().chain(backups);
+    let problems = stale_leader_state_problem(world).into_iter().chain(backups);
     let problems = problems.chain(nodes).chain(volumes).chain(services);
     Explanation {
         problems: truncate_problems(problems.collect()),
@@ -105,8 +105,9 @@ fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<
         let mut runs = service.schedule_status.iter().flat_map(|s| &s.runs);
         let last = runs.rfind(|run| run.ended_at_ns != 0);
         let failed = last.filter(|run| !run.succeeded && run.failed > 0);
-        let keeps_failing =
-            |task: &Task| failures_in_a_row(task) >= PATIENT && task.state() != TaskState::Running;
+        let keeps_failing = |task: &Task| {
+            consecutive_failure_count(task) >= PATIENT && task.state() != TaskState::Running
+        };
         let waits = live.iter().any(|t| t.verdict.is_some() || keeps_failing(t));
         let failed = failed.map(|run| {
             let (number, tasks) = (run.iteration, run.failed);
@@ -129,7 +130,7 @@ fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<
     notes.extend(failure.map(plain_note));
     if lacks {
         notes.extend(live.iter().filter_map(|task| not_running_note(world, task)));
-        notes.extend(finished_slot_notes(world, service, now));
+        notes.extend(terminated_slot_notes(world, service, now));
     }
     notes.extend(crashes);
     let name = service.name();

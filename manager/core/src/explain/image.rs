@@ -11,7 +11,7 @@ use crate::text::format_duration;
 const DIGEST_LEN: usize = 19;
 
 /// Returns sentences on the image that a service follows; none if it follows none.
-pub(super) fn followed_image_notes(service: &Service, now: Nanos) -> Vec<String> {
+pub(super) fn image_auto_update_notes(service: &Service, now: Nanos) -> Vec<String> {
     let spec = service.spec.as_ref().filter(|s| s.follow_image_ns > 0);
     let Some((spec, container)) = spec.and_then(|spec| Some((spec, spec.container()?))) else {
         return Vec::new();

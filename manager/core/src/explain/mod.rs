@@ -23,7 +23,7 @@ use skep_proto::{Error, Result};
 use crate::state::{Nanos, World};
 use health::{explain_stack, explain_swarm};
 use node::explain_node;
-pub use node::outdated_state_problem;
+pub use node::stale_leader_state_problem;
 use service::explain_service;
 use task::explain_task;
 use volume::explain_volume;

@@ -8,19 +8,19 @@ use skep_proto::v1::{Node, NodeState, Service, Task, TaskState};
 
 use crate::planner::Because;
 use crate::planner::depart::{
-    defers_replacement, reason_to_leave, stops_before_successor, successor_overlaps,
-    unavailable_budget,
+    can_overlap_with_replacement, defers_replacement, eviction_reason, max_unavailable_replicas,
+    must_stop_before_replacement,
 };
 use crate::planner::disconnect::{ReplacementTime, replacement_time};
-use crate::planner::fit::probe::VerdictProbe;
+use crate::planner::fit::probe::SchedulabilityChecker;
 use crate::planner::lookup::node_name_or;
-use crate::planner::task_records::records_in_slot;
+use crate::planner::task_records::slot_tasks_oldest_first;
 use crate::state::{Nanos, SECOND_NS, SlotKey, World};
 use crate::text::{count_u64, node_display_name};
 
 /// Returns a note on why `task` has to leave its node, or may be replaced; `None` if neither.
-pub(super) fn move_note(
-    probe: &VerdictProbe<'_>,
+pub(super) fn task_move_note(
+    probe: &SchedulabilityChecker<'_>,
     missing: &OnceCell<String>,
     task: &Task,
 ) -> Option<String> {
@@ -29,9 +29,9 @@ pub(super) fn move_note(
     if node.state() == NodeState::Down && defers_replacement(world, service, task, node, now) {
         return Some(disconnect_note(service, task, node, now));
     }
-    let because = reason_to_leave(world, service, task)?;
+    let because = eviction_reason(world, service, task)?;
     let name = node_display_name(node);
-    let records = records_in_slot(world, &SlotKey::for_task(task));
+    let records = slot_tasks_oldest_first(world, &SlotKey::for_task(task));
     let next = records.iter().rfind(|t| t.is_live() && t.id() != task.id());
     let why = match because {
         Because::Rebalanced => task.verdict.as_ref().map_or_else(
@@ -48,15 +48,15 @@ pub(super) fn move_note(
         Some(next) => format!(
             "it keeps running until its replacement on {} {} (currently {})",
             node_name_or(world, &next.node_id, &next.node_id),
-            if stops_before_successor(world, service, task) {
+            if must_stop_before_replacement(world, service, task) {
                 "is created"
             } else {
                 "is running"
             },
             skep_proto::names::Words::word(next.state())
         ),
-        None => match unavailable_budget(service)
-            .filter(|_| !successor_overlaps(world, service, task))
+        None => match max_unavailable_replicas(service)
+            .filter(|_| !can_overlap_with_replacement(world, service, task))
         {
             Some(most) => format!(
                 "it is waiting its turn: {} missing, and the limit is {most} (--max-unavailable)",
@@ -94,7 +94,7 @@ fn format_missing_replicas(world: &World, service: &Service) -> String {
         let stops = live.len() > 1
             && live
                 .iter()
-                .any(|t| stops_before_successor(world, service, t));
+                .any(|t| must_stop_before_replacement(world, service, t));
         !stops && live.iter().any(|t| t.state() == TaskState::Running)
     };
     let up = count_u64(world.slots_of_service(service.id()).filter(up));

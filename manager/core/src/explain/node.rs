@@ -9,11 +9,11 @@ use skep_proto::v1::{Availability, Explanation, Node, NodeState, Problem, Task, 
 
 use super::note::{NAMED_MAX, Note, plain_note};
 use super::volume::notes_for_node;
-use crate::planner::absent::{current_leader_watch, down_since, mass_outage_size};
+use crate::planner::absent::{current_observation_period, down_since, mass_outage_size};
 use crate::planner::settings::{is_down_worker, node_removal_timeout};
 use crate::state::node::{LEADER_IN_DOUBT, reported_newer_term};
 use crate::state::service::has_homes;
-use crate::state::volume::volumes_current_on_node;
+use crate::state::volume::volumes_with_current_copy_on;
 use crate::state::{Nanos, World};
 use crate::text::{
     count_u64, format_duration, format_volume_names, free_disk_hint, join_names, node_display_name,
@@ -21,7 +21,7 @@ use crate::text::{
 };
 
 /// Whether the task was last reported as running, by an engine that no longer answers.
-pub(super) fn is_task_unconfirmed(world: &World, task: &Task) -> bool {
+pub(super) fn is_task_status_stale(world: &World, task: &Task) -> bool {
     let node = world.node(&task.node_id);
     task.state() == TaskState::Running
         && node.is_some_and(|n| n.state() != NodeState::Down && n.is_engine_unavailable())
@@ -78,7 +78,7 @@ pub(super) fn fault_notes(node: &Node) -> Vec<String> {
 }
 
 /// Returns the problem that nodes refuse the leader, because they have seen a newer term than its own.
-pub fn outdated_state_problem(world: &World) -> Option<Problem> {
+pub fn stale_leader_state_problem(world: &World) -> Option<Problem> {
     let ahead = count_u64(world.nodes().filter_map(|node| reported_newer_term(node)));
     (ahead > 0).then(|| Problem {
         about: "managers".to_owned(),
@@ -147,7 +147,7 @@ pub(super) fn explain_node(world: &World, node: &Arc<Node>, now: Nanos) -> Expla
     let name = node_display_name(node);
     let well = tasks
         .iter()
-        .filter(|task| task.state() == task.target_state() && !is_task_unconfirmed(world, task));
+        .filter(|task| task.state() == task.target_state() && !is_task_status_stale(world, task));
     let (running, desired) = (count_u64(well), count_u64(tasks.iter()));
     let mut notes = Vec::new();
     if let Some(problem) = node_problem(node, now) {
@@ -205,7 +205,7 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
         return Vec::new();
     };
     let name = node_display_name(node);
-    let copies: Vec<&str> = volumes_current_on_node(world, node.id())
+    let copies: Vec<&str> = volumes_with_current_copy_on(world, node.id())
         .map(|v| v.name.as_str())
         .collect();
     let remove_hint = format!("try: skep node rm {name} if it is gone for good");
@@ -216,7 +216,7 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
         let copies = format_volume_names(&copies);
         return vec![kept_for(format!("copy of {copies}")), remove_hint];
     }
-    let kept = slots_homed_on(world, node.id());
+    let kept = slots_pinned_to_node(world, node.id());
     if let Some((service, slot)) = kept.first() {
         let named: Vec<String> = kept
             .iter()
@@ -240,7 +240,7 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
         return vec![note, remove_hint];
     }
     let from = cluster
-        .and_then(|cluster| current_leader_watch(cluster, now))
+        .and_then(|cluster| current_observation_period(cluster, now))
         .map_or(now, |watch| watch.since_ns);
     let seen = now.saturating_sub(down_since(node).max(from));
     let left = format_duration(limit.saturating_sub(seen));
@@ -250,7 +250,7 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
 }
 
 /// Returns the slots whose volumes are on the node, each with its service's name.
-fn slots_homed_on(world: &World, node_id: &str) -> Vec<(String, u64)> {
+fn slots_pinned_to_node(world: &World, node_id: &str) -> Vec<(String, u64)> {
     let services = world.services().filter(|service| has_homes(service));
     let slots = services.flat_map(|service| {
         let here = service.homes.iter().filter(|h| h.node_id == node_id);

@@ -1,6 +1,6 @@
 //! Explains how much of its quotas a stack uses.
 
-use skep_proto::grants::{Owned, Quota, grant_name};
+use skep_proto::grants::{Quota, StackOwned, grant_name};
 use skep_proto::v1::Service;
 
 use crate::state::World;
@@ -22,11 +22,11 @@ pub(super) fn exhausted_quota_notes(
 }
 
 fn describe_quota_usage(world: &World, owner: &str) -> impl Iterator<Item = (String, bool)> {
-    let (stack, grant) = (grant_name(owner), world.grant(owner));
+    let (stack, grant) = (grant_name(owner), world.stack_grant(owner));
     Quota::ALL.into_iter().filter_map(move |quota| {
         let (name, limit) = (quota.name(), quota.limit(&grant)?);
         let used = world.quota_used(owner, quota);
-        let (amount, most) = (quota.format(used), quota.format(limit));
+        let (amount, most) = (quota.format_quantity(used), quota.format_quantity(limit));
         let mut note = format!("stack {stack} uses {amount} of its quota {name}={most}");
         if used >= limit {
             note += &format!("; to let deployers add more: skep stack grant {stack} --{name} MORE");

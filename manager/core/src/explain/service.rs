@@ -7,18 +7,18 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Explanation, NodeState, Service, Task, TaskState, update_status::State};
 
-use super::node::{is_task_unconfirmed, node_notes, nodes_of_tasks};
+use super::node::{is_task_status_stale, node_notes, nodes_of_tasks};
 use super::note::{Note, merge_notes, plain_note, task_note};
 use super::quotas::exhausted_quota_notes;
 use super::task::{not_running_note, task_notes};
 use super::volume::notes_for_service;
 use super::{image, job, volume_backups};
-use crate::planner::backoff::delays_placement;
+use crate::planner::backoff::must_wait_before_scheduling;
 use crate::planner::fit::is_eligible_node;
-use crate::planner::fit::probe::VerdictProbe;
+use crate::planner::fit::probe::SchedulabilityChecker;
 use crate::planner::order;
 use crate::planner::restart_policy::{current_restart_policy, may_restart};
-use crate::planner::task_records::{occupies_slot, records_in_slot};
+use crate::planner::task_records::{occupies_slot, slot_tasks_oldest_first};
 use crate::state::service::sleep::{self, is_asleep};
 use crate::state::update_phase::is_awaiting_promotion;
 use crate::state::{Nanos, SECOND_NS, World, update_phase};
@@ -47,7 +47,7 @@ pub(super) fn summarise_service(
         node.is_some_and(|n| n.state() == NodeState::Down)
     };
     let runs = |t: &&Arc<Task>| t.state() == TaskState::Running && !is_down(&t.node_id);
-    let unconfirmed = count_u64(live.iter().filter(|t| is_task_unconfirmed(world, t)));
+    let unconfirmed = count_u64(live.iter().filter(|t| is_task_status_stale(world, t)));
     let running = count_u64(live.iter().filter(runs)).saturating_sub(unconfirmed);
     let desired = if service.is_stopped() {
         0
@@ -99,9 +99,9 @@ pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos)
     let mut notes = update_progress_notes(service, &live);
     notes.extend(stopped_note(service));
     notes.extend(standby_note(service));
-    notes.extend(hold_notes(service, now).map(plain_note));
+    notes.extend(held_slot_notes(service, now).map(plain_note));
     notes.extend(
-        image::followed_image_notes(service, now)
+        image::image_auto_update_notes(service, now)
             .into_iter()
             .map(plain_note),
     );
@@ -118,7 +118,7 @@ pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos)
                 .map(plain_note),
         );
     }
-    let mut probe = VerdictProbe::new(world, service, now);
+    let mut probe = SchedulabilityChecker::new(world, service, now);
     let missing = OnceCell::new();
     for task in &live {
         notes.extend(task_notes(&mut probe, &missing, task));
@@ -126,7 +126,7 @@ pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos)
     let of_volumes = notes_for_service(world, service, &live, now);
     notes.extend(of_volumes.into_iter().map(plain_note));
     notes = merge_notes(notes);
-    notes.extend(finished_slot_notes(world, service, now));
+    notes.extend(terminated_slot_notes(world, service, now));
     notes.extend(node_notes(world, &live, now));
     Explanation {
         service: Some((**service).clone()),
@@ -188,11 +188,13 @@ fn waits_for_dependencies(task: &Task) -> bool {
 }
 
 fn waits_for_node(task: &Task) -> bool {
-    task.state() < TaskState::Assigned && !waits_for_dependencies(task) && !delays_placement(task)
+    task.state() < TaskState::Assigned
+        && !waits_for_dependencies(task)
+        && !must_wait_before_scheduling(task)
 }
 
 fn waits_to_restart(task: &Task) -> bool {
-    (task.state() >= TaskState::Assigned || delays_placement(task))
+    (task.state() >= TaskState::Assigned || must_wait_before_scheduling(task))
         && task.desired() == TaskState::Ready
 }
 
@@ -238,7 +240,7 @@ pub(super) fn update_progress_notes(service: &Service, live: &[Arc<Task>]) -> Ve
 }
 
 /// Returns notes on slots whose task has ended and is not restarted.
-pub(super) fn finished_slot_notes(world: &World, service: &Service, now: Nanos) -> Vec<Note> {
+pub(super) fn terminated_slot_notes(world: &World, service: &Service, now: Nanos) -> Vec<Note> {
     let policy = current_restart_policy(service);
     let mut notes = Vec::new();
     // Jobs have notes per run instead.
@@ -246,7 +248,7 @@ pub(super) fn finished_slot_notes(world: &World, service: &Service, now: Nanos) 
         return notes;
     }
     for key in world.slots_of_service(service.id()) {
-        let records = records_in_slot(world, key);
+        let records = slot_tasks_oldest_first(world, key);
         let is_idle = !records.iter().any(|t| t.is_live());
         let Some(last) = records
             .last()
@@ -276,14 +278,14 @@ pub(crate) fn no_ready_task_reason(world: &World, service: &Service, now: Nanos)
         return None;
     }
     let note = live.iter().find_map(|task| not_running_note(world, task));
-    let note = note.or_else(|| finished_slot_notes(world, service, now).pop());
+    let note = note.or_else(|| terminated_slot_notes(world, service, now).pop());
     Some(note.map_or_else(|| "no task became ready".to_owned(), |note| note.text))
 }
 
 /// Returns a note on a sleeping service whose last start failed.
 pub(super) fn wake_failure_note(service: &Service, now: Nanos) -> Option<String> {
     let failure = sleep::wake_failure(service)?;
-    let ago = format_duration(now.saturating_sub(sleep::slept_at(service)));
+    let ago = format_duration(now.saturating_sub(sleep::last_scaled_to_zero_at(service)));
     Some(format!(
         "no task was ready when the service went idle {ago} ago, so connections may be refused: \
          {failure}; see skep service logs {}",
@@ -292,7 +294,7 @@ pub(super) fn wake_failure_note(service: &Service, now: Nanos) -> Option<String>
 }
 
 /// Explains why slots have no task.
-pub(super) fn hold_notes(service: &Service, now: Nanos) -> impl Iterator<Item = String> {
+pub(super) fn held_slot_notes(service: &Service, now: Nanos) -> impl Iterator<Item = String> {
     let held = service.holds.iter().filter(move |h| h.until_ns > now);
     held.map(move |hold| {
         let seconds = (hold.until_ns.saturating_sub(now) / SECOND_NS).saturating_add(1);

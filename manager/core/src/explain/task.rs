@@ -8,15 +8,15 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Explanation, RestartHistory, Service, Task, TaskState, Verdict};
 
-use super::moves::move_note;
-use super::node::{is_task_unconfirmed, node_notes, nodes_of_tasks};
+use super::moves::task_move_note;
+use super::node::{is_task_status_stale, node_notes, nodes_of_tasks};
 use super::note::{Note, plain_note, task_note};
 use super::volume;
-use crate::planner::backoff::{PATIENT, delays_placement, is_on_probation};
-use crate::planner::fit::probe::VerdictProbe;
+use crate::planner::backoff::{PATIENT, is_recovering_from_failure, must_wait_before_scheduling};
+use crate::planner::fit::probe::SchedulabilityChecker;
 use crate::planner::lookup::node_name_or;
 use crate::planner::restart_policy::current_restart_policy;
-use crate::planner::task_records::records_in_slot;
+use crate::planner::task_records::slot_tasks_oldest_first;
 use crate::planner::volumes::fence::blocking_predecessor;
 use crate::planner::{depart, order, restart};
 use crate::state::{Nanos, SlotKey, World};
@@ -36,7 +36,7 @@ pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Expla
     let mut notes = Vec::new();
     match service {
         Some(service) if task.is_live() => {
-            let mut probe = VerdictProbe::new(world, service, now);
+            let mut probe = SchedulabilityChecker::new(world, service, now);
             notes.extend(task_notes(&mut probe, &OnceCell::new(), task));
             let mounted = world.volumes_of_task(task);
             let texts = mounted.flat_map(|v| volume::notes_for_volume(world, v, now));
@@ -44,7 +44,7 @@ pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Expla
         }
         Some(service) => {
             let key = SlotKey::for_task(task);
-            let next = records_in_slot(world, &key)
+            let next = slot_tasks_oldest_first(world, &key)
                 .into_iter()
                 .rfind(|t| t.is_live());
             notes.push(plain_note(match next {
@@ -63,7 +63,9 @@ pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Expla
         nodes: nodes_of_tasks(world, &tasks),
         tasks: vec![(**task).clone()],
         desired: 1,
-        running: u64::from(task.state() == TaskState::Running && !is_task_unconfirmed(world, task)),
+        running: u64::from(
+            task.state() == TaskState::Running && !is_task_status_stale(world, task),
+        ),
         notes: notes.into_iter().map(|n| n.text).collect(),
         headline,
         ..Explanation::default()
@@ -72,7 +74,7 @@ pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Expla
 
 /// Returns the notes on a live task. `missing` caches the number of missing replicas, as text.
 pub(super) fn task_notes(
-    probe: &mut VerdictProbe<'_>,
+    probe: &mut SchedulabilityChecker<'_>,
     missing: &OnceCell<String>,
     task: &Task,
 ) -> Vec<Note> {
@@ -80,20 +82,20 @@ pub(super) fn task_notes(
     let mut notes = Vec::new();
     if let Some(message) = order::dependency_wait_message(task) {
         notes.push(task_note(task, message.to_owned()));
-    } else if task.state() < TaskState::Assigned && !delays_placement(task) {
-        match probe.verdict_for(task) {
-            Some(verdict) => notes.extend(verdict_notes(task, &verdict)),
+    } else if task.state() < TaskState::Assigned && !must_wait_before_scheduling(task) {
+        match probe.why_unschedulable(task) {
+            Some(verdict) => notes.extend(scheduling_failure_notes(task, &verdict)),
             None => notes.push(task_note(task, "is about to be scheduled".to_owned())),
         }
     }
-    let moves = move_note(probe, missing, task);
+    let moves = task_move_note(probe, missing, task);
     notes.extend(moves.map(|text| task_note(task, text)));
-    if let Some(text) = fence_note(world, service, task, now) {
+    if let Some(text) = fencing_wait_note(world, service, task, now) {
         notes.push(task_note(task, text));
     } else if task.desired() == TaskState::Ready {
-        let records = records_in_slot(world, &SlotKey::for_task(task));
+        let records = slot_tasks_oldest_first(world, &SlotKey::for_task(task));
         // If the old task has to stop first, its own note explains that.
-        let stops_first = |t: &Arc<Task>| depart::stops_before_successor(world, service, t);
+        let stops_first = |t: &Arc<Task>| depart::must_stop_before_replacement(world, service, t);
         let before = records
             .iter()
             .rfind(|t| t.id() != task.id() && !t.is_live());
@@ -112,13 +114,13 @@ pub(super) fn task_notes(
     }
     if task.state() == TaskState::Running {
         notes.extend(crash_loop_note(world, service, task, now));
-        notes.extend(companion_notes(task));
+        notes.extend(failed_sidecar_notes(task));
     }
     notes
 }
 
 /// Names the sidecars of a running task that have failed and may start again.
-fn companion_notes(task: &Task) -> impl Iterator<Item = Note> {
+fn failed_sidecar_notes(task: &Task) -> impl Iterator<Item = Note> {
     let companions = task.status.iter().flat_map(|s| &s.companions);
     let failed = companions.filter(|c| c.state() > TaskState::Running && !c.error.is_empty());
     failed.map(move |companion| {
@@ -129,7 +131,7 @@ fn companion_notes(task: &Task) -> impl Iterator<Item = Note> {
 }
 
 /// Returns how many tasks of the slot failed in a row before this one.
-pub(super) fn failures_in_a_row(task: &Task) -> u64 {
+pub(super) fn consecutive_failure_count(task: &Task) -> u64 {
     let history = task.restarts.as_ref();
     history.map_or(0, RestartHistory::consecutive_failures)
 }
@@ -144,7 +146,7 @@ fn describe_start_delay(
     let was = describe_outcome(before);
     if task.start_at_ns > now {
         let wait = format_duration(task.start_at_ns - now);
-        return match failures_in_a_row(task) {
+        return match consecutive_failure_count(task) {
             _ if !before.is_terminal() => {
                 format!("starts in {wait}: the previous task was lost with its node")
             }
@@ -159,7 +161,7 @@ fn describe_start_delay(
     format!("starts when the previous task has stopped on {node}, in {wait} at the latest")
 }
 
-fn verdict_notes(task: &Task, verdict: &Verdict) -> Vec<Note> {
+fn scheduling_failure_notes(task: &Task, verdict: &Verdict) -> Vec<Note> {
     let mut notes = vec![task_note(task, verdict.summary.clone())];
     let remedies: BTreeSet<&str> = verdict.refusals.iter().map(|r| r.remedy.as_str()).collect();
     let remedies = remedies.into_iter().filter(|r| !r.is_empty());
@@ -171,7 +173,7 @@ fn verdict_notes(task: &Task, verdict: &Verdict) -> Vec<Note> {
 pub(super) fn not_running_note(world: &World, task: &Task) -> Option<Note> {
     if task.state() == TaskState::Running {
         let text = "may still be running, but its engine is not responding";
-        return is_task_unconfirmed(world, task).then(|| task_note(task, text.to_owned()));
+        return is_task_status_stale(world, task).then(|| task_note(task, text.to_owned()));
     }
     if let Some(message) = order::dependency_wait_message(task) {
         return Some(task_note(task, message.to_owned()));
@@ -182,7 +184,7 @@ pub(super) fn not_running_note(world: &World, task: &Task) -> Option<Note> {
     };
     let verdict = task.verdict.as_ref().map(|v| v.summary.clone());
     let before = || {
-        let records = records_in_slot(world, &SlotKey::for_task(task));
+        let records = slot_tasks_oldest_first(world, &SlotKey::for_task(task));
         let last = records.into_iter().rfind(|t| !t.is_live())?;
         Some(format!("{}: {}", last.state().word(), error(&last)?))
     };
@@ -202,11 +204,11 @@ pub(super) fn crash_loop_note(
     let is_in_loop = task.state() == TaskState::Running
         && times >= PATIENT
         && !service.is_job()
-        && is_on_probation(&current_restart_policy(service), task, now);
+        && is_recovering_from_failure(&current_restart_policy(service), task, now);
     if !is_in_loop {
         return None;
     }
-    let records = records_in_slot(world, &SlotKey::for_task(task));
+    let records = slot_tasks_oldest_first(world, &SlotKey::for_task(task));
     // The task history may be too short to have it.
     let last = records.iter().rfind(|t| !t.is_live());
     let last = last.map_or_else(String::new, |last| {
@@ -217,7 +219,7 @@ pub(super) fn crash_loop_note(
 }
 
 /// Explains why a prepared task waits for its predecessor; `None` if it does not.
-pub(super) fn fence_note(
+pub(super) fn fencing_wait_note(
     world: &World,
     service: &Service,
     task: &Task,

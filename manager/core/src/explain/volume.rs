@@ -11,10 +11,10 @@ use skep_proto::v1::{
 };
 
 use crate::planner::lookup::node_name_or;
-use crate::planner::settings::ignores_plain_volumes;
+use crate::planner::settings::ignores_volume_locality;
 use crate::state::service::is_singleton;
 use crate::state::volume::{
-    current_node_id, owning_service, unavailable_reason, volumes_current_on_node,
+    current_node_id, owning_service, unavailable_reason, volumes_with_current_copy_on,
 };
 use crate::state::{Nanos, World};
 use crate::text::{format_duration, format_volume_names, node_display_name};
@@ -159,7 +159,7 @@ pub(super) fn notes_for_service(
         if is_alone
             && volume.kind() == VolumeKind::PerNode
             && !volume.declared
-            && !ignores_plain_volumes(world)
+            && !ignores_volume_locality(world)
         {
             notes.push(format!(
                 "volume {} has a copy on each node, because other tasks mount it elsewhere: this \
@@ -175,7 +175,7 @@ pub(super) fn notes_for_service(
 
 /// Returns notes on the volumes whose data is on a node.
 pub(super) fn notes_for_node(world: &World, node: &Node, now: Nanos) -> Vec<String> {
-    let volumes: Vec<&Arc<SwarmVolume>> = volumes_current_on_node(world, node.id()).collect();
+    let volumes: Vec<&Arc<SwarmVolume>> = volumes_with_current_copy_on(world, node.id()).collect();
     let names: Vec<&str> = volumes.iter().map(|volume| volume.name.as_str()).collect();
     let held = (!names.is_empty()).then(|| {
         format!(

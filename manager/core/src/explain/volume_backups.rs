@@ -26,7 +26,7 @@ fn lacks_destination(world: &World, is_wanted: bool) -> bool {
 }
 
 /// Returns the warning for who asks for backups that nothing will write; `None` if they are written.
-pub(crate) fn warning(world: &World, spec: &ServiceSpec) -> Option<String> {
+pub(crate) fn missing_destination_warning(world: &World, spec: &ServiceSpec) -> Option<String> {
     lacks_destination(world, !spec.volume_backups.is_empty()).then(|| {
         format!(
             "the volumes of {} are not backed up yet, because the swarm has no backup \
@@ -133,7 +133,9 @@ pub(super) fn volume_backup_notes(
 ) -> Vec<String> {
     if lacks_destination(world, !service.volume_backups.is_empty()) {
         let specs = service.spec.iter();
-        return specs.filter_map(|spec| warning(world, spec)).collect();
+        return specs
+            .filter_map(|spec| missing_destination_warning(world, spec))
+            .collect();
     }
     let said = service_volumes(world, service, None).filter_map(|of| {
         let warning = of.status.last.as_ref().map(|last| last.hint.as_str());

@@ -65,7 +65,7 @@ fn short_type_name(message: &str) -> &str {
 
 /// A field or verb that the state's level does not include.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NewerField {
+pub struct UnsupportedField {
     /// Level that introduced it.
     pub level: u32,
     /// Its path, as errors name fields.
@@ -73,15 +73,15 @@ pub struct NewerField {
 }
 
 /// Returns what a write needs above `level`, the newest of it; `None` if nothing.
-pub fn required_level(request: &WriteRequest, level: u32) -> Option<NewerField> {
+pub fn required_level(request: &WriteRequest, level: u32) -> Option<UnsupportedField> {
     let verb = request.verb.as_ref()?;
     if let Verb::RaiseLevel(raise) = verb {
-        return (raise.level > level).then(|| NewerField {
+        return (raise.level > level).then(|| UnsupportedField {
             level: raise.level,
             path: String::new(),
         });
     }
-    if is_report_verb(verb) {
+    if is_status_report(verb) {
         return None;
     }
     let (_, newer) = without_newer_fields("WriteRequest", request, level)?;
@@ -90,7 +90,7 @@ pub fn required_level(request: &WriteRequest, level: u32) -> Option<NewerField> 
 
 /// Whether a verb is recorded without its newer fields, and raises nothing: reports of facts, and a
 /// manager's new address, without which that manager cannot be asked what it knows.
-fn is_report_verb(verb: &Verb) -> bool {
+fn is_status_report(verb: &Verb) -> bool {
     matches!(
         verb,
         Verb::RegisterNode(_)
@@ -130,7 +130,7 @@ fn without_newer_fields<M: Message + Default>(
     name: &str,
     message: &M,
     level: u32,
-) -> Option<(M, Vec<NewerField>)> {
+) -> Option<(M, Vec<UnsupportedField>)> {
     let (name, bytes) = (format!("skep.v1.{name}"), message.encode_to_vec());
     if scan::highest_level(&name, &bytes).is_some_and(|highest| highest <= level) {
         return None;
@@ -146,7 +146,7 @@ fn remove_newer_fields(
     message: &mut DynamicMessage,
     above: u32,
     path: &str,
-    newer: &mut Vec<NewerField>,
+    newer: &mut Vec<UnsupportedField>,
 ) {
     let set: Vec<FieldDescriptor> = message.fields().map(|(field, _)| field).collect();
     for field in set {
@@ -163,7 +163,7 @@ fn remove_newer_fields(
         }
         if level > above {
             message.clear_field(&field);
-            newer.push(NewerField { level, path });
+            newer.push(UnsupportedField { level, path });
             continue;
         }
         match message.get_field_mut(&field) {
@@ -209,7 +209,7 @@ pub fn outdated_managers(world: &World, known: &BTreeMap<u64, u32>, level: u32) 
 }
 
 /// Refuses a write because of the managers that are [`outdated_managers`].
-pub fn unsupported_error(newer: &NewerField, behind: &[String]) -> Error {
+pub fn unsupported_error(newer: &UnsupportedField, behind: &[String]) -> Error {
     // Errors name a field without the verb, and without the spec that it is in.
     let field = newer.path.split_once('.').map_or("", |(_, field)| field);
     Error::precondition(format!(

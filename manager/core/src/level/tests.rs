@@ -178,7 +178,7 @@ fn outdated_hosts_are_listed() {
             "a joining manager (cannot be reached)"
         ]
     );
-    let newer = NewerField {
+    let newer = UnsupportedField {
         level: 2,
         path: "create_service.spec.task.gpus".to_owned(),
     };

@@ -20,7 +20,7 @@ use crate::state::change::put;
 use crate::state::node::LEFT;
 use crate::state::node_removal::removal_changes;
 use crate::state::service::has_homes;
-use crate::state::volume::volumes_current_on_node;
+use crate::state::volume::volumes_with_current_copy_on;
 use crate::state::{Nanos, SECOND_NS, World};
 use crate::text::{format_duration, node_display_name};
 
@@ -37,7 +37,7 @@ pub(crate) fn down_since(node: &Node) -> Nanos {
 }
 
 /// Returns the last note, unless a gap has followed it.
-pub(crate) fn current_leader_watch(cluster: &Cluster, now: Nanos) -> Option<&Watch> {
+pub(crate) fn current_observation_period(cluster: &Cluster, now: Nanos) -> Option<&Watch> {
     let watch = cluster.watch.as_ref()?;
     let gap = now.saturating_sub(watch.at_ns);
     (0..=GAP_NS_MAX).contains(&gap).then_some(watch)
@@ -65,7 +65,7 @@ pub(crate) fn mass_outage_size(world: &World) -> usize {
 }
 
 /// Returns the nodes that have the only volumes of a slot.
-fn slot_home_node_ids(world: &World) -> BTreeSet<&str> {
+fn nodes_with_slot_volumes(world: &World) -> BTreeSet<&str> {
     let services = world.services().filter(|service| has_homes(service));
     let homes = services.flat_map(|service| &service.homes);
     homes.map(|home| home.node_id.as_str()).collect()
@@ -87,7 +87,7 @@ impl Planner {
         if absent.is_empty() {
             return;
         }
-        let from = match current_leader_watch(cluster, now) {
+        let from = match current_observation_period(cluster, now) {
             Some(watch) if now < watch.at_ns.saturating_add(NOTE_EVERY_NS) => {
                 let next = watch.at_ns.saturating_add(NOTE_EVERY_NS);
                 return self.dirty.set_timer(next, TimerTarget::Absent);
@@ -95,12 +95,12 @@ impl Planner {
             Some(watch) if mass_outage_size(&draft.world) == 0 => watch.since_ns,
             _ => now,
         };
-        let homes = slot_home_node_ids(&draft.world);
+        let homes = nodes_with_slot_volumes(&draft.world);
         let is_due = |node: &&Arc<Node>| {
             let seen = now.saturating_sub(down_since(node).max(from));
             seen >= limit
                 && !homes.contains(node.id())
-                && volumes_current_on_node(&draft.world, node.id())
+                && volumes_with_current_copy_on(&draft.world, node.id())
                     .next()
                     .is_none()
         };

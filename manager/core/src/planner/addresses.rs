@@ -281,14 +281,14 @@ fn assign_ports(world: &World, service: &Service) -> Vec<PortConfig> {
     // In reverse, because the numbers are taken from the end.
     for port in service.ports.iter().rev() {
         if port.mode() == PortMode::Ingress && CHOSEN_PORTS.contains(&port.published_port) {
-            let numbers = before.entry(port_identity(port)).or_default();
+            let numbers = before.entry(port_assignment_key(port)).or_default();
             numbers.push(port.published_port);
         }
     }
     let open = ports.iter_mut().zip(asked).filter(|(_, p)| is_open(p));
     for (port, asked) in open {
         let is_left = |n: &u32| !own.contains(&(asked.protocol, *n));
-        let numbers = before.get_mut(&port_identity(asked));
+        let numbers = before.get_mut(&port_assignment_key(asked));
         let kept = numbers.and_then(|all| std::iter::from_fn(|| all.pop()).find(is_left));
         port.published_port = kept.unwrap_or_default();
         own.insert((port.protocol, port.published_port));
@@ -312,6 +312,6 @@ fn assign_ports(world: &World, service: &Service) -> Vec<PortConfig> {
 }
 
 /// Returns what identifies a port when it keeps its chosen number: protocol, target and name.
-fn port_identity(port: &PortConfig) -> (i32, u32, &str) {
+fn port_assignment_key(port: &PortConfig) -> (i32, u32, &str) {
     (port.protocol, port.target_port, &port.name)
 }

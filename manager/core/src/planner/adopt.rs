@@ -7,7 +7,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState};
 
-use super::disconnect::yields_to_original;
+use super::disconnect::should_keep_original_task;
 use super::draft::Draft;
 use super::fit::filter::Requirements;
 use super::fit::is_outdated;
@@ -24,7 +24,7 @@ impl Planner {
         let Some(service) = draft.service(&key.service_id) else {
             return;
         };
-        let records = draft.slot_records(key);
+        let records = draft.slot_tasks(key);
         let wants = Requirements::new(&service, service.template_version);
         let came_back = |task: &&Arc<Task>| {
             task.desired() == TaskState::Shutdown
@@ -36,13 +36,13 @@ impl Planner {
                     .node(&task.node_id)
                     .is_some_and(|n| is_active_node(n))
                 && !is_outdated(&draft.world, &service, &wants, task)
-                && volumes::reason_to_stop(&draft.world, task).is_none()
+                && volumes::volume_stop_reason(&draft.world, task).is_none()
         };
         let Some(old) = records.iter().rfind(came_back) else {
             return;
         };
         let live: Vec<&Arc<Task>> = records.iter().filter(|t| t.is_live()).collect();
-        if !live.iter().all(|t| yields_to_original(&service, t)) {
+        if !live.iter().all(|t| should_keep_original_task(&service, t)) {
             return;
         }
         for task in live {

@@ -37,7 +37,7 @@ pub(super) fn never_ran(task: &Task, ran_ns: Option<Nanos>) -> bool {
 }
 
 /// Whether `task` must wait out its restart delay before its placement, pull and creation.
-pub(crate) fn delays_placement(task: &Task) -> bool {
+pub(crate) fn must_wait_before_scheduling(task: &Task) -> bool {
     task.state() < TaskState::Assigned
         && task.desired() == TaskState::Ready
         && task.start_at_ns > 0
@@ -100,7 +100,7 @@ fn backoff_reset_ns(policy: &RestartPolicy) -> Nanos {
 
 /// Returns whether the task replaces one that failed, and
 /// has not yet run for long enough to count as healthy.
-pub(crate) fn is_on_probation(policy: &RestartPolicy, task: &Task, now: Nanos) -> bool {
+pub(crate) fn is_recovering_from_failure(policy: &RestartPolicy, task: &Task, now: Nanos) -> bool {
     let since = task.status.as_ref().map_or(0, |status| status.at_ns);
     task.restarts.as_ref().is_some_and(|r| r.in_a_row > 0)
         && now.saturating_sub(since) <= backoff_reset_ns(policy)

@@ -12,7 +12,7 @@ use skep_proto::v1::{Availability, Node, NodeState, Service, Task, TaskState, Up
 use super::dirty::TimerTarget;
 use super::draft::Draft;
 use super::restart_policy::{current_restart_policy, may_restart};
-use super::task_records::{NewTask, age_sort_key, ended_on_its_own, occupies_slot};
+use super::task_records::{NewTask, age_sort_key, exited_without_stop_request, occupies_slot};
 use super::template_choice::template_for_restart;
 use super::{Because, Planner, disconnect, home, volumes};
 use crate::state::service::addresses::has_static_addrs;
@@ -29,17 +29,17 @@ pub(super) fn uses_start_first(service: &Service) -> bool {
 
 /// Whether a leaving task's successor runs beside it. It does not if the task's data is on its node:
 /// the task stops, and the slot waits for that node.
-pub(crate) fn successor_overlaps(world: &World, service: &Service, task: &Task) -> bool {
+pub(crate) fn can_overlap_with_replacement(world: &World, service: &Service, task: &Task) -> bool {
     uses_start_first(service)
-        && home::slot_home(service, task.slot).is_none()
+        && home::slot_home_node(service, task.slot).is_none()
         && !volumes::has_data_on_node(world, task)
 }
 
 /// Whether a running task gets a successor, instead of a plain stop, when its node is drained.
 fn drains_gracefully(world: &World, service: &Service, task: &Task) -> bool {
     let followed = || {
-        successor_overlaps(world, service, task)
-            || unavailable_budget(service).is_some()
+        can_overlap_with_replacement(world, service, task)
+            || max_unavailable_replicas(service).is_some()
             || may_restart(&current_restart_policy(service), task, 0)
     };
     // The successor cannot get a chosen address before this task has ended.
@@ -53,13 +53,13 @@ fn drains_gracefully(world: &World, service: &Service, task: &Task) -> bool {
 
 /// Whether `task` runs on a drained node only until its
 /// successor is prepared, and stops before that one starts.
-pub(crate) fn stops_before_successor(world: &World, service: &Service, task: &Task) -> bool {
-    reason_to_leave(world, service, task) == Some(Because::NodeDrained)
-        && !successor_overlaps(world, service, task)
+pub(crate) fn must_stop_before_replacement(world: &World, service: &Service, task: &Task) -> bool {
+    eviction_reason(world, service, task) == Some(Because::NodeDrained)
+        && !can_overlap_with_replacement(world, service, task)
 }
 
 /// Returns how many replicas may be missing while tasks are moved; `None`: any number.
-pub(crate) fn unavailable_budget(service: &Service) -> Option<u64> {
+pub(crate) fn max_unavailable_replicas(service: &Service) -> Option<u64> {
     service.spec.as_ref().and_then(|s| s.max_unavailable)
 }
 
@@ -70,7 +70,7 @@ pub(super) fn is_marked_for_move(task: &Task) -> bool {
 }
 
 /// Returns why a running task is to leave its node gracefully; `None` when it stays.
-pub(crate) fn reason_to_leave(world: &World, service: &Service, task: &Task) -> Option<Because> {
+pub(crate) fn eviction_reason(world: &World, service: &Service, task: &Task) -> Option<Because> {
     if !task.is_live() || task.state() != TaskState::Running {
         return None;
     }
@@ -80,7 +80,7 @@ pub(crate) fn reason_to_leave(world: &World, service: &Service, task: &Task) -> 
     let node = world.node(&task.node_id)?;
     let drained = node.availability() == Availability::Drain
         && drains_gracefully(world, service, task)
-        && !volumes::awaits_move(world, task);
+        && !volumes::is_waiting_for_volume_move(world, task);
     drained.then_some(Because::NodeDrained)
 }
 
@@ -101,7 +101,8 @@ pub(crate) fn defers_replacement(
         NodeState::Down => !drained && disconnect::delays_replacement(service, node, now),
         _ => {
             drained
-                && (drains_gracefully(world, service, task) || volumes::awaits_move(world, task))
+                && (drains_gracefully(world, service, task)
+                    || volumes::is_waiting_for_volume_move(world, task))
         }
     }
 }
@@ -114,7 +115,7 @@ fn is_being_prepared(task: &Task) -> bool {
 
 /// Whether and how a slot's task is leaving its node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Departure {
+pub(super) struct SlotEviction {
     /// Whether the slot has a running task that was not told to stop.
     pub up: bool,
     /// Whether the slot's task has to leave its node, and has no successor yet.
@@ -125,35 +126,35 @@ pub(super) struct Departure {
     pub stops: bool,
 }
 
-impl Departure {
+impl SlotEviction {
     pub fn for_slot(world: &World, service: &Service, records: &[Arc<Task>]) -> Self {
         let live: Vec<&Arc<Task>> = records.iter().filter(|t| t.is_live()).collect();
-        let leaving = |t: &&&Arc<Task>| reason_to_leave(world, service, t).is_some();
+        let leaving = |t: &&&Arc<Task>| eviction_reason(world, service, t).is_some();
         let leaver = live.iter().find(leaving);
         // A failed successor is restarted, if at all, by the restart policy.
         // A rebalancing mark does not outlive the failure (`cancel_failed_move`).
         let failed = |leaver: &Task| {
             let last = || records.iter().rfind(|t| occupies_slot(service, t));
             !is_marked_for_move(leaver)
-                && last().is_some_and(|t| t.id() != leaver.id() && ended_on_its_own(t))
+                && last().is_some_and(|t| t.id() != leaver.id() && exited_without_stop_request(t))
         };
         Self {
             up: live.iter().any(|t| t.state() == TaskState::Running),
             waits: live.len() == 1 && leaver.is_some_and(|t| !failed(t)),
             moves: live.len() > 1 && leaver.is_some(),
             stops: live.len() > 1
-                && leaver.is_some_and(|t| stops_before_successor(world, service, t)),
+                && leaver.is_some_and(|t| must_stop_before_replacement(world, service, t)),
         }
     }
 }
 
 impl Planner {
     /// Creates successors for tasks that have to leave their nodes, as many as the budget allows.
-    pub(super) fn start_departures(&mut self, draft: &mut Draft, service: &Service) {
+    pub(super) fn start_graceful_evictions(&mut self, draft: &mut Draft, service: &Service) {
         let Some(fleet) = self.slot_indexes.get(&service.id().into()) else {
             return;
         };
-        let budget = unavailable_budget(service);
+        let budget = max_unavailable_replicas(service);
         // A task that is about to stop counts as missing.
         let missing = fleet.occupied.saturating_sub(fleet.up);
         let missing = missing.saturating_add(fleet.stopping.len());
@@ -164,14 +165,14 @@ impl Planner {
                 self.dirty.services.insert(service.id().into());
                 return;
             }
-            let records = draft.slot_records(&key);
+            let records = draft.slot_tasks(&key);
             let leaving =
-                |t: &Arc<Task>| Some((t.clone(), reason_to_leave(&draft.world, service, t)?));
+                |t: &Arc<Task>| Some((t.clone(), eviction_reason(&draft.world, service, t)?));
             let Some((task, because)) = records.iter().find_map(leaving) else {
                 continue;
             };
-            let first =
-                because == Because::Rebalanced || successor_overlaps(&draft.world, service, &task);
+            let first = because == Because::Rebalanced
+                || can_overlap_with_replacement(&draft.world, service, &task);
             if !first {
                 if budget.is_some_and(|most| missing >= most) {
                     continue;
@@ -197,14 +198,14 @@ impl Planner {
         key: &SlotKey,
     ) -> Option<Because> {
         let service = draft.service(&key.service_id)?;
-        let records = draft.slot_records(key);
+        let records = draft.slot_tasks(key);
         let task = records
             .iter()
-            .find(|t| stops_before_successor(&draft.world, &service, t))?;
+            .find(|t| must_stop_before_replacement(&draft.world, &service, t))?;
         let follows =
             |t: &&Arc<Task>| occupies_slot(&service, t) && age_sort_key(t) > age_sort_key(task);
         let next = records.iter().rfind(follows)?;
-        if !next.is_live() && !ended_on_its_own(next) {
+        if !next.is_live() && !exited_without_stop_request(next) {
             // The successor lost its own node, so another one is created.
             return None;
         }
@@ -221,7 +222,7 @@ impl Planner {
     /// Cancels a rebalancing move if the new task fits on no
     /// node, or fails, because the old task can stay where it is.
     pub(super) fn cancel_failed_move(&mut self, draft: &mut Draft, key: &SlotKey) {
-        let records = draft.slot_records(key);
+        let records = draft.slot_tasks(key);
         let Some(task) = records.iter().find(|t| is_marked_for_move(t)).cloned() else {
             return;
         };

@@ -7,7 +7,7 @@ use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, NodeState, Service, Task, TaskState};
 
-use super::hold::{held_slots, slots_with_changed_holds};
+use super::hold::{slots_with_changed_holds, slots_with_holds};
 use super::lookup::status_applied_at;
 use super::settings::{
     configured_history_limit, is_down_worker, node_removal_timeout, rebalance_settings,
@@ -82,14 +82,14 @@ impl DirtySet {
             nodes: down.map(|n| n.id().into()).collect(),
             placing: world.nodes().map(|n| n.id().into()).collect(),
             changed_services: world.services().map(|s| s.id().into()).collect(),
-            slots: world.services().flat_map(|s| held_slots(s)).collect(),
+            slots: world.services().flat_map(|s| slots_with_holds(s)).collect(),
             volumes: world.volumes().map(|v| v.name.clone()).collect(),
             addresses_released: true,
             absent: true,
             ..Self::default()
         };
         for task in world.tasks() {
-            dirty.mark_volumes(task);
+            dirty.mark_task_volumes_dirty(task);
             dirty.tasks.insert(task.id().into());
             dirty.slots.insert(SlotKey::for_task(task));
         }
@@ -192,7 +192,7 @@ impl DirtySet {
                 && began(b) == began(a)
                 && (b.spec == a.spec || (task(b) == task(a) && moves(b) == moves(a)))
                 && slot_settings_unchanged(b, a)
-                && homes_unchanged(b, a)
+                && home_nodes_unchanged(b, a)
         });
         if !same {
             self.changed_services.insert(service.id().into());
@@ -208,7 +208,7 @@ impl DirtySet {
         if let Some(task) = after.or(before) {
             self.slots.insert(SlotKey::for_task(task));
             self.tasks.insert(task.id().into());
-            self.mark_volumes(task);
+            self.mark_task_volumes_dirty(task);
         }
         let uses = |task: Option<&Task>| task.map(|t| (t.holds_resources(), t.is_live()));
         self.targets |= uses(before) != uses(after);
@@ -222,7 +222,7 @@ impl DirtySet {
     }
 
     /// Marks the volumes that a task mounts.
-    pub fn mark_volumes(&mut self, task: &Task) {
+    pub fn mark_task_volumes_dirty(&mut self, task: &Task) {
         for name in &task.volumes {
             if task.fence_after_ns > 0 {
                 // Its replacement may wait for it.
@@ -287,7 +287,7 @@ fn slot_settings_unchanged(before: &Service, after: &Service) -> bool {
         runs.map(|r| (r.iteration, r.ended_at_ns == 0)).collect()
     };
     let waits_for = |s: &Service| s.spec.as_ref().map(|s| s.depends_on.clone());
-    let sleeps = |s: &Service| (sleep::is_asleep(s), sleep::slept_at(s));
+    let sleeps = |s: &Service| (sleep::is_asleep(s), sleep::last_scaled_to_zero_at(s));
     before.is_stopped() == after.is_stopped()
         && sleeps(before) == sleeps(after)
         && before.is_on_standby() == after.is_on_standby()
@@ -298,7 +298,7 @@ fn slot_settings_unchanged(before: &Service, after: &Service) -> bool {
 }
 
 /// Whether every slot kept its home node.
-fn homes_unchanged(before: &Service, after: &Service) -> bool {
+fn home_nodes_unchanged(before: &Service, after: &Service) -> bool {
     // Both lists are in the order of the slots.
     let mut after = after.homes.iter();
     let mut before = before.homes.iter();
@@ -345,8 +345,8 @@ mod tests {
             (&[(4, "b")], false),
             (&[], false),
         ] {
-            assert_eq!(homes_unchanged(&before, &at(after)), kept, "{after:?}");
+            assert_eq!(home_nodes_unchanged(&before, &at(after)), kept, "{after:?}");
         }
-        assert!(homes_unchanged(&at(&[]), &before));
+        assert!(home_nodes_unchanged(&at(&[]), &before));
     }
 }

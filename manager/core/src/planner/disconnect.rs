@@ -43,7 +43,7 @@ pub(super) fn has_delayed_replacement(service: &Service) -> bool {
 }
 
 /// Whether `new`, the replacement of a task whose node is back, gives the slot back to that task.
-pub(super) fn yields_to_original(service: &Service, new: &Task) -> bool {
+pub(super) fn should_keep_original_task(service: &Service, new: &Task) -> bool {
     match disconnect_policy(service).map(|p| p.when_back()) {
         Some(WhenBack::KeepOld) => true,
         Some(WhenBack::KeepNew) => new.state() < TaskState::Assigned,

@@ -91,15 +91,18 @@ impl Draft {
     }
 
     /// Returns the slot's current task records, oldest first.
-    pub fn slot_records(&self, key: &SlotKey) -> Vec<Arc<Task>> {
-        let records = self.recent.borrow_mut().slot_records(&self.world, key);
-        debug_assert_eq!(records, task_records::records_in_slot(&self.world, key));
+    pub fn slot_tasks(&self, key: &SlotKey) -> Vec<Arc<Task>> {
+        let records = self.recent.borrow_mut().slot_tasks(&self.world, key);
+        debug_assert_eq!(
+            records,
+            task_records::slot_tasks_oldest_first(&self.world, key)
+        );
         records
     }
 
     /// Returns the slot's tasks that are meant to run, oldest first.
     pub fn live_tasks(&self, key: &SlotKey) -> Vec<Arc<Task>> {
-        let mut tasks = self.slot_records(key);
+        let mut tasks = self.slot_tasks(key);
         tasks.retain(|task| task.is_live());
         tasks
     }

@@ -19,7 +19,7 @@ use crate::state::service::has_homes;
 use crate::state::volume::current_node_id;
 
 /// Returns the home node of a slot, which has its volume.
-pub(super) fn slot_home(service: &Service, slot: u64) -> Option<&str> {
+pub(super) fn slot_home_node(service: &Service, slot: u64) -> Option<&str> {
     if service.homes.is_empty() || !has_homes(service) {
         return None;
     }
@@ -39,13 +39,13 @@ pub(super) fn pinned_node(world: &World, task: &Task) -> Option<String> {
         return Some(task.node_id.clone());
     }
     let service = world.service(&task.service_id)?;
-    let home = slot_home(service, task.slot).filter(|_| slot_volume(world, task).is_none())?;
+    let home = slot_home_node(service, task.slot).filter(|_| slot_volume(world, task).is_none())?;
     world.node(home).map(|node| node.id().to_owned())
 }
 
 /// Returns the home of the slot with these task records: empty if it has none, `None` if they do not
 /// tell.
-pub(super) fn home_from_records(world: &World, records: &[Arc<Task>]) -> Option<String> {
+pub(super) fn home_node_from_tasks(world: &World, records: &[Arc<Task>]) -> Option<String> {
     let mut kept = records.iter().filter(|t| t.desired() != TaskState::Remove);
     if let Some(volume) = kept.next_back().and_then(|task| slot_volume(world, task)) {
         let node = current_node_id(volume).filter(|id| world.node(id).is_some());
@@ -61,7 +61,7 @@ pub(super) fn home_from_records(world: &World, records: &[Arc<Task>]) -> Option<
 
 impl Planner {
     /// Marks the services with a home node that was removed, so that they drop it.
-    pub(super) fn mark_services_homed_on(&mut self, draft: &Draft, node_id: &str) {
+    pub(super) fn mark_services_pinned_to_node(&mut self, draft: &Draft, node_id: &str) {
         if draft.world.node(node_id).is_some() {
             return;
         }
@@ -110,7 +110,7 @@ impl Planner {
 }
 
 /// Returns the service with `node_id` as the home of a slot.
-pub fn with_slot_home(service: &Service, slot: u64, node_id: &str) -> Service {
+pub fn with_slot_home_node(service: &Service, slot: u64, node_id: &str) -> Service {
     let mut service = service.clone();
     service.homes.retain(|home| home.slot != slot);
     let at = service.homes.partition_point(|home| home.slot < slot);

@@ -75,9 +75,9 @@ use schedule::{CachedRequirements, NodeIndex, NodeReservations, PendingQueue};
 use slot_index::SlotIndexes;
 
 pub use crate::compat::planner::*;
-pub use fit::probe::unfit_reason;
+pub use fit::probe::node_rejection_reason;
 pub use foresee::{Forecast, foresee};
-pub use home::with_slot_home;
+pub use home::with_slot_home_node;
 pub use order::{dependency_wait_message, has_waiting_dependents};
 pub use reason::{Because, Reason};
 

@@ -15,11 +15,11 @@ impl Planner {
     pub(super) fn orchestrate_service(&mut self, draft: &mut Draft, service_id: &str) {
         self.dirty
             .cancel_timer(&TimerTarget::Service(service_id.into()));
-        self.forget_failed_start(draft, service_id);
+        self.clear_wake_failure(draft, service_id);
         let Some(service) = draft.service(service_id) else {
             return;
         };
-        self.order.mark_dependents_of(service_id);
+        self.order.mark_dependents_by_id(service_id);
         if service.is_job() {
             self.orchestrate_job(draft, &service);
         } else if !service.is_global() {
@@ -34,7 +34,7 @@ impl Planner {
         if !service.is_job() && !service.is_stopped() {
             self.advance_update(draft, &service);
             self.run_step_if_settled(draft, service_id, Self::record_home_nodes);
-            self.run_step_if_settled(draft, service_id, Self::start_departures);
+            self.run_step_if_settled(draft, service_id, Self::start_graceful_evictions);
             self.run_step_if_settled(draft, service_id, Self::rebalance_service);
         } else if draft.world.supports_volumes() {
             self.run_step_if_settled(draft, service_id, Self::record_home_nodes);

@@ -9,7 +9,7 @@ use skep_proto::v1::{Node, Resources, Task, TaskState};
 use super::Planner;
 use super::dirty::TimerTarget;
 use super::draft::Draft;
-use super::fit::generic::{HeldByKind, adjust_held_resources, is_still_available};
+use super::fit::generic::{AllocationsByKind, adjust_allocated_resources, is_still_available};
 use super::lookup::is_active_node;
 use super::settings::rebalance_settings;
 use super::slot::orphan_deadline;
@@ -71,7 +71,7 @@ impl Planner {
             self.dirty.set_timer(at, TimerTarget::Node(node_id.into()));
         }
         self.mark_all_for_rebalance(draft);
-        self.mark_services_homed_on(draft, node_id);
+        self.mark_services_pinned_to_node(draft, node_id);
         self.mark_volumes_of_node(draft, node_id);
         if let Some(node) = draft.world.node(node_id)
             && is_active_node(node)
@@ -89,7 +89,7 @@ impl Planner {
         live.sort_by_key(|t| t.meta().created_at_ns);
         let capacity = node.capacity();
         let mut used = Resources::default();
-        let mut taken = HeldByKind::new();
+        let mut taken = AllocationsByKind::new();
         let mut unfit = Vec::new();
         for task in live {
             let Some(service) = draft.world.service(&task.service_id) else {
@@ -108,7 +108,7 @@ impl Planner {
             {
                 unfit.push(task.id().into());
             } else {
-                adjust_held_resources(&mut taken, &task.generic, 1);
+                adjust_allocated_resources(&mut taken, &task.generic, 1);
                 (used.nano_cpus, used.memory_bytes) = (cpus, memory);
             }
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task};
 
-use super::task_records::{age_sort_key, records_in_slot};
+use super::task_records::{age_sort_key, slot_tasks_oldest_first};
 use crate::state::{Applied, Changed, SlotKey, World};
 
 /// The last service and the last slot that were read.
@@ -25,11 +25,11 @@ impl ReadCache {
     }
 
     /// Returns the task records of a slot, oldest first.
-    pub fn slot_records(&mut self, world: &World, key: &SlotKey) -> Vec<Arc<Task>> {
+    pub fn slot_tasks(&mut self, world: &World, key: &SlotKey) -> Vec<Arc<Task>> {
         match &self.slot {
             Some((last, records)) if last == key => records.clone(),
             _ => {
-                let records = records_in_slot(world, key);
+                let records = slot_tasks_oldest_first(world, key);
                 self.slot = Some((key.clone(), records.clone()));
                 records
             }

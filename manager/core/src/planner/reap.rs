@@ -36,7 +36,7 @@ impl Planner {
     /// Deletes the task records that the slot does not need.
     pub(super) fn reap_slot(&mut self, draft: &mut Draft, key: &SlotKey) {
         let mut kept: Vec<Arc<Task>> = Vec::new();
-        for task in draft.slot_records(key) {
+        for task in draft.slot_tasks(key) {
             if is_obsolete(&draft.world, &task) || is_leftover_task(&draft.world, &task) {
                 self.delete_task_record(draft, &task);
             } else {
@@ -48,7 +48,11 @@ impl Planner {
         };
         // At least one task record stays, because it marks the slot as taken.
         let service = draft.service(&key.service_id);
-        let is_held = |task: &Arc<Task>| service.iter().any(|s| hold::predates_hold(s, task));
+        let is_held = |task: &Arc<Task>| {
+            service
+                .iter()
+                .any(|s| hold::is_task_older_than_hold(s, task))
+        };
         // That of a held slot also says where the next task goes on, until that one has a node.
         let mut newest = kept.iter().rev().take(limit.max(1).saturating_add(1));
         let goes_on = kept.last().is_some_and(|task| !task.is_placed()) && newest.any(is_held);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{RestartPolicy, Service, Task, TaskState};
 
-use super::backoff::is_on_probation;
+use super::backoff::is_recovering_from_failure;
 use super::draft::Draft;
 use super::restart_policy::current_restart_policy;
 use super::task_records::{NewTask, slot_key};
@@ -79,7 +79,7 @@ fn slots_to_remove(
         .map(|key| {
             let live = draft.live_tasks(&key);
             let is_well = |t: &Arc<Task>| {
-                t.state() == TaskState::Running && !is_on_probation(policy, t, draft.now)
+                t.state() == TaskState::Running && !is_recovering_from_failure(policy, t, draft.now)
             };
             let is_well = live.iter().any(is_well);
             let node = match live.as_slice() {

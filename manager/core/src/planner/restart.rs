@@ -9,16 +9,16 @@ use skep_proto::v1::{
 };
 
 use super::depart::{
-    PREPARE_WAIT_NS_MAX, defers_replacement, reason_to_leave, stops_before_successor,
+    PREPARE_WAIT_NS_MAX, defers_replacement, eviction_reason, must_stop_before_replacement,
 };
 use super::dirty::TimerTarget;
 use super::disconnect::{ReplacementTime, has_delayed_replacement, replacement_time};
 use super::draft::Draft;
 use super::fit::filter::Requirements;
-use super::fit::{is_outdated, is_slot_wanted};
+use super::fit::{is_outdated, should_slot_have_task};
 use super::lookup::template_spec;
-use super::restart_policy::{current_restart_policy, ended_at, may_restart, successor_history};
-use super::task_records::{NewTask, ended_on_its_own, occupies_slot};
+use super::restart_policy::{current_restart_policy, ended_at, may_restart, next_restart_history};
+use super::task_records::{NewTask, exited_without_stop_request, occupies_slot};
 use super::template_choice::{template_for_new_slot, template_for_restart};
 use super::{Because, Planner, Reason, backoff, update};
 use crate::state::{Nanos, SECOND_NS, SlotKey};
@@ -83,7 +83,7 @@ impl Planner {
     /// Tells tasks that ended or lost their node to stop. Returns the reason for the newest one.
     pub(super) fn stop_lost_tasks(&mut self, draft: &mut Draft, key: &SlotKey) -> Option<Because> {
         let mut newest = None;
-        for task in draft.slot_records(key) {
+        for task in draft.slot_tasks(key) {
             let service = draft.service(&key.service_id)?;
             if !task.wants_to_run() {
                 continue;
@@ -140,8 +140,8 @@ impl Planner {
         let Some(service) = draft.service(&key.service_id) else {
             return;
         };
-        let records = draft.slot_records(key);
-        if !is_slot_wanted(&draft.world, &service, key) {
+        let records = draft.slot_tasks(key);
+        if !should_slot_have_task(&draft.world, &service, key) {
             return;
         }
         let kept = |t: &&std::sync::Arc<Task>| occupies_slot(&service, t);
@@ -160,7 +160,7 @@ impl Planner {
         let wants = self.cached_requirements(&service, service.template_version);
         let outdated = |task: &Task| {
             is_outdated(&draft.world, &service, &wants, task)
-                || reason_to_leave(&draft.world, &service, task) == Some(Because::NodeDrained)
+                || eviction_reason(&draft.world, &service, task) == Some(Because::NodeDrained)
         };
         if records.iter().any(|t| t.is_live() && !outdated(t)) {
             return;
@@ -168,7 +168,7 @@ impl Planner {
         // An older task that still runs keeps the slot, unless the
         // update's new task has failed, which is retried beside it.
         let beside = records.iter().any(|t| t.is_live());
-        let by_itself = ended_on_its_own(last);
+        let by_itself = exited_without_stop_request(last);
         if beside && !(by_itself && last.template_version == service.template_version) {
             return;
         }
@@ -200,7 +200,7 @@ impl Planner {
         let drained = node.is_some_and(|n| n.availability() == Availability::Drain);
         let ran_ns = self.run_time_ns(last);
         let restarts = if same {
-            successor_history(&policy, last, by_itself, ran_ns, draft.now)
+            next_restart_history(&policy, last, by_itself, ran_ns, draft.now)
         } else {
             RestartHistory::default()
         };
@@ -230,9 +230,10 @@ impl Planner {
         if service.is_on_standby() {
             return;
         }
-        let records = draft.slot_records(key);
+        let records = draft.slot_tasks(key);
         // The old task has to stop first, and was not told to yet.
-        let stays = |t: &std::sync::Arc<Task>| stops_before_successor(&draft.world, &service, t);
+        let stays =
+            |t: &std::sync::Arc<Task>| must_stop_before_replacement(&draft.world, &service, t);
         if records.iter().any(stays) {
             return;
         }
@@ -246,7 +247,7 @@ impl Planner {
             let held_up = records.iter().filter(holds_up);
             let deadlines = held_up.map(|t| predecessor_stop_deadline(&service, task, t));
             let at = deadlines.fold(task.start_at_ns, Nanos::max);
-            let at = at.max(self.await_fence(draft, &service, task));
+            let at = at.max(self.fenced_start_time(draft, &service, task));
             if at > draft.now {
                 if at < Nanos::MAX {
                     self.dirty.set_timer(at, TimerTarget::Slot(key.clone()));

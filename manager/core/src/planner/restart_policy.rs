@@ -5,7 +5,7 @@ use skep_proto::v1::{RestartCondition, RestartHistory, RestartPolicy, Service, T
 
 use super::backoff;
 use super::lookup::current_task_spec;
-use super::task_records::ended_on_its_own;
+use super::task_records::exited_without_stop_request;
 use crate::state::Nanos;
 
 /// Returns the service's current restart policy, which applies to tasks of every template.
@@ -16,7 +16,7 @@ pub(crate) fn current_restart_policy(service: &Service) -> RestartPolicy {
 
 /// Whether `policy` allows another task to follow `task`.
 pub(crate) fn may_restart(policy: &RestartPolicy, task: &Task, now: Nanos) -> bool {
-    let by_itself = ended_on_its_own(task);
+    let by_itself = exited_without_stop_request(task);
     let never_started = task.status.iter().any(|s| s.message == NOT_STARTED);
     match policy.condition() {
         RestartCondition::None if never_started && !by_itself => true,
@@ -27,13 +27,13 @@ pub(crate) fn may_restart(policy: &RestartPolicy, task: &Task, now: Nanos) -> bo
         RestartCondition::Any | RestartCondition::OnFailure => {
             !by_itself
                 || policy.max_attempts == 0
-                || counted_attempts(policy, task, now) < policy.max_attempts
+                || count_restart_attempts(policy, task, now) < policy.max_attempts
         }
     }
 }
 
 /// Returns the number of restarts that count against the maximum number of attempts.
-fn counted_attempts(policy: &RestartPolicy, task: &Task, now: Nanos) -> u64 {
+fn count_restart_attempts(policy: &RestartPolicy, task: &Task, now: Nanos) -> u64 {
     let Some(history) = &task.restarts else {
         return 0;
     };
@@ -51,7 +51,7 @@ pub(super) fn ended_at(task: &Task) -> Option<Nanos> {
 }
 
 /// Returns the restart history of a task's successor. `ran_ns`: how long the task ran, if it did.
-pub(super) fn successor_history(
+pub(super) fn next_restart_history(
     policy: &RestartPolicy,
     task: &Task,
     counts: bool,
@@ -90,7 +90,7 @@ pub(super) fn plan_restart(
     now: Nanos,
 ) -> (Nanos, RestartHistory) {
     let from = ended_at(last).filter(|at| by_itself && *at <= now);
-    let history = successor_history(policy, last, by_itself, ran_ns, now);
+    let history = next_restart_history(policy, last, by_itself, ran_ns, now);
     let delay = if by_itself {
         backoff::next_start_delay_ns(policy, &history)
     } else {

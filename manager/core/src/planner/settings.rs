@@ -39,7 +39,7 @@ pub(in crate::planner) fn rebalance_settings(cluster: Option<&Cluster>) -> Optio
 }
 
 /// Whether the swarm places tasks without regard to plain volumes, as Docker Swarm does.
-pub(crate) fn ignores_plain_volumes(world: &World) -> bool {
+pub(crate) fn ignores_volume_locality(world: &World) -> bool {
     let spec = world.cluster().and_then(|cluster| cluster.spec.as_ref());
     spec.is_some_and(|spec| spec.ignore_volumes)
 }

@@ -13,12 +13,17 @@ use crate::state::service::sleep;
 
 impl Planner {
     /// Stops the slot's tasks from before the service went to sleep, and keeps their records.
-    pub(super) fn stop_for_sleep(&mut self, draft: &mut Draft, service: &Service, key: &SlotKey) {
-        let slept_at = sleep::slept_at(service);
+    pub(super) fn stop_idle_service_tasks(
+        &mut self,
+        draft: &mut Draft,
+        service: &Service,
+        key: &SlotKey,
+    ) {
+        let slept_at = sleep::last_scaled_to_zero_at(service);
         if slept_at == 0 {
             return;
         }
-        for task in draft.slot_records(key) {
+        for task in draft.slot_tasks(key) {
             if task.wants_to_run() && task.meta().created_at_ns < slept_at {
                 self.stop_task(draft, &task, TaskState::Shutdown, Because::ScaleDown);
             }
@@ -39,7 +44,7 @@ impl Planner {
     }
 
     /// Drops the failure of a service's last start once it is awake again.
-    pub(super) fn forget_failed_start(&mut self, draft: &mut Draft, service_id: &str) {
+    pub(super) fn clear_wake_failure(&mut self, draft: &mut Draft, service_id: &str) {
         let has_failed = |s: &Service| s.sleep.iter().any(|sleep| !sleep.failure.is_empty());
         let service = draft.service(service_id);
         let Some(service) = service.filter(|s| has_failed(s) && s.replicas() > 0) else {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Meta, Node, Service, Task, TaskPatch, TaskState};
 
-use super::depart::{defers_replacement, reason_to_leave, uses_start_first};
+use super::depart::{defers_replacement, eviction_reason, uses_start_first};
 use super::dirty::TimerTarget;
 use super::draft::Draft;
 use super::fit::is_outdated;
@@ -49,20 +49,22 @@ impl Planner {
         if let Some(service) = &service {
             self.reconcile_slot_volumes(draft, service, key);
         }
-        let before = draft.slot_records(key);
+        let before = draft.slot_tasks(key);
         if let (Some(service), [task]) = (&service, before.as_slice())
             && self.needs_no_action(draft, service, task)
         {
-            self.summarise_records(draft, key, &before);
+            self.update_summary_from_tasks(draft, key, &before);
             return;
         }
         self.mark_orphans(draft, key);
         match &service {
             None => self.remove_slot(draft, key, Because::ServiceRemoved),
             Some(service) if service.is_job() => self.reconcile_job_slot(draft, service, key),
-            Some(service) if service.is_stopped() => self.retire_slot(draft, key, Because::Stopped),
+            Some(service) if service.is_stopped() => {
+                self.shut_down_slot_tasks(draft, key, Because::Stopped)
+            }
             Some(service) if hold::hold_deadline(service, key, draft.now).is_some() => {
-                self.retire_slot(draft, key, Because::Held);
+                self.shut_down_slot_tasks(draft, key, Because::Held);
             }
             Some(service) => self.keep_slot_running(draft, service, key),
         }
@@ -70,12 +72,12 @@ impl Planner {
         if !service.is_some_and(|service| service.is_job()) {
             self.reap_slot(draft, key);
         }
-        self.summarise_slot(draft, key);
+        self.update_slot_summary(draft, key);
     }
 
     /// Takes the steps for a slot that should have a running task.
     fn keep_slot_running(&mut self, draft: &mut Draft, service: &Service, key: &SlotKey) {
-        self.stop_for_sleep(draft, service, key);
+        self.stop_idle_service_tasks(draft, service, key);
         let lost = self.stop_lost_tasks(draft, key);
         self.readopt_task(draft, key);
         self.cancel_failed_move(draft, key);
@@ -102,7 +104,7 @@ impl Planner {
 
     /// Stops all tasks of the slot, and has their records removed.
     pub(super) fn remove_slot(&mut self, draft: &mut Draft, key: &SlotKey, because: Because) {
-        for task in draft.slot_records(key) {
+        for task in draft.slot_tasks(key) {
             if task.desired() != TaskState::Remove {
                 self.stop_task(draft, &task, TaskState::Remove, because);
             }
@@ -110,8 +112,8 @@ impl Planner {
     }
 
     /// Stops all tasks of the slot, but keeps their records.
-    fn retire_slot(&mut self, draft: &mut Draft, key: &SlotKey, because: Because) {
-        for task in draft.slot_records(key) {
+    fn shut_down_slot_tasks(&mut self, draft: &mut Draft, key: &SlotKey, because: Because) {
+        for task in draft.slot_tasks(key) {
             if task.wants_to_run() {
                 self.stop_task(draft, &task, TaskState::Shutdown, because);
             }
@@ -189,7 +191,7 @@ impl Planner {
     /// Marks tasks as orphaned if their node was removed, or has
     /// been down for a day, because their real state is unknown.
     fn mark_orphans(&mut self, draft: &mut Draft, key: &SlotKey) {
-        for task in draft.slot_records(key) {
+        for task in draft.slot_tasks(key) {
             if task.is_terminal() || task.node_id.is_empty() {
                 continue;
             }
@@ -229,7 +231,7 @@ impl Planner {
             return;
         };
         let wants = self.cached_requirements(&service, service.template_version);
-        let rank = |task: &Task| match reason_to_leave(&draft.world, &service, task) {
+        let rank = |task: &Task| match eviction_reason(&draft.world, &service, task) {
             Some(_) => 2,
             None if is_outdated(&draft.world, &service, &wants, task) => 1,
             None => 0,
@@ -252,7 +254,7 @@ impl Planner {
             let is = |best: &Option<Arc<Task>>| best.as_ref().is_some_and(|b| b.id() == task.id());
             let stays = is(&new) || (is(&old) && !new_runs);
             if !stays {
-                let because = reason_to_leave(&draft.world, &service, task);
+                let because = eviction_reason(&draft.world, &service, task);
                 let because = because.unwrap_or(Because::Superseded);
                 self.stop_task(draft, task, TaskState::Shutdown, because);
             }
@@ -276,7 +278,7 @@ impl Planner {
         key: &SlotKey,
     ) -> TaskState {
         let stopping = |t: &Arc<Task>| Self::is_stopping(draft, t);
-        if !uses_start_first(service) && draft.slot_records(key).iter().any(stopping) {
+        if !uses_start_first(service) && draft.slot_tasks(key).iter().any(stopping) {
             TaskState::Ready
         } else {
             TaskState::Running

@@ -8,15 +8,15 @@ use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{NodeState, Service, Task, TaskState};
 
-use super::depart::Departure;
+use super::depart::SlotEviction;
 use super::dirty::TimerTarget;
 use super::draft::Draft;
 use super::fit::filter::Requirements;
-use super::fit::{is_outdated, is_slot_wanted};
-use super::home::home_from_records;
+use super::fit::{is_outdated, should_slot_have_task};
+use super::home::home_node_from_tasks;
 use super::lookup::status_applied_at;
 use super::settings::rebalance_settings;
-use super::task_records::{ended_on_its_own, occupies_slot};
+use super::task_records::{exited_without_stop_request, occupies_slot};
 use super::{Planner, disconnect, hold, home, volumes};
 use crate::state::service::has_homes;
 use crate::state::{ById, Id, Nanos, SlotKey, update_phase};
@@ -29,8 +29,8 @@ struct SlotSummary {
     turn: SlotUpdateState,
     /// Distinct task template versions among the slot's task records.
     templates: Vec<u64>,
-    leave: Departure,
-    /// Home of the slot, if it has its own volume; see [`home_from_records`].
+    leave: SlotEviction,
+    /// Home of the slot, if it has its own volume; see [`home_node_from_tasks`].
     settled: Option<String>,
 }
 
@@ -188,12 +188,12 @@ impl SlotIndex {
 
 impl Planner {
     /// Updates the summary of a slot.
-    pub(super) fn summarise_slot(&mut self, draft: &Draft, key: &SlotKey) {
-        self.summarise_records(draft, key, &draft.slot_records(key));
+    pub(super) fn update_slot_summary(&mut self, draft: &Draft, key: &SlotKey) {
+        self.update_summary_from_tasks(draft, key, &draft.slot_tasks(key));
     }
 
     /// Updates the summary of a slot from its task records.
-    pub(super) fn summarise_records(
+    pub(super) fn update_summary_from_tasks(
         &mut self,
         draft: &Draft,
         key: &SlotKey,
@@ -248,9 +248,9 @@ fn build_summary(
             || hold::hold_deadline(service, key, draft.now).is_some(),
         turn: slot_update_state(draft, service, wants, key, records),
         templates,
-        leave: Departure::for_slot(&draft.world, service, records),
+        leave: SlotEviction::for_slot(&draft.world, service, records),
         settled: has_homes(service)
-            .then(|| home_from_records(&draft.world, records))
+            .then(|| home_node_from_tasks(&draft.world, records))
             .flatten(),
     }
 }
@@ -280,7 +280,7 @@ fn slot_update_state(
         let at = |t: &Arc<Task>| status_applied_at(t);
         // If the task was stopped before it ran, because its node was lost, the turn goes on.
         let through = |t: &&Arc<Task>| {
-            ended_on_its_own(t) || (t.state() == TaskState::Running && t.wants_to_run())
+            exited_without_stop_request(t) || (t.state() == TaskState::Running && t.wants_to_run())
         };
         if let Some(done) = records.iter().filter(made).filter(through).map(at).min() {
             return SlotUpdateState::Done(done);
@@ -290,7 +290,7 @@ fn slot_update_state(
         }
     }
     let live: Vec<&Arc<Task>> = records.iter().filter(|t| t.is_live()).collect();
-    let wanted = is_slot_wanted(&draft.world, service, key);
+    let wanted = should_slot_have_task(&draft.world, service, key);
     let last = records.iter().rfind(|t| occupies_slot(service, t));
     let Some(task) = live.first() else {
         let behind = last.is_some_and(|t| t.template_version != service.template_version);
@@ -301,15 +301,16 @@ fn slot_update_state(
         };
     };
     // The new task failed for good, so the old one stays and the slot's turn is over.
-    let tried =
-        last.is_some_and(|t| t.template_version == service.template_version && ended_on_its_own(t));
+    let tried = last.is_some_and(|t| {
+        t.template_version == service.template_version && exited_without_stop_request(t)
+    });
     if tried || !live.iter().all(|t| outdated(t)) || !wanted {
         return SlotUpdateState::Current;
     }
     // The update would stop a task whose successor can start neither on that node nor elsewhere.
     let is_bound = || {
         key.slot == 0
-            || home::slot_home(service, key.slot).is_some()
+            || home::slot_home_node(service, key.slot).is_some()
             || volumes::has_data_on_node(&draft.world, task)
     };
     let heard_of = |id: &str| {

@@ -35,7 +35,7 @@ impl Planner {
     }
 
     /// Records on tasks why they wait for chosen addresses. Returns the tasks that need not wait.
-    pub(super) fn record_address_waits(
+    pub(super) fn mark_tasks_waiting_for_address(
         &mut self,
         draft: &mut Draft,
         wants: &Requirements,
@@ -47,7 +47,7 @@ impl Planner {
         let mut others = Vec::new();
         for task in tasks {
             match address_in_use_verdict(&draft.world, wants, &task, draft.now) {
-                Some(verdict) => self.record_verdict(draft, &[task], &verdict),
+                Some(verdict) => self.record_scheduling_failure(draft, &[task], &verdict),
                 None => others.push(task),
             }
         }
@@ -56,7 +56,7 @@ impl Planner {
 
     /// Calls [`Planner::address_shortage`], after releasing virtual
     /// addresses of the service on full networks where it has no tasks yet.
-    pub(super) fn shortage_after_vip_release(
+    pub(super) fn release_vips_and_check_shortage(
         &mut self,
         draft: &mut Draft,
         service: &Service,

@@ -6,7 +6,7 @@ use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::Task;
 
-use super::backoff::delays_placement;
+use super::backoff::must_wait_before_scheduling;
 use super::draft::Draft;
 use super::{Decision, Planner};
 use crate::state::{Id, Nanos, Seed, World};
@@ -94,8 +94,8 @@ impl Planner {
     /// deleted.
     pub(super) fn sync_task_record(&mut self, draft: &Draft, id: &Id, task: Option<&Task>) {
         self.usage.sync_task(id, task, draft.now);
-        let held =
-            self.order.sync_task(&draft.world, id, task) || task.is_some_and(delays_placement);
+        let held = self.order.sync_task(&draft.world, id, task)
+            || task.is_some_and(must_wait_before_scheduling);
         self.queue
             .sync_task(&draft.world, id, task.filter(|_| !held));
     }

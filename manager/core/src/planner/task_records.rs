@@ -10,7 +10,7 @@ use crate::state::service::sleep;
 use crate::state::{Nanos, SlotKey, World};
 
 /// Returns the task records of a slot, oldest first.
-pub(crate) fn records_in_slot(world: &World, key: &SlotKey) -> Vec<Arc<Task>> {
+pub(crate) fn slot_tasks_oldest_first(world: &World, key: &SlotKey) -> Vec<Arc<Task>> {
     let mut records: Vec<Arc<Task>> = world.tasks_in_slot(key).cloned().collect();
     records.sort_by(|a, b| age_sort_key(a).cmp(&age_sort_key(b)));
     records
@@ -23,7 +23,7 @@ pub(super) fn age_sort_key(task: &Task) -> (Nanos, u64, &str) {
 }
 
 /// Whether the task ended without being told to: it exited, failed, or never started.
-pub(super) fn ended_on_its_own(task: &Task) -> bool {
+pub(super) fn exited_without_stop_request(task: &Task) -> bool {
     matches!(
         task.state(),
         TaskState::Complete | TaskState::Failed | TaskState::Rejected
@@ -34,7 +34,7 @@ pub(super) fn ended_on_its_own(task: &Task) -> bool {
 /// nor does one from before its service was stopped or the slot was held, which is kept as
 /// history only.
 pub(crate) fn occupies_slot(service: &Service, task: &Task) -> bool {
-    is_in_current_epoch(service, task) && !hold::predates_hold(service, task)
+    is_in_current_epoch(service, task) && !hold::is_task_older_than_hold(service, task)
 }
 
 /// Whether the task belongs to its service's present life: since it was created or last started.
@@ -45,7 +45,9 @@ pub(super) fn is_in_current_epoch(service: &Service, task: &Task) -> bool {
 /// Returns the time from which the service's task records count: when it was last started, or went to
 /// sleep.
 pub(super) fn epoch_start(service: &Service) -> Nanos {
-    service.resumed_at_ns.max(sleep::slept_at(service))
+    service
+        .resumed_at_ns
+        .max(sleep::last_scaled_to_zero_at(service))
 }
 
 /// Whether the service was stopped or asleep since the task was created.

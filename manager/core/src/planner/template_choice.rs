@@ -4,7 +4,7 @@
 
 use skep_proto::v1::{Service, Task, Template, UpdateStatus, update_status::State};
 
-use super::task_records::ended_on_its_own;
+use super::task_records::exited_without_stop_request;
 use crate::state::service::replaces_tasks;
 use crate::state::update_phase::{is_in_canary_phase, is_paused, state};
 use crate::state::{World, file};
@@ -41,7 +41,7 @@ pub(in crate::planner) fn template_for_restart(
     task: &Task,
 ) -> u64 {
     let is_new = task.template_version == service.template_version;
-    if is_new && ended_on_its_own(task) && is_paused_by_failures(service) {
+    if is_new && exited_without_stop_request(task) && is_paused_by_failures(service) {
         return startable_previous_template(world, service).unwrap_or(service.template_version);
     }
     let is_held = is_paused(service) || is_in_canary_phase(service);

@@ -5,14 +5,14 @@ use skep_proto::names::STACK_LABEL;
 use skep_proto::v1::{ContainerSpec, Placement, ScheduleStatus, Service, ServiceSpec, TaskSpec};
 
 /// Returns the parts of a service that a row of a table shows.
-pub(super) fn to_brief_service(service: &Service) -> Service {
+pub(super) fn to_service_summary(service: &Service) -> Service {
     let next_run = |status: &ScheduleStatus| ScheduleStatus {
         next_at_ns: status.next_at_ns,
         ..ScheduleStatus::default()
     };
     Service {
         meta: service.meta.clone(),
-        spec: service.spec.as_ref().map(to_brief_spec),
+        spec: service.spec.as_ref().map(to_spec_summary),
         template_version: service.template_version,
         job_status: service.job_status,
         schedule_status: service.schedule_status.as_ref().map(next_run),
@@ -22,7 +22,7 @@ pub(super) fn to_brief_service(service: &Service) -> Service {
     }
 }
 
-fn to_brief_spec(spec: &ServiceSpec) -> ServiceSpec {
+fn to_spec_summary(spec: &ServiceSpec) -> ServiceSpec {
     let stack = spec.labels.get_key_value(STACK_LABEL);
     ServiceSpec {
         name: spec.name.clone(),
@@ -30,7 +30,7 @@ fn to_brief_spec(spec: &ServiceSpec) -> ServiceSpec {
             .map(|(key, name)| (key.clone(), name.clone()))
             .into_iter()
             .collect(),
-        task: spec.task.as_ref().map(to_brief_task_spec),
+        task: spec.task.as_ref().map(to_task_spec_summary),
         mode: spec.mode,
         endpoint: spec.endpoint.clone(),
         schedule: spec.schedule.clone(),
@@ -40,7 +40,7 @@ fn to_brief_spec(spec: &ServiceSpec) -> ServiceSpec {
     }
 }
 
-fn to_brief_task_spec(task: &TaskSpec) -> TaskSpec {
+fn to_task_spec_summary(task: &TaskSpec) -> TaskSpec {
     TaskSpec {
         container: task.container.as_ref().map(|container| ContainerSpec {
             image: container.image.clone(),

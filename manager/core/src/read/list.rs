@@ -14,7 +14,7 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::View;
-use super::brief::to_brief_service;
+use super::brief::to_service_summary;
 use super::filter::FilterTerms;
 use crate::state::World;
 use crate::state::network::in_use;
@@ -64,7 +64,7 @@ pub fn list(world: &World, view: &View, request: &ListRequest) -> Result<ListRes
         Kind::Service => filter_services(world, request)?
             .map(|s| {
                 if request.brief {
-                    view.to_response_object(to_brief_service(s))
+                    view.to_response_object(to_service_summary(s))
                 } else {
                     view.to_response_object((**s).clone())
                 }

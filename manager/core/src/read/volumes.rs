@@ -200,7 +200,7 @@ pub fn annotate(world: &World, node: &Node, volumes: &mut [Volume]) {
     for (name, used) in of_slots.chain(task_volumes(world, node)) {
         expected.entry(name).or_default().push(used);
     }
-    let here = volume_backups::scheduled_on_node(world, Some(node.id()));
+    let here = volume_backups::scheduled_volumes_on_node(world, Some(node.id()));
     let backups: BTreeMap<String, &BackupStatus> = here.map(|of| (of.volume, of.status)).collect();
     for volume in volumes {
         annotate_from_record(world, volume);

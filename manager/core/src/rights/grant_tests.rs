@@ -1,6 +1,6 @@
 //! Tests owners, grants and quotas on single cases, with the words of their refusals.
 
-use skep_proto::grants::Owned;
+use skep_proto::grants::StackOwned;
 use skep_proto::names::{KUBE_OBJECT_LABEL, STACK_LABEL};
 use skep_proto::objects::Identified;
 use skep_proto::v1::*;
@@ -87,7 +87,7 @@ fn scale(service: &str, replicas: u64) -> Verb {
 }
 
 fn grant(swarm: &mut Swarm, edit: impl FnOnce(&mut StackGrant)) -> Vec<String> {
-    let mut grant = swarm.world.grant("shop");
+    let mut grant = swarm.world.stack_grant("shop");
     edit(&mut grant);
     let verb = SetGrant {
         grant: Some(grant),

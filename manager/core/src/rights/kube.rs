@@ -160,7 +160,7 @@ mod tests {
             ("missing", true),
         ] {
             assert_eq!(may("", name).is_ok(), allowed, "{name}");
-            if let Some(config) = swarm.world.config_or_kube_view_named(name) {
+            if let Some(config) = swarm.world.config_or_kube_object_by_name(name) {
                 assert_eq!(may(config.id(), "").is_ok(), allowed, "{name} by its id");
             }
         }

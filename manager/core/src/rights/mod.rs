@@ -43,7 +43,7 @@ use crate::state::World;
 
 /// Refuses the changes of a write if the context that asked for it may not make them. The leader calls
 /// it on the very state that the changes apply to.
-pub(crate) fn check_outcome(world: &World, asker: &Asker, changes: &[Change]) -> Result<()> {
+pub(crate) fn authorize_changes(world: &World, asker: &Asker, changes: &[Change]) -> Result<()> {
     let Some(cluster) = world.cluster() else {
         return Ok(());
     };

@@ -1,6 +1,6 @@
 //! Judges a deployer's write by the state that results from it, whichever verb and API it came by.
 
-use skep_proto::grants::{Owned, Quota, grant_name};
+use skep_proto::grants::{Quota, StackOwned, grant_name};
 use skep_proto::kube::{KubeKey, label_form};
 use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::write_request::Verb;
@@ -16,7 +16,7 @@ use crate::state::file;
 use crate::state::{Changed, World};
 
 /// The states before and after a write, and who makes it.
-struct WriteOutcome<'a> {
+struct WriteAuthorizer<'a> {
     rights: &'a Rights,
     table: &'a FieldAccessTable<'a>,
     before: &'a World,
@@ -35,7 +35,7 @@ pub(super) fn check_deployer_changes(
         changes: changes.to_vec(),
         ..Transaction::default()
     });
-    let outcome = WriteOutcome {
+    let outcome = WriteAuthorizer {
         rights,
         table,
         before: world,
@@ -60,7 +60,7 @@ pub(super) fn requires_operator_role(world: &World, verb: &Verb) -> bool {
         stacks: Vec::new(),
         prefixes: vec![String::new()],
     };
-    let outcome = WriteOutcome {
+    let outcome = WriteAuthorizer {
         rights: &rights,
         table: &FIELDS,
         before: world,
@@ -76,7 +76,7 @@ pub(super) fn requires_operator_role(world: &World, verb: &Verb) -> bool {
         .is_err_and(|error| error.hint.contains(NEEDS_OPERATOR))
 }
 
-impl WriteOutcome<'_> {
+impl WriteAuthorizer<'_> {
     fn check_change(&self, changed: &Changed) -> Result<()> {
         let (rights, world) = (self.rights, self.before);
         match changed {
@@ -97,10 +97,10 @@ impl WriteOutcome<'_> {
                 service.map_or(Ok(()), |service| rights.check_service_scope(service))
             }),
             Changed::Secret(old, new) => {
-                self.check_file(Kind::Secret, old.as_deref(), new.as_deref())
+                self.check_secret_or_config(Kind::Secret, old.as_deref(), new.as_deref())
             }
             Changed::Config(old, new) => {
-                self.check_file(Kind::Config, old.as_deref(), new.as_deref())
+                self.check_secret_or_config(Kind::Config, old.as_deref(), new.as_deref())
             }
             Changed::Network(Some(old), _) => {
                 rights.check_scope("network", old.name(), old.owner_stack())
@@ -140,7 +140,7 @@ impl WriteOutcome<'_> {
             world: self.before,
             after: self.after,
             owner: new.owner_stack(),
-            grant: self.before.grant(new.owner_stack()),
+            grant: self.before.stack_grant(new.owner_stack()),
             old: old.and_then(|old| old.spec.as_ref()),
             spec,
         };
@@ -153,13 +153,16 @@ impl WriteOutcome<'_> {
     /// Refuses to take a total beyond its limit, or further beyond it.
     fn check_quotas(&self, old: Option<&Service>, new: &Service) -> Result<()> {
         let (owner, nodes) = (new.owner_stack(), self.after.node_count());
-        let (stack, grant) = (grant_name(owner), self.before.grant(owner));
+        let (stack, grant) = (grant_name(owner), self.before.stack_grant(owner));
         for quota in Quota::ALL {
             let Some(limit) = quota.limit(&grant) else {
                 continue;
             };
             let name = quota.name();
-            let rule = format!("the quota {name}={} of stack {stack}", quota.format(limit));
+            let rule = format!(
+                "the quota {name}={} of stack {stack}",
+                quota.format_quantity(limit)
+            );
             let gaps = |service: &Service| unmet_quota_requirement(quota, service);
             if let Some(gap) = gaps(new) {
                 let tasks = |service: &Service| Quota::Replicas.used_by(service, nodes);
@@ -172,7 +175,7 @@ impl WriteOutcome<'_> {
             let grows = quota.used_by(new, nodes) > old.map_or(0, |old| quota.used_by(old, nodes));
             let total = self.after.quota_used(owner, quota);
             if grows && total > limit {
-                let total = quota.format(total);
+                let total = quota.format_quantity(total);
                 let message = format!("the change exceeds {rule}: total usage would be {total}");
                 return Err(Error::permission(message).hint(format!(
                     "an administrator can raise it: skep stack grant {stack} --{name} {total}"
@@ -182,7 +185,7 @@ impl WriteOutcome<'_> {
         Ok(())
     }
 
-    fn check_file<T: Owned + SecretOrConfig>(
+    fn check_secret_or_config<T: StackOwned + SecretOrConfig>(
         &self,
         kind: Kind,
         old: Option<&T>,
@@ -203,7 +206,7 @@ impl WriteOutcome<'_> {
                 // A new revision is judged with the one that it supersedes.
                 match file::find_by_name(world, kind, new.name()) {
                     Some(earlier) => check_same_kube_object(earlier.file(), new.file()),
-                    None => rights.check_new_file(world, kind, new.file()),
+                    None => rights.check_new_secret_or_config(world, kind, new.file()),
                 }
             });
         };
@@ -212,9 +215,9 @@ impl WriteOutcome<'_> {
             if !old.superseded_by().is_empty() {
                 return Ok(());
             }
-            return rights.check_file_scope(world, kind, old.id());
+            return rights.check_secret_or_config_scope(world, kind, old.id());
         };
-        rights.check_file_scope(world, kind, old.id())?;
+        rights.check_secret_or_config_scope(world, kind, old.id())?;
         check_same_owner(old, new)?;
         check_same_kube_object(old.file(), new.file())?;
         if old.superseded_by() == new.superseded_by() {
@@ -241,14 +244,14 @@ impl WriteOutcome<'_> {
     }
 }
 
-fn check_same_owner<T: Owned>(old: &T, new: &T) -> Result<()> {
-    if old.owner_stack() == new.owner_stack() && old.claimed_owner() == new.claimed_owner() {
+fn check_same_owner<T: StackOwned>(old: &T, new: &T) -> Result<()> {
+    if old.owner_stack() == new.owner_stack() && old.claimed_stack() == new.claimed_stack() {
         return Ok(());
     }
     Err(Error::permission(format!(
         "a deployer cannot move an object from the stack {} to {}",
         grant_name(old.owner_stack()),
-        grant_name(new.claimed_owner())
+        grant_name(new.claimed_stack())
     ))
     .hint(format!("{NEEDS_OPERATOR}: skep stack adopt")))
 }
@@ -260,7 +263,7 @@ fn check_same_kube_object(old: &FileSpec, new: &FileSpec) -> Result<()> {
         label_form::kube_key_from_labels(&new.labels),
     ) {
         (None, None) => Ok(()),
-        (Some(old), Some(new)) if old.is_same_as(new) => Ok(()),
+        (Some(old), Some(new)) if old.is_same_object(new) => Ok(()),
         _ => Err(Error::permission(format!(
             "a deployer cannot change which Kubernetes object is stored in {}",
             old.name

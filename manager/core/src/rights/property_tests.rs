@@ -157,7 +157,7 @@ impl Dice {
                 version: match kind {
                     Kind::Secret => world.secret_named(&name).map_or(1, |s| s.meta().version),
                     _ => world
-                        .config_or_kube_view_named(&name)
+                        .config_or_kube_object_by_name(&name)
                         .map_or(1, |c| c.meta().version),
                 },
                 reference: name,
@@ -316,7 +316,7 @@ fn offence(world: &World, after: &World, changed: &Changed, own: &str) -> Option
     let configs = container
         .configs
         .iter()
-        .filter_map(|file| after.config_or_kube_view(&file.id));
+        .filter_map(|file| after.config_or_kube_object_by_id(&file.id));
     let configs: Vec<_> = configs.collect();
     let configs = configs
         .iter()

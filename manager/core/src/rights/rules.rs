@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
-use skep_proto::grants::Owned;
+use skep_proto::grants::StackOwned;
 use skep_proto::kube::label_form;
 use skep_proto::names::{FORM_LABEL, INPUT_ONCE_LABEL, STACK_LABEL, STANDBY_LABEL, Words};
 use skep_proto::objects::{Identified, SecretOrConfig};

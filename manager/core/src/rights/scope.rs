@@ -1,6 +1,6 @@
 //! Scope of a deployer: objects that certain stacks own, and objects with certain names.
 
-use skep_proto::grants::{Owned, stack_from_config_labels, stack_from_labels};
+use skep_proto::grants::{StackOwned, stack_from_config_labels, stack_from_labels};
 use skep_proto::kube::label_form;
 use skep_proto::names::Words;
 use skep_proto::objects::SecretOrConfig;
@@ -35,11 +35,15 @@ pub(super) fn check_target_in_scope(rights: &Rights, world: &World, verb: &Verb)
         Verb::SetStopped(verb) => service(&verb.service),
         Verb::RebalanceService(verb) => service(&verb.service),
         Verb::CreateFile(verb) => match &verb.spec {
-            Some(spec) => rights.check_new_file(world, verb.kind(), spec),
+            Some(spec) => rights.check_new_secret_or_config(world, verb.kind(), spec),
             None => Ok(()),
         },
-        Verb::UpdateFile(verb) => rights.check_file_scope(world, verb.kind(), &verb.reference),
-        Verb::RemoveFile(verb) => rights.check_file_scope(world, verb.kind(), &verb.reference),
+        Verb::UpdateFile(verb) => {
+            rights.check_secret_or_config_scope(world, verb.kind(), &verb.reference)
+        }
+        Verb::RemoveFile(verb) => {
+            rights.check_secret_or_config_scope(world, verb.kind(), &verb.reference)
+        }
         Verb::CreateNetwork(verb) => match &verb.spec {
             // Clients create the network of their services if it is missing. If it exists, the
             // write says so and changes nothing.
@@ -106,7 +110,7 @@ impl Rights {
     }
 
     /// Refuses an existing secret or config that is not in the scope.
-    pub(super) fn check_file_scope(
+    pub(super) fn check_secret_or_config_scope(
         &self,
         world: &World,
         kind: Kind,
@@ -128,7 +132,7 @@ impl Rights {
         stack: &str,
     ) -> Result<()> {
         self.check_scope(kind, name, stack)?;
-        match self.foreign_stack_for_name(world, name, stack) {
+        match self.out_of_scope_stack_for_name(world, name, stack) {
             Some(other) => Err(Error::permission(format!(
                 "the name of {kind} {name} is reserved for the stack {other}, which is not in the \
                  scope of this context: {}",
@@ -140,7 +144,12 @@ impl Rights {
         }
     }
 
-    pub(super) fn check_new_file(&self, world: &World, kind: Kind, spec: &FileSpec) -> Result<()> {
+    pub(super) fn check_new_secret_or_config(
+        &self,
+        world: &World,
+        kind: Kind,
+        spec: &FileSpec,
+    ) -> Result<()> {
         let labelled = stack_from_labels(&spec.labels);
         if kind == Kind::Secret || label_form::kube_key_from_labels(&spec.labels).is_none() {
             return self.check_new_name(world, kind.word(), &spec.name, labelled);
@@ -154,7 +163,7 @@ impl Rights {
 
     /// Returns a stack outside the scope that `name` is named after, unless `own` fits it better:
     /// `shop_eu_data` is a name of `shop_eu`, and not of `shop`.
-    fn foreign_stack_for_name<'a>(
+    fn out_of_scope_stack_for_name<'a>(
         &self,
         world: &'a World,
         name: &str,
@@ -177,16 +186,18 @@ impl Rights {
         let name = start.unwrap_or(source);
         let own = self.stacks.iter().filter(|s| is_named_after(name, s));
         let own = own.max_by_key(|s| s.len()).map_or("", String::as_str);
-        let foreign = self.foreign_stack_for_name(world, name, own).or_else(|| {
-            let start = start?;
-            let volumes = world.volumes().filter(|v| v.name.starts_with(start));
-            let owners = volumes.map(|volume| volume.owner_stack());
-            let longer = world
-                .stacks()
-                .filter(|s| format!("{s}_").starts_with(start));
-            let mut possible = owners.chain(longer);
-            possible.find(|stack| !stack.is_empty() && !self.is_in_scope(start, stack))
-        });
+        let foreign = self
+            .out_of_scope_stack_for_name(world, name, own)
+            .or_else(|| {
+                let start = start?;
+                let volumes = world.volumes().filter(|v| v.name.starts_with(start));
+                let owners = volumes.map(|volume| volume.owner_stack());
+                let longer = world
+                    .stacks()
+                    .filter(|s| format!("{s}_").starts_with(start));
+                let mut possible = owners.chain(longer);
+                possible.find(|stack| !stack.is_empty() && !self.is_in_scope(start, stack))
+            });
         if foreign.is_none() && self.is_in_scope(name, own) {
             return Ok(());
         }

@@ -98,7 +98,7 @@ impl World {
         }
         for outcome in &transaction.outcomes {
             applied.remembered.push(outcome.request_id.clone());
-            let forgotten = self.remember_outcome(self.version, outcome.clone());
+            let forgotten = self.cache_response(self.version, outcome.clone());
             applied.forgotten.extend(forgotten);
         }
         applied.version = self.version;
@@ -177,7 +177,7 @@ impl World {
                 self.mark_superseded(&before, new.id(), at_ns, |old| &mut old.superseded_by)
             }
             object::Object::Config(new) if new.superseded_by.is_empty() => {
-                let before = self.config_or_kube_view_named(new.name())?;
+                let before = self.config_or_kube_object_by_name(new.name())?;
                 self.mark_superseded(&before, new.id(), at_ns, |old| &mut old.superseded_by)
             }
             _ => None,
@@ -207,7 +207,7 @@ impl World {
             O::Node(new) => self.bump_version(new.clone(), at_ns),
             O::Service(new) => {
                 let mut new = new.clone();
-                label_form::service_to_typed(&mut new);
+                label_form::service_to_typed_form(&mut new);
                 self.bump_version(new, at_ns)
             }
             O::Task(new) => self.bump_version(new.clone(), at_ns),
@@ -220,7 +220,7 @@ impl World {
     }
 
     fn bump_version<T: Row>(&mut self, mut new: T, at_ns: i64) -> Changed {
-        let held = T::held(self, new.id());
+        let held = T::find_by_id(self, new.id());
         let before = held.as_deref();
         let is_renewed = before.is_some_and(|b| new.meta().version > b.meta().version);
         let same_spec = !is_renewed && before.is_some_and(|before| before.same_spec(&new));

@@ -25,7 +25,7 @@ pub(super) fn conflict_error(field: &str, other: &str, what: impl AsRef<str>) ->
 }
 
 /// Creates an error about a `field` that cannot take effect together with `other`.
-pub(super) fn contradiction_error(field: &str, other: &str, what: &str) -> Error {
+pub(super) fn incompatible_field_error(field: &str, other: &str, what: &str) -> Error {
     Error::invalid(field, format!("{what}; conflicts with {other}"))
         .hint(format!("change or remove either {other} or {field}"))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use skep_proto::v1::KubeObject;
 
-use super::kube::config_view;
+use super::kube::kube_object_as_config;
 use super::{Changed, Id, World};
 
 impl World {
@@ -35,7 +35,10 @@ impl World {
         changed.extend(diff_table(&before.secrets, secrets, Changed::Secret));
         changed.extend(diff_table(&before.configs, configs, Changed::Config));
         let as_configs = |old: Option<Arc<KubeObject>>, new: Option<Arc<KubeObject>>| {
-            Changed::Config(old.as_ref().map(config_view), new.as_ref().map(config_view))
+            Changed::Config(
+                old.as_ref().map(kube_object_as_config),
+                new.as_ref().map(kube_object_as_config),
+            )
         };
         changed.extend(diff_table(&before.kube_objects, kube_objects, as_configs));
         changed.extend(diff_table(&before.networks, networks, Changed::Network));

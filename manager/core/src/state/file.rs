@@ -162,7 +162,7 @@ pub fn by_id(world: &World, id: &str) -> Option<(Kind, File)> {
     let secret = world.secret(id).map(|s| (Kind::Secret, s.clone() as File));
     secret.or_else(|| {
         world
-            .config_or_kube_view(id)
+            .config_or_kube_object_by_id(id)
             .map(|c| (Kind::Config, c as File))
     })
 }
@@ -172,7 +172,7 @@ pub(crate) fn find_by_name(world: &World, kind: Kind, name: &str) -> Option<File
     if kind == Kind::Secret {
         world.secret_named(name).map(|s| s.clone() as File)
     } else {
-        world.config_or_kube_view_named(name).map(|c| c as File)
+        world.config_or_kube_object_by_name(name).map(|c| c as File)
     }
 }
 
@@ -184,7 +184,7 @@ pub fn revisions(world: &World, kind: Kind, name: &str) -> Vec<File> {
         all.filter(named).collect()
     } else {
         let all =
-            world.configs_and_kube_views(|_, config| config.name().eq_ignore_ascii_case(name));
+            world.configs_and_kube_objects(|_, config| config.name().eq_ignore_ascii_case(name));
         all.into_iter().map(|c| c as File).collect()
     }
 }

@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use skep_proto::grants::{Owned, grant_name};
+use skep_proto::grants::{StackOwned, grant_name};
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     Cluster, Config, KubeObject, Network, NetworkAddress, Node, Secret, Service, SwarmVolume, Task,
@@ -61,7 +61,7 @@ pub(super) struct Index {
     pub removed: OrdSet<Id>,
     pub tasks_by_node: OrdMap<Id, OrdSet<Id>>,
     /// All task records of each slot. The key's order keeps a service's slots together.
-    pub tasks_by_slot: OrdMap<SlotKey, SlotRecords>,
+    pub tasks_by_slot: OrdMap<SlotKey, SlotTaskIds>,
     /// All task records that mount each volume.
     pub tasks_by_volume: OrdMap<Id, OrdSet<Id>>,
     /// Tasks that mount each volume, are placed on a node and have not ended.
@@ -104,12 +104,12 @@ impl SlotKey {
 
 /// Task ids of one slot. A single id needs no allocation, and is by far the most frequent case.
 #[derive(Debug, Clone)]
-pub(super) enum SlotRecords {
+pub(super) enum SlotTaskIds {
     One(Id),
     More(OrdSet<Id>),
 }
 
-impl SlotRecords {
+impl SlotTaskIds {
     pub fn iter(&self) -> impl Iterator<Item = &Id> {
         let (one, more) = match self {
             Self::One(id) => (Some(id), None),
@@ -383,7 +383,7 @@ impl Index {
                 let key = SlotKey::for_task(task);
                 match self.tasks_by_slot.get_mut(&key) {
                     Some(records) => records.insert(id),
-                    None => drop(self.tasks_by_slot.insert(key, SlotRecords::One(id))),
+                    None => drop(self.tasks_by_slot.insert(key, SlotTaskIds::One(id))),
                 }
             }
         }

@@ -25,7 +25,7 @@ pub(crate) const LEVEL: u32 = 3;
 
 impl World {
     /// Returns an object in the form that stores, snapshots and backups have at the state's level.
-    pub fn stored_form(&self, mut object: Object) -> Object {
+    pub fn to_storage_format(&self, mut object: Object) -> Object {
         if self.level() >= LEVEL {
             label_form::to_typed_form(&mut object);
         } else {
@@ -55,53 +55,53 @@ impl World {
     }
 
     /// Returns the config with this id, or the view of the Kubernetes object that has it.
-    pub(crate) fn config_or_kube_view(&self, id: &str) -> Option<Arc<Config>> {
+    pub(crate) fn config_or_kube_object_by_id(&self, id: &str) -> Option<Arc<Config>> {
         let config = self.config(id).cloned();
-        config.or_else(|| self.kube_object(id).map(config_view))
+        config.or_else(|| self.kube_object(id).map(kube_object_as_config))
     }
 
-    /// Like [`Self::config_or_kube_view`], for the newest revision with this name, ignoring case.
-    pub(crate) fn config_or_kube_view_named(&self, name: &str) -> Option<Arc<Config>> {
-        self.config_or_kube_view(self.index.config_by_name.get(&name.to_lowercase())?)
+    /// Like [`Self::config_or_kube_object_by_id`], for the newest revision with this name, ignoring case.
+    pub(crate) fn config_or_kube_object_by_name(&self, name: &str) -> Option<Arc<Config>> {
+        self.config_or_kube_object_by_id(self.index.config_by_name.get(&name.to_lowercase())?)
     }
 
     /// Returns the configs and views of Kubernetes objects that `filter` accepts, ordered by id. It
     /// gets the id, and a config that has at least its name and revision.
-    pub(crate) fn configs_and_kube_views(
+    pub(crate) fn configs_and_kube_objects(
         &self,
         filter: impl Fn(&str, &Config) -> bool,
     ) -> Vec<Arc<Config>> {
         let objects = self.kube_objects.values();
         let objects = objects.filter(|o| o.config.as_ref().is_some_and(|c| filter(o.id(), c)));
         let configs = self.configs().filter(|c| filter(c.id(), c)).cloned();
-        let mut all: Vec<_> = configs.chain(objects.map(config_view)).collect();
+        let mut all: Vec<_> = configs.chain(objects.map(kube_object_as_config)).collect();
         all.sort_by(|a, b| a.id().cmp(b.id()));
         all
     }
 }
 
 /// Returns the config that stands for an object.
-pub(super) fn config_view(object: &Arc<KubeObject>) -> Arc<Config> {
+pub(super) fn kube_object_as_config(object: &Arc<KubeObject>) -> Arc<Config> {
     Arc::new(label_form::to_config(object))
 }
 
 /// A config is stored in one of two tables, and an update of its labels may move it to the other.
 impl Row for Config {
-    fn held<'a>(world: &'a World, id: &str) -> Option<Cow<'a, Self>> {
+    fn find_by_id<'a>(world: &'a World, id: &str) -> Option<Cow<'a, Self>> {
         let config = world.config(id).map(|config| Cow::Borrowed(&**config));
         config.or_else(|| Some(Cow::Owned(label_form::to_config(world.kube_object(id)?))))
     }
 
-    fn swap(world: &mut World, id: &str, new: Option<Arc<Self>>) -> Option<Arc<Self>> {
+    fn replace_in_table(world: &mut World, id: &str, new: Option<Arc<Self>>) -> Option<Arc<Self>> {
         let id = Id::from(id);
         let old_object = world.kube_objects.remove(&id);
         let before = world.configs.remove(&id);
-        let before = before.or_else(|| old_object.as_ref().map(config_view));
+        let before = before.or_else(|| old_object.as_ref().map(kube_object_as_config));
         world.index.reindex_config(before.as_ref(), new.as_ref());
         let new_object = new.as_deref().and_then(|config| {
             // Spares other configs the copy.
             label_form::kube_key_from_labels(&config.spec.as_ref()?.labels)?;
-            label_form::take_object(&mut config.clone()).map(Arc::new)
+            label_form::take_kube_object(&mut config.clone()).map(Arc::new)
         });
         world
             .index
@@ -122,7 +122,7 @@ impl Row for Config {
         self.spec == other.spec
     }
 
-    fn changed(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> Changed {
+    fn to_change_event(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> Changed {
         Changed::Config(before, after)
     }
 }

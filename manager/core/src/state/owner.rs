@@ -33,7 +33,7 @@ impl World {
     }
 
     /// Returns the grant of an owner.
-    pub(crate) fn grant(&self, owner: &str) -> StackGrant {
+    pub(crate) fn stack_grant(&self, owner: &str) -> StackGrant {
         self.cluster().map(|c| c.grant(owner)).unwrap_or_default()
     }
 

@@ -38,7 +38,7 @@ impl World {
             }
             Some(record::Record::Remembered(remembered)) => {
                 if let Some(outcome) = remembered.outcome {
-                    self.remember_outcome(remembered.version, outcome);
+                    self.cache_response(remembered.version, outcome);
                 }
             }
             None => {}

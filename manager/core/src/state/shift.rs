@@ -145,7 +145,7 @@ impl World {
         let services: Vec<Arc<Service>> = self.services().cloned().collect();
         let tasks: Vec<Arc<Task>> = self.tasks().cloned().collect();
         let secrets: Vec<Arc<Secret>> = self.secrets().cloned().collect();
-        let configs: Vec<Arc<Config>> = self.configs_and_kube_views(|_, _| true);
+        let configs: Vec<Arc<Config>> = self.configs_and_kube_objects(|_, _| true);
         let networks: Vec<Arc<Network>> = self.networks().cloned().collect();
         let volumes: Vec<Arc<SwarmVolume>> = self.volumes().cloned().collect();
         self.shift_objects(clusters, by, |c| shift_cluster(c, by, now), &mut changed);

@@ -13,10 +13,10 @@ use super::id::Id;
 /// An object type that has a table.
 pub(super) trait Row: Identified + Clone {
     /// Returns the object with this id.
-    fn held<'a>(world: &'a World, id: &str) -> Option<Cow<'a, Self>>;
+    fn find_by_id<'a>(world: &'a World, id: &str) -> Option<Cow<'a, Self>>;
 
     /// Replaces or removes the object, in its table and indexes. Returns the old one.
-    fn swap(world: &mut World, id: &str, new: Option<Arc<Self>>) -> Option<Arc<Self>>;
+    fn replace_in_table(world: &mut World, id: &str, new: Option<Arc<Self>>) -> Option<Arc<Self>>;
 
     /// Returns the object's metadata.
     fn meta_mut(&mut self) -> &mut Option<Meta>;
@@ -25,7 +25,7 @@ pub(super) trait Row: Identified + Clone {
     fn same_spec(&self, other: &Self) -> bool;
 
     /// Describes the change for components that follow the replicated state.
-    fn changed(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> Changed;
+    fn to_change_event(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> Changed;
 }
 
 macro_rules! row {
@@ -34,11 +34,11 @@ macro_rules! row {
     };
     ($type:ident as $variant:ident in $table:ident, indexed by $index:ident, $same_spec:expr) => {
         impl Row for $type {
-            fn held<'a>(world: &'a World, id: &str) -> Option<Cow<'a, Self>> {
+            fn find_by_id<'a>(world: &'a World, id: &str) -> Option<Cow<'a, Self>> {
                 world.$table.get(&Id::from(id)).map(|row| Cow::Borrowed(&**row))
             }
 
-            fn swap(world: &mut World, id: &str, new: Option<Arc<Self>>) -> Option<Arc<Self>> {
+            fn replace_in_table(world: &mut World, id: &str, new: Option<Arc<Self>>) -> Option<Arc<Self>> {
                 let before = match &new {
                     Some(new) => world.$table.insert(Id::from(id), new.clone()),
                     None => world.$table.remove(&Id::from(id)),
@@ -56,7 +56,7 @@ macro_rules! row {
                 same(self, other)
             }
 
-            fn changed(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> Changed {
+            fn to_change_event(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> Changed {
                 Changed::$variant(before, after)
             }
         }
@@ -74,11 +74,11 @@ row!(SwarmVolume as Volume in volumes, indexed by reindex_volume, |_, _| true);
 
 /// There is only one cluster object, so its id is ignored.
 impl Row for Cluster {
-    fn held<'a>(world: &'a World, _: &str) -> Option<Cow<'a, Self>> {
+    fn find_by_id<'a>(world: &'a World, _: &str) -> Option<Cow<'a, Self>> {
         world.cluster.as_deref().map(Cow::Borrowed)
     }
 
-    fn swap(world: &mut World, _: &str, new: Option<Arc<Self>>) -> Option<Arc<Self>> {
+    fn replace_in_table(world: &mut World, _: &str, new: Option<Arc<Self>>) -> Option<Arc<Self>> {
         let before = std::mem::replace(&mut world.cluster, new);
         world
             .index
@@ -94,7 +94,7 @@ impl Row for Cluster {
         self.spec == other.spec
     }
 
-    fn changed(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> Changed {
+    fn to_change_event(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> Changed {
         Changed::Cluster(before, after)
     }
 }
@@ -103,13 +103,13 @@ impl World {
     /// Inserts an object, or replaces the one with its id.
     pub(super) fn upsert_object<T: Row>(&mut self, new: T) -> Changed {
         let new = Arc::new(new);
-        let before = T::swap(self, new.id(), Some(new.clone()));
-        T::changed(before, Some(new))
+        let before = T::replace_in_table(self, new.id(), Some(new.clone()));
+        T::to_change_event(before, Some(new))
     }
 
     /// Removes an object. Returns `None` if there is none with this id.
     pub(super) fn remove_object<T: Row>(&mut self, id: &str) -> Option<Changed> {
-        let before = T::swap(self, id, None)?;
-        Some(T::changed(Some(before), None))
+        let before = T::replace_in_table(self, id, None)?;
+        Some(T::to_change_event(Some(before), None))
     }
 }

@@ -242,7 +242,7 @@ impl World {
 }
 
 /// Iterates over the volumes whose current copy is on the node.
-pub(crate) fn volumes_current_on_node<'a>(
+pub(crate) fn volumes_with_current_copy_on<'a>(
     world: &'a World,
     node_id: &'a str,
 ) -> impl Iterator<Item = &'a Arc<SwarmVolume>> {

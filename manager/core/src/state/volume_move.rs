@@ -69,7 +69,7 @@ impl Move {
     }
 
     /// Whether all current copies are on this node.
-    pub fn is_current_on_node(&self, node_id: &str) -> bool {
+    pub fn has_current_copies_on(&self, node_id: &str) -> bool {
         let is_there = |volume: &SwarmVolume| current_node_id(volume) == Some(node_id);
         self.volumes.len() == self.state.volumes.len() && self.volumes.iter().all(is_there)
     }

@@ -11,7 +11,7 @@ use skep_proto::v1::{
 
 use super::apply::Changed;
 use super::id::Id;
-use super::index::{Index, SlotKey, SlotRecords};
+use super::index::{Index, SlotKey, SlotTaskIds};
 use super::network::attached::AttachmentIndex;
 use super::network::{Addresses, DATA_PATH_PORT_DEFAULT};
 use super::service::PublishedPort;
@@ -254,7 +254,7 @@ impl World {
     fn task_records_by_slot<'a>(
         &'a self,
         service_id: &str,
-    ) -> impl Iterator<Item = (&'a SlotKey, &'a SlotRecords)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a SlotKey, &'a SlotTaskIds)> + use<'a> {
         let from = SlotKey {
             service_id: service_id.into(),
             slot: 0,
@@ -326,7 +326,7 @@ impl World {
             .chain(cloned_objects(&self.kube_objects))
             .chain(cloned_objects(&self.networks))
             .chain(cloned_objects(&self.volumes))
-            .map(|object| self.stored_form(object))
+            .map(|object| self.to_storage_format(object))
     }
 
     /// Stores an object as it is, metadata included.
@@ -336,7 +336,7 @@ impl World {
             O::Cluster(new) => self.upsert_object(new),
             O::Node(new) => self.upsert_object(new),
             O::Service(mut new) => {
-                label_form::service_to_typed(&mut new);
+                label_form::service_to_typed_form(&mut new);
                 self.upsert_object(new)
             }
             O::Task(new) => self.upsert_object(new),
@@ -348,7 +348,7 @@ impl World {
         })
     }
 
-    pub(super) fn remember_outcome(&mut self, version: u64, outcome: Outcome) -> Option<String> {
+    pub(super) fn cache_response(&mut self, version: u64, outcome: Outcome) -> Option<String> {
         let id = outcome.request_id.clone();
         let remembered = (version, Arc::new(outcome));
         if let Some((old, _)) = self.outcomes.insert(id.clone(), remembered) {

@@ -36,7 +36,7 @@ pub(super) fn adopt_tasks(
         let (Some(place), Some(status)) = (&report.place, &report.status) else {
             continue;
         };
-        let Some(before) = task_in_slot(&after, node_id, place) else {
+        let Some(before) = live_task_in_slot(&after, node_id, place) else {
             continue;
         };
         if after.task(&report.task_id).is_some() {
@@ -84,7 +84,7 @@ pub(super) fn adopt_tasks(
 }
 
 /// Returns the live task that has the slot in the restored state; `None`: the slot is not wanted.
-fn task_in_slot(world: &World, node_id: &str, place: &TaskPlace) -> Option<Arc<Task>> {
+fn live_task_in_slot(world: &World, node_id: &str, place: &TaskPlace) -> Option<Arc<Task>> {
     let service = world.service(&place.service_id).filter(|s| !s.is_job())?;
     let key = SlotKey::for_task(&Task {
         service_id: service.id().to_owned(),

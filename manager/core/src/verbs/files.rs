@@ -247,7 +247,7 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Executio
     } else {
         // Of Kubernetes objects, only superseded revisions are pruned.
         let world = context.world;
-        let configs = world.configs_and_kube_views(|id, c| {
+        let configs = world.configs_and_kube_objects(|id, c| {
             world.config(id).is_some() || !c.superseded_by.is_empty()
         });
         configs.into_iter().map(|c| c as File).collect()
@@ -293,7 +293,7 @@ fn revision_number(context: &Context<'_>, kind: Kind, id: &str) -> u64 {
         Kind::Secret => context.world.secret(id).map_or(1, |s| s.revision),
         _ => context
             .world
-            .config_or_kube_view(id)
+            .config_or_kube_object_by_id(id)
             .map_or(1, |c| c.revision),
     }
 }

@@ -7,8 +7,8 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::{Context, Execution, home, patch_task, put, put_if_changed};
-use crate::planner::fit::probe::unfit_reason;
-use crate::planner::home::with_slot_home;
+use crate::planner::fit::probe::node_rejection_reason;
+use crate::planner::home::with_slot_home_node;
 use crate::resolve;
 use crate::state::service::has_homes;
 use crate::state::volume::make_copy_current;
@@ -25,7 +25,7 @@ pub(super) fn hold_slot(context: &Context<'_>, verb: &HoldSlot) -> Result<Execut
         slot: verb.slot,
         node_id: verb.node_id.as_str().into(),
     };
-    let slot = HeldSlot {
+    let slot = SlotHoldTarget {
         name: match verb.slot {
             0 => found.name().to_owned(),
             slot => format!("{}.{slot}", found.name()),
@@ -103,13 +103,13 @@ fn is_hold_needed(context: &Context<'_>, service_id: &str, hold: &SlotHold) -> b
     hold.until_ns >= context.now || tasks.any(|task| task.meta().created_at_ns < hold.since_ns)
 }
 
-struct HeldSlot {
+struct SlotHoldTarget {
     /// `db.1`
     name: String,
     key: SlotKey,
 }
 
-impl HeldSlot {
+impl SlotHoldTarget {
     fn check_hold_request(
         &self,
         context: &Context<'_>,
@@ -174,13 +174,15 @@ impl HeldSlot {
             );
             return Err(Error::precondition(message));
         }
-        if let Some(why) = unfit_reason(world, service, self.key.slot, node.id(), context.now) {
+        if let Some(why) =
+            node_rejection_reason(world, service, self.key.slot, node.id(), context.now)
+        {
             return Err(Error::precondition(format!(
                 "task {} cannot run on {}: {why}",
                 self.name,
                 resolve::node_name(node)
             )));
         }
-        Ok(with_slot_home(service, self.key.slot, node.id()))
+        Ok(with_slot_home_node(service, self.key.slot, node.id()))
     }
 }

@@ -90,13 +90,13 @@ pub fn execute(world: &World, request: &WriteRequest, now: Nanos, seed: Seed) ->
         let message = "this swarm has not been initialised yet";
         return Err(Error::precondition(message).hint("run `skep swarm init` first"));
     }
-    let verb = &*label_form::verb_to_typed(verb);
+    let verb = &*label_form::verb_to_typed_form(verb);
     let context = Context { world, now, seed };
     let execution =
         size_budget::shrink_to_fit(&context, dispatch_verb(&context, verb, request.renew)?);
     limits::check_changes(world, &execution.changes)?;
     if let Some(asker) = &request.asker {
-        rights::check_outcome(world, asker, &execution.changes)?;
+        rights::authorize_changes(world, asker, &execution.changes)?;
     }
     Ok(match updated_kind(verb) {
         Some(kind) if request.renew && !has_outdated_manager(world) => {
@@ -280,7 +280,7 @@ impl Context<'_> {
 
 /// Returns an object as the response to a write shows it.
 fn response_object(world: &World, kind: Kind, id: &str) -> Option<Object> {
-    stored_object(world, kind, id).map(redact::for_listing)
+    stored_object(world, kind, id).map(redact::redact_for_listing)
 }
 
 fn stored_object(world: &World, kind: Kind, id: &str) -> Option<Object> {
@@ -290,7 +290,7 @@ fn stored_object(world: &World, kind: Kind, id: &str) -> Option<Object> {
         Kind::Service => (**world.service(id)?).clone().into(),
         Kind::Task => (**world.task(id)?).clone().into(),
         Kind::Secret => (**world.secret(id)?).clone().into(),
-        Kind::Config => Arc::unwrap_or_clone(world.config_or_kube_view(id)?).into(),
+        Kind::Config => Arc::unwrap_or_clone(world.config_or_kube_object_by_id(id)?).into(),
         Kind::Network => (**world.network(id)?).clone().into(),
         Kind::Volume => (**world.volume(id)?).clone().into(),
         Kind::Unspecified => return None,

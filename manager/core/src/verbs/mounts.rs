@@ -10,7 +10,7 @@ use skep_proto::volumes::is_shared;
 use skep_proto::{Error, Result};
 
 use crate::planner::fit::filter::meets_placement;
-use crate::planner::settings::ignores_plain_volumes;
+use crate::planner::settings::ignores_volume_locality;
 use crate::resolve::node_name;
 use crate::state::World;
 use crate::state::owner::is_named_after;
@@ -145,7 +145,7 @@ fn ambiguous_copy_warning(
         .collect();
     let is_single = is_singleton(spec)
         && mount.volume_kind() == VolumeKind::Unspecified
-        && !ignores_plain_volumes(world);
+        && !ignores_volume_locality(world);
     (is_single && hosts.len() > 1).then(|| {
         format!(
             "volume {name} exists on several nodes ({}): the copy on the node where {} starts \
@@ -168,7 +168,7 @@ fn multi_task_warning(
     let kind = match mount.volume_kind() {
         VolumeKind::Unspecified
             if volume.was_per_node
-                || (ignores_plain_volumes(world) && volume.kind() == VolumeKind::Single) =>
+                || (ignores_volume_locality(world) && volume.kind() == VolumeKind::Single) =>
         {
             VolumeKind::PerNode
         }
@@ -233,7 +233,7 @@ fn location_warning(
         VolumeKind::Unspecified => {
             is_new
                 && is_singleton(spec)
-                && !ignores_plain_volumes(world)
+                && !ignores_volume_locality(world)
                 && first.service_id != service.id()
         }
         declared => declared == VolumeKind::Single && is_spread,

@@ -41,7 +41,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateNetwork) -> Result<Exec
         let hint = "skep network prune removes unused networks";
         return Err(Error::new(Code::Exhausted, message).on(about).hint(hint));
     }
-    let new = new(context, context.world, spec).map_err(|e| e.on(about))?;
+    let new = build_network(context, context.world, spec).map_err(|e| e.on(about))?;
     let id = new.id().to_owned();
     Ok(context.respond(Kind::Network, &id, vec![put(new)], warnings))
 }
@@ -56,10 +56,10 @@ pub(super) fn initial_ingress(
     for object in [put(cluster.clone()), put(manager.clone())] {
         world.apply_change(&object, context.now);
     }
-    new(context, &world, &network::ingress())
+    build_network(context, &world, &network::ingress())
 }
 
-fn new(context: &Context<'_>, world: &World, spec: &NetworkSpec) -> Result<Network> {
+fn build_network(context: &Context<'_>, world: &World, spec: &NetworkSpec) -> Result<Network> {
     let id = context.seed.id("network", &spec.name);
     if world.network(&id).is_some() {
         let message = "the id generated for the new network is already in use";
@@ -89,12 +89,13 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
         format!("service {service} was on {about} before its last update: it cannot be rolled back")
     };
     let warnings = users.before.iter().map(warning).collect();
-    if let Some(task) = live_task_on(context.world, found) {
+    if let Some(task) = live_task_on_network(context.world, found) {
         let message = format!("{about} is in use by task {}", task.short_name());
         let hint = "its service is being updated: wait until the task has been replaced";
         return Err(Error::precondition(message).on(about).hint(hint));
     }
-    if let Some((node, container)) = attached::first_container_on(context.world, found.id()) {
+    if let Some((node, container)) = attached::first_container_on_network(context.world, found.id())
+    {
         let (container, host) = (&container.name, node.hostname());
         let message = format!("{about} is in use by container {container} on {host}");
         return Err(Error::precondition(message).on(about).hint(format!(
@@ -107,7 +108,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
 }
 
 /// Returns a live task on the network, if there is one.
-fn live_task_on<'a>(world: &'a World, network: &Network) -> Option<&'a Arc<Task>> {
+fn live_task_on_network<'a>(world: &'a World, network: &Network) -> Option<&'a Arc<Task>> {
     let on_it = |task: &&Arc<Task>| {
         let mut addresses = task.held_addresses().iter();
         task.is_live() && addresses.any(|a| a.network_id == network.id())
@@ -191,8 +192,8 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<Execu
             || !terms.matches_all_labels("label", labels)
             || terms.matches_any_label("label!", labels)
             || in_use.contains(network.id())
-            || live_task_on(context.world, network).is_some()
-            || attached::first_container_on(context.world, network.id()).is_some()
+            || live_task_on_network(context.world, network).is_some()
+            || attached::first_container_on_network(context.world, network.id()).is_some()
         {
             continue;
         }

@@ -27,7 +27,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Executi
     check_version(&object, &inspect, found.meta().version, verb.version)?;
     let spec = check::required("spec", verb.spec.as_ref()).map_err(|e| e.on(&object))?;
     node::validate(spec).map_err(|e| e.on(object.as_str()))?;
-    if let Some(other) = other_node_named(context, found, &spec.name) {
+    if let Some(other) = find_node_with_same_name(context, found, &spec.name) {
         let message = format!(
             "name {} conflicts with an existing object: node {} has it",
             spec.name,
@@ -57,7 +57,11 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Executi
     Ok(context.respond(Kind::Node, found.id(), changes, Vec::new()))
 }
 
-fn other_node_named<'a>(context: &Context<'a>, found: &Node, name: &str) -> Option<&'a Arc<Node>> {
+fn find_node_with_same_name<'a>(
+    context: &Context<'a>,
+    found: &Node,
+    name: &str,
+) -> Option<&'a Arc<Node>> {
     if name.is_empty() {
         return None;
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_proto::grants::{Owned, Quota};
+use skep_proto::grants::{Quota, StackOwned};
 use skep_proto::names::{KUBE_DEFAULT_SPACE, STACK_LABEL};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
@@ -26,9 +26,9 @@ const ENTRIES_MAX: usize = 100;
 /// Records the owner of each object that `changes` store. It is the stack of the object's labels if
 /// the object is new, or if the write changes that label; whether the caller may is up to its rights.
 pub(super) fn record_owners(world: &World, changes: &mut [Change]) {
-    fn resolve_owner<T: Owned>(before: Option<&Arc<T>>, after: &T) -> String {
-        let kept = before.filter(|before| before.claimed_owner() == after.claimed_owner());
-        let owner = kept.map_or(after.claimed_owner(), |before| before.owner_stack());
+    fn resolve_owner<T: StackOwned>(before: Option<&Arc<T>>, after: &T) -> String {
+        let kept = before.filter(|before| before.claimed_stack() == after.claimed_stack());
+        let owner = kept.map_or(after.claimed_stack(), |before| before.owner_stack());
         owner.to_owned()
     }
     if !world.supports_owners() {
@@ -43,7 +43,7 @@ pub(super) fn record_owners(world: &World, changes: &mut [Change]) {
             Some(object::Object::Network(new)) => resolve_owner(world.network(new.id()), new),
             Some(object::Object::Secret(new)) => resolve_owner(world.secret(new.id()), new),
             Some(object::Object::Config(new)) => {
-                resolve_owner(world.config_or_kube_view(new.id()).as_ref(), new)
+                resolve_owner(world.config_or_kube_object_by_id(new.id()).as_ref(), new)
             }
             _ => continue,
         };
@@ -154,9 +154,9 @@ pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execut
             "stack {} already uses {} of its quota {}={}: its services keep running, but deployers \
              cannot add to them",
             grant.stack,
-            quota.format(used),
+            quota.format_quantity(used),
             quota.name(),
-            quota.format(limit),
+            quota.format_quantity(limit),
         ))
     });
     let warnings = exceeded.collect();

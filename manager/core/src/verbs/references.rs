@@ -138,7 +138,11 @@ fn resolve_file(
     if reference.id.is_empty() {
         let (id, name) = match kind {
             Kind::Secret => id_and_name(world.secret_named(&reference.name)),
-            _ => id_and_name(world.config_or_kube_view_named(&reference.name).as_ref()),
+            _ => id_and_name(
+                world
+                    .config_or_kube_object_by_name(&reference.name)
+                    .as_ref(),
+            ),
         }
         .ok_or_else(|| missing(&reference.name))?;
         (reference.id, reference.name) = (id, name);

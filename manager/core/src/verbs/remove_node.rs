@@ -8,7 +8,7 @@ use super::{Context, Execution};
 use crate::resolve;
 use crate::state::node::wanted_role;
 use crate::state::node_removal::removal_changes;
-use crate::state::volume::volumes_current_on_node;
+use crate::state::volume::volumes_with_current_copy_on;
 use crate::text::format_volume_names;
 
 /// Removes a node for good, unless it is a manager or still lives.
@@ -37,8 +37,8 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNode) -> Result<Executi
             )));
     }
     let changes = removal_changes(context.world, found, context.now, "");
-    let stranded =
-        volumes_current_on_node(context.world, id).filter(|volume| !reverts_to_old_copy(volume));
+    let stranded = volumes_with_current_copy_on(context.world, id)
+        .filter(|volume| !reverts_to_old_copy(volume));
     let stranded: Vec<&str> = stranded.map(|volume| volume.name.as_str()).collect();
     let warning = stranded.first().map(|first| {
         format!(

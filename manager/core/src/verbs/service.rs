@@ -18,7 +18,10 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
     references::resolve(context.world, &mut spec)?;
     let mut warnings = validate_spec(&spec)?;
     warnings.extend(service::depend::check_order(context.world, &spec)?);
-    warnings.extend(volume_backups::warning(context.world, &spec));
+    warnings.extend(volume_backups::missing_destination_warning(
+        context.world,
+        &spec,
+    ));
     warnings.extend(volume_backups::over_limit_warning(context.world, &spec));
     warnings.extend(mounts::check_against_volumes(context.world, None, &spec)?);
     service::check_ports_free(context.world, "", &spec)

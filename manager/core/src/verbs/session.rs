@@ -40,7 +40,7 @@ pub(super) fn mark_node_ready(context: &Context<'_>, verb: &NodeSeen) -> Result<
         addr,
         awaited: false,
     };
-    let replaced = retire_former_nodes(context, found, &status.addr);
+    let replaced = mark_rejoined_nodes_down(context, found, &status.addr);
     let number = match found.number {
         0 => context.world.attached().free_number(),
         number => number,
@@ -89,7 +89,7 @@ fn remove_task_ports(world: &World, node_id: &str, used: &mut HostUse) {
 
 /// Marks as down the nodes that a restored swarm awaits in vain, because their host has since joined
 /// as `node`, with the same hostname and from the same address.
-fn retire_former_nodes(context: &Context<'_>, node: &Node, addr: &str) -> Vec<Change> {
+fn mark_rejoined_nodes_down(context: &Context<'_>, node: &Node, addr: &str) -> Vec<Change> {
     let restored_at_ns = context.world.cluster().map_or(0, |c| c.restored_at_ns);
     if node.meta().created_at_ns < restored_at_ns || node.is_awaited() || addr.is_empty() {
         return Vec::new();

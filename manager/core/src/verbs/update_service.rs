@@ -61,7 +61,10 @@ pub(super) fn update(
     references::resolve(context.world, &mut spec)?;
     let mut warnings = validate_spec(&spec)?;
     warnings.extend(check_order(context.world, &spec)?);
-    warnings.extend(volume_backups::warning(context.world, &spec));
+    warnings.extend(volume_backups::missing_destination_warning(
+        context.world,
+        &spec,
+    ));
     warnings.extend(volume_backups::over_limit_warning(context.world, &spec));
     let of_volumes = mounts::check_against_volumes(context.world, Some(found), &spec)?;
     if verb.reset_homes.is_empty() {
@@ -91,7 +94,7 @@ pub(super) fn update(
     let is_changed = old != meant;
     let mut service = replace_spec(context, found, old, meant.clone());
     if is_changed {
-        service.followed_image = follow_image::last_tried_image_to_keep(found, &service);
+        service.followed_image = follow_image::preserved_image_attempt(found, &service);
     } else if renew && !is_updating(found) {
         service.previous_spec.clone_from(&found.spec);
         service.previous_wording.clone_from(&found.wording);

@@ -14,7 +14,7 @@ use skep_proto::volumes::NAME_BYTES_MAX;
 use skep_proto::{Error, Result};
 
 use super::{Context, Execution, put, put_if_changed};
-use crate::planner::volumes::target::{MoveObstacle, VolumeGroup};
+use crate::planner::volumes::target::{MoveBlocker, VolumeGroup};
 use crate::resolve::{self, node_name};
 use crate::state::volume::{
     change_copy_states, current_node_id, has_started, is_single_copy, make_copy_current,
@@ -64,7 +64,7 @@ fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution>
             discard_copies(context, &existing_or_new_volume(world, name)?, asked)?
         }
         Some(Action::Discard(asked)) => discard_copies(context, found()?, asked)?,
-        Some(Action::NoteBackup(backup)) => with_backup(context, found()?, backup)?,
+        Some(Action::NoteBackup(backup)) => with_backup_recorded(context, found()?, backup)?,
     };
     let changes = put_if_changed(world.volume(name), volume);
     let execution = context.respond(Kind::Volume, name, changes, Vec::new());
@@ -79,7 +79,7 @@ fn task_using_volume_on<'a>(world: &'a World, name: &str, node_id: &str) -> Opti
 }
 
 /// Fails if a task runs with the current copy, or the volume is being copied.
-fn check_idle(world: &World, volume: &SwarmVolume) -> Result<()> {
+fn ensure_volume_not_in_use(world: &World, volume: &SwarmVolume) -> Result<()> {
     let name = &volume.name;
     if !is_single_copy(volume) {
         return Err(Error::precondition(format!(
@@ -123,7 +123,7 @@ fn being_moved_error(name: &str) -> Error {
 
 /// Returns the volume without a current copy, so that its next task starts with an empty one.
 pub(super) fn abandon_data(context: &Context<'_>, found: &SwarmVolume) -> Result<SwarmVolume> {
-    check_idle(context.world, found)?;
+    ensure_volume_not_in_use(context.world, found)?;
     let mut volume = found.clone();
     if volume.current_copy().is_none() {
         return Ok(volume);
@@ -155,19 +155,19 @@ fn begin_recovery(
             "to replace its content with a backup: skep volume restore --stop {name} FILE"
         )));
     }
-    check_idle(world, found)?;
+    ensure_volume_not_in_use(world, found)?;
     let group = VolumeGroup::for_lost_volume(world, found);
-    let refused = |node: &str, obstacle: &MoveObstacle| {
+    let refused = |node: &str, obstacle: &MoveBlocker| {
         let (why, hint) = obstacle.explain(node);
         Error::precondition(format!("cannot recover volume {name}: {why}")).hint(hint)
     };
     let begun = found
         .copy_in_state(State::Incoming)
         .and_then(|copy| world.node(&copy.node_id));
-    let begun = begun.filter(|node| group.obstacle_on(world, node, context.now).is_none());
+    let begun = begun.filter(|node| group.blocker_for_node(world, node, context.now).is_none());
     let node = if !reference.is_empty() {
         let node = resolve::node(world, reference)?;
-        if let Some(obstacle) = group.obstacle_on(world, node, context.now) {
+        if let Some(obstacle) = group.blocker_for_node(world, node, context.now) {
             return Err(refused(node_name(node), &obstacle));
         }
         node
@@ -214,7 +214,7 @@ fn with_current_copy(world: &World, found: &SwarmVolume, reference: &str) -> Res
     if copy.is_some_and(|copy| copy.state() == State::Current && !copy.missing) {
         return Ok(volume);
     }
-    check_idle(world, found)?;
+    ensure_volume_not_in_use(world, found)?;
     let is_usable = match copy {
         Some(copy) => copy.state() != State::Discarded,
         None => node.volume(name).is_some(),
@@ -338,7 +338,7 @@ fn discard_copies(
     Ok(volume)
 }
 
-fn with_backup(
+fn with_backup_recorded(
     context: &Context<'_>,
     found: &SwarmVolume,
     backup: &VolumeBackupFile,
@@ -412,7 +412,7 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
     }
     let mut world = context.world.clone();
     world.apply_change(&put(volume), context.now);
-    let group = VolumeGroup::containing(&world, resolve::volume(&world, name)?);
+    let group = VolumeGroup::for_volume(&world, resolve::volume(&world, name)?);
     if let Some(other) = group.volumes.values().find(|v| v.active_move().is_some()) {
         return Err(being_moved_error(&other.name));
     }
@@ -420,18 +420,18 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
         let message = format!("volume {name} cannot be moved: {why}");
         return Err(Error::precondition(message));
     }
-    if let Some(obstacle) = group.obstacle_on(&world, to, context.now) {
+    if let Some(obstacle) = group.blocker_for_node(&world, to, context.now) {
         let subject = if group.task.is_empty() {
             "its service"
         } else {
             &group.task
         };
         return Err(match &obstacle {
-            MoveObstacle::Copy(_) => {
+            MoveBlocker::Copy(_) => {
                 let (why, hint) = obstacle.explain(target);
                 Error::precondition(why).hint(hint)
             }
-            MoveObstacle::Busy(why) | MoveObstacle::Unsuitable(why) => {
+            MoveBlocker::Busy(why) | MoveBlocker::Unsuitable(why) => {
                 Error::precondition(format!("{subject} cannot run on {target}: {why}"))
                     .hint("nothing was copied")
             }

@@ -10,7 +10,7 @@ use skep_proto::v1::{Change, NodePatch, ReportVolume, SwarmVolume, Task};
 use skep_proto::{Error, Result};
 
 use super::{Context, Execution, patch_node, put};
-use crate::planner::volumes::target::{MoveObstacle, VolumeGroup};
+use crate::planner::volumes::target::{MoveBlocker, VolumeGroup};
 use crate::resolve::{self, node_name};
 use crate::state::volume::current_node_id;
 use crate::state::volume_move::Move;
@@ -81,17 +81,17 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
             moving.begin_copies(target);
         }
         (Event::Copied, Stage::Copying) => {
-            let group = VolumeGroup::containing(world, volume);
+            let group = VolumeGroup::for_volume(world, volume);
             let is_same = group
                 .volumes
                 .keys()
                 .all(|name| state.volumes.contains(name));
-            if let Some(why) = reason_to_wait(context, &moving, &group) {
+            if let Some(why) = move_delay_reason(context, &moving, &group) {
                 moving.set_reason("", why);
             } else if !is_same {
                 moving.fail("its tasks now mount additional volumes", stays(), now);
-            } else if let Some(obstacle @ (MoveObstacle::Busy(_) | MoveObstacle::Unsuitable(_))) =
-                group.obstacle_on(world, target, now)
+            } else if let Some(obstacle @ (MoveBlocker::Busy(_) | MoveBlocker::Unsuitable(_))) =
+                group.blocker_for_node(world, target, now)
             {
                 moving.fail(&obstacle.explain(node_name(target)).0, stays(), now);
             } else {
@@ -121,7 +121,7 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
 }
 
 /// Returns why the tasks should not stop for the move yet; `None` if they may.
-fn reason_to_wait(context: &Context<'_>, moving: &Move, group: &VolumeGroup) -> Option<String> {
+fn move_delay_reason(context: &Context<'_>, moving: &Move, group: &VolumeGroup) -> Option<String> {
     let world = context.world;
     let names = moving.state.volumes.iter();
     let mut tasks = names.flat_map(|name| world.tasks_using_volume(name));

@@ -30,7 +30,7 @@ use crate::consensus::convert::{
     append_result_from_proto, append_to_proto, log_id_from_proto, log_id_to_proto, require_vote,
     vote_to_proto,
 };
-use crate::consensus::evidence::PeerEvidence;
+use crate::consensus::evidence::PeerFailureDetector;
 use crate::consensus::store::{Published, SnapshotFile};
 use crate::consensus::types::{Member, RaftId, Snapshot, TypeConfig, Vote};
 
@@ -45,7 +45,7 @@ type RpcError = RPCError<TypeConfig>;
 #[derive(Clone)]
 pub(in crate::consensus) struct Network {
     pub(in crate::consensus) peers: Arc<PeerConnections>,
-    pub(in crate::consensus) evidence: Arc<PeerEvidence>,
+    pub(in crate::consensus) evidence: Arc<PeerFailureDetector>,
     pub(in crate::consensus) eligibility: Arc<VotingEligibility>,
     pub(in crate::consensus) published: Arc<Published>,
 }
@@ -284,7 +284,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         // This manager, too, has to allow the successor's election.
         let leader = *request.from_leader();
-        self.network.evidence.record_handover(leader);
+        self.network.evidence.record_leadership_transfer(leader);
         let message = RaftTransferRequest {
             to: self.target,
             from_leader: Some(vote_to_proto(&leader)),

@@ -16,11 +16,11 @@ use tonic::{Status, Streaming};
 /// Heartbeat stream, kept open while heartbeats are answered.
 #[derive(Default)]
 pub(in crate::consensus) struct HeartbeatStream {
-    open: Option<OpenStream>,
+    open: Option<HeartbeatConnection>,
     failed_at: Option<Instant>,
 }
 
-struct OpenStream {
+struct HeartbeatConnection {
     requests: mpsc::Sender<RaftAppend>,
     answers: Streaming<RaftAppended>,
 }
@@ -50,7 +50,7 @@ impl HeartbeatStream {
                         .map_err(|_| stream_closed_status())?;
                     open
                 }
-                None => OpenStream::connect(client, beat).await?,
+                None => HeartbeatConnection::connect(client, beat).await?,
             };
             let answer = open
                 .answers
@@ -74,7 +74,7 @@ impl HeartbeatStream {
     }
 }
 
-impl OpenStream {
+impl HeartbeatConnection {
     async fn connect(mut client: RaftClient<Channel>, first: RaftAppend) -> Result<Self, Status> {
         let (requests, stream) = mpsc::channel(1);
         let opening = client.append(ReceiverStream::new(stream));

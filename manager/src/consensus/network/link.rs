@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::TrafficClass;
-use crate::consensus::core::Core;
+use crate::consensus::core::ConsensusCore;
 use crate::consensus::types::{Member, RaftId};
 
 /// Timeout for opening a failure detection stream.
@@ -26,7 +26,7 @@ const KNOCK_TIMEOUT: Duration = Duration::from_millis(300);
 const PAUSES_MS: [u64; 9] = [1, 2, 5, 10, 20, 50, 100, 200, 400];
 
 /// Keeps a failure detection stream to every other manager open until consensus stops.
-pub(in crate::consensus) async fn maintain_peer_links(core: Arc<Core>) {
+pub(in crate::consensus) async fn maintain_peer_links(core: Arc<ConsensusCore>) {
     let (mut members, stop) = (core.members.subscribe(), &core.stop);
     let mut kept: BTreeMap<RaftId, (Member, CancellationToken)> = BTreeMap::new();
     let mut tasks = JoinSet::new();
@@ -67,7 +67,7 @@ pub(in crate::consensus) async fn maintain_peer_links(core: Arc<Core>) {
 }
 
 struct PeerLinkMonitor {
-    core: Arc<Core>,
+    core: Arc<ConsensusCore>,
     id: RaftId,
     addr: String,
 }
@@ -93,9 +93,10 @@ impl PeerLinkMonitor {
     /// Reads a failure detection stream to its end. Returns whether it could be opened.
     async fn read_until_closed(&self, is_news: bool) -> bool {
         let mut client = self.core.peers.control_client(self.id, &self.addr);
-        let hello =
-            futures_util::stream::once(futures_util::future::ready(self.core.link_heartbeat()))
-                .chain(futures_util::future::pending().into_stream());
+        let hello = futures_util::stream::once(futures_util::future::ready(
+            self.core.build_link_heartbeat(),
+        ))
+        .chain(futures_util::future::pending().into_stream());
         let opened = tokio::time::timeout(OPEN_TIMEOUT, async {
             let mut beats = client.link(hello).await?.into_inner();
             let first = beats.message().await?;

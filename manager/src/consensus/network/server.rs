@@ -25,8 +25,8 @@ use crate::consensus::convert::{
     append_from_proto, append_result_to_proto, log_id_from_proto, log_id_to_proto,
     member_from_proto, require_vote, vote_to_proto,
 };
-use crate::consensus::core::Core;
-use crate::consensus::health::Problem;
+use crate::consensus::core::ConsensusCore;
+use crate::consensus::health::HealthProblem;
 use crate::consensus::members::MembershipChange;
 use crate::consensus::store::{SNAPSHOT_BYTES_MAX, SealedWriter, SnapshotFile};
 use crate::consensus::types::{RaftId, Snapshot, TypeConfig, Vote};
@@ -44,7 +44,7 @@ type ResponseStream<T> = RpcResult<BoxStream<'static, Result<T, Status>>>;
 
 /// Serves Raft calls to managers of this cluster that have not been removed.
 #[derive(Clone)]
-pub struct RaftService(pub(in crate::consensus) Arc<Core>);
+pub struct RaftService(pub(in crate::consensus) Arc<ConsensusCore>);
 
 impl RaftService {
     /// Returns the calling manager, unless it was removed.
@@ -209,9 +209,9 @@ impl RaftRpc for RaftService {
         if leader.is_none_or(|leader| leader.node_id != peer.node_id) {
             return Err(Error::permission("only the leader can transfer leadership").into());
         }
-        self.0.evidence.record_handover(vote);
+        self.0.evidence.record_leadership_transfer(vote);
         if message.successor == self.0.me.raft_id && self.0.eligibility.is_abstaining() {
-            let refused = Problem::LostWrites.to_string();
+            let refused = HealthProblem::LostWrites.to_string();
             return Ok(Response::new(RaftTransferResponse { refused }));
         }
         let last = message.last.as_ref().map(log_id_from_proto);
@@ -274,7 +274,7 @@ impl RaftRpc for RaftService {
         let message = self.authorize_message(request, |message| message.to)?;
         let evidence = &self.0.evidence;
         let gone = evidence
-            .wait_until_gone(message.leader, EVIDENCE_PATIENCE)
+            .wait_until_confirmed_dead(message.leader, EVIDENCE_PATIENCE)
             .await;
         let (vote, last) = self.0.vote_and_last_log_id().await?;
         Ok(Response::new(RaftEvidenceResponse {
@@ -295,7 +295,7 @@ impl RaftRpc for RaftService {
         let until_theirs_ends = async move { while let Ok(Some(_)) = theirs.message().await {} };
         let mut reports = self.0.report.subscribe();
         reports.mark_changed();
-        let beat = self.0.link_heartbeat();
+        let beat = self.0.build_link_heartbeat();
         let beats = futures_util::stream::unfold(reports, move |mut reports| async move {
             reports.changed().await.ok()?;
             Some((Ok(beat), reports))

@@ -57,7 +57,7 @@ impl Batch {
         for change in self.changes {
             match change {
                 BatchOp::Put(family, key, value) => {
-                    let value = sealer.seal(&aead_associated_data(family, &key), &value)?;
+                    let value = sealer.encrypt(&aead_associated_data(family, &key), &value)?;
                     batch.put_cf(store.column_family(family)?, key, value);
                 }
                 BatchOp::Delete(family, key) => batch.delete_cf(store.column_family(family)?, key),

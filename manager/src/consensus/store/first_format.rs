@@ -70,7 +70,7 @@ async fn a_store_of_the_first_version_opens_object_by_object() {
     let mut opened = open(&raft, keys, Arc::default(), false).unwrap();
 
     let (version, objects) = read_fixture_backup();
-    let world = opened.store.load_world().unwrap();
+    let world = opened.store.load_state().unwrap();
     assert_eq!((world.version(), world.level()), (version, 1));
     let (found, expected) = (
         index_by_id(world.objects()),

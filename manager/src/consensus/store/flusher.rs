@@ -21,7 +21,7 @@ impl Flusher {
     /// Starts the flushing thread.
     pub fn start(store: Store) -> io::Result<Self> {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        host::spawn_consumer("skep-flush", receiver, WAITING_MAX, move |waiting| {
+        host::spawn_batch_consumer("skep-flush", receiver, WAITING_MAX, move |waiting| {
             flush_and_notify(&store, waiting);
         })?;
         Ok(Self(sender))

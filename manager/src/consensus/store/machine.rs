@@ -15,8 +15,10 @@ use tokio::sync::{broadcast, watch};
 use super::meta::put_last_applied;
 use super::state::put_changes;
 use super::{Batch, SnapshotFile, Store, snapshot};
-use crate::consensus::convert::malformed_error;
-use crate::consensus::types::{LogId, Response, Snapshot, SnapshotMeta, StoredGroup, TypeConfig};
+use crate::consensus::convert::malformed_message_error;
+use crate::consensus::types::{
+    LogId, Response, Snapshot, SnapshotMeta, StoredGroupMembership, TypeConfig,
+};
 
 /// Maximum transactions that a subscriber of the change feed may lag behind.
 const FEED_MAX: usize = 4096;
@@ -63,7 +65,7 @@ impl Machine {
         published: Arc<Published>,
         newest: Option<(SnapshotMeta, SnapshotFile)>,
     ) -> io::Result<Self> {
-        let (world, at) = (store.load_world()?, store.last_applied()?);
+        let (world, at) = (store.load_state()?, store.last_applied()?);
         let machine = Self {
             store,
             published,
@@ -71,11 +73,11 @@ impl Machine {
             at,
             newest: Arc::new(Mutex::new(newest)),
         };
-        machine.publish();
+        machine.publish_state();
         Ok(machine)
     }
 
-    fn publish(&self) {
+    fn publish_state(&self) {
         self.published.world.store(Arc::new(self.world.clone()));
         self.published.reached.send_replace(self.at.last_log_id);
     }
@@ -89,12 +91,15 @@ impl Machine {
             let applied = match entry.payload {
                 EntryPayload::Blank => None,
                 EntryPayload::Membership(group) => {
-                    self.at.last_membership = StoredGroup::new(Some(entry.log_id), group);
+                    self.at.last_membership = StoredGroupMembership::new(Some(entry.log_id), group);
                     None
                 }
                 EntryPayload::Normal(proposal) => {
                     let transaction = proposal.transaction().map_err(|error| {
-                        malformed_error(format!("log entry {}: {error}", entry.log_id.index))
+                        malformed_message_error(format!(
+                            "log entry {}: {error}",
+                            entry.log_id.index
+                        ))
                     })?;
                     let applied = self.world.apply(&transaction);
                     put_changes(&mut batch, &self.world, &applied);
@@ -106,7 +111,7 @@ impl Machine {
         put_last_applied(&mut batch, &self.at);
         self.store.record_schema_level(&self.world)?;
         self.store.write(batch)?;
-        self.publish();
+        self.publish_state();
         for (applied, responder) in done {
             if let Some(applied) = &applied {
                 // A feed without subscribers is not an error.
@@ -151,7 +156,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     type SnapshotData = SnapshotFile;
     type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredGroup)> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredGroupMembership)> {
         Ok((self.at.last_log_id, self.at.last_membership.clone()))
     }
 
@@ -189,7 +194,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let (store, at) = (self.store.clone(), meta.clone());
         let (world, file) = run_blocking(move || {
             if snapshot.verify()? != at {
-                return Err(malformed_error(
+                return Err(malformed_message_error(
                     "the received snapshot does not match the metadata that the leader sent",
                 ));
             }
@@ -201,7 +206,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let before = std::mem::replace(&mut self.world, world);
         self.at = meta.clone();
         *self.newest.lock() = Some((meta.clone(), file));
-        self.publish();
+        self.publish_state();
         // One entry of the change feed stands for all the transactions that the snapshot skips.
         let applied = Applied {
             version: self.world.version(),

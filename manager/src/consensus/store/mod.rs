@@ -45,7 +45,7 @@ use rocksdb::{ColumnFamily, DB};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::batch::Batch;
-use self::watermark::Watermark;
+use self::watermark::FlushWatermark;
 pub use log::LogStore;
 pub use machine::{Machine, Published};
 pub(super) use open::{OpenedStore, open};
@@ -55,7 +55,7 @@ pub use sealer::Sealer;
 pub use snapshot::{SNAPSHOT_BYTES_MAX, SnapshotFile};
 
 pub use crate::compat::consensus_store::*;
-use crate::consensus::convert::malformed_error;
+use crate::consensus::convert::malformed_message_error;
 use crate::keys::ManagerKeys;
 
 /// Log bytes since the last snapshot that trigger a new one, if entries are few but large.
@@ -81,7 +81,7 @@ pub struct Store {
 struct Database {
     db: DB,
     /// `None` if the database is read-only.
-    watermark: Option<Watermark>,
+    watermark: Option<FlushWatermark>,
     /// Dropped after `db`, so it signals that the database is closed.
     _closed: DropGuard,
 }
@@ -175,7 +175,12 @@ fn describe_key(family: &str, key: &[u8]) -> String {
 }
 
 impl Store {
-    fn new(db: DB, watermark: Option<Watermark>, dir: PathBuf, keys: Arc<ManagerKeys>) -> Self {
+    fn new(
+        db: DB,
+        watermark: Option<FlushWatermark>,
+        dir: PathBuf,
+        keys: Arc<ManagerKeys>,
+    ) -> Self {
         let closed = CancellationToken::new();
         Self {
             database: Arc::new(Database {
@@ -235,8 +240,8 @@ impl Store {
     fn decrypt_value(&self, family: &str, key: &[u8], value: &[u8]) -> io::Result<Vec<u8>> {
         self.place
             .sealer
-            .open(&aead_associated_data(family, key), value)
-            .map_err(|why| malformed_error(format!("{} {why}", describe_key(family, key))))
+            .decrypt(&aead_associated_data(family, key), value)
+            .map_err(|why| malformed_message_error(format!("{} {why}", describe_key(family, key))))
     }
 
     fn flush(&self) -> io::Result<()> {

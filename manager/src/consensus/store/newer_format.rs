@@ -53,7 +53,7 @@ fn keys_of_a_state_with_a_newer_level_are_refused() {
     let folder = tempfile::tempdir().unwrap();
     let path = crate::keys::path(folder.path());
     let keys = ManagerKeys::create(&path, false).unwrap();
-    keys.record_level(LEVEL + 1).unwrap();
+    keys.record_schema_level(LEVEL + 1).unwrap();
     let error = ManagerKeys::load(&path).map(|_| ()).unwrap_err();
     let levels = [
         format!("level {}, written by skep {OWN}", LEVEL + 1),

@@ -13,7 +13,7 @@ use skep_proto::{Error, Result};
 
 use super::flusher::Flusher;
 use super::machine::Published;
-use super::watermark::{self, Watermark};
+use super::watermark::{self, FlushWatermark};
 use super::{FAMILIES, LogStore, Machine, Store, snapshot};
 use crate::keys::ManagerKeys;
 
@@ -96,7 +96,7 @@ pub(super) fn open_database(dir: &Path, keys: Arc<ManagerKeys>, force: bool) -> 
     let refused = |error: rocksdb::Error| database_open_error(dir, &path, &error);
     let families =
         || FAMILIES.map(|name| ColumnFamilyDescriptor::new(name, column_family_options()));
-    let flushed = Watermark::read(dir).map_err(unwritable)?;
+    let flushed = FlushWatermark::read(dir).map_err(unwritable)?;
     let mut options = database_options();
     // With a watermark, replay may stop at the first bad record, because it shows whether that
     // record was flushed. Without one, only a last record that is cut short can be taken for torn.
@@ -120,7 +120,7 @@ pub(super) fn open_database(dir: &Path, keys: Arc<ManagerKeys>, force: bool) -> 
     options.create_missing_column_families(true);
     let db = DB::open_cf_descriptors(&options, &path, families()).map_err(refused)?;
     // Opening has flushed everything that it recovered.
-    let watermark = Watermark::reset(dir, db.latest_sequence_number()).map_err(unwritable)?;
+    let watermark = FlushWatermark::reset(dir, db.latest_sequence_number()).map_err(unwritable)?;
     Ok(Store::new(db, Some(watermark), dir.to_owned(), keys))
 }
 

@@ -7,7 +7,7 @@ use openraft::EntryPayload;
 use skep_core::state::World;
 
 use super::meta::{put_last_applied, put_last_purged, put_vote};
-use super::state::put_world;
+use super::state::put_full_state;
 use super::{Batch, LOG, SnapshotFile, Store};
 use crate::consensus::types::{SnapshotMeta, Vote};
 
@@ -20,7 +20,7 @@ impl Store {
     ) -> io::Result<World> {
         let world = snapshot.world()?;
         let mut batch = Batch::default();
-        put_world(&mut batch, &world);
+        put_full_state(&mut batch, &world);
         put_last_applied(&mut batch, at);
         self.record_schema_level(&world)?;
         self.write(batch)?;

@@ -79,7 +79,7 @@ impl Store {
                 _ => self.decrypt_value(family, &key, &value)?,
             };
             bytes += content.len();
-            let sealed = sealer.seal(&aead_associated_data(family, &key), &content)?;
+            let sealed = sealer.encrypt(&aead_associated_data(family, &key), &content)?;
             batch.put_cf(self.column_family(family)?, key, sealed);
         }
         let count = batch.len();

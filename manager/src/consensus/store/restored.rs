@@ -11,10 +11,10 @@ use skep_proto::{Error, Result};
 
 use super::meta::{put_last_applied, put_last_purged, put_vote};
 use super::open::open_database;
-use super::state::put_world;
+use super::state::put_full_state;
 use super::{Batch, Store, snapshot};
 use crate::consensus::Config;
-use crate::consensus::types::{LeaderId, LogId, SnapshotMeta, StoredGroup, Vote};
+use crate::consensus::types::{LeaderId, LogId, SnapshotMeta, StoredGroupMembership, Vote};
 
 /// Creates the store in `config.dir`, which holds none, and closes it. Its log begins after `term`.
 /// Blocks.
@@ -35,10 +35,10 @@ fn write_initial_state(store: &Store, config: &Config, term: u64, world: &World)
         .map_err(io::Error::other)?;
     let meta = SnapshotMeta {
         last_log_id: Some(at),
-        last_membership: StoredGroup::new(Some(at), group),
+        last_membership: StoredGroupMembership::new(Some(at), group),
     };
     let mut batch = Batch::default();
-    put_world(&mut batch, world);
+    put_full_state(&mut batch, world);
     put_last_applied(&mut batch, &meta);
     put_last_purged(&mut batch, &at);
     put_vote(&mut batch, &Vote::new(term, me));

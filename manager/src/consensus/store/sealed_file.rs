@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use skep_proto::seal::{Key, KeyId, OVERHEAD_BYTES, random};
 
 use super::Sealer;
-use crate::consensus::convert::malformed_error;
+use crate::consensus::convert::malformed_message_error;
 
 const MARK: &[u8; 8] = b"SKEPSLD1";
 const ID_BYTES: usize = 16;
@@ -28,7 +28,7 @@ fn frame_associated_data(id: &FileId, index: u64, last: bool) -> Vec<u8> {
 
 /// An open encrypted file.
 #[derive(Debug)]
-pub(super) struct SealedFile {
+pub(super) struct EncryptedFile {
     path: PathBuf,
     file: File,
     /// Own copy of the key, so that an open file stays readable even if the key is dropped.
@@ -38,10 +38,10 @@ pub(super) struct SealedFile {
     length: u64,
 }
 
-impl SealedFile {
+impl EncryptedFile {
     /// Opens the file; its content is still unverified.
     pub fn open(path: &Path, sealer: &Sealer) -> io::Result<Self> {
-        let wrong = |what: &str| malformed_error(format!("{} {what}", path.display()));
+        let wrong = |what: &str| malformed_message_error(format!("{} {what}", path.display()));
         let file = File::open(path)?;
         let sealed = file.metadata()?.len();
         let mut head = [0; HEAD_BYTES + OVERHEAD_BYTES];
@@ -92,7 +92,7 @@ impl SealedFile {
         let place = frame_associated_data(&self.id, index, last);
         self.key.open(&place, &sealed).ok_or_else(|| {
             let why = "was modified, truncated or damaged: integrity check failed";
-            malformed_error(format!("{} {why}", self.path.display()))
+            malformed_message_error(format!("{} {why}", self.path.display()))
         })
     }
 

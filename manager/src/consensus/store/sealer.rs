@@ -60,14 +60,14 @@ impl Sealer {
         })
     }
 
-    pub(super) fn seal(&self, place: &[u8], content: &[u8]) -> io::Result<Vec<u8>> {
+    pub(super) fn encrypt(&self, place: &[u8], content: &[u8]) -> io::Result<Vec<u8>> {
         self.current_key()
             .seal(place, content)
             .map_err(io::Error::other)
     }
 
     /// Decrypts. The error text continues a sentence that begins with the name of the data.
-    pub(super) fn open(&self, place: &[u8], sealed: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn decrypt(&self, place: &[u8], sealed: &[u8]) -> Result<Vec<u8>, String> {
         self.decryption_key_for(sealed)?
             .open(place, sealed)
             .ok_or_else(|| "was modified or damaged: integrity check failed".to_owned())

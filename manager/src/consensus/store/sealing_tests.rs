@@ -108,7 +108,7 @@ async fn unsealed_store_is_sealed_on_open() {
     ManagerKeys::create(&crate::keys::path(disk.0.path()), true).unwrap();
     let mut opened = disk.open().unwrap();
     assert!(!on_disk(&disk, WORD), "the word is still there");
-    let world = opened.store.load_world().unwrap();
+    let world = opened.store.load_state().unwrap();
     assert_eq!(
         world.secret("s1").unwrap().spec.as_ref().unwrap().data,
         WORD

@@ -16,10 +16,10 @@ use skep_core::state::World;
 use skep_proto::Error;
 use skep_proto::v1::{RaftSnapshotHeader, Record};
 
-use super::sealed_file::{FRAME_BYTES, SealedFile, SealedWriter};
+use super::sealed_file::{EncryptedFile, FRAME_BYTES, SealedWriter};
 use super::{Sealer, StoreLocation};
 use crate::consensus::convert::{
-    malformed_error, snapshot_meta_from_proto, snapshot_meta_to_proto,
+    malformed_message_error, snapshot_meta_from_proto, snapshot_meta_to_proto,
 };
 use crate::consensus::types::SnapshotMeta;
 
@@ -34,7 +34,7 @@ pub const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
 #[derive(Debug, Clone)]
 pub struct SnapshotFile {
     path: PathBuf,
-    file: Arc<SealedFile>,
+    file: Arc<EncryptedFile>,
 }
 
 impl SnapshotFile {
@@ -42,7 +42,7 @@ impl SnapshotFile {
     pub fn open(path: &Path, sealer: &Sealer) -> io::Result<Self> {
         Ok(Self {
             path: path.to_owned(),
-            file: Arc::new(SealedFile::open(path, sealer)?),
+            file: Arc::new(EncryptedFile::open(path, sealer)?),
         })
     }
 
@@ -78,7 +78,7 @@ impl SnapshotFile {
         self.file.read_exact_at(&mut expected, body)?;
         if sum.finish().as_ref() != expected {
             let text = format!("snapshot {}: checksum mismatch", self.path.display());
-            return Err(malformed_error(text));
+            return Err(malformed_message_error(text));
         }
         Ok(self.read_header()?.0)
     }
@@ -89,7 +89,7 @@ impl SnapshotFile {
         let mut world = World::default();
         while let Some(bytes) = read_delimited(&mut reader)? {
             let record = Record::decode(bytes.as_slice())
-                .map_err(|error| malformed_error(format!("snapshot record: {error}")))?;
+                .map_err(|error| malformed_message_error(format!("snapshot record: {error}")))?;
             world.load(record);
         }
         Ok(world)
@@ -100,7 +100,7 @@ impl SnapshotFile {
             .checked_sub(SHA256_OUTPUT_LEN as u64)
             .filter(|body| *body > MARK.len() as u64)
             .ok_or_else(|| {
-                malformed_error(format!("snapshot {} is truncated", self.path.display()))
+                malformed_message_error(format!("snapshot {} is truncated", self.path.display()))
             })
     }
 
@@ -122,7 +122,7 @@ impl SnapshotFile {
         }
         let (path, [name @ .., format]) = (self.path.display(), mark);
         if !MARK.starts_with(&name) {
-            return Err(malformed_error(format!("{path} is not a snapshot")));
+            return Err(malformed_message_error(format!("{path} is not a snapshot")));
         }
         let newer = Error::unsupported(format!(
             "{path} is a snapshot of format {}; skep {} supports formats up to 1",
@@ -138,17 +138,17 @@ impl SnapshotFile {
         self.check_magic()?;
         let mut reader = self.section_reader(MARK.len() as u64, self.body_len()?);
         let header = read_delimited(&mut reader)?.ok_or_else(|| {
-            malformed_error(format!("snapshot {} is truncated", self.path.display()))
+            malformed_message_error(format!("snapshot {} is truncated", self.path.display()))
         })?;
         let header = RaftSnapshotHeader::decode(header.as_slice())
-            .map_err(|error| malformed_error(format!("snapshot header: {error}")))?;
+            .map_err(|error| malformed_message_error(format!("snapshot header: {error}")))?;
         Ok((snapshot_meta_from_proto(header)?, reader))
     }
 }
 
 /// Reader for a part of a file, with its own position.
 struct SectionReader {
-    file: Arc<SealedFile>,
+    file: Arc<EncryptedFile>,
     from: u64,
     until: u64,
 }
@@ -173,7 +173,7 @@ fn read_delimited(reader: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
             return if shift == 0 {
                 Ok(None)
             } else {
-                Err(malformed_error("snapshot record is truncated"))
+                Err(malformed_message_error("snapshot record is truncated"))
             };
         }
         let [byte] = byte;
@@ -183,16 +183,20 @@ fn read_delimited(reader: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
         }
         shift += 7;
         if shift > 56 {
-            return Err(malformed_error("snapshot record has an invalid length"));
+            return Err(malformed_message_error(
+                "snapshot record has an invalid length",
+            ));
         }
     }
     if length > RECORD_BYTES_MAX {
-        return Err(malformed_error("snapshot record has an invalid length"));
+        return Err(malformed_message_error(
+            "snapshot record has an invalid length",
+        ));
     }
     let mut bytes = Vec::new();
     reader.by_ref().take(length).read_to_end(&mut bytes)?;
     if bytes.len() as u64 != length {
-        return Err(malformed_error("snapshot record is truncated"));
+        return Err(malformed_message_error("snapshot record is truncated"));
     }
     Ok(Some(bytes))
 }
@@ -203,7 +207,7 @@ struct ChecksumWriter<W> {
 }
 
 impl<W: Write> ChecksumWriter<W> {
-    fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
+    fn write_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.sum.update(bytes);
         self.inner.write_all(bytes)
     }
@@ -221,10 +225,10 @@ pub fn write(
         inner: SealedWriter::create(&unfinished, place.sealer())?,
         sum: Context::new(&SHA256),
     };
-    out.put(MARK)?;
-    out.put(&snapshot_meta_to_proto(meta).encode_length_delimited_to_vec())?;
+    out.write_bytes(MARK)?;
+    out.write_bytes(&snapshot_meta_to_proto(meta).encode_length_delimited_to_vec())?;
     for record in world.records() {
-        out.put(&record.encode_length_delimited_to_vec())?;
+        out.write_bytes(&record.encode_length_delimited_to_vec())?;
     }
     out.inner.write_all(out.sum.finish().as_ref())?;
     out.inner.finish()?;

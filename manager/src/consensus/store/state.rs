@@ -8,7 +8,7 @@ use skep_core::state::{Applied, World};
 use skep_proto::v1::{Head, Kind, Record, Remembered, record};
 
 use super::{Batch, STATE, Store};
-use crate::consensus::convert::malformed_error;
+use crate::consensus::convert::malformed_message_error;
 
 /// Key of the record with the state's version.
 const HEAD: &[u8] = b"h";
@@ -47,18 +47,22 @@ impl Store {
         }
         world.check_level().map_err(io::Error::other)?;
         let keys = self.location().sealer().keys();
-        keys.record_level(world.level()).map_err(io::Error::other)
+        keys.record_schema_level(world.level())
+            .map_err(io::Error::other)
     }
 
     /// Loads the replicated state from disk.
-    pub(super) fn load_world(&self) -> io::Result<World> {
+    pub(super) fn load_state(&self) -> io::Result<World> {
         let mut world = World::default();
         let family = self.column_family(STATE)?;
         for item in self.db().iterator_cf(family, IteratorMode::Start) {
             let (key, value) = item.map_err(|error| self.to_io_error("read", error))?;
             let value = self.decrypt_value(STATE, &key, &value)?;
             let record = Record::decode(value.as_slice()).map_err(|error| {
-                malformed_error(format!("record {}: {error}", String::from_utf8_lossy(&key)))
+                malformed_message_error(format!(
+                    "record {}: {error}",
+                    String::from_utf8_lossy(&key)
+                ))
             })?;
             world.load(record);
         }
@@ -71,7 +75,10 @@ pub(super) fn put_changes(batch: &mut Batch, world: &World, applied: &Applied) {
     for changed in &applied.changed {
         let (kind, id) = changed.key();
         let key = object_key(kind, id);
-        match changed.after().map(|object| world.stored_form(object)) {
+        match changed
+            .after()
+            .map(|object| world.to_storage_format(object))
+        {
             Some(object) => batch.put(STATE, key, encode_record(record::Record::Object(object))),
             None => batch.delete(STATE, key),
         }
@@ -96,7 +103,7 @@ pub(super) fn put_changes(batch: &mut Batch, world: &World, applied: &Applied) {
 }
 
 /// Replaces the stored state with `world`.
-pub(super) fn put_world(batch: &mut Batch, world: &World) {
+pub(super) fn put_full_state(batch: &mut Batch, world: &World) {
     batch.delete_range(STATE, &b""[..], END);
     for record in world.records() {
         if let Some(key) = record.record.as_ref().and_then(record_key) {

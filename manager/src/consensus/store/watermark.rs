@@ -18,9 +18,9 @@ const LOST_WRITES: &str = "lost-writes";
 
 /// The open watermark file.
 #[derive(Debug)]
-pub(super) struct Watermark(File);
+pub(super) struct FlushWatermark(File);
 
-impl Watermark {
+impl FlushWatermark {
     /// Returns the sequence number that the database in `dir` has reached at least: 0 if the file
     /// is torn, and `None` without a file.
     pub fn read(dir: &Path) -> io::Result<Option<u64>> {

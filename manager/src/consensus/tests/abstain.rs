@@ -91,7 +91,7 @@ async fn stale_copy_abstains_across_restarts_until_caught_up() {
     swarm.kill(leader);
     swarm.start(reverted).await;
     swarm.assert_nobody_is_elected().await;
-    let problems = swarm.at(other).problems();
+    let problems = swarm.at(other).unhealthy_members();
     assert!(problems[&reverted].contains("lost writes"), "{problems:?}");
 
     // Now no process remembers how far its log had reached.

@@ -215,7 +215,7 @@ impl Swarm {
         let deadline = by();
         for (id, manager) in &self.alive {
             loop {
-                let problems = manager.consensus.problems();
+                let problems = manager.consensus.unhealthy_members();
                 if problems.keys().eq(ids) && problems.values().all(|text| text.contains(why)) {
                     break;
                 }

@@ -8,7 +8,7 @@ use skep_proto::{Result, companions};
 
 use super::ControlService;
 use crate::control::call::AuthorizedCall;
-use crate::control::pending::PendingAudit;
+use crate::control::pending::PendingAuditRecord;
 use crate::control::reach::{self, Requests, Responses};
 use crate::control::{containers, volumes};
 
@@ -23,7 +23,7 @@ impl ControlService {
         reach: Reach,
         requests: Requests,
     ) -> Result<Responses> {
-        let world = self.fresh_world_for(call).await?;
+        let world = self.authorized_linearizable_read(call).await?;
         let allowed = call.rights.check_container_access(reach.what.as_ref());
         allowed.inspect_err(|error| self.record_forbidden_connection(call, &reach, error))?;
         let mut pending = self.begin_connection_audit(call, &reach);
@@ -42,7 +42,7 @@ impl ControlService {
         world: &World,
         mut reach: Reach,
         requests: Requests,
-        pending: &mut PendingAudit,
+        pending: &mut PendingAuditRecord,
     ) -> Result<Responses> {
         let (reference, container) = companions::split(&reach.reference);
         let task = reach::find_running_task(world, reference)?;
@@ -56,6 +56,6 @@ impl ControlService {
             WITHOUT_ARGUMENTS.clone_into(&mut processes.arguments);
         }
         let responses = self.parts.reach.reach(reach, requests, false).await?;
-        Ok(reach::with_task_names(responses, world, task))
+        Ok(reach::annotate_with_task_names(responses, world, task))
     }
 }

@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{ControlService, PLANS_MAX, busy_error};
 use crate::clock::now_ns;
-use crate::consensus::Problems;
+use crate::consensus::UnhealthyMembers;
 use crate::control::call::AuthorizedCall;
 use crate::control::prepare::{add_generated_secrets, prepare_write, validate_write};
 use crate::control::{check, explanation, managers, volumes};
@@ -62,7 +62,7 @@ impl ControlService {
         reference: String,
     ) -> Result<Explanation> {
         // Before taking a place, because without a leader this lasts until the deadline.
-        let world = self.fresh_world_for(&call).await?;
+        let world = self.authorized_linearizable_read(&call).await?;
         let members = &self.parts.members;
         let (found, unhealthy) = if reference.is_empty() {
             let trials = self.trials.problems(&self.parts, &world, call.deadline);
@@ -85,14 +85,15 @@ impl ControlService {
         world: &World,
         reference: &str,
         found: Vec<Problem>,
-        unhealthy: &Problems,
+        unhealthy: &UnhealthyMembers,
     ) -> Result<Explanation> {
         let explain = |id: &str| (self.parts.explain)(world, id, now_ns());
-        let mut explanation = match explanation::resolve_subject(world, reference) {
+        let mut explanation = match explanation::resolve_explain_target(world, reference) {
             Ok(id) => {
                 let mut explanation = explain(&id)?;
                 let node = world.node(&id);
-                let problem = node.and_then(|node| managers::node_problem(node, unhealthy));
+                let problem =
+                    node.and_then(|node| managers::manager_health_problem(node, unhealthy));
                 explanation.problems.extend(problem);
                 explanation
             }
@@ -122,7 +123,7 @@ impl ControlService {
         call: AuthorizedCall,
         request: PlanRequest,
     ) -> Result<PlanResponse> {
-        let world = self.fresh_world_for(&call).await?;
+        let world = self.authorized_linearizable_read(&call).await?;
         let place = self.plans.clone().try_acquire_owned();
         let place =
             place.map_err(|_| busy_error(&format!("already computing {PLANS_MAX} plans")))?;
@@ -156,7 +157,7 @@ impl ControlService {
         for write in &mut asked.writes {
             validate_write(write, &call, &self.parts.node_id)?;
         }
-        self.fresh_world_for(&call).await?;
+        self.authorized_linearizable_read(&call).await?;
         let place = acquire_permit(&self.plans, &call, "plans").await?;
         let world = self.parts.follow.world();
         let verbs = asked.writes.iter().map(|write| write.verb.as_ref());
@@ -174,7 +175,7 @@ impl ControlService {
                         .hint("try another manager, or deploy in parts"))
                 }
             };
-            let refused = check::find_refused_writes(
+            let refused = check::find_rejected_writes(
                 &call.rights,
                 &world,
                 asked.writes.into_iter().map(in_time),
@@ -195,16 +196,16 @@ impl ControlService {
     }
 
     /// Returns why the caller's rights do not allow something; `None` if they do.
-    pub(super) async fn permission_denial(
+    pub(super) async fn find_permission_error(
         &self,
         call: &AuthorizedCall,
         asked: &CheckRightsRequest,
     ) -> Result<Option<Error>> {
-        let world = self.fresh_world_for(call).await?;
+        let world = self.authorized_linearizable_read(call).await?;
         let allowed = match &asked.deed {
             Some(Deed::Write(write)) => match &write.verb {
                 Some(verb) => call
-                    .check_verb_allowed(verb)
+                    .check_operation_allowed(verb)
                     .and_then(|()| call.rights.check_write(&world, verb)),
                 None => Err(Error::invalid(
                     "write.verb",

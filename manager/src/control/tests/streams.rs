@@ -61,7 +61,8 @@ async fn watcher_sees_later_commits_in_order() {
 #[tokio::test]
 async fn slow_watcher_is_told_it_lagged() {
     let lab = lab().await;
-    let watcher = watch::Watcher::new(lab.memory.clone(), "", &WatchRequest::default()).unwrap();
+    let watcher =
+        watch::EventWatcher::new(lab.memory.clone(), "", &WatchRequest::default()).unwrap();
     for i in 0..10 {
         lab.memory.commit(&create(&format!("s{i}"))).unwrap();
     }
@@ -82,7 +83,8 @@ async fn slow_watcher_is_told_it_lagged() {
 #[tokio::test]
 async fn stalled_client_retains_nothing_in_the_feed() {
     let lab = lab().await;
-    let watcher = watch::Watcher::new(lab.memory.clone(), "", &WatchRequest::default()).unwrap();
+    let watcher =
+        watch::EventWatcher::new(lab.memory.clone(), "", &WatchRequest::default()).unwrap();
     let events = streamed(&lab, Caller::Local, watcher.into_stream());
     let _logs = streamed::<()>(&lab, Caller::Local, stream::pending());
     // More than the feed has room for.

@@ -11,7 +11,7 @@ use skep_proto::v1::{Node, NodeState, Reach, ReadBackup};
 use skep_proto::{Code, Error, Result};
 
 use crate::control::parts::Parts;
-use crate::control::reach::{Responses, with_node_names};
+use crate::control::reach::{Responses, annotate_with_node_names};
 
 /// Timeout for a node to open the file.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,7 +57,7 @@ async fn open_backup_on_node(parts: &Parts, node: &Node, asked: ReadBackup) -> R
         ..Reach::default()
     };
     let responses = parts.reach.reach(reach, stream::pending().boxed(), false);
-    let mut responses = with_node_names(responses.await?, node);
+    let mut responses = annotate_with_node_names(responses.await?, node);
     let first = responses.next().await;
     let first =
         first.ok_or_else(|| Error::unavailable("the connection to the node was lost"))??;

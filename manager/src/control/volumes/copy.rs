@@ -11,7 +11,7 @@ use skep_proto::v1::reach_request::Item;
 use skep_proto::v1::{Node, ReachInputEnd, ReadVolume, WriteVolume};
 use skep_proto::{Error, Result};
 
-use super::direct::DirectTransfer;
+use super::direct::DirectVolumeTransfer;
 use super::node_stream::VolumeStream;
 use crate::control::parts::Parts;
 
@@ -85,9 +85,14 @@ impl<'a> VolumeCopier<'a> {
         };
         if !self.carries.load(Ordering::Relaxed) {
             let nodes = [&*self.from, &*self.to];
-            let begun =
-                DirectTransfer::begin(self.parts, nodes, read.clone(), write.clone(), from_scratch)
-                    .await;
+            let begun = DirectVolumeTransfer::begin(
+                self.parts,
+                nodes,
+                read.clone(),
+                write.clone(),
+                from_scratch,
+            )
+            .await;
             if let Some(direct) = begun.map_err(|error| (error, false))? {
                 let had_earlier = direct.had_earlier;
                 let count = |bytes| {

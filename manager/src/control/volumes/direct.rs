@@ -17,7 +17,7 @@ use crate::images::peer_addr;
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A volume on its way from one node to another.
-pub struct DirectTransfer {
+pub struct DirectVolumeTransfer {
     /// Open for as long as the volume is offered.
     _offer: VolumeStream,
     fetched: VolumeStream,
@@ -25,7 +25,7 @@ pub struct DirectTransfer {
     pub had_earlier: bool,
 }
 
-impl DirectTransfer {
+impl DirectVolumeTransfer {
     /// Begins to copy a volume to the node `to`. `None`, with the reason in the log: the nodes do
     /// not reach each other, or one of them is of an older version or refuses. `from_scratch`:
     /// copies everything.

@@ -26,7 +26,7 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 pub(super) use self::destination::BackupDestinationChecker;
-pub(super) use self::mover::run_mover;
+pub(super) use self::mover::run_volume_jobs;
 use self::node_stream::VolumeStream;
 pub(super) use self::progress::start_move;
 use skep_core::read::volumes::{
@@ -37,9 +37,11 @@ use skep_core::state::World;
 
 use self::removal::record_copy_deleted;
 use super::parts::Parts;
-use super::reach::{Requests, Responses, describe_caller, describe_request, with_node_names};
+use super::reach::{
+    Requests, Responses, annotate_with_node_names, describe_caller, describe_request,
+};
 use crate::images::node_timeout_error;
-use crate::seam::request_for;
+use crate::seam::new_write_request;
 
 /// Maximum nodes that are asked at a time.
 const AT_ONCE: usize = 64;
@@ -52,9 +54,9 @@ const LIST_BYTES_MAX: usize = 16 << 20;
 /// Timeout for a write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 
-async fn commit_verb(parts: &Parts, verb: Verb) -> Result<()> {
+async fn commit_operation(parts: &Parts, verb: Verb) -> Result<()> {
     let deadline = Instant::now() + WRITE_TIMEOUT;
-    parts.write.write(request_for(verb), deadline).await?;
+    parts.write.write(new_write_request(verb), deadline).await?;
     Ok(())
 }
 
@@ -93,7 +95,7 @@ pub(super) fn list_volumes(
                 hostname: resolve::node_name(&node).to_owned(),
                 ..NodeVolumes::default()
             };
-            match list_on_node(&parts, &node, ask.clone()).await {
+            match list_node_volumes(&parts, &node, ask.clone()).await {
                 Ok(volumes) => answer.volumes = volumes,
                 Err(error) => answer.error = error.message,
             }
@@ -141,7 +143,9 @@ pub(super) async fn add_volume_sizes(
             name: planned.name.clone(),
             sizes: true,
         };
-        let found = list_on_node(parts, node, ask).await.unwrap_or_default();
+        let found = list_node_volumes(parts, node, ask)
+            .await
+            .unwrap_or_default();
         planned.size_bytes = found.first().and_then(|volume| volume.size_bytes);
     });
     let _ = tokio::time::timeout_at(deadline.into(), sizes).await;
@@ -156,7 +160,7 @@ fn resolve_nodes(world: &World, references: &[String]) -> Result<Vec<Arc<Node>>>
     Ok(nodes.into_iter().cloned().collect())
 }
 
-async fn list_on_node(parts: &Parts, node: &Node, ask: ListVolumes) -> Result<Vec<Volume>> {
+async fn list_node_volumes(parts: &Parts, node: &Node, ask: ListVolumes) -> Result<Vec<Volume>> {
     if node.state() != NodeState::Ready {
         return Err(Error::unavailable("the node is not connected"));
     }
@@ -234,7 +238,7 @@ pub(super) async fn connect_to_node(
             responses,
         );
     }
-    Ok(with_node_names(responses, node))
+    Ok(annotate_with_node_names(responses, node))
 }
 
 #[cfg(test)]

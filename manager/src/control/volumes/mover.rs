@@ -23,7 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::copy::VolumeCopier;
 use super::node_stream::VolumeStream;
-use super::{WRITE_TIMEOUT, commit_verb, list_on_node};
+use super::{WRITE_TIMEOUT, commit_operation, list_node_volumes};
 use crate::control::parts::Parts;
 use crate::seam::wait_for_change;
 
@@ -82,7 +82,7 @@ fn pending_jobs(world: &World) -> BTreeSet<VolumeJob> {
 }
 
 /// Does the work while this manager leads; ends with the manager.
-pub(in crate::control) async fn run_mover(parts: Arc<Parts>) {
+pub(in crate::control) async fn run_volume_jobs(parts: Arc<Parts>) {
     let mut leadership = parts.follow.leadership();
     let mut applied = parts.follow.applied();
     let copies = Arc::new(Semaphore::new(AT_ONCE));
@@ -103,7 +103,7 @@ pub(in crate::control) async fn run_mover(parts: Arc<Parts>) {
                 AbortOnDropHandle::new(tokio::spawn(async move {
                     match job {
                         VolumeJob::Move { volume, id } => {
-                            run_move(&parts, &copies, &volume, &id).await
+                            run_volume_move(&parts, &copies, &volume, &id).await
                         }
                         VolumeJob::Delete { volume, node_id } => {
                             delete_discarded_copy(&parts, &deletions, &volume, &node_id).await
@@ -144,7 +144,7 @@ async fn raise_schema_level(parts: &Parts, world: &World) {
         return;
     };
     if level::outdated_managers(world, &parts.follow.levels(), level).is_empty() {
-        match commit_verb(parts, Verb::RaiseLevel(RaiseLevel { level })).await {
+        match commit_operation(parts, Verb::RaiseLevel(RaiseLevel { level })).await {
             Ok(()) => tracing::info!(
                 level,
                 "upgraded the state schema to track volumes and their owners"
@@ -184,7 +184,7 @@ async fn delete_discarded_copy(parts: &Parts, permits: &Semaphore, name: &str, n
 }
 
 /// Copies the volumes of a move until the target has everything, or the move has failed.
-async fn run_move(parts: &Parts, permits: &Semaphore, volume: &str, id: &str) {
+async fn run_volume_move(parts: &Parts, permits: &Semaphore, volume: &str, id: &str) {
     let world = parts.follow.world();
     let Some(state) = world.volume(volume).and_then(|v| v.active_move()).cloned() else {
         return;
@@ -240,7 +240,7 @@ impl VolumeMover<'_> {
                     if copied_at.is_none_or(|at| at.elapsed() > REFRESH_INTERVAL) {
                         let _permit = permits.acquire().await;
                         self.claim_target_copies().await?;
-                        self.copy_while_running().await?;
+                        self.precopy_live_volumes().await?;
                         copied_at = Some(Instant::now());
                     }
                     self.report_event(Event::Copied, String::new()).await?;
@@ -293,7 +293,7 @@ impl VolumeMover<'_> {
             name: name.to_owned(),
             sizes: false,
         };
-        if list_on_node(self.parts, target, ask).await?.is_empty() {
+        if list_node_volumes(self.parts, target, ask).await?.is_empty() {
             return Ok(());
         }
         Err(Error::precondition(format!(
@@ -302,7 +302,7 @@ impl VolumeMover<'_> {
         )))
     }
 
-    async fn copy_while_running(&self) -> Result<()> {
+    async fn precopy_live_volumes(&self) -> Result<()> {
         // Without a task, the last pass has little to add to the first.
         let has_task = !self.state.task.is_empty();
         let passes = if has_task { PASSES_MAX } else { 1 };
@@ -343,7 +343,7 @@ impl VolumeMover<'_> {
             ..ReportVolume::default()
         };
         loop {
-            match commit_verb(self.parts, Verb::ReportVolume(report.clone())).await {
+            match commit_operation(self.parts, Verb::ReportVolume(report.clone())).await {
                 Err(error) if error.code() == Code::Timeout => {}
                 written => return written,
             }

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::mover::affects_volumes;
-use super::{WRITE_TIMEOUT, commit_verb, list_on_node};
+use super::{WRITE_TIMEOUT, commit_operation, list_node_volumes};
 use crate::control::parts::Parts;
 use crate::control::reach::describe_caller;
 use crate::control::stream::shutdown_error;
@@ -44,7 +44,7 @@ pub async fn start_move(
             name: name.clone(),
             sizes: false,
         };
-        let found = list_on_node(parts, resolve::node(&world, &asked.from)?, ask).await?;
+        let found = list_node_volumes(parts, resolve::node(&world, &asked.from)?, ask).await?;
         let volume = found.iter().find(|volume| volume.name == name);
         let volume = volume.ok_or_else(|| Error::not_found("volume", &name))?;
         if volume.driver != "local" || !volume.options.is_empty() {
@@ -58,7 +58,7 @@ pub async fn start_move(
         name: name.clone(),
         action: Some(Action::Move(asked)),
     };
-    commit_verb(parts, Verb::ChangeVolume(change)).await?;
+    commit_operation(parts, Verb::ChangeVolume(change)).await?;
     let deadline = Instant::now() + WRITE_TIMEOUT;
     parts.follow.fresh_world(deadline).await?;
     let (sender, receiver) = mpsc::channel(4);

@@ -16,11 +16,11 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ChangeVolume, DiscardVolume, Node, RemoveVolume, ReportVolume};
 use skep_proto::{Error, Result};
 
-use super::commit_verb;
+use super::commit_operation;
 use crate::clock::now_ns;
 use crate::control::parts::Parts;
 use crate::control::reach::Responses;
-use crate::seam::request_for;
+use crate::seam::new_write_request;
 
 /// Fails if the copy is needed. One that is recorded is forgotten even if the engine has lost it.
 pub(super) fn check_removable(world: &World, node: &Node, asked: &mut RemoveVolume) -> Result<()> {
@@ -46,7 +46,7 @@ pub(super) fn check_removable(world: &World, node: &Node, asked: &mut RemoveVolu
         node: node.id().to_owned(),
         when_unused: false,
     };
-    let request = request_for(Verb::ChangeVolume(ChangeVolume {
+    let request = new_write_request(Verb::ChangeVolume(ChangeVolume {
         name: name.clone(),
         action: Some(Action::Discard(discard)),
     }));
@@ -63,7 +63,7 @@ pub(super) async fn record_copy_deleted(parts: &Parts, name: &str, node_id: &str
         node_id: node_id.to_owned(),
         ..ReportVolume::default()
     };
-    commit_verb(parts, Verb::ReportVolume(report)).await
+    commit_operation(parts, Verb::ReportVolume(report)).await
 }
 
 /// Passes the node's responses on, and records the removal before the one that confirms it.

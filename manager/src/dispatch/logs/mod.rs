@@ -72,7 +72,7 @@ impl LogTarget {
     }
 
     /// Whether further tasks or log lines may come.
-    fn may_produce_more(&self, world: &World) -> bool {
+    fn may_produce_more_logs(&self, world: &World) -> bool {
         match self {
             Self::Labels(_) => self.services(world).next().is_some(),
             Self::Service(id) => world.service(id).is_some(),

@@ -37,7 +37,7 @@ pub async fn relay_node_logs(
     if !subscription.tracker().mark_streaming(&part, node_id) {
         return Ok(());
     }
-    let mut stream = RequestGuard {
+    let mut stream = LogRequestGuard {
         subscription: &subscription,
         part: &part,
         outcome: StreamOutcome::Broken,
@@ -81,7 +81,7 @@ async fn relay_message(
     if !message.error.is_empty() {
         subscription
             .tracker()
-            .record_missing_reason(part, &message.error);
+            .record_missing_logs_reason(part, &message.error);
         subscription.changed.notify_one();
     }
     let world = term.world();
@@ -105,14 +105,14 @@ async fn next_message(
 }
 
 /// Guard that marks the log request as ended on drop, whatever ended the stream.
-struct RequestGuard<'a> {
+struct LogRequestGuard<'a> {
     subscription: &'a Subscription,
     part: &'a str,
     outcome: StreamOutcome,
     clock: Clock,
 }
 
-impl Drop for RequestGuard<'_> {
+impl Drop for LogRequestGuard<'_> {
     fn drop(&mut self) {
         let outcome = std::mem::replace(&mut self.outcome, StreamOutcome::Broken);
         self.subscription

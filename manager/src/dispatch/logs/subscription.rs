@@ -15,7 +15,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::LogTarget;
-use super::tracker::{RequestTracker, RequestedTask, StreamOutcome};
+use super::tracker::{LogRequestTracker, RequestedTask, StreamOutcome};
 use crate::dispatch::leadership_term::{LAST_WORDS_TIMEOUT, LeadershipTerm};
 
 /// Longest interval between two checks of a log subscription when nothing happens.
@@ -34,7 +34,7 @@ pub struct Subscription {
     /// Cancelled when the reader of the logs is gone.
     pub done: CancellationToken,
     out: mpsc::Sender<Result<LogsResponse>>,
-    tracker: Mutex<RequestTracker>,
+    tracker: Mutex<LogRequestTracker>,
     /// Orders the lines of all nodes by time.
     turns: MergeOrder,
 }
@@ -55,11 +55,11 @@ impl Subscription {
             changed: Notify::new(),
             done: CancellationToken::new(),
             out,
-            tracker: Mutex::new(RequestTracker::new(format!("{term}.{serial}"), request)),
+            tracker: Mutex::new(LogRequestTracker::new(format!("{term}.{serial}"), request)),
         }
     }
 
-    pub fn tracker(&self) -> MutexGuard<'_, RequestTracker> {
+    pub fn tracker(&self) -> MutexGuard<'_, LogRequestTracker> {
         self.tracker.lock()
     }
 
@@ -87,7 +87,7 @@ impl Subscription {
             *at_ns = line.at_ns.max(*at_ns);
         }
         for task_id in newest.keys() {
-            let is_new = self.tracker().mark_source_sent(task_id);
+            let is_new = self.tracker().mark_task_metadata_sent(task_id);
             if is_new && !self.send(Item::Source(log_source(world, task_id))).await {
                 return false;
             }
@@ -199,7 +199,8 @@ async fn reconcile_requests(term: &LeadershipTerm, subscription: &Subscription) 
                 return;
             }
         }
-        if next.idle && !(subscription.follow && subscription.target.may_produce_more(&world)) {
+        if next.idle && !(subscription.follow && subscription.target.may_produce_more_logs(&world))
+        {
             return;
         }
         let pause = next.at_ns.map_or(PAUSE_MAX, |at| {

@@ -42,7 +42,7 @@ pub enum StreamOutcome {
 }
 
 #[derive(Debug)]
-struct NodeRequest {
+struct NodeLogRequest {
     node_id: String,
     /// Session to which the request was sent.
     session: u64,
@@ -52,7 +52,7 @@ struct NodeRequest {
     state: RequestState,
 }
 
-impl NodeRequest {
+impl NodeLogRequest {
     fn is_active(&self) -> bool {
         matches!(self.state, RequestState::Asked(_) | RequestState::Streaming)
     }
@@ -88,9 +88,9 @@ pub struct RequestedTask {
     pub node_id: String,
 }
 
-/// Actions that follow from [`RequestTracker::reconcile`].
+/// Actions that follow from [`LogRequestTracker::reconcile`].
 #[derive(Debug, Default)]
-pub struct NextActions {
+pub struct ReconcileActions {
     /// Subscriptions to send, by node id and session serial.
     pub ask: Vec<(String, u64, LogSubscription)>,
     /// Requests to end: their streams are closed and their nodes are notified.
@@ -105,10 +105,10 @@ pub struct NextActions {
 
 /// State of one log subscription: its requests to nodes, relay positions and missing nodes.
 #[derive(Debug, Default)]
-pub struct RequestTracker {
+pub struct LogRequestTracker {
     prefix: String,
     request: LogsRequest,
-    parts: BTreeMap<String, NodeRequest>,
+    parts: BTreeMap<String, NodeLogRequest>,
     next_part: u64,
     /// Time of the newest relayed line per task.
     relayed: BTreeMap<String, i64>,
@@ -118,7 +118,7 @@ pub struct RequestTracker {
     attempts: BTreeMap<String, u32>,
 }
 
-impl RequestTracker {
+impl LogRequestTracker {
     /// Creates the state of a new subscription. `prefix` begins the ids of its requests.
     pub fn new(prefix: String, request: LogsRequest) -> Self {
         Self {
@@ -135,10 +135,10 @@ impl RequestTracker {
         wanted: &[RequestedTask],
         session_of: impl Fn(&str) -> Option<u64>,
         now_ns: u64,
-    ) -> NextActions {
-        let mut next = NextActions::default();
+    ) -> ReconcileActions {
+        let mut next = ReconcileActions::default();
         self.forget_removed_tasks(wanted, &mut next);
-        self.drop_silent_nodes(&session_of, now_ns, &mut next);
+        self.drop_unresponsive_nodes(&session_of, now_ns, &mut next);
         for (node_id, task_ids) in self.unrequested_tasks(wanted, &session_of, now_ns) {
             match session_of(&node_id) {
                 Some(session) => self.request_logs(&node_id, session, task_ids, now_ns, &mut next),
@@ -151,13 +151,14 @@ impl RequestTracker {
                 next.gaps.push((node_id.clone(), reason.clone()));
             }
         }
-        let check_at = |part: &NodeRequest| match part.state {
+        let check_at = |part: &NodeLogRequest| match part.state {
             RequestState::Asked(at) => Some(at.saturating_add(ANSWER_TIMEOUT_NS)),
             RequestState::Broken(at) => Some(at.saturating_add(AGAIN_NS)).filter(|at| now_ns < *at),
             _ => None,
         };
         next.at_ns = self.parts.values().filter_map(check_at).min();
-        let comes = |part: &NodeRequest| part.is_active() || part.awaits_retry(&session_of, now_ns);
+        let comes =
+            |part: &NodeLogRequest| part.is_active() || part.awaits_retry(&session_of, now_ns);
         next.idle = !self.parts.values().any(comes);
         next
     }
@@ -192,7 +193,7 @@ impl RequestTracker {
     }
 
     /// Records why a node's lines are missing while others still arrive.
-    pub fn record_missing_reason(&mut self, id: &str, reason: &str) {
+    pub fn record_missing_logs_reason(&mut self, id: &str, reason: &str) {
         if let Some(node_id) = self.parts.get(id).map(|p| p.node_id.clone()) {
             self.mark_node_missing(&node_id, reason);
         }
@@ -211,7 +212,7 @@ impl RequestTracker {
     }
 
     /// Returns whether the reader still lacks the task's names, and marks them as sent.
-    pub fn mark_source_sent(&mut self, task_id: &str) -> bool {
+    pub fn mark_task_metadata_sent(&mut self, task_id: &str) -> bool {
         self.introduced.insert(task_id.to_owned())
     }
 
@@ -234,7 +235,7 @@ impl RequestTracker {
 
     /// Whether lines of a node's request are still wanted.
     pub fn is_active(&self, id: &str) -> bool {
-        self.parts.get(id).is_some_and(NodeRequest::is_active)
+        self.parts.get(id).is_some_and(NodeLogRequest::is_active)
     }
 
     fn mark_node_missing(&mut self, node_id: &str, reason: &str) {
@@ -245,7 +246,7 @@ impl RequestTracker {
 
     /// Drops tasks without a task record. No log lines follow, because records outlive tasks by
     /// far.
-    fn forget_removed_tasks(&mut self, wanted: &[RequestedTask], next: &mut NextActions) {
+    fn forget_removed_tasks(&mut self, wanted: &[RequestedTask], next: &mut ReconcileActions) {
         let kept: BTreeSet<&str> = wanted.iter().map(|w| w.task_id.as_str()).collect();
         self.parts.retain(|id, part| {
             part.tasks.retain(|task_id| kept.contains(task_id.as_str()));
@@ -259,11 +260,11 @@ impl RequestTracker {
         self.introduced.retain(|id| kept.contains(id.as_str()));
     }
 
-    fn drop_silent_nodes(
+    fn drop_unresponsive_nodes(
         &mut self,
         session_of: &impl Fn(&str) -> Option<u64>,
         now_ns: u64,
-        next: &mut NextActions,
+        next: &mut ReconcileActions,
     ) {
         let mut lost = Vec::new();
         for (id, part) in self.parts.iter_mut().filter(|(_, part)| part.is_active()) {
@@ -315,7 +316,7 @@ impl RequestTracker {
         session: u64,
         task_ids: Vec<String>,
         now_ns: u64,
-        next: &mut NextActions,
+        next: &mut ReconcileActions,
     ) {
         if !self.request.follow {
             let attempts = self.attempts.entry(node_id.to_owned()).or_default();
@@ -353,7 +354,7 @@ impl RequestTracker {
                 subscription.tail = None;
                 subscription.since_ns = resume.values().copied().min().unwrap_or(0);
             }
-            let part = NodeRequest {
+            let part = NodeLogRequest {
                 node_id: node_id.to_owned(),
                 session,
                 tasks: task_ids.into_iter().collect(),
@@ -381,7 +382,7 @@ mod tests {
         wanted.collect()
     }
 
-    fn tracker(follow: bool) -> RequestTracker {
+    fn tracker(follow: bool) -> LogRequestTracker {
         let request = LogsRequest {
             follow,
             tail: Some(5),
@@ -389,7 +390,7 @@ mod tests {
             details: true,
             ..LogsRequest::default()
         };
-        RequestTracker::new("1.1".to_owned(), request)
+        LogRequestTracker::new("1.1".to_owned(), request)
     }
 
     fn line(task_id: &str, at_ns: i64) -> LogLine {
@@ -511,8 +512,8 @@ mod tests {
             .id
             .clone();
         assert!(tracker.mark_streaming(&id, "n1"));
-        tracker.record_missing_reason(&id, "no such container");
-        tracker.record_missing_reason(&id, "no such container");
+        tracker.record_missing_logs_reason(&id, "no such container");
+        tracker.record_missing_logs_reason(&id, "no such container");
         assert_eq!(tracker.reconcile(&tasks, |_| Some(1), 1).gaps.len(), 1);
         assert!(tracker.is_active(&id));
     }

@@ -6,7 +6,7 @@ use skep_core::state::World;
 use skep_core::state::network::attached;
 use skep_core::state::service::scaling::hold_ns;
 use skep_core::state::service::sleep::is_about_to_sleep;
-use skep_proto::grants::Owned;
+use skep_proto::grants::StackOwned;
 use skep_proto::id::{NodeId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{

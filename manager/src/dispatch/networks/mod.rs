@@ -3,7 +3,7 @@
 //! The router collects the changes of a batch of transactions ([`Changes`]) and hands them to the
 //! sessions of the affected nodes ([`NetworkSubscriptions`]); a session builds tables from them and the newest
 //! state ([`tables`]), of which it shares with other sessions what is the same for all hosts
-//! ([`EncodedPartCache`]). A swarm whose services use no networks collects nothing.
+//! ([`EncodedSectionCache`]). A swarm whose services use no networks collects nothing.
 
 mod changes;
 mod parts;
@@ -13,8 +13,8 @@ pub(super) mod tables;
 mod tests;
 
 pub(super) use changes::Changes;
-pub use parts::EncodedPartCache;
-pub use tables::SentEntries;
+pub use parts::EncodedSectionCache;
+pub use tables::SentNetworkEntries;
 
 use std::collections::{BTreeMap, BTreeSet};
 

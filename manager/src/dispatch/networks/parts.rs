@@ -31,14 +31,14 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Part of the network tables that is the same for every host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum SharedTablePart {
+pub enum SharedTableSection {
     /// All members of the network with this id.
     Members(String),
     /// Peer entries of all hosts.
     Peers,
 }
 
-impl SharedTablePart {
+impl SharedTableSection {
     fn encode(&self, world: &World) -> Bytes {
         let mut tables = NetworkTables::default();
         match self {
@@ -58,20 +58,20 @@ type CachedEncoding = tokio::sync::Mutex<Option<(u64, Bytes)>>;
 
 /// Encoded parts, for as long as sessions wait for them.
 #[derive(Debug)]
-pub struct EncodedPartCache {
-    known: Mutex<BTreeMap<SharedTablePart, Weak<CachedEncoding>>>,
+pub struct EncodedSectionCache {
+    known: Mutex<BTreeMap<SharedTableSection, Weak<CachedEncoding>>>,
     turns: Semaphore,
     large: usize,
     taken_timeout: Duration,
 }
 
-impl Default for EncodedPartCache {
+impl Default for EncodedSectionCache {
     fn default() -> Self {
         Self::with_limits(TURNS, LARGE, TAKEN_TIMEOUT)
     }
 }
 
-impl EncodedPartCache {
+impl EncodedSectionCache {
     fn with_limits(turns: usize, large: usize, taken_timeout: Duration) -> Self {
         Self {
             known: Mutex::default(),
@@ -83,20 +83,20 @@ impl EncodedPartCache {
 
     /// Returns the encodings of these parts, from states that are at least as new as `version`, and
     /// the turn to send them. `newest` returns the newest state.
-    pub async fn acquire_encodings(
+    pub async fn acquire_encoded_sections(
         &self,
-        parts: &[SharedTablePart],
+        parts: &[SharedTableSection],
         version: u64,
         newest: impl Fn() -> Arc<World>,
     ) -> (Vec<Bytes>, SendPermit<'_>) {
         let known: Vec<_> = parts.iter().map(|part| (part, self.entry(part))).collect();
-        let mut encoded = fresh_encodings(&known, version, &newest).await;
+        let mut encoded = get_or_encode_sections(&known, version, &newest).await;
         let mut turn = SendPermit::default();
         if encoded.iter().map(Bytes::len).sum::<usize>() > self.large {
             // Keeps nothing while it waits, because the newest encoding is good for all who wait.
             encoded.clear();
             let place = timeout(TURN_TIMEOUT, self.turns.acquire()).await;
-            encoded = fresh_encodings(&known, version, &newest).await;
+            encoded = get_or_encode_sections(&known, version, &newest).await;
             if let (Ok(Ok(place)), Some(last)) = (place, encoded.last_mut()) {
                 let (end, taken) = oneshot::channel();
                 *last = bytes_with_guard(std::mem::take(last), end);
@@ -108,7 +108,7 @@ impl EncodedPartCache {
         (encoded, turn)
     }
 
-    fn entry(&self, part: &SharedTablePart) -> Arc<CachedEncoding> {
+    fn entry(&self, part: &SharedTableSection) -> Arc<CachedEncoding> {
         let mut known = self.known.lock();
         let encoded = known.get(part).and_then(Weak::upgrade);
         encoded.unwrap_or_else(|| {
@@ -119,7 +119,7 @@ impl EncodedPartCache {
     }
 
     /// Forgets the parts that no session waits for.
-    fn evict_unused(&self, parts: &[SharedTablePart]) {
+    fn evict_unused(&self, parts: &[SharedTableSection]) {
         let mut known = self.known.lock();
         for part in parts {
             if known.get(part).is_some_and(|e| e.strong_count() == 0) {
@@ -131,8 +131,8 @@ impl EncodedPartCache {
 
 /// Returns the known encodings that are new enough. The others are made from the newest state while
 /// further sessions wait, so that they are new enough for all of these.
-async fn fresh_encodings(
-    known: &[(&SharedTablePart, Arc<CachedEncoding>)],
+async fn get_or_encode_sections(
+    known: &[(&SharedTableSection, Arc<CachedEncoding>)],
     version: u64,
     newest: &impl Fn() -> Arc<World>,
 ) -> Vec<Bytes> {
@@ -189,7 +189,7 @@ mod tests {
     #[tokio::test]
     async fn sessions_that_begin_together_share_one_encoding() {
         let mut world = swarm();
-        let parts = EncodedPartCache::default();
+        let parts = EncodedSectionCache::default();
         let encoded = AtomicUsize::new(0);
         let take = async |of: &World, version: u64| {
             let newest = || {
@@ -197,7 +197,7 @@ mod tests {
                 Arc::new(of.clone())
             };
             let (bytes, turn) = parts
-                .acquire_encodings(&[SharedTablePart::Peers], version, newest)
+                .acquire_encoded_sections(&[SharedTableSection::Peers], version, newest)
                 .await;
             assert!(turn.0.is_none(), "small parts need no turn");
             bytes[0].as_ptr()
@@ -208,7 +208,7 @@ mod tests {
         assert_eq!(encoded.load(SeqCst), 1);
         assert!(parts.known.lock().is_empty());
 
-        let _waits = parts.entry(&SharedTablePart::Peers);
+        let _waits = parts.entry(&SharedTableSection::Peers);
         let old = take(&world, version).await;
         apply(&mut world, [put(node("n2"))]);
         // The old one lacks changes that a session which begins now is not told any more.
@@ -221,12 +221,12 @@ mod tests {
     #[tokio::test]
     async fn large_parts_reach_all_hosts_a_few_at_a_time() {
         let world = Arc::new(swarm());
-        let parts = EncodedPartCache::with_limits(2, 0, LONG);
+        let parts = EncodedSectionCache::with_limits(2, 0, LONG);
         let now = AtomicUsize::new(0);
         let most = AtomicUsize::new(0);
         let send = async || {
             let (bytes, turn) = parts
-                .acquire_encodings(&[SharedTablePart::Peers], 1, || world.clone())
+                .acquire_encoded_sections(&[SharedTableSection::Peers], 1, || world.clone())
                 .await;
             most.fetch_max(now.fetch_add(1, SeqCst) + 1, SeqCst);
             let connection = async {
@@ -244,9 +244,9 @@ mod tests {
     #[tokio::test]
     async fn stalled_host_blocks_others_only_briefly() {
         let world = Arc::new(swarm());
-        let parts = EncodedPartCache::with_limits(1, 0, Duration::from_millis(10));
-        let peers = [SharedTablePart::Peers];
-        let take = || parts.acquire_encodings(&peers, 1, || world.clone());
+        let parts = EncodedSectionCache::with_limits(1, 0, Duration::from_millis(10));
+        let peers = [SharedTableSection::Peers];
+        let take = || parts.acquire_encoded_sections(&peers, 1, || world.clone());
         let (_unread, turn) = take().await;
         let (_, (_, next)) = tokio::join!(turn.release(), take());
         assert!(next.0.is_some(), "the next host has its turn");

@@ -7,7 +7,7 @@ use skep_core::state::World;
 use skep_core::state::network::{DATA_PATH_PORT_DEFAULT, MTU, attached, is_encrypted};
 use skep_core::state::service::scaling::hold_ns;
 use skep_core::state::service::sleep::is_about_to_sleep;
-use skep_proto::grants::Owned;
+use skep_proto::grants::StackOwned;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     AttachedContainer, Backends, BackendsKey, Encryption, Endpoint, HostNetwork, Network,
@@ -15,12 +15,12 @@ use skep_proto::v1::{
 };
 
 use super::changes::{ChangedTasks, Changes, Key, accepts_connections};
-use super::parts::SharedTablePart;
+use super::parts::SharedTableSection;
 use super::ports::{PortRouting, ingress_ports};
 
 /// Network entries that the worker of one session has been sent.
 #[derive(Debug, Default)]
-pub struct SentEntries {
+pub struct SentNetworkEntries {
     /// Ids of the networks that were sent with all their members.
     pub networks: BTreeSet<String>,
     /// Ids of the attachable networks that were sent without members.
@@ -36,12 +36,12 @@ pub struct Tables {
     /// Entries for this host alone.
     pub own: NetworkTables,
     /// Further entries, the same for every host.
-    pub shared: Vec<SharedTablePart>,
+    pub shared: Vec<SharedTableSection>,
 }
 
 /// Returns the networks that a host needs: the ingress network, and those of these tasks and of the
 /// host's other containers. The flag says whether it needs the peer entries of all other hosts.
-pub fn needed_networks<'a>(
+pub fn required_networks<'a>(
     world: &World,
     node_id: &str,
     tasks: impl IntoIterator<Item = &'a Arc<Task>>,
@@ -63,8 +63,8 @@ pub fn needed_networks<'a>(
 }
 
 /// Builds the full network tables for a host.
-pub fn build_full_tables(world: &World, node_id: &str, sent: &mut SentEntries) -> Tables {
-    let (networks, peers) = needed_networks(world, node_id, world.tasks_on_node(node_id));
+pub fn build_full_tables(world: &World, node_id: &str, sent: &mut SentNetworkEntries) -> Tables {
+    let (networks, peers) = required_networks(world, node_id, world.tasks_on_node(node_id));
     let spec = world.cluster().and_then(|c| c.spec.as_ref());
     let port = spec.map(|s| s.data_path_port).filter(|port| *port != 0);
     let mut tables = NetworkTables {
@@ -73,14 +73,14 @@ pub fn build_full_tables(world: &World, node_id: &str, sent: &mut SentEntries) -
         data_path_port: port.unwrap_or(DATA_PATH_PORT_DEFAULT),
         ..NetworkTables::default()
     };
-    *sent = SentEntries {
+    *sent = SentNetworkEntries {
         peers,
-        ..SentEntries::default()
+        ..SentNetworkEntries::default()
     };
     let mut shared = add_networks(world, node_id, &mut tables, sent, &networks);
     add_attachable_networks(world, node_id, &mut tables, sent);
     if peers {
-        shared.push(SharedTablePart::Peers);
+        shared.push(SharedTableSection::Peers);
     } else {
         let own = world.node(node_id).and_then(|n| peer_entry(n));
         tables.peers.extend(own);
@@ -96,7 +96,7 @@ pub fn build_full_tables(world: &World, node_id: &str, sent: &mut SentEntries) -
 pub fn build_delta_tables(
     world: &World,
     node_id: &str,
-    sent: &mut SentEntries,
+    sent: &mut SentNetworkEntries,
     revision: u64,
     changes: &[Arc<Changes>],
     tasks: &[Arc<Task>],
@@ -107,7 +107,7 @@ pub fn build_delta_tables(
     };
     let came_or_went = changes.iter().any(|c| !c.came_or_went.is_empty());
     if came_or_went || (sent.networks.len() > 1 && !changes.is_empty()) {
-        let (all, _) = needed_networks(world, node_id, world.tasks_on_node(node_id));
+        let (all, _) = required_networks(world, node_id, world.tasks_on_node(node_id));
         let gone = sent.networks.iter().filter(|id| !all.contains(*id));
         tables.remove_networks = gone.cloned().collect();
         sent.networks.retain(|id| all.contains(id));
@@ -134,14 +134,14 @@ pub fn build_delta_tables(
             }),
         }
     }
-    let (needed, peers) = needed_networks(world, node_id, tasks);
+    let (needed, peers) = required_networks(world, node_id, tasks);
     let new = needed.difference(&sent.networks).cloned().collect();
     let mut shared = add_networks(world, node_id, &mut tables, sent, &new);
     if came_or_went || !tables.remove_networks.is_empty() {
         add_attachable_networks(world, node_id, &mut tables, sent);
     }
     if peers && !sent.peers {
-        shared.push(SharedTablePart::Peers);
+        shared.push(SharedTableSection::Peers);
         sent.peers = true;
     } else {
         for id in changes.iter().flat_map(|c| &c.peers) {
@@ -170,7 +170,7 @@ fn add_attachable_networks(
     world: &World,
     node_id: &str,
     tables: &mut NetworkTables,
-    sent: &mut SentEntries,
+    sent: &mut SentNetworkEntries,
 ) {
     let open: BTreeSet<&str> = world.attached().attachable().collect();
     let gone = sent.open.iter().filter(|id| !open.contains(id.as_str()));
@@ -190,15 +190,15 @@ fn add_networks(
     world: &World,
     node_id: &str,
     tables: &mut NetworkTables,
-    sent: &mut SentEntries,
+    sent: &mut SentNetworkEntries,
     networks: &BTreeSet<String>,
-) -> Vec<SharedTablePart> {
+) -> Vec<SharedTableSection> {
     let mut members = Vec::new();
     for network in networks.iter().filter_map(|id| world.network(id)) {
         tables
             .networks
             .push(build_host_network(world, node_id, network));
-        members.push(SharedTablePart::Members(network.id().to_owned()));
+        members.push(SharedTableSection::Members(network.id().to_owned()));
         sent.open.remove(network.id());
         sent.networks.insert(network.id().to_owned());
     }

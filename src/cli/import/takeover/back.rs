@@ -6,11 +6,11 @@ use futures_util::future::join_all;
 use serde_json::Value;
 use skep_docker::import::plan::{ExistingNames, str_at_pointer};
 use skep_docker::import::takeover::old::{
-    OldService, OldSwarm, ServiceActivity, has_ended, is_running, should_run,
+    ServiceActivity, SourceService, SourceSwarm, has_ended, is_running, should_run,
 };
 use skep_docker::import::takeover::pause::replica_count;
 use skep_docker::import::takeover::setup::{convert_services, networks_with_custom_subnets};
-use skep_docker::import::takeover::{LABEL, NewSwarm, is_takeover_pending};
+use skep_docker::import::takeover::{LABEL, TargetSwarm, is_takeover_pending};
 use skep_docker::import::volumes::node_on_same_host;
 use skep_proto::names::STANDBY_LABEL;
 use skep_proto::objects::Identified;
@@ -32,10 +32,10 @@ fn with_retry_hint(error: Error) -> Error {
 
 impl Takeover<'_> {
     /// Returns these services to the Docker Swarm. `has_started`: a task of this swarm may have run.
-    pub(super) async fn switch_back(
+    pub(super) async fn switch_back_to_docker(
         &self,
         ui: &mut Ui,
-        services: &[&OldService],
+        services: &[&SourceService],
         has_started: bool,
     ) -> CommandResult {
         // Nothing is stopped here unless the Docker Swarm answers.
@@ -48,8 +48,8 @@ impl Takeover<'_> {
             .services
             .iter()
             .filter(|now| services.iter().any(|s| s.id == now.id));
-        let mut current: Vec<OldService> = current.cloned().collect();
-        let is_paused = |service: &OldService| service.activity == ServiceActivity::Paused;
+        let mut current: Vec<SourceService> = current.cloned().collect();
+        let is_paused = |service: &SourceService| service.activity == ServiceActivity::Paused;
         let any_paused = current.iter().any(is_paused);
         if any_paused {
             ui.status("Switching back to the Docker Swarm");
@@ -101,8 +101,8 @@ impl Takeover<'_> {
     async fn stop_skep_services(
         &self,
         ui: &mut Ui,
-        old: &OldSwarm,
-        services: &mut [OldService],
+        old: &SourceSwarm,
+        services: &mut [SourceService],
         has_started: bool,
     ) -> Result<()> {
         let new = fetch_target_swarm(&self.client).await?;
@@ -126,7 +126,7 @@ impl Takeover<'_> {
             own.push(found.clone());
         }
         self.put_on_standby(&own, has_started).await?;
-        let all: Vec<&OldService> = services.iter().collect();
+        let all: Vec<&SourceService> = services.iter().collect();
         let kept =
             networks_with_custom_subnets(&convert_services(old, &all, &ExistingNames::default()));
         if kept.is_empty() {
@@ -147,10 +147,10 @@ impl Takeover<'_> {
     /// Records the hosts on which the service's volumes are now.
     async fn record_volume_hosts(
         &self,
-        old: &OldSwarm,
-        new: &NewSwarm,
+        old: &SourceSwarm,
+        new: &TargetSwarm,
         own: &Service,
-        service: &mut OldService,
+        service: &mut SourceService,
     ) -> Result<()> {
         let tasks = self.list_skep_tasks(std::slice::from_ref(own)).await?;
         for volume in new
@@ -250,7 +250,11 @@ impl Takeover<'_> {
     }
 
     /// Starts a paused service of the Docker Swarm on the hosts that it needs, and restores its spec.
-    async fn resume_docker_service(&self, old: &OldSwarm, service: &OldService) -> Result<()> {
+    async fn resume_docker_service(
+        &self,
+        old: &SourceSwarm,
+        service: &SourceService,
+    ) -> Result<()> {
         let (id, record) = (&service.id, &service.record);
         let began = Instant::now();
         let until = async |what: &str, is_done: &dyn Fn(&[Value]) -> bool| loop {

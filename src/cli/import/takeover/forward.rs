@@ -9,7 +9,7 @@ use serde_json::Value;
 use skep_docker::import::plan::str_at_pointer;
 use skep_docker::import::takeover::LABEL;
 use skep_docker::import::takeover::old::{
-    OldService, OldSwarm, ServiceActivity, has_ended, tasks_of,
+    ServiceActivity, SourceService, SourceSwarm, has_ended, service_tasks,
 };
 use skep_docker::import::takeover::setup::TakeoverPlan;
 use skep_docker::import::takeover::watch::{ServiceProgress, TaskMonitor};
@@ -36,7 +36,7 @@ impl Takeover<'_> {
         &self,
         ui: &mut Ui,
         signals: &mut InterruptSignals,
-        old: &OldSwarm,
+        old: &SourceSwarm,
         setup: &TakeoverPlan<'_>,
         has_started: &mut bool,
     ) -> Result<()> {
@@ -124,7 +124,7 @@ impl Takeover<'_> {
         let tasks = prepared?;
         for (member, service) in setup.members.iter().zip(&services) {
             let has_task = |id: &str| {
-                skep_tasks_of(&tasks, service)
+                tasks_for_service(&tasks, service)
                     .iter()
                     .any(|t| t.is_live() && t.node_id == id)
             };
@@ -142,7 +142,7 @@ impl Takeover<'_> {
                 ));
             }
         }
-        self.await_networks(signals, &tasks).await?;
+        self.wait_for_networks(signals, &tasks).await?;
         Ok(services)
     }
 
@@ -159,12 +159,15 @@ impl Takeover<'_> {
             let tasks = self.list_skep_tasks(services).await?;
             let mut statuses = ServiceStatuses::new();
             for (member, service) in setup.members.iter().zip(services) {
-                let status =
-                    watch.observe(member.old, &skep_tasks_of(&tasks, service), Instant::now())?;
+                let status = watch.observe(
+                    member.old,
+                    &tasks_for_service(&tasks, service),
+                    Instant::now(),
+                )?;
                 statuses.insert(member.old.name.clone(), status);
             }
             show_statuses(progress, &statuses);
-            let Some(late) = describe_first_unready(&statuses) else {
+            let Some(late) = describe_first_unready_service(&statuses) else {
                 return Ok(tasks);
             };
             let limit = self.args.prepare_timeout;
@@ -179,7 +182,11 @@ impl Takeover<'_> {
     }
 
     /// Waits until the hosts of the tasks have set up their networks without a fault.
-    async fn await_networks(&self, signals: &mut InterruptSignals, tasks: &[Task]) -> Result<()> {
+    async fn wait_for_networks(
+        &self,
+        signals: &mut InterruptSignals,
+        tasks: &[Task],
+    ) -> Result<()> {
         let began = Instant::now();
         loop {
             let hosts = self.client.check_networks().await?;
@@ -211,8 +218,8 @@ impl Takeover<'_> {
     async fn check_services_unchanged(&self, setup: &TakeoverPlan<'_>) -> Result<()> {
         let now = self.docker.fetch_snapshot().await?;
         for before in setup.members.iter().map(|member| member.old) {
-            let is_same = |now: &OldService| {
-                let places = |s: &OldService| {
+            let is_same = |now: &SourceService| {
+                let places = |s: &SourceService| {
                     Vec::from_iter(s.record.tasks.iter().map(|t| (t.slot, t.node.clone())))
                 };
                 now.id == before.id
@@ -234,9 +241,9 @@ impl Takeover<'_> {
     /// Returns the services that may still have a container in the Docker Swarm.
     async fn running_docker_services<'a>(
         &self,
-        old: &OldSwarm,
+        old: &SourceSwarm,
         setup: &TakeoverPlan<'a>,
-    ) -> Result<Vec<&'a OldService>> {
+    ) -> Result<Vec<&'a SourceService>> {
         let services = setup.members.iter().map(|member| member.old);
         let ids: Vec<&str> = services
             .clone()
@@ -249,7 +256,7 @@ impl Takeover<'_> {
             !has_ended(task) && (node.is_empty() || old.is_node_up(node))
         };
         Ok(services
-            .filter(|service| tasks_of(&service.id, &tasks).any(may_run))
+            .filter(|service| service_tasks(&service.id, &tasks).any(may_run))
             .collect())
     }
 
@@ -274,7 +281,7 @@ impl Takeover<'_> {
         &self,
         progress: &mut Progress<'_>,
         signals: &mut InterruptSignals,
-        old: &OldSwarm,
+        old: &SourceSwarm,
         switch: &mut CutoverState<'_>,
     ) -> Result<()> {
         let started = switch
@@ -325,7 +332,7 @@ impl Takeover<'_> {
             let stopping = running
                 .first()
                 .map(|old| format!("service {} has not stopped in the Docker Swarm", old.name));
-            if let Some(late) = stopping.or_else(|| describe_first_unready(&statuses)) {
+            if let Some(late) = stopping.or_else(|| describe_first_unready_service(&statuses)) {
                 stable = None;
                 self.check_switch_timeout(switch.paused_at, &late)?;
             } else if let Some((since, failures)) = stable {
@@ -429,8 +436,11 @@ impl CutoverState<'_> {
         let mut statuses = ServiceStatuses::new();
         for (member, service) in self.setup.members.iter().zip(self.services) {
             let status = if started.contains(service.id()) {
-                self.watch
-                    .observe(member.old, &skep_tasks_of(tasks, service), Instant::now())?
+                self.watch.observe(
+                    member.old,
+                    &tasks_for_service(tasks, service),
+                    Instant::now(),
+                )?
             } else {
                 ServiceProgress {
                     is_there: false,
@@ -450,7 +460,7 @@ fn has_standby_label(service: &Service) -> bool {
     spec.is_some_and(|spec| spec.labels.contains_key(STANDBY_LABEL))
 }
 
-fn skep_tasks_of<'a>(tasks: &'a [Task], service: &Service) -> Vec<&'a Task> {
+fn tasks_for_service<'a>(tasks: &'a [Task], service: &Service) -> Vec<&'a Task> {
     tasks
         .iter()
         .filter(|t| t.service_id == service.id())
@@ -468,7 +478,7 @@ fn show_statuses(progress: &mut Progress<'_>, statuses: &ServiceStatuses) {
 }
 
 /// Describes the first service that has not reached its goal.
-fn describe_first_unready(statuses: &ServiceStatuses) -> Option<String> {
+fn describe_first_unready_service(statuses: &ServiceStatuses) -> Option<String> {
     let (name, status) = statuses.iter().find(|(_, status)| !status.is_there)?;
     Some(format!("service {name} is not ready ({})", status.text))
 }

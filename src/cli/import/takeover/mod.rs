@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use skep_client::{Client, term};
 use skep_docker::import::plan::str_at_pointer;
-use skep_docker::import::takeover::NewSwarm;
+use skep_docker::import::takeover::TargetSwarm;
 use skep_docker::import::takeover::old::{
-    OldService, OldSwarm, ServiceActivity, is_running, tasks_of,
+    ServiceActivity, SourceService, SourceSwarm, is_running, service_tasks,
 };
 use skep_docker::import::takeover::setup::{
     PreflightFindings, TakeoverPlan, check_rollback, create_secret_or_config,
@@ -153,12 +153,12 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
             .return_services_to_docker(ui, &old, &selected)
             .await
     } else {
-        takeover.take_over(ui, &old, &new, &selected).await
+        takeover.migrate_services(ui, &old, &new, &selected).await
     }
 }
 
 /// Reads the objects of this swarm.
-pub(super) async fn fetch_target_swarm(client: &Client) -> Result<NewSwarm> {
+pub(super) async fn fetch_target_swarm(client: &Client) -> Result<TargetSwarm> {
     let (cluster, nodes, services, mut networks, volumes, names) = tokio::try_join!(
         client.cluster(),
         client.nodes(Vec::new()),
@@ -168,7 +168,7 @@ pub(super) async fn fetch_target_swarm(client: &Client) -> Result<NewSwarm> {
         super::docker::fetch_existing_names(client),
     )?;
     networks.retain(|network| !network.removed);
-    Ok(NewSwarm {
+    Ok(TargetSwarm {
         level: cluster.level,
         cluster: cluster.spec.unwrap_or_default(),
         nodes,
@@ -180,15 +180,15 @@ pub(super) async fn fetch_target_swarm(client: &Client) -> Result<NewSwarm> {
 }
 
 impl Takeover<'_> {
-    async fn take_over(
+    async fn migrate_services(
         &self,
         ui: &mut Ui,
-        old: &OldSwarm,
-        new: &NewSwarm,
-        selected: &[&OldService],
+        old: &SourceSwarm,
+        new: &TargetSwarm,
+        selected: &[&SourceService],
     ) -> CommandResult {
         let mut setup = TakeoverPlan::new(old, new, selected)?;
-        let members: Vec<&OldService> = setup.members.iter().map(|member| member.old).collect();
+        let members: Vec<&SourceService> = setup.members.iter().map(|member| member.old).collect();
         if members.is_empty() && setup.findings.refusals.is_empty() {
             ui.status("There is nothing left to take over.");
             return Ok(());
@@ -221,15 +221,16 @@ impl Takeover<'_> {
             return self.commit(ui, &setup).await;
         };
         ui.error(&error);
-        self.switch_back(ui, &members, has_started).await?;
+        self.switch_back_to_docker(ui, &members, has_started)
+            .await?;
         Err(CommandError::already_reported(Exit::Failed))
     }
 
     async fn return_services_to_docker(
         &self,
         ui: &mut Ui,
-        old: &OldSwarm,
-        selected: &[&OldService],
+        old: &SourceSwarm,
+        selected: &[&SourceService],
     ) -> CommandResult {
         if !self.report_findings(ui, &check_rollback(old, selected)) {
             ui.status("Nothing was changed.");
@@ -249,14 +250,14 @@ impl Takeover<'_> {
         }
         // Ending halfway would leave the services running nowhere.
         let _ignored = InterruptSignals::install()?;
-        self.switch_back(ui, selected, true).await
+        self.switch_back_to_docker(ui, selected, true).await
     }
 
     /// Adds the findings that need further requests: writes that would be refused, and lost volumes.
     async fn run_preflight_checks(
         &self,
         ui: &mut Ui,
-        old: &OldSwarm,
+        old: &SourceSwarm,
         setup: &mut TakeoverPlan<'_>,
     ) -> Result<()> {
         if !setup.findings.refusals.is_empty() {
@@ -303,7 +304,7 @@ impl Takeover<'_> {
         });
         let volumes = volumes.await?.held;
         for member in &setup.members {
-            let tasks = tasks_of(&member.old.id, &old.tasks).filter(|task| is_running(task));
+            let tasks = service_tasks(&member.old.id, &old.tasks).filter(|task| is_running(task));
             let ids: Vec<&str> = tasks
                 .map(|t| str_at_pointer(t, "/Status/ContainerStatus/ContainerID"))
                 .collect();

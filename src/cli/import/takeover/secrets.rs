@@ -8,7 +8,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 use skep_docker::import::plan::str_at_pointer;
 use skep_docker::import::takeover::READER;
-use skep_docker::import::takeover::old::{OldSwarm, has_ended, is_running};
+use skep_docker::import::takeover::old::{SourceSwarm, has_ended, is_running};
 use skep_docker::import::takeover::setup::{TakeoverPlan, create_secret_or_config};
 use skep_proto::v1::{FileSpec, Kind};
 use skep_proto::{Code, Error, Result};
@@ -25,7 +25,7 @@ impl Takeover<'_> {
         ui: &mut Ui,
         signals: &mut InterruptSignals,
         setup: &TakeoverPlan<'_>,
-        old: &OldSwarm,
+        old: &SourceSwarm,
     ) -> Result<()> {
         // An earlier run may have been killed.
         self.remove_secret_reader().await?;

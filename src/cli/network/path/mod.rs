@@ -82,7 +82,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 
 async fn run_probes(client: &Client, source: &Task, ways: TryWays) -> Result<WaysTried> {
     let (id, what) = (source.id(), What::Ways(ways));
-    let line = if source::is_standalone(source) {
+    let line = if source::is_standalone_container(source) {
         client
             .open_standalone_stream(&source.node_id, id, what)
             .await?

@@ -24,7 +24,7 @@ pub async fn find_source_tasks(
             Err(error) => {
                 let containers = nodes
                     .iter()
-                    .filter_map(|node| standalone_as_task(node, reference));
+                    .filter_map(|node| task_from_standalone_container(node, reference));
                 let containers: Vec<Task> = containers.take(SOURCES_MAX).collect();
                 return if error.code() == Code::NotFound && !containers.is_empty() {
                     Ok(containers)
@@ -51,7 +51,7 @@ pub async fn find_source_tasks(
 }
 
 /// Describes a node's standalone container as a task of no service, with the container's id.
-fn standalone_as_task(node: &Node, name: &str) -> Option<Task> {
+fn task_from_standalone_container(node: &Node, name: &str) -> Option<Task> {
     let attached = node.description.as_ref()?.attached.as_ref()?;
     let places = attached
         .containers
@@ -75,13 +75,13 @@ fn standalone_as_task(node: &Node, name: &str) -> Option<Task> {
 }
 
 /// Whether a source is a standalone container.
-pub fn is_standalone(source: &Task) -> bool {
+pub fn is_standalone_container(source: &Task) -> bool {
     source.service_id.is_empty()
 }
 
 /// Returns a source's name for messages.
 pub fn display_name(source: &Task) -> String {
-    if is_standalone(source) {
+    if is_standalone_container(source) {
         source.service_name.clone()
     } else {
         source.short_name()

@@ -8,7 +8,7 @@ use skep_proto::v1::{
     Way, WayTried,
 };
 
-use super::source::{display_name as source_name, is_standalone};
+use super::source::{display_name as source_name, is_standalone_container};
 use crate::ui::table::columns_with;
 
 /// Maximum tasks of the destination service that are checked one by one.
@@ -125,7 +125,7 @@ impl Topology {
     }
 
     /// Returns the service that publishes the destination, if that is a TCP port of a node.
-    fn find_service_publishing(&self, asked: &Destination) -> Option<&Service> {
+    fn find_service_by_published_port(&self, asked: &Destination) -> Option<&Service> {
         let port = u32::from(asked.port?);
         self.nodes.iter().find(|node| {
             let mut own = node.description.iter().flat_map(|d| &d.addrs);
@@ -209,7 +209,8 @@ impl Topology {
             }
             let mut steps = vec![new_step(CheckKind::Outside, new_probe(name))];
             steps.extend(new_port_check_step(asked, name));
-            if let (Some(service), Some(last)) = (self.find_service_publishing(asked), steps.last())
+            if let (Some(service), Some(last)) =
+                (self.find_service_by_published_port(asked), steps.last())
             {
                 let what = CheckKind::Published(service.name().to_owned());
                 return Ok(vec![new_step(what, last.way.clone())]);
@@ -239,7 +240,7 @@ impl Topology {
         };
         let shared: Vec<&Network> = self.networks.iter().filter(is_shared).collect();
         let Some(network) = shared.first() else {
-            let command = if is_standalone(source) {
+            let command = if is_standalone_container(source) {
                 "docker network connect"
             } else {
                 "skep service update --network-add NETWORK"

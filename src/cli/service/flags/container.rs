@@ -12,7 +12,7 @@ pub struct CommandArgv(pub Vec<String>);
 
 /// Splits a command into words as a shell does.
 pub fn parse_command(text: &str) -> Result<CommandArgv, String> {
-    parse::shell_words(text).map(CommandArgv)
+    parse::split_shell_words(text).map(CommandArgv)
 }
 
 #[derive(Debug, Default, clap::Args)]

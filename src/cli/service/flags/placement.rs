@@ -18,7 +18,7 @@ pub struct Flags {
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     priority: Option<i32>,
     /// Placement strategy: spread or binpack, or default for the swarm's own
-    #[arg(long, value_name = "WORD", value_parser = parse::placement_strategy)]
+    #[arg(long, value_name = "WORD", value_parser = parse::parse_placement_strategy)]
     placement_strategy: Option<PlacementStrategy>,
 }
 

@@ -24,10 +24,10 @@ pub struct Flags {
     scale_connections: Option<u64>,
     /// Target for a query: url=http://HOST:9090,per-task=100,query=PROMQL; before the query also
     /// ca=CONFIG for https, secret=SECRET with a token, or user=NAME,secret=SECRET
-    #[arg(long, value_name = "QUERY", value_parser = parse::prometheus_query)]
+    #[arg(long, value_name = "QUERY", value_parser = parse::parse_prometheus_query)]
     scale_prometheus: Option<PrometheusMeasure>,
     /// Minimum from a time on, such as "0 8 * * 1-5=10" (can be repeated)
-    #[arg(long, value_name = "CRON=N", value_parser = parse::scheduled_peak)]
+    #[arg(long, value_name = "CRON=N", value_parser = parse::parse_scheduled_minimum)]
     scale_peak: Vec<ScalePeak>,
     /// Time for which replicas stay after load has gone down [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]

@@ -13,7 +13,7 @@ use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
 
 use super::fetch_running_tasks;
-use crate::cli::{CommandResult, Session, completion, fail_if};
+use crate::cli::{CommandResult, Session, completion, exit_if_failed};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
 
@@ -92,7 +92,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.no_stream {
         print_table(ui, &args, &order, &rows)?;
     }
-    fail_if(failed)
+    exit_if_failed(failed)
 }
 
 fn print_table(

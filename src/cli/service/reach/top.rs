@@ -10,7 +10,7 @@ use skep_proto::v1::{ListProcesses, Task};
 use skep_proto::{Error, Result};
 
 use super::fetch_running_tasks;
-use crate::cli::{CommandResult, Session, completion, fail_if};
+use crate::cli::{CommandResult, Session, completion, exit_if_failed};
 use crate::ui::{Ui, table};
 
 /// Maximum concurrent requests to containers.
@@ -58,7 +58,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     }
     ui.data(&table::columns(&rows))?;
-    fail_if(failed)
+    exit_if_failed(failed)
 }
 
 async fn fetch_processes(

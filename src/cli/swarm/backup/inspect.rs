@@ -44,7 +44,7 @@ pub async fn run(args: Args, ui: &mut Ui) -> CommandResult {
     let input = Input::open(&args.file)?;
     let opener = args
         .open
-        .decryption_key_for(&input, args.file == Path::new("-"))
+        .read_decryption_key(&input, args.file == Path::new("-"))
         .await?;
     let (mut rows, mut head) = (Vec::new(), BackupHead::default());
     let mut kinds: BTreeMap<i32, u64> = BTreeMap::new();

@@ -74,7 +74,7 @@ pub struct DecryptionFlags {
 
 impl DecryptionFlags {
     /// Returns the passphrase or the private keys for `input`; `None` if it is not encrypted.
-    pub async fn decryption_key_for(
+    pub async fn read_decryption_key(
         &self,
         input: &Input,
         is_stdin: bool,

@@ -71,7 +71,7 @@ impl Args {
     async fn open_backup(&self, may_ask: bool) -> Result<Content> {
         let input = Input::open(&self.file)?;
         let is_silent = !may_ask || self.file == Path::new("-");
-        let opener = self.open.decryption_key_for(&input, is_silent).await?;
+        let opener = self.open.read_decryption_key(&input, is_silent).await?;
         input.content(opener.as_ref())
     }
 }

@@ -14,7 +14,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::volumes::RecordedVolumes;
+use super::volumes::BackedUpVolumes;
 use crate::backup::Content;
 use crate::cli::CommandResult;
 use crate::cli::converge::{WaitFlags, converge};
@@ -60,7 +60,7 @@ struct SelectedObjects {
     objects: Vec<Object>,
     /// Names of the backup's networks, by id.
     networks: BTreeMap<String, String>,
-    volumes: RecordedVolumes,
+    volumes: BackedUpVolumes,
 }
 
 /// Write that restores one object, and its description.
@@ -82,7 +82,7 @@ pub async fn run(
     if !source.may_be_other {
         require_same_swarm(&file, &taken.head, client.cluster().await?.id())?;
     }
-    taken.check_and_sort(wanted)?;
+    taken.sort_by_dependencies(wanted)?;
     let mut outcome = DryRunOutcome::Nothing;
     let mut verbs = Vec::new();
     // Objects still to be created; even a dry run that refers to them would be refused.
@@ -97,10 +97,11 @@ pub async fn run(
                 }
             }
             let (spec, now) = (
-                spec_with_ids_as_names(service, &taken),
+                replace_ids_with_names(service, &taken),
                 fetch_current_service(client, service).await?,
             );
-            let foreseen = upsert_service_request(strip_references_to(&spec, &new), now.as_ref());
+            let foreseen =
+                upsert_service_request(remove_object_references(&spec, &new), now.as_ref());
             let plan = plan::request_plan(client, foreseen).await?;
             outcome = outcome.max(plan::print_plan(ui, &DryRunFlags::default(), &plan)?);
             verbs.push(upsert_service_request(spec, now.as_ref()));
@@ -126,7 +127,7 @@ pub async fn run(
         let is_service = matches!(verb, Verb::CreateService(_) | Verb::UpdateService(_));
         let response = client.write(verb).await?;
         ui.print_service_warnings(
-            skep_client::written_service_name(&response),
+            skep_client::service_name_from_response(&response),
             &response.warnings,
         );
         if is_service {
@@ -184,7 +185,7 @@ fn require_same_swarm(file: &str, head: &BackupHead, own: &str) -> Result<()> {
 
 impl SelectedObjects {
     /// Sorts the objects by their dependencies. Fails if one of them is missing.
-    fn check_and_sort(&mut self, wanted: &[ObjectSelector]) -> Result<()> {
+    fn sort_by_dependencies(&mut self, wanted: &[ObjectSelector]) -> Result<()> {
         for ObjectSelector { kind, name: wanted } in wanted {
             let is_it = |o: &Object| o.kind() == Some(*kind) && display_name(o) == *wanted;
             if !self.objects.iter().any(is_it) {
@@ -256,7 +257,7 @@ async fn fetch_current_service(client: &Client, service: &Service) -> Result<Opt
 }
 
 /// Returns the service's spec with names in place of ids, which may have changed since the backup.
-fn spec_with_ids_as_names(service: &Service, taken: &SelectedObjects) -> ServiceSpec {
+fn replace_ids_with_names(service: &Service, taken: &SelectedObjects) -> ServiceSpec {
     let mut spec = service.spec.clone().unwrap_or_default();
     let Some(task) = &mut spec.task else {
         return spec;
@@ -274,7 +275,7 @@ fn spec_with_ids_as_names(service: &Service, taken: &SelectedObjects) -> Service
 }
 
 /// Returns the spec without references to the objects in `new`, which do not exist yet.
-fn strip_references_to(spec: &ServiceSpec, new: &BTreeSet<(Kind, String)>) -> ServiceSpec {
+fn remove_object_references(spec: &ServiceSpec, new: &BTreeSet<(Kind, String)>) -> ServiceSpec {
     let mut spec = spec.clone();
     let exists = |kind, name: &String| !new.contains(&(kind, name.clone()));
     if let Some(task) = &mut spec.task {

@@ -15,13 +15,13 @@ use super::only::RestoreStep;
 
 /// Volumes with a single copy, as a backup records them.
 #[derive(Default)]
-pub(super) struct RecordedVolumes {
+pub(super) struct BackedUpVolumes {
     volumes: Vec<SwarmVolume>,
     /// Names of the volumes that each service's tasks mount, by the service's id.
     mounted: BTreeMap<String, BTreeSet<String>>,
 }
 
-impl RecordedVolumes {
+impl BackedUpVolumes {
     /// Notes what an object of the backup says about volumes.
     pub fn add_object(&mut self, object: &Object) {
         match &object.object {

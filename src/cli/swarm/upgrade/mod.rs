@@ -11,7 +11,7 @@ use skep_proto::v1::{AuditFilter, AuditRequest, RaiseLevel};
 use skep_proto::{Code, Error, Result};
 
 use self::plan::{SwarmSnapshot, UpgradePlan};
-use crate::cli::{CommandResult, Session, fail_if};
+use crate::cli::{CommandResult, Session, exit_if_failed};
 use crate::ui::Ui;
 
 /// Show in which order to upgrade Skep on the hosts, and which one is next
@@ -57,7 +57,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         now_ns: ui.now_ns(),
     });
     ui.data(&plan.to_text())?;
-    fail_if(args.check && !plan.is_ready())
+    exit_if_failed(args.check && !plan.is_ready())
 }
 
 async fn finish_upgrade(client: &Client, ui: &mut Ui) -> CommandResult {

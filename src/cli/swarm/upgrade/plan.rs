@@ -51,7 +51,7 @@ impl UpgradePlan {
         let mut hosts: Vec<UpgradeHost> = seen
             .nodes
             .iter()
-            .map(|node| assess_host(node, seen))
+            .map(|node| check_host_readiness(node, seen))
             .collect();
         let place = |role| {
             ["worker", "manager", "leader"]
@@ -214,7 +214,7 @@ impl UpgradePlan {
     }
 }
 
-fn assess_host(node: &Node, seen: &SwarmSnapshot) -> UpgradeHost {
+fn check_host_readiness(node: &Node, seen: &SwarmSnapshot) -> UpgradeHost {
     let manager = node.manager.as_ref();
     let role = match manager {
         Some(manager) if manager.leader => "leader",
@@ -234,7 +234,7 @@ fn assess_host(node: &Node, seen: &SwarmSnapshot) -> UpgradeHost {
     if role == "leader" && seen.nodes.iter().filter(|n| n.manager.is_some()).count() > 1 {
         notes.push("hands over leadership when it stops".to_owned());
     }
-    let alone = services_only_on_node(seen, node.id());
+    let alone = services_with_sole_task_on_node(seen, node.id());
     if !alone.is_empty() {
         notes.push(format!(
             "runs the only task of {}, which survives a Skep restart but not a reboot",
@@ -253,7 +253,7 @@ fn assess_host(node: &Node, seen: &SwarmSnapshot) -> UpgradeHost {
 }
 
 /// Returns the names of the services whose only running task is on this node.
-fn services_only_on_node(seen: &SwarmSnapshot, node_id: &str) -> Vec<String> {
+fn services_with_sole_task_on_node(seen: &SwarmSnapshot, node_id: &str) -> Vec<String> {
     let mut places = BTreeMap::<&str, Vec<&str>>::new();
     for task in &seen.tasks {
         let runs = task.status.as_ref().map(|status| status.state()) == Some(TaskState::Running);

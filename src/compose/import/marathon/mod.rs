@@ -227,7 +227,7 @@ impl Import {
             }
         }
         let label = words.first().map(|field| key(field)).unwrap_or_default();
-        self.remarks.require_node_label(who, &label);
+        self.remarks.add_node_label_hint(who, &label);
     }
 
     /// Publishes host ports and returns the container port of each mapping.

@@ -109,11 +109,11 @@ impl Import {
             .next()
             .is_some_and(|o| o.split(',').any(|o| o == "ro"));
         let from = source.trim_start_matches("./").trim_end_matches('/');
-        let made = |t: &&Template| !*t.envvars && strip_folder_prefix(&t.dest_path, from).is_some();
+        let made = |t: &&Template| !*t.envvars && strip_dir_prefix(&t.dest_path, from).is_some();
         let templates: Vec<&Template> = task.templates.iter().map(|t| &**t).filter(made).collect();
         if !templates.is_empty() {
             for template in templates {
-                let rest = strip_folder_prefix(&template.dest_path, from).unwrap_or_default();
+                let rest = strip_dir_prefix(&template.dest_path, from).unwrap_or_default();
                 let old = container_path(&template.dest_path);
                 let new = format!("{}{rest}", target.trim_end_matches('/'));
                 let files = spec.configs.iter_mut();
@@ -229,7 +229,7 @@ fn container_path(dest: &str) -> String {
 }
 
 /// Returns the part of a path below `folder`; empty for the folder itself.
-fn strip_folder_prefix(dest: &str, folder: &str) -> Option<String> {
+fn strip_dir_prefix(dest: &str, folder: &str) -> Option<String> {
     let dest = container_path(dest);
     let folder = container_path(folder);
     let rest = dest.strip_prefix(&folder)?;

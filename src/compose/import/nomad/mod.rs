@@ -207,7 +207,7 @@ impl Import {
             Some(key) => {
                 let constraint = format!("{key}{operator}{right}");
                 placement.constraints.push(constraint);
-                self.remarks.require_node_label(who, &key);
+                self.remarks.add_node_label_hint(who, &key);
             }
             None => {
                 let text = format!(
@@ -223,7 +223,7 @@ impl Import {
         let key = convert_node_attribute(&spread.attribute);
         match key.filter(|key| key.starts_with("node.labels.")) {
             Some(key) => {
-                self.remarks.require_node_label(who, &key);
+                self.remarks.add_node_label_hint(who, &key);
                 placement.spread_over.push(key);
             }
             // Spreading over nodes needs no setting, because Skep's scheduler does it by default.
@@ -268,7 +268,7 @@ fn convert_restart(restart: &types::Restart, is_job: bool) -> RestartPolicy {
         // In Nomad, a service task that fails for good on one node is rescheduled on another, so
         // its restarts are not limited.
         ..if is_job {
-            specs::restart_after_failures(most)
+            specs::on_failure_restart_policy(most)
         } else {
             RestartPolicy::default()
         }

@@ -71,7 +71,7 @@ impl Import {
         // The number of replicas stays unset, because scaling by load sets it.
         service.set_mode(service.spec.mode_word(), None);
         service.spec.scaling = Some(scale);
-        service.unparsed.scale_window = text_at(policy, "cooldown").to_owned();
+        service.unparsed.scale_window = string_field(policy, "cooldown").to_owned();
     }
 }
 
@@ -82,13 +82,13 @@ fn labelled_blocks(list: &Value) -> impl Iterator<Item = (&str, &Value)> {
     all.filter_map(|(label, inner)| Some((label.as_str(), inner.get(0)?)))
 }
 
-fn text_at<'a>(block: &'a Value, key: &str) -> &'a str {
+fn string_field<'a>(block: &'a Value, key: &str) -> &'a str {
     block[key].as_str().unwrap_or_default()
 }
 
 /// Returns the target of an autoscaler check, or the reason why it has no equivalent.
 fn parse_scaling_target(check: &Value) -> Result<ScalingTarget, String> {
-    let (source, query) = (text_at(check, "source"), text_at(check, "query"));
+    let (source, query) = (string_field(check, "source"), string_field(check, "query"));
     let (strategy, settings) = labelled_blocks(&check["strategy"])
         .next()
         .unwrap_or(("", &Value::Null));

@@ -4,19 +4,22 @@ use std::collections::BTreeSet;
 
 use skep_proto::Error;
 
-use super::old::{ExclusiveResource, OldService, OldSwarm, ServiceActivity, has_ended};
+use super::old::{ExclusiveResource, ServiceActivity, SourceService, SourceSwarm, has_ended};
 use super::setup::PreflightFindings;
-use super::{NewSwarm, array_at_pointer, is_takeover_pending};
+use super::{TargetSwarm, array_at_pointer, is_takeover_pending};
 use crate::import::plan::str_at_pointer;
 
 /// Whether the service is still the Docker Swarm's to run, or its takeover is unfinished.
-pub fn needs_takeover(service: &OldService, new: &NewSwarm) -> bool {
+pub fn needs_takeover(service: &SourceService, new: &TargetSwarm) -> bool {
     service.activity == ServiceActivity::Active
         || new.service(&service.name).is_none_or(is_takeover_pending)
 }
 
 /// Returns a claim on data that both services have.
-fn shared_data_resource<'a>(a: &'a OldService, b: &OldService) -> Option<&'a ExclusiveResource> {
+fn shared_data_resource<'a>(
+    a: &'a SourceService,
+    b: &SourceService,
+) -> Option<&'a ExclusiveResource> {
     a.claims.iter().find(|claim| match claim {
         // Such a name stands for another volume in each service.
         ExclusiveResource::Volume { name, .. }
@@ -31,7 +34,11 @@ fn shared_data_resource<'a>(a: &'a OldService, b: &OldService) -> Option<&'a Exc
 }
 
 /// Returns an overlay network or the data that connects two services.
-fn describe_shared_resource(old: &OldSwarm, a: &OldService, b: &OldService) -> Option<String> {
+fn describe_shared_resource(
+    old: &SourceSwarm,
+    a: &SourceService,
+    b: &SourceService,
+) -> Option<String> {
     let mut networks = old.objects.networks.iter();
     let network = networks.find(|network| {
         let id = str_at_pointer(network, "/Id");
@@ -46,10 +53,10 @@ fn describe_shared_resource(old: &OldSwarm, a: &OldService, b: &OldService) -> O
 }
 
 /// Reports each of `others` that is connected to one of `moving`, which would end up in another swarm.
-pub fn check_services_left_behind(
-    old: &OldSwarm,
-    moving: &[&OldService],
-    others: &[&OldService],
+pub fn check_unmigrated_services(
+    old: &SourceSwarm,
+    moving: &[&SourceService],
+    others: &[&SourceService],
     found: &mut PreflightFindings,
 ) {
     let hint = format!(
@@ -57,7 +64,7 @@ pub fn check_services_left_behind(
         connected_stacks(old, moving, others).join(" ")
     );
     for other in others {
-        let is_volume = |own: &&&OldService| {
+        let is_volume = |own: &&&SourceService| {
             matches!(
                 shared_data_resource(own, other),
                 Some(ExclusiveResource::Volume { .. })
@@ -88,9 +95,9 @@ pub fn check_services_left_behind(
 
 /// Returns the names of all stacks that are connected to `moving`, directly or through others.
 fn connected_stacks<'a>(
-    old: &OldSwarm,
-    moving: &[&'a OldService],
-    others: &[&'a OldService],
+    old: &SourceSwarm,
+    moving: &[&'a SourceService],
+    others: &[&'a SourceService],
 ) -> Vec<&'a str> {
     let mut groups: BTreeSet<&str> = moving.iter().map(|s| s.group.as_str()).collect();
     let mut rest = others.to_vec();
@@ -112,8 +119,8 @@ fn connected_stacks<'a>(
 
 /// Reports standalone containers on the networks of `moving`.
 pub fn check_standalone_containers(
-    old: &OldSwarm,
-    moving: &[&OldService],
+    old: &SourceSwarm,
+    moving: &[&SourceService],
     found: &mut PreflightFindings,
 ) {
     for task in old.attachments.iter().filter(|task| !has_ended(task)) {

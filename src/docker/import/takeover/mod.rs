@@ -28,7 +28,7 @@ pub const READER: &str = "skep-takeover-secrets";
 
 /// Objects of this swarm.
 #[derive(Debug, Clone, Default)]
-pub struct NewSwarm {
+pub struct TargetSwarm {
     pub cluster: ClusterSpec,
     /// Level of the replicated state.
     pub level: u32,
@@ -39,7 +39,7 @@ pub struct NewSwarm {
     pub names: ExistingNames,
 }
 
-impl NewSwarm {
+impl TargetSwarm {
     pub fn service(&self, name: &str) -> Option<&Service> {
         let mut services = self.services.iter();
         services.find(|service| service.name().eq_ignore_ascii_case(name))

@@ -15,11 +15,11 @@ use crate::import::plan::{DockerObjects, str_at_pointer};
 
 /// The Docker Swarm.
 #[derive(Debug, Clone, Default)]
-pub struct OldSwarm {
+pub struct SourceSwarm {
     /// Objects as they were listed.
     pub objects: DockerObjects,
     pub tasks: Vec<Value>,
-    pub services: Vec<OldService>,
+    pub services: Vec<SourceService>,
     /// Answer to `GET /swarm`.
     pub settings: Value,
     /// Tasks that stand for standalone containers on attachable networks.
@@ -75,7 +75,7 @@ impl std::fmt::Display for ExclusiveResource {
 }
 
 #[derive(Debug, Clone)]
-pub struct OldService {
+pub struct SourceService {
     pub id: String,
     pub name: String,
     /// Name of its stack, or its own if it has none.
@@ -91,11 +91,11 @@ pub struct OldService {
     pub reads_swarm: bool,
 }
 
-impl OldService {
+impl SourceService {
     fn new(service: &Value, objects: &DockerObjects, tasks: &[Value]) -> Result<Self> {
         let id = str_at_pointer(service, "/ID");
         let spec = service.get("Spec").unwrap_or(&Value::Null);
-        let tasks: Vec<&Value> = tasks_of(id, tasks).collect();
+        let tasks: Vec<&Value> = service_tasks(id, tasks).collect();
         let stored = PauseRecord::from_label(spec)?;
         let activity = match stored {
             Some(_) => ServiceActivity::Paused,
@@ -166,13 +166,13 @@ impl OldService {
     }
 }
 
-impl OldSwarm {
+impl SourceSwarm {
     pub fn new(objects: DockerObjects, tasks: Vec<Value>) -> Result<Self> {
         let services = objects
             .services
             .iter()
             .filter(|s| str_at_pointer(s, "/Spec/Name") != READER);
-        let services = services.map(|service| OldService::new(service, &objects, &tasks));
+        let services = services.map(|service| SourceService::new(service, &objects, &tasks));
         let mut services = services.collect::<Result<Vec<_>>>()?;
         services.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(Self {
@@ -184,8 +184,8 @@ impl OldSwarm {
     }
 
     /// Returns the services of these stacks, and those with these names; all if there is no name.
-    pub fn select_services(&self, names: &[String]) -> Result<Vec<&OldService>> {
-        let is_named = |s: &OldService, name: &String| s.group == *name || s.name == *name;
+    pub fn select_services(&self, names: &[String]) -> Result<Vec<&SourceService>> {
+        let is_named = |s: &SourceService, name: &String| s.group == *name || s.name == *name;
         let is_unknown = |name: &&String| !self.services.iter().any(|s| is_named(s, name));
         if let Some(name) = names.iter().find(is_unknown) {
             let groups = self.services.iter().map(|service| service.group.as_str());
@@ -200,12 +200,12 @@ impl OldSwarm {
             );
         }
         let is_selected =
-            |s: &&OldService| names.is_empty() || names.iter().any(|n| is_named(s, n));
+            |s: &&SourceService| names.is_empty() || names.iter().any(|n| is_named(s, n));
         Ok(self.services.iter().filter(is_selected).collect())
     }
 
     /// Returns the service as it was listed.
-    pub fn raw_service(&self, service: &OldService) -> &Value {
+    pub fn raw_service(&self, service: &SourceService) -> &Value {
         let mut services = self.objects.services.iter();
         let found = services.find(|listed| str_at_pointer(listed, "/ID") == service.id);
         found.unwrap_or(&Value::Null)
@@ -231,7 +231,7 @@ impl OldSwarm {
 
     /// Returns the objects that these services use, and all nodes. The
     /// services have their original specs.
-    pub fn objects_used_by(&self, services: &[&OldService]) -> DockerObjects {
+    pub fn objects_used_by(&self, services: &[&SourceService]) -> DockerObjects {
         let mut ids = BTreeSet::new();
         for service in services {
             let secrets = array_at_pointer(&service.spec, "/TaskTemplate/ContainerSpec/Secrets");
@@ -246,7 +246,7 @@ impl OldSwarm {
                 .filter(|o| ids.contains(str_at_pointer(o, id)));
             used.cloned().collect()
         };
-        let original = |s: &&OldService| json!({"ID": s.id, "Spec": s.spec});
+        let original = |s: &&SourceService| json!({"ID": s.id, "Spec": s.spec});
         DockerObjects {
             services: services.iter().map(original).collect(),
             configs: used(&self.objects.configs, "/ID"),
@@ -258,7 +258,7 @@ impl OldSwarm {
 }
 
 /// Returns tasks in the form of Docker's API for those that the service's record has.
-pub fn tasks_from_pause_record(service: &OldService) -> impl Iterator<Item = Value> {
+pub fn tasks_from_pause_record(service: &SourceService) -> impl Iterator<Item = Value> {
     service.record.tasks.iter().map(|task| {
         let state = if task.running { "running" } else { "shutdown" };
         json!({
@@ -304,7 +304,7 @@ pub fn is_job(spec: &Value) -> bool {
 }
 
 /// Iterates over the tasks of the service with this id.
-pub fn tasks_of<'a>(id: &'a str, tasks: &'a [Value]) -> impl Iterator<Item = &'a Value> {
+pub fn service_tasks<'a>(id: &'a str, tasks: &'a [Value]) -> impl Iterator<Item = &'a Value> {
     tasks
         .iter()
         .filter(move |t| str_at_pointer(t, "/ServiceID") == id)

@@ -14,10 +14,12 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::old::{self, OldService, OldSwarm, ServiceActivity, has_ended, should_run, tasks_of};
+use super::old::{
+    self, ServiceActivity, SourceService, SourceSwarm, has_ended, service_tasks, should_run,
+};
 use super::pause::constraints_for_nodes;
 use super::subnets::{SubnetAllocator, is_from_pool};
-use super::{LABEL, NewSwarm, array_at_pointer, connected, is_takeover_pending};
+use super::{LABEL, TargetSwarm, array_at_pointer, connected, is_takeover_pending};
 use crate::import::plan::{ExistingNames, Plan, Secret, plan, str_at_pointer};
 use crate::import::volumes::{AdoptionStep as VolumeStep, locate_volumes, node_on_same_host};
 
@@ -44,8 +46,8 @@ pub struct SetupStep {
 
 /// A service that moves.
 #[derive(Debug)]
-pub struct MovingService<'a> {
-    pub old: &'a OldService,
+pub struct MigratingService<'a> {
+    pub old: &'a SourceService,
     /// Constraints that it has once the takeover is verified.
     pub constraints: Vec<String>,
     /// Nodes of this swarm that must get a task, because data or clients are there.
@@ -55,7 +57,7 @@ pub struct MovingService<'a> {
 /// Plan of a takeover.
 #[derive(Debug, Default)]
 pub struct TakeoverPlan<'a> {
-    pub members: Vec<MovingService<'a>>,
+    pub members: Vec<MigratingService<'a>>,
     /// Node labels to add, by hostname.
     pub labels: BTreeMap<String, BTreeMap<String, String>>,
     /// Secrets to copy.
@@ -67,7 +69,11 @@ pub struct TakeoverPlan<'a> {
 }
 
 /// Converts the services and the objects that they use. Only subnets that the user chose remain.
-pub fn convert_services(old: &OldSwarm, services: &[&OldService], names: &ExistingNames) -> Plan {
+pub fn convert_services(
+    old: &SourceSwarm,
+    services: &[&SourceService],
+    names: &ExistingNames,
+) -> Plan {
     let names = ExistingNames {
         services: BTreeSet::new(),
         networks: BTreeSet::new(),
@@ -94,34 +100,39 @@ fn is_started_but_unverified(service: &Service) -> bool {
 }
 
 /// Checks what going back would leave in this swarm.
-pub fn check_rollback(old: &OldSwarm, selected: &[&OldService]) -> PreflightFindings {
+pub fn check_rollback(old: &SourceSwarm, selected: &[&SourceService]) -> PreflightFindings {
     let mut found = PreflightFindings::default();
-    let is_paused = |service: &&OldService| service.activity == ServiceActivity::Paused;
-    let moving: Vec<&OldService> = selected.iter().copied().filter(is_paused).collect();
+    let is_paused = |service: &&SourceService| service.activity == ServiceActivity::Paused;
+    let moving: Vec<&SourceService> = selected.iter().copied().filter(is_paused).collect();
     let others = old.services.iter().filter(is_paused);
-    let others: Vec<&OldService> = others.filter(|s| !contains_service(selected, s)).collect();
-    connected::check_services_left_behind(old, &moving, &others, &mut found);
+    let others: Vec<&SourceService> = others.filter(|s| !contains_service(selected, s)).collect();
+    connected::check_unmigrated_services(old, &moving, &others, &mut found);
     found
 }
 
-fn contains_service(services: &[&OldService], service: &OldService) -> bool {
+fn contains_service(services: &[&SourceService], service: &SourceService) -> bool {
     services.iter().any(|other| other.id == service.id)
 }
 
 impl<'a> TakeoverPlan<'a> {
     /// Plans the takeover of those of `selected` that have not been taken over yet.
-    pub fn new(old: &'a OldSwarm, new: &'a NewSwarm, selected: &[&'a OldService]) -> Result<Self> {
+    pub fn new(
+        old: &'a SourceSwarm,
+        new: &'a TargetSwarm,
+        selected: &[&'a SourceService],
+    ) -> Result<Self> {
         let mut setup = Self::default();
-        let is_unfinished = |s: &&OldService| {
-            connected::needs_takeover(s, new) || tasks_of(&s.id, &old.tasks).any(should_run)
+        let is_unfinished = |s: &&SourceService| {
+            connected::needs_takeover(s, new) || service_tasks(&s.id, &old.tasks).any(should_run)
         };
-        let moving: Vec<&OldService> = selected.iter().copied().filter(is_unfinished).collect();
+        let moving: Vec<&SourceService> = selected.iter().copied().filter(is_unfinished).collect();
         if moving.is_empty() {
             return Ok(setup);
         }
         let others = old.services.iter().filter(is_unfinished);
-        let others: Vec<&OldService> = others.filter(|s| !contains_service(&moving, s)).collect();
-        connected::check_services_left_behind(old, &moving, &others, &mut setup.findings);
+        let others: Vec<&SourceService> =
+            others.filter(|s| !contains_service(&moving, s)).collect();
+        connected::check_unmigrated_services(old, &moving, &others, &mut setup.findings);
         connected::check_standalone_containers(old, &moving, &mut setup.findings);
         setup.check_managers(new);
 
@@ -136,8 +147,8 @@ impl<'a> TakeoverPlan<'a> {
             let Some(spec) = plan.services.iter().find(|spec| spec.name == service.name) else {
                 continue;
             };
-            setup.check_old_service(old, service);
-            let spec = setup.add_moving_service(old, new, service, spec.clone());
+            setup.check_source_service(old, service);
+            let spec = setup.add_migrating_service(old, new, service, spec.clone());
             match new.service(&service.name) {
                 Some(existing) if is_started_but_unverified(existing) => continue,
                 Some(existing) if is_takeover_pending(existing) => {
@@ -151,7 +162,7 @@ impl<'a> TakeoverPlan<'a> {
                     );
                     setup.add_step(text, Verb::RemoveService(remove));
                 }
-                Some(_) => setup.add_refusal(
+                Some(_) => setup.add_blocker(
                     format!("service {} exists in both swarms", spec.name),
                     format!(
                         "remove the one you do not need; in this swarm: skep service rm {}",
@@ -182,18 +193,18 @@ impl<'a> TakeoverPlan<'a> {
         self.steps.push(SetupStep { text, verb });
     }
 
-    fn add_refusal(&mut self, message: String, hint: impl Into<String>) {
+    fn add_blocker(&mut self, message: String, hint: impl Into<String>) {
         self.findings
             .refusals
             .push(Error::precondition(message).hint(hint));
     }
 
-    fn check_managers(&mut self, new: &NewSwarm) {
+    fn check_managers(&mut self, new: &TargetSwarm) {
         for node in new.nodes.iter().filter(|_| new.level < STANDBY_LEVEL) {
             let level = node.manager.as_ref().map(|manager| manager.level);
             if level.is_some_and(|level| level < STANDBY_LEVEL) {
                 let host = node.hostname();
-                self.add_refusal(
+                self.add_blocker(
                     format!("manager {host} is down or runs an older version"),
                     "an older manager would start the new tasks too early: upgrade it first",
                 );
@@ -202,21 +213,21 @@ impl<'a> TakeoverPlan<'a> {
     }
 
     /// Checks that the service is at rest, and that Docker can tell when its containers have ended.
-    fn check_old_service(&mut self, old: &OldSwarm, service: &OldService) {
+    fn check_source_service(&mut self, old: &SourceSwarm, service: &SourceService) {
         let name = &service.name;
         let update = str_at_pointer(old.raw_service(service), "/UpdateStatus/State");
         if service.activity == ServiceActivity::Active
             && matches!(update, "updating" | "rollback_started")
         {
-            self.add_refusal(
+            self.add_blocker(
                 format!("service {name} is being updated"),
                 "wait for the update to finish",
             );
         }
-        let mut unended = tasks_of(&service.id, &old.tasks).filter(|task| !has_ended(task));
+        let mut unended = service_tasks(&service.id, &old.tasks).filter(|task| !has_ended(task));
         if old::is_job(&service.spec) {
             if unended.next().is_some() {
-                self.add_refusal(
+                self.add_blocker(
                     format!("job {name} is running"),
                     "wait for it to finish, or remove it",
                 );
@@ -231,7 +242,7 @@ impl<'a> TakeoverPlan<'a> {
             .find(|id| !old.node(id).is_null() && !old.is_node_up(id));
         if let (Some(id), Some(claim)) = (lost, service.claims.first()) {
             let host = old.hostname(id);
-            self.add_refusal(
+            self.add_blocker(
                 format!(
                     "node {host} is down in the Docker Swarm, and a task of service {name} on it \
                      may still be using {claim}"
@@ -251,11 +262,11 @@ impl<'a> TakeoverPlan<'a> {
     }
 
     /// Returns the spec with which the service is created: on standby, and on the hosts that it needs.
-    fn add_moving_service(
+    fn add_migrating_service(
         &mut self,
-        old: &OldSwarm,
-        new: &'a NewSwarm,
-        service: &'a OldService,
+        old: &SourceSwarm,
+        new: &'a TargetSwarm,
+        service: &'a SourceService,
         mut spec: ServiceSpec,
     ) -> ServiceSpec {
         spec.labels.insert(LABEL.into(), "pending".into());
@@ -286,7 +297,7 @@ impl<'a> TakeoverPlan<'a> {
                 new.nodes.iter().map(|node| node.id()),
             ));
         }
-        self.members.push(MovingService {
+        self.members.push(MigratingService {
             old: service,
             constraints,
             hosts,
@@ -297,9 +308,9 @@ impl<'a> TakeoverPlan<'a> {
     /// Keeps the ports that Docker has assigned, and warns of hosts at which they stop answering.
     fn preserve_published_ports(
         &mut self,
-        old: &OldSwarm,
-        new: &NewSwarm,
-        service: &OldService,
+        old: &SourceSwarm,
+        new: &TargetSwarm,
+        service: &SourceService,
         spec: &mut ServiceSpec,
     ) {
         let ports = spec
@@ -373,9 +384,9 @@ impl<'a> TakeoverPlan<'a> {
     /// Returns the nodes on which the service has to stay, and checks that it can run there.
     fn required_nodes(
         &mut self,
-        old: &OldSwarm,
-        new: &'a NewSwarm,
-        service: &OldService,
+        old: &SourceSwarm,
+        new: &'a TargetSwarm,
+        service: &SourceService,
         constraints: &[String],
     ) -> Vec<&'a Node> {
         let Some(claim) = service
@@ -415,7 +426,7 @@ impl<'a> TakeoverPlan<'a> {
             };
             let name = &service.name;
             let message = format!("service {name} uses {claim} on {host}, which {problem}");
-            self.add_refusal(message, hint);
+            self.add_blocker(message, hint);
         }
         hosts
     }
@@ -423,8 +434,8 @@ impl<'a> TakeoverPlan<'a> {
     /// Creates the missing networks, and replaces unused ones that overlap the Docker Swarm's.
     fn add_networks(
         &mut self,
-        old: &OldSwarm,
-        new: &NewSwarm,
+        old: &SourceSwarm,
+        new: &TargetSwarm,
         mut wanted: Vec<NetworkSpec>,
         specs: &[ServiceSpec],
         replaced: &BTreeSet<&str>,
@@ -490,9 +501,9 @@ impl<'a> TakeoverPlan<'a> {
 
     fn add_volumes(
         &mut self,
-        old: &OldSwarm,
-        new: &NewSwarm,
-        moving: &[&OldService],
+        old: &SourceSwarm,
+        new: &TargetSwarm,
+        moving: &[&SourceService],
         specs: &[ServiceSpec],
     ) {
         let tasks: Vec<_> = moving

@@ -8,7 +8,7 @@ use serde_json::Value;
 use skep_proto::v1::{Network, NetworkSpec, Subnet};
 use skep_proto::{Error, Result};
 
-use super::{NewSwarm, array_at_pointer};
+use super::{TargetSwarm, array_at_pointer};
 use crate::import::plan::str_at_pointer;
 
 const DEFAULT_POOL: &str = "10.0.0.0/8";
@@ -32,7 +32,7 @@ pub struct SubnetAllocator {
 
 impl SubnetAllocator {
     /// Collects the ranges; `networks` are the Docker Swarm's.
-    pub fn new(networks: &[Value], new: &NewSwarm) -> Self {
+    pub fn new(networks: &[Value], new: &TargetSwarm) -> Self {
         let overlays = networks
             .iter()
             .filter(|n| str_at_pointer(n, "/Driver") == "overlay");

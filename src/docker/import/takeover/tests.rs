@@ -7,10 +7,10 @@ use skep_proto::v1::{
     Service, ServiceSpec, Subnet, Task, TaskState, TaskStatus,
 };
 
-use super::old::{OldSwarm, ServiceActivity};
+use super::old::{ServiceActivity, SourceSwarm};
 use super::setup::TakeoverPlan;
 use super::watch::TaskMonitor;
-use super::{LABEL, NewSwarm};
+use super::{LABEL, TargetSwarm};
 use crate::import::plan::DockerObjects;
 
 fn service(name: &str, networks: &[&str], mounts: Value) -> Value {
@@ -38,7 +38,7 @@ fn task(service: &Value, slot: u64, node: &str) -> Value {
 }
 
 /// Returns a swarm of the hosts `a` and `b`, whose ids are their names.
-fn swarm(services: &[Value], tasks: Vec<Value>) -> OldSwarm {
+fn swarm(services: &[Value], tasks: Vec<Value>) -> SourceSwarm {
     let node =
         |id| json!({"ID": id, "Description": {"Hostname": id}, "Status": {"State": "ready"}});
     let network = |(id, subnet)| json!({"Id": id, "Name": id, "Scope": "swarm", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": subnet}]}});
@@ -54,11 +54,11 @@ fn swarm(services: &[Value], tasks: Vec<Value>) -> OldSwarm {
         .into(),
         ..DockerObjects::default()
     };
-    OldSwarm::new(objects, tasks).unwrap()
+    SourceSwarm::new(objects, tasks).unwrap()
 }
 
 /// Returns a swarm in which each service has a task on `b`.
-fn running(services: &[Value]) -> OldSwarm {
+fn running(services: &[Value]) -> SourceSwarm {
     swarm(services, services.iter().map(|s| task(s, 1, "b")).collect())
 }
 
@@ -70,7 +70,7 @@ fn meta(id: &str) -> Option<Meta> {
 }
 
 /// Returns a new swarm of the same hosts, with the ids `new-a` and `new-b`.
-fn new_swarm() -> NewSwarm {
+fn new_swarm() -> TargetSwarm {
     let node = |name: &str| Node {
         meta: meta(&format!("new-{name}")),
         description: Some(NodeDescription {
@@ -96,14 +96,14 @@ fn new_swarm() -> NewSwarm {
         }],
         removed: false,
     };
-    NewSwarm {
+    TargetSwarm {
         nodes: ["a", "b"].map(node).into(),
         networks: vec![ingress],
-        ..NewSwarm::default()
+        ..TargetSwarm::default()
     }
 }
 
-fn plan<'a>(old: &'a OldSwarm, new: &'a NewSwarm, names: &[&str]) -> TakeoverPlan<'a> {
+fn plan<'a>(old: &'a SourceSwarm, new: &'a TargetSwarm, names: &[&str]) -> TakeoverPlan<'a> {
     let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
     TakeoverPlan::new(old, new, &old.select_services(&names).unwrap()).unwrap()
 }
@@ -238,7 +238,7 @@ fn hosts_and_managers_must_pass_preflight_checks() {
     );
     db["Spec"]["TaskTemplate"]["Placement"] = json!({"Constraints": ["node.role == manager"]});
     let (old, mut new) = (running(&[db]), new_swarm());
-    let refusal = |new: &NewSwarm| plan(&old, new, &[]).findings.refusals.remove(0).message;
+    let refusal = |new: &TargetSwarm| plan(&old, new, &[]).findings.refusals.remove(0).message;
     assert_eq!(plan(&old, &new, &[]).kept_subnets, ["own"]);
     assert!(
         refusal(&new).ends_with("on b, which does not meet node.role == manager in this swarm")

@@ -7,7 +7,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState};
 use skep_proto::{Error, Result};
 
-use super::old::{OldService, ServiceActivity};
+use super::old::{ServiceActivity, SourceService};
 
 /// Time after which a failed task is tried again, instead of after its restart delay.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -59,7 +59,7 @@ impl TaskMonitor {
     /// Returns the progress of a service with these tasks, or an error if it is time to give up.
     pub fn observe(
         &mut self,
-        old: &OldService,
+        old: &SourceService,
         tasks: &[&Task],
         now: Instant,
     ) -> Result<ServiceProgress> {

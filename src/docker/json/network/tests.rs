@@ -76,7 +76,8 @@ fn network_members_are_listed_by_service() {
         }),
         ..v1::Node::default()
     };
-    let shown = Network::from(&backend()).with_members(&[service], &[task, elsewhere], &[node]);
+    let shown =
+        Network::from(&backend()).with_services_and_peers(&[service], &[task, elsewhere], &[node]);
     let json = serde_json::to_value(shown).unwrap();
     let web = &json["Services"]["web"];
     assert_eq!(web["VIP"], "10.0.16.2");

@@ -80,7 +80,7 @@ impl<'a> Claims<'a> {
         let owners: Vec<VolumeOwner> = owners.chain(claims.kept.keys()).cloned().collect();
         for owner in owners {
             if !claims.bindings.recorded_sources(&owner).contains_key("") {
-                let source = owner.legacy_source(space, "");
+                let source = owner.legacy_volume_name(space, "");
                 claims.bindings.insert(&owner, "", &source);
             }
         }
@@ -98,7 +98,7 @@ impl<'a> Claims<'a> {
                 ""
             };
             // Otherwise it is a StatefulSet's volume, or one that somebody put in the claim's place.
-            if !owner.may_have_source(self.space, folder, source)
+            if !owner.is_possible_volume_name(self.space, folder, source)
                 && !source_lacks_namespace(owner, folder, source)
             {
                 continue;
@@ -134,7 +134,7 @@ impl<'a> Claims<'a> {
                 let mut names = self.volumes.names_for_source(source).into_iter();
                 names.any(|name| self.volumes.is_in_namespace(name, self.space))
             };
-            if owner.may_have_source(self.space, folder, source)
+            if owner.is_possible_volume_name(self.space, folder, source)
                 || (source_lacks_namespace(&owner, folder, source) && is_owned())
             {
                 self.bindings.insert(&owner, folder, source);
@@ -153,7 +153,7 @@ impl<'a> Claims<'a> {
     }
 
     /// Returns the names of the volumes of a claim, which need not exist: the whole one first.
-    pub fn volumes_of(&self, claim: &str) -> Vec<String> {
+    pub fn volumes_for_claim(&self, claim: &str) -> Vec<String> {
         let owner = VolumeOwner::Claim(claim.to_owned());
         let mut all = Vec::new();
         for sources in [
@@ -170,7 +170,7 @@ impl<'a> Claims<'a> {
     }
 
     /// Returns the ordinals of a template's claims: those of its pods, and those that have data.
-    pub fn ordinals(&self, owner: &VolumeOwner) -> BTreeSet<u32> {
+    pub fn template_ordinals(&self, owner: &VolumeOwner) -> BTreeSet<u32> {
         let replicas = self.templates.get(owner).and_then(|own| own.replicas);
         let replicas = u32::try_from(replicas.unwrap_or(0)).unwrap_or(u32::MAX);
         let mut all: BTreeSet<u32> = (0..replicas).collect();
@@ -183,8 +183,8 @@ impl<'a> Claims<'a> {
     }
 
     /// Returns the name of a workload that mounts a claim.
-    pub fn mounting_workload(&self, claim: &str) -> Option<String> {
-        let mut volumes = self.volumes_of(claim).into_iter();
+    pub fn find_workload_using_claim(&self, claim: &str) -> Option<String> {
+        let mut volumes = self.volumes_for_claim(claim).into_iter();
         if let Some(workload) = volumes.find_map(|name| self.mounted.get(name.as_str())) {
             return Some((*workload).to_owned());
         }
@@ -238,7 +238,7 @@ impl<'a> Claims<'a> {
         {
             return None;
         }
-        let source = owner.legacy_source(self.space, folder);
+        let source = owner.legacy_volume_name(self.space, folder);
         let mut names = self.volumes.names_for_source(&source).into_iter();
         let is_left = names.any(|name| {
             // Earlier versions declared no kind.
@@ -254,7 +254,7 @@ impl<'a> Claims<'a> {
 /// Whether it is a template's source without the namespace, as the first versions made them.
 fn source_lacks_namespace(owner: &VolumeOwner, folder: &str, source: &str) -> bool {
     matches!(owner, VolumeOwner::Template { .. })
-        && source == owner.legacy_source(names::DEFAULT, folder)
+        && source == owner.legacy_volume_name(names::DEFAULT, folder)
 }
 
 /// Returns the object that is kept for a template of a StatefulSet; `None` for a claim.

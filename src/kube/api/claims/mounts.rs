@@ -6,7 +6,7 @@ use serde_json::Value;
 use skep_proto::Result;
 use skep_proto::v1::{Mount, MountType, Service, ServiceSpec, VolumeKind};
 
-use super::super::workload::{Workload, pod_template_of};
+use super::super::workload::{Workload, get_pod_template};
 use super::Claims;
 use crate::import::claim::{self, VolumeOwner};
 use crate::json::items_at;
@@ -25,7 +25,7 @@ pub(in crate::api) struct ClaimMount {
 
 /// Returns the mounts of claims in a workload's object.
 pub(in crate::api) fn requested_mounts(object: &Value) -> BTreeMap<MountPoint, ClaimMount> {
-    let pod = pod_template_of(object);
+    let pod = get_pod_template(object);
     let mut owners: BTreeMap<&str, VolumeOwner> = BTreeMap::new();
     for volume in items_at(pod, "/spec/volumes") {
         if let Some(claim) = volume.get("persistentVolumeClaim") {
@@ -51,7 +51,7 @@ pub(in crate::api) fn requested_mounts(object: &Value) -> BTreeMap<MountPoint, C
         };
         for mount in items_at(container, "/volumeMounts") {
             if let Some(owner) = owners.get(text(mount, "/name")).cloned() {
-                let folder = claim::sub_path_folder(text(mount, "/subPath"));
+                let folder = claim::normalize_sub_path(text(mount, "/subPath"));
                 let place = mount_point(name, text(mount, "/mountPath"));
                 all.insert(place, ClaimMount { owner, folder });
             }
@@ -61,7 +61,7 @@ pub(in crate::api) fn requested_mounts(object: &Value) -> BTreeMap<MountPoint, C
 }
 
 fn mount_point(container: &str, path: &str) -> MountPoint {
-    (container.to_owned(), claim::sub_path_folder(path))
+    (container.to_owned(), claim::normalize_sub_path(path))
 }
 
 fn is_volume(mount: &Mount) -> bool {

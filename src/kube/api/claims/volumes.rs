@@ -104,7 +104,7 @@ impl Volumes {
     }
 
     /// Whether a volume has been deleted, and keeps its data only until its tasks have ended.
-    pub fn is_removing(&self, name: &str) -> bool {
+    pub fn is_being_deleted(&self, name: &str) -> bool {
         self.get_record(name).is_some_and(|volume| volume.removing)
     }
 

@@ -37,7 +37,7 @@ pub(super) fn list_claims(state: &State, wanted: ObjectFilter<'_>) -> Vec<Value>
             }
         }
         for (owner, template) in &claims.templates {
-            let names = claims.ordinals(owner).into_iter();
+            let names = claims.template_ordinals(owner).into_iter();
             let names = names.map(|ordinal| format!("{}-{ordinal}", owner.name()));
             let names = names.filter(|name| {
                 wanted.includes(space, name)
@@ -60,13 +60,13 @@ pub(super) fn list_claims(state: &State, wanted: ObjectFilter<'_>) -> Vec<Value>
 }
 
 fn is_claim_terminating(claims: &Claims<'_>, claim: &str) -> bool {
-    let mut volumes = claims.volumes_of(claim).into_iter();
-    volumes.any(|name| claims.volumes.is_removing(&name))
+    let mut volumes = claims.volumes_for_claim(claim).into_iter();
+    volumes.any(|name| claims.volumes.is_being_deleted(&name))
 }
 
 /// Returns the claim of one pod of a StatefulSet.
 fn claim_from_template(claims: &Claims<'_>, template: &ClaimTemplate<'_>, name: &str) -> Value {
-    let mut volumes = claims.volumes_of(name).into_iter();
+    let mut volumes = claims.volumes_for_claim(name).into_iter();
     let volume = volumes.find_map(|name| claims.volumes.get_record(&name));
     let meta = volume.map_or(template.meta, |volume| volume.meta());
     let mut claim = template.object.clone();
@@ -86,7 +86,7 @@ fn claim_from_template(claims: &Claims<'_>, template: &ClaimTemplate<'_>, name: 
 /// because `helm --wait` waits for that.
 fn fill_status(claim: &mut Value, claims: &Claims<'_>, state: &State) {
     let name = text(claim, "/metadata/name");
-    let names = claims.volumes_of(name);
+    let names = claims.volumes_for_claim(name);
     let volumes = claims.volumes;
     let shown = names.iter().find(|name| volumes.is_live(name));
     let shown = shown.or(names.first()).map_or("", String::as_str);

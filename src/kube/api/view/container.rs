@@ -67,7 +67,7 @@ pub(super) fn container_statuses(task: &Task, template: &Value, main: Value) -> 
             TaskState::Complete => is_done,
             _ => false,
         });
-        let state = companion_state(own, !task.is_terminal() && !is_done);
+        let state = extra_container_state(own, !task.is_terminal() && !is_done);
         let restarts = own.map_or(0, |own| own.restarts.into());
         let own = own.and_then(|own| own.container.as_ref());
         (is_ready, one(container, is_ready, state, own, restarts))
@@ -107,7 +107,7 @@ fn container_id(container: Option<&ContainerStatus>) -> Option<String> {
 }
 
 /// Returns the state of a further container. `goes_on`: it starts again after a failure.
-fn companion_state(own: Option<&CompanionStatus>, goes_on: bool) -> Value {
+fn extra_container_state(own: Option<&CompanionStatus>, goes_on: bool) -> Value {
     let Some(own) = own else {
         return json!({"waiting": {"reason": "PodInitializing"}});
     };

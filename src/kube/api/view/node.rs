@@ -76,7 +76,7 @@ pub(super) fn to_object(node: &Node) -> Value {
             "capacity": capacity,
             "allocatable": capacity,
             "nodeInfo": {
-                "kubeletVersion": format!("v{}+skep", reported_or_local_version(&description.skep_version)),
+                "kubeletVersion": format!("v{}+skep", version_or_default(&description.skep_version)),
                 "containerRuntimeVersion": format!("docker://{engine}"),
                 "operatingSystem": platform.os,
                 "architecture": architecture,
@@ -91,6 +91,6 @@ pub(super) fn to_object(node: &Node) -> Value {
     })
 }
 
-fn reported_or_local_version(reported: &str) -> &str {
+fn version_or_default(reported: &str) -> &str {
     or_if_empty(reported, env!("CARGO_PKG_VERSION"))
 }

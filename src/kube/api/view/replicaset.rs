@@ -49,7 +49,7 @@ fn to_object(workload: &Workload<'_>, state: &State, revision: &Revision) -> Val
     let counts = TaskCounts::from_tasks(tasks.clone(), version);
     let proven = rollout::count_stable_tasks(workload, state, tasks);
     let (wanted, watched) = if version == service.template_version {
-        let watched = rollout::count_monitored_tasks(workload, state);
+        let watched = rollout::count_tasks_in_monitor_period(workload, state);
         (service.replicas(), watched)
     } else {
         (u64::try_from(counts.live).unwrap_or_default(), 0)

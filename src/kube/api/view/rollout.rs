@@ -13,7 +13,9 @@ use super::super::workload::Workload;
 use super::status_condition;
 use super::tasks::{SlotFailures, TaskCounts};
 use crate::json::set_field;
-pub(super) use available::{count_monitored_tasks, count_stable_tasks, next_available_at};
+pub(super) use available::{
+    count_stable_tasks, count_tasks_in_monitor_period, next_pod_available_time,
+};
 
 /// Returns the status of a workload's last update if that failed: it stands still, or was rolled back.
 fn failed_update<'a>(workload: &Workload<'a>) -> Option<&'a UpdateStatus> {
@@ -89,7 +91,7 @@ fn blocking_reason(workload: &Workload<'_>, state: &State) -> Option<String> {
 
 /// Adds a space to the manifest that `kubectl apply` keeps in an annotation, so that applying the same
 /// manifest again is a write. After a rollback, only a write ends the report of the failure.
-pub(super) fn touch_last_applied(object: &mut Value) {
+pub(super) fn invalidate_last_applied(object: &mut Value) {
     let pointer = "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration";
     if let Some(Value::String(applied)) = object.pointer_mut(pointer) {
         applied.push(' ');

@@ -79,7 +79,7 @@ pub(super) fn list_services(state: &State, space: &str) -> Vec<Value> {
         }
         let selector = pod_selector(&object);
         let found = selection.select(&own, &selector).next();
-        fill_assigned_fields(&mut object, found, state);
+        fill_cluster_ip_and_ports(&mut object, found, state);
         served.insert((own.clone(), text(&object, "/metadata/name").to_owned()));
         let place = (own, selector);
         if !known.contains(&place) {
@@ -95,12 +95,12 @@ pub(super) fn list_services(state: &State, space: &str) -> Vec<Value> {
     let others = workloads
         .iter()
         .filter(|workload| (space.is_empty() || workload.space == space) && !is_served(workload));
-    all.extend(others.filter_map(|workload| derive_service(workload, state)));
+    all.extend(others.filter_map(|workload| service_for_published_ports(workload, state)));
     all
 }
 
 /// Sets the address, the ports that the swarm has assigned, and defaults.
-fn fill_assigned_fields(object: &mut Value, workload: Option<&Workload<'_>>, state: &State) {
+fn fill_cluster_ip_and_ports(object: &mut Value, workload: Option<&Workload<'_>>, state: &State) {
     let Some(Value::Object(spec)) = object.get_mut("spec") else {
         return;
     };
@@ -140,7 +140,7 @@ fn fill_assigned_fields(object: &mut Value, workload: Option<&Workload<'_>>, sta
 }
 
 /// Returns the Service for a workload's published ports; `None` if it has none.
-fn derive_service(workload: &Workload<'_>, state: &State) -> Option<Value> {
+fn service_for_published_ports(workload: &Workload<'_>, state: &State) -> Option<Value> {
     let published = workload.service.published().iter();
     let published = published.filter(|port| port.mode() == PortMode::Ingress);
     let ports: Vec<Value> = published

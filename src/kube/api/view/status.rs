@@ -21,7 +21,7 @@ pub(super) fn workload_status(workload: &Workload<'_>, state: &State) -> Value {
         _ => {}
     }
     let mut counts = TaskCounts::from_tasks(tasks.iter(), service.template_version);
-    let watched = rollout::count_monitored_tasks(workload, state);
+    let watched = rollout::count_tasks_in_monitor_period(workload, state);
     let proven = rollout::count_stable_tasks(workload, state, tasks.iter());
     counts.available = proven.saturating_sub(watched);
     if workload.kind == "StatefulSet" {

@@ -11,7 +11,7 @@ use skep_proto::v1::{
     TaskState, TaskStatus, Verdict,
 };
 
-use super::super::stored::{OBJECT, Record, StoredObject};
+use super::super::stored::{OBJECT, ObjectRecord, StoredObject};
 use super::super::workload::REVISION;
 use super::*;
 use crate::table::{Include, table};
@@ -58,9 +58,9 @@ fn service(name: &str, replicas: u64) -> Service {
 /// Returns the service of an object that a client wrote.
 fn written(name: &str, object: &Value) -> Service {
     let mut service = service(name, 2);
-    let record = Record {
+    let record = ObjectRecord {
         object: object.clone(),
-        ..Record::default()
+        ..ObjectRecord::default()
     };
     let spec = service.spec.as_mut().unwrap();
     spec.labels.insert(OBJECT.to_owned(), record.serialize());
@@ -190,10 +190,10 @@ fn paused_deployment_shows_the_pending_template() {
     let mut waiting = object["spec"]["template"].clone();
     waiting["spec"]["containers"][0]["image"] = json!("web:2");
     let mut service = service("web", 2);
-    let record = Record {
+    let record = ObjectRecord {
         object,
         waiting,
-        ..Record::default()
+        ..ObjectRecord::default()
     };
     let labels = &mut service.spec.as_mut().unwrap().labels;
     labels.insert(OBJECT.to_owned(), record.serialize());
@@ -324,9 +324,9 @@ fn service_has_its_workload_address_and_ports() {
     });
     state.kept = vec![StoredObject {
         meta: meta("config", 3).unwrap(),
-        record: Record {
+        record: ObjectRecord {
             object,
-            ..Record::default()
+            ..ObjectRecord::default()
         },
     }];
     let service = one("Service", &state);

@@ -16,7 +16,7 @@ impl Workload<'_> {
     /// Returns when the status of an object of `kind` changes next although nothing happens in the swarm:
     /// a pod has been ready for long enough then. Unix ns.
     pub fn next_status_change_at(kind: &str, state: &State) -> Option<i64> {
-        rollout::next_available_at(kind, state)
+        rollout::next_pod_available_time(kind, state)
     }
 
     /// Returns the object with its metadata and status.
@@ -41,7 +41,7 @@ impl Workload<'_> {
             }
         }
         if history::rolled_back_update(self).is_some() {
-            rollout::touch_last_applied(&mut object);
+            rollout::invalidate_last_applied(&mut object);
         }
         fill_defaults(&mut object, self.kind, self.name);
         set_field(&mut object, "status", status::workload_status(self, state));

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::super::claims::{self, CLAIM, Claims, mounts};
 use super::super::state::State;
-use super::super::stored::{self, Record};
+use super::super::stored::{self, ObjectRecord};
 use super::super::workload::Workload;
 use super::ValidatedObject;
 use crate::import::claim::VolumeOwner;
@@ -46,7 +46,7 @@ fn claim_owners(workload: &Value) -> BTreeSet<VolumeOwner> {
 pub(super) async fn create_claim(
     client: &Client,
     draft: &ValidatedObject,
-    record: &mut Record,
+    record: &mut ObjectRecord,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
     let (space, name) = (&draft.about.space, &draft.about.name);
@@ -54,11 +54,11 @@ pub(super) async fn create_claim(
     let state = State::read(client, CLAIM, space, name).await?;
     let mut claims = Claims::from_state(&state, space);
     let owner = VolumeOwner::Claim(name.clone());
-    let chosen = claims.bindings.bind_own_volume(&owner, |_| true);
+    let chosen = claims.bindings.bind_dedicated_volume(&owner, |_| true);
     chosen.ok_or_else(|| Error::internal(format!("claim {name} is not bound to a volume")))?;
     record.volumes = claims.bindings.recorded_sources(&owner);
-    let mut volumes = claims.volumes_of(name).into_iter();
-    if volumes.any(|volume| state.volumes.is_removing(&volume)) {
+    let mut volumes = claims.volumes_for_claim(name).into_iter();
+    if volumes.any(|volume| state.volumes.is_being_deleted(&volume)) {
         warnings.push(format!(
             "claim {name} is pending: pods still use a deleted claim with this name, whose data \
              is deleted once they terminate"
@@ -120,10 +120,10 @@ async fn store_bindings(
         let Some(object) = template.or_else(present).filter(|_| !volumes.is_empty()) else {
             return Ok(());
         };
-        let record = Record {
+        let record = ObjectRecord {
             object,
             volumes,
-            ..Record::default()
+            ..ObjectRecord::default()
         };
         if stored.is_none_or(|stored| stored.record != record) {
             stored::save_object(client, &record, stored).await?;
@@ -141,7 +141,7 @@ async fn store_bindings(
     let Some(whole) = stored::get_object(client, CLAIM, claims.space, name).await? else {
         return Ok(());
     };
-    let record = Record {
+    let record = ObjectRecord {
         volumes,
         ..whole.record.clone()
     };
@@ -194,13 +194,13 @@ pub(super) async fn delete_claim(
     let state = State::read(client, CLAIM, space, name).await?;
     let claims = Claims::from_state(&state, space);
     let owner = VolumeOwner::Claim(name.to_owned());
-    for volume in claims.volumes_of(name) {
+    for volume in claims.volumes_for_claim(name) {
         discard_unshared_volume(client, &claims, &owner, &volume, warnings).await?;
     }
     if let Some(stored) = claims.kept.get(&owner) {
         stored::remove_object(client, stored).await?;
     }
-    warnings.extend(claims.mounting_workload(name).map(|workload| {
+    warnings.extend(claims.find_workload_using_claim(name).map(|workload| {
         format!(
             "{workload} still mounts the claim {name}: its data is deleted when the current pods \
              terminate, and new pods start empty"
@@ -244,8 +244,8 @@ async fn remove_unused_template(
     let state = State::read(client, CLAIM, space, &template.name()).await?;
     let claims = Claims::from_state(&state, space);
     let found = claims.templates.get(template);
-    let is_used =
-        found.is_some_and(|own| own.replicas.is_some()) || !claims.ordinals(template).is_empty();
+    let is_used = found.is_some_and(|own| own.replicas.is_some())
+        || !claims.template_ordinals(template).is_empty();
     match claims.kept.get(template) {
         Some(stored) if !is_used => match stored::remove_object(client, stored).await {
             // Its last claims were deleted side by side.

@@ -11,15 +11,15 @@ use skep_proto::v1::{PortMode, RemoveNetwork, RemoveService, ReplaceTask, Servic
 use skep_proto::{Code, Error, Result};
 
 use super::super::claims::CLAIM;
-use super::super::convert::user_authored_object;
+use super::super::convert::manifest_for_workload;
 use super::super::request::{ApiRequest, Target, check_option_values};
-use super::super::response::{ApiResult, json_response, to_object_failure};
+use super::super::response::{ApiResult, json_response, to_object_api_error};
 use super::super::router::Router;
 use super::super::workload::Workload;
 use super::super::{names, quota, state, stored};
 use super::draft::is_outdated;
 use super::{
-    BackingObject, ExistingObject, claim, derived_object_error, find_existing_object, related,
+    BackingObject, ExistingObject, claim, find_existing_object, managed_object_error, related,
     workload,
 };
 use crate::failure::Failure;
@@ -55,7 +55,7 @@ pub(super) async fn handle_delete(
     let known = ["Foreground", "Background", "Orphan"];
     check_option_values("propagationPolicy", given, &known)?;
     let is_dry = call.is_dry_run_with_options(&options)?;
-    let fail = |error: Error| to_object_failure(error, about);
+    let fail = |error: Error| to_object_api_error(error, about);
     let client = router.client();
     match (about.kind.kind, &now.source) {
         _ if is_dry => {}
@@ -98,7 +98,7 @@ pub(super) async fn handle_delete(
         }
         // Kubernetes makes it again at once, with another uid: clients wait until this one is gone.
         ("ServiceAccount", BackingObject::Derived) => uid = "",
-        _ => return Err(derived_object_error(about)),
+        _ => return Err(managed_object_error(about)),
     }
     let status = json!({
         "kind": "Status",
@@ -157,7 +157,7 @@ async fn remove_service(client: &Arc<Client>, service: &Service) -> Result<()> {
         service: service.id().to_owned(),
     };
     client.write(Verb::RemoveService(verb)).await?;
-    workload::remove_unused_files(client, workload.space, &user_authored_object(&workload)).await;
+    workload::remove_unused_files(client, workload.space, &manifest_for_workload(&workload)).await;
     Ok(())
 }
 
@@ -186,7 +186,7 @@ async fn delete_namespace(
         let message = "namespaces \"default\" is forbidden: this namespace may not be deleted";
         return Err(Failure::new(403, "Forbidden", message));
     }
-    let fail = |error: Error| to_object_failure(error, about);
+    let fail = |error: Error| to_object_api_error(error, about);
     let workloads = async {
         for service in state::list_services(client, space).await? {
             remove_service(client, &service).await?;

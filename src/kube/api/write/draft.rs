@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::super::names;
 use super::super::request::{ApiRequest, Target};
-use super::super::stored::Record;
+use super::super::stored::ObjectRecord;
 use super::super::workload::REVISION;
 use super::ExistingObject;
 use crate::failure::Failure;
@@ -29,7 +29,7 @@ const NAME_LEN_MAX: usize = 253;
 #[derive(Debug, Clone)]
 pub(super) struct ValidatedObject {
     pub about: Target,
-    pub record: Record,
+    pub record: ObjectRecord,
     pub is_dry: bool,
 }
 
@@ -106,7 +106,7 @@ impl ValidatedObject {
         check_name_and_namespace(about, &object)?;
         if let Some(now) = now {
             check_resource_version(about, &object, now)?;
-            strip_echoed_fields(&mut object, &now.shown, &now.record.object);
+            strip_server_defaults(&mut object, &now.shown, &now.record.object);
         }
         check_selector(about, &object, now)?;
         let metadata = json!({"name": about.name, "namespace": about.space});
@@ -123,10 +123,10 @@ impl ValidatedObject {
         let applied = now.map(|now| now.record.applied.clone());
         Ok(Self {
             about: about.clone(),
-            record: Record {
+            record: ObjectRecord {
                 object,
                 applied: applied.unwrap_or_default(),
-                ..Record::default()
+                ..ObjectRecord::default()
             },
             is_dry: call.is_dry_run(),
         })
@@ -221,14 +221,14 @@ fn strip_nulls(value: &mut Value) {
 }
 
 /// Removes fields that the client only sends back: they are as shown, and nobody wrote them.
-fn strip_echoed_fields(object: &mut Value, shown: &Value, written: &Value) {
+fn strip_server_defaults(object: &mut Value, shown: &Value, written: &Value) {
     match (object, shown, written) {
         (Value::Object(fields), Value::Object(shown), Value::Object(written)) => {
             fields
                 .retain(|name, value| written.contains_key(name) || shown.get(name) != Some(value));
             for (name, value) in fields {
                 if let (Some(shown), Some(written)) = (shown.get(name), written.get(name)) {
-                    strip_echoed_fields(value, shown, written);
+                    strip_server_defaults(value, shown, written);
                 }
             }
         }
@@ -236,7 +236,7 @@ fn strip_echoed_fields(object: &mut Value, shown: &Value, written: &Value) {
             if items.len() == shown.len() && items.len() == written.len() =>
         {
             for ((item, shown), written) in items.iter_mut().zip(shown).zip(written) {
-                strip_echoed_fields(item, shown, written);
+                strip_server_defaults(item, shown, written);
             }
         }
         _ => {}
@@ -254,7 +254,7 @@ mod tests {
             "ports": [{"port": 80, "nodePort": 30001}]}, "metadata": {"uid": "1"}});
         let mut sent = shown.clone();
         sent["spec"]["selector"] = json!({"app": "web"});
-        strip_echoed_fields(&mut sent, &shown, &written);
+        strip_server_defaults(&mut sent, &shown, &written);
         let wanted = json!({"spec": {"ports": [{"port": 80}], "type": "NodePort",
             "selector": {"app": "web"}}});
         assert_eq!(sent, wanted);

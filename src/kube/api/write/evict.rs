@@ -10,7 +10,7 @@ use skep_proto::v1::{Availability, Kind, Task, UpdateNode, object};
 use skep_proto::{Code, Error, Result};
 
 use super::super::request::{ApiRequest, Target};
-use super::super::response::{ApiResult, json_response, to_object_failure};
+use super::super::response::{ApiResult, json_response, to_object_api_error};
 use super::super::router::Router;
 use super::super::view;
 use super::ATTEMPTS_MAX;
@@ -67,7 +67,7 @@ async fn drain_node(router: &Router, about: &Target, is_dry: bool) -> Result<(),
                     spec: Some(spec),
                 };
                 let done = client.write(Verb::UpdateNode(verb)).await;
-                done.map_err(|e| to_object_failure(e, about))?;
+                done.map_err(|e| to_object_api_error(e, about))?;
             }
         }
     }
@@ -75,7 +75,7 @@ async fn drain_node(router: &Router, about: &Target, is_dry: bool) -> Result<(),
         return Ok(());
     }
     let checked = check_volumes_can_move(client, task).await;
-    checked.map_err(|e| to_object_failure(e, about))
+    checked.map_err(|e| to_object_api_error(e, about))
 }
 
 /// Fails if a task keeps running on its drained node because a volume cannot follow it: the client would

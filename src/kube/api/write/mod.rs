@@ -21,10 +21,10 @@ use skep_proto::v1::{Node, Service};
 
 use super::path::ResourcePath;
 use super::request::{ApiRequest, Target};
-use super::response::{self, ApiResult, json_response, to_object_failure};
+use super::response::{self, ApiResult, json_response, to_object_api_error};
 use super::router::Router;
 use super::state::State;
-use super::stored::{self, Record, StoredObject};
+use super::stored::{self, ObjectRecord, StoredObject};
 use super::workload::Workload;
 use super::{names, ports, view};
 use crate::failure::Failure;
@@ -53,7 +53,7 @@ enum BackingObject {
 struct ExistingObject {
     /// The object as clients see it.
     shown: Value,
-    record: Record,
+    record: ObjectRecord,
     /// World version at which its spec last changed.
     version: u64,
     source: BackingObject,
@@ -125,7 +125,7 @@ async fn check_namespace(router: &Router, about: &Target) -> Result<(), Failure>
     if ["", names::DEFAULT].contains(&about.space.as_str()) {
         return Ok(());
     }
-    let fail = |e| to_object_failure(e, about);
+    let fail = |e| to_object_api_error(e, about);
     let kept = stored::get_object(router.client(), "Namespace", "", &about.space).await;
     if kept.map_err(fail)?.is_some() {
         return Ok(());
@@ -163,7 +163,7 @@ async fn find_existing_object(
             let mut own = workloads.filter(|w| (w.kind, w.space) == (kind.kind, space.as_str()));
             own.find(|workload| workload.name == name).map(|workload| {
                 let service = workload.service.clone();
-                let record = Record {
+                let record = ObjectRecord {
                     object: workload.record.desired_object(),
                     ..workload.record
                 };
@@ -184,9 +184,9 @@ async fn find_existing_object(
         }
     };
     let (version, record, source) = source.unwrap_or_else(|| {
-        let record = Record {
+        let record = ObjectRecord {
             object: object.clone(),
-            ..Record::default()
+            ..ObjectRecord::default()
         };
         (0, record, BackingObject::Derived)
     });
@@ -214,7 +214,7 @@ async fn store_object(
             let service = match source {
                 None => None,
                 Some(BackingObject::Service(service)) => Some(service.as_ref()),
-                Some(_) => return Err(derived_object_error(&draft.about)),
+                Some(_) => return Err(managed_object_error(&draft.about)),
             };
             Box::pin(workload::store_workload(router, draft, service, warnings)).await
         }
@@ -228,7 +228,7 @@ async fn store_object(
     }
 }
 
-fn derived_object_error(about: &Target) -> Failure {
+fn managed_object_error(about: &Target) -> Failure {
     let why = "this object is managed by a workload: change the workload instead";
     about.invalid("", why)
 }

@@ -7,28 +7,28 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Availability, Node, UpdateNode};
 
-use super::super::response::to_object_failure;
+use super::super::response::to_object_api_error;
 use super::super::router::Router;
-use super::super::stored::Record;
+use super::super::stored::ObjectRecord;
 use super::{ValidatedObject, WriteResult};
 use crate::failure::Failure;
 use crate::json::fields_at;
 
 /// Returns what was written of a node, as opposed to what it reports.
-pub(super) fn to_record(node: &Node) -> Record {
+pub(super) fn to_record(node: &Node) -> ObjectRecord {
     let labels = node.spec.clone().unwrap_or_default().labels;
     let spec = match node.availability() {
         Availability::Active => json!({}),
         _ => json!({"unschedulable": true}),
     };
-    Record {
+    ObjectRecord {
         object: json!({
             "apiVersion": "v1",
             "kind": "Node",
             "metadata": {"name": node.hostname(), "labels": labels},
             "spec": spec,
         }),
-        ..Record::default()
+        ..ObjectRecord::default()
     }
 }
 
@@ -71,7 +71,7 @@ pub(super) async fn store_node(
             spec: Some(spec),
         };
         let done = router.client().write(Verb::UpdateNode(verb)).await;
-        done.map_err(|error| to_object_failure(error, &draft.about))?;
+        done.map_err(|error| to_object_api_error(error, &draft.about))?;
     }
     Ok(WriteResult::Written)
 }

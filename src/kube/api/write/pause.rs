@@ -9,12 +9,12 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Service, SteerUpdate, steer_update::Action};
 use skep_proto::{Code, Result};
 
-use super::super::stored::Record;
+use super::super::stored::ObjectRecord;
 use super::super::workload::{Workload, is_paused};
 
 /// Has a changed template of a paused Deployment wait.
 pub(super) fn defer_template_change(
-    record: &mut Record,
+    record: &mut ObjectRecord,
     now: Option<&Service>,
     warnings: &mut Vec<String>,
 ) {
@@ -52,18 +52,18 @@ mod tests {
     use super::super::super::stored::OBJECT;
     use super::*;
 
-    fn deployment(image: &str, is_paused: bool) -> Record {
+    fn deployment(image: &str, is_paused: bool) -> ObjectRecord {
         let containers = json!([{"name": "web", "image": image}]);
         let object = json!({"kind": "Deployment", "spec": {
             "paused": is_paused, "template": {"spec": {"containers": containers}},
         }});
-        Record {
+        ObjectRecord {
             object,
-            ..Record::default()
+            ..ObjectRecord::default()
         }
     }
 
-    fn images(record: &Record) -> [Value; 2] {
+    fn images(record: &ObjectRecord) -> [Value; 2] {
         let image = |object: &Value| {
             let image = object.pointer("/spec/template/spec/containers/0/image");
             image.cloned().unwrap()
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn a_template_waits_until_its_deployment_is_resumed() {
-        let service = |record: &Record| Service {
+        let service = |record: &ObjectRecord| Service {
             spec: Some(ServiceSpec {
                 labels: [(OBJECT.to_owned(), record.serialize())].into(),
                 ..ServiceSpec::default()
@@ -81,7 +81,7 @@ mod tests {
             ..Service::default()
         };
         let now = service(&deployment("web:1", false));
-        let held = |mut record: Record, now: &Service| {
+        let held = |mut record: ObjectRecord, now: &Service| {
             let mut warnings = Vec::new();
             defer_template_change(&mut record, Some(now), &mut warnings);
             assert!(warnings.is_empty(), "{warnings:?}");

@@ -8,7 +8,7 @@ use crate::text;
 
 /// Returns the containers whose images are looked up again, by name; the main one, without a name,
 /// first.
-pub(super) fn always_pulled_containers(template: &Value) -> Vec<String> {
+pub(super) fn containers_with_pull_always(template: &Value) -> Vec<String> {
     let containers = items_at(template, "/spec/containers").enumerate();
     let containers = containers.map(|(index, container)| match index {
         0 => (String::new(), container),
@@ -59,8 +59,8 @@ mod tests {
             ],
             "initContainers": [container("e", "busybox:latest", "")],
         }});
-        assert_eq!(always_pulled_containers(&template), ["", "b", "e"]);
-        assert_eq!(always_pulled_containers(&Value::Null), [""; 0]);
+        assert_eq!(containers_with_pull_always(&template), ["", "b", "e"]);
+        assert_eq!(containers_with_pull_always(&Value::Null), [""; 0]);
         let pinned = "web:latest@sha256:0123";
         assert_eq!(image_to_resolve(pinned, true), Some("web:latest"));
         assert_eq!(image_to_resolve(pinned, false), None);

@@ -14,10 +14,10 @@ use skep_proto::{Error, Result};
 
 use super::super::claims::{CLAIM, mounts};
 use super::super::convert::{
-    ConvertedWorkload, WorkloadMatcher, convert_workload, user_authored_object,
+    ConvertedWorkload, RelatedObjectMatcher, convert_workload, manifest_for_workload,
 };
 use super::super::merge::merge_specs;
-use super::super::response::to_object_failure;
+use super::super::response::to_object_api_error;
 use super::super::router::Router;
 use super::super::stored::{self, EFFECTIVE, StoredObject};
 use super::super::workload::Workload;
@@ -67,17 +67,17 @@ fn no_effect_warning(object: &Value) -> Option<&'static str> {
 }
 
 /// Returns the remarks on a workload and on the objects around it that are about how it runs.
-pub(super) fn collect_remarks(
+pub(super) fn collect_conversion_warnings(
     made: &ConvertedWorkload,
     workload: &Value,
     around: &[Value],
 ) -> Vec<String> {
     let is_file = |object: &&Value| ["ConfigMap", "Secret"].contains(&text(object, "/kind"));
     let around = around.iter().filter(|object| !is_file(object));
-    let own = WorkloadMatcher::new(workload);
+    let own = RelatedObjectMatcher::new(workload);
     let around = around.filter(|object| own.is_affected_by(object));
     let all = std::iter::once(workload).chain(around);
-    all.flat_map(|object| made.remarks_for_object(object))
+    all.flat_map(|object| made.warnings_for_object(object))
         .collect()
 }
 
@@ -88,7 +88,7 @@ pub(super) async fn store_related_object(
     now: Option<&StoredObject>,
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, Failure> {
-    let fail = |error: Error| to_object_failure(error, &draft.about);
+    let fail = |error: Error| to_object_api_error(error, &draft.about);
     let client = router.client();
     let mut record = draft.record.clone();
     validate_and_normalize(draft, &mut record.object)?;
@@ -210,10 +210,10 @@ pub(super) async fn update_affected_services(
     // In a large namespace, the conversions are what takes time.
     let services = state::list_services(client, space).await?.into_iter();
     let services = services.filter_map(|service| {
-        let own = user_authored_object(&Workload::from_service(&service));
+        let own = manifest_for_workload(&Workload::from_service(&service));
         let mut versions = old.into_iter().chain(new);
         let is_concerned = {
-            let own = WorkloadMatcher::new(&own);
+            let own = RelatedObjectMatcher::new(&own);
             versions.any(|object| own.is_affected_by(object))
         };
         is_concerned.then_some((service, own))
@@ -240,9 +240,9 @@ pub(super) async fn update_affected_services(
         };
         if let Some(new) = new.filter(|_| !["ConfigMap", "Secret"].contains(&kind)) {
             let known = old
-                .map(|old| before.remarks_for_object(old))
+                .map(|old| before.warnings_for_object(old))
                 .unwrap_or_default();
-            for remark in after.remarks_for_object(new) {
+            for remark in after.warnings_for_object(new) {
                 if !known.contains(&remark) && !warnings.contains(&remark) {
                     warnings.push(remark);
                 }

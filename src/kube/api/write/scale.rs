@@ -7,7 +7,7 @@ use skep_proto::v1::ScaleService;
 use skep_proto::v1::write_request::Verb;
 
 use super::super::request::{ApiRequest, Target};
-use super::super::response::{ApiResult, json_response, to_object_failure};
+use super::super::response::{ApiResult, json_response, to_object_api_error};
 use super::super::router::Router;
 use super::draft::is_outdated;
 use super::{BackingObject, find_existing_object};
@@ -48,7 +48,7 @@ pub(super) async fn handle_scale(router: &Router, call: &ApiRequest, about: &Tar
             replicas,
         };
         let done = router.client().write(Verb::ScaleService(verb)).await;
-        let done = done.map_err(|error| to_object_failure(error, about))?;
+        let done = done.map_err(|error| to_object_api_error(error, about))?;
         let version = done.version.max(now.version).to_string();
         let written = json!({"metadata": {"resourceVersion": version}});
         patch::merge(&mut scale, &written);

@@ -7,7 +7,7 @@ use serde_json::Value;
 use skep_client::{Client, term};
 use skep_compose::DesiredFile;
 use skep_proto::error::TEXT_BYTES_MAX;
-use skep_proto::grants::{Owned, grant_name, stack_from_labels};
+use skep_proto::grants::{StackOwned, grant_name, stack_from_labels};
 use skep_proto::image::make_tag_explicit;
 use skep_proto::kube::label_form;
 use skep_proto::objects::{Identified, SecretOrConfig};
@@ -18,14 +18,14 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::super::convert::{ConvertedWorkload, convert_workload, user_authored_object};
+use super::super::convert::{ConvertedWorkload, convert_workload, manifest_for_workload};
 use super::super::history::History;
 use super::super::merge::merge_specs;
-use super::super::response::to_object_failure;
+use super::super::response::to_object_api_error;
 use super::super::router::Router;
 use super::super::stored;
-use super::super::workload::{Workload, is_paused, pod_template_of};
-use super::related::collect_remarks;
+use super::super::workload::{Workload, get_pod_template, is_paused};
+use super::related::collect_conversion_warnings;
 use super::{ValidatedObject, WriteResult, claim, pause, pull};
 use crate::failure::Failure;
 use crate::json::{items_at, value_at};
@@ -42,14 +42,14 @@ pub(super) fn validate_workload(draft: &ValidatedObject) -> Result<(), Failure> 
     let bytes = draft.record.serialize().len();
     if bytes > TEXT_BYTES_MAX {
         let error = Error::too_long(label_form::workload_field_path(), bytes);
-        return Err(to_object_failure(error, &draft.about));
+        return Err(to_object_api_error(error, &draft.about));
     }
     Ok(())
 }
 
 fn check_required_fields(draft: &ValidatedObject) -> Result<(), Failure> {
     let (about, object) = (&draft.about, &draft.record.object);
-    let template = pod_template_of(object);
+    let template = get_pod_template(object);
     let containers = items_at(template, "/spec/containers");
     if containers.as_slice().is_empty() {
         return Err(about.invalid("spec.template.spec.containers", "Required value"));
@@ -84,13 +84,13 @@ pub(super) async fn store_workload(
     warnings: &mut Vec<String>,
 ) -> Result<WriteResult, Failure> {
     validate_workload(draft)?;
-    let fail = |error: Error| to_object_failure(error, &draft.about);
+    let fail = |error: Error| to_object_api_error(error, &draft.about);
     let client = router.client();
     let space = draft.about.space.as_str();
     let mut record = draft.record.clone();
     pause::defer_template_change(&mut record, now, warnings);
     let object = &record.object;
-    let old = now.map(|service| user_authored_object(&Workload::from_service(service)));
+    let old = now.map(|service| manifest_for_workload(&Workload::from_service(service)));
     let versions: Vec<&Value> = old.iter().chain([object]).collect();
     let around = stored::related_objects(client, space, &versions)
         .await
@@ -101,9 +101,9 @@ pub(super) async fn store_workload(
         .as_ref()
         .map(|old| convert_workload(space, old, &around));
     let before = before.and_then(Result::ok).unwrap_or_default();
-    let known = old.map(|old| collect_remarks(&before, &old, &around));
+    let known = old.map(|old| collect_conversion_warnings(&before, &old, &around));
     let known: BTreeSet<String> = known.into_iter().flatten().collect();
-    let remarks = collect_remarks(&after, object, &around).into_iter();
+    let remarks = collect_conversion_warnings(&after, object, &around).into_iter();
     warnings.extend(remarks.filter(|remark| !known.contains(remark)));
     let like = match now {
         Some(_) => None,
@@ -122,11 +122,11 @@ pub(super) async fn store_workload(
     if let Some(now) = now {
         keep_autoscaled_replicas(&mut spec, &after, now);
         let pointer = "/metadata/annotations";
-        let notes = |object: &Value| pod_template_of(object).pointer(pointer).cloned();
+        let notes = |object: &Value| get_pod_template(object).pointer(pointer).cloned();
         if notes(object) != notes(&Workload::from_service(now).record.object) {
             // Annotations of a template have no effect here but to restart its tasks.
             spec.task.get_or_insert_default().force_update += 1;
-            again = pull::always_pulled_containers(pod_template_of(object));
+            again = pull::containers_with_pull_always(get_pod_template(object));
         }
     }
     if let Some(now) = now.filter(|_| HAVE_REVISIONS.contains(&draft.about.kind.kind)) {
@@ -182,7 +182,7 @@ async fn spec_from_cron_job(
     job: &ConvertedWorkload,
 ) -> Result<ServiceSpec> {
     let cron = Workload::from_service(like);
-    let object = user_authored_object(&cron);
+    let object = manifest_for_workload(&cron);
     let around = stored::related_objects(client, cron.space, &[&object]).await?;
     let before = convert_workload(cron.space, &object, &around)?;
     let spec = like.spec.clone().unwrap_or_default();
@@ -265,7 +265,8 @@ async fn write_service(
         .await
         .map_err(|e| Error::internal(format!("the write was interrupted: {e}")))?;
     let (changed, new) = done?;
-    let translate = |text: &String| skep_client::terms::Terms::Kube.translate_warning("", text);
+    let translate =
+        |text: &String| skep_client::terms::Terminology::Kube.translate_warning("", text);
     warnings.extend(new.iter().map(translate));
     Ok(changed)
 }
@@ -460,7 +461,7 @@ mod tests {
     use serde_json::json;
 
     use super::super::super::request::Target;
-    use super::super::super::stored::Record;
+    use super::super::super::stored::ObjectRecord;
     use super::*;
     use crate::kinds;
 
@@ -504,9 +505,9 @@ mod tests {
                     space: "default".to_owned(),
                     name: "web".to_owned(),
                 },
-                record: Record {
+                record: ObjectRecord {
                     object,
-                    ..Record::default()
+                    ..ObjectRecord::default()
                 },
                 is_dry: false,
             })

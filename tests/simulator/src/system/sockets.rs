@@ -126,7 +126,7 @@ impl Simulation for Platform {
         Box::pin(waiting.map(drop))
     }
 
-    fn threshold(&self, usual: u64) -> u64 {
+    fn scale_threshold(&self, usual: u64) -> u64 {
         (usual / self.divisor).max(1)
     }
 }

@@ -22,7 +22,7 @@ use crate::network::docker::members::RunningContainer;
 use crate::network::docker::{Bridges, LABEL_CLUSTER, TIMEOUT};
 use crate::network::names::relay::RelayCandidate;
 use crate::network::plan::items::unsupported_reason;
-use crate::network::requirements::rootless_fault;
+use crate::network::requirements::rootless_engine_error;
 use crate::network::tables::Tables;
 use crate::publish::send_if_changed;
 use crate::runtime::{Result, RuntimeError};
@@ -143,7 +143,7 @@ impl Bridges {
         // First, so that an engine that is down does not cause a warning at each retry.
         let docker = self.client.docker().await?;
         let is_rootless = self.client.settings().await?.is_rootless;
-        let fault = is_rootless.then(|| rootless_fault(&self.client));
+        let fault = is_rootless.then(|| rootless_engine_error(&self.client));
         self.networks.engine_fault.send_replace(fault);
         if let Err(error) = self.recreate_outdated_networks().await {
             tracing::warn!(%error, "cannot update all outdated Docker networks; retrying");
@@ -200,8 +200,8 @@ impl Bridges {
 
     fn publish_members(&self, seen: &EngineInventory) {
         let members = seen.running.values().filter_map(|container| {
-            let member =
-                container.to_member(seen.running.values(), |id| seen.swarm_network_id(id))?;
+            let member = container
+                .to_network_member(seen.running.values(), |id| seen.swarm_network_id(id))?;
             Some((container.process.clone(), member))
         });
         send_if_changed(&self.networks.containers.standalone, members.collect());
@@ -222,10 +222,10 @@ impl Bridges {
         // The ingress network has no names.
         let has_names = |id: &String| tables.networks.get(id).is_some_and(|n| !n.ingress);
         let named = |id: &str| seen.swarm_network_id(id).filter(has_names);
-        if let Some(mut member) = container.to_member(std::iter::empty(), named) {
+        if let Some(mut member) = container.to_network_member(std::iter::empty(), named) {
             member.has_other_networks = false;
             let task = RelayCandidate::Task(container.process, member);
-            self.networks.containers.announce_candidate(task);
+            self.networks.containers.add_candidate(task);
         }
         if tables.revision > 0 {
             seen.tasks.insert(id);
@@ -302,9 +302,9 @@ impl Bridges {
             return Ok(());
         };
         let is_new = |id: &String| !seen.networks.contains_key(id);
-        if networks_of(&found).any(is_new) {
+        if container_networks(&found).any(is_new) {
             let ours = self.swarm_network_ids().await?;
-            for network in networks_of(&found) {
+            for network in container_networks(&found) {
                 let id = ours.get(network).cloned();
                 seen.networks.insert(network.clone(), id);
             }
@@ -315,7 +315,7 @@ impl Bridges {
             None => seen.remove_container(id),
         }
         let mut stay = Vec::new();
-        for (network, place) in attachments_of(&found, &seen.networks) {
+        for (network, place) in container_attachments(&found, &seen.networks) {
             if has_allowed_addrs(&tables, &place) {
                 stay.push((network, place));
             } else {
@@ -381,7 +381,7 @@ impl Bridges {
     }
 }
 
-fn networks_of(found: &ContainerInspectResponse) -> impl Iterator<Item = &String> {
+fn container_networks(found: &ContainerInspectResponse) -> impl Iterator<Item = &String> {
     let networks = found.network_settings.iter().flat_map(|s| &s.networks);
     networks
         .flatten()
@@ -389,7 +389,7 @@ fn networks_of(found: &ContainerInspectResponse) -> impl Iterator<Item = &String
 }
 
 /// Returns a running container's addresses and names on swarm networks, by the engine's ids.
-fn attachments_of(
+fn container_attachments(
     found: &ContainerInspectResponse,
     networks: &HashMap<String, Option<String>>,
 ) -> Vec<(String, AttachedContainer)> {

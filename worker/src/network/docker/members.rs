@@ -75,7 +75,7 @@ impl RunningContainer {
 
     /// Returns its place among `others`; `None` if it is on none of the swarm's networks. `swarm_id`
     /// returns the swarm's id for one of the engine's networks.
-    pub fn to_member<'a>(
+    pub fn to_network_member<'a>(
         &self,
         others: impl Iterator<Item = &'a Self>,
         swarm_id: impl Fn(&str) -> Option<String>,
@@ -186,7 +186,7 @@ async fn announce_when_started(container: String, containers: Arc<RelayRegistry>
         loop {
             match BUNDLES.iter().find_map(find) {
                 Some(process) => {
-                    return containers.announce_candidate(RelayCandidate::Starting(process));
+                    return containers.add_candidate(RelayCandidate::Starting(process));
                 }
                 None => tokio::time::sleep(START_POLL).await,
             }
@@ -218,10 +218,10 @@ mod tests {
             running("other", json!({"c": on("foreign", "cache")})),
         ];
         let swarm_id = |id: &str| (id == "open").then(|| "n1".to_owned());
-        let app = all[0].to_member(all.iter(), swarm_id).unwrap();
+        let app = all[0].to_network_member(all.iter(), swarm_id).unwrap();
         assert_eq!(app.network_id, "n1");
         assert!(app.has_other_networks);
         assert_eq!(Vec::from_iter(&app.neighbours), ["app", "db", "store", "x"]);
-        assert_eq!(all[1].to_member(all.iter(), swarm_id), None);
+        assert_eq!(all[1].to_network_member(all.iter(), swarm_id), None);
     }
 }

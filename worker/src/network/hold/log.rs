@@ -49,7 +49,7 @@ pub fn is_supported() -> bool {
 static ANSWER: OnceLock<bool> = OnceLock::new();
 
 /// Returns the error if a service needs packets logged and the kernel does not support it.
-pub fn unsupported_fault() -> Option<String> {
+pub fn missing_support_error() -> Option<String> {
     (ANSWER.get() == Some(&false)).then(|| FAULT.to_owned())
 }
 

@@ -120,7 +120,7 @@ fn release_or_expire(
             "released held connections: the service now has a ready task");
         let again = packets.iter();
         let again =
-            again.filter(|packet| resend_reaches_service(&group.service, packet.server.port()));
+            again.filter(|packet| can_reinject_packet(&group.service, packet.server.port()));
         send_raw_packets(
             again.filter_map(|packet| Some((packet.server.ip(), packet.to_retransmission()?))),
         );
@@ -148,7 +148,7 @@ fn release_or_expire(
 
 /// Whether a packet that this host sends again reaches the service. Ports bound to an interface or
 /// with the PROXY protocol have to wait for the client's own retransmission.
-fn resend_reaches_service(service: &Backends, port: u16) -> bool {
+fn can_reinject_packet(service: &Backends, port: u16) -> bool {
     let mut ports = service.ports.iter();
     ports.all(|published| {
         let is_by_addr = published.bind.is_empty() || published.bind.contains(['.', ':']);

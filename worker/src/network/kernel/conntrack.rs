@@ -17,7 +17,7 @@ use nix::sys::socket::{
 use nix::sys::time::TimeVal;
 
 use crate::network::kernel::own_addrs;
-use crate::network::plan::opened::OpenedDestinations;
+use crate::network::plan::opened::NewServiceDestinations;
 
 /// Netlink message types of conntrack: subsystem and command.
 const GET: u16 = 1 << 8 | 1;
@@ -60,7 +60,7 @@ pub struct StaleConnectionFilter {
     pub gone: BTreeSet<IpAddr>,
     /// Ports and addresses that have become a service's. Connections that clients opened to them
     /// earlier are not translated.
-    pub opened: OpenedDestinations,
+    pub opened: NewServiceDestinations,
 }
 
 impl StaleConnectionFilter {

@@ -368,7 +368,7 @@ pub async fn run_for_output(program: &str, args: &[&str], input: &str) -> Result
             .kill_on_drop(true)
             .spawn()?;
         if let Some(process) = child.id() {
-            notifications::record_own_process(process);
+            notifications::register_child_process(process);
         }
         let mut stdin = child.stdin.take();
         // Reads and writes concurrently, so that neither side waits for the other.

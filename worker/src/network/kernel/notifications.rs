@@ -50,7 +50,7 @@ const NEW_SETTINGS: u16 = 80;
 static CAUSES: Mutex<VecDeque<u32>> = Mutex::new(VecDeque::new());
 
 /// Records a process that we started, and that is about to change the kernel.
-pub fn record_own_process(process: u32) {
+pub fn register_child_process(process: u32) {
     let mut causes = CAUSES.lock();
     if causes.len() >= CAUSES_MAX {
         causes.pop_front();

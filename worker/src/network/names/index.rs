@@ -197,7 +197,7 @@ impl NameIndex {
         (!owner.task_id.is_empty()).then_some(owner.task_id.as_str())
     }
 
-    fn service_group(&self, network_id: &str, service_id: &str) -> Option<&Group> {
+    fn find_service(&self, network_id: &str, service_id: &str) -> Option<&Group> {
         let key = (network_id.to_owned(), service_id.to_owned());
         self.tables.backends.get(&key)
     }
@@ -205,7 +205,7 @@ impl NameIndex {
     /// Returns the stack of the task that sent the DNS query, if it has one.
     fn client_stack(&self, asker: QuerySource<'_>) -> Option<&str> {
         let sender = self.networks.get(asker.network)?.owners.get(&asker.addr)?;
-        let group = self.service_group(asker.network, &sender.service_id)?;
+        let group = self.find_service(asker.network, &sender.service_id)?;
         let stack = group.service.owner.as_str();
         (!stack.is_empty()).then_some(stack)
     }
@@ -262,7 +262,7 @@ impl NameIndex {
         let slot = index.parse::<u64>().ok()?.checked_add(1)?;
         let services = self.networks.get(network_id)?.services.get(service)?;
         services.keys().find_map(|service_id| {
-            let group = self.service_group(network_id, service_id)?;
+            let group = self.find_service(network_id, service_id)?;
             // Services of the namespace `default` are in no stack.
             let names = [
                 format!("{stack}_{workload}.{slot}"),
@@ -282,7 +282,7 @@ impl NameIndex {
         let names = self.networks.get(network_id)?;
         let called = |name: &str| {
             let service_ids = names.services.get(name)?.keys();
-            let groups = service_ids.filter_map(|id| self.service_group(network_id, id));
+            let groups = service_ids.filter_map(|id| self.find_service(network_id, id));
             let groups =
                 groups.filter(|group| stack.is_none_or(|stack| group.service.owner == stack));
             Some(groups.collect::<Vec<&Group>>()).filter(|groups| !groups.is_empty())
@@ -315,7 +315,7 @@ impl NameIndex {
             .find(|network| contains_addr(network, addr))?;
         let name = || {
             let owner = self.networks.get(&network.id)?.owners.get(&addr)?;
-            let group = self.service_group(&network.id, &owner.service_id)?;
+            let group = self.find_service(&network.id, &owner.service_id)?;
             if owner.task_id.is_empty() {
                 return Some(format!("{}.{}", group.service.service_name, network.name));
             }

@@ -14,7 +14,7 @@ use super::index::QuerySource;
 use super::response::{Reply, error_response, handle_query};
 use super::upstream::{read_message, write_message};
 use super::{DnsServerState, Faults};
-use crate::publish::publish_fault;
+use crate::publish::publish_error;
 
 /// Interval between attempts to listen on an address.
 const RETRY: Duration = Duration::from_secs(2);
@@ -76,7 +76,7 @@ impl Listener {
                 let socket = bind_with_retry((addr, UDP), &faults).await;
                 match UdpSocket::from_std(socket.into()) {
                     Ok(socket) => serve_udp(resolver, Arc::new(socket)).await,
-                    Err(error) => report_fault(&faults, (addr, UDP), Some(&error)),
+                    Err(error) => report_bind_error(&faults, (addr, UDP), Some(&error)),
                 }
             }
         });
@@ -84,7 +84,7 @@ impl Listener {
             let socket = bind_with_retry((addr, TCP), &faults).await;
             match TcpListener::from_std(socket.into()) {
                 Ok(listener) => serve_tcp(resolver, listener).await,
-                Err(error) => report_fault(&faults, (addr, TCP), Some(&error)),
+                Err(error) => report_bind_error(&faults, (addr, TCP), Some(&error)),
             }
         });
         Self(both)
@@ -260,10 +260,10 @@ async fn bind_with_retry(at: (SocketAddr, &'static str), faults: &watch::Sender<
     loop {
         match bind(at) {
             Ok(socket) => {
-                report_fault(faults, at, None);
+                report_bind_error(faults, at, None);
                 return socket;
             }
-            Err(error) => report_fault(faults, at, Some(&error)),
+            Err(error) => report_bind_error(faults, at, Some(&error)),
         }
         tokio::time::sleep(RETRY).await;
     }
@@ -293,14 +293,14 @@ fn bind((addr, protocol): (SocketAddr, &str)) -> std::io::Result<Socket> {
     Ok(socket)
 }
 
-fn report_fault(
+fn report_bind_error(
     faults: &watch::Sender<Faults>,
     at: (SocketAddr, &'static str),
     error: Option<&std::io::Error>,
 ) {
     let (addr, protocol) = at;
     let fault = error.map(|error| format!("cannot serve DNS on {addr} over {protocol}: {error}"));
-    if publish_fault(faults, at, fault.as_ref())
+    if publish_error(faults, at, fault.as_ref())
         && let Some(fault) = fault
     {
         tracing::warn!("{fault}; is another DNS server listening on all of this host's addresses?");

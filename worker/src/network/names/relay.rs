@@ -23,7 +23,7 @@ use super::listener::{NetworkResolver, Resolver, serve_tcp, serve_udp};
 use super::response::{PROBE, Reply, queried_name};
 use super::upstream::{exchange_udp, read_message, write_message};
 use crate::network::namespace::{BYPASS, ENGINE_RESOLVER, Namespace, Process, RELAY};
-use crate::publish::publish_fault;
+use crate::publish::publish_error;
 
 /// Maximum containers that wait to be looked at.
 const ARRIVALS_MAX: usize = 4096;
@@ -86,14 +86,14 @@ impl Default for RelayRegistry {
 
 impl RelayRegistry {
     /// Reports a container that may need a relay.
-    pub fn announce_candidate(&self, arrival: RelayCandidate) {
+    pub fn add_candidate(&self, arrival: RelayCandidate) {
         if let Err(error) = self.arrive.try_send(arrival) {
             tracing::warn!(%error, "cannot check whether a container needs a DNS relay");
         }
     }
 
-    fn report_fault(&self, process: &Process, fault: Option<String>) {
-        if publish_fault(&self.faults, process.clone(), fault.as_ref())
+    fn report_error(&self, process: &Process, fault: Option<String>) {
+        if publish_error(&self.faults, process.clone(), fault.as_ref())
             && let Some(fault) = fault
         {
             tracing::warn!("{fault}");
@@ -155,7 +155,7 @@ impl RelayedContainer {
 
     /// Like [`Self::network_member`], but waits for a container that is starting, because it may take a first
     /// NXDOMAIN as final.
-    async fn wait_for_member(&self) -> Option<NetworkMember> {
+    async fn wait_for_membership(&self) -> Option<NetworkMember> {
         if self.task.is_none() {
             let mut standalone = self.containers.standalone.subscribe();
             let listed = standalone.wait_for(|members| members.contains_key(&self.process));
@@ -168,7 +168,7 @@ impl RelayedContainer {
 /// Keeps a container's relay working until the container ends, and reports when it does not.
 async fn supervise_relay(client: RelayedContainer, shared: Arc<DnsServerState>) {
     let (process, containers) = (&client.process, &client.containers);
-    if client.task.is_some() && !engine_withholds_queries(process).await {
+    if client.task.is_some() && !engine_blocks_dns_forwarding(process).await {
         return;
     }
     let mut open = None;
@@ -183,7 +183,7 @@ async fn supervise_relay(client: RelayedContainer, shared: Arc<DnsServerState>) 
         let fault = lasting.map(|(error, NetworkMember { name, .. })| {
             format!("container {name} cannot resolve the swarm's names: {error}")
         });
-        containers.report_fault(process, fault);
+        containers.report_error(process, fault);
         has_failed = error.is_some();
         let pause = if has_failed {
             RETRY_INTERVAL
@@ -192,7 +192,7 @@ async fn supervise_relay(client: RelayedContainer, shared: Arc<DnsServerState>) 
         };
         tokio::time::sleep(pause).await;
     }
-    containers.report_fault(process, None);
+    containers.report_error(process, None);
 }
 
 /// Opens a relay, or probes the open one and restores its rules.
@@ -281,7 +281,7 @@ async fn probe_relay(namespace: &Namespace) -> io::Result<ProbeResult> {
 }
 
 /// Whether the engine keeps a container's queries for plain names to itself.
-async fn engine_withholds_queries(process: &Process) -> bool {
+async fn engine_blocks_dns_forwarding(process: &Process) -> bool {
     match Namespace::open(process) {
         Ok(namespace) => matches!(probe_relay(&namespace).await, Ok(ProbeResult::Withheld)),
         Err(_) => false,
@@ -300,7 +300,7 @@ struct Relay {
 impl Relay {
     /// Returns the swarm's answer; `None` if the query is for the engine.
     async fn query_swarm(&self, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
-        let member = self.client.wait_for_member().await?;
+        let member = self.client.wait_for_membership().await?;
         if queried_name(question).is_some_and(|name| member.neighbours.contains(&name)) {
             return None;
         }

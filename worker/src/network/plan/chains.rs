@@ -82,7 +82,7 @@ pub fn base_chains(here: &LocalHost) -> Ruleset {
 const NEIGHBOURS: &str = "{ nd-neighbor-solicit, nd-neighbor-advert }";
 
 fn add_family_chains(rules: &mut Ruleset, here: &LocalHost, family: Family) {
-    let (ip, tunnels) = (family.nft_keyword(), tunnel_device_set_expr());
+    let (ip, tunnels) = (family.nft_keyword(), tunnel_devices_nft_set());
     let port = here.port;
     let mut chain = |name: &str, (kind, hook, priority): (&str, &str, i32), lines: Vec<String>| {
         let hook = format!("type {kind} hook {hook} priority {priority};");
@@ -206,7 +206,7 @@ fn isolation_chain(family: Family) -> Chain {
 }
 
 /// Returns the names of both tunnel devices as an nftables set.
-fn tunnel_device_set_expr() -> String {
+fn tunnel_devices_nft_set() -> String {
     format!("{{ \"{TUNNEL}\", \"{SEALED}\" }}")
 }
 
@@ -226,7 +226,7 @@ fn snat_rules(here: &LocalHost, family: Family) -> Vec<String> {
     if let Some(addr) = here.addr {
         let own = inner_addr(addr, family);
         let masked = lost.iter();
-        let tunnels = tunnel_device_set_expr();
+        let tunnels = tunnel_devices_nft_set();
         rules.extend(masked.map(|who| format!("oifname {tunnels} {who} snat to {own}")));
     }
     for who in &lost {

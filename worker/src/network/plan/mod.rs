@@ -83,7 +83,7 @@ impl KernelState {
         let first = |(target, _): (&str, _)| target.split(" . ").next()?.parse().ok();
         let in_all = |set| {
             let tables = Family::ALL.into_iter().map(Family::table);
-            tables.flat_map(move |table| self.rules.elements_of(table, set))
+            tables.flat_map(move |table| self.rules.set_elements(table, set))
         };
         let here = in_all("returning").filter_map(last);
         let published = in_all("targets").filter_map(first);
@@ -99,7 +99,7 @@ pub struct FirewallMarks(BTreeMap<String, u32>);
 impl FirewallMarks {
     /// Restores the firewall marks from the rules found in the kernel.
     pub fn from_ruleset(rules: &Ruleset) -> Self {
-        let found = rules.elements_of(Table::Ip, "peers");
+        let found = rules.set_elements(Table::Ip, "peers");
         let marks = found.filter_map(|(mac, mark)| Some((mac.to_owned(), mark.parse().ok()?)));
         Self(marks.collect())
     }

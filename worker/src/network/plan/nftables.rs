@@ -157,7 +157,7 @@ impl Ruleset {
     }
 
     /// Returns the keys of an nftables set or map, with their values.
-    pub fn elements_of(
+    pub fn set_elements(
         &self,
         table: Table,
         set: &'static str,
@@ -174,7 +174,7 @@ impl Ruleset {
         set: &'static str,
     ) -> impl Iterator<Item = &'a str> {
         let had = before.sets.get(&(table, set));
-        let keys = self.elements_of(table, set).map(|(key, _)| key);
+        let keys = self.set_elements(table, set).map(|(key, _)| key);
         keys.filter(move |key| had.is_none_or(|had| !had.contains_key(*key)))
     }
 

@@ -16,13 +16,13 @@ use crate::network::plan::service::TCP;
 
 /// Published ports, except those of TCP, and virtual addresses that have become a service's.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct OpenedDestinations {
+pub struct NewServiceDestinations {
     /// Destinations for which ports are published, by IP protocol and port.
     ports: BTreeMap<(u8, u16), BTreeSet<IpNet>>,
     virtual_addrs: BTreeSet<IpAddr>,
 }
 
-impl OpenedDestinations {
+impl NewServiceDestinations {
     /// Adds the ports and addresses that `after` leads to a service and `before` does not.
     pub fn add_from_diff(&mut self, before: &Ruleset, after: &Ruleset) {
         for family in Family::ALL {
@@ -97,8 +97,8 @@ mod tests {
         rules
     }
 
-    fn opened(before: &Ruleset, after: &Ruleset) -> OpenedDestinations {
-        let mut opened = OpenedDestinations::default();
+    fn opened(before: &Ruleset, after: &Ruleset) -> NewServiceDestinations {
+        let mut opened = NewServiceDestinations::default();
         opened.add_from_diff(before, after);
         opened
     }

@@ -368,7 +368,7 @@ fn marks_stay_with_their_hosts() {
     };
     let after = restarted.full_state(&tables(more));
     let mark = |wanted: &KernelState, mac: &str| {
-        let mut all = wanted.rules.elements_of(Table::Ip, "peers");
+        let mut all = wanted.rules.set_elements(Table::Ip, "peers");
         all.find(|(key, _)| *key == mac)
             .map(|(_, mark)| mark.to_owned())
     };

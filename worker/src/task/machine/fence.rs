@@ -46,7 +46,7 @@ impl TaskMachine {
 
     /// Returns how long the task may go on without a leader; `None` if there is no limit, or if it has
     /// ended or is fenced already.
-    pub fn fence_after_ns(&self) -> Option<i64> {
+    pub fn fencing_timeout_ns(&self) -> Option<i64> {
         let after_ns = self.assignment.as_ref()?.fence_after_ns;
         (after_ns > 0 && self.fenced.is_none() && !self.is_terminal()).then_some(after_ns)
     }
@@ -108,11 +108,14 @@ mod tests {
     fn a_running_task_stops_without_draining_and_fails() {
         for desired in [TaskState::Running, TaskState::Shutdown] {
             let mut machine = running();
-            assert_eq!(machine.fence_after_ns(), None);
+            assert_eq!(machine.fencing_timeout_ns(), None);
             machine.apply_assignment(guarded(desired));
-            assert_eq!(machine.fence_after_ns(), Some(2_000_000_000));
+            assert_eq!(machine.fencing_timeout_ns(), Some(2_000_000_000));
             machine.fence(7, 1);
-            assert_eq!((machine.grace_ns(), machine.fence_after_ns()), (7, None));
+            assert_eq!(
+                (machine.grace_ns(), machine.fencing_timeout_ns()),
+                (7, None)
+            );
             let steps = vec![(Operation::Stop, Outcome::Done), seen(Phase::Exited)];
             drive(&mut machine, steps);
             assert_fenced(&mut machine);

@@ -47,7 +47,7 @@ impl TaskMachine {
 
     /// Stops a companion, and removes it if its task is to be removed: the main container has
     /// ended.
-    pub fn stop_with_main(&mut self, main: &Self) {
+    pub fn stop_with_main_container(&mut self, main: &Self) {
         let desired = main.desired.max(TaskState::Shutdown);
         if desired > self.desired || main.forget != self.forget {
             self.not_before_ns = 0;

@@ -402,8 +402,8 @@ impl TaskMachine {
         match view.phase {
             Phase::Exited if self.starts_again && !self.should_stop() => return self.start(now_ns),
             Phase::Exited if self.is_terminal() => {}
-            Phase::Exited => self.finish_from_exit(view, now_ns),
-            Phase::Running => return self.step_running(view, now_ns),
+            Phase::Exited => self.finish_with_exit_status(view, now_ns),
+            Phase::Running => return self.step_running_container(view, now_ns),
             Phase::Created if self.is_terminal() => {}
             Phase::Created if self.should_stop() => {
                 self.set_final_state(TaskState::Shutdown, "shutdown", String::new(), now_ns);
@@ -428,7 +428,7 @@ impl TaskMachine {
         NextStep::Run(Operation::Start)
     }
 
-    fn step_running(&mut self, view: &View, now_ns: i64) -> NextStep {
+    fn step_running_container(&mut self, view: &View, now_ns: i64) -> NextStep {
         self.record_container(view);
         if let Some(until_ns) = self.drain_deadline(now_ns) {
             return NextStep::At(until_ns);
@@ -466,7 +466,7 @@ impl TaskMachine {
     }
 
     /// Derives the final state and its error from an exited container.
-    fn finish_from_exit(&mut self, view: &View, now_ns: i64) {
+    fn finish_with_exit_status(&mut self, view: &View, now_ns: i64) {
         self.record_container(view);
         if let Some(container) = self.status.container.as_mut() {
             container.exit_code = Some(view.exit_code);

@@ -41,12 +41,12 @@ impl Fence {
 
 impl<R: Runtime> TaskLoop<R> {
     /// Fences the container if the lease has lapsed for it. Called before each of its steps.
-    pub(super) fn fence_if_lapsed(&mut self, id: &str) {
-        let Some(after_ns) = self.fence_after_ns(id) else {
+    pub(super) fn fence_if_lease_expired(&mut self, id: &str) {
+        let Some(after_ns) = self.fencing_timeout_ns(id) else {
             return;
         };
         self.fence.guarded.insert(id.to_owned());
-        if self.fence.lease.has_lapsed(after_ns) {
+        if self.fence.lease.has_expired(after_ns) {
             // The managers wait for the grace period of the main container.
             let main = self.entries.get(companions::split(id).0);
             let grace_ns = main.map_or(i64::MAX, |main| main.machine.grace_ns());
@@ -61,8 +61,8 @@ impl<R: Runtime> TaskLoop<R> {
         let lease = self.fence.lease.clone();
         let mut lapsed = Vec::new();
         for id in std::mem::take(&mut self.fence.guarded) {
-            match self.fence_after_ns(&id) {
-                Some(after_ns) if lease.has_lapsed(after_ns) => lapsed.push(id),
+            match self.fencing_timeout_ns(&id) {
+                Some(after_ns) if lease.has_expired(after_ns) => lapsed.push(id),
                 Some(_) => {
                     self.fence.guarded.insert(id);
                 }
@@ -81,12 +81,12 @@ impl<R: Runtime> TaskLoop<R> {
     }
 
     /// Whether the container depends on the lease, and that has lapsed.
-    pub(super) fn has_lease_lapsed(&self, id: &str) -> bool {
-        self.fence_after_ns(id)
-            .is_some_and(|after_ns| self.fence.lease.has_lapsed(after_ns))
+    pub(super) fn has_lease_expired(&self, id: &str) -> bool {
+        self.fencing_timeout_ns(id)
+            .is_some_and(|after_ns| self.fence.lease.has_expired(after_ns))
     }
 
-    fn fence_after_ns(&self, id: &str) -> Option<i64> {
-        self.entries.get(id)?.machine.fence_after_ns()
+    fn fencing_timeout_ns(&self, id: &str) -> Option<i64> {
+        self.entries.get(id)?.machine.fencing_timeout_ns()
     }
 }

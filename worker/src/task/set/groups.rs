@@ -22,7 +22,7 @@ impl<R: Runtime> TaskLoop<R> {
     }
 
     /// Returns the ids of a task's companions; none for a companion itself.
-    pub(super) fn companions_of(&self, task_id: &str) -> impl Iterator<Item = &String> {
+    pub(super) fn companion_ids(&self, task_id: &str) -> impl Iterator<Item = &String> {
         let start = format!("{task_id}/");
         let from = self.entries.range(start.clone()..).map(|(id, _)| id);
         from.take_while(move |id| id.starts_with(&start))
@@ -63,7 +63,7 @@ impl<R: Runtime> TaskLoop<R> {
     /// Steps the state machine of a container, and those of all others of its task.
     pub(super) fn step_task_group(&mut self, id: &str) -> Option<i64> {
         let (task_id, _) = companions::split(id);
-        let others: Vec<String> = self.companions_of(task_id).cloned().collect();
+        let others: Vec<String> = self.companion_ids(task_id).cloned().collect();
         if others.is_empty() || !self.entries.contains_key(task_id) {
             return self.step_machine(id);
         }
@@ -109,7 +109,7 @@ impl<R: Runtime> TaskLoop<R> {
 
     /// Returns the status of a task with all its containers.
     pub(super) fn combined_status(&self, task_id: &str, main: &TaskMachine) -> TaskStatus {
-        let entries = self.companions_of(task_id);
+        let entries = self.companion_ids(task_id);
         let entries = entries.filter_map(|id| self.entries.get(id));
         let mut members: Vec<(&TaskMachine, &CompanionRole)> = entries
             .filter_map(|ContainerEntry { machine, role, .. }| Some((machine, role.as_ref()?)))

@@ -220,7 +220,7 @@ impl<R: Runtime> TaskLoop<R> {
                 }
             };
             wake = earliest(wake, self.step_all(&touched));
-            self.finish_leave_if_done();
+            self.complete_pending_leave();
         }
     }
 
@@ -434,7 +434,7 @@ impl<R: Runtime> TaskLoop<R> {
     }
 
     fn step_machine(&mut self, task_id: &str) -> Option<i64> {
-        self.fence_if_lapsed(task_id);
+        self.fence_if_lease_expired(task_id);
         let entry = self.entries.get_mut(task_id)?;
         if entry.machine.should_abort_operation()
             && let Some(running) = &entry.running
@@ -463,7 +463,7 @@ impl<R: Runtime> TaskLoop<R> {
             NextStep::Idle => None,
             NextStep::At(at_ns) => Some(at_ns),
             // Its companions go first.
-            NextStep::Forget if self.companions_of(task_id).next().is_some() => None,
+            NextStep::Forget if self.companion_ids(task_id).next().is_some() => None,
             NextStep::Forget => {
                 // The state of a companion is stored with its task's.
                 let is_main = companions::split(task_id).1.is_empty();
@@ -493,7 +493,7 @@ impl<R: Runtime> TaskLoop<R> {
         if role.is_some() {
             let state = machine.status().state();
             self.board
-                .set_companion(id, state, machine.container_reference());
+                .set_companion_state(id, state, machine.container_reference());
         } else if let Some(assignment) = machine.assignment() {
             let status = self.combined_status(id, machine);
             // While this host leaves, its tasks' ends are not reported, because the leader would
@@ -554,7 +554,7 @@ impl<R: Runtime> TaskLoop<R> {
         })
     }
 
-    fn finish_leave_if_done(&mut self) {
+    fn complete_pending_leave(&mut self) {
         if self.entries.is_empty()
             && self.swept
             && let Some(sender) = self.leaving.take()

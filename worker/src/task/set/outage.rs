@@ -51,7 +51,7 @@ impl<R: Runtime> TaskLoop<R> {
             let (task_id, companion) = companions::split(id);
             let main = self.entries.get(task_id).filter(|_| !companion.is_empty());
             let stays = main.is_some_and(|m| m.machine.status().state() <= TaskState::Running);
-            let has_lapsed = self.has_lease_lapsed(id);
+            let has_lapsed = self.has_lease_expired(id);
             let Some(entry) = self.entries.get_mut(id) else {
                 continue;
             };

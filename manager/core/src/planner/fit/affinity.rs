@@ -37,7 +37,7 @@ pub(crate) struct AffinityRule {
 
 impl AffinityRule {
     pub fn is_met_by(&self, node: &Node) -> bool {
-        let place = self.topology.value_on(node);
+        let place = self.topology.value_for_node(node);
         let among = !place.is_empty() && self.places.contains(place);
         if self.away {
             return !among;
@@ -49,7 +49,8 @@ impl AffinityRule {
     /// Updates a rule about the service's own tasks after one was placed on `node`.
     pub fn record_placement(&mut self, node: &Node) {
         if self.own {
-            self.places.insert(self.topology.value_on(node).to_owned());
+            self.places
+                .insert(self.topology.value_for_node(node).to_owned());
         }
     }
 }
@@ -124,9 +125,9 @@ impl Affinities {
         }
         let places = |topology: &TopologyLabel, service_id: &str| -> BTreeSet<String> {
             usage
-                .nodes_of(service_id)
+                .nodes_running_service(service_id)
                 .filter_map(|id| world.node(id))
-                .map(|node| topology.value_on(node).to_owned())
+                .map(|node| topology.value_for_node(node).to_owned())
                 .filter(|place| !place.is_empty())
                 .collect()
         };

@@ -90,7 +90,7 @@ impl Constraint {
                 let arch = platform().map_or("", |p| p.architecture.as_str());
                 normal_arch(arch) == normal_arch(&self.value)
             }
-            Key::Label(label) => same(label.value_on(node)),
+            Key::Label(label) => same(label.value_for_node(node)),
         };
         found == self.equal
     }

@@ -12,7 +12,7 @@ use skep_proto::v1::{
 
 use super::affinity::AffinityRule;
 use super::constraint::{Constraint, normal_arch};
-use super::generic::{GenericResourceRequest, Shortfall, allocate_all};
+use super::generic::{GenericResourceRequest, ResourceShortfall, allocate_all};
 use super::usage::{HostPort, NodeUsage, host_port_key};
 use crate::planner::lookup::{current_placement, current_task_spec};
 use crate::state::Id;
@@ -74,7 +74,7 @@ pub(crate) enum RefusalReason {
         kind: &'static str,
         name: String,
     },
-    Generic(Shortfall),
+    Generic(ResourceShortfall),
     /// The node cannot use an encrypted network, for this reason.
     Encryption(String),
     /// Index of the affinity rule that the node does not meet.
@@ -93,7 +93,7 @@ pub(crate) enum RefusalReason {
 }
 
 impl RefusalReason {
-    pub fn to_filter(&self) -> Filter {
+    pub fn to_filter_kind(&self) -> Filter {
         match self {
             Self::State(_) | Self::EngineUnavailable | Self::OutOfDisk => Filter::State,
             Self::Availability(_) => Filter::Availability,

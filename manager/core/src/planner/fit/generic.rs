@@ -25,14 +25,14 @@ pub(crate) enum RequestedAmount {
 
 /// Resources of one kind that tasks hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct HeldResources {
+pub(crate) struct AllocatedResources {
     pub count: i64,
     pub names: BTreeMap<String, u32>,
 }
 
 /// Shortfall of a node for a request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Shortfall {
+pub(crate) struct ResourceShortfall {
     /// Request as shown to users: `2 gpu`, `gpu 0`, `all gpu`.
     pub wanted: String,
     pub kind: String,
@@ -40,11 +40,11 @@ pub(crate) struct Shortfall {
 }
 
 /// Resources that tasks hold on a node, by kind.
-pub(crate) type HeldByKind = BTreeMap<String, HeldResources>;
+pub(crate) type AllocationsByKind = BTreeMap<String, AllocatedResources>;
 
 /// Resources of one kind that a node has.
 #[derive(Debug, Default)]
-struct NodeSupply<'a> {
+struct AdvertisedResources<'a> {
     count: i64,
     names: BTreeSet<&'a str>,
 }
@@ -85,8 +85,8 @@ impl GenericResourceRequest {
         }
     }
 
-    fn shortfall(&self, missing: i64) -> Shortfall {
-        Shortfall {
+    fn shortfall(&self, missing: i64) -> ResourceShortfall {
+        ResourceShortfall {
             wanted: self.describe(),
             kind: self.kind.clone(),
             missing,
@@ -96,9 +96,9 @@ impl GenericResourceRequest {
     fn allocate(
         &self,
         node: &Node,
-        taken: Option<&HeldResources>,
-    ) -> Result<GenericResource, Shortfall> {
-        let supply = node_supply(node, &self.kind);
+        taken: Option<&AllocatedResources>,
+    ) -> Result<GenericResource, ResourceShortfall> {
+        let supply = advertised_resources(node, &self.kind);
         let given = |count, names| GenericResource {
             kind: self.kind.clone(),
             count,
@@ -159,14 +159,18 @@ impl GenericResourceRequest {
 pub(crate) fn allocate_all(
     wants: &[GenericResourceRequest],
     node: &Node,
-    taken: &HeldByKind,
-) -> Result<Vec<GenericResource>, Shortfall> {
+    taken: &AllocationsByKind,
+) -> Result<Vec<GenericResource>, ResourceShortfall> {
     let allocate = |want: &GenericResourceRequest| want.allocate(node, taken.get(&want.kind));
     wants.iter().map(allocate).collect()
 }
 
 /// Adds the resources that a task holds to `taken`; with a negative `sign`, removes them.
-pub(crate) fn adjust_held_resources(taken: &mut HeldByKind, held: &[GenericResource], sign: i64) {
+pub(crate) fn adjust_allocated_resources(
+    taken: &mut AllocationsByKind,
+    held: &[GenericResource],
+    sign: i64,
+) {
     for resource in held {
         let of_kind = taken.entry(resource.kind.clone()).or_default();
         of_kind.count = of_kind.count.saturating_add(sign * resource.count);
@@ -177,7 +181,7 @@ pub(crate) fn adjust_held_resources(taken: &mut HeldByKind, held: &[GenericResou
                 of_kind.names.remove(name);
             }
         }
-        if *of_kind == HeldResources::default() {
+        if *of_kind == AllocatedResources::default() {
             taken.remove(&resource.kind);
         }
     }
@@ -192,10 +196,10 @@ pub(super) fn adjust_count(count: u32, sign: i64) -> u32 {
 pub(crate) fn is_still_available(
     held: &[GenericResource],
     node: &Node,
-    taken: &HeldByKind,
+    taken: &AllocationsByKind,
 ) -> bool {
     held.iter().all(|resource| {
-        let supply = node_supply(node, &resource.kind);
+        let supply = advertised_resources(node, &resource.kind);
         let taken = taken.get(&resource.kind);
         let counted = taken.map_or(0, |t| t.count);
         let has = supply.count.max(usize_to_i64(supply.names.len()));
@@ -207,8 +211,8 @@ pub(crate) fn is_still_available(
     })
 }
 
-fn node_supply<'a>(node: &'a Node, kind: &str) -> NodeSupply<'a> {
-    let mut supply = NodeSupply::default();
+fn advertised_resources<'a>(node: &'a Node, kind: &str) -> AdvertisedResources<'a> {
+    let mut supply = AdvertisedResources::default();
     let all = node.description.iter().flat_map(|d| &d.generic);
     for resource in all.filter(|g| g.kind == kind) {
         supply.count = supply.count.saturating_add(resource.count.max(0));
@@ -259,14 +263,14 @@ mod tests {
     #[test]
     fn named_resources_are_assigned_once() {
         let node = node(&[("GPU", 0, &["b", "a", "c"])]);
-        let mut taken = HeldByKind::new();
+        let mut taken = AllocationsByKind::new();
         let first = allocate_all(&count("GPU", 2), &node, &taken).unwrap();
         assert_eq!(first[0].names, ["a", "b"]);
-        adjust_held_resources(&mut taken, &first, 1);
+        adjust_allocated_resources(&mut taken, &first, 1);
         let short = allocate_all(&count("GPU", 2), &node, &taken).unwrap_err();
         assert_eq!((short.wanted.as_str(), short.missing), ("2 GPU", 1));
-        adjust_held_resources(&mut taken, &first, -1);
-        assert_eq!(taken, HeldByKind::new());
+        adjust_allocated_resources(&mut taken, &first, -1);
+        assert_eq!(taken, AllocationsByKind::new());
     }
 
     #[test]
@@ -280,10 +284,10 @@ mod tests {
             }],
             ..TaskSpec::default()
         });
-        let mut taken = HeldByKind::new();
+        let mut taken = AllocationsByKind::new();
         let given = allocate_all(&wants, &node, &taken).unwrap();
         assert_eq!(given[0].names, ["b"]);
-        adjust_held_resources(&mut taken, &given, 1);
+        adjust_allocated_resources(&mut taken, &given, 1);
         let short = allocate_all(&wants, &node, &taken).unwrap_err();
         assert_eq!((short.wanted.as_str(), short.missing), ("FPGA b", 1));
     }
@@ -298,8 +302,13 @@ mod tests {
             }],
             ..TaskSpec::default()
         });
-        let on =
-            |names: &[&str]| allocate_all(&wants, &node(&[("GPU", 0, names)]), &HeldByKind::new());
+        let on = |names: &[&str]| {
+            allocate_all(
+                &wants,
+                &node(&[("GPU", 0, names)]),
+                &AllocationsByKind::new(),
+            )
+        };
         assert_eq!(on(&["a", "b", "c"]).unwrap()[0].names, ["a", "b"]);
         for names in [&["a"][..], &["b", "c"]] {
             let short = on(names).unwrap_err();
@@ -311,10 +320,10 @@ mod tests {
     #[test]
     fn discrete_resources_are_counted() {
         let node = node(&[("SSD", 3, &[])]);
-        let mut taken = HeldByKind::new();
+        let mut taken = AllocationsByKind::new();
         let two = allocate_all(&count("SSD", 2), &node, &taken).unwrap();
         assert_eq!((two[0].count, two[0].names.len()), (2, 0));
-        adjust_held_resources(&mut taken, &two, 1);
+        adjust_allocated_resources(&mut taken, &two, 1);
         assert!(allocate_all(&count("SSD", 1), &node, &taken).is_ok());
         assert_eq!(
             allocate_all(&count("SSD", 3), &node, &taken)
@@ -342,7 +351,7 @@ mod tests {
                 ..TaskSpec::default()
             })
         };
-        let mut taken = HeldByKind::new();
+        let mut taken = AllocationsByKind::new();
         let names = |got: Vec<GenericResource>| got[0].names.clone();
         assert_eq!(
             names(allocate_all(&ask(0, &["1"]), &node, &taken).unwrap()),
@@ -353,7 +362,7 @@ mod tests {
             2
         );
         let one = allocate_all(&ask(1, &[]), &node, &taken).unwrap();
-        adjust_held_resources(&mut taken, &one, 1);
+        adjust_allocated_resources(&mut taken, &one, 1);
         assert_eq!(
             allocate_all(&ask(-1, &[]), &node, &taken)
                 .unwrap_err()
@@ -374,7 +383,7 @@ mod tests {
                 names: names.iter().map(|n| (*n).to_owned()).collect(),
             }]
         };
-        let none = HeldByKind::new();
+        let none = AllocationsByKind::new();
         assert!(is_still_available(&held("GPU", 0, &["a"]), &node, &none));
         assert!(!is_still_available(&held("GPU", 0, &["b"]), &node, &none));
         assert!(is_still_available(&held("SSD", 1, &[]), &node, &none));

@@ -33,7 +33,7 @@ impl TopologyLabel {
     }
 
     /// Returns the label's value on `node`; empty when it has none.
-    pub fn value_on<'a>(&self, node: &'a Node) -> &'a str {
+    pub fn value_for_node<'a>(&self, node: &'a Node) -> &'a str {
         let found = match self {
             Self::Host => return node.id(),
             Self::Node(name) => node.spec.as_ref().and_then(|s| s.labels.get(name)),

@@ -17,7 +17,7 @@ use crate::state::volume_move::is_frozen;
 use crate::state::{Nanos, World};
 
 /// Nodes with a copy that must not be used, each with the name of such a volume.
-pub(crate) type StaleCopies = BTreeMap<String, String>;
+pub(crate) type NodesWithStaleCopies = BTreeMap<String, String>;
 
 /// Where a task may run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub(crate) enum AllowedNodes {
     /// Only on the node with this id.
     On(String),
     /// Anywhere but on these nodes.
-    Avoiding(StaleCopies),
+    Avoiding(NodesWithStaleCopies),
     /// Nowhere at present. The remedy may be empty.
     Nowhere {
         reason: String,
@@ -59,7 +59,7 @@ fn node_required_by_volume<'a>(world: &'a World, volume: &'a SwarmVolume) -> Opt
 pub(crate) fn allowed_nodes(world: &World, task: &Task) -> AllowedNodes {
     let host = |id: &str| node_name_or(world, id, id);
     let mut pin = pinned_node(world, task);
-    let mut stale = StaleCopies::new();
+    let mut stale = NodesWithStaleCopies::new();
     for volume in world.volumes_of_task(task) {
         let name = &volume.name;
         if volume.removing {
@@ -111,7 +111,7 @@ pub(crate) fn allowed_nodes(world: &World, task: &Task) -> AllowedNodes {
 /// Returns the id of the least loaded node that fits and has no stale copy, or why there is none.
 pub(crate) fn best_node_without_stale_copy(
     world: &World,
-    stale: &StaleCopies,
+    stale: &NodesWithStaleCopies,
     fit: impl Fn(&Node) -> Result<(), RefusalReason>,
     load: impl Fn(&Node) -> u32,
 ) -> Result<String, RefusalTally> {

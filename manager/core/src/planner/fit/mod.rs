@@ -35,7 +35,7 @@ pub(crate) fn is_eligible_node(world: &World, service: &Service, node: &Node) ->
 }
 
 /// Whether a slot should have a task: that of a global service only on an eligible node.
-pub(super) fn is_slot_wanted(world: &World, service: &Service, key: &SlotKey) -> bool {
+pub(super) fn should_slot_have_task(world: &World, service: &Service, key: &SlotKey) -> bool {
     let node = || world.node(&key.node_id);
     key.slot != 0 || node().is_some_and(|node| is_eligible_node(world, service, node))
 }

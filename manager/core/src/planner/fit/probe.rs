@@ -17,12 +17,12 @@ use super::locality::{
 use super::networks::{address_in_use_verdict, full_network_verdict, requirements_with_encryption};
 use super::usage::Usage;
 use super::verdict::RefusalTally;
-use crate::planner::home::with_slot_home;
+use crate::planner::home::with_slot_home_node;
 use crate::state::change::put;
 use crate::state::{Nanos, World};
 
 /// Computes verdicts for the tasks of `service`. Searches the swarm once, however many of them wait.
-pub(crate) struct VerdictProbe<'a> {
+pub(crate) struct SchedulabilityChecker<'a> {
     pub world: &'a World,
     pub service: &'a Service,
     pub now: Nanos,
@@ -39,7 +39,7 @@ struct TemplateFitCache {
     no_node: Option<Arc<Verdict>>,
 }
 
-impl<'a> VerdictProbe<'a> {
+impl<'a> SchedulabilityChecker<'a> {
     pub fn new(world: &'a World, service: &'a Service, now: Nanos) -> Self {
         Self {
             world,
@@ -51,7 +51,7 @@ impl<'a> VerdictProbe<'a> {
     }
 
     /// Returns why a task of the service fits on no node; `None` when it fits on one.
-    pub fn verdict_for(&mut self, task: &Task) -> Option<Arc<Verdict>> {
+    pub fn why_unschedulable(&mut self, task: &Task) -> Option<Arc<Verdict>> {
         let (world, service, now) = (self.world, self.service, self.now);
         let (usage, affinities) = self.in_use.get_or_init(|| collect_usage(world, now));
         let version = task.template_version;
@@ -93,7 +93,7 @@ impl<'a> VerdictProbe<'a> {
                 Ok(()) => return None,
                 Err(refused) => tally.add(home, refused),
             }
-            tally.refuse_all_but_home_node(world, task, home);
+            tally.reject_all_except_home_node(world, task, home);
         }
         Some(Arc::new(tally.into_verdict(wants, now, task.slot == 0)))
     }
@@ -115,14 +115,14 @@ fn unschedulable_verdict(
 
 /// Returns why a task of the slot could not run on a node if its volumes were there; `None` if it
 /// could.
-pub fn unfit_reason(
+pub fn node_rejection_reason(
     world: &World,
     service: &Service,
     slot: u64,
     node_id: &str,
     now: Nanos,
 ) -> Option<String> {
-    let moved = with_slot_home(service, slot, node_id);
+    let moved = with_slot_home_node(service, slot, node_id);
     let task = Task {
         service_id: service.id().to_owned(),
         service_name: service.name().to_owned(),
@@ -136,7 +136,7 @@ pub fn unfit_reason(
         changes: vec![put(moved.clone())],
         outcomes: Vec::new(),
     });
-    let verdict = VerdictProbe::new(&world, &moved, now).verdict_for(&task)?;
+    let verdict = SchedulabilityChecker::new(&world, &moved, now).why_unschedulable(&task)?;
     Some(verdict.summary.clone())
 }
 
@@ -152,8 +152,8 @@ mod tests {
         lab.run_workers();
         let waiting = [lab.task("web", 2), lab.task("web", 3)];
         let service = lab.world.service("web").unwrap();
-        let mut counts = VerdictProbe::new(&lab.world, service, lab.now);
-        let [second, third] = waiting.map(|task| counts.verdict_for(&task).unwrap());
+        let mut counts = SchedulabilityChecker::new(&lab.world, service, lab.now);
+        let [second, third] = waiting.map(|task| counts.why_unschedulable(&task).unwrap());
         assert!(Arc::ptr_eq(&second, &third));
         assert!(second.summary.contains("max replicas"), "{second:?}");
         assert_eq!(counts.templates.len(), 1);

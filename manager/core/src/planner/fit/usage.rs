@@ -8,7 +8,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{GenericResource, Node, PortConfig, PortMode, Task, TaskState};
 
 use super::filter::Requirements;
-use super::generic::{HeldByKind, adjust_count, adjust_held_resources};
+use super::generic::{AllocationsByKind, adjust_allocated_resources, adjust_count};
 use crate::planner::lookup::status_applied_at;
 use crate::state::{ById, Id, Nanos, SECOND_NS};
 
@@ -32,7 +32,7 @@ pub(crate) struct NodeUsage {
     pub nano_cpus: i64,
     pub memory_bytes: i64,
     pub ports: BTreeMap<HostPort, u32>,
-    pub generic: HeldByKind,
+    pub generic: AllocationsByKind,
     /// Number of tasks that were told to stop and have not yet.
     stopping: u32,
 }
@@ -122,7 +122,7 @@ impl NodeUsage {
                 self.ports.remove(port);
             }
         }
-        adjust_held_resources(&mut self.generic, &claim.generic, sign);
+        adjust_allocated_resources(&mut self.generic, &claim.generic, sign);
     }
 
     /// Adds the usage of an existing task, to try out a placement.
@@ -166,11 +166,11 @@ impl NodeUsage {
 impl Usage {
     pub(crate) fn for_node(&self, node_id: &str) -> &NodeUsage {
         let number = self.numbers.get(&Id::from(node_id));
-        number.map_or(&NOTHING, |n| self.for_node_number(*n))
+        number.map_or(&NOTHING, |n| self.for_node_index(*n))
     }
 
     /// Returns the usage of the task's node without the task itself.
-    pub(crate) fn without_task(&self, task: &Task) -> NodeUsage {
+    pub(crate) fn node_usage_without_task(&self, task: &Task) -> NodeUsage {
         let mut alone = self.for_node(&task.node_id).clone();
         if let Some(claim) = self.claims.get(&Id::from(task.id())) {
             alone.apply_claim(claim, -1);
@@ -178,17 +178,17 @@ impl Usage {
         alone
     }
 
-    pub(crate) fn for_node_number(&self, number: usize) -> &NodeUsage {
+    pub(crate) fn for_node_index(&self, number: usize) -> &NodeUsage {
         self.nodes.get(number).unwrap_or(&NOTHING)
     }
 
     /// Returns the permanent number of a node, assigned on first use.
-    pub(crate) fn assign_node_number(&mut self, node_id: &str) -> usize {
+    pub(crate) fn assign_node_index(&mut self, node_id: &str) -> usize {
         self.intern_node_id(&Id::from(node_id))
     }
 
     /// Returns the number of a node, or one that no node has if it has none yet.
-    pub(crate) fn lookup_node_number(&self, node_id: &str) -> usize {
+    pub(crate) fn lookup_node_index(&self, node_id: &str) -> usize {
         let number = self.numbers.get(&Id::from(node_id));
         number.copied().unwrap_or(usize::MAX)
     }
@@ -206,7 +206,7 @@ impl Usage {
     }
 
     /// Returns the numbers of all nodes that ever existed, sorted by node id.
-    pub(crate) fn node_numbers_by_id(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn node_indexes_sorted_by_id(&self) -> impl Iterator<Item = usize> {
         self.by_id.values().copied()
     }
 
@@ -220,7 +220,7 @@ impl Usage {
     }
 
     /// Returns the number of live tasks of a service on one node.
-    pub(crate) fn task_count_on(&self, service_id: &str, number: usize) -> u32 {
+    pub(crate) fn service_task_count_on_node(&self, service_id: &str, number: usize) -> u32 {
         let here = self
             .service_spread(service_id)
             .and_then(|s| s.here.get(&number));
@@ -228,13 +228,20 @@ impl Usage {
     }
 
     /// Returns the ids of the nodes with live tasks of a service.
-    pub(crate) fn nodes_of<'a>(&'a self, service_id: &str) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn nodes_running_service<'a>(
+        &'a self,
+        service_id: &str,
+    ) -> impl Iterator<Item = &'a str> {
         let here = self.service_spread(service_id).map(|s| &s.here);
         here.into_iter().flatten().map(|(n, _)| self.node_id(*n))
     }
 
     /// Returns the recorded failures of a template's tasks.
-    pub(crate) fn failures_of(&self, service: &str, template: u64) -> Option<&FailureTimesByNode> {
+    pub(crate) fn template_failures(
+        &self,
+        service: &str,
+        template: u64,
+    ) -> Option<&FailureTimesByNode> {
         if self.failures.is_empty() {
             return None;
         }

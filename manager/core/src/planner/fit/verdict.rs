@@ -10,7 +10,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, Filter, Node, NodeState, Refusal, Task, Verdict};
 
 use super::filter::{RefusalReason, Requirements, format_resources};
-use super::generic::Shortfall;
+use super::generic::ResourceShortfall;
 use crate::planner::home::pinned_node;
 use crate::state::volume::current_node_id;
 use crate::state::{Nanos, World};
@@ -80,7 +80,7 @@ impl RefusalTally {
     }
 
     /// Counts all nodes but `home`, which has the task's data, as refusals.
-    pub fn refuse_all_but_home_node(&mut self, world: &World, task: &Task, home: &Node) {
+    pub fn reject_all_except_home_node(&mut self, world: &World, task: &Task, home: &Node) {
         let Some(other) = world.nodes().find(|node| node.id() != home.id()) else {
             return;
         };
@@ -111,7 +111,10 @@ impl RefusalTally {
     /// Adds the refusal of `node`, which `nodes` nodes in all have in common.
     fn add_many(&mut self, node: &Node, refused: RefusalReason, nodes: u32) {
         self.nodes = self.nodes.saturating_add(nodes);
-        let key = (refused.to_filter() as i32, without_amounts(&refused));
+        let key = (
+            refused.to_filter_kind() as i32,
+            strip_shortfall_amounts(&refused),
+        );
         let name = || match node.hostname() {
             "" => node.id().to_owned(),
             hostname => hostname.to_owned(),
@@ -193,13 +196,13 @@ pub(crate) fn is_same_verdict(a: Option<&Verdict>, b: &Verdict) -> bool {
 }
 
 /// Removes the missing amounts, so that nodes that lack the same resource count as one reason.
-fn without_amounts(refused: &RefusalReason) -> RefusalReason {
+fn strip_shortfall_amounts(refused: &RefusalReason) -> RefusalReason {
     match refused {
         RefusalReason::Resources { .. } => RefusalReason::Resources {
             nano_cpus_short: 0,
             memory_bytes_short: 0,
         },
-        RefusalReason::Generic(short) => RefusalReason::Generic(Shortfall {
+        RefusalReason::Generic(short) => RefusalReason::Generic(ResourceShortfall {
             missing: 0,
             ..short.clone()
         }),
@@ -249,7 +252,7 @@ fn to_refusal(wants: &Requirements, count: RefusalCount) -> Refusal {
         _ => (name.clone(), String::new()),
     };
     Refusal {
-        filter: count.nearest.to_filter().into(),
+        filter: count.nearest.to_filter_kind().into(),
         nodes: count.nodes,
         reason: wants.describe_refusal(&count.nearest, count.nodes > 1),
         nearest,

@@ -266,7 +266,7 @@ pub fn has_caused_update(service: &Service) -> bool {
 /// that image: otherwise following would bring it again at once. Called before the service's spec
 /// changes.
 pub fn record_rollback(service: &mut Service, why: &str, now: Nanos) {
-    let Some(digest) = digest_lost_by_rollback(service).map(str::to_owned) else {
+    let Some(digest) = digest_being_rolled_back(service).map(str::to_owned) else {
         return;
     };
     let is_followed = has_caused_update(service);
@@ -281,7 +281,7 @@ pub fn record_rollback(service: &mut Service, why: &str, now: Nanos) {
 
 /// Returns the digest that the service loses by going back to its previous spec, if that follows the
 /// same tag.
-fn digest_lost_by_rollback(service: &Service) -> Option<&str> {
+fn digest_being_rolled_back(service: &Service) -> Option<&str> {
     let previous = service.previous_spec.as_ref();
     let previous = previous.filter(|spec| spec.follow_image_ns > 0)?;
     let (from, to) = (service.spec.as_ref()?.container()?, previous.container()?);
@@ -292,7 +292,7 @@ fn digest_lost_by_rollback(service: &Service) -> Option<&str> {
 
 /// Returns what an operator's update keeps of the last image that was tried. One that the service has
 /// left stays away, unless it failed by itself and the tasks now have other settings.
-pub(crate) fn last_tried_image_to_keep(before: &Service, after: &Service) -> Option<FollowedImage> {
+pub(crate) fn preserved_image_attempt(before: &Service, after: &Service) -> Option<FollowedImage> {
     let tag = |service: &Service| followed_tag(service.spec.as_ref()?.container()?);
     let last = before.followed_image.as_ref()?;
     let is_followed = after.spec.as_ref()?.follow_image_ns > 0 && tag(before) == tag(after);

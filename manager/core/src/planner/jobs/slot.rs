@@ -8,11 +8,11 @@ use skep_proto::v1::{RestartCondition, RestartPolicy, Service, Task, TaskState};
 
 use super::tally::SlotRunState;
 use crate::planner::draft::Draft;
-use crate::planner::fit::is_slot_wanted;
+use crate::planner::fit::should_slot_have_task;
 use crate::planner::reap::is_obsolete;
 use crate::planner::restart_policy::{self, may_restart, plan_restart};
 use crate::planner::settings::effective_history_limit;
-use crate::planner::task_records::{NewTask, ended_on_its_own, is_finished};
+use crate::planner::task_records::{NewTask, exited_without_stop_request, is_finished};
 use crate::planner::{Because, Planner, restart};
 use crate::state::service::job;
 use crate::state::{Nanos, SlotKey};
@@ -29,13 +29,13 @@ fn job_restart_policy(service: &Service) -> RestartPolicy {
 /// Whether the restart policy allows another task after `last` in its run.
 /// A task that was lost with its node does not count against any limit.
 pub(crate) fn may_retry(service: &Service, last: &Task, now: Nanos) -> bool {
-    !ended_on_its_own(last) || may_restart(&job_restart_policy(service), last, now)
+    !exited_without_stop_request(last) || may_restart(&job_restart_policy(service), last, now)
 }
 
 /// Returns the slot's task records by job run, oldest first, without those that are to be removed.
-fn records_by_run(draft: &Draft, key: &SlotKey) -> BTreeMap<u64, Vec<Arc<Task>>> {
+fn group_tasks_by_run(draft: &Draft, key: &SlotKey) -> BTreeMap<u64, Vec<Arc<Task>>> {
     let mut runs: BTreeMap<u64, Vec<Arc<Task>>> = BTreeMap::new();
-    for task in draft.slot_records(key) {
+    for task in draft.slot_tasks(key) {
         if task.desired() != TaskState::Remove {
             runs.entry(task.job_iteration).or_default().push(task);
         }
@@ -56,7 +56,7 @@ impl Planner {
         key: &SlotKey,
     ) {
         let active = job::active_runs(service);
-        for (iteration, tasks) in records_by_run(draft, key) {
+        for (iteration, tasks) in group_tasks_by_run(draft, key) {
             let goes_on = active.contains(&iteration) && !is_complete(&tasks);
             for task in tasks.iter().filter(|t| t.wants_to_run()) {
                 self.end_job_task(draft, service, task, goes_on);
@@ -107,12 +107,12 @@ impl Planner {
         key: &SlotKey,
         iteration: u64,
     ) {
-        let tasks = records_by_run(draft, key)
+        let tasks = group_tasks_by_run(draft, key)
             .remove(&iteration)
             .unwrap_or_default();
         if is_complete(&tasks)
             || tasks.iter().any(|t| t.is_live())
-            || !is_slot_wanted(&draft.world, service, key)
+            || !should_slot_have_task(&draft.world, service, key)
             || service.current_template().is_none()
         {
             return;
@@ -124,7 +124,7 @@ impl Planner {
             None => {}
             Some(last) if !may_retry(service, last, draft.now) => return,
             Some(last) => {
-                let by_itself = ended_on_its_own(last);
+                let by_itself = exited_without_stop_request(last);
                 let ran_ns = self.run_time_ns(last);
                 (new.start_at_ns, new.restarts) = plan_restart(
                     &job_restart_policy(service),
@@ -145,7 +145,7 @@ impl Planner {
     /// Deletes task records that neither a job run's result nor the history of attempts needs.
     fn reap_job_tasks(&mut self, draft: &mut Draft, service: &Service, key: &SlotKey) {
         let mut kept: BTreeMap<u64, Vec<Arc<Task>>> = BTreeMap::new();
-        for task in draft.slot_records(key) {
+        for task in draft.slot_tasks(key) {
             let run_gone = is_finished(&task) && job::run(service, task.job_iteration).is_none();
             if is_obsolete(&draft.world, &task) || run_gone {
                 self.delete_task_record(draft, &task);
@@ -184,7 +184,7 @@ impl Planner {
             } else if tasks.iter().any(|t| t.is_live()) {
                 SlotRunState::Live
             } else if last.is_some_and(|t| {
-                ended_on_its_own(t)
+                exited_without_stop_request(t)
                     && (!active.contains(iteration) || !may_retry(service, t, draft.now))
             }) {
                 SlotRunState::Failed
@@ -192,7 +192,7 @@ impl Planner {
                 SlotRunState::Gone
             }
         };
-        let standings = records_by_run(draft, key)
+        let standings = group_tasks_by_run(draft, key)
             .iter()
             .map(|(iteration, tasks)| (*iteration, standing(iteration, tasks)))
             .collect();

@@ -18,7 +18,7 @@ use super::draft::Draft;
 use super::task_records::new_status;
 use super::{Planner, Reason};
 use crate::state::{Nanos, SECOND_NS, World};
-use census::TaskCensus;
+use census::ServiceTaskCounts;
 
 /// Prefix of the status message of a task that waits for dependencies.
 pub(super) const WAITING: &str = "waiting for ";
@@ -50,7 +50,7 @@ pub(super) struct StartOrder {
     /// Ids of the services that depend on a service, by its name.
     waiters: BTreeMap<String, BTreeSet<ServiceId>>,
     /// Task counts of services with dependencies, and of these dependencies.
-    census: BTreeMap<ServiceId, TaskCensus>,
+    census: BTreeMap<ServiceId, ServiceTaskCounts>,
     /// Lower-case names of the services in `census`.
     names: BTreeMap<ServiceId, String>,
     /// Service of each task counted in `census`.
@@ -73,7 +73,7 @@ impl StartOrder {
         let dependencies = spec.into_iter().flat_map(|s| &s.depends_on);
         let on: BTreeSet<String> = dependencies.map(|d| d.service.to_lowercase()).collect();
         if self.gates.get(service_id).is_some_and(|g| g.on != on) {
-            self.forget_gate(service_id);
+            self.remove_dependency_gate(service_id);
             let census = self.census.get(service_id).filter(|_| on.is_empty());
             freed.extend(census.into_iter().flat_map(|c| c.waiting_tasks().cloned()));
         }
@@ -82,7 +82,7 @@ impl StartOrder {
                 let waiters = self.waiters.entry(name.clone()).or_default();
                 waiters.insert(service_id.into());
                 if let Some(service) = world.service_named(name) {
-                    self.ensure_task_census(world, service.id(), name);
+                    self.ensure_task_counts(world, service.id(), name);
                 }
             }
             let gate = self.gates.entry(service_id.into()).or_default();
@@ -92,31 +92,31 @@ impl StartOrder {
         match name {
             Some(name) => {
                 if self.gates.contains_key(service_id) || self.waiters.contains_key(&name) {
-                    self.ensure_task_census(world, service_id, &name);
+                    self.ensure_task_counts(world, service_id, &name);
                 } else {
                     self.census.remove(service_id);
                     self.names.remove(service_id);
                 }
-                self.mark_dependents(&name);
+                self.mark_dependents_by_name(&name);
             }
             None => {
                 self.census.remove(service_id);
                 if let Some(name) = self.names.remove(service_id) {
-                    self.mark_dependents(&name);
+                    self.mark_dependents_by_name(&name);
                 }
             }
         }
         freed
     }
 
-    fn ensure_task_census(&mut self, world: &World, service_id: &str, name: &str) {
+    fn ensure_task_counts(&mut self, world: &World, service_id: &str, name: &str) {
         if let Some(census) = self.census.get(service_id)
             && census.is_stale(world, service_id)
         {
             self.census.remove(service_id);
         }
         if !self.census.contains_key(service_id) {
-            let census = TaskCensus::new(world, service_id);
+            let census = ServiceTaskCounts::new(world, service_id);
             let ids = world.tasks_of_service(service_id).map(|t| t.id());
             self.homes
                 .extend(ids.map(|id| (TaskId::from(id), ServiceId::from(service_id))));
@@ -125,7 +125,7 @@ impl StartOrder {
         }
     }
 
-    fn forget_gate(&mut self, service_id: &str) {
+    fn remove_dependency_gate(&mut self, service_id: &str) {
         let Some(gate) = self.gates.remove(service_id) else {
             return;
         };
@@ -141,7 +141,7 @@ impl StartOrder {
     }
 
     /// Marks the services that depend on the one with this name, to be checked again.
-    fn mark_dependents(&mut self, name: &str) {
+    fn mark_dependents_by_name(&mut self, name: &str) {
         if let Some(waiters) = self.waiters.get(name) {
             self.dirty.extend(waiters.iter().cloned());
         }
@@ -213,15 +213,15 @@ impl StartOrder {
         };
         let task = world.task(task_id).map(|t| &**t);
         if census.sync_task(world.service(service_id), task_id, task) {
-            self.mark_dependents_of(service_id);
+            self.mark_dependents_by_id(service_id);
             self.mark_gate_dirty(service_id);
         }
     }
 
     /// Marks the services that depend on the one with this id: on its tasks or, for a job, its runs.
-    pub fn mark_dependents_of(&mut self, service_id: &str) {
+    pub fn mark_dependents_by_id(&mut self, service_id: &str) {
         if let Some(name) = self.names.get(service_id).cloned() {
-            self.mark_dependents(&name);
+            self.mark_dependents_by_name(&name);
         }
     }
 
@@ -245,7 +245,7 @@ impl StartOrder {
     }
 }
 
-fn is_condition_met(service: &Service, census: &TaskCensus, condition: Condition) -> bool {
+fn is_condition_met(service: &Service, census: &ServiceTaskCounts, condition: Condition) -> bool {
     let mut runs = service.schedule_status.iter().flat_map(|s| &s.runs);
     let last = runs.rfind(|r| r.ended_at_ns != 0);
     let wanted = usize::try_from(service.replicas()).unwrap_or(usize::MAX);

@@ -20,7 +20,7 @@ pub(super) struct NodeLoad {
 /// their counts become more equal; `None` when all are even.
 pub(super) fn most_uneven_pair(seats: &[NodeLoad]) -> Option<(usize, usize)> {
     let all: Vec<usize> = (0..seats.len()).collect();
-    uneven_pair_among(seats, &all, 0)
+    find_imbalanced_pair(seats, &all, 0)
 }
 
 /// Group of nodes with the same label value, or a single node on the last level.
@@ -50,7 +50,7 @@ fn group_by_label(seats: &[NodeLoad], members: &[usize], level: usize) -> Vec<La
     groups.into_values().collect()
 }
 
-fn uneven_pair_among(
+fn find_imbalanced_pair(
     seats: &[NodeLoad],
     members: &[usize],
     level: usize,
@@ -65,7 +65,7 @@ fn uneven_pair_among(
     groups
         .iter()
         .filter(|g| g.members.len() > 1)
-        .find_map(|g| uneven_pair_among(seats, &g.members, level + 1))
+        .find_map(|g| find_imbalanced_pair(seats, &g.members, level + 1))
 }
 
 /// Returns the group with the most tasks that can give one up;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, PlacementStrategy, Service, Task, TaskPatch, TaskState, Verdict};
 
-use super::depart::reason_to_leave;
+use super::depart::eviction_reason;
 use super::fit::filter::Requirements;
 use super::fit::label::TopologyLabel;
 use super::fit::networks::requirements_with_encryption;
@@ -175,7 +175,7 @@ impl TaskDistribution {
         let nodes: Vec<Arc<Node>> = world.nodes().filter(takes).cloned().collect();
         let labels = Vec::from_iter(wants.spread_over.iter().map(|l| TopologyLabel::parse(l)));
         let seats = nodes.iter().map(|node| NodeLoad {
-            groups: Vec::from_iter(labels.iter().map(|l| l.value_on(node).to_owned())),
+            groups: Vec::from_iter(labels.iter().map(|l| l.value_for_node(node).to_owned())),
             open: true,
             ..NodeLoad::default()
         });
@@ -184,7 +184,7 @@ impl TaskDistribution {
             nodes.iter().enumerate().map(|(i, n)| (n.id(), i)).collect();
         let mut movable: Vec<Vec<Arc<Task>>> = vec![Vec::new(); nodes.len()];
         for task in world.tasks_of_service(service.id()) {
-            if !task.is_live() || reason_to_leave(world, service, task).is_some() {
+            if !task.is_live() || eviction_reason(world, service, task).is_some() {
                 continue;
             }
             let Some(place) = places.get(task.node_id.as_str()) else {

@@ -56,7 +56,7 @@ impl FlapDamper {
     }
 
     /// Returns the time for which replicas are kept after load has asked for them.
-    pub fn retention_ns(&self, window_ns: Nanos) -> Nanos {
+    pub fn scale_down_delay_ns(&self, window_ns: Nanos) -> Nanos {
         window_ns.saturating_mul(self.windows)
     }
 

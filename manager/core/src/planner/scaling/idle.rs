@@ -25,7 +25,7 @@ pub struct ConnectionActivity {
 
 /// Next step for a service that is closing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClosingStep {
+pub enum ScaleToZeroStep {
     /// Not every host has counted yet.
     Wait,
     /// The service is used after all, or that cannot be ruled out.
@@ -41,11 +41,11 @@ pub struct IdleTracker {
     since: Option<Nanos>,
     /// Newest evidence; without any, the figures are taken to be current.
     pub evidence: Option<ConnectionActivity>,
-    closed: Option<ClosingState>,
+    closed: Option<ScaleToZeroState>,
 }
 
 #[derive(Debug)]
-struct ClosingState {
+struct ScaleToZeroState {
     at: Nanos,
     /// Start of the idle period that led to it.
     idle_since: Nanos,
@@ -84,8 +84,8 @@ impl IdleTracker {
     }
 
     /// Records that the service is being closed. If it is reopened, a new idle period begins.
-    pub fn begin_closing(&mut self, cause: String, at: Nanos) {
-        self.closed = self.since.take().map(|idle_since| ClosingState {
+    pub fn begin_scale_to_zero(&mut self, cause: String, at: Nanos) {
+        self.closed = self.since.take().map(|idle_since| ScaleToZeroState {
             at,
             idle_since,
             cause,
@@ -93,17 +93,17 @@ impl IdleTracker {
     }
 
     /// Returns the next step for a service that is closing.
-    pub fn next_closing_step(&self, at: Nanos) -> ClosingStep {
+    pub fn next_scale_to_zero_step(&self, at: Nanos) -> ScaleToZeroStep {
         // Another leader has closed it.
         let (Some(closed), Some(evidence)) = (&self.closed, self.evidence) else {
-            return ClosingStep::Reopen;
+            return ScaleToZeroStep::Reopen;
         };
         if evidence.used_at > closed.idle_since || at.saturating_sub(closed.at) > CLOSING_NS_MAX {
-            ClosingStep::Reopen
+            ScaleToZeroStep::Reopen
         } else if evidence.counted_at >= closed.at && !evidence.is_forwarded {
-            ClosingStep::Sleep(closed.cause.clone())
+            ScaleToZeroStep::Sleep(closed.cause.clone())
         } else {
-            ClosingStep::Wait
+            ScaleToZeroStep::Wait
         }
     }
 }

@@ -54,23 +54,24 @@ pub fn highest_proposal(
     current: u64,
 ) -> Option<ReplicaProposal> {
     let spec = spec.task.as_ref();
-    let cpu = propose_by_usage("CPU", rule.cpu_percent, figures, current, |task| {
+    let cpu = propose_from_utilization("CPU", rule.cpu_percent, figures, current, |task| {
         usage_ratio(task.nano_cpus?, cpu_base(spec))
     });
-    let memory = propose_by_usage("memory", rule.memory_percent, figures, current, |task| {
-        usage_ratio(task.memory_bytes?, memory_base(spec)?)
-    });
+    let memory =
+        propose_from_utilization("memory", rule.memory_percent, figures, current, |task| {
+            usage_ratio(task.memory_bytes?, memory_base(spec)?)
+        });
     let connections = figures.connections.filter(|_| rule.connections > 0);
     let connections = connections.map(|open| {
         let target = rule.connections as f64;
         let what = format!("{open:.0} connections are open, target {target} per task");
-        propose_by_total(open, target, current, what)
+        propose_from_total_metric(open, target, current, what)
     });
     let prometheus = rule.prometheus.as_ref().zip(figures.prometheus);
     let prometheus = prometheus.map(|(measure, total)| {
         let target = measure.per_task;
         let what = format!("Prometheus reports {total}, target {target} per task");
-        propose_by_total(total, target, current, what)
+        propose_from_total_metric(total, target, current, what)
     });
     let is_missing = (rule.cpu_percent > 0 && cpu.is_none())
         || (rule.memory_percent > 0 && memory.is_none())
@@ -97,7 +98,7 @@ pub fn highest_proposal(
 }
 
 /// Proposes replicas by the tasks' average use, as a share of their reservation or limit.
-fn propose_by_usage(
+fn propose_from_utilization(
     name: &str,
     target_percent: u32,
     figures: &Figures,
@@ -144,7 +145,12 @@ fn propose_by_usage(
 }
 
 /// Proposes replicas by a total for the whole service, such as its connections.
-fn propose_by_total(total: f64, target: f64, current: u64, cause: String) -> ReplicaProposal {
+fn propose_from_total_metric(
+    total: f64,
+    target: f64,
+    current: u64,
+    cause: String,
+) -> ReplicaProposal {
     let wanted = round_up(total / target);
     let is_same = current > 0 && is_within_tolerance(total / target / current as f64);
     ReplicaProposal {

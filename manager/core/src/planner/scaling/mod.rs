@@ -32,7 +32,7 @@ use idle::IdleTracker;
 use measure::ReplicaProposal;
 use window::StabilisationWindow;
 
-pub use idle::{ClosingStep, ConnectionActivity};
+pub use idle::{ConnectionActivity, ScaleToZeroStep};
 pub use measure::{Figures, TaskFigures};
 
 /// Maximum replicas that one decision adds to a small service; a larger one may double.
@@ -62,11 +62,11 @@ impl Scaler {
     }
 
     /// Decides on a service that was closed because [`Scaler::decide`] asked for no replicas.
-    pub fn confirm_closing(&self, service: &Service, at: Nanos) -> ClosingStep {
+    pub fn confirm_scale_to_zero(&self, service: &Service, at: Nanos) -> ScaleToZeroStep {
         if is_updating(service) {
-            ClosingStep::Reopen
+            ScaleToZeroStep::Reopen
         } else {
-            self.idle.next_closing_step(at)
+            self.idle.next_scale_to_zero_step(at)
         }
     }
 
@@ -86,7 +86,7 @@ impl Scaler {
         let min = peak.map_or(rule.min, |peak| peak.min.max(rule.min));
         let idle = self.idle.idle_reason(rule, figures, current, at);
         if let Some(cause) = idle.filter(|_| min == 0 && !is_updating(service)) {
-            self.idle.begin_closing(cause.clone(), at);
+            self.idle.begin_scale_to_zero(cause.clone(), at);
             return Some(Change { replicas: 0, cause });
         }
         // Only the idle rule above may remove the last task.
@@ -130,7 +130,7 @@ impl Scaler {
         if is_updating(service) || !self.turns.may_scale_down(at, window_ns) {
             return None;
         }
-        let retention_ns = self.turns.retention_ns(window_ns);
+        let retention_ns = self.turns.scale_down_delay_ns(window_ns);
         let replicas = self.window.highest_recommendation(at, retention_ns)?;
         if replicas >= current {
             return None;

@@ -4,7 +4,7 @@ use skep_proto::v1::{
     Service, ServiceSpec, TaskSpec, UpdateStatus, service_spec::Mode,
 };
 
-use super::{Change, ClosingStep, ConnectionActivity, Figures, Scaler, TaskFigures};
+use super::{Change, ConnectionActivity, Figures, ScaleToZeroStep, Scaler, TaskFigures};
 use crate::state::Nanos;
 
 const SECOND: Nanos = 1_000_000_000;
@@ -257,26 +257,26 @@ fn closed_service_sleeps_only_without_late_connections() {
     let web = service(1, from_zero());
     let mut scaler = Scaler::default();
     assert_eq!(
-        scaler.confirm_closing(&web, 0),
-        ClosingStep::Reopen,
+        scaler.confirm_scale_to_zero(&web, 0),
+        ScaleToZeroStep::Reopen,
         "a new leader"
     );
     assert!(!closes(&mut scaler, evidence(5, 5), 10));
     assert!(closes(&mut scaler, evidence(5, 70), 72));
     let mut confirm = |evidence, second: i64| {
         scaler.observe(evidence);
-        scaler.confirm_closing(&web, second * SECOND)
+        scaler.confirm_scale_to_zero(&web, second * SECOND)
     };
-    assert_eq!(confirm(evidence(5, 71), 74), ClosingStep::Wait);
+    assert_eq!(confirm(evidence(5, 71), 74), ScaleToZeroStep::Wait);
     let slow_host = ConnectionActivity {
         is_forwarded: true,
         ..evidence(5, 75)
     };
-    assert_eq!(confirm(slow_host, 76), ClosingStep::Wait);
-    assert_eq!(confirm(slow_host, 300), ClosingStep::Reopen);
-    assert_eq!(confirm(evidence(75, 75), 76), ClosingStep::Reopen);
+    assert_eq!(confirm(slow_host, 76), ScaleToZeroStep::Wait);
+    assert_eq!(confirm(slow_host, 300), ScaleToZeroStep::Reopen);
+    assert_eq!(confirm(evidence(75, 75), 76), ScaleToZeroStep::Reopen);
     let cause = "no client has connected for 60 s".to_owned();
-    assert_eq!(confirm(evidence(5, 75), 76), ClosingStep::Sleep(cause));
+    assert_eq!(confirm(evidence(5, 75), 76), ScaleToZeroStep::Sleep(cause));
 }
 
 #[test]

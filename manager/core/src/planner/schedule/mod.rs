@@ -71,7 +71,7 @@ impl Planner {
         let mut pinned = std::mem::take(&mut self.queue.dirty_pinned);
         let mut was: BTreeMap<usize, Option<Arc<Node>>> = BTreeMap::new();
         for id in &changed {
-            let number = self.usage.assign_node_number(id);
+            let number = self.usage.assign_node_index(id);
             was.insert(number, self.nodes.get(number).cloned());
             self.nodes.sync_node(&draft.world, &mut self.usage, id);
             hopeful.insert(number);
@@ -163,7 +163,7 @@ impl Planner {
             }
         }
         for group in std::mem::take(&mut self.queue.unplaced) {
-            self.record_group_verdict(draft, &group);
+            self.record_group_scheduling_failure(draft, &group);
         }
         looked
     }
@@ -230,7 +230,7 @@ impl Planner {
         before: Option<&Node>,
         number: usize,
     ) -> bool {
-        let used = self.usage.for_node_number(number);
+        let used = self.usage.for_node_index(number);
         match (before, self.nodes.get(number)) {
             (Some(before), Some(now)) => {
                 before.hostname() != now.hostname()
@@ -253,7 +253,7 @@ impl Planner {
             AllowedNodes::On(node) => Ok(node),
             AllowedNodes::Avoiding(stale) => {
                 let fit =
-                    |node: &Node| self.check_fit(&wants, self.usage.lookup_node_number(node.id()));
+                    |node: &Node| self.check_fit(&wants, self.usage.lookup_node_index(node.id()));
                 let load = |node: &Node| self.usage.for_node(node.id()).live;
                 let found = best_node_without_stale_copy(&draft.world, &stale, fit, load);
                 found.map_err(|tally| tally.into_brief_verdict(&wants, draft.now, false))
@@ -267,7 +267,7 @@ impl Planner {
             Ok(None) => return,
             Err(verdict) => {
                 let promised = self.withdraw_reservations(&ReservationOwner::Task(id.into()));
-                self.record_verdict(draft, &[task], &verdict);
+                self.record_scheduling_failure(draft, &[task], &verdict);
                 return self.release_nodes(promised);
             }
         };
@@ -276,59 +276,59 @@ impl Planner {
         }
         let verdict = address_in_use_verdict(&draft.world, &wants, &task, draft.now);
         let verdict = verdict.or_else(|| {
-            let short = self.shortage_after_vip_release(draft, &service, &wants, 1);
+            let short = self.release_vips_and_check_shortage(draft, &service, &wants, 1);
             short.map(|(_, verdict)| verdict)
         });
         if let Some(verdict) = verdict {
             self.addresses.waiting_tasks.insert(id.into());
-            self.record_verdict(draft, &[task], &verdict);
+            self.record_scheduling_failure(draft, &[task], &verdict);
             return;
         }
         let promised = self.withdraw_reservations(&ReservationOwner::Task(id.into()));
-        let number = self.usage.assign_node_number(node.id());
+        let number = self.usage.assign_node_index(node.id());
         match self.check_fit(&wants, number) {
             Ok(()) => self.assign_task(draft, &task, &node, number, &wants),
             Err(refused) => {
                 self.reserve_pinned_node(draft, &task, &wants, number);
                 let mut tally = RefusalTally::default();
                 tally.add(&node, refused);
-                tally.refuse_all_but_home_node(&draft.world, &task, &node);
+                tally.reject_all_except_home_node(&draft.world, &task, &node);
                 let verdict = tally.into_brief_verdict(&wants, draft.now, task.slot == 0);
-                self.record_verdict(draft, &[task], &verdict);
+                self.record_scheduling_failure(draft, &[task], &verdict);
             }
         }
         self.release_nodes(promised);
     }
 
     /// Records why the tasks of a group were not placed.
-    fn record_group_verdict(&mut self, draft: &mut Draft, group: &TaskGroup) {
+    fn record_group_scheduling_failure(&mut self, draft: &mut Draft, group: &TaskGroup) {
         self.queue.kept.remove(group);
         let Some(service) = draft.service(&group.0) else {
             return;
         };
         let tasks = self.waiting_tasks(draft, group, usize::MAX);
         let wants = self.current_requirements(draft, &service, group.1);
-        let mut tasks = self.record_address_waits(draft, &wants, tasks);
+        let mut tasks = self.mark_tasks_waiting_for_address(draft, &wants, tasks);
         if let Some((enough_for, verdict)) =
             self.address_shortage(&draft.world, &wants, tasks.len(), draft.now)
         {
             let others = tasks.split_off(enough_for);
-            self.record_verdict(draft, &others, &verdict);
+            self.record_scheduling_failure(draft, &others, &verdict);
         }
         if tasks.is_empty() {
             return;
         }
         let is_kept = |number: &usize| self.check_fit(&wants, *number) == Err(RefusalReason::Kept);
         let kept: BTreeSet<usize> = self.reservations.keys().copied().filter(is_kept).collect();
-        let verdict = self.build_verdict(&wants, draft.now);
+        let verdict = self.build_unschedulable_verdict(&wants, draft.now);
         if !kept.is_empty() {
             self.queue.kept.insert(group.clone(), kept);
         }
-        self.record_verdict(draft, &tasks, &verdict);
+        self.record_scheduling_failure(draft, &tasks, &verdict);
     }
 
-    fn build_verdict(&self, wants: &Requirements, now: Nanos) -> Verdict {
-        let answers = self.usage.node_numbers_by_id().filter_map(|number| {
+    fn build_unschedulable_verdict(&self, wants: &Requirements, now: Nanos) -> Verdict {
+        let answers = self.usage.node_indexes_sorted_by_id().filter_map(|number| {
             let node = self.nodes.get(number)?;
             Some((&**node, self.check_fit(wants, number)))
         });
@@ -362,8 +362,7 @@ impl Planner {
         number: usize,
         wants: &Requirements,
     ) {
-        let Ok(generic) =
-            wants.allocate_generic_resources(node, self.usage.for_node_number(number))
+        let Ok(generic) = wants.allocate_generic_resources(node, self.usage.for_node_index(number))
         else {
             return;
         };
@@ -410,7 +409,7 @@ impl Planner {
     }
 
     /// Records on tasks why no node fits, unless they have the same reason already.
-    pub(super) fn record_verdict(
+    pub(super) fn record_scheduling_failure(
         &mut self,
         draft: &mut Draft,
         tasks: &[Arc<Task>],

@@ -85,7 +85,10 @@ impl NodeClass {
             branch.nodes.remove(&number);
         }
         let place = node.map(|node| {
-            let path: Vec<String> = labels.iter().map(|l| l.value_on(node).to_owned()).collect();
+            let path: Vec<String> = labels
+                .iter()
+                .map(|l| l.value_for_node(node).to_owned())
+                .collect();
             let next = self.branches.len();
             let branch = *self.by_labels.entry(path.clone()).or_insert(next);
             if branch == next {
@@ -113,7 +116,7 @@ impl NodeClass {
 impl NodeIndex {
     /// Updates a node from `world`, or removes it if it is not there any more.
     pub fn sync_node(&mut self, world: &World, usage: &mut Usage, id: &str) {
-        let number = usage.assign_node_number(id);
+        let number = usage.assign_node_index(id);
         if self.nodes.len() <= number {
             self.nodes.resize(number + 1, None);
             self.filed.resize(number + 1, None);
@@ -137,7 +140,7 @@ impl NodeIndex {
     }
 
     /// Re-sorts the nodes whose number of tasks changed since the last call.
-    pub fn refresh_order(&mut self, usage: &mut Usage) {
+    pub fn sort_by_task_count(&mut self, usage: &mut Usage) {
         for number in std::mem::take(&mut usage.touched) {
             self.reindex_node(usage, number);
         }
@@ -160,7 +163,7 @@ impl NodeIndex {
     fn reindex_node(&mut self, usage: &Usage, number: usize) {
         let node = self.get(number);
         let usable = node.is_some_and(|n| is_active_node(n) && n.engine_error().is_none());
-        let after = usable.then(|| usage.for_node_number(number).live);
+        let after = usable.then(|| usage.for_node_index(number).live);
         let Some(filed) = self.filed.get_mut(number) else {
             return;
         };

@@ -52,7 +52,7 @@ impl Planner {
         let tasks = self.waiting_tasks(draft, group, CHANGES_MAX);
         let looked_at = tasks.len();
         let mut tasks = self.tasks_with_free_addresses(draft, group, &wants, tasks);
-        let short = self.shortage_after_vip_release(draft, &service, &wants, tasks.len());
+        let short = self.release_vips_and_check_shortage(draft, &service, &wants, tasks.len());
         if let Some((enough_for, _)) = &short {
             tasks.truncate(*enough_for);
             self.addresses.waiting_groups.insert(group.clone());
@@ -65,7 +65,7 @@ impl Planner {
             let Some(node) = self.preferred_node(draft, &service, &wants, task, &mut copies) else {
                 return true;
             };
-            let number = self.usage.assign_node_number(node.id());
+            let number = self.usage.assign_node_index(node.id());
             self.assign_task(draft, task, &node, number, &wants);
             if !wants.rules.is_empty() {
                 Arc::make_mut(&mut wants).record_placement(&node);
@@ -88,7 +88,7 @@ impl Planner {
             match tree.next_candidate() {
                 NextCandidate::Full => break,
                 NextCandidate::Ask(leaf) => {
-                    self.nodes.refresh_order(&mut self.usage);
+                    self.nodes.sort_by_task_count(&mut self.usage);
                     let (heap, takes) =
                         self.rank_candidates(&mut look, &wants, leaf, draft.now, &mut random);
                     tree.set_leaf_candidates(leaf, heap, takes);
@@ -144,14 +144,14 @@ impl Planner {
         only: Option<Vec<usize>>,
         tasks: usize,
     ) -> (PlacementPass, PreferenceTree, impl Rng + use<>) {
-        self.nodes.refresh_order(&mut self.usage);
+        self.nodes.sort_by_task_count(&mut self.usage);
         let key = self.nodes.prepare_node_class(wants);
         let subject = format!("{}.{}", group.0, group.1);
         let mut random = draft.seed.generator("tie", &subject);
         let mut ties = BTreeMap::new();
         if self.nodes.known <= RANKED_MAX {
             for node in draft.world.nodes() {
-                ties.insert(self.usage.assign_node_number(node.id()), random.next_u64());
+                ties.insert(self.usage.assign_node_index(node.id()), random.next_u64());
             }
         }
         let mut shuffle = draft.seed.generator("branch", &subject);
@@ -255,7 +255,9 @@ impl Planner {
         need: usize,
         now: Nanos,
     ) -> (Vec<usize>, bool) {
-        let failures = self.usage.failures_of(&wants.service_id, wants.template);
+        let failures = self
+            .usage
+            .template_failures(&wants.service_id, wants.template);
         let mut found = Vec::with_capacity(need);
         // Nodes where tasks keep failing are used only if nothing else is left.
         let mut last = Vec::new();
@@ -309,7 +311,7 @@ impl Planner {
         let Some(node) = self.nodes.get(number) else {
             return Err(RefusalReason::State(NodeState::Unknown));
         };
-        wants.check_fit(node, self.usage.for_node_number(number))?;
+        wants.check_fit(node, self.usage.for_node_index(number))?;
         self.may_reserve(number, wants)
             .then_some(())
             .ok_or(RefusalReason::Kept)
@@ -321,7 +323,7 @@ impl Planner {
             return Err(RefusalReason::State(NodeState::Unknown));
         };
         wants.check_schedulable(node)?;
-        wants.check_capacity(node, self.usage.for_node_number(number))?;
+        wants.check_capacity(node, self.usage.for_node_index(number))?;
         self.may_reserve(number, wants)
             .then_some(())
             .ok_or(RefusalReason::Kept)
@@ -335,8 +337,10 @@ impl Planner {
         now: Nanos,
         tie: u64,
     ) -> Score {
-        let used = self.usage.for_node_number(number);
-        let failures = self.usage.failures_of(&wants.service_id, wants.template);
+        let used = self.usage.for_node_index(number);
+        let failures = self
+            .usage
+            .template_failures(&wants.service_id, wants.template);
         let failures = self.usage.recent_failure_count(failures, number, now);
         let node = self.nodes.get(number);
         let unmet = node.map_or(0, |node| wants.count_unmet_preferences(node));
@@ -345,7 +349,9 @@ impl Planner {
             let free = 1_000 - reserved_permille(used.nano_cpus, used.memory_bytes, &capacity);
             (free, u32::MAX - used.live)
         } else {
-            let here = self.usage.task_count_on(&wants.service_id, number);
+            let here = self
+                .usage
+                .service_task_count_on_node(&wants.service_id, number);
             (u64::from(here), used.live)
         };
         Score {

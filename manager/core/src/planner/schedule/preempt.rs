@@ -9,7 +9,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState, TaskStatus};
 
 use super::queue::{ReservationOwner, TaskGroup};
-use super::victims::{VictimSearch, fits_empty_node, priority_of, victims_on_node};
+use super::victims::{VictimSearch, fits_empty_node, task_priority, victims_on_node};
 use crate::planner::draft::Draft;
 use crate::planner::fit::filter::Requirements;
 use crate::planner::{Because, Planner};
@@ -164,7 +164,7 @@ impl Planner {
     }
 
     fn preempt_task(&mut self, draft: &mut Draft, victim: &Task, wanted: &Task, priority: i32) {
-        let own = priority_of(draft, victim);
+        let own = task_priority(draft, victim);
         let status = TaskStatus {
             message: "preempted by a higher-priority task".to_owned(),
             error: format!(

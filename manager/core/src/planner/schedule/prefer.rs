@@ -9,7 +9,7 @@ use skep_proto::v1::{Node, Service, SwarmVolume, Task};
 
 use crate::planner::draft::Draft;
 use crate::planner::fit::filter::Requirements;
-use crate::planner::settings::ignores_plain_volumes;
+use crate::planner::settings::ignores_volume_locality;
 use crate::planner::task_records::age_sort_key;
 use crate::planner::{Planner, hold};
 use crate::state::SlotKey;
@@ -33,19 +33,21 @@ impl Planner {
         if let Some(node) = hold::held_slot_node(world, service, task) {
             // The record that said so may go now.
             self.dirty.slots.insert(SlotKey::for_task(task));
-            let number = self.usage.lookup_node_number(node.id());
+            let number = self.usage.lookup_node_index(node.id());
             if self.check_fit(wants, number).is_ok() {
                 return Some(node);
             }
         }
         let is_local = |volume: &&Arc<SwarmVolume>| {
             matches!(volume.driver.as_str(), "" | "local")
-                && (volume.declared || !ignores_plain_volumes(world))
+                && (volume.declared || !ignores_volume_locality(world))
         };
         let volume = world.volumes_of_task(task).find(is_local)?;
-        let failures = self.usage.failures_of(&wants.service_id, wants.template);
+        let failures = self
+            .usage
+            .template_failures(&wants.service_id, wants.template);
         let is_good = |node: &Node| {
-            let number = self.usage.lookup_node_number(node.id());
+            let number = self.usage.lookup_node_index(node.id());
             self.check_fit(wants, number).is_ok()
                 && self.usage.recent_failure_count(failures, number, draft.now) == 0
         };
@@ -66,8 +68,11 @@ impl Planner {
                 .collect()
         });
         std::iter::from_fn(|| untried.pop()).find(|node| {
-            let number = self.usage.lookup_node_number(node.id());
-            self.usage.task_count_on(&wants.service_id, number) == 0 && is_good(node)
+            let number = self.usage.lookup_node_index(node.id());
+            self.usage
+                .service_task_count_on_node(&wants.service_id, number)
+                == 0
+                && is_good(node)
         })
     }
 }

@@ -82,14 +82,14 @@ impl Planner {
         search: &mut VictimSearch,
         push: bool,
     ) -> Option<(usize, Vec<Arc<Task>>)> {
-        match self.node_being_vacated(draft, wants, search) {
+        match self.find_node_with_stopping_tasks(draft, wants, search) {
             Some(number) => Some((number, Vec::new())),
             None if push => self.cheapest_preemption(draft, wants, search),
             None => None,
         }
     }
 
-    fn node_being_vacated(
+    fn find_node_with_stopping_tasks(
         &self,
         draft: &Draft,
         wants: &Requirements,
@@ -165,7 +165,7 @@ impl Planner {
         }
         let used = search.projected_usage(draft, number, node);
         let found = select_victims(wants, node, used, lower).map(|victims| {
-            let highest = victims.iter().map(|v| priority_of(draft, v)).max();
+            let highest = victims.iter().map(|v| task_priority(draft, v)).max();
             ((highest.unwrap_or(i32::MIN), victims.len()), victims)
         });
         Some(RankedNode { number, found })
@@ -218,7 +218,7 @@ fn select_victims(
 }
 
 /// Returns the current priority of a task's service or, once that is removed, the task's own.
-pub(super) fn priority_of(draft: &Draft, task: &Task) -> i32 {
+pub(super) fn task_priority(draft: &Draft, task: &Task) -> i32 {
     let service = draft.world.service(&task.service_id);
     service.map_or(task.priority, |s| service_priority(s))
 }
@@ -229,7 +229,7 @@ fn preemptible_tasks(draft: &Draft, node_id: &str, wants: &Requirements) -> Vec<
         .world
         .tasks_on_node(node_id)
         .filter(|t| t.is_live() && t.is_placed() && t.service_id != wants.service_id)
-        .map(|t| (priority_of(draft, t), t.clone()))
+        .map(|t| (task_priority(draft, t), t.clone()))
         .filter(|(priority, _)| *priority < wants.priority)
         .collect();
     tasks.sort_by(|(a, x), (b, y)| {

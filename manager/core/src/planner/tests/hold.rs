@@ -4,7 +4,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, RestartCondition, SlotHold, TaskState};
 
 use super::home::own_volume;
-use crate::planner::home::with_slot_home;
+use crate::planner::home::with_slot_home_node;
 use crate::planner::testing::{Lab, SECOND, placement_mut, restart_policy_mut};
 
 /// Holds slot 1 of `db` for some seconds from now, or ends its hold with 0.
@@ -88,7 +88,7 @@ fn a_slot_leaves_a_drained_node_with_its_volume() {
     assert_eq!(lab.live_tasks("db").len(), 0);
     hold(&mut lab, 0);
     lab.edit_service("db", |service, _| {
-        *service = with_slot_home(service, 1, new)
+        *service = with_slot_home_node(service, 1, new)
     });
     lab.run_workers();
     let task = lab.task("db", 1);

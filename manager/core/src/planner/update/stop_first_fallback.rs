@@ -35,7 +35,7 @@ impl Planner {
             return;
         };
         self.sync_task(draft, &old.id().into());
-        let without_old = self.usage.without_task(old);
+        let without_old = self.usage.node_usage_without_task(old);
         if wants.check_fit(&node, &without_old).is_err() {
             return;
         }

@@ -59,7 +59,7 @@ impl<'a> SlotVolume<'a> {
 
     /// Returns the owner in the name of the next file, and those in the names of earlier ones. A volume
     /// with a single copy has one series of files wherever it is, which older versions named by host.
-    pub fn backup_file_owners(&self, world: &World) -> (String, BTreeSet<String>) {
+    pub fn backup_file_prefixes(&self, world: &World) -> (String, BTreeSet<String>) {
         let record = find_single_copy_volume(world, self.service, self.slot, &self.settings.volume);
         let by_host = self.slot != 0 && !varies_by_slot(&self.settings.volume);
         let Some(record) = record.filter(|_| by_host) else {
@@ -134,11 +134,11 @@ pub fn next(world: &World) -> Option<(Nanos, SlotVolume<'_>)> {
 /// Iterates over the volumes that are to be backed up. One that several slots share on a node is
 /// there once for each schedule.
 pub fn all(world: &World) -> impl Iterator<Item = SlotVolume<'_>> {
-    scheduled_on_node(world, None)
+    scheduled_volumes_on_node(world, None)
 }
 
 /// Iterates over those on one node, if it is given.
-pub fn scheduled_on_node<'a>(
+pub fn scheduled_volumes_on_node<'a>(
     world: &'a World,
     node: Option<&'a str>,
 ) -> impl Iterator<Item = SlotVolume<'a>> {

@@ -8,7 +8,7 @@ use skep_proto::v1::{
 
 use super::*;
 use crate::explain::explain;
-use crate::explain::volume_backups::{over_limit_warning, warning};
+use crate::explain::volume_backups::{missing_destination_warning, over_limit_warning};
 use crate::planner::testing::{Lab, SECOND, make_global, node};
 
 const HOUR: Nanos = 3_600 * SECOND;
@@ -147,7 +147,11 @@ fn no_backup_is_due_if_stopped_or_without_destination() {
     lab.decide();
     assert_eq!(due(&lab), None);
     let asked = lab.world.service("db").unwrap().spec.clone().unwrap();
-    assert!(warning(&lab.world, &asked).unwrap().contains("--backup-to"));
+    assert!(
+        missing_destination_warning(&lab.world, &asked)
+            .unwrap()
+            .contains("--backup-to")
+    );
     let told = explain(&lab.world, "", lab.now).unwrap().problems;
     let about = told.iter().find(|p| p.about == "backups of volumes");
     assert!(about.unwrap().what.ends_with("by db are not written"));
@@ -155,7 +159,7 @@ fn no_backup_is_due_if_stopped_or_without_destination() {
     has_place(&mut lab, Some("/srv"));
     lab.decide();
     assert_eq!(due(&lab), Some((6, "db-1".to_owned())));
-    assert_eq!(warning(&lab.world, &asked), None);
+    assert_eq!(missing_destination_warning(&lab.world, &asked), None);
 }
 
 #[test]
@@ -251,7 +255,10 @@ fn backup_limit_does_not_block_new_global_tasks() {
     lab.run_workers();
     assert_eq!(planned(&lab), SLOT_BACKUPS_MAX);
     assert_eq!(told(&lab), Vec::<String>::new());
-    assert_eq!(scheduled_on_node(&lab.world, Some("a")).count(), 100);
+    assert_eq!(
+        scheduled_volumes_on_node(&lab.world, Some("a")).count(),
+        100
+    );
 }
 
 #[test]
@@ -348,7 +355,7 @@ fn only_the_current_copy_is_backed_up_and_its_file_is_recorded() {
     assert_eq!((&*file.node_id, &*file.path), ("n1", "/srv/file"));
     let (_, of) = next(&lab.world).unwrap();
     assert_eq!(of.status.last.as_ref().unwrap().name, "file");
-    let (owner, earlier) = of.backup_file_owners(&lab.world);
+    let (owner, earlier) = of.backup_file_prefixes(&lab.world);
     assert_eq!((owner.as_str(), earlier.len()), ("db", 2));
     assert!(earlier.contains(&of.owner()), "{earlier:?}");
 
@@ -369,7 +376,7 @@ fn similarly_named_volumes_prune_only_their_own_backups() {
     lab.add_service("db-main", 1, |spec| hourly(spec, "data"));
     lab.run_workers();
     let stems = all(&lab.world).flat_map(|of| {
-        let (owner, mut owners) = of.backup_file_owners(&lab.world);
+        let (owner, mut owners) = of.backup_file_prefixes(&lab.world);
         owners.insert(owner);
         owners
             .into_iter()

@@ -49,7 +49,7 @@ impl Planner {
         let mut ids = BTreeSet::new();
         let names = state.volumes.iter();
         let tasks = names.flat_map(|name| world.tasks_mounting_volume(name));
-        let mut step = MoveStep {
+        let mut step = MoveStateMachine {
             world,
             now: draft.now,
             tasks: tasks.filter(|task| ids.insert(task.id())).collect(),
@@ -59,7 +59,7 @@ impl Planner {
         if state.stage() < Stage::Starting {
             step.advance_before_switch();
         } else {
-            step.record_target_use(|task| self.dirty.ran_since.contains_key(task.id()));
+            step.record_writes_on_target(|task| self.dirty.ran_since.contains_key(task.id()));
             step.advance_after_switch();
         }
         if let Some(at) = step.wake_at {
@@ -72,7 +72,7 @@ impl Planner {
     }
 }
 
-struct MoveStep<'a> {
+struct MoveStateMachine<'a> {
     world: &'a World,
     now: Nanos,
     /// All task records that mount one of the volumes.
@@ -101,7 +101,7 @@ fn has_health_check(world: &World, task: &Task) -> bool {
         || health_check(world, task).is_some_and(|check| !check.test.is_empty())
 }
 
-impl<'a> MoveStep<'a> {
+impl<'a> MoveStateMachine<'a> {
     /// Whether this time has come. Sets the timer if not.
     fn has_elapsed(&mut self, since: Nanos, wait: Nanos) -> bool {
         let at = since.saturating_add(wait);
@@ -139,7 +139,7 @@ impl<'a> MoveStep<'a> {
     }
 
     /// Returns what moves, for messages: a task, or the volumes if they have none.
-    fn describe_subject(&self) -> String {
+    fn describe_moved_object(&self) -> String {
         match self.moving.state.task.as_str() {
             "" => format!("volume {}", self.moving.state.volumes.join(", ")),
             task => task.to_owned(),
@@ -166,7 +166,7 @@ impl<'a> MoveStep<'a> {
     }
 
     /// Whether these tasks have had all the time to stop that they may take.
-    fn stop_is_overdue(&mut self, tasks: &[&Arc<Task>]) -> bool {
+    fn has_stop_timed_out(&mut self, tasks: &[&Arc<Task>]) -> bool {
         let period = |task: &&Arc<Task>| {
             let spec = task_spec_of(self.world, task)?;
             let container = spec.container.as_ref();
@@ -192,7 +192,7 @@ impl<'a> MoveStep<'a> {
             .has_copies_in_state(&state.from_node_id, State::Current)
             && self.moving.volumes.iter().all(|volume| !volume.removing);
         let running = self.active_tasks_on(&state.from_node_id);
-        let problem = if !is_intact || !self.moving.is_current_on_node(&state.from_node_id) {
+        let problem = if !is_intact || !self.moving.has_current_copies_on(&state.from_node_id) {
             format!("the copy on node {from} was removed or abandoned")
         } else if state.automatic && state.stage() == Stage::Copying && !is_needed() {
             "the move is no longer needed".to_owned()
@@ -204,12 +204,12 @@ impl<'a> MoveStep<'a> {
             return;
         } else if running.is_empty() {
             return self.moving.enter_stage(Stage::Finishing, self.now);
-        } else if self.stop_is_overdue(&running) {
-            format!("{} did not stop in time", self.describe_subject())
+        } else if self.has_stop_timed_out(&running) {
+            format!("{} did not stop in time", self.describe_moved_object())
         } else {
             return;
         };
-        let hint = format!("{} stays on {from}", self.describe_subject());
+        let hint = format!("{} stays on {from}", self.describe_moved_object());
         self.moving.fail(&problem, hint, self.now);
     }
 
@@ -224,7 +224,7 @@ impl<'a> MoveStep<'a> {
 
     /// Records what use the tasks have made of the new copies. `ran`: the task has just ended, and was
     /// running before.
-    fn record_target_use(&mut self, ran: impl Fn(&Task) -> bool) {
+    fn record_writes_on_target(&mut self, ran: impl Fn(&Task) -> bool) {
         for task in self.tasks_on_target() {
             let main = main_container(task);
             // Without a health check, a container may serve as soon as it has started.
@@ -239,7 +239,7 @@ impl<'a> MoveStep<'a> {
     fn advance_after_switch(&mut self) {
         let state = self.moving.state.clone();
         let (_, to) = self.host_names();
-        if !self.moving.is_current_on_node(&state.to_node_id)
+        if !self.moving.has_current_copies_on(&state.to_node_id)
             || self.moving.volumes.iter().any(|v| v.removing)
         {
             return self.keep_both_copies(
@@ -251,13 +251,13 @@ impl<'a> MoveStep<'a> {
         }
         if self.is_node_lost(&state.to_node_id, TARGET_WAIT_NS_MAX) {
             return if state.served {
-                self.await_target()
+                self.wait_for_target_node()
             } else {
                 self.revert_to_source(&format!("{to} is down"))
             };
         }
         if state.stage() == Stage::Starting {
-            return self.await_health();
+            return self.wait_until_healthy();
         }
         let running = self.active_tasks_on(&state.to_node_id);
         let why = &state.error;
@@ -265,12 +265,12 @@ impl<'a> MoveStep<'a> {
             self.keep_both_copies(&format!("it failed there ({why}) and may have newer data"));
         } else if running.is_empty() {
             self.revert_to_source(why);
-        } else if self.stop_is_overdue(&running) {
+        } else if self.has_stop_timed_out(&running) {
             self.keep_both_copies(&format!("it failed there ({why}) and did not stop"));
         }
     }
 
-    fn await_health(&mut self) {
+    fn wait_until_healthy(&mut self) {
         let state = self.moving.state.clone();
         self.moving.set_reason("", String::new());
         if is_down_or_gone(self.world, &state.to_node_id) {
@@ -282,7 +282,7 @@ impl<'a> MoveStep<'a> {
         };
         if let Some(task) = self.tasks_on_target().into_iter().find(has_failed) {
             let (name, outcome) = (task.short_name(), describe_outcome(task));
-            return self.begin_move_back(&format!("{name} is {outcome}"));
+            return self.begin_rollback(&format!("{name} is {outcome}"));
         }
         let live: Vec<&Arc<Task>> = self.tasks.iter().copied().filter(|t| t.is_live()).collect();
         // A task whose main container has exited counts as running until its others have stopped.
@@ -314,15 +314,15 @@ impl<'a> MoveStep<'a> {
         if let Some(why) =
             refused.filter(|_| self.has_elapsed(state.stage_at_ns, TARGET_WAIT_NS_MAX))
         {
-            self.begin_move_back(why);
+            self.begin_rollback(why);
         } else if self.has_elapsed(state.stage_at_ns, patience) {
             let patience = format_duration(patience);
-            self.begin_move_back(&format!("it did not become healthy within {patience}"));
+            self.begin_rollback(&format!("it did not become healthy within {patience}"));
         }
     }
 
     /// Stops the tasks on the target so that the volumes can go back, unless they may have served.
-    fn begin_move_back(&mut self, why: &str) {
+    fn begin_rollback(&mut self, why: &str) {
         if self.moving.state.served {
             return self
                 .keep_both_copies(&format!("it failed there ({why}) and may have newer data"));
@@ -332,9 +332,9 @@ impl<'a> MoveStep<'a> {
     }
 
     /// Says that the tasks wait for a target that is down, because it may have newer data.
-    fn await_target(&mut self) {
+    fn wait_for_target_node(&mut self) {
         let (from, to) = self.host_names();
-        let (subject, first) = (self.describe_subject(), self.first_volume());
+        let (subject, first) = (self.describe_moved_object(), self.first_volume());
         let error = format!(
             "{subject} has moved to {to}, which is down now; the old copy is still on {from}"
         );
@@ -372,7 +372,7 @@ impl<'a> MoveStep<'a> {
         };
         let error = format!(
             "{} failed to start on {to}, and is back on {from} with its original data: {why}",
-            self.describe_subject()
+            self.describe_moved_object()
         );
         self.moving.switch_back_to_source(source, kept);
         self.moving.fail(&error, hint, self.now);
@@ -381,7 +381,7 @@ impl<'a> MoveStep<'a> {
     /// Ends the move with the target's copies current and the source's outdated.
     fn keep_both_copies(&mut self, but: &str) {
         let (from, to) = self.host_names();
-        let (subject, first) = (self.describe_subject(), self.first_volume());
+        let (subject, first) = (self.describe_moved_object(), self.first_volume());
         let error =
             format!("{subject} has moved to {to}, but {but}; the old copy is still on {from}");
         let hint = format!(

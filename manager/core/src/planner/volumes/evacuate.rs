@@ -8,7 +8,7 @@ use skep_proto::v1::{
     Availability, Change, Node, NodeState, SwarmVolume, VolumeMove, volume_move::Stage,
 };
 
-use super::target::{GroupRequirements, MoveObstacle, VolumeGroup};
+use super::target::{GroupRequirements, MoveBlocker, VolumeGroup};
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::Draft;
@@ -72,7 +72,7 @@ impl Planner {
                 .set_timer(last.retry_at_ns, TimerTarget::Volume(volume.name.clone()));
             return Vec::new();
         }
-        let group = VolumeGroup::containing(world, volume);
+        let group = VolumeGroup::for_volume(world, volume);
         if source.state() != NodeState::Ready {
             return Vec::new();
         }
@@ -102,7 +102,7 @@ impl Planner {
                     };
                     return Move::load(world, state).into_changes(world);
                 }
-                Err(None | Some((_, MoveObstacle::Unsuitable(_)))) => (
+                Err(None | Some((_, MoveBlocker::Unsuitable(_)))) => (
                     Stage::Stranded,
                     "no other node can run its tasks".to_owned(),
                     String::new(),

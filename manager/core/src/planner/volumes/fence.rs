@@ -7,7 +7,7 @@ use skep_proto::v1::{NodeState, Service, SwarmVolume, Task, TaskSpec, TaskState,
 use crate::planner::Planner;
 use crate::planner::draft::Draft;
 use crate::planner::lookup::template_spec;
-use crate::planner::settings::ignores_plain_volumes;
+use crate::planner::settings::ignores_volume_locality;
 use crate::state::service::{STOP_GRACE_PERIOD_NS_DEFAULT, is_singleton, named_volumes};
 use crate::state::{Nanos, SECOND_NS, World};
 
@@ -18,14 +18,14 @@ const FENCE_AFTER_NS: Nanos = 15 * SECOND_NS;
 const MARGIN_NS: Nanos = 5 * SECOND_NS;
 
 /// Returns how long the task may run without contact to a leader; 0: for ever.
-pub(super) fn fence_after_ns(world: &World, service: &Service, task: &Task) -> Nanos {
+pub(super) fn self_fencing_timeout_ns(world: &World, service: &Service, task: &Task) -> Nanos {
     let Some(spec) = service.spec.as_ref().filter(|spec| !spec.is_job()) else {
         return 0;
     };
     let has_one_writer = |volume: &SwarmVolume| {
         volume.kind() == VolumeKind::Shared
             && (is_singleton(spec) || volume.slot != 0)
-            && (volume.declared || !ignores_plain_volumes(world))
+            && (volume.declared || !ignores_volume_locality(world))
     };
     let policy = spec.disconnect.unwrap_or_default();
     if policy.never_replace || !world.volumes_of_task(task).any(|v| has_one_writer(v)) {
@@ -99,7 +99,7 @@ pub(crate) fn blocking_predecessor<'a>(
 impl Planner {
     /// Returns the time before which a prepared task must not start. If its predecessor's node was
     /// removed, the time is stored with the task, because that record may be deleted before.
-    pub(in crate::planner) fn await_fence(
+    pub(in crate::planner) fn fenced_start_time(
         &mut self,
         draft: &mut Draft,
         service: &Service,

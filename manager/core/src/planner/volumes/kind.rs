@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use skep_proto::grants::Owned;
+use skep_proto::grants::StackOwned;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Mount, Service, SwarmVolume, Task, VolumeKind, volume_copy::State};
 use skep_proto::volumes::is_shared;
 
 use crate::planner::lookup::template_spec;
-use crate::planner::settings::ignores_plain_volumes;
+use crate::planner::settings::ignores_volume_locality;
 use crate::state::owner::is_named_after;
 use crate::state::service::{current_volumes, is_singleton, named_volumes, varies_by_slot};
 use crate::state::volume::{current_node_id, has_started};
@@ -154,7 +154,7 @@ fn default_kind(
     if volume.slot != 0 {
         return VolumeKind::Single;
     }
-    if ignores_plain_volumes(world) {
+    if ignores_volume_locality(world) {
         return VolumeKind::PerNode;
     }
     let is_single = if before == VolumeKind::Shared || volume.service_name.is_empty() {

@@ -30,7 +30,9 @@ use crate::state::service::{current_volumes, is_singleton};
 use crate::state::volume::is_single_copy;
 use crate::state::{SlotKey, World};
 
-pub(super) use tasks::{awaits_move, has_data_on_node, prepare_task, reason_to_stop};
+pub(super) use tasks::{
+    has_data_on_node, is_waiting_for_volume_move, prepare_task, volume_stop_reason,
+};
 
 /// Number of task records up to which a volume is evaluated after each change of one.
 const TASKS_FOLLOWED_MAX: usize = 64;
@@ -89,7 +91,7 @@ impl Planner {
             .cancel_timer(&TimerTarget::Volume(name.to_owned()));
         self.misplaced.remove(name);
         let before = draft.world.volume(name).cloned();
-        let after = record::desired_record(&draft.world, name, draft.now);
+        let after = record::desired_volume_record(&draft.world, name, draft.now);
         if before.as_deref() != after.as_ref() {
             // The change marks the volume again, for the steps below.
             let change = after.map_or_else(|| remove(Kind::Volume, name), put);
@@ -139,7 +141,7 @@ impl Planner {
         let recorded = world.volumes_on_node(node_id).chain(incoming);
         self.dirty.volumes.extend(recorded.map(|v| v.name.clone()));
         for task in world.tasks_on_node(node_id) {
-            self.dirty.mark_volumes(task);
+            self.dirty.mark_task_volumes_dirty(task);
         }
         let reported = world.node(node_id).into_iter().flat_map(|n| n.volumes());
         let known = reported.filter(|v| world.volume(&v.name).is_some());
@@ -156,7 +158,7 @@ impl Planner {
                 .extend([NodeId::from(node_id), NodeId::default()]);
         }
         self.dirty.targets = true;
-        self.dirty.mark_volumes(task);
+        self.dirty.mark_task_volumes_dirty(task);
         let world = &draft.world;
         for volume in world.volumes_of_task(task) {
             let is_first = world.tasks_using_volume(&volume.name).nth(1).is_none();

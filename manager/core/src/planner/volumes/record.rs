@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use skep_proto::grants::Owned;
+use skep_proto::grants::StackOwned;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Node, NodeState, SwarmVolume, Task, TaskState, VolumeCopy, volume_copy::State,
@@ -28,7 +28,7 @@ use crate::state::{Nanos, World};
 const COPIES_MAX: usize = 100;
 
 /// Returns the record as it should be; `None` if there should be none.
-pub(super) fn desired_record(world: &World, name: &str, now: Nanos) -> Option<SwarmVolume> {
+pub(super) fn desired_volume_record(world: &World, name: &str, now: Nanos) -> Option<SwarmVolume> {
     let tasks: Vec<&Arc<Task>> = world.tasks_mounting_volume(name).collect();
     let stored = world.volume(name);
     let mut volume = stored.map_or_else(|| new_volume(name), |stored| SwarmVolume::clone(stored));
@@ -210,7 +210,7 @@ fn node_with_existing_data<'a>(
         // The home may be that of a volume which the slot mounted before.
         let mut records = world.tasks_in_slot(&slot_key(user.service.id(), user.slot));
         let is_its = records.all(|task| task.volumes.iter().any(|other| other == name));
-        let home = world.node(home::slot_home(user.service, user.slot)?)?;
+        let home = world.node(home::slot_home_node(user.service, user.slot)?)?;
         (is_its && !home.lacks_volume(name)).then_some(home)
     });
     homes.next().or_else(|| {

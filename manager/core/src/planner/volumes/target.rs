@@ -34,7 +34,7 @@ pub(crate) struct VolumeGroup {
 
 /// Reason why a node cannot take a group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum MoveObstacle {
+pub(crate) enum MoveBlocker {
     /// It has its own copy of this volume.
     Copy(String),
     /// It could run the tasks if it had room, or were in contact; the reason.
@@ -44,7 +44,7 @@ pub(crate) enum MoveObstacle {
 }
 
 /// Name of the node that comes closest to taking a group, and its obstacle; `None` if there is no node.
-pub(crate) type NearestMiss = Option<(String, MoveObstacle)>;
+pub(crate) type ClosestRejectedNode = Option<(String, MoveBlocker)>;
 
 /// Requirements of a group's services, and what is in use on each node.
 pub(crate) struct GroupRequirements<'a> {
@@ -54,7 +54,7 @@ pub(crate) struct GroupRequirements<'a> {
 
 impl VolumeGroup {
     /// Returns the group of a volume that has a current copy.
-    pub fn containing(world: &World, first: &Arc<SwarmVolume>) -> Self {
+    pub fn for_volume(world: &World, first: &Arc<SwarmVolume>) -> Self {
         let mut group = Self::default();
         let mut open = vec![first.clone()];
         while let Some(volume) = open.pop() {
@@ -96,7 +96,7 @@ impl VolumeGroup {
     /// Returns the group of a lost volume, which is recovered by itself: beside the other volumes of its
     /// tasks if these are intact, or have been recovered already.
     pub fn for_lost_volume(world: &World, volume: &Arc<SwarmVolume>) -> Self {
-        let mut group = Self::containing(world, volume);
+        let mut group = Self::for_volume(world, volume);
         let intact = group.volumes.values().filter(|other| {
             other.name != volume.name && unavailable_reason(world, other).is_none()
         });
@@ -179,8 +179,8 @@ impl VolumeGroup {
     }
 
     /// Returns why the node cannot take the group; `None` if it can.
-    pub fn obstacle_on(&self, world: &World, node: &Node, now: Nanos) -> Option<MoveObstacle> {
-        self.with_requirements(world, now, |demand| demand.find_obstacle(self, node))
+    pub fn blocker_for_node(&self, world: &World, node: &Node, now: Nanos) -> Option<MoveBlocker> {
+        self.with_requirements(world, now, |demand| demand.find_blocker(self, node))
     }
 
     /// Returns the node that suits the group best.
@@ -188,7 +188,7 @@ impl VolumeGroup {
         &self,
         world: &'a World,
         now: Nanos,
-    ) -> Result<&'a Arc<Node>, NearestMiss> {
+    ) -> Result<&'a Arc<Node>, ClosestRejectedNode> {
         self.with_requirements(world, now, |demand| demand.best_node(world, self, "", ""))
     }
 }
@@ -198,14 +198,14 @@ impl<'a> GroupRequirements<'a> {
         Self { wants, usage }
     }
 
-    fn find_obstacle(&self, group: &VolumeGroup, node: &Node) -> Option<MoveObstacle> {
+    fn find_blocker(&self, group: &VolumeGroup, node: &Node) -> Option<MoveBlocker> {
         if node.availability() != Availability::Active {
-            return Some(MoveObstacle::Unsuitable(
+            return Some(MoveBlocker::Unsuitable(
                 "the node is paused or drained".to_owned(),
             ));
         }
         if node.state() == NodeState::Down {
-            return Some(MoveObstacle::Unsuitable("the node is down".to_owned()));
+            return Some(MoveBlocker::Unsuitable("the node is down".to_owned()));
         }
         let refusal = |fit: &dyn Fn(&Requirements) -> Result<(), RefusalReason>| {
             let mut all = self.wants.iter();
@@ -215,20 +215,20 @@ impl<'a> GroupRequirements<'a> {
             wants.check_constraints(node)?;
             wants.check_permissions(node)
         }) {
-            return Some(MoveObstacle::Unsuitable(why));
+            return Some(MoveBlocker::Unsuitable(why));
         }
         if node.state() != NodeState::Ready {
-            return Some(MoveObstacle::Busy("the node is not connected".to_owned()));
+            return Some(MoveBlocker::Busy("the node is not connected".to_owned()));
         }
         if let Some(error) = node.engine_error() {
-            return Some(MoveObstacle::Busy(format!(
+            return Some(MoveBlocker::Busy(format!(
                 "its engine cannot be used: {error}"
             )));
         }
         if let Some(why) =
             refusal(&|wants| wants.check_capacity(node, self.usage.for_node(node.id())))
         {
-            return Some(MoveObstacle::Busy(why));
+            return Some(MoveBlocker::Busy(why));
         }
         let has_copy = |volume: &&Arc<SwarmVolume>| match volume.copy_on_node(node.id()) {
             // A current copy is in question only if it is lost.
@@ -239,7 +239,7 @@ impl<'a> GroupRequirements<'a> {
             None => node.volume(&volume.name).is_some(),
         };
         let volume = group.volumes.values().find(has_copy)?;
-        Some(MoveObstacle::Copy(volume.name.clone()))
+        Some(MoveBlocker::Copy(volume.name.clone()))
     }
 
     /// Returns the best node other than `but`, and `shunned` only if there is no other.
@@ -249,7 +249,7 @@ impl<'a> GroupRequirements<'a> {
         group: &VolumeGroup,
         but: &str,
         shunned: &str,
-    ) -> Result<&'w Arc<Node>, NearestMiss> {
+    ) -> Result<&'w Arc<Node>, ClosestRejectedNode> {
         // Moves under way count like the tasks that they bring.
         let mut incoming: BTreeMap<&str, (usize, u32)> = BTreeMap::new();
         for volume in world.volumes_with_pending_work() {
@@ -272,17 +272,17 @@ impl<'a> GroupRequirements<'a> {
             };
             world.nodes().filter(|n| n.id() != but).filter(allowed)
         };
-        let fitting = candidates().filter(|node| self.find_obstacle(group, node).is_none());
+        let fitting = candidates().filter(|node| self.find_blocker(group, node).is_none());
         fitting.min_by_key(rank).ok_or_else(|| {
             let refusing =
-                candidates().filter_map(|node| Some((self.find_obstacle(group, node)?, node)));
+                candidates().filter_map(|node| Some((self.find_blocker(group, node)?, node)));
             let nearest = refusing.min_by(|a, b| a.0.cmp(&b.0));
             nearest.map(|(obstacle, node)| (node_display_name(node), obstacle))
         })
     }
 }
 
-impl MoveObstacle {
+impl MoveBlocker {
     /// Returns what stands in the way on the node, and the advice.
     pub fn explain(&self, node: &str) -> (String, String) {
         match self {

@@ -10,7 +10,7 @@ use skep_proto::v1::{
     Service, SwarmVolume, Task, TaskPatch, TaskState, volume_copy::State, volume_move::Stage,
 };
 
-use super::fence::{blocking_predecessor, fence_after_ns};
+use super::fence::{blocking_predecessor, self_fencing_timeout_ns};
 use crate::planner::draft::Draft;
 use crate::planner::fit::locality::excludes_node;
 use crate::planner::lookup::template_spec;
@@ -40,7 +40,7 @@ pub(in crate::planner) fn prepare_task(
         return;
     }
     task.volumes = mounted_volume_names(service, task);
-    task.fence_after_ns = fence_after_ns(world, service, task);
+    task.fence_after_ns = self_fencing_timeout_ns(world, service, task);
     if blocking_predecessor(world, service, task).map_or(0, |(at, _)| at) > now {
         task.set_desired(TaskState::Ready);
     }
@@ -61,14 +61,14 @@ pub(in crate::planner) fn has_data_on_node(world: &World, task: &Task) -> bool {
 }
 
 /// Whether the task stays on its node when that is drained, until its data has moved.
-pub(in crate::planner) fn awaits_move(world: &World, task: &Task) -> bool {
+pub(in crate::planner) fn is_waiting_for_volume_move(world: &World, task: &Task) -> bool {
     let is_stranded =
         |volume: &Arc<SwarmVolume>| volume.r#move.iter().any(|m| m.stage() == Stage::Stranded);
     has_data_on_node(world, task) && !local_volumes(world, task).any(is_stranded)
 }
 
 /// Returns why a task must not run on its node because of its volumes; `None` if it may.
-pub(in crate::planner) fn reason_to_stop(world: &World, task: &Task) -> Option<Because> {
+pub(in crate::planner) fn volume_stop_reason(world: &World, task: &Task) -> Option<Because> {
     // The task of a global service has its node from the start. No update reaches one of an earlier
     // template on a node that the service has left, but a job's run goes on.
     let has_left = || {
@@ -107,10 +107,10 @@ impl Planner {
             return;
         }
         let mut stopped = None;
-        for task in draft.slot_records(key) {
+        for task in draft.slot_tasks(key) {
             self.annotate_task_volumes(draft, service, &task);
             if task.is_live()
-                && let Some(because) = reason_to_stop(&draft.world, &task)
+                && let Some(because) = volume_stop_reason(&draft.world, &task)
             {
                 self.stop_task(draft, &task, TaskState::Shutdown, because);
                 stopped = Some((task, because));
@@ -125,7 +125,7 @@ impl Planner {
             && !service.is_job()
             && occupies_slot(service, &task)
             && hold::hold_deadline(service, key, draft.now).is_none();
-        if is_wanted && !draft.slot_records(key).iter().any(|task| task.is_live()) {
+        if is_wanted && !draft.slot_tasks(key).iter().any(|task| task.is_live()) {
             let template = template_for_restart(&draft.world, service, &task);
             let mut new = NewTask::new(template, TaskState::Ready, because);
             if template == task.template_version {
@@ -148,7 +148,7 @@ impl Planner {
             named.to_mut().volumes.clone_from(&patch.volumes);
         }
         if task.is_live() {
-            let after_ns = fence_after_ns(&draft.world, service, &named);
+            let after_ns = self_fencing_timeout_ns(&draft.world, service, &named);
             patch.fence_after_ns = (after_ns != task.fence_after_ns).then_some(after_ns);
         }
         if !patch.volumes.is_empty() || patch.fence_after_ns.is_some() {

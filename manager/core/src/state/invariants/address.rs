@@ -11,7 +11,7 @@ use skep_proto::v1::NetworkAddress;
 use crate::state::World;
 use crate::state::network::{attached, attached_to, has_ingress_port};
 
-pub(super) fn check(world: &World) -> Vec<String> {
+pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut subnets: BTreeMap<&str, Vec<IpNet>> = BTreeMap::new();
     for network in world.networks() {

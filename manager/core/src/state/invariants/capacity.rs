@@ -5,7 +5,7 @@ use skep_proto::v1::{Availability, NodeState};
 
 use crate::state::World;
 
-pub(super) fn check(world: &World) -> Vec<String> {
+pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     for node in world.nodes() {
         if node.state() != NodeState::Ready || node.availability() != Availability::Active {

@@ -8,7 +8,7 @@ use skep_proto::v1::{Availability, NodeState};
 
 use crate::state::World;
 
-pub(super) fn check(world: &World) -> Vec<String> {
+pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     for node in world.nodes() {
         let mut owners: BTreeMap<(&str, &str), &str> = BTreeMap::new();

@@ -7,7 +7,7 @@ use skep_proto::v1::{PortMode, TaskState};
 
 use crate::state::World;
 
-pub(super) fn check(world: &World) -> Vec<String> {
+pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut owners: BTreeMap<(&str, i32, u32), &str> = BTreeMap::new();
     let mut wrong = Vec::new();
     for task in world.tasks().filter(|t| t.holds_resources()) {

@@ -9,7 +9,7 @@ use skep_proto::v1::TaskState;
 use crate::state::service::job;
 use crate::state::{SlotKey, World};
 
-pub(super) fn check(world: &World) -> Vec<String> {
+pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     for service in world.services() {
         let tasks = || world.tasks_of_service(service.id());

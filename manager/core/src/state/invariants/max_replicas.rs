@@ -8,7 +8,7 @@ use skep_proto::v1::TaskState;
 
 use crate::state::World;
 
-pub(super) fn check(world: &World) -> Vec<String> {
+pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     for service in world.services() {
         let task = service.spec.as_ref().and_then(|s| s.task.as_ref());

@@ -36,18 +36,18 @@ impl fmt::Display for Violation {
 type InvariantCheck = (&'static str, fn(&World) -> Vec<String>);
 
 const PROPERTIES: &[InvariantCheck] = &[
-    ("slot", slot::check),
-    ("node", node::check),
-    ("capacity", capacity::check),
-    ("generic", generic::check),
-    ("host_port", host_port::check),
-    ("max_replicas", max_replicas::check),
-    ("reference", reference::check),
-    ("history", history::check),
-    ("job", job::check),
-    ("address", address::check),
-    ("port", port::check),
-    ("volume", volume::check),
+    ("slot", slot::find_violations),
+    ("node", node::find_violations),
+    ("capacity", capacity::find_violations),
+    ("generic", generic::find_violations),
+    ("host_port", host_port::find_violations),
+    ("max_replicas", max_replicas::find_violations),
+    ("reference", reference::find_violations),
+    ("history", history::find_violations),
+    ("job", job::find_violations),
+    ("address", address::find_violations),
+    ("port", port::find_violations),
+    ("volume", volume::find_violations),
 ];
 
 /// Returns all violated invariants of a state between two transactions.

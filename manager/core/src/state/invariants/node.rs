@@ -5,7 +5,7 @@ use skep_proto::v1::TaskState;
 
 use crate::state::World;
 
-pub(super) fn check(world: &World) -> Vec<String> {
+pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     for task in world.tasks().filter(|t| !t.is_terminal()) {
         if !task.node_id.is_empty() && world.node(&task.node_id).is_none() {

@@ -6,7 +6,7 @@ use skep_proto::v1::PortMode;
 
 use crate::state::World;
 
-pub(super) fn check(world: &World) -> Vec<String> {
+pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut owners: BTreeMap<(i32, u32), (&str, PortMode)> = BTreeMap::new();
     for service in world.services() {

@@ -4,7 +4,7 @@ use skep_proto::objects::{Identified, SecretOrConfig};
 
 use crate::state::{World, file};
 
-pub(super) fn check(world: &World) -> Vec<String> {
+pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     for service in world.services() {
         let name = service.name();

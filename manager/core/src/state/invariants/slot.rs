@@ -8,7 +8,7 @@ use skep_proto::v1::{Availability, Service, Task, TaskState};
 
 use crate::state::{SlotKey, World};
 
-pub(super) fn check(world: &World) -> Vec<String> {
+pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut slots: BTreeMap<(SlotKey, u64), Vec<&Arc<Task>>> = BTreeMap::new();
     for task in world.tasks().filter(|t| t.is_live()) {
         // Each run of a job has its own slots.

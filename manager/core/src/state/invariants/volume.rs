@@ -8,7 +8,7 @@ use skep_proto::v1::volume_move::Stage;
 
 use crate::state::World;
 
-pub(super) fn check(world: &World) -> Vec<String> {
+pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     for volume in world.volumes() {
         let name = &volume.name;

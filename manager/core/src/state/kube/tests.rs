@@ -47,7 +47,10 @@ fn create_config(spec: FileSpec) -> Verb {
 }
 
 fn update_config(swarm: &Swarm, spec: FileSpec) -> Verb {
-    let found = swarm.world.config_or_kube_view_named(&spec.name).unwrap();
+    let found = swarm
+        .world
+        .config_or_kube_object_by_name(&spec.name)
+        .unwrap();
     Verb::UpdateFile(UpdateFile {
         kind: CONFIG,
         reference: spec.name.clone(),
@@ -200,11 +203,11 @@ fn objects_have_the_same_revisions_and_metadata_as_configs() {
             }]);
             let newest = swarm
                 .world
-                .config_or_kube_view_named("secret.shop")
+                .config_or_kube_object_by_name("secret.shop")
                 .unwrap();
             let is_typed = swarm.world.kube_object(newest.id()).is_some();
             assert_eq!(is_typed, is_kube[step]);
-            for config in swarm.world.configs_and_kube_views(|_, _| true) {
+            for config in swarm.world.configs_and_kube_objects(|_, _| true) {
                 let (_, mounted) = file::by_id(&swarm.world, config.id()).unwrap();
                 let revision = (config.revision, config.superseded_by.clone());
                 states.push((config.meta.clone(), revision, mounted.file().data.clone()));

@@ -28,7 +28,7 @@ const NAME_LEN_MAX: usize = 253;
 
 /// Returns the part of an attachable network's subnet that is divided
 /// among the nodes, which is the upper half of the assignable range.
-pub(super) fn standalone_range(field: &str, subnet: &Subnet) -> Result<String> {
+pub(super) fn standalone_container_range(field: &str, subnet: &Subnet) -> Result<String> {
     let all = match subnet.range.as_str() {
         "" => subnet.subnet.as_str(),
         range => range,
@@ -186,7 +186,7 @@ impl AttachmentIndex {
 }
 
 /// Returns one standalone container on the network, with its node, if there is any.
-pub fn first_container_on<'a>(
+pub fn first_container_on_network<'a>(
     world: &'a World,
     network_id: &'a str,
 ) -> Option<(&'a Arc<Node>, &'a AttachedContainer)> {

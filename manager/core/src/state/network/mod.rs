@@ -162,7 +162,7 @@ pub fn subnets(world: &World, spec: &NetworkSpec) -> Result<Vec<Subnet>> {
         None => ("spec.subnets".to_owned(), free_subnet(world)?),
     };
     if spec.attachable {
-        ipv4.containers = attached::standalone_range(&field, &ipv4)?;
+        ipv4.containers = attached::standalone_container_range(&field, &ipv4)?;
     }
     if !canonical(spec).ipv6 {
         return Ok(vec![ipv4]);

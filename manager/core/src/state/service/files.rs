@@ -53,7 +53,7 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
         let next = targets.range::<str, _>(after).next();
         if let Some((_, (target, ..))) = next.filter(|(inner, _)| inner.starts_with(&folder)) {
             let what = format!("requires {path} to be a directory, not a file");
-            return Err(check::contradiction_error(target, other, &what));
+            return Err(check::incompatible_field_error(target, other, &what));
         }
     }
     for (i, mount) in spec.mounts.iter().enumerate() {

@@ -166,7 +166,7 @@ fn validate_bind_options(at: &str, mount: &Mount) -> Result<()> {
     );
     for (one, other) in [(non, writable), (non, force), (writable, force)] {
         if one.1 && other.1 {
-            return Err(check::contradiction_error(
+            return Err(check::incompatible_field_error(
                 &format!("{at}.{}", other.0),
                 &format!("{at}.{}", one.0),
                 "sets a different mode for submounts",
@@ -175,7 +175,7 @@ fn validate_bind_options(at: &str, mount: &Mount) -> Result<()> {
     }
     for (name, set) in [writable, force] {
         if set && !mount.read_only {
-            return Err(check::contradiction_error(
+            return Err(check::incompatible_field_error(
                 &format!("{at}.{name}"),
                 &format!("{at}.read_only"),
                 "requires a read-only mount",
@@ -183,7 +183,7 @@ fn validate_bind_options(at: &str, mount: &Mount) -> Result<()> {
         }
     }
     if force.1 && !["", "rprivate"].contains(&mount.propagation.as_str()) {
-        return Err(check::contradiction_error(
+        return Err(check::incompatible_field_error(
             &format!("{at}.read_only_force_recursive"),
             &format!("{at}.propagation"),
             "requires rprivate propagation",
@@ -234,7 +234,7 @@ fn validate_volume_options(at: &str, mount: &Mount) -> Result<()> {
         return Err(Error::invalid(at_subpath, message).hint("use a relative path without .."));
     }
     if mount.source.is_empty() {
-        return Err(check::contradiction_error(
+        return Err(check::incompatible_field_error(
             &at_subpath,
             &format!("{at}.source"),
             "requires a named volume, as an anonymous one starts empty for each task",

@@ -34,7 +34,7 @@ fn validate_max_unavailable(spec: &ServiceSpec) -> Result<()> {
     let order = spec.update.map_or(UpdateOrder::StopFirst, |u| u.order());
     if most == 0 && order == UpdateOrder::StopFirst {
         let what = "is 0, so no task may stop before its replacement runs";
-        return Err(check::contradiction_error(field, "update.order", what)
+        return Err(check::incompatible_field_error(field, "update.order", what)
             .hint("set update.order to start-first, or allow 1 unavailable task"));
     }
     Ok(())

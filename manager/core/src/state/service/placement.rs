@@ -130,7 +130,7 @@ fn validate_affinities(field: &str, rules: &[Affinity]) -> Result<()> {
                 )
             } else {
                 let what = format!("sets the opposite affinity rule for service {service}");
-                check::contradiction_error(&at, &other, &what)
+                check::incompatible_field_error(&at, &other, &what)
             });
         }
     }
@@ -251,7 +251,7 @@ fn check_conflicting_constraints(field: &str, constraints: &[String]) -> Result<
             && *wanted != value
         {
             let what = format!("requires {key} to be {value:?}, so it cannot also be {wanted:?}");
-            return Err(check::contradiction_error(&at, other, &what));
+            return Err(check::incompatible_field_error(&at, other, &what));
         }
         equal.insert(key, (at, value));
     }

@@ -104,7 +104,7 @@ fn validate_swap(field: &str, limits: &ResourceLimits) -> Result<()> {
             return Err(Error::invalid(at, message));
         }
         if limits.memory_bytes == 0 {
-            return Err(check::contradiction_error(
+            return Err(check::incompatible_field_error(
                 &at,
                 &format!("{field}.memory_bytes"),
                 "requires a memory limit",

@@ -128,7 +128,7 @@ fn check_privileged_conflicts(field: &str, spec: &ContainerSpec) -> Result<()> {
         ("privileges.selinux", label),
     ] {
         if set {
-            return Err(check::contradiction_error(
+            return Err(check::incompatible_field_error(
                 &format!("{field}.{name}"),
                 &format!("{field}.privileged"),
                 "cannot restrict a privileged container",
@@ -340,7 +340,7 @@ fn validate_privileges(field: &str, privileges: &Privileges) -> Result<()> {
         let at = format!("{field}.selinux.{name}");
         check::no_whitespace(&at, value)?;
         if label.disable {
-            return Err(check::contradiction_error(
+            return Err(check::incompatible_field_error(
                 &at,
                 &format!("{field}.selinux.disable"),
                 "cannot be set when labelling is disabled",
@@ -356,7 +356,7 @@ fn validate_seccomp_profile(field: &str, mode: seccomp::Mode, profile: &[u8]) ->
         if profile.is_empty() {
             return Ok(());
         }
-        return Err(check::contradiction_error(
+        return Err(check::incompatible_field_error(
             &at,
             &format!("{field}.seccomp.mode"),
             "requires mode custom",

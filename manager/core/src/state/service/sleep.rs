@@ -8,23 +8,23 @@ use super::scaling::hold_ns;
 use crate::state::Nanos;
 
 /// Whether hosts hold connections to the service while it has no ready task.
-fn holds_connections(service: &Service) -> bool {
+fn queues_connections_while_idle(service: &Service) -> bool {
     service.spec.as_ref().and_then(hold_ns).is_some()
 }
 
 /// Whether the service has no replicas, and the next connection starts one.
 pub fn is_asleep(service: &Service) -> bool {
-    holds_connections(service) && service.replicas() == 0
+    queues_connections_while_idle(service) && service.replicas() == 0
 }
 
 /// Whether the service's tasks get no new connections, because it is about to sleep.
 pub fn is_about_to_sleep(service: &Service) -> bool {
     let is_marked = service.sleep.as_ref().is_some_and(|sleep| sleep.closing);
-    is_marked && holds_connections(service) && service.replicas() > 0
+    is_marked && queues_connections_while_idle(service) && service.replicas() > 0
 }
 
 /// Returns when the service last went to sleep; 0 if it never did.
-pub(crate) fn slept_at(service: &Service) -> Nanos {
+pub(crate) fn last_scaled_to_zero_at(service: &Service) -> Nanos {
     service.sleep.as_ref().map_or(0, |sleep| sleep.at_ns)
 }
 

@@ -385,5 +385,5 @@ fn kubernetes_objects_are_not_pruned() {
     swarm.ok(make(Kind::Config, "mine", b"x"));
     let pruned = swarm.ok(Verb::PruneFiles(PruneFiles { kind, all: true }));
     assert_eq!(pruned.related.len(), 1);
-    assert!(swarm.world.config_or_kube_view_named("kept").is_some());
+    assert!(swarm.world.config_or_kube_object_by_name("kept").is_some());
 }

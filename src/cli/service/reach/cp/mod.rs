@@ -123,7 +123,7 @@ struct PathStat {
 }
 
 impl PathStat {
-    fn is_folder(&self) -> bool {
+    fn is_dir(&self) -> bool {
         self.mode & FOLDER != 0
     }
 }
@@ -209,7 +209,7 @@ async fn copy_to_container(
     let own = own.file_name().map(OsString::from).unwrap_or_default();
     let (task, there) = stat_container_path(client, reference, path).await?;
     let (folder, name) = match there {
-        Some(stat) if stat.is_folder() => (path.to_owned(), own),
+        Some(stat) if stat.is_dir() => (path.to_owned(), own),
         Some(_) if found.is_dir() => {
             return Err(Error::precondition(format!(
                 "cannot overwrite file {path} with a directory"

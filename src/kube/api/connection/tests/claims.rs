@@ -8,7 +8,7 @@ use skep_proto::v1::{CreateService, RemoveService, ServiceSpec, VolumeKind};
 use super::super::super::claims::{CLAIM, TEMPLATE};
 use super::super::super::convert::convert_workload;
 use super::super::super::state::State;
-use super::super::super::stored::{self, OBJECT, Record};
+use super::super::super::stored::{self, OBJECT, ObjectRecord};
 use super::deployment;
 use super::swarm::Swarm;
 use crate::text;
@@ -65,9 +65,9 @@ fn set(name: &str, template: &str, folder: &str) -> Value {
 /// Stores an object as earlier versions did; a workload gets this source for its mount.
 async fn earlier(swarm: &Swarm, object: &Value, source: &str) {
     let client = swarm.router.client();
-    let record = Record {
+    let record = ObjectRecord {
         object: object.clone(),
-        ..Record::default()
+        ..ObjectRecord::default()
     };
     if object["kind"] == CLAIM {
         stored::save_object(client, &record, None).await.unwrap();
@@ -293,10 +293,10 @@ async fn data_not_mounted_since_the_upgrade_is_deleted_too() {
 #[tokio::test]
 async fn a_stored_claim_cannot_name_the_volume_of_another() {
     let swarm = shop().await;
-    let record = Record {
+    let record = ObjectRecord {
         object: claim("data"),
         volumes: [(String::new(), "bank_data".to_owned())].into(),
-        ..Record::default()
+        ..ObjectRecord::default()
     };
     let saved = stored::save_object(swarm.router.client(), &record, None).await;
     saved.unwrap();

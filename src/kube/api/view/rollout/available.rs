@@ -26,14 +26,17 @@ pub(in super::super) fn count_stable_tasks<'t>(
     tasks: impl Iterator<Item = &'t Task>,
 ) -> usize {
     let is_proven =
-        |task: &&Task| stable_at(workload, task).is_some_and(|at| at <= state.read_at_ns);
+        |task: &&Task| task_stable_time(workload, task).is_some_and(|at| at <= state.read_at_ns);
     tasks.filter(is_proven).count()
 }
 
 /// Returns how many of the [`count_stable_tasks`] tasks are not available yet, because the update that made them may
 /// still fail. While it waits for somebody or goes back, clients have to wait as well: if all tasks are new,
 /// at least one is not available.
-pub(in super::super) fn count_monitored_tasks(workload: &Workload<'_>, state: &State) -> usize {
+pub(in super::super) fn count_tasks_in_monitor_period(
+    workload: &Workload<'_>,
+    state: &State,
+) -> usize {
     let service = workload.service;
     let Some(update) = active_update(service) else {
         return 0;
@@ -43,7 +46,7 @@ pub(in super::super) fn count_monitored_tasks(workload: &Workload<'_>, state: &S
     if update.state() == Update::Updating {
         let settle_ns = stabilization_period_ns(workload);
         let is_fresh =
-            |task: &&Task| ready_since(task).saturating_add(settle_ns) > state.read_at_ns;
+            |task: &&Task| task_ready_time(task).saturating_add(settle_ns) > state.read_at_ns;
         return count_stable_tasks(workload, state, new.filter(is_fresh));
     }
     let new = count_stable_tasks(workload, state, new);
@@ -60,7 +63,7 @@ fn active_update(service: &Service) -> Option<&UpdateStatus> {
 }
 
 /// Returns when the next pod will have been ready for long enough, Unix ns. No event tells of it.
-pub(in super::super) fn next_available_at(kind: &str, state: &State) -> Option<i64> {
+pub(in super::super) fn next_pod_available_time(kind: &str, state: &State) -> Option<i64> {
     if !KINDS.contains(&kind) {
         return None;
     }
@@ -79,8 +82,8 @@ pub(in super::super) fn next_available_at(kind: &str, state: &State) -> Option<i
             active_update(workload.service).map_or(0, |_| stabilization_period_ns(&workload));
         let tasks = workload.tasks(state).iter();
         let at = tasks.filter_map(|task| {
-            let settled_at = ready_since(task).saturating_add(settle_ns);
-            Some(stable_at(&workload, task)?.max(settled_at))
+            let settled_at = task_ready_time(task).saturating_add(settle_ns);
+            Some(task_stable_time(&workload, task)?.max(settled_at))
         });
         at.filter(|at| *at > state.read_at_ns).min()
     });
@@ -88,7 +91,7 @@ pub(in super::super) fn next_available_at(kind: &str, state: &State) -> Option<i
 }
 
 /// Returns when a ready task has been so for long enough.
-fn stable_at(workload: &Workload<'_>, task: &Task) -> Option<i64> {
+fn task_stable_time(workload: &Workload<'_>, task: &Task) -> Option<i64> {
     if !task.is_live() || task.state() != TaskState::Running {
         return None;
     }
@@ -100,12 +103,12 @@ fn stable_at(workload: &Workload<'_>, task: &Task) -> Option<i64> {
     Some(match takes {
         // At once, also if the clock of the leader is ahead of this host's: no event would tell of it later.
         0 => 0,
-        takes => ready_since(task).saturating_add(takes),
+        takes => task_ready_time(task).saturating_add(takes),
     })
 }
 
 /// Returns when a task became ready, if it is.
-fn ready_since(task: &Task) -> i64 {
+fn task_ready_time(task: &Task) -> i64 {
     task.status.as_ref().map_or(0, |s| s.applied_at_ns)
 }
 

@@ -52,7 +52,7 @@ pub(super) fn fill_status(kind: &str, objects: &mut [Value], state: &State) {
 }
 
 /// Returns a field of the spec as it was written, or its default.
-fn spec_field_or(object: &Value, name: &str, default: Value) -> Value {
+fn spec_field_or_default(object: &Value, name: &str, default: Value) -> Value {
     let given = object.pointer(&format!("/spec/{name}"));
     given.cloned().unwrap_or(default)
 }
@@ -67,9 +67,8 @@ fn autoscaler_status(scaler: &Value, around: &RelatedWorkloads<'_>) -> Value {
     let cpu = json!([{"type": "Resource", "resource": {
         "name": "cpu", "target": {"type": "Utilization", "averageUtilization": TARGET},
     }}]);
-    let metrics = spec_field_or(scaler, "metrics", cpu);
-    let spec =
-        json!({"minReplicas": spec_field_or(scaler, "minReplicas", json!(1)), "metrics": metrics});
+    let metrics = spec_field_or_default(scaler, "metrics", cpu);
+    let spec = json!({"minReplicas": spec_field_or_default(scaler, "minReplicas", json!(1)), "metrics": metrics});
     let Some(workload) = target else {
         let condition = json!({
             "type": "AbleToScale",

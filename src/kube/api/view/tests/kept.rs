@@ -30,9 +30,9 @@ fn with(kind: &str, spec: Value) -> State {
     });
     state.kept = vec![StoredObject {
         meta: meta("config", 3).unwrap(),
-        record: Record {
+        record: ObjectRecord {
             object,
-            ..Record::default()
+            ..ObjectRecord::default()
         },
     }];
     state

@@ -102,7 +102,7 @@ fn container_is_attached_where_it_has_a_swarm_address() {
         ("e2".to_owned(), None),
         ("e3".to_owned(), Some("n3".to_owned())),
     ]);
-    let found = attachments_of(&inspected(true, Some("other")), &networks);
+    let found = container_attachments(&inspected(true, Some("other")), &networks);
     let [(engine_id, place)] = found.as_slice() else {
         panic!("{found:?}")
     };
@@ -113,8 +113,8 @@ fn container_is_attached_where_it_has_a_swarm_address() {
     );
     assert_eq!(place.addrs, ["10.9.0.130"]);
     assert_eq!(place.aliases, ["0123", "hammer"]);
-    assert!(attachments_of(&inspected(false, None), &networks).is_empty());
-    assert!(attachments_of(&inspected(true, Some(LABEL_CLUSTER)), &networks).is_empty());
+    assert!(container_attachments(&inspected(false, None), &networks).is_empty());
+    assert!(container_attachments(&inspected(true, Some(LABEL_CLUSTER)), &networks).is_empty());
 }
 
 #[test]

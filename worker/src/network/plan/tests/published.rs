@@ -32,7 +32,7 @@ fn with_ports(ports: &[PortConfig]) -> NetworkTables {
 
 /// Returns the chain of each element of a map of published ports.
 fn chains(rules: &Ruleset, map: &'static str) -> Vec<String> {
-    let elements = rules.elements_of(Table::Ip, map);
+    let elements = rules.set_elements(Table::Ip, map);
     elements
         .map(|(key, chain)| format!("{key}: {}", chain.trim_start_matches("goto ")))
         .collect()

@@ -10,7 +10,7 @@ fn subnet(text: &str, range: &str) -> Subnet {
         range: range.to_owned(),
         ..Subnet::default()
     };
-    subnet.containers = standalone_range("s", &subnet).unwrap();
+    subnet.containers = standalone_container_range("s", &subnet).unwrap();
     subnet
 }
 
@@ -92,7 +92,10 @@ fn each_node_gets_a_share_of_the_container_range() {
         range: "10.9.0.8/30".to_owned(),
         ..Subnet::default()
     };
-    assert_eq!(standalone_range("s", &tiny).unwrap_err().field, "s.range");
+    assert_eq!(
+        standalone_container_range("s", &tiny).unwrap_err().field,
+        "s.range"
+    );
 }
 
 #[test]
@@ -130,7 +133,7 @@ fn index_tracks_containers_and_free_node_numbers() {
     put(&mut world, node("b", 3, Vec::new()));
     assert_eq!(world.attached().free_number(), 2);
     assert_eq!(world.attached().nodes_on("back").collect::<Vec<_>>(), ["a"]);
-    let (host, found) = first_container_on(&world, "back").unwrap();
+    let (host, found) = first_container_on_network(&world, "back").unwrap();
     assert_eq!((host.id(), found.name.as_str()), ("a", "tool"));
     put(&mut world, node("a", 1, Vec::new()));
     assert_eq!(world.attached().nodes_on("back").count(), 0);
