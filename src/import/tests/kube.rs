@@ -348,7 +348,7 @@ spec:
     let file = imported.file.print().unwrap();
     assert!(file.contains("window: 60s\n"), "{file}");
     let said = imported.remarks.lines();
-    let wanted = "HorizontalPodAutoscaler web: only the scale-down";
+    let wanted = "HorizontalPodAutoscaler web: only scaleDown.stabilizationWindowSeconds";
     assert!(said.iter().any(|s| s.starts_with(wanted)), "{said:#?}");
 }
 

@@ -20,7 +20,7 @@ pub fn deployers_are_confined(people: &People) {
 
 fn hosts_stay_out_of_reach(people: &People) {
     for (flags, why) in [
-        ("--publish-add 22:80", "SSH port"),
+        ("--publish-add 22:80", "used for SSH"),
         ("--publish-add 7946:80", "Skep uses it"),
         (
             "--log-driver syslog --log-opt syslog-address=unix:///dev/log",

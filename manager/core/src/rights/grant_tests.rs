@@ -266,7 +266,7 @@ fn host_ports_and_subnets_are_denied() {
     swarm.put(host);
     let publishing = |port| create(service("shop_web", "shop", |spec| publish(spec, port)));
     for (port, why) in [
-        (22, "SSH port"),
+        (22, "used for SSH"),
         (7946, "Skep uses it"),
         (5432, "is listening on it"),
     ] {
