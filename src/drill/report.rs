@@ -234,7 +234,7 @@ pub fn text(report: &Report, columns: usize) -> String {
 
 /// Summarizes several rounds: minimum, median and maximum of each measured time.
 pub fn summary(reports: &[Report]) -> String {
-    let mut out = format!("{} rounds (median, min to max)\n", reports.len());
+    let mut out = format!("{} rounds (median, least to most)\n", reports.len());
     type ReportMetric = fn(&Report) -> Option<Duration>;
     let figures: [(&str, ReportMetric); 4] = [
         ("new leader after", |r| r.new_leader_after),

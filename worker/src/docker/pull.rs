@@ -338,7 +338,7 @@ mod tests {
         let text = pull_failure_hint("r:5000/web", false, "no basic auth credentials");
         assert!(text.contains("requires credentials"), "{text}");
         let text = pull_failure_hint("team/web", false, "denied: requested access");
-        assert!(text.contains("docker login where"), "{text}");
+        assert!(text.contains("docker login on the client"), "{text}");
         assert!(pull_failure_hint("web", true, "no such host").contains("check the image name"));
     }
 

@@ -391,7 +391,7 @@ fn content_is_replaced_atomically() {
         .unwrap()
         .begin_replace()
         .unwrap_err();
-    assert!(busy.contains("already"), "{busy}");
+    assert!(busy.contains("in progress"), "{busy}");
     drop(replacing);
     assert_eq!(
         (names(&data), names(folder.path())),
