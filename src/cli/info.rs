@@ -107,7 +107,7 @@ impl std::fmt::Display for StateLevelInfo {
         }
         write!(f, " of {}", self.newest_state_level)?;
         match self.held_back_by.as_slice() {
-            [] => write!(f, " (raised when a newer feature is first used)"),
+            [] => write!(f, " (rises when something new is used)"),
             behind => write!(f, ", held back by {}", behind.join(", ")),
         }
     }
