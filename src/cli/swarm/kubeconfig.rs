@@ -1,12 +1,12 @@
 //! `skep swarm kubeconfig`
 
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::json;
+use skep_proto::platform::OpenOptionsExt;
 use skep_proto::{Error, Result};
 
 use crate::cli::CommandResult;
