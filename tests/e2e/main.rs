@@ -72,6 +72,7 @@ mod registry;
 mod rust_client;
 mod scaling;
 mod services;
+mod setup;
 mod stacks;
 mod to_zero;
 mod top;

@@ -11,6 +11,7 @@ mod leave;
 mod rejoin;
 mod restore;
 mod schedule;
+mod setup;
 mod unlock;
 mod unlock_key;
 mod unsupported;
@@ -22,6 +23,7 @@ use crate::ui::Ui;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
+    Setup(setup::Args),
     Init(init::Args),
     Join(join::Args),
     Leave(leave::Args),
@@ -40,6 +42,7 @@ pub enum Command {
 
 pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandResult {
     match command {
+        Command::Setup(args) => setup::run(args, ui, session).await,
         Command::Init(args) => init::run(args, ui, session).await,
         Command::Join(args) => join::run(args, ui, session).await,
         Command::Leave(args) => leave::run(args, ui, session).await,
