@@ -48,7 +48,7 @@ fn path_trace_finds_where_connectivity_breaks() {
         let is_said = said.code == 1 && said.out.matches("4789").count() == 2;
         is_said.then_some(()).ok_or(said.to_string())
     });
-    lab.until_broken("db", &["overlay traffic from", "4789"]);
+    lab.until_broken("db", &["overlay traffic", "4789"]);
     lab.inside(2, &[&["iptables", "-D", "INPUT"][..], &closed].concat());
     lab.until_networks_are_well(1);
 
