@@ -16,7 +16,7 @@ mod import_file {
     }
 
     impl Restart {
-        #[deprecated = "use `specs::restart_after_failures`"]
+        #[deprecated = "use `specs::on_failure_restart_policy`"]
         pub fn after_failures(most: u64) -> Self {
             Self {
                 condition: if most == 0 { "none" } else { "on-failure" }.into(),

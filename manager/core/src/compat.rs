@@ -39,7 +39,7 @@ pub mod planner {
         fn waits_for(task: &Task) -> Option<&str> = crate::planner::dependency_wait_message;
     }
 
-    #[deprecated = "use `unfit_reason`"]
+    #[deprecated = "use `node_rejection_reason`"]
     pub fn unfit_for(
         world: &World,
         service: &Service,
@@ -85,7 +85,7 @@ pub mod planner_volume_backups {
     use crate::planner::volume_backups::SlotVolume;
     use crate::state::World;
 
-    #[deprecated = "use `scheduled_on_node`"]
+    #[deprecated = "use `scheduled_volumes_on_node`"]
     pub fn on<'a>(world: &'a World, node: Option<&'a str>) -> impl Iterator<Item = SlotVolume<'a>> {
         crate::planner::volume_backups::scheduled_volumes_on_node(world, node)
     }
@@ -329,7 +329,7 @@ pub mod state_network_attached {
         type Attached = crate::state::network::attached::AttachmentIndex;
     }
 
-    #[deprecated = "use `first_container_on`"]
+    #[deprecated = "use `first_container_on_network`"]
     pub fn first_on<'a>(
         world: &'a World,
         network_id: &'a str,
