@@ -7,6 +7,7 @@
 
 mod tidy {
     pub mod cycles;
+    mod links;
 }
 
 use std::collections::BTreeSet;
@@ -413,9 +414,11 @@ fn every_path_in_the_architecture_doc_exists() {
     for document in [
         "ARCHITECTURE.md",
         "README.md",
-        "docs/development.md",
-        "docs/fields.md",
-        "docs/glossary.md",
+        "CONTRIBUTING.md",
+        "docs/contributing/code.md",
+        "docs/contributing/fields.md",
+        "docs/contributing/glossary.md",
+        "docs/contributing/simulator.md",
     ] {
         for path in paths_of(document) {
             let first = path.split('/').next().unwrap();
@@ -454,25 +457,6 @@ fn every_module_is_in_the_architecture_doc() {
 }
 
 #[test]
-fn documentation_links_resolve() {
-    let mut broken = Vec::new();
-    for path in files().iter().filter(|path| path.ends_with(".md")) {
-        let text = read(path);
-        for part in text.split("](").skip(1) {
-            let target = part.split([')', '#', ' ']).next().unwrap();
-            if target.is_empty() || target.contains("://") {
-                continue;
-            }
-            let folder = root().join(path).parent().unwrap().to_path_buf();
-            if !folder.join(target).exists() {
-                broken.push(format!("{path}: {target}"));
-            }
-        }
-    }
-    assert_none("a link leads nowhere", &broken);
-}
-
-#[test]
 fn changelog_follows_its_format() {
     let text = read("CHANGELOG.md");
     let kinds = [
@@ -506,7 +490,7 @@ fn changelog_follows_its_format() {
 #[test]
 fn documented_docker_flags_exist_and_are_tested() {
     let help = read("src/cli/tests/snapshots/skep__cli__tests__help__the_whole_help.snap");
-    let document = read("docs/parity.md");
+    let document = read("docs/reference/parity.md");
     let (supported, rest) = document.split_once("\n## Refused\n").unwrap();
     let refused = flags_of(rest.split("\n## ").next().unwrap_or_default());
     let supported = flags_of(supported);
@@ -550,7 +534,7 @@ fn documented_docker_flags_exist_and_are_tested() {
             wrong.push(format!("{} {}: tested, but not on the page", row.0, row.1));
         }
     }
-    assert_none("docs/parity.md is not true", &wrong);
+    assert_none("docs/reference/parity.md is not true", &wrong);
 }
 
 /// Returns the flags in tables whose first column has commands and whose second has their flags,
