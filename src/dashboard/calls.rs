@@ -7,8 +7,8 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    Availability, Explanation, HostCheck, PlanResponse, RestartService, ScaleService, SteerUpdate,
-    Task, UpdateNode, UpdateService, Verdict, steer_update,
+    Availability, Explanation, HostCheck, PlanResponse, RestartService, RunService, ScaleService,
+    SetStopped, SteerUpdate, Task, UpdateNode, UpdateService, Verdict, steer_update,
 };
 use skep_proto::{Error, Result};
 
@@ -23,6 +23,15 @@ pub(super) enum RequestedChange {
         replicas: u64,
     },
     Restart {
+        service: String,
+    },
+    Run {
+        service: String,
+    },
+    Stop {
+        service: String,
+    },
+    Start {
         service: String,
     },
     Rollback {
@@ -48,7 +57,7 @@ pub(super) enum RequestedChange {
     },
 }
 
-async fn build_write_request(client: &Client, change: RequestedChange) -> Result<Verb> {
+pub(super) async fn build_write_request(client: &Client, change: RequestedChange) -> Result<Verb> {
     use steer_update::Action;
     let steer = |service, action: Action| {
         Verb::SteerUpdate(SteerUpdate {
@@ -56,11 +65,15 @@ async fn build_write_request(client: &Client, change: RequestedChange) -> Result
             action: action.into(),
         })
     };
+    let set_stopped = |service, stopped| Verb::SetStopped(SetStopped { service, stopped });
     Ok(match change {
         RequestedChange::Scale { service, replicas } => {
             Verb::ScaleService(ScaleService { service, replicas })
         }
         RequestedChange::Restart { service } => Verb::RestartService(RestartService { service }),
+        RequestedChange::Run { service } => Verb::RunService(RunService { service }),
+        RequestedChange::Stop { service } => set_stopped(service, true),
+        RequestedChange::Start { service } => set_stopped(service, false),
         RequestedChange::Rollback { service, version } => {
             let version = match version {
                 Some(version) => version,

@@ -6,30 +6,32 @@ use std::time::Duration;
 use skep_client::{Changes, Client, Follower, Tasks, managers};
 use skep_proto::Result;
 use skep_proto::objects::Identified;
+use skep_proto::v1::Kind;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
+use super::outage::Outage;
 use super::snapshot::{self, Delta, Snapshot};
 use super::view;
 use super::viewer::ViewerHub;
 
-/// Polling interval for state without events: the managers' reachability, and problems.
+/// Polling interval for the managers' reachability, which has no events.
+const MANAGERS_INTERVAL: Duration = Duration::from_secs(1);
+/// Polling interval for problems, which have no events either.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause before the next try after an error.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Age of the oldest events shown when the dashboard starts.
-const PAST: Duration = Duration::from_secs(3600);
 
 /// Keeps the viewers' state up to date while there are any; never returns.
 pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
-    let since = jiff::Timestamp::now() - PAST;
-    let mut seen_ns = i64::try_from(since.as_nanosecond()).unwrap_or(0);
+    // Begins with all events that the manager keeps; 0 would ask for none.
+    let mut seen_ns = 1;
     loop {
         board.wait_for_viewer().await;
         match watch_swarm(&client, &board, &mut seen_ns).await {
             Ok(()) => board.mark_stale(),
             Err(error) => {
                 tracing::debug!(%error, "cannot watch the swarm; retrying");
-                board.publish_error(&error);
+                board.set_feed_error(Some(Outage::from(&error)));
                 sleep(RETRY_PAUSE).await;
             }
         }
@@ -43,7 +45,10 @@ async fn watch_swarm(client: &Client, board: &ViewerHub, seen_ns: &mut i64) -> R
     publish_changes(board, &follower.read(client).await?);
     publish_problems(client, board).await?;
     board.publish_snapshot(cluster.spec.as_ref().map_or("", |s| s.name.as_str()));
+    board.set_feed_error(None);
 
+    let mut reach = interval(MANAGERS_INTERVAL);
+    reach.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut look = interval(LOOK_INTERVAL);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut is_watched = true;
@@ -53,13 +58,13 @@ async fn watch_swarm(client: &Client, board: &ViewerHub, seen_ns: &mut i64) -> R
                 changed?;
                 publish_changes(board, &follower.read(client).await?);
             }
+            _ = reach.tick() => publish_changes(board, &managers(client).await?),
             _ = look.tick() => {
                 // Stops only at the second check without viewers, because a page may be reloading.
                 if !is_watched && !board.has_viewers() {
                     return Ok(());
                 }
                 is_watched = board.has_viewers();
-                publish_changes(board, &managers(client).await?);
                 publish_problems(client, board).await?;
             }
         }
@@ -86,7 +91,7 @@ fn publish_changes(board: &ViewerHub, changes: &Changes) {
             update_snapshot_tasks(snapshot, delta, tasks);
         }
         for event in &changes.events {
-            snapshot.put_event(delta, &view::Event::from(event));
+            snapshot.put_event(delta, &view::Event::from(event), event.kind() == Kind::Task);
         }
     });
 }

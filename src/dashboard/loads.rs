@@ -13,6 +13,7 @@ use skep_proto::{Code, Result};
 use tokio::time::{Instant, sleep};
 
 use super::snapshot;
+use super::view::MS;
 use super::viewer::ViewerHub;
 
 /// Interval of the newest measurements; workers measure about as often.
@@ -154,6 +155,41 @@ pub(super) async fn fetch_task_loads(client: &Client, of: TaskLoadRequest) -> Re
     let tasks = load.tasks.iter();
     let tasks = tasks.filter_map(|l| Some((l.id.as_str(), CurrentLoad::from(l.points.last()?))));
     Ok(json!(tasks.collect::<BTreeMap<_, _>>()))
+}
+
+/// A request for the measurements that charts show.
+#[derive(Debug, Deserialize)]
+pub(super) struct SeriesRequest {
+    #[serde(default)]
+    services: Vec<String>,
+    #[serde(default)]
+    nodes: Vec<String>,
+    /// Period before now.
+    seconds: u32,
+}
+
+/// Returns the measurements of services and nodes by their ids, as finely as the leader has them.
+pub(super) async fn fetch_series(client: &Client, of: SeriesRequest) -> Result<Value> {
+    let request = LoadRequest {
+        services: of.services,
+        nodes: of.nodes,
+        past_ns: (i64::from(of.seconds) * 1000 * MS).min(HOUR_NS),
+        without_tasks: true,
+        ..LoadRequest::default()
+    };
+    let load = client.load(request).await?;
+    let point_json = |point: &LoadPoint| {
+        let load = CurrentLoad::from(point);
+        json!({
+            "at": point.at_ns / MS,
+            "cpu": load.cpu,
+            "memory": load.memory,
+            "connections": load.connections,
+        })
+    };
+    let series = all_object_loads(&load);
+    let series = series.map(|l| (l.id.clone(), l.points.iter().map(point_json).collect()));
+    Ok(Value::Object(series.collect()))
 }
 
 #[cfg(test)]

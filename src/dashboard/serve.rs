@@ -24,7 +24,7 @@ use super::drills::DrillRunner;
 use super::response::{self, HttpResponse, from_error};
 use super::shells::ShellRegistry;
 use super::viewer::ViewerHub;
-use super::{calls, feed, loads, logs, page};
+use super::{audit, calls, details, feed, loads, logs, offers, outage, page, storage};
 
 /// Maximum concurrent connections; more wait to be accepted.
 const CONNECTIONS_MAX: usize = 512;
@@ -121,6 +121,7 @@ impl Dashboard {
     pub async fn serve(self) {
         let (client, board) = (&self.room.client, &self.room.board);
         tokio::spawn(feed::run(client.clone(), board.clone()));
+        tokio::spawn(outage::run(client.clone(), board.clone()));
         tokio::spawn(loads::run(client.clone(), board.clone()));
         let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         while let Ok(slot) = slots.clone().acquire_owned().await {
@@ -191,47 +192,50 @@ impl ServerState {
             return Ok(answer);
         }
         self.door.check_session(&head.headers)?;
+        self.handle_call(call, body).await
+    }
+
+    /// Handles a call of a browser that has signed in.
+    async fn handle_call(&self, call: &str, body: Incoming) -> Result<HttpResponse> {
         let client = &self.client;
-        match call {
-            "explain" => {
-                let value = calls::explain(client, &read_json(body).await?).await?;
-                return Ok(response::json_response(&value));
-            }
-            "load" => {
-                let value = loads::fetch_task_loads(client, read_json(body).await?).await?;
-                return Ok(response::json_response(&value));
-            }
-            "networks" => {
-                return Ok(response::json_response(
-                    &calls::check_networks(client).await?,
-                ));
-            }
+        let value = match call {
+            "explain" => calls::explain(client, &read_json(body).await?).await?,
+            "history" => details::fetch_history(client, &read_json(body).await?).await?,
+            "load" => loads::fetch_task_loads(client, read_json(body).await?).await?,
+            "networks" => calls::check_networks(client).await?,
+            "series" => loads::fetch_series(client, read_json(body).await?).await?,
+            "volumes" => storage::list_volumes(client).await?,
             _ if !self.writable => {
                 return Err(Error::permission("this page is read-only")
                     .hint("to make changes, run skep dashboard without --listen"));
             }
-            _ => {}
-        }
+            "audit" => audit::fetch_records(client, &read_json(body).await?).await?,
+            "do" => calls::apply_change(client, read_json(body).await?).await?,
+            "files" => storage::list_files(client).await?,
+            "offers" => offers::check_changes(client, read_json(body).await?).await?,
+            "plan" => calls::plan_change(client, read_json(body).await?).await?,
+            "revisions" => details::fetch_revisions(client, &read_json(body).await?).await?,
+            "rights" => offers::fetch_rights(client).await?,
+            "type" => self.shells.send_input(read_json(body).await?).await?,
+            _ => return self.open_stream(call, body).await,
+        };
+        Ok(response::json_response(&value))
+    }
+
+    /// Handles an operator's call whose response is a stream.
+    async fn open_stream(&self, call: &str, body: Incoming) -> Result<HttpResponse> {
+        let client = &self.client;
         Ok(match call {
-            "plan" => {
-                response::json_response(&calls::plan_change(client, read_json(body).await?).await?)
-            }
-            "do" => {
-                response::json_response(&calls::apply_change(client, read_json(body).await?).await?)
-            }
             "logs" => response::json_lines_response(
                 logs::stream_logs(client, read_json(body).await?).await?,
             ),
             "shell" => response::json_lines_response(
                 self.shells.open(client, read_json(body).await?).await?,
             ),
-            "type" => {
-                response::json_response(&self.shells.send_input(read_json(body).await?).await?)
-            }
             "drill" => response::json_lines_response(
                 self.drills.run(client, &read_json(body).await?).await?,
             ),
-            _ => return Err(not_found_error(&path)),
+            _ => return Err(not_found_error(&format!("/api/{call}"))),
         })
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::Serialize;
 use skep_client::Scope;
 
-/// Maximum events kept for new viewers.
+/// Maximum events kept for new viewers, of tasks and of other objects each.
 const EVENTS_MAX: usize = 256;
 
 /// Objects of one kind by id, as JSON.
@@ -42,6 +42,8 @@ pub(super) struct Snapshot {
     of_service: BTreeMap<String, Vec<String>>,
     problems: String,
     events: VecDeque<String>,
+    /// Kept apart, because they are so many that they would displace all other events.
+    task_events: VecDeque<String>,
 }
 
 /// Changes to send to the viewers, as JSON.
@@ -163,12 +165,17 @@ impl Snapshot {
     }
 
     /// Stores an event, and adds it to `delta`.
-    pub fn put_event(&mut self, delta: &mut Delta, event: &impl Serialize) {
+    pub fn put_event(&mut self, delta: &mut Delta, event: &impl Serialize, is_of_task: bool) {
         let event = to_json(event);
-        if self.events.len() >= EVENTS_MAX {
-            self.events.pop_front();
+        let kept = if is_of_task {
+            &mut self.task_events
+        } else {
+            &mut self.events
+        };
+        if kept.len() >= EVENTS_MAX {
+            kept.pop_front();
         }
-        self.events.push_back(event.clone());
+        kept.push_back(event.clone());
         delta.events.push(event);
     }
 
@@ -182,7 +189,12 @@ impl Snapshot {
                 "" => "[]".to_owned(),
                 problems => problems.to_owned(),
             }),
-            events: self.events.iter().cloned().collect(),
+            events: self
+                .events
+                .iter()
+                .chain(&self.task_events)
+                .cloned()
+                .collect(),
             ..Delta::default()
         }
     }
@@ -219,6 +231,18 @@ mod tests {
             next.to_json(&[]),
             r#"{"nodes":[{"id":"b","size":2}],"gone":{"nodes":["a"]}}"#
         );
+    }
+
+    #[test]
+    fn task_events_do_not_displace_others() {
+        let (mut snapshot, mut delta) = (Snapshot::default(), Delta::default());
+        snapshot.put_event(&mut delta, &"deployed", false);
+        for at in 0..EVENTS_MAX * 2 {
+            snapshot.put_event(&mut delta, &at, true);
+        }
+        let events = snapshot.to_full_delta().events;
+        assert_eq!(events.len(), EVENTS_MAX + 1);
+        assert_eq!(events[0], r#""deployed""#);
     }
 
     /// Applies a message as the page does.

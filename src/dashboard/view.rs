@@ -1,17 +1,18 @@
 //! JSON of the swarm's objects for the dashboard: only fields that it shows, because a swarm may
 //! have many thousand tasks. Times are in milliseconds, CPUs in whole ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use skep_client::{Current, current};
 use skep_docker::json::action_word;
+use skep_proto::grants::Owned;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{self, TaskState};
+use skep_proto::v1::{self, MountType, TaskState};
 
 /// Nanoseconds per millisecond.
-const MS: i64 = 1_000_000;
+pub(super) const MS: i64 = 1_000_000;
 
 fn nano_to_cpus(nano: i64) -> f64 {
     nano as f64 / 1e9
@@ -94,12 +95,15 @@ impl<'a> From<&'a v1::Node> for Node<'a> {
 pub(super) struct Service<'a> {
     id: &'a str,
     name: &'a str,
+    stack: &'a str,
     image: &'a str,
     mode: &'static str,
     replicas: u64,
     stopped: bool,
     ports: Vec<Port>,
     networks: Vec<&'a str>,
+    /// Names of the volumes that it mounts, which may be templates.
+    volumes: BTreeSet<&'a str>,
     limits: ResourceLimits,
     update: Option<UpdateStatusView<'a>>,
     version: u64,
@@ -148,6 +152,7 @@ impl<'a> From<&'a v1::Service> for Service<'a> {
         Self {
             id: service.id(),
             name: service.name(),
+            stack: service.owner_stack(),
             image: spec
                 .and_then(|s| s.container())
                 .map_or("", |c| c.image.as_str()),
@@ -167,6 +172,13 @@ impl<'a> From<&'a v1::Service> for Service<'a> {
                 .into_iter()
                 .flat_map(|t| &t.networks)
                 .map(|n| n.network.as_str())
+                .collect(),
+            volumes: spec
+                .into_iter()
+                .flat_map(|s| s.containers())
+                .flat_map(|c| &c.mounts)
+                .filter(|m| m.r#type() == MountType::Volume && !m.source.is_empty())
+                .map(|m| m.source.as_str())
                 .collect(),
             limits: limits.unwrap_or_default(),
             update: service
@@ -268,6 +280,7 @@ fn task_view<'a>(shown: &Current<'a>) -> Task<'a> {
 pub(super) struct Network<'a> {
     id: &'a str,
     name: &'a str,
+    stack: &'a str,
     subnets: Vec<&'a str>,
     ingress: bool,
     internal: bool,
@@ -282,6 +295,7 @@ impl<'a> From<&'a v1::Network> for Network<'a> {
         Self {
             id: network.id(),
             name: network.name(),
+            stack: network.owner_stack(),
             subnets: network.subnets.iter().map(|s| s.subnet.as_str()).collect(),
             ingress: network.is_ingress(),
             internal: spec.is_some_and(|s| s.internal),

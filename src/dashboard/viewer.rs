@@ -7,16 +7,17 @@ use std::time::Duration;
 use futures_util::{Stream, stream};
 use hyper::body::Bytes;
 use parking_lot::Mutex;
-use skep_proto::Error;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, broadcast};
+use tokio::time::{Instant, timeout_at};
 
+use super::outage::Outage;
 use super::snapshot::{Delta, Snapshot, to_json};
 
 /// Maximum messages queued for a viewer before it gets a new snapshot.
 const BEHIND_MAX: usize = 32;
-/// Keepalive interval: comments on an idle stream reveal a broken connection to either side.
-const SIGN_INTERVAL: Duration = Duration::from_secs(15);
+/// Interval of status messages. The page takes 2.5 s of silence for a lost connection.
+const STATUS_INTERVAL: Duration = Duration::from_millis(750);
 
 /// State shared by all viewers.
 #[derive(Debug)]
@@ -38,6 +39,22 @@ struct HubState {
     past: Option<Bytes>,
     /// Message with the present snapshot, which new viewers share. Made for the first of them.
     whole: Option<Bytes>,
+    /// Result of the last probe of the swarm.
+    outage: Option<Outage>,
+    /// Error that ended the feed, until it has read all objects again.
+    feed_error: Option<Outage>,
+}
+
+impl HubState {
+    /// Returns why the state may be outdated. The probe knows the cause better than the feed does.
+    fn current_outage(&self) -> Option<&Outage> {
+        self.outage.as_ref().or(self.feed_error.as_ref())
+    }
+
+    fn status_message(&self) -> Bytes {
+        let status = serde_json::json!({ "outage": self.current_outage() });
+        format_event("status", &to_json(&status))
+    }
 }
 
 /// Formats a server-sent event. `data` is JSON on one line.
@@ -128,10 +145,23 @@ impl ViewerHub {
         state.whole = None;
     }
 
-    /// Sends the viewers the error that keeps their state from being updated.
-    pub fn publish_error(&self, error: &Error) {
-        let text = to_json(&serde_json::json!({ "message": error.to_string() }));
-        let _ = self.messages.send(format_event("trouble", &text));
+    /// Records the result of a probe of the swarm.
+    pub fn set_outage(&self, outage: Option<Outage>) {
+        self.update_status(|state| state.outage = outage);
+    }
+
+    /// Records the error that keeps the viewers' state from being updated, or its end.
+    pub fn set_feed_error(&self, error: Option<Outage>) {
+        self.update_status(|state| state.feed_error = error);
+    }
+
+    fn update_status(&self, edit: impl FnOnce(&mut HubState)) {
+        let mut state = self.state.lock();
+        let before = state.current_outage().cloned();
+        edit(&mut state);
+        if state.current_outage() != before.as_ref() {
+            let _ = self.messages.send(state.status_message());
+        }
     }
 
     fn snapshot_message(&self, state: &mut HubState) -> Option<Bytes> {
@@ -153,9 +183,13 @@ impl ViewerHub {
         let messages = self.messages.subscribe();
         let snapshot = self.snapshot_message(&mut state);
         let past = state.past.clone().filter(|_| snapshot.is_some());
+        let outage = state.current_outage().map(|_| state.status_message());
         drop(state);
         self.joined.notify_waiters();
-        (past.into_iter().chain(snapshot).collect(), messages)
+        (
+            past.into_iter().chain(snapshot).chain(outage).collect(),
+            messages,
+        )
     }
 
     /// Returns the message stream of a new viewer. It ends only when the viewer disconnects.
@@ -165,6 +199,7 @@ impl ViewerHub {
             board: self,
             ready,
             messages,
+            status_at: Instant::now() + STATUS_INTERVAL,
         };
         stream::unfold(viewer, |mut viewer| async move {
             let message = viewer.next_message().await?;
@@ -178,6 +213,8 @@ struct Viewer {
     /// Initial messages, in reverse order.
     ready: Vec<Bytes>,
     messages: broadcast::Receiver<Bytes>,
+    /// Time of the next status message.
+    status_at: Instant,
 }
 
 impl Drop for Viewer {
@@ -196,9 +233,11 @@ impl Viewer {
             if let Some(message) = self.ready.pop() {
                 return Some(message);
             }
-            let message = tokio::time::timeout(SIGN_INTERVAL, self.messages.recv()).await;
-            match message {
-                Err(_) => return Some(Bytes::from_static(b":\n\n")),
+            match timeout_at(self.status_at, self.messages.recv()).await {
+                Err(_) => {
+                    self.status_at = Instant::now() + STATUS_INTERVAL;
+                    return Some(self.board.state.lock().status_message());
+                }
                 Ok(Ok(message)) => return Some(message),
                 Ok(Err(RecvError::Lagged(_))) => {
                     (self.ready, self.messages) = self.board.subscribe()
@@ -299,6 +338,29 @@ mod tests {
         assert!(whole(&board).is_some());
         drop(late);
         assert_eq!(whole(&board), None);
+    }
+
+    #[tokio::test]
+    async fn an_outage_precedes_the_snapshot_and_its_end_is_repeated() {
+        let board = Arc::new(ViewerHub::new(true));
+        board.publish_snapshot("default");
+        let error = skep_proto::Error::permission("the context was revoked");
+        board.set_feed_error(Some(Outage::from(&error)));
+        board.set_outage(None);
+        let mut viewer = Box::pin(board.clone().viewer_stream());
+        let first = next(&mut viewer).await;
+        assert!(
+            first.starts_with("event: status") && first.contains("revoked"),
+            "{first}"
+        );
+        assert!(next(&mut viewer).await.starts_with("event: snapshot"));
+        board.set_feed_error(None);
+        for _ in 0..2 {
+            assert_eq!(
+                next(&mut viewer).await,
+                "event: status\ndata: {\"outage\":null}\n\n"
+            );
+        }
     }
 
     #[tokio::test]

@@ -2,6 +2,8 @@
 // only where they differ. Text always becomes a text node, so nothing that users named is ever
 // parsed as markup.
 
+import { revealControls } from "./format.js";
+
 const SVG = "http://www.w3.org/2000/svg";
 const SVG_TAGS = new Set(["svg", "path", "line", "rect", "circle", "g", "title"]);
 
@@ -50,7 +52,7 @@ function place(parent, wanted) {
 
 function update(old, wanted, parent) {
   if (typeof wanted !== "object") {
-    const text = String(wanted);
+    const text = revealControls(String(wanted));
     if (old?.nodeType !== Node.TEXT_NODE) return document.createTextNode(text);
     if (old.data !== text) old.data = text;
     return old;
@@ -89,6 +91,6 @@ function set(node, name, value, before) {
   } else if (value === undefined || value === null || value === false) {
     node.removeAttribute(name);
   } else {
-    node.setAttribute(name, value === true ? "" : value);
+    node.setAttribute(name, value === true ? "" : revealControls(String(value)));
   }
 }

@@ -2,7 +2,8 @@
 
 import { confirm } from "./dialog.js";
 import { h } from "./dom.js";
-import { lines } from "./link.js";
+import { lines, link } from "./link.js";
+import { fetchRights } from "./offers.js";
 import { sorted, swarm } from "./store.js";
 
 const MODES = {
@@ -16,6 +17,7 @@ export function drill({ changed }) {
   const managers = sorted(swarm.nodes).filter((node) => node.role === "manager");
   const leader = managers.find((node) => node.leader);
   const isEnough = managers.filter((node) => node.reach === "reachable").length >= 3;
+  const { administer } = fetchRights(changed);
   return h("div", { class: "page drill" },
     h("header", { class: "bar-top" }, h("h1", {}, "Failover drill")),
     h("section", { class: "panel" },
@@ -26,14 +28,15 @@ export function drill({ changed }) {
           h("input", { type: "radio", name: "mode", checked: my.mode === mode, disabled: my.running, onchange: () => changed((my.mode = mode)) }),
           h("strong", {}, title), h("span", { class: "muted" }, text)))),
       h("div", { class: "buttons" }, h("button", {
-        class: "main", disabled: my.running || !swarm.writable || !isEnough,
+        class: "main", disabled: my.running || !administer || !isEnough || link.state !== "live",
         onclick: () => confirm({
           title: `${MODES[my.mode][0]} the leader ${leader?.name}`, button: MODES[my.mode][0],
           text: "Tasks keep running. The swarm elects another leader, which takes a fraction of a second.", act: async () => void start(changed),
         }),
       }, my.running ? "Running…" : `${MODES[my.mode][0]} the leader`),
       h("span", { class: "muted", role: "status" }, !swarm.writable ? "This page is read-only."
-        : !isEnough ? "It needs three reachable managers: a smaller swarm would lose its quorum." : my.step))),
+        : !administer ? "Only an administrator can run a drill."
+        : !isEnough && !my.running ? "It needs three reachable managers: a smaller swarm would lose its quorum." : my.step))),
     my.error && h("p", { class: "error", role: "alert" }, my.error.message, my.error.hint && h("span", {}, my.error.hint)),
     my.clients.length > 0 && h("section", { class: "panel" },
       h("div", { class: "timeline" }, my.clients.map((client, index) => h("div", { class: "client" },

@@ -56,5 +56,10 @@ export function image(name) {
   return (name || "").replace(/@sha256:[0-9a-f]+$/, "");
 }
 
+// Spells out bidirectional control characters, with which a name could reorder the text around it.
+export function revealControls(text) {
+  return text.replace(/\p{Bidi_Control}/gu, (control) => `<U+${control.charCodeAt(0).toString(16).toUpperCase().padStart(4, "0")}>`);
+}
+
 // Orders names so that web.10 follows web.9.
 export const natural = new Intl.Collator("en", { numeric: true }).compare;

@@ -1,21 +1,24 @@
 // All hosts, and one of them.
 
-import { bar, chart } from "./chart.js";
+import { bar } from "./chart.js";
 import { confirm } from "./dialog.js";
 import { h } from "./dom.js";
 import { ago, bytes, cpus, moment, natural, plural } from "./format.js";
 import { call } from "./link.js";
+import { fetchOffers } from "./offers.js";
 import { badges } from "./overview.js";
+import { renderCharts } from "./plot.js";
 import { rows } from "./rows.js";
-import { now, sorted, stateWord, swarm, taskName } from "./store.js";
+import { hostState, isAlive, now, sorted, stateWord, swarm, taskName } from "./store.js";
 
 const my = { find: "" };
 
 export function hosts({ go, changed }) {
   const find = my.find.trim().toLowerCase();
-  const words = (host) => `${host.name} ${host.addr} ${host.state} ${host.availability} ${host.role} ${Object.entries(host.labels).join(" ")}`;
+  const words = (host) => `${host.name} ${host.addr} ${hostState(host)} ${host.availability} ${host.role} ${Object.entries(host.labels).join(" ")}`;
   const all = sorted(swarm.nodes).filter((host) => words(host).toLowerCase().includes(find));
   const level = (host, name, whole, held, show) => {
+    if (!isAlive(host)) return h("span", { class: "muted" }, "–");
     const value = now(host.id, name);
     return [bar(value, held, whole, `${show(value ?? held)} of ${show(whole)}`), h("span", { class: "num" }, `${show(Math.max(0, whole - (value ?? held)))} free`)];
   };
@@ -29,7 +32,7 @@ export function hosts({ go, changed }) {
       name: "hosts", label: "Hosts", items: all, changed, height: 44, key: (host) => host.id, open: (host) => go(`hosts/${host.id}`), empty: "No host matches.",
       columns: [
         { title: "Host", class: "name", by: (n) => n.name, cell: (n) => h("a", { href: `#/hosts/${n.id}` }, n.name) },
-        { title: "State", class: "state", by: (n) => n.state, cell: (n) => (n.state === "ready" && n.availability === "active" && n.role !== "manager" ? h("span", { class: "muted" }, "ready") : badges(n)) },
+        { title: "State", class: "state", by: hostState, cell: (n) => (n.state === "ready" && n.availability === "active" && n.role !== "manager" ? h("span", { class: "muted" }, "ready") : badges(n)) },
         { title: "Tasks", class: "count", by: (n) => n.tasks.length, cell: (n) => n.tasks.length },
         { title: "CPU", class: "level", by: (n) => now(n.id, "cpu") ?? n.reserved.cpus, cell: (n) => level(n, "cpu", n.cpus, n.reserved.cpus, cpus) },
         { title: "Memory", class: "level", by: (n) => now(n.id, "memory") ?? n.reserved.memory, cell: (n) => level(n, "memory", n.memory, n.reserved.memory, bytes) },
@@ -42,18 +45,18 @@ export function hosts({ go, changed }) {
 export function host({ id, changed }) {
   const host = swarm.nodes.get(id);
   if (!host) return h("div", { class: "page" }, h("p", { class: "empty" }, "This host is gone. ", h("a", { href: "#/hosts" }, "All hosts")));
-  const past = swarm.past.get(id) || {};
   const labels = Object.entries(host.labels);
   return h("div", { class: "page one" },
     h("header", { class: "bar-top" },
-      h("h1", {}, h("a", { class: "up", href: "#/hosts", "aria-label": "All hosts" }, "Hosts"), host.name), badges(host), swarm.writable && actions(host)),
+      h("h1", {}, h("a", { class: "up", href: "#/hosts", "aria-label": "All hosts" }, "Hosts"), host.name), badges(host), actions(host, changed)),
     h("p", { class: "facts" },
       h("span", {}, host.addr), h("span", {}, `Docker ${host.engine || "unknown"}`), host.skep && h("span", {}, `Skep ${host.skep}`),
       h("span", {}, `${host.os}/${host.arch}`), labels.map(([key, value]) => h("span", { class: "label" }, value ? `${key}=${value}` : key)),
       host.message && h("span", { class: "fail" }, host.message)),
-    h("div", { class: "charts" },
-      chart({ title: "CPUs", points: past.cpu, show: cpus, limit: host.cpus, note: `of ${cpus(host.cpus)}, ${cpus(host.reserved.cpus)} reserved` }),
-      chart({ title: "Memory", points: past.memory, show: bytes, limit: host.memory, note: `of ${bytes(host.memory)}, ${bytes(host.reserved.memory)} reserved` })),
+    renderCharts("nodes", [host], [
+      { metric: "cpu", limit: host.cpus, note: `of ${cpus(host.cpus)}, ${cpus(host.reserved.cpus)} reserved` },
+      { metric: "memory", limit: host.memory, note: `of ${bytes(host.memory)}, ${bytes(host.reserved.memory)} reserved` },
+    ], changed),
     rows({
       name: "host-tasks", label: `Tasks on ${host.name}`, changed, height: 38, key: (task) => task.id, empty: "No tasks run here.",
       items: [...host.tasks].sort((a, b) => natural(taskName(a), taskName(b))),
@@ -67,11 +70,12 @@ export function host({ id, changed }) {
     }));
 }
 
-function actions(host) {
+function actions(host, changed) {
   const live = host.tasks.filter((task) => task.look !== "gone");
   const body = (availability) => ({ verb: "availability", node: host.id, availability });
-  const set = (availability, title, text, list) => h("button", {
-    disabled: host.availability === availability,
+  const offers = fetchOffers({ drain: body("drain"), pause: body("pause"), active: body("active") }, host.availability, changed);
+  const set = (availability, title, text, list) => offers.has(availability) && host.availability !== availability && h("button", {
+    key: availability,
     onclick: () => confirm({ title: `${title} ${host.name}`, text, list, button: title, drain: availability === "drain" && body(availability), act: () => call("do", body(availability)) }),
   }, title);
   const names = live.map((task) => taskName(task)).sort(natural);

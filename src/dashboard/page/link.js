@@ -2,7 +2,9 @@
 
 import { take } from "./store.js";
 
-export const link = { state: "connecting", message: "" };
+// `state`: connecting, live, stale (the swarm cannot be read) or lost (the command does not answer).
+// `cause`: of an outage, see outage.js. `liveAt`: when the state was last known to be current.
+export const link = { state: "connecting", cause: "", message: "", liveAt: 0 };
 
 // Exchanges the token in the address for a cookie, so that it does not stay in the history.
 export async function enter() {
@@ -13,7 +15,7 @@ export async function enter() {
 }
 
 // Requests that change nothing.
-const READS = ["explain", "load", "networks", "plan"];
+const READS = ["audit", "explain", "files", "history", "load", "networks", "offers", "plan", "revisions", "rights", "series", "volumes"];
 
 // Sends a request; throws an Error whose `hint` says what to do next.
 export async function call(what, body) {
@@ -67,37 +69,63 @@ export async function* lines(what, body, signal) {
   }
 }
 
-let source = null;
+// The server sends a status more than once a second. Silence is counted in ticks, not by the clock,
+// so that a page that was busy or asleep reads its waiting messages first.
+const TICK_MS = 250;
+const LOST_TICKS = 9;
+const REOPEN_TICKS = 120;
+const RETRY_MS = 500;
 
 // Follows the swarm while the page is visible: a browser allows few connections per server, and
 // hidden pages would hold them all.
 export function follow(changed) {
+  let source = null;
+  let silentTicks = 0;
+  let hasSnapshot = false;
+  let outage = null;
+  const set = (state, cause = "", message = "") => {
+    if (link.state === state && link.cause === cause && link.message === message) return;
+    Object.assign(link, { state, cause, message });
+    changed();
+  };
+  const receive = (kind, message) => {
+    silentTicks = 0;
+    if (kind === "status") {
+      outage = message.outage;
+    } else {
+      take(kind, message);
+      hasSnapshot ||= kind === "snapshot";
+      changed();
+    }
+    if (outage) set("stale", outage.cause, outage.message);
+    else set(hasSnapshot ? "live" : "connecting");
+    if (link.state === "live") link.liveAt = Date.now();
+  };
   const open = () => {
     if (source || document.hidden) return;
+    [hasSnapshot, outage] = [false, null];
     source = new EventSource("/api/stream");
-    for (const kind of ["snapshot", "delta", "load"]) {
-      source.addEventListener(kind, (event) => {
-        take(kind, JSON.parse(event.data));
-        set("live", "");
-      });
+    for (const kind of ["snapshot", "delta", "load", "status"]) {
+      source.addEventListener(kind, (event) => receive(kind, JSON.parse(event.data)));
     }
-    source.addEventListener("trouble", (event) => set("stale", JSON.parse(event.data).message));
     source.onerror = () => {
-      const isOver = source.readyState === EventSource.CLOSED;
-      set("lost", "skep dashboard does not answer");
-      if (!isOver) return;
       close();
-      setTimeout(open, 2000);
+      setTimeout(open, RETRY_MS);
     };
   };
+  // One broken stream is no outage yet: the silence that follows it decides.
   const close = () => {
     source?.close();
     source = null;
+    if (link.state === "live") set("connecting");
   };
-  const set = (state, message) => {
-    Object.assign(link, { state, message });
-    changed();
-  };
+  setInterval(() => {
+    silentTicks = document.hidden ? 0 : silentTicks + 1;
+    if (silentTicks >= LOST_TICKS) set("lost", "page");
+    if (silentTicks === 0 || silentTicks % REOPEN_TICKS !== 0) return;
+    close();
+    open();
+  }, TICK_MS);
   document.addEventListener("visibilitychange", () => (document.hidden ? close() : open()));
   open();
 }

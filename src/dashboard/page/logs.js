@@ -1,7 +1,7 @@
 // Live log lines of a service or task. A bounded number is kept, and text stays text.
 
 import { h } from "./dom.js";
-import { clock } from "./format.js";
+import { clock, revealControls } from "./format.js";
 import { lines } from "./link.js";
 
 const LINES_MAX = 2000;
@@ -33,7 +33,7 @@ async function read(of, changed) {
 
 export function logs({ of, title, all, changed }) {
   if (my.of !== of) read(of, changed);
-  return h("section", { class: "log" },
+  return h("section", { key: "log", class: "log" },
     h("div", { class: "log-top" },
       h("input", {
         type: "search", placeholder: "Filter lines", "aria-label": "Filter lines", value: my.find,
@@ -81,7 +81,7 @@ function row({ at, task, text, stderr, gap }) {
   const part = (tag, name, value) => {
     const element = document.createElement(tag);
     element.className = name;
-    element.textContent = value;
+    element.textContent = revealControls(value);
     row.append(element);
   };
   if (stderr) row.className = "stderr";

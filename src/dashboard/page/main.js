@@ -1,25 +1,33 @@
 // Starts the page: which view is shown, the keys that work everywhere, and when to render.
 
+import { renderAudit } from "./audit.js";
 import { render, h } from "./dom.js";
 import { drill } from "./drill.js";
 import { events } from "./events.js";
+import { renderFiles } from "./files.js";
 import { host, hosts } from "./hosts.js";
 import { enter, follow, link } from "./link.js";
 import { leave as leaveLog } from "./logs.js";
 import { forgetColors } from "./map.js";
 import { networks } from "./networks.js";
+import { fetchRights } from "./offers.js";
+import { describeOutage, renderOutageBanner } from "./outage.js";
 import { overview } from "./overview.js";
+import { forgetAnswers } from "./query.js";
 import { search } from "./search.js";
 import { service } from "./service.js";
 import { services } from "./services.js";
 import { leave as leaveShell } from "./shell.js";
+import { renderStack, renderStacks } from "./stacks.js";
 import { swarm } from "./store.js";
+import { renderVolumes } from "./volumes.js";
 
 const VIEWS = [
-  ["", "Swarm", overview], ["services", "Services", services], ["hosts", "Hosts", hosts],
-  ["networks", "Networks", networks], ["events", "Events", events], ["drill", "Drill", drill],
+  ["", "Swarm", overview], ["stacks", "Stacks", renderStacks], ["services", "Services", services], ["hosts", "Hosts", hosts],
+  ["networks", "Networks", networks], ["volumes", "Volumes", renderVolumes], ["secrets", "Secrets", renderFiles],
+  ["events", "Events", events], ["audit", "Audit", renderAudit], ["drill", "Drill", drill],
 ];
-const ONE = { services: service, hosts: host };
+const ONE = { stacks: renderStack, services: service, hosts: host };
 const THEMES = ["auto", "light", "dark"];
 // Values that only grow older ("3 min ago") are drawn again this often.
 const TICK_MS = 5000;
@@ -35,23 +43,32 @@ function changed() {
   frame ||= requestAnimationFrame(draw);
 }
 
+// The views that the viewer's role allows.
+function listViews() {
+  const { administer } = fetchRights(changed);
+  const allowed = { secrets: swarm.writable, audit: administer, drill: administer };
+  return VIEWS.filter(([name]) => allowed[name] ?? true);
+}
+
 function draw() {
   frame = 0;
   const [name, id] = location.hash.replace(/^#\/?/, "").split("/");
   const [, title, list] = VIEWS.find(([view]) => view === name) || VIEWS[0];
   const view = id && ONE[name] ? ONE[name] : list;
-  document.title = `${swarm.problems.length ? `(${swarm.problems.length}) ` : ""}${title} · Skep`;
+  const views = listViews();
+  document.title = `${describeOutage() || `${swarm.problems.length ? `(${swarm.problems.length}) ` : ""}${title}`} · Skep`;
   render(document.getElementById("app"),
     h("nav", { key: "nav", "aria-label": "Views" },
       h("a", { class: "logo", href: "#/", "aria-label": "Skep" }, logo(), h("span", {}, "Skep")),
-      h("div", { class: "views" }, VIEWS.map(([to, word]) => h("a", {
+      h("div", { class: "views" }, views.map(([to, word]) => h("a", {
         href: `#/${to}`, class: word === title ? "here" : "", "aria-current": word === title ? "page" : undefined,
       }, word))),
-      search({ views: VIEWS, go, changed }),
+      search({ views, go, changed }),
       h("span", { class: `link ${link.state}`, role: "status", title: link.message }, h("i", { "aria-hidden": "true" }), link.state),
       h("button", { class: "theme", "aria-label": `Colours: ${theme}`, title: `Colours: ${theme}`, onclick: nextTheme }, { auto: "◐", light: "○", dark: "●" }[theme])),
-    h("main", { key: `${name}/${id || ""}` },
-      swarm.ready ? view({ id, go, changed }) : h("p", { class: "empty" }, link.message || "Asking the swarm…")));
+    renderOutageBanner(),
+    h("main", { key: `${name}/${id || ""}`, class: link.state === "live" ? "" : "outdated" },
+      swarm.ready ? view({ id, go, changed }) : h("p", { class: "empty" }, !link.cause && "Asking the swarm…")));
 }
 
 function logo() {
@@ -80,6 +97,7 @@ function dress() {
 addEventListener("hashchange", () => {
   leaveLog();
   leaveShell();
+  forgetAnswers();
   changed();
 });
 addEventListener("resize", changed);
@@ -87,7 +105,7 @@ matchMedia("(prefers-color-scheme: dark)").addEventListener("change", dress);
 addEventListener("keydown", (event) => {
   const isTyping = event.target.closest?.("input,textarea,dialog,.screen");
   if (event.ctrlKey || event.metaKey || event.altKey || isTyping) return;
-  const view = VIEWS[Number(event.key) - 1];
+  const view = event.key.length === 1 && listViews()["1234567890".indexOf(event.key)];
   if (event.key === "/") document.getElementById("search")?.focus();
   else if (event.key === "Escape" && location.hash.split("/").length > 2) go(location.hash.split("/")[1]);
   else if (view) go(view[0]);
@@ -101,7 +119,7 @@ try {
   await enter();
   follow(changed);
 } catch (error) {
-  Object.assign(link, { state: "lost", message: [error.message, error.hint].filter(Boolean).join(": ") });
+  Object.assign(link, { state: "lost", cause: "error", message: [error.message, error.hint].filter(Boolean).join(": ") });
 }
 changed();
 setInterval(changed, TICK_MS);

@@ -2,8 +2,8 @@
 // whole swarm is in sight.
 
 import { h } from "./dom.js";
-import { bytes, cpus, plural } from "./format.js";
-import { now, ORDER } from "./store.js";
+import { bytes, cpus, plural, revealControls } from "./format.js";
+import { hostState, isAlive, now, ORDER } from "./store.js";
 
 const GAP = 3;
 const my = { at: -1, hover: -1, hosts: [], tile: null, columns: 1 };
@@ -68,7 +68,7 @@ function describe(host) {
   const used = now(host.id, "cpu");
   const memory = now(host.id, "memory");
   return [
-    h("strong", {}, host.name), ` ${host.state}`, host.availability !== "active" && `, ${host.availability}`,
+    h("strong", {}, host.name), ` ${hostState(host)}`, host.availability !== "active" && `, ${host.availability}`,
     ` · ${plural(host.tasks.length, "task")}`,
     ` · ${cpus(used ?? host.reserved.cpus)} of ${cpus(host.cpus)} CPUs ${used === undefined ? "reserved" : "used"}`,
     ` · ${bytes(memory ?? host.reserved.memory)} of ${bytes(host.memory)}`,
@@ -126,7 +126,7 @@ function draw(pen, host, x, y, tile, grid, lit) {
   pen.globalAlpha = host.availability === "active" || isDown ? 1 : 0.55;
   pen.fillStyle = colors.tile;
   pen.fillRect(x, y, tile.w, tile.h);
-  if (isDown || host.state === "disconnected") {
+  if (!isAlive(host)) {
     pen.strokeStyle = isDown ? colors.fail : colors.wait;
     pen.lineWidth = 1.5;
     pen.strokeRect(x + 0.75, y + 0.75, tile.w - 1.5, tile.h - 1.5);
@@ -134,11 +134,12 @@ function draw(pen, host, x, y, tile, grid, lit) {
   const inner = space(tile);
   const cpu = [now(host.id, "cpu") ?? host.reserved.cpus, host.cpus];
   const memory = [now(host.id, "memory") ?? host.reserved.memory, host.memory];
+  if (!isAlive(host)) cpu[0] = memory[0] = 0;
   if (tile.w > 60) {
     pen.fillStyle = isDown ? colors.fail : colors.muted;
     pen.font = "11px system-ui, sans-serif";
     pen.textBaseline = "top";
-    pen.fillText(cut(pen, host.name, inner.w), x + inner.edge, y + inner.edge);
+    pen.fillText(cut(pen, revealControls(host.name), inner.w), x + inner.edge, y + inner.edge);
     level(pen, ...cpu, x + inner.edge, y + tile.h - 14, inner.w, 3);
     level(pen, ...memory, x + inner.edge, y + tile.h - 9, inner.w, 3);
   } else {

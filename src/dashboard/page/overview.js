@@ -6,7 +6,8 @@ import { ago, bytes, cpus, plural } from "./format.js";
 import { map } from "./map.js";
 import { isMinor, sentence } from "./events.js";
 import { link } from "./link.js";
-import { capacity, healthWords, now, ORDER, sorted, swarm, taskName } from "./store.js";
+import { renderCharts } from "./plot.js";
+import { capacity, healthWords, hostState, isAlive, now, ORDER, sorted, stateWord, swarm, taskName } from "./store.js";
 
 // Up to this many hosts have a card each, with their tasks by name.
 const CARDS_MAX = 40;
@@ -16,6 +17,8 @@ const my = { find: "" };
 
 export function overview({ go, changed }) {
   const hosts = sorted(swarm.nodes);
+  const problems = listProblems();
+  const alive = hosts.filter(isAlive);
   const find = my.find.trim().toLowerCase();
   const lit = find ? (task) => taskName(task).toLowerCase().includes(find) : null;
   const input = h("input", {
@@ -23,22 +26,34 @@ export function overview({ go, changed }) {
     oninput: (event) => changed((my.find = event.target.value) || true),
   });
   return h("div", { class: "overview" },
-    h("section", { class: "summary" }, headline(), figures()),
+    h("section", { class: "summary" }, headline(problems.length), figures()),
     h("section", { class: "hosts-part", "aria-label": "Hosts" },
       h("header", {}, h("h2", {}, "Hosts"), legend(), input),
       hosts.length <= CARDS_MAX
-        ? [h("div", { class: "cards" }, hosts.map((host) => card(host, lit, hosts.length <= NAMED_MAX))), tiles()]
+        ? [h("div", { class: "cards" }, hosts.map((host) => card(host, lit, hosts.length <= NAMED_MAX))),
+          alive.length > 0 && renderCharts("nodes", alive, [{ metric: "cpu" }, { metric: "memory" }], changed), tiles()]
         : map({ hosts, lit, changed, height: Math.max(320, innerHeight - 290), open: (host) => go(`hosts/${host.id}`) })),
-    h("aside", {}, attention(), recent()));
+    h("aside", {}, attention(problems), recent()));
 }
 
-function headline() {
-  const count = swarm.problems.length;
+// The managers' problems, and those that the page can see before the managers name them.
+function listProblems() {
+  const named = new Set(swarm.problems.map((problem) => problem.about.replace(/^manager /, "node ")));
+  const own = [
+    ...sorted(swarm.nodes).filter((host) => !isAlive(host) && host.state !== "unknown").map((host) => [`node ${host.name}`, hostState(host)]),
+    ...sorted(swarm.services).filter((service) => service.health === "fail").map((service) => [`service ${service.name}`, healthWords(service)]),
+  ];
+  return [...swarm.problems, ...own.filter(([about]) => !named.has(about)).map(([about, what]) => ({ about, what, notes: [] }))];
+}
+
+function headline(count) {
+  const unheard = [...swarm.nodes.values()].filter((host) => !isAlive(host)).length;
   const [running, wanted] = counts();
-  const word = count ? "fail" : running < wanted ? "busy" : "ok";
-  const text = count
-    ? `${plural(count, "thing")} ${count === 1 ? "needs" : "need"} attention`
-    : running < wanted ? `${plural(wanted - running, "task")} on the way` : "Everything runs";
+  const [word, text] = link.state !== "live" ? ["gone", "State unknown"]
+    : count ? ["fail", `${plural(count, "thing")} ${count === 1 ? "needs" : "need"} attention`]
+    : unheard ? ["wait", `Waiting for ${plural(unheard, "host")} to report`]
+    : running < wanted ? ["busy", `${plural(wanted - running, "task")} on the way`]
+    : ["ok", "Everything runs"];
   return h("h1", { class: `headline ${word}`, "aria-live": "polite" }, h("i", { class: `mark ${word}`, "aria-hidden": "true" }), text);
 }
 
@@ -57,8 +72,8 @@ function figures() {
   const whole = capacity();
   const [running, wanted] = counts();
   const hosts = [...swarm.nodes.values()];
-  const ready = hosts.filter((n) => n.state === "ready").length;
-  const reserved = (name) => hosts.reduce((total, host) => total + host.reserved[name], 0);
+  const alive = hosts.filter(isAlive);
+  const reserved = (name) => alive.reduce((total, host) => total + host.reserved[name], 0);
   const load = (title, name, all, held, show) => {
     const points = swarm.total[name];
     const value = points.at(-1);
@@ -67,7 +82,7 @@ function figures() {
   };
   return h("dl", { class: "figures" },
     figure("Tasks", running.toLocaleString("en"), `of ${wanted.toLocaleString("en")} running`),
-    figure("Hosts", ready.toLocaleString("en"), `of ${hosts.length.toLocaleString("en")} ready`),
+    figure("Hosts", alive.length.toLocaleString("en"), `of ${hosts.length.toLocaleString("en")} ready`),
     load("CPUs", "cpu", whole.cpus, reserved("cpus"), cpus),
     load("Memory", "memory", whole.memory, reserved("memory"), bytes));
 }
@@ -77,7 +92,7 @@ function figure(title, value, rest, more) {
 }
 
 function legend() {
-  const words = { ok: "running", busy: "starting", wait: "waiting", fail: "failed", gone: "stopping" };
+  const words = { ok: "running", busy: "starting", wait: "waiting or unknown", fail: "failed", gone: "stopping" };
   return h("ul", { class: "legend", "aria-label": "Colours of tasks" },
     Object.entries(words).map(([look, word]) => h("li", {}, h("i", { class: `dot ${look}`, "aria-hidden": "true" }), word)));
 }
@@ -86,9 +101,9 @@ function card(host, lit, isNamed) {
   const tasks = [...host.tasks].sort((a, b) => taskName(a).localeCompare(taskName(b), "en", { numeric: true }));
   const cpu = now(host.id, "cpu");
   const memory = now(host.id, "memory");
-  return h("article", { key: host.id, class: `card ${host.state} ${host.availability}` },
+  return h("article", { key: host.id, class: `card ${hostState(host)} ${host.availability}` },
     h("header", {}, h("a", { class: "name", href: `#/hosts/${host.id}` }, host.name), badges(host)),
-    h("div", { class: "levels" },
+    !isAlive(host) ? h("p", { class: "silent" }, "No current figures; not counted in the totals.") : h("div", { class: "levels" },
       h("span", { class: "muted" }, "CPU"),
       bar(cpu, host.reserved.cpus, host.cpus, `${cpus(cpu ?? 0)} CPUs used, ${cpus(host.reserved.cpus)} reserved of ${cpus(host.cpus)}`),
       h("span", { class: "num" }, `${cpus(cpu ?? host.reserved.cpus)} / ${cpus(host.cpus)}`),
@@ -97,22 +112,21 @@ function card(host, lit, isNamed) {
       h("span", { class: "num" }, `${bytes(memory ?? host.reserved.memory)} / ${bytes(host.memory)}`)),
     h("div", { class: isNamed ? "chips" : "squares" }, tasks.map((task) => h("a", {
       key: task.id, class: `task ${task.look}${lit && !lit(task) ? " dim" : ""}`, href: `#/services/${task.service}`,
-      title: `${taskName(task)}: ${task.look === "ok" ? "running" : task.error || task.look}`, "aria-label": taskName(task),
+      title: `${taskName(task)}: ${task.error || stateWord(task)}`, "aria-label": taskName(task),
     }, isNamed && taskName(task))), tasks.length === 0 && h("span", { class: "muted" }, "no tasks")));
 }
 
 export function badges(host) {
   return h("span", { class: "badges" },
     host.role === "manager" && h("span", { class: host.leader ? "badge leader" : "badge" }, host.leader ? "leader" : "manager"),
-    host.reach === "unreachable" && h("span", { class: "badge fail", title: host.message }, "unhealthy"),
     host.availability !== "active" && h("span", { class: "badge wait" }, host.availability === "drain" ? "drained" : "paused"),
-    host.state !== "ready" && h("span", { class: "badge fail" }, host.state));
+    !isAlive(host) && h("span", { class: "badge fail", title: host.message }, hostState(host)));
 }
 
-function attention() {
+function attention(problems) {
   return h("section", { class: "panel attention" }, h("h2", {}, "Needs attention"),
-    swarm.problems.length === 0 && h("p", { class: "muted" }, link.state === "live" ? "Nothing." : "Not known at the moment."),
-    h("ul", {}, swarm.problems.map((problem) => h("li", { key: problem.about },
+    problems.length === 0 && h("p", { class: "muted" }, link.state === "live" ? "Nothing." : "Not known at the moment."),
+    h("ul", {}, problems.map((problem) => h("li", {},
       h("a", { href: target(problem.about) }, problem.about), h("p", {}, problem.what),
       problem.notes.slice(0, 2).map((note) => h("p", { class: "muted" }, note))))));
 }
@@ -127,7 +141,7 @@ function tiles() {
     h("div", { class: "tiles" }, all.slice(0, TILES_MAX).map((service) => h("a", {
       key: service.id, class: "tile", href: `#/services/${service.id}`, title: healthWords(service),
     }, h("span", { class: "name" }, h("i", { class: `mark ${service.health}`, "aria-hidden": "true" }), service.name),
-    h("span", { class: "num muted" }, `${service.running}/${service.wanted}`),
+    h("span", { class: "num muted" }, service.mode.endsWith("job") ? "job" : `${service.running}/${service.wanted}`),
     spark(swarm.past.get(service.id)?.cpu, 0, "CPU over the last hour")))),
     all.length > TILES_MAX && h("p", { class: "muted" }, h("a", { href: "#/services" }, `All ${all.length} services`)));
 }
@@ -137,14 +151,14 @@ function target(about) {
   const [kind, name] = about.split(/ (.*)/);
   const find = (objects) => [...objects.values()].find((object) => object.name === name)?.id;
   if (kind === "service" && find(swarm.services)) return `#/services/${find(swarm.services)}`;
-  if (kind === "node" && find(swarm.nodes)) return `#/hosts/${find(swarm.nodes)}`;
+  if (["node", "manager"].includes(kind) && find(swarm.nodes)) return `#/hosts/${find(swarm.nodes)}`;
   return "#/hosts";
 }
 
 function recent() {
-  const events = swarm.events.filter((event) => event.kind !== "task" && !isMinor(event)).slice(-14).reverse();
+  const events = swarm.events.filter((event) => event.kind !== "task" && !isMinor(event)).slice(-30).reverse();
   return h("section", { class: "panel recent" }, h("h2", {}, h("a", { href: "#/events" }, "Events")),
     events.length === 0 && h("p", { class: "muted" }, "None yet."),
-    h("ul", {}, events.map((event) => h("li", { key: `${event.version} ${event.id}` },
-      h("span", { title: sentence(event) }, sentence(event)), h("time", { class: "muted" }, ago(event.at))))));
+    h("ul", {}, events.map((event) => h("li", {},
+      h("span", {}, sentence(event)), h("time", { class: "muted" }, ago(event.at))))));
 }

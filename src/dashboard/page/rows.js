@@ -51,7 +51,7 @@ export function rows({ name, items, columns, height = 40, key, open, changed, em
     my.sort = c.title;
     changed();
   };
-  return h("div", { class: `table ${name}`, role: "table", "aria-label": label, "aria-rowcount": items.length + 1 },
+  return h("div", { key: name, class: `table ${name}`, role: "table", "aria-label": label, "aria-rowcount": items.length + 1 },
     h("div", { class: "heads", role: "row" }, columns.map((c) => h("div", {
       role: "columnheader", class: c.class || "",
       "aria-sort": my.sort === c.title ? (my.down ? "descending" : "ascending") : "none",

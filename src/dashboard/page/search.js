@@ -1,7 +1,8 @@
-// Finds services, hosts, tasks, networks and views by a few letters. `/` begins, arrows choose.
+// Finds stacks, services, hosts, tasks, networks and views by a few letters. `/` begins, arrows choose.
 
 import { h } from "./dom.js";
 import { natural } from "./format.js";
+import { listStacks } from "./stacks.js";
 import { swarm, taskName } from "./store.js";
 
 const SHOWN_MAX = 12;
@@ -17,6 +18,7 @@ function find(views) {
   };
   for (const [to, title] of views) add("view", title, to);
   for (const service of swarm.services.values()) add("service", service.name, `services/${service.id}`);
+  for (const { name } of listStacks()) add("stack", name, `stacks/${encodeURIComponent(name)}`);
   for (const node of swarm.nodes.values()) add("host", node.name, `hosts/${node.id}`);
   for (const network of swarm.networks.values()) add("network", network.name, "networks");
   if (found.length < SHOWN_MAX) {

@@ -1,48 +1,63 @@
-// One service: its tasks, why some have no node, its update, load, log and shell.
+// One service: its tasks, why some have no node, its update, load, history, settings, log and shell.
 
-import { chart } from "./chart.js";
 import { change, confirm } from "./dialog.js";
 import { h } from "./dom.js";
-import { ago, bytes, cpus, image, moment, natural, plural, short } from "./format.js";
+import { ago, bytes, cpus, image, moment, natural, plural } from "./format.js";
+import { renderPastTasks, renderRuns } from "./history.js";
 import { call } from "./link.js";
 import { logs } from "./logs.js";
+import { fetchOffers, fetchRights } from "./offers.js";
+import { renderCharts } from "./plot.js";
 import { rows } from "./rows.js";
 import { state } from "./services.js";
+import { renderRevisions, renderSettings } from "./settings.js";
 import { shell } from "./shell.js";
 import { isUpdating, stateWord, swarm, taskName } from "./store.js";
+import { renderStackLink } from "./widgets.js";
 
 const LOAD_MS = 5000;
+const VERBS = ["scale", "restart", "run", "stop", "start", "rollback", "pause", "resume", "promote", "abort"];
 const my = { id: "", tab: "tasks", task: "", why: null, whyOf: "", load: {}, loadAt: 0 };
 
-export function service({ id, go, changed }) {
+export function service({ id, changed }) {
   const service = swarm.services.get(id);
   if (!service) return h("div", { class: "page" }, h("p", { class: "empty" }, "This service is gone. ", h("a", { href: "#/services" }, "All services")));
-  if (my.id !== id) Object.assign(my, { id, tab: "tasks", task: "", why: null, whyOf: "", load: {}, loadAt: 0 });
+  const isJob = service.mode.endsWith("job");
+  if (my.id !== id) Object.assign(my, { id, tab: isJob ? "runs" : "tasks", task: "", why: null, whyOf: "", load: {}, loadAt: 0 });
   explain(service, changed);
   if (swarm.measured && my.tab === "tasks") measure(service, changed);
-  const past = swarm.past.get(id) || {};
+  const requests = Object.fromEntries(VERBS.map((verb) => [verb, { verb, service: id, replicas: service.replicas }]));
+  const offers = fetchOffers(requests, `${service.version} ${service.stopped} ${service.update?.state} ${service.lastRun}`, changed);
+  const hasShell = fetchRights(changed).shell;
   const tab = (name, title) => h("button", {
-    role: "tab", "aria-selected": my.tab === name ? "true" : "false", onclick: () => changed((my.tab = name)),
+    key: name, role: "tab", "aria-selected": my.tab === name ? "true" : "false", onclick: () => changed((my.tab = name)),
   }, title);
   const newest = service.tasks.find((task) => task.id === my.task) || service.tasks.find((task) => task.look === "ok");
   return h("div", { class: "page one" },
     h("header", { class: "bar-top" },
       h("h1", {}, h("a", { class: "up", href: "#/services", "aria-label": "All services" }, "Services"), service.name), state(service),
-      swarm.writable && actions(service)),
+      actions(service, offers)),
     h("p", { class: "facts" },
       h("span", { title: service.image }, image(service.image)),
+      service.stack && h("span", {}, "stack ", renderStackLink(service.stack)),
       service.ports.map((port) => h("span", {}, `${port.published || "?"} → ${port.target}/${port.protocol}`)),
       service.networks.map((network) => h("span", {}, swarm.networks.get(network)?.name || network)),
       service.schedule && h("span", {}, `runs at ${service.schedule}`),
       h("span", { title: moment(service.updated) }, `changed ${ago(service.updated)}`)),
-    update(service), verdicts(),
-    h("div", { class: "charts" },
-      chart({ title: "CPUs", points: past.cpu, show: cpus, limit: service.limits.cpus * service.running, note: service.limits.cpus ? "" : "no limit" }),
-      chart({ title: "Memory", points: past.memory, show: bytes, limit: service.limits.memory * service.running, note: service.limits.memory ? "" : "no limit" }),
-      chart({ title: "Connections", points: past.connections, show: short })),
-    h("div", { class: "tabs", role: "tablist" }, tab("tasks", `Tasks ${service.tasks.length}`), swarm.writable && tab("log", "Log"),
-      swarm.writable && tab("shell", "Shell")),
-    my.tab === "tasks" && taskRows(service, go, changed),
+    update(service, offers), verdicts(),
+    !isJob && renderCharts("services", [service], [
+      { metric: "cpu", limit: service.limits.cpus * service.running, note: service.limits.cpus ? "" : "no limit" },
+      { metric: "memory", limit: service.limits.memory * service.running, note: service.limits.memory ? "" : "no limit" },
+      { metric: "connections" },
+    ], changed),
+    h("div", { key: "tabs", class: "tabs", role: "tablist" },
+      isJob && tab("runs", "Runs"), tab("tasks", `Tasks ${service.tasks.length}`), tab("past", "Past tasks"),
+      swarm.writable && [tab("settings", "Settings"), tab("revisions", "Revisions"), tab("log", "Log")], hasShell && tab("shell", "Shell")),
+    my.tab === "runs" && renderRuns(service, changed),
+    my.tab === "tasks" && taskRows(service, hasShell, changed),
+    my.tab === "past" && renderPastTasks(service, changed),
+    my.tab === "settings" && renderSettings(service, changed),
+    my.tab === "revisions" && renderRevisions(service, changed),
     my.tab === "log" && logs({ of: my.task || id, title: my.task ? "one task" : "", all: () => changed((my.task = "") || true), changed }),
     my.tab === "shell" && shell({ task: newest, name: newest && taskName(newest), changed }));
 }
@@ -80,10 +95,11 @@ function verdicts() {
         refusal.remedy && h("code", {}, refusal.remedy)))))));
 }
 
-function update(service) {
+function update(service, offers) {
   const status = service.update;
   if (!status || !isUpdating(service)) return null;
-  const steer = (verb, title, text) => h("button", {
+  const steer = (verb, title, text) => offers.has(verb) && h("button", {
+    key: verb,
     onclick: () => confirm({ title: `${title} ${service.name}`, text, button: title, act: () => call("do", { verb, service: service.id }) }),
   }, title);
   const isPaused = status.state.endsWith("paused");
@@ -94,24 +110,30 @@ function update(service) {
       h("span", { class: "muted" }, ` · ${ago(status.since)}${status.message ? ` · ${status.message}` : ""}`)),
     h("div", { class: "progress", role: "progressbar", "aria-label": "Tasks done", "aria-valuenow": Math.round(part * 100), "aria-valuemin": 0, "aria-valuemax": 100 },
       h("i", { style: { width: `${part * 100}%` } })),
-    swarm.writable && h("div", { class: "buttons" },
+    offers.size > 0 && h("div", { class: "buttons" },
       status.state === "canary" && steer("promote", "Promote", "The canaries are accepted, and the other tasks are updated."),
       isPaused ? steer("resume", "Resume", "The update goes on.") : status.state !== "canary" && steer("pause", "Pause", "No further task is replaced until it is resumed."),
       !status.state.startsWith("rollback") && steer("abort", "Abort", "The update is rolled back.")));
 }
 
-function actions(service) {
-  const isReplicated = service.mode === "replicated";
-  const act = (verb, title, text) => () => change({ title: `${title} ${service.name}`, text, body: { verb, service: service.id }, button: title });
+function actions(service, offers) {
+  const button = (verb, title, onclick, isMain) => offers.has(verb) && h("button", { key: verb, class: isMain && "main", onclick }, title);
+  const planned = (verb, title, text) => button(verb, title, () =>
+    change({ title: `${title} ${service.name}`, text, body: { verb, service: service.id }, button: title }));
+  const asked = (verb, title, text, isMain) => button(verb, title, () =>
+    confirm({ title: `${title.split(" ")[0]} ${service.name}`, text, button: title, act: () => call("do", { verb, service: service.id }) }), isMain);
   return h("div", { class: "buttons" },
-    isReplicated && h("button", { class: "main", onclick: () => change({
+    service.mode === "replicated" && !service.stopped && button("scale", "Scale", () => change({
       title: `Scale ${service.name}`, body: { verb: "scale", service: service.id, replicas: service.replicas }, button: "Scale", number: "replicas",
-    }) }, "Scale"),
-    h("button", { onclick: act("restart", "Restart", "Replaces every task, by the rules of the service's updates.") }, "Restart"),
-    h("button", { disabled: !service.previous, onclick: act("rollback", "Roll back", "Returns to the spec before the last change.") }, "Roll back"));
+    }), true),
+    asked("run", "Run now", "Starts a run of the job, whatever its schedule.", true),
+    planned("restart", "Restart", "Replaces every task, by the rules of the service's updates."),
+    planned("rollback", "Roll back", "Returns to the spec before the last change."),
+    service.stopped ? asked("start", "Start", "Starts the service with new tasks.", true)
+      : asked("stop", "Stop", "Stops every task. The service keeps its settings and volumes."));
 }
 
-function taskRows(service, go, changed) {
+function taskRows(service, hasShell, changed) {
   const load = (task, name, show) => (my.load[task.id] ? show(my.load[task.id][name]) : "");
   const show = (task, tab) => () => changed(Object.assign(my, { tab, task: task.id }));
   return rows({
@@ -120,7 +142,7 @@ function taskRows(service, go, changed) {
     columns: [
       { title: "Task", class: "name", by: taskName, cell: taskName },
       { title: "State", class: "state", by: (t) => t.state, cell: (t) => h("span", { class: `state-word ${t.look}` },
-        h("i", { class: `mark ${t.look}`, "aria-hidden": "true" }), `${stateWord(t)}${t.health ? `, ${t.health}` : ""}`) },
+        h("i", { class: `mark ${t.look}`, "aria-hidden": "true" }), `${stateWord(t)}${t.health && stateWord(t) !== "unknown" ? `, ${t.health}` : ""}`) },
       { title: "Since", class: "since", by: (t) => t.since, cell: (t) => h("time", { title: moment(t.since) }, ago(t.since)) },
       { title: "Host", class: "host", by: (t) => swarm.nodes.get(t.node)?.name || "", cell: (t) =>
         t.node ? h("a", { href: `#/hosts/${t.node}` }, swarm.nodes.get(t.node)?.name || t.node.slice(0, 12)) : "–" },
@@ -129,7 +151,7 @@ function taskRows(service, go, changed) {
       { title: "Note", class: "wide", cell: (t) => h("span", { title: t.error || t.waits }, t.error || t.waits || "") },
       { title: "Open", class: "tools", cell: (t) => swarm.writable && t.node && [
         h("button", { onclick: show(t, "log"), "aria-label": `Log of ${taskName(t)}` }, "Log"),
-        t.look === "ok" && h("button", { onclick: show(t, "shell"), "aria-label": `Shell in ${taskName(t)}` }, "Shell")] },
+        hasShell && t.look === "ok" && h("button", { onclick: show(t, "shell"), "aria-label": `Shell in ${taskName(t)}` }, "Shell")] },
     ],
   });
 }

@@ -40,6 +40,7 @@ export function state(service) {
 }
 
 function replicas(service) {
+  if (service.mode.endsWith("job")) return h("span", { class: "muted" }, "job");
   const { ok, busy, wait, fail } = service.count;
   const whole = Math.max(service.wanted, ok + busy + wait + fail, 1);
   const parts = { ok, busy, wait, fail };

@@ -19,7 +19,7 @@ export function leave() {
 export function shell({ task, name, changed }) {
   if (!task) return h("p", { class: "empty" }, "No task of this service runs.");
   const isNew = my.task !== task.id;
-  return h("section", { class: "shell" },
+  return h("section", { key: "shell", class: "shell" },
     h("p", { class: "muted", role: "status" }, isNew ? `Connecting to ${name}…` : my.status || `${name}: Esc goes to the shell; leave it with the mouse or Shift+Tab.`),
     h("div", {
       key: task.id, class: "screen", own: true, tabindex: 0, role: "textbox", "aria-multiline": "true", "aria-label": `Shell in ${name}`,

@@ -25,9 +25,9 @@ function hasRules({ sheet }) {
 
 // Not before: some browsers run this while stylesheets are still on their way.
 addEventListener("load", () => {
-  if ([...document.querySelectorAll("link[rel=stylesheet]")].every(hasRules)) {
+  if (window.uPlot && [...document.querySelectorAll("link[rel=stylesheet]")].every(hasRules)) {
     import("./main.js").then(() => sessionStorage.removeItem("tries"), again);
   } else {
-    again(new Error("the page's styles cannot be loaded"));
+    again(new Error("the page's styles or charts cannot be loaded"));
   }
 });

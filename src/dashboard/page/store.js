@@ -32,7 +32,22 @@ export const swarm = {
   total: { cpu: [], memory: [] },
 };
 
+// Whether a host is known to be up. Managers miss each other long before a node counts as down.
+export function isAlive(node) {
+  return node?.state === "ready" && node.reach !== "unreachable";
+}
+
+export function hostState(node) {
+  return node.state === "ready" && !isAlive(node) ? "unreachable" : node.state;
+}
+
+// Whether the task's state is only the last one that its host reported.
+function isUnconfirmed(task) {
+  return Boolean(task.node) && task.state <= RUNNING && !isAlive(swarm.nodes.get(task.node));
+}
+
 export function stateWord(task) {
+  if (isUnconfirmed(task)) return "unknown";
   if (task.failures && task.state < RUNNING) return "restarting";
   return STATES[task.state] || "unknown";
 }
@@ -43,12 +58,13 @@ export function taskName(task) {
   return `${name}.${task.slot || swarm.nodes.get(task.node)?.name || task.node.slice(0, 12)}`;
 }
 
-// What a task looks like: ok, busy (on its way up), wait (for a node), fail, or gone (on its way
-// down). Each has a colour and a shape.
+// What a task looks like: ok, busy (on its way up), wait (for a node, or for word
+// from its own), fail, or gone (on its way down). Each has a colour and a shape.
 export function look(task) {
   const node = swarm.nodes.get(task.node);
-  if (task.state > COMPLETE || node?.state === "down") return "fail";
+  if (task.state > COMPLETE) return "fail";
   if (task.desired > RUNNING || task.state === COMPLETE) return "gone";
+  if (isUnconfirmed(task)) return node?.state === "down" ? "fail" : "wait";
   if (task.health === "unhealthy") return "fail";
   if (task.state === RUNNING) return "ok";
   if (task.failures) return "fail";
@@ -61,7 +77,7 @@ export function take(kind, message) {
     swarm.ready = true;
     swarm.name = message.name;
     swarm.writable = message.writable;
-    swarm.events = (message.events || []).slice(-EVENTS_MAX);
+    swarm.events = trimEvents((message.events || []).sort((a, b) => a.at - b.at));
   }
   if (kind === "load") return takeLoad(message);
   for (const name of ["nodes", "services", "tasks", "networks"]) {
@@ -70,9 +86,16 @@ export function take(kind, message) {
   }
   if (message.problems) swarm.problems = message.problems;
   if (kind === "delta" && message.events?.length) {
-    swarm.events = swarm.events.concat(message.events).slice(-EVENTS_MAX);
+    swarm.events = trimEvents(swarm.events.concat(message.events));
   }
   index();
+  if (message.nodes || message.gone?.nodes) sum();
+}
+
+// Keeps the newest events, those of tasks apart: they are so many that they would displace the others.
+function trimEvents(events) {
+  const left = { tasks: EVENTS_MAX, others: EVENTS_MAX };
+  return events.reverse().filter((event) => left[event.kind === "task" ? "tasks" : "others"]-- > 0).reverse();
 }
 
 // Counts what the views show of services and nodes.
@@ -105,7 +128,7 @@ function judge(service) {
   const { ok, busy, wait, fail } = service.count;
   const isJob = service.mode.endsWith("job");
   service.running = ok;
-  service.wanted = service.mode === "replicated" ? service.replicas : ok + busy + wait + fail;
+  service.wanted = service.stopped ? 0 : service.mode === "replicated" ? service.replicas : ok + busy + wait + fail;
   if (service.stopped) service.health = "gone";
   else if (isJob) service.health = service.lastRun === "failed" ? "fail" : ok + busy ? "busy" : "gone";
   else if (fail) service.health = "fail";
@@ -130,6 +153,8 @@ export function healthWords(service) {
   const state = service.update?.state || "";
   if (isUpdating(service)) return state.replace("_", " ");
   const { busy, wait, fail } = service.count;
+  const unconfirmed = service.tasks.filter((task) => task.look !== "gone" && isUnconfirmed(task)).length;
+  if (unconfirmed) return `${unconfirmed} on a lost host`;
   if (wait) return `${wait} waiting for a node`;
   if (fail) return `${fail} failed`;
   if (busy) return `${busy} starting`;
@@ -159,10 +184,11 @@ function takeLoad(message) {
   sum();
 }
 
-// The whole swarm's hour: the sum over its nodes, aligned at the newest point.
+// The whole swarm's hour: the sum over its live nodes, aligned at the newest point.
 function sum() {
   const total = { cpu: [], memory: [] };
-  for (const id of swarm.nodes.keys()) {
+  for (const [id, node] of swarm.nodes) {
+    if (!isAlive(node)) continue;
     const past = swarm.past.get(id);
     for (const name of ["cpu", "memory"]) {
       const points = past?.[name] || [];
@@ -177,6 +203,8 @@ function sum() {
 
 // The newest measurement of a node or service, or undefined.
 export function now(id, name) {
+  const node = swarm.nodes.get(id);
+  if (node ? !isAlive(node) : swarm.services.get(id)?.running === 0) return undefined;
   return swarm.past.get(id)?.[name]?.at(-1);
 }
 
@@ -187,7 +215,7 @@ export function sorted(map, by = (object) => object.name) {
 export function capacity() {
   const total = { cpus: 0, memory: 0 };
   for (const node of swarm.nodes.values()) {
-    if (node.state === "down") continue;
+    if (!isAlive(node)) continue;
     total.cpus += node.cpus;
     total.memory += node.memory;
   }
