@@ -1,6 +1,6 @@
 //! `skep dashboard` in a real browser.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -100,15 +100,19 @@ fn at_a_desk(lab: Option<&Lab>, work: impl FnOnce() + Send) {
     });
 }
 
-#[track_caller]
-fn browse(story: &str, server: &Server, more: &[&str]) {
+fn story_command(story: &str, server: &Server, more: &[&str]) -> Command {
     let home = driver();
     let mut command = bounded(DEADLINE_SECONDS, Path::new("node"));
     command.arg(file("browser.js")).arg(story);
     command.arg(&server.address).args(more);
     command.env("NODE_PATH", home.join("node_modules"));
     command.env("CHROMIUM", CHROMIUM);
-    Said::run(command).expect_ok(story);
+    command
+}
+
+#[track_caller]
+fn browse(story: &str, server: &Server, more: &[&str]) {
+    Said::run(story_command(story, server, more)).expect_ok(story);
 }
 
 /// Creates a service that logs markup.
@@ -120,6 +124,38 @@ fn talk(lab: &Lab) {
     lab.until_running(1, "talk", 1);
 }
 
+/// Deploys the stack `shop`: a database with a volume and a config, and a job.
+fn deploy_stack(lab: &Lab) {
+    let folder = tempfile::tempdir().unwrap();
+    let compose = format!(
+        "services:
+  db:
+    image: {IMAGE}
+    command: [sleep, '3600']
+    stop_grace_period: 1s
+    environment: {{ GREETING: \"<i>hi</i>\\u202Eexe\" }}
+    volumes: ['data:/data']
+    configs: [site]
+    deploy: {{ placement: {{ constraints: ['node.hostname=={}'] }} }}
+  report:
+    image: {IMAGE}
+    command: ['true']
+    deploy: {{ mode: replicated-job }}
+volumes: {{ data: {{}} }}
+configs: {{ site: {{ file: site.conf }} }}
+",
+        lab.name(1)
+    );
+    let path = folder.path().join("compose.yml");
+    std::fs::write(&path, compose).unwrap();
+    std::fs::write(folder.path().join("site.conf"), "content-of-site").unwrap();
+    lab.ok(
+        1,
+        &["stack", "deploy", "-c", path.to_str().unwrap(), "shop"],
+    );
+    lab.until_running(1, "shop_db", 1);
+}
+
 #[test]
 fn dashboard_works_for_operators_and_viewers() {
     if !has_browser() {
@@ -129,10 +165,12 @@ fn dashboard_works_for_operators_and_viewers() {
         return;
     };
     talk(&lab);
+    deploy_stack(&lab);
     at_a_desk(Some(&lab), || {
         an_operator_runs_the_swarm_from_the_page(&lab);
         lab.ok(1, &["service", "scale", "talk=1"]);
         ten_viewers_watch_the_leader_fail(&lab);
+        the_page_shows_each_outage(&lab);
     });
 }
 
@@ -147,6 +185,28 @@ fn an_operator_runs_the_swarm_from_the_page(lab: &Lab) {
 fn ten_viewers_watch_the_leader_fail(lab: &Lab) {
     let server = Server::start(lab.skep_command(2, &["dashboard", "--no-open"]));
     browse("look", &server, &[]);
+}
+
+/// Takes away a host, the quorum, the daemon and the dashboard's server, each when the story asks.
+fn the_page_shows_each_outage(lab: &Lab) {
+    let server = Server::start(lab.skep_command(1, &["dashboard", "--no-open"]));
+    let mut command = story_command("outages", &server, &[&lab.name(3)]);
+    let mut story = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut replies = story.stdin.take().unwrap();
+    let mut server = Some(server);
+    for request in BufReader::new(story.stdout.take().unwrap()).lines() {
+        match request.unwrap().as_str() {
+            "end-dashboard" => drop(server.take()),
+            request => drop(lab.run(&Vec::from_iter(request.split(' ')))),
+        }
+        writeln!(replies, "done").unwrap();
+    }
+    assert!(story.wait().unwrap().success(), "the story failed");
+    assert!(server.is_none(), "the story ended early");
 }
 
 #[test]
