@@ -15,6 +15,7 @@ pub mod consensus;
 pub mod control;
 pub mod dispatch;
 pub mod drill;
+mod http_api;
 mod https;
 pub mod identity;
 pub mod images;

@@ -13,7 +13,7 @@ use skep_core::state::{Seed, World};
 use skep_core::verbs::execute;
 use skep_core::{level, planner};
 use skep_proto::objects::Identified;
-use skep_proto::transport::{AcceptOptions, Credentials, accept_on};
+use skep_proto::transport::{AcceptOptions, Credentials, accept_with_http};
 use skep_proto::v1::{
     InfoResponse, IssueResponse, ManagerStatus, Node, Role, SetManager, Transaction, UpdateNode,
     WriteRequest, write_request::Verb,
@@ -34,6 +34,8 @@ use crate::consensus::{self, Consensus};
 use crate::control::{self, ControlService};
 use crate::dispatch::Dispatcher;
 use crate::drill::{DrillService, HostIsolator};
+use crate::http_api::HttpApi;
+pub use crate::http_api::HttpHandler;
 use crate::identity::{IdentityOptions, IdentityService, finish_rotations, issue_to_itself};
 use crate::images::ImagesService;
 use crate::keys::ManagerKeys;
@@ -110,6 +112,7 @@ pub struct Manager {
     control: ControlService,
     images: ImagesService,
     drills: Arc<DrillService>,
+    http: Arc<HttpApi>,
     servers: tokio::sync::Mutex<Vec<JoinHandle<()>>>,
     shutdown: CancellationToken,
 }
@@ -198,11 +201,16 @@ impl Manager {
             write,
             shutdown.clone(),
         ));
+        let http = Arc::new(HttpApi::new(
+            node_id.clone(),
+            follow.clone(),
+            shutdown.clone(),
+        ));
         let accepted = {
             let ours = Handle::current();
             let _threads = consensus.runtime().enter();
             let options = AcceptOptions::default();
-            accept_on(listener, credentials.clone(), options, ours)
+            accept_with_http(listener, credentials.clone(), options, ours, http.clone())
         };
         let routes = Routes::new(consensus.raft_service())
             .add_service(dispatcher.service())
@@ -218,9 +226,15 @@ impl Manager {
             control,
             images,
             drills,
+            http,
             servers: tokio::sync::Mutex::new(servers),
             shutdown,
         }))
+    }
+
+    /// Serves HTTP on this manager's port, to clients with the certificate of a context.
+    pub fn serve_http(&self, handler: HttpHandler) {
+        self.http.set_handler(handler);
     }
 
     /// Founds a new swarm with this manager as the only one.

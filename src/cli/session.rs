@@ -45,6 +45,11 @@ impl Session {
         Duration::from_nanos(u64::try_from(self.connection.timeout).unwrap_or(0))
     }
 
+    /// Whether the command line has `--context`.
+    pub(super) fn has_context_flag(&self) -> bool {
+        self.connection.context.is_some()
+    }
+
     /// Connects to a manager or to this host's daemon.
     pub async fn client(&self) -> Result<Client> {
         Client::connect(&self.target()?, self.timeout()).await

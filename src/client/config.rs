@@ -162,6 +162,28 @@ impl Contexts {
         write_private(&dir.join("context.json"), bundle)
     }
 
+    /// Replaces a saved context by one of the same name.
+    pub fn replace(&self, bundle: &Bundle) -> Result<()> {
+        check_context_name(&bundle.name)?;
+        let path = self.context_dir(&bundle.name).join("context.json");
+        replace_secret(&path, to_json(bundle)?.as_bytes())
+    }
+
+    /// Writes a context's certificates as Docker's clients read them. Returns their directory, which
+    /// is removed with the context.
+    pub fn write_docker_files(&self, bundle: &Bundle) -> Result<PathBuf> {
+        check_context_name(&bundle.name)?;
+        let dir = self.context_dir(&bundle.name).join("docker");
+        for (name, pem) in [
+            ("ca.pem", &bundle.root_pem),
+            ("cert.pem", &bundle.cert_pem),
+            ("key.pem", &bundle.key_pem),
+        ] {
+            replace_secret(&dir.join(name), pem.as_bytes())?;
+        }
+        Ok(dir)
+    }
+
     /// Deletes a context. Its certificate stays valid until it expires.
     pub fn remove(&self, name: &str, force: bool) -> Result<()> {
         self.load(name)?;
@@ -201,10 +223,40 @@ pub fn parse(text: &str, from: &str) -> Result<Bundle> {
 
 /// Writes a context to a new file that only its owner may read.
 pub fn write_private(path: &Path, bundle: &Bundle) -> Result<()> {
+    write_new_private_file(path, to_json(bundle)?.as_bytes())
+}
+
+fn to_json(bundle: &Bundle) -> Result<String> {
     let mut text = serde_json::to_string_pretty(bundle)
         .map_err(|e| Error::internal(format!("cannot serialise the context as JSON: {e}")))?;
     text.push('\n');
-    write_new_private_file(path, text.as_bytes())
+    Ok(text)
+}
+
+/// Creates or atomically replaces a file that only its owner may read. A symbolic link is followed, and
+/// the file keeps its owner.
+pub fn replace_secret(path: &Path, data: &[u8]) -> Result<()> {
+    let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let old = fs::metadata(&path).ok();
+    if old.as_ref().is_some_and(|old| !old.is_file()) {
+        let why = std::io::Error::other("it is not a regular file");
+        return Err(io_error("replace", &path, &why));
+    }
+    path.parent().map_or(Ok(()), create_dir)?;
+    let temporary = path.with_added_extension(format!("{:08x}", rand::random::<u32>()));
+    let replaced = write_new_private_file(&temporary, data).and_then(|()| {
+        #[cfg(unix)]
+        if let Some(old) = &old {
+            let owner = std::os::unix::fs::MetadataExt::uid(old);
+            std::os::unix::fs::chown(&temporary, Some(owner), None)
+                .map_err(|e| io_error("replace", &path, &e))?;
+        }
+        fs::rename(&temporary, &path).map_err(|e| io_error("replace", &path, &e))
+    });
+    if replaced.is_err() {
+        let _ = fs::remove_file(&temporary);
+    }
+    replaced
 }
 
 /// Writes a new file that only its owner may read to `dir`, which is made if it is absent.

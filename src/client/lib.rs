@@ -70,7 +70,8 @@ use tonic::{Response, Status, Streaming};
 
 pub use crate::compat::root::*;
 pub use config::{
-    Bundle, Contexts, DEFAULT_CONTEXT, parse as parse_bundle, write_private, write_secret,
+    Bundle, Contexts, DEFAULT_CONTEXT, parse as parse_bundle, replace_secret, write_private,
+    write_secret,
 };
 pub use current::{Current, current, group_unplaced_tasks};
 use endpoint::Endpoint;

@@ -1,6 +1,6 @@
 //! This host's state: in no swarm, joining one, or a node of it, which it resumes at a start.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
@@ -54,6 +54,8 @@ pub struct Host {
     /// Serializes changes of the state (init, join, leave).
     pub(super) changing: Mutex<()>,
     pub(super) end: mpsc::Sender<()>,
+    /// Docker's and Kubernetes' APIs, which hold this host. Set before a manager starts.
+    pub(super) api_router: OnceLock<Weak<skep_docker::Router>>,
     shutdown: CancellationToken,
 }
 
@@ -74,6 +76,7 @@ impl Host {
             state: RwLock::default(),
             changing: Mutex::new(()),
             end,
+            api_router: OnceLock::new(),
             shutdown,
         })
     }

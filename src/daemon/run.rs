@@ -70,13 +70,14 @@ pub async fn run(args: Args) -> Result<()> {
         );
     let mut serving = tokio::spawn(serve);
     let router = super::apis::build_api_router(&settings.engine_socket, services);
+    host.api_router.get_or_init(|| Arc::downgrade(&router));
     let stand_ins = docker_socket::start(&settings, router.clone(), shutdown.clone()).await;
     if let Some(listener) = docker_listener {
         let listener = Listener::Socket(listener);
         tokio::spawn(docker::serve(listener, router.clone(), shutdown.clone()));
     }
     if let Some(listener) = docker_tcp {
-        tokio::spawn(docker::serve(listener, router, shutdown.clone()));
+        tokio::spawn(docker::serve(listener, router.clone(), shutdown.clone()));
     }
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),

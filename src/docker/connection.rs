@@ -2,6 +2,7 @@
 //! takes the rest of the connection to the engine.
 
 use std::io::{self, Cursor};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,13 +14,13 @@ use skep_client::engine::Engine;
 use skep_client::server;
 use skep_client::stall::{WriteTimeoutExemption, WriteTimeoutStream};
 use skep_proto::Error;
-use skep_proto::transport::OnBehalfOf;
+use skep_proto::transport::{OnBehalfOf, Peer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, join, split};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::head::{MalformedRequest, RequestHead, RequestHeadParser};
-use super::listener::{ClientStream, Listener};
+use super::listener::{ClientStream, Listener, peer_identity};
 use super::relay::relay;
 use super::response::finalise_response;
 use super::router::{MatchedRoute, Router};
@@ -92,6 +93,19 @@ pub async fn serve(listener: Listener, router: Arc<Router>, shutdown: Cancellati
                 tracing::debug!(%error, "Docker client connection failed");
             }
         });
+    }
+}
+
+/// Serves a connection on which another listener has verified the certificate of `context`.
+pub async fn serve_context(
+    stream: impl Stream + 'static,
+    context: Peer,
+    remote: SocketAddr,
+    router: Arc<Router>,
+) {
+    let router = router.for_caller(peer_identity(context, remote));
+    if let Err(error) = serve_client(Box::pin(stream), &router).await {
+        tracing::debug!(%remote, %error, "HTTP connection of a context failed");
     }
 }
 

@@ -104,22 +104,27 @@ impl PendingConnection {
 /// Returns the identity in a client's certificate. One of the swarm's has the rights of its context;
 /// one of the CA that the daemon was started with has all rights.
 fn client_identity(certificate: Option<&CertificateDer<'_>>, remote: SocketAddr) -> OnBehalfOf {
-    let peer = certificate.and_then(Peer::from_certificate);
-    let mut origin = Origin {
+    if let Some(peer) = certificate.and_then(Peer::from_certificate) {
+        return peer_identity(peer, remote);
+    }
+    let origin = Origin {
+        user: certificate.and_then(common_name).unwrap_or_default(),
         from: Some(remote),
         ..Origin::local(None, VIA_TCP)
     };
-    let caller = match peer {
-        Some(peer) => {
-            origin.user.clone_from(&peer.node_id);
-            origin.role = peer.role.context().unwrap_or_default();
-            Caller::Certified(peer, remote)
-        }
-        None => {
-            origin.user = certificate.and_then(common_name).unwrap_or_default();
-            Caller::Local
-        }
+    let caller = Caller::Local;
+    OnBehalfOf { caller, origin }
+}
+
+/// Returns the identity of a client with one of the swarm's certificates.
+pub(super) fn peer_identity(peer: Peer, remote: SocketAddr) -> OnBehalfOf {
+    let origin = Origin {
+        user: peer.node_id.clone(),
+        role: peer.role.context().unwrap_or_default(),
+        via: VIA_TCP.to_owned(),
+        from: Some(remote),
     };
+    let caller = Caller::Certified(peer, remote);
     OnBehalfOf { caller, origin }
 }
 

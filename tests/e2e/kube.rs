@@ -15,7 +15,7 @@ mod stateful;
 mod streams;
 mod web_app;
 
-pub use cluster::Cluster;
+pub use cluster::{Cluster, Running, programs};
 
 type Story = (&'static str, fn(&Cluster));
 

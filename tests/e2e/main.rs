@@ -54,6 +54,7 @@ mod kube;
 mod locked;
 mod logs;
 mod manager_disk;
+mod manager_port;
 mod mesh;
 mod monitoring;
 mod moves;

@@ -9,10 +9,11 @@ use rcgen::{
 };
 use rustls::crypto::ring::default_provider;
 use rustls::server::WebPkiClientVerifier;
+use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, UnixTime};
+use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use skep_proto::token::root_digest;
-use skep_proto::transport::{CERT_BACKDATE_NS, PeerRole};
+use skep_proto::transport::{CERT_BACKDATE_NS, HTTP_SERVER_NAME, PeerRole};
 use skep_proto::v1::{Cluster, RootCa};
 use skep_proto::{Error, Result, seal};
 use x509_parser::der_parser::asn1_rs::Tag;
@@ -164,6 +165,38 @@ impl RootAuthority {
         let mut pem = certificate.pem().into_bytes();
         pem.extend_from_slice(&self.root.cross_pem);
         Ok(pem)
+    }
+
+    /// Issues a server certificate with a new key, for those of `names` that are IP addresses or DNS
+    /// names. It has no role, so it is valid neither as a node's nor as a client's.
+    pub(crate) fn issue_server_certificate(
+        &self,
+        names: &[String],
+        now_ns: i64,
+        not_after_ns: i64,
+    ) -> Result<CertifiedKey> {
+        let is_valid =
+            |name: &&String| ServerName::try_from(name.as_str()).is_ok() && !name.ends_with('.');
+        let names: Vec<String> = names.iter().filter(is_valid).cloned().collect();
+        let mut params = CertificateParams::new(names).map_err(rcgen_error("name a server"))?;
+        params.distinguished_name = DistinguishedName::new();
+        let subject = &mut params.distinguished_name;
+        subject.push(DnType::CommonName, HTTP_SERVER_NAME);
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        params.use_authority_key_identifier_extension = true;
+        set_validity(&mut params, now_ns, not_after_ns);
+        params.serial_number = Some(random_serial()?);
+        let key = KeyPair::generate().map_err(rcgen_error("generate a key"))?;
+        let certificate = params
+            .signed_by(&key, &self.issuer)
+            .map_err(rcgen_error("sign a certificate"))?;
+        let mut chain = vec![certificate.der().clone()];
+        chain.extend(parse_certificates(&self.root.cross_pem)?);
+        let key = PrivatePkcs8KeyDer::from(key.serialize_der());
+        CertifiedKey::from_der(chain, key.into(), &default_provider())
+            .map_err(|e| Error::internal(format!("cannot load the server's key: {e}")))
     }
 
     /// Returns the root's public key.

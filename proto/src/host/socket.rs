@@ -39,10 +39,7 @@ pub fn tune(tcp: &TcpStream, user_timeout: Duration) -> io::Result<()> {
         .with_interval(PROBE_INTERVAL)
         .with_retries(PROBES);
     socket.set_tcp_keepalive(&keepalive)?;
-    if !user_timeout.is_zero() {
-        socket.set_tcp_user_timeout(Some(user_timeout))?;
-    }
-    Ok(())
+    socket.set_tcp_user_timeout(Some(user_timeout))
 }
 
 /// Source ports that tasks' connections to managers and nodes get when they leave their host. Listeners

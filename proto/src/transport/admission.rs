@@ -3,17 +3,20 @@
 //! Connections are limited by source address during the TLS handshake, and by certificate after it,
 //! so that any number of hosts may share one address.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use rustls::server::Acceptor;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::connection::{AnonymousTimeouts, TlsConnection};
 use super::credentials::Credentials;
+use super::http_api::{self, HttpServer};
 use super::network::rate_limit_addr;
 use super::peer::{Peer, PeerInfo, PeerRole};
 use super::serve::AcceptOptions;
@@ -35,6 +38,7 @@ const HELLO_BYTES: usize = 4_096;
 pub(super) struct AdmissionControl {
     credentials: Credentials,
     options: AcceptOptions,
+    http: Option<Arc<dyn HttpServer>>,
     /// Limits on connections before the end of their handshake: in total, and per address.
     pending: Arc<Semaphore>,
     pending_of: Shares<IpAddr>,
@@ -48,8 +52,13 @@ pub(super) struct AdmissionControl {
 }
 
 impl AdmissionControl {
-    pub fn new(credentials: Credentials, options: AcceptOptions) -> Self {
+    pub fn new(
+        credentials: Credentials,
+        options: AcceptOptions,
+        http: Option<Arc<dyn HttpServer>>,
+    ) -> Self {
         Self {
+            http,
             credentials,
             pending: Arc::new(Semaphore::new(options.pending_max)),
             pending_of: Shares::new(options.pending_max / 4 * 3),
@@ -74,7 +83,8 @@ impl AdmissionControl {
         share.try_acquire_owned().ok()
     }
 
-    /// Completes the TLS handshake; on failure, logs the reason and returns `None`.
+    /// Completes the TLS handshake, and returns a connection for gRPC. `None` if it was given to the
+    /// HTTP server, or after a failure, which is logged.
     pub async fn admit(&self, tcp: Stream, remote: SocketAddr) -> Option<TlsConnection> {
         if let Err(error) = tcp.set_socket_options(self.options.user_timeout) {
             // The client has already closed the connection.
@@ -100,9 +110,9 @@ impl AdmissionControl {
             tracing::debug!(%remote, "client disconnected or timed out before the handshake");
             return None;
         };
-        let handshake = TlsAcceptor::from(self.credentials.server_config()).accept(tcp);
-        let stream = match timeout(self.options.handshake_timeout, handshake).await {
-            Ok(Ok(stream)) => stream,
+        let handshake = self.accept_tls(tcp);
+        let (stream, http) = match timeout(self.options.handshake_timeout, handshake).await {
+            Ok(Ok(accepted)) => accepted,
             Ok(Err(error)) => {
                 tracing::debug!(%remote, %error, "TLS handshake failed");
                 return None;
@@ -132,12 +142,39 @@ impl AdmissionControl {
                 (Some(timeouts), places)
             }
         };
-        Some(TlsConnection {
+        let connection = TlsConnection {
             stream,
             info,
             stranger,
             _places: places,
-        })
+        };
+        // Only contexts get HTTP: the gRPC server refuses such requests of nodes and strangers.
+        match (http, connection.info.peer.clone()) {
+            (Some(http), Some(peer)) if peer.role.context().is_some() => {
+                // A user timeout would disconnect a person who reads logs in a pager.
+                let tcp = connection.stream.get_ref().0;
+                tcp.set_socket_options(Duration::ZERO).ok()?;
+                http.serve(connection, peer, remote);
+                None
+            }
+            _ => Some(connection),
+        }
+    }
+
+    /// Runs the TLS handshake for the protocol that the client wants. Returns the HTTP server, too, if
+    /// that is HTTP.
+    async fn accept_tls(
+        &self,
+        tcp: Stream,
+    ) -> io::Result<(TlsStream<Stream>, Option<&Arc<dyn HttpServer>>)> {
+        let start = LazyConfigAcceptor::new(Acceptor::default(), tcp).await?;
+        let wants_http = http_api::wants_http(&start.client_hello());
+        let http = self.http.as_ref().filter(|_| wants_http);
+        let (config, http) = match http.and_then(|http| http.certificate()) {
+            Some(key) => (http_api::server_config(&self.credentials, key), http),
+            None => (self.credentials.server_config(), None),
+        };
+        Ok((start.into_stream(config).await?, http))
     }
 
     /// Waits for the client's whole first message, so that a silent client does not occupy a

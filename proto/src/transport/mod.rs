@@ -12,6 +12,7 @@ mod connection;
 mod credentials;
 mod dial;
 mod expired;
+mod http_api;
 mod network;
 mod origin;
 mod peer;
@@ -27,6 +28,7 @@ pub use connection::TlsConnection;
 pub use credentials::{CredentialError, Credentials};
 pub use dial::{DialOptions, Trust, dial, dial_lazy};
 pub use expired::ExpiredCertificate;
+pub use http_api::{HTTP_SERVER_NAME, HttpServer, host_of, probe_http};
 pub(crate) use network::rate_limit_addr;
 pub use origin::{OnBehalfOf, Origin, VIA_METADATA};
 pub(crate) use peer::caller_from_extensions;
@@ -35,4 +37,5 @@ pub use peer::{
 };
 pub use serve::{
     AcceptOptions, IncomingByRole, accept, accept_apart, accept_by_role, accept_on, accept_with,
+    accept_with_http,
 };

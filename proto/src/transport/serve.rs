@@ -12,6 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::admission::AdmissionControl;
 use super::connection::TlsConnection;
 use super::credentials::Credentials;
+use super::http_api::HttpServer;
 use super::peer::PeerRole;
 use crate::host::Listener;
 
@@ -78,8 +79,8 @@ pub fn accept_with(
         members: sender.clone(),
         strangers: sender,
     };
-    let threads = Handle::current();
-    accept_loop(listener.into(), credentials, options, ways, threads);
+    let admission = AdmissionControl::new(credentials, options, None);
+    accept_loop(listener.into(), admission, ways, Handle::current());
     ReceiverStream::new(connections)
 }
 
@@ -98,7 +99,8 @@ pub fn accept_apart(
         members: others.clone(),
         strangers: others,
     };
-    accept_loop(listener.into(), credentials, options, ways, threads);
+    let admission = AdmissionControl::new(credentials, options, None);
+    accept_loop(listener.into(), admission, ways, threads);
     [of_managers, of_others].map(ReceiverStream::new)
 }
 
@@ -131,6 +133,26 @@ pub fn accept_on(
     options: AcceptOptions,
     threads: Handle,
 ) -> IncomingByRole {
+    split_by_role(
+        listener,
+        AdmissionControl::new(credentials, options, None),
+        threads,
+    )
+}
+
+/// Accepts connections like [`accept_on`], but gives those of contexts that speak HTTP/1.1 to `http`.
+pub fn accept_with_http(
+    listener: Listener,
+    credentials: Credentials,
+    options: AcceptOptions,
+    threads: Handle,
+    http: Arc<dyn HttpServer>,
+) -> IncomingByRole {
+    let admission = AdmissionControl::new(credentials, options, Some(http));
+    split_by_role(listener, admission, threads)
+}
+
+fn split_by_role(listener: Listener, admission: AdmissionControl, threads: Handle) -> IncomingByRole {
     let (managers, of_managers) = mpsc::channel(READY_MAX);
     let (members, of_members) = mpsc::channel(READY_MAX);
     let (strangers, of_strangers) = mpsc::channel(READY_MAX);
@@ -139,7 +161,7 @@ pub fn accept_on(
         members,
         strangers,
     };
-    accept_loop(listener, credentials, options, ways, threads);
+    accept_loop(listener, admission, ways, threads);
     IncomingByRole {
         managers: ReceiverStream::new(of_managers),
         members: ReceiverStream::new(of_members),
@@ -176,14 +198,8 @@ impl RoleChannels {
 }
 
 /// Accepts connections until the receiver of a channel in `ways` is dropped.
-fn accept_loop(
-    listener: Listener,
-    credentials: Credentials,
-    options: AcceptOptions,
-    ways: RoleChannels,
-    threads: Handle,
-) {
-    let door = Arc::new(AdmissionControl::new(credentials, options));
+fn accept_loop(listener: Listener, admission: AdmissionControl, ways: RoleChannels, threads: Handle) {
+    let door = Arc::new(admission);
     tokio::spawn(async move {
         loop {
             let next = async { (door.acquire_accept_permit().await, listener.accept().await) };

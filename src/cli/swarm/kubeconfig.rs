@@ -1,81 +1,139 @@
 //! `skep swarm kubeconfig`
 
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use serde_json::json;
+use serde_json::{Value, json};
+use skep_proto::transport::HTTP_SERVER_NAME;
 use skep_proto::{Error, Result};
 
-use crate::cli::CommandResult;
+use super::api_access::{ApiAccess, VerifiedName};
+use super::kubeconfig_merge::{default_path, merge_into_file, to_yaml};
 use crate::cli::prompt::ensure_stdout_not_terminal;
+use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
-/// Port of Docker's API over TLS.
+/// Port of `skep daemon --docker-tcp`.
 const PORT: u16 = 2376;
 
-/// Write a configuration with which kubectl and helm reach the swarm
+/// Configure kubectl and helm for this swarm
 ///
-/// They use the address and the certificates of Docker's API over TCP (skep daemon --docker-tcp). The
-/// file contains the private key: anyone who has it can operate the swarm.
+/// Adds the swarm to kubectl's configuration and makes it current. kubectl gets the certificate and role
+/// of the context in use; on a manager without one, an administrator's context is created. The file
+/// contains the private key: treat it as a password.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Manager to connect to, such as 10.0.0.5 or 10.0.0.5:2376 [default: that of DOCKER_HOST]
+    /// Manager for kubectl to connect to [default: the first that responds; with --certs, that of
+    /// DOCKER_HOST]
     #[arg(long, value_name = "HOST[:PORT]")]
     server: Option<String>,
-    /// Folder with ca.pem, cert.pem and key.pem [default: DOCKER_CERT_PATH, else ~/.docker]
-    #[arg(long, value_name = "FOLDER")]
+    /// Use ca.pem, cert.pem and key.pem in this folder, for a daemon with --docker-tcp [default with
+    /// FILE and a server: DOCKER_CERT_PATH, else ~/.docker, if it has them]
+    #[arg(long, value_name = "FOLDER", requires = "file")]
     certs: Option<PathBuf>,
-    /// Name of the context
-    #[arg(long, value_name = "NAME", default_value = "skep")]
-    name: String,
-    /// File to write, - for stdout
+    /// Name of kubectl's context [default: skep-CONTEXT; in FILE, skep]
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+    /// New file to write instead, - for stdout [default: add to KUBECONFIG, else ~/.kube/config]
     #[arg(value_name = "FILE")]
-    file: PathBuf,
+    file: Option<PathBuf>,
 }
 
-pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
-    let docker_host = std::env::var("DOCKER_HOST").unwrap_or_default();
-    let server = server_url(args.server.as_deref(), &docker_host)?;
-    let certs = args.certs.clone().unwrap_or_else(|| {
-        let home = std::env::var_os("HOME").unwrap_or_default();
-        std::env::var_os("DOCKER_CERT_PATH")
-            .filter(|path| !path.is_empty())
-            .map_or_else(|| Path::new(&home).join(".docker"), PathBuf::from)
-    });
-    let [ca, cert, key] =
-        ["ca.pem", "cert.pem", "key.pem"].map(|name| read_pem_base64(&certs.join(name)));
-    let config = json!({
-        "apiVersion": "v1",
-        "kind": "Config",
-        "clusters": [{
-            "name": args.name,
-            "cluster": {"server": server, "certificate-authority-data": ca?},
-        }],
-        "users": [{
-            "name": args.name,
-            "user": {"client-certificate-data": cert?, "client-key-data": key?},
-        }],
-        "contexts": [{
-            "name": args.name,
-            "context": {"cluster": args.name, "user": args.name},
-        }],
-        "current-context": args.name,
-    });
-    let text = serde_saphyr::to_string(&config)
-        .map_err(|e| Error::internal(format!("failed to encode the kubeconfig: {e}")))?;
-    if args.file.as_os_str() == "-" {
+pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
+    let Some(file) = &args.file else {
+        return add_to_default_file(args, ui, session).await;
+    };
+    let is_stdout = file.as_os_str() == "-";
+    if is_stdout {
         ensure_stdout_not_terminal(ui, "a private key")?;
+    }
+    let name = args.name.as_deref().unwrap_or("skep");
+    let docker_host = std::env::var("DOCKER_HOST").unwrap_or_default();
+    let config = if let Some(certs) = own_certs_dir(args, &docker_host, session) {
+        let server = server_url(args.server.as_deref(), &docker_host)?;
+        let [ca, cert, key] =
+            ["ca.pem", "cert.pem", "key.pem"].map(|name| read_pem_base64(&certs.join(name)));
+        let cluster = json!({"server": server, "certificate-authority-data": ca?});
+        build_config(name, &cluster, &cert?, &key?)
+    } else {
+        config_for_context(name, &find_access(args, ui, session).await?)
+    };
+    let text = to_yaml(&config)?;
+    if is_stdout {
         ui.data(&text)?;
         return Ok(());
     }
-    write_private_file(&args.file, &text)?;
-    let file = args.file.display();
+    write_private_file(file, &text)?;
+    let file = file.display();
     ui.status(&format!("Wrote file \"{file}\"."));
     ui.hint(&format!("kubectl --kubeconfig {file} get nodes"));
     Ok(())
+}
+
+async fn add_to_default_file(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
+    let path = default_path()?;
+    let access = find_access(args, ui, session).await?;
+    let default_name = format!("skep-{}", access.bundle.name);
+    let name = args.name.as_deref().unwrap_or(&default_name);
+    let previous = merge_into_file(&path, name, &config_for_context(name, &access))?;
+    ui.status(&format!(
+        "kubectl now uses the manager at {}, as context \"{name}\" in \"{}\".",
+        access.addr,
+        path.display()
+    ));
+    if let Some(previous) = previous {
+        ui.hint(&format!(
+            "to switch back, run kubectl config use-context {previous}"
+        ));
+    }
+    Ok(())
+}
+
+async fn find_access(args: &Args, ui: &mut Ui, session: &Session) -> Result<ApiAccess> {
+    ApiAccess::find(args.server.as_deref(), VerifiedName::Common, ui, session).await
+}
+
+/// Returns the directory with certificates of the user's own CA, if they are to be used instead of a
+/// context: it is given, or Docker's clients have one and a server is known.
+fn own_certs_dir(args: &Args, docker_host: &str, session: &Session) -> Option<PathBuf> {
+    let has_server = args.server.is_some() || docker_host.starts_with("tcp://");
+    if args.certs.is_some() || !has_server || session.has_context_flag() {
+        return args.certs.clone();
+    }
+    let dir = match std::env::var_os("DOCKER_CERT_PATH").filter(|path| !path.is_empty()) {
+        Some(path) => PathBuf::from(path),
+        None => std::env::home_dir()?.join(".docker"),
+    };
+    dir.join("cert.pem").exists().then_some(dir)
+}
+
+fn config_for_context(name: &str, access: &ApiAccess) -> Value {
+    let bundle = &access.bundle;
+    let [ca, cert, key] = [&bundle.root_pem, &bundle.cert_pem, &bundle.key_pem]
+        .map(|pem| BASE64_STANDARD.encode(pem));
+    let cluster = json!({
+        "server": format!("https://{}", access.addr),
+        "tls-server-name": HTTP_SERVER_NAME,
+        "certificate-authority-data": ca,
+    });
+    build_config(name, &cluster, &cert, &key)
+}
+
+/// Returns a kubeconfig with one context; `cert` and `key` are in Base64.
+fn build_config(name: &str, cluster: &Value, cert: &str, key: &str) -> Value {
+    json!({
+        "apiVersion": "v1",
+        "kind": "Config",
+        "clusters": [{"name": name, "cluster": cluster}],
+        "users": [{
+            "name": name,
+            "user": {"client-certificate-data": cert, "client-key-data": key},
+        }],
+        "contexts": [{"name": name, "context": {"cluster": name, "user": name}}],
+        "current-context": name,
+    })
 }
 
 /// Returns the URL of the server.
@@ -118,7 +176,9 @@ fn read_pem_base64(path: &Path) -> Result<String> {
 /// Writes a new file that only its owner may read.
 fn write_private_file(path: &Path, text: &str) -> Result<()> {
     let mut options = std::fs::OpenOptions::new();
-    let made = options.write(true).create_new(true).mode(0o600).open(path);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let made = options.write(true).create_new(true).open(path);
     let written = made.and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|e| {
         Error::invalid("FILE", format!("{}: {e}", path.display())).hint(

@@ -1,12 +1,15 @@
 //! `skep swarm …`
 
+mod api_access;
 pub(super) mod backup;
 mod ca;
+mod docker_env;
 mod init;
 mod inspect;
 mod join;
 mod join_token;
 mod kubeconfig;
+mod kubeconfig_merge;
 mod leave;
 mod rejoin;
 mod restore;
@@ -35,6 +38,7 @@ pub enum Command {
     Restore(restore::Args),
     Rejoin(rejoin::Args),
     Kubeconfig(kubeconfig::Args),
+    DockerEnv(docker_env::Args),
     Upgrade(upgrade::Args),
 }
 
@@ -52,7 +56,8 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
         Command::Backup(args) => backup::run(args, ui, session).await,
         Command::Restore(args) => restore::run(args, ui, session).await,
         Command::Rejoin(args) => rejoin::run(args, ui, session).await,
-        Command::Kubeconfig(args) => kubeconfig::run(&args, ui),
+        Command::Kubeconfig(args) => kubeconfig::run(&args, ui, session).await,
+        Command::DockerEnv(args) => docker_env::run(&args, ui, session).await,
         Command::Upgrade(args) => upgrade::run(args, ui, session).await,
     }
 }

@@ -1,9 +1,10 @@
 //! Gives a node the manager that its role calls for: promotion, demotion, and a new start after the
 //! manager has failed.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use skep_docker::serve_context;
 use skep_manager::manager::{self, Manager};
 use skep_proto::transport::Credentials;
 use skep_proto::v1::{ManagerPeer, Role};
@@ -204,6 +205,11 @@ pub(super) async fn open_manager(
         end,
     })
     .await?;
+    if let Some(router) = host.api_router.get().and_then(Weak::upgrade) {
+        manager.serve_http(Box::new(move |connection, context, remote| {
+            Box::pin(serve_context(connection, context, remote, router.clone()))
+        }));
+    }
     manager.back_up_to(Arc::new(backups::ScheduledBackupWriter::default()));
     manager.back_up_volumes_to(Arc::new(backups::VolumeBackupWriter::for_manager(&manager)));
     fault_injection::register_drill_handlers(&manager, ends, host.end.clone(), listen.port());
