@@ -73,6 +73,7 @@ mod registry;
 mod rust_client;
 mod scaling;
 mod services;
+mod setup;
 mod stacks;
 mod to_zero;
 mod top;

@@ -14,6 +14,7 @@ mod leave;
 mod rejoin;
 mod restore;
 mod schedule;
+mod setup;
 mod unlock;
 mod unlock_key;
 mod unsupported;
@@ -25,6 +26,7 @@ use crate::ui::Ui;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
+    Setup(setup::Args),
     Init(init::Args),
     Join(join::Args),
     Leave(leave::Args),
@@ -44,6 +46,7 @@ pub enum Command {
 
 pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandResult {
     match command {
+        Command::Setup(args) => setup::run(args, ui, session).await,
         Command::Init(args) => init::run(args, ui, session).await,
         Command::Join(args) => join::run(args, ui, session).await,
         Command::Leave(args) => leave::run(args, ui, session).await,

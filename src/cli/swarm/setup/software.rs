@@ -1,0 +1,116 @@
+//! Chooses what to install on a host: a package, or the running binary.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use skep_proto::{Error, Result};
+
+use super::facts::{Facts, Info, State, parse_json};
+use super::ssh::Ssh;
+
+const UNIT: &str = include_str!("../../../../deploy/skep.service");
+const SETTINGS: &str = include_str!("../../../../deploy/skep.toml");
+/// First bytes of a Debian package.
+const PACKAGE_MAGIC: &[u8; 21] = b"!<arch>\ndebian-binary";
+const PACKAGE_HINT: &str = "give --package FILE.deb";
+
+/// Source of an installation.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Software<'a> {
+    Package(&'a Path),
+    OwnBinary,
+}
+
+/// Checks that a file is a Debian package.
+pub(super) fn check_package(path: &Path) -> Result<()> {
+    let invalid = |why: &str| Error::invalid("--package", format!("{}: {why}", path.display()));
+    let mut start = Vec::new();
+    std::fs::File::open(path)
+        .and_then(|file| file.take(64).read_to_end(&mut start))
+        .map_err(|e| invalid(&e.to_string()))?;
+    if !start.starts_with(PACKAGE_MAGIC) {
+        return Err(invalid("not a Debian package").hint("deploy/package makes one"));
+    }
+    Ok(())
+}
+
+/// Returns what a host needs, if anything. A member of a swarm is never changed. `own` is the
+/// operating system and architecture of this binary; the host tries it again before installing it.
+pub(super) fn choose_software<'a>(
+    facts: &Facts,
+    packages: &'a [PathBuf],
+    own: (&str, &str),
+) -> Result<Option<Software<'a>>> {
+    if facts.info.swarm.state != State::Inactive {
+        return Ok(None);
+    }
+    if facts.is_in_docker_swarm {
+        return Err(Error::precondition("the host is in a Docker Swarm")
+            .hint("take it over with skep import, or run docker swarm leave there"));
+    }
+    if facts.has("skep") && packages.is_empty() {
+        return Ok(None);
+    }
+    if !facts.has("systemd") {
+        return Err(Error::unsupported("the host does not run systemd")
+            .hint("start skep daemon there by other means, and leave out --package"));
+    }
+    if !packages.is_empty() {
+        return choose_package(facts, packages).map(|path| Some(Software::Package(path)));
+    }
+    // Kernel and compiler have different names for other architectures.
+    let is_comparable = matches!(facts.machine.as_str(), "x86_64" | "aarch64");
+    let (system, architecture) = own;
+    if system != "linux" || (is_comparable && facts.machine != architecture) {
+        return Err(Error::unsupported(format!(
+            "this binary is for {system} on {architecture}, and cannot run on Linux on {}",
+            facts.machine
+        ))
+        .hint(PACKAGE_HINT));
+    }
+    let mut missing = vec!["dockerd", "ip", "nft", "iptables"];
+    missing.retain(|program| !facts.has(program));
+    if !missing.is_empty() {
+        return Err(
+            Error::precondition(format!("the host lacks {}", missing.join(", "))).hint(format!(
+                "install Docker Engine, iproute2, nftables and iptables, or {PACKAGE_HINT}, \
+                 which brings them"
+            )),
+        );
+    }
+    Ok(Some(Software::OwnBinary))
+}
+
+fn choose_package<'a>(facts: &Facts, packages: &'a [PathBuf]) -> Result<&'a Path> {
+    if !facts.has("apt-get") {
+        return Err(Error::unsupported(
+            "the host cannot install a Debian package: it has no apt-get",
+        )
+        .hint("without --package, this binary is installed"));
+    }
+    let ending = format!("_{}.deb", facts.architecture);
+    let fits = |path: &&PathBuf| packages.len() == 1 || path.to_string_lossy().ends_with(&ending);
+    let found = packages.iter().find(fits).map(PathBuf::as_path);
+    found.ok_or_else(|| {
+        Error::precondition(format!("no package is for {}", facts.architecture))
+            .hint(format!("add --package skep_VERSION{ending}"))
+    })
+}
+
+impl Software<'_> {
+    /// Installs Skep and starts its daemon. Refuses another version than `version`, unless that is
+    /// empty.
+    pub(super) async fn install(&self, ssh: &Ssh, host: &str, version: &str) -> Result<Info> {
+        let unreadable = |e| Error::precondition(format!("cannot read the file to install: {e}"));
+        let (function, path, files): (_, _, &[&str]) = match self {
+            Self::Package(path) => ("install_package", path.to_path_buf(), &[]),
+            Self::OwnBinary => {
+                let path = std::env::current_exe().map_err(unreadable)?;
+                ("install_binary", path, &[UNIT, SETTINGS])
+            }
+        };
+        let bytes = path.metadata().map_err(unreadable)?.len().to_string();
+        let words = [&[function, bytes.as_str(), version][..], files].concat();
+        parse_json(&ssh.upload(host, &words, &path).await?)
+    }
+}
