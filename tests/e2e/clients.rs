@@ -87,7 +87,7 @@ pub fn node(name: &str, packages: &[&str]) -> PathBuf {
 
 /// Returns a folder with the files of a Debian package, without those that it depends on.
 #[track_caller]
-pub fn debian(package: &str) -> PathBuf {
+fn debian(package: &str) -> PathBuf {
     installed(package, "Debian", &[package], |home| {
         let mut apt = bounded(INSTALL_SECONDS, Path::new("apt-get"));
         apt.args(["download", "-qq"]).current_dir(home);
@@ -97,6 +97,16 @@ pub fn debian(package: &str) -> PathBuf {
         unpack.current_dir(home);
         Said::run(unpack).expect_ok("unpacking a Debian package");
     })
+}
+
+/// Returns the path of Debian's kubectl, which has a package of its own from Debian 13 on.
+#[track_caller]
+pub fn debian_kubectl() -> PathBuf {
+    let program = debian("kubernetes-client").join("usr/bin/kubectl");
+    if program.exists() {
+        return program;
+    }
+    debian("kubectl").join("usr/bin/kubectl")
 }
 
 pub fn dockerode_leads_a_service_through_its_life(lab: &Lab) {

@@ -8,9 +8,10 @@ use super::load::Load;
 use crate::lab::{IMAGE, Lab, Said};
 use crate::wait::eventually;
 
-const HOME: &str = "/usr/lib/postgresql/15";
+/// Folder in which Debian and Ubuntu have one folder for each major version.
+const VERSIONS: &str = "/usr/lib/postgresql";
 /// Image of the server.
-pub const DATABASE: &str = "skep/postgres:15";
+pub const DATABASE: &str = "skep/postgres:test";
 /// Hosts that have the image. The database runs on one of them.
 pub const HOSTS: [usize; 2] = [2, 3];
 /// Timeout for the server to accept connections, after a crash or a restore too.
@@ -38,23 +39,36 @@ pub struct Postgres<'a> {
     service: &'a str,
 }
 
+/// Returns the newest major version of the server on this machine.
+fn installed_version() -> Option<u32> {
+    let folders = std::fs::read_dir(VERSIONS).ok()?.flatten();
+    let servers = folders.filter(|folder| folder.path().join("bin/postgres").exists());
+    servers
+        .filter_map(|folder| folder.file_name().to_str()?.parse().ok())
+        .max()
+}
+
 /// Copies the server's files into `root`.
-fn copy(root: &Path) {
-    let programs: Vec<String> = PROGRAMS.iter().map(|p| format!("{HOME}/bin/{p}")).collect();
+fn copy(root: &Path, version: u32) {
+    let programs: Vec<String> = PROGRAMS
+        .iter()
+        .map(|p| format!("{VERSIONS}/{version}/bin/{p}"))
+        .collect();
     let script = r#"
         set -eu; root=$1; shift
         ldd "$@" | grep -o '/[^ ]*' | grep '^/lib' | sort -u | while read -r library; do
             cp -L --parents "$library" "$root"
         done
         cp -L --parents "$@" "$root"
-        cd /usr/lib/postgresql/15/lib
+        cd "/usr/lib/postgresql/$VERSION/lib"
         cp --parents "$PWD"/amcheck.so "$PWD"/dict_snowball.so "$PWD"/plpgsql.so "$root"
-        cp -rL --parents /usr/share/postgresql/15 /usr/share/zoneinfo/UTC "$root"
+        cp -rL --parents "/usr/share/postgresql/$VERSION" /usr/share/zoneinfo/UTC "$root"
         mkdir -p "$root/etc"
         echo 'postgres:x:70:70::/data:/bin/sh' >"$root/etc/passwd"
     "#;
     let mut copy = Command::new("sh");
     copy.args(["-c", script, "sh"]).arg(root).args(&programs);
+    copy.env("VERSION", version.to_string());
     Said::run(copy).expect_ok("the server's files are copied");
 }
 
@@ -62,23 +76,25 @@ impl<'a> Postgres<'a> {
     /// Builds the image for a service that the caller creates. Returns `None`, with a warning, where
     /// the server is not installed.
     pub fn build(lab: &'a Lab, service: &'a str) -> Option<Self> {
-        if !Path::new(HOME).exists() {
+        let Some(version) = installed_version() else {
             assert!(
                 std::env::var_os("CI").is_none(),
-                "CI runs every test, and there is no {HOME}"
+                "CI runs every test, and there is no server in {VERSIONS}"
             );
-            eprintln!("NOT RUN: there is no {HOME}: deploy/prepare --tests installs it");
+            eprintln!(
+                "NOT RUN: there is no server in {VERSIONS}: deploy/prepare --tests installs it"
+            );
             return None;
-        }
+        };
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path().join("root");
         for name in ["db", "dumps"] {
             std::fs::create_dir_all(folder.path().join("data").join(name)).unwrap();
         }
         std::fs::create_dir(&root).unwrap();
-        copy(&root);
+        copy(&root, version);
         let steps = format!(
-            "FROM {IMAGE}\nCOPY root /\nCOPY --chown=70:70 data /data\nENV PATH={HOME}/bin:/bin\n"
+            "FROM {IMAGE}\nCOPY root /\nCOPY --chown=70:70 data /data\nENV PATH={VERSIONS}/{version}/bin:/bin\n"
         );
         std::fs::write(folder.path().join("Dockerfile"), steps).unwrap();
         let path = |name: &str| folder.path().join(name).display().to_string();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::clients::{bounded, debian, node};
+use crate::clients::{bounded, debian_kubectl, node};
 use crate::docker_tcp::{PORT, certificates};
 use crate::lab::{Lab, Said};
 use crate::wait::eventually;
@@ -98,13 +98,15 @@ impl Cluster {
         self.configured(command)
     }
 
-    /// Returns Debian's kubectl, which is of 2020: it sends JSON, asks for older versions and knows no
-    /// WebSockets.
+    /// Returns Debian's kubectl, without WebSockets. Debian 12's is of 2020: it sends JSON and asks
+    /// for older versions.
     pub fn old_command(&self, args: &[&str]) -> Command {
-        let program = debian("kubernetes-client").join("usr/bin/kubectl");
+        let program = debian_kubectl();
         let mut command = bounded(CLIENT_SECONDS, &program);
         command.args(args);
         let mut command = self.configured(command);
+        command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", "false");
+        command.env("KUBECTL_PORT_FORWARD_WEBSOCKETS", "false");
         // Its cache is apart, because it reads other documents.
         command.env("HOME", self.home.path().join("old"));
         command

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{CLIENT_SECONDS, People};
-use crate::clients::{bounded, debian};
+use crate::clients::{bounded, debian_kubectl};
 use crate::docker_tcp::PORT;
 use crate::lab::{IMAGE, Said};
 
@@ -23,7 +23,7 @@ impl Kubectl {
             people.lab.ok(1, &[&write[..], &[&certs, &config]].concat());
         }
         Self {
-            program: debian("kubernetes-client").join("usr/bin/kubectl"),
+            program: debian_kubectl(),
             home,
         }
     }

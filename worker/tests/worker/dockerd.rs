@@ -22,17 +22,23 @@ pub struct Dockerd {
     child: Option<Child>,
 }
 
+/// Returns the path of the engine, which Debian's package has elsewhere than others.
+fn find_dockerd() -> Option<&'static Path> {
+    let places = ["/usr/sbin/dockerd", "/usr/bin/dockerd"].map(Path::new);
+    places.into_iter().find(|place| place.exists())
+}
+
 /// Returns whether an engine can be run here. If not, prints a warning, or fails under CI.
 pub fn is_possible() -> bool {
     let root = nix::unistd::geteuid().is_root();
-    let dockerd = Path::new("/usr/sbin/dockerd").exists();
+    let dockerd = find_dockerd().is_some();
     let busybox = Path::new("/bin/busybox").exists();
     if root && dockerd && busybox {
         return true;
     }
     let why = format!(
         "this test runs a Docker Engine of its own and needs root (here: {root}), \
-         /usr/sbin/dockerd (here: {dockerd}) and a static /bin/busybox (here: {busybox})"
+         dockerd (here: {dockerd}) and a static /bin/busybox (here: {busybox})"
     );
     assert!(
         std::env::var_os("CI").is_none(),
@@ -82,11 +88,11 @@ impl Dockerd {
         let _ = std::fs::remove_file(path("docker.sock"));
         let _ = std::fs::remove_file(path("pid"));
         let mut command = match &self.namespace {
-            None => Command::new("/usr/sbin/dockerd"),
+            None => Command::new(find_dockerd().unwrap()),
             Some(name) => {
                 let mut enter = Command::new("nsenter");
                 enter.arg(format!("--net=/run/netns/{name}"));
-                enter.arg("/usr/sbin/dockerd");
+                enter.arg(find_dockerd().unwrap());
                 enter
             }
         };
