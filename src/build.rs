@@ -7,4 +7,8 @@ fn main() {
     if is("PROFILE", "debug") && is("CARGO_CFG_TARGET_OS", "linux") {
         println!("cargo:rustc-link-arg-bins=-no-pie");
     }
+    // The main thread gets as much stack as on Linux. Windows' default is an eighth of that.
+    if is("CARGO_CFG_TARGET_ENV", "msvc") {
+        println!("cargo:rustc-link-arg-bins=/STACK:{}", 8 << 20);
+    }
 }

@@ -24,6 +24,7 @@ pub mod root {
     }
 
     #[deprecated = "use the crate `skep_docker`"]
+    #[cfg(feature = "daemon")]
     pub mod docker {
         use std::path::Path;
         use std::sync::Arc;
@@ -99,10 +100,12 @@ mod cli {
     }
 }
 
+#[cfg(feature = "daemon")]
 pub mod daemon {
     skep_proto::renamed! { fn small_pages() = crate::daemon::disable_huge_pages; }
 }
 
+#[cfg(feature = "daemon")]
 pub mod daemon_addr {
     use std::net::SocketAddr;
 

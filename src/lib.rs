@@ -1,4 +1,5 @@
-//! The single binary: command line, daemon and drill. Depends on manager and worker.
+//! The single binary: command line, daemon and drill. Depends on manager and worker,
+//! unless it is built without the feature `daemon`.
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 // The main function is libFuzzer's.
@@ -7,6 +8,7 @@
 pub mod backup;
 pub mod cli;
 mod compat;
+#[cfg(feature = "daemon")]
 pub mod daemon;
 pub mod dashboard;
 pub mod drill;

@@ -7,8 +7,9 @@
 use std::fs::{self, DirBuilder, File};
 use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
+
+use crate::platform::DirBuilderExt;
 
 pub use crate::compat::format::*;
 use crate::{Error, Result};

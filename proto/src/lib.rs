@@ -71,6 +71,8 @@ pub mod image;
 pub mod kube;
 pub mod names;
 pub mod objects;
+#[doc(hidden)]
+pub mod platform;
 #[cfg(feature = "transport")]
 pub mod registry;
 #[cfg(feature = "transport")]

@@ -73,7 +73,7 @@ pub fn config_path() -> Option<PathBuf> {
             .map(PathBuf::from)
     };
     dir("DOCKER_CONFIG")
-        .or_else(|| dir("HOME").map(|home| home.join(".docker")))
+        .or_else(|| dir(crate::platform::HOME_VARIABLE).map(|home| home.join(".docker")))
         .map(|dir| dir.join("config.json"))
 }
 

@@ -54,6 +54,10 @@ impl Output {
             Self::File(file, path) => {
                 let kept = file.as_file().sync_all().and_then(|()| {
                     file.persist(&path).map_err(|error| error.error)?;
+                    if cfg!(windows) {
+                        // A folder cannot be opened as a file there.
+                        return Ok(());
+                    }
                     let folder = path.parent().filter(|p| !p.as_os_str().is_empty());
                     File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
                 });

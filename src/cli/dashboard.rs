@@ -55,22 +55,22 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 
 /// Returns this machine's hostname, by which other machines may open the dashboard.
 fn local_hostnames() -> Vec<String> {
-    let name = nix::unistd::gethostname().ok();
-    let name = name.and_then(|name| name.into_string().ok());
-    name.into_iter().collect()
+    super::hostname::local_hostname().into_iter().collect()
 }
 
 /// Opens a URL in the user's browser; returns whether a browser could be started.
 fn open_in_browser(url: &str) -> bool {
-    let is_mac = cfg!(target_os = "macos");
     let has_screen = ["DISPLAY", "WAYLAND_DISPLAY"]
         .iter()
         .any(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
-    if !is_mac && !has_screen {
-        return false;
-    }
-    let program = if is_mac { "open" } else { "xdg-open" };
+    let (program, option) = match std::env::consts::OS {
+        "macos" => ("open", None),
+        "windows" => ("rundll32", Some("url.dll,FileProtocolHandler")),
+        _ if has_screen => ("xdg-open", None),
+        _ => return false,
+    };
     Command::new(program)
+        .args(option)
         .arg(url)
         .stdin(Stdio::null())
         .stdout(Stdio::null())

@@ -6,16 +6,20 @@
 mod audit;
 mod backup_status;
 mod batch;
+#[cfg(not(feature = "daemon"))]
+mod client_only;
 mod completion;
 mod context;
 mod converge;
 mod dashboard;
+#[cfg(feature = "daemon")]
 mod docker_socket;
 mod drill;
 mod error;
 mod events;
 mod explain;
 mod file;
+mod hostname;
 mod image;
 mod import;
 mod info;
@@ -48,10 +52,14 @@ pub(crate) use skep_compose::parse;
 use skep_proto::Error;
 use tokio::runtime::Builder;
 
+#[cfg(not(feature = "daemon"))]
+use client_only::{daemon, docker_socket};
 use error::exit_if_failed;
 pub use error::{CommandError, CommandResult, Exit};
 pub use session::{Connection, Session};
 
+#[cfg(feature = "daemon")]
+use crate::daemon;
 use crate::ui::{Color, Ui};
 
 /// Text below the general help.
@@ -144,7 +152,7 @@ enum Command {
     /// Run failure drills
     #[command(subcommand)]
     Drill(drill::Command),
-    Daemon(crate::daemon::Args),
+    Daemon(daemon::Args),
     Completion(completion::Args),
     #[command(hide = true)]
     ManPages(man::Args),
@@ -239,7 +247,7 @@ async fn run(cli: Cli, ui: &mut Ui) -> CommandResult {
         Command::Stats(args) => box_future(move || stats::run(args, ui, session)).await,
         Command::Explain(args) => box_future(move || explain::run(args, ui, session)).await,
         Command::Drill(command) => box_future(move || drill::run(command, ui, session)).await,
-        Command::Daemon(args) => Ok(crate::daemon::run(args).await?),
+        Command::Daemon(args) => Ok(daemon::run(args).await?),
         Command::Completion(args) => completion::run(&args, ui),
         Command::ManPages(args) => man::run(&args),
     }

@@ -3,12 +3,12 @@
 
 use std::fs;
 use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
+use skep_proto::platform::{DirBuilderExt, HOME_VARIABLE, OpenOptionsExt};
 use skep_proto::suggest;
 use skep_proto::transport::Peer;
 use skep_proto::{Code, Error, Result};
@@ -62,7 +62,7 @@ impl Contexts {
         };
         dir("SKEP_CONFIG_DIR")
             .or_else(|| dir("XDG_CONFIG_HOME").map(|d| d.join("skep")))
-            .or_else(|| dir("HOME").map(|d| d.join(".config/skep")))
+            .or_else(|| dir(HOME_VARIABLE).map(|d| d.join(".config/skep")))
             .map(|dir| Self { dir })
             .ok_or_else(|| {
                 Error::precondition("neither HOME nor SKEP_CONFIG_DIR is set").hint(

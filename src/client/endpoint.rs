@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use skep_proto::platform::UnixStream;
 use skep_proto::transport::{Credentials, DialOptions, Trust, dial, dial_lazy, with_port};
 use skep_proto::{Error, Result};
-use tokio::net::UnixStream;
 use tonic::transport::Uri;
 use tower::service_fn;
 
@@ -153,6 +153,10 @@ fn connect_error(path: &Path, error: &std::io::Error) -> Error {
         path.display()
     ));
     match error.kind() {
+        _ if cfg!(not(target_os = "linux")) => said.hint(
+            "daemons run on Linux only; connect to a swarm with skep context import, then skep \
+             context use",
+        ),
         std::io::ErrorKind::PermissionDenied => {
             said.hint("run as root, or join the socket's group (skep daemon --group)")
         }

@@ -8,8 +8,8 @@ use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response};
 use skep_proto::engine_socket::resolve_engine_socket;
 use skep_proto::http1::send_request;
+use skep_proto::platform::UnixStream;
 use skep_proto::{Error, Result};
-use tokio::net::UnixStream;
 
 /// Timeout for a request of Skep's own.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);

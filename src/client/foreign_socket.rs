@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hyper::StatusCode;
+use skep_proto::platform::UnixStream;
 use skep_proto::{Code, Error};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::UnixStream;
 use tower::{ServiceExt, service_fn};
 
 use super::{DEFAULT_SOCKET, Transport};

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
+use skep_proto::platform::{UnixListener, UnixStream};
 use skep_proto::transport::{Caller, OnBehalfOf, Origin, Peer, tune};
-use tokio::net::{TcpListener, TcpStream, UnixListener};
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -36,7 +37,7 @@ pub enum Listener {
 
 /// Accepted connection before its TLS handshake.
 pub(super) enum PendingConnection {
-    Local(tokio::net::UnixStream),
+    Local(UnixStream),
     Remote(TcpStream, SocketAddr, TlsAcceptor),
 }
 
@@ -72,7 +73,10 @@ impl PendingConnection {
     pub async fn handshake(self) -> io::Result<(ClientStream, OnBehalfOf)> {
         let (stream, remote, acceptor) = match self {
             Self::Local(stream) => {
+                #[cfg(unix)]
                 let uid = stream.peer_cred().ok().map(|peer| peer.uid());
+                #[cfg(windows)]
+                let uid = None;
                 let behalf = OnBehalfOf {
                     caller: Caller::Local,
                     origin: Origin::local(uid, VIA_SOCKET),

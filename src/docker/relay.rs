@@ -4,8 +4,8 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
+use skep_proto::platform::UnixStream;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, copy_buf, split};
-use tokio::net::UnixStream;
 
 /// Size of the relay buffer for each direction of a connection, bytes.
 const BUFFER_BYTES: usize = 64 << 10;

@@ -8,7 +8,6 @@ use skep_client::Client;
 use skep_proto::v1::ScaleService;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::{Error, Result};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, interval, sleep_until};
@@ -18,6 +17,7 @@ use super::screen::{Action, Screen, ScreenUpdate};
 use super::{feed, logs};
 use crate::ui::Ui;
 use crate::ui::full::Full;
+use crate::ui::signals::Interrupts;
 
 /// Minimum time between two redraws for new data. Keys redraw at once.
 const DRAW_PAUSE: Duration = Duration::from_millis(100);
@@ -60,15 +60,10 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
     let terminal = |error: std::io::Error| Error::internal(format!("terminal error: {error}"));
     let mut full = Full::enter(ui).map_err(terminal)?;
     let mut events = full.events();
-    let mut signals = [
-        signal(SignalKind::terminate()).map_err(terminal)?,
-        signal(SignalKind::interrupt()).map_err(terminal)?,
-        signal(SignalKind::hangup()).map_err(terminal)?,
-    ];
+    let mut signals = Interrupts::install().map_err(terminal)?;
     let mut tick = interval(TICK);
     let mut draw_at = Some(Instant::now());
     loop {
-        let [terminate, interrupt, hangup] = &mut signals;
         tokio::select! {
             event = events.recv() => match event {
                 Some(Event::Key(key)) if key.kind != KeyEventKind::Release => {
@@ -102,9 +97,7 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
                 full.draw(ui, capabilities.encode_buffer(&buffer)).map_err(terminal)?;
             }
             _ = tick.tick() => draw_at = draw_at.or(Some(Instant::now())),
-            _ = terminate.recv() => break,
-            _ = interrupt.recv() => break,
-            _ = hangup.recv() => break,
+            () = signals.recv() => break,
         }
     }
     tasks.iter().for_each(JoinHandle::abort);

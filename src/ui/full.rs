@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crossterm::event::{self, Event};
 use crossterm::terminal::{self, Clear, ClearType, EnterAlternateScreen, LeaveAlternateScreen};
 use crossterm::{cursor, execute, queue};
+#[cfg(unix)]
 use nix::sys::signal::{Signal, kill};
+#[cfg(unix)]
 use nix::unistd::Pid;
 use tokio::sync::mpsc;
 
@@ -132,6 +134,7 @@ impl Full {
     pub fn suspend(&mut self) -> io::Result<()> {
         restore_terminal();
         // Stop the whole process group, like Ctrl-Z, so that a calling script stops too.
+        #[cfg(unix)]
         kill(Pid::from_raw(0), Signal::SIGTSTP)?;
         self.forget();
         enter_full_screen()

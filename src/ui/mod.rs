@@ -8,8 +8,11 @@ pub mod plain;
 pub mod progress;
 mod screen;
 pub mod secret;
+pub(crate) mod signals;
 pub mod table;
 pub mod terminal;
+#[cfg(windows)]
+mod windows_console;
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;

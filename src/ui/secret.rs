@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
+#[cfg(unix)]
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 
 /// Reads a secret: the first line without its line break, and at most `bytes_max` bytes.
@@ -12,7 +13,10 @@ pub fn read(prompt: &str, bytes_max: u64) -> io::Result<String> {
     let mut shown = io::stderr();
     write!(shown, "{prompt}")?;
     shown.flush()?;
+    #[cfg(unix)]
     let quiet = NoEchoGuard::disable_echo()?;
+    #[cfg(windows)]
+    let quiet = super::windows_console::InputModeGuard::without_echo()?;
     let read = read_bounded_line(io::stdin().lock(), bytes_max);
     drop(quiet);
     writeln!(shown)?;
@@ -28,8 +32,10 @@ fn read_bounded_line(from: impl BufRead, bytes_max: u64) -> io::Result<String> {
 }
 
 /// Disables echo on the terminal at stdin until it is dropped.
+#[cfg(unix)]
 struct NoEchoGuard(Termios);
 
+#[cfg(unix)]
 impl NoEchoGuard {
     fn disable_echo() -> io::Result<Self> {
         let before = tcgetattr(io::stdin())?;
@@ -40,6 +46,7 @@ impl NoEchoGuard {
     }
 }
 
+#[cfg(unix)]
 impl Drop for NoEchoGuard {
     fn drop(&mut self) {
         let _ = tcsetattr(io::stdin(), SetArg::TCSAFLUSH, &self.0);

@@ -2,11 +2,20 @@
 
 use std::io::{self, IsTerminal};
 
+#[cfg(unix)]
 use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
+
+#[cfg(windows)]
+use super::windows_console::InputModeGuard;
 
 /// Raw mode: passes each key on as it is pressed. Restores the terminal when dropped.
 #[derive(Debug)]
-pub struct Raw(Termios);
+pub struct Raw(
+    #[cfg(unix)] Termios,
+    #[cfg(windows)]
+    #[allow(dead_code, reason = "held until dropped")]
+    InputModeGuard,
+);
 
 /// Whether stdin is a terminal.
 pub fn is_stdin() -> bool {
@@ -25,14 +34,25 @@ impl Raw {
         if !is_stdin() {
             return Ok(None);
         }
+        Self::enter().map(Some)
+    }
+
+    #[cfg(windows)]
+    fn enter() -> io::Result<Self> {
+        InputModeGuard::raw().map(Self)
+    }
+
+    #[cfg(unix)]
+    fn enter() -> io::Result<Self> {
         let before = tcgetattr(io::stdin())?;
         let mut raw = before.clone();
         cfmakeraw(&mut raw);
         tcsetattr(io::stdin(), SetArg::TCSANOW, &raw)?;
-        Ok(Some(Self(before)))
+        Ok(Self(before))
     }
 }
 
+#[cfg(unix)]
 impl Drop for Raw {
     fn drop(&mut self) {
         // An error means that the terminal is gone, so there is nothing to restore.

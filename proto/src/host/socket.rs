@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use socket2::{SockFilter, SockRef, TcpKeepalive};
+#[cfg(target_os = "linux")]
+use socket2::SockFilter;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// TCP keepalive: idle time before the first probe, and interval between
@@ -24,13 +26,14 @@ pub fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
     socket.set_reuseaddr(true)?;
+    #[cfg(target_os = "linux")]
     block_task_source_ports(&socket)?;
     socket.bind(addr)?;
     socket.listen(BACKLOG)
 }
 
 /// Disables Nagle's algorithm and enables keepalive. `user_timeout` limits how long data may stay
-/// unacknowledged; zero leaves it to the kernel.
+/// unacknowledged; zero leaves it to the kernel, as do systems other than Linux.
 pub fn tune(tcp: &TcpStream, user_timeout: Duration) -> io::Result<()> {
     tcp.set_nodelay(true)?;
     let socket = SockRef::from(tcp);
@@ -39,7 +42,11 @@ pub fn tune(tcp: &TcpStream, user_timeout: Duration) -> io::Result<()> {
         .with_interval(PROBE_INTERVAL)
         .with_retries(PROBES);
     socket.set_tcp_keepalive(&keepalive)?;
-    socket.set_tcp_user_timeout(Some(user_timeout))
+    if !user_timeout.is_zero() {
+        #[cfg(target_os = "linux")]
+        socket.set_tcp_user_timeout(Some(user_timeout))?;
+    }
+    Ok(())
 }
 
 /// Source ports that tasks' connections to managers and nodes get when they leave their host. Listeners
@@ -48,6 +55,7 @@ pub const TASK_SOURCE_PORTS: RangeInclusive<u32> = 600..=1023;
 
 /// Has the kernel drop the packets from [`TASK_SOURCE_PORTS`] before a handshake. Unlike a firewall
 /// rule, this also works on a host that carries no network.
+#[cfg(target_os = "linux")]
 fn block_task_source_ports(listener: &TcpSocket) -> io::Result<()> {
     // Opcodes of classic BPF. The filter of a TCP socket sees a packet from its TCP header on.
     const LOAD_HALF_WORD: u16 = 0x28;

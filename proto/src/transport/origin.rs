@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use tonic::Request;
+#[cfg(unix)]
 use tonic::transport::server::UdsConnectInfo;
 
 use super::peer::{Caller, InProcess, caller};
@@ -73,8 +74,12 @@ impl Origin {
                 ..Self::default()
             },
             Ok(Caller::Local) | Err(_) => {
-                let info = extensions.get::<UdsConnectInfo>();
-                let uid = info.and_then(|info| Some(info.peer_cred?.uid()));
+                #[cfg(unix)]
+                let uid = extensions
+                    .get::<UdsConnectInfo>()
+                    .and_then(|info| Some(info.peer_cred?.uid()));
+                #[cfg(windows)]
+                let uid = None;
                 Self::local(uid, if inside { VIA_DAEMON } else { "socket" })
             }
         };

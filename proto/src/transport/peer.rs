@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use tonic::Request;
+#[cfg(unix)]
 use tonic::transport::server::UdsConnectInfo;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -186,6 +187,7 @@ pub(crate) fn caller_from_extensions(extensions: &http::Extensions) -> Result<Ca
         let behalf = extensions.get::<OnBehalfOf>();
         return Ok(behalf.map_or(Caller::Local, |behalf| behalf.caller.clone()));
     }
+    #[cfg(unix)]
     if extensions.get::<UdsConnectInfo>().is_some() {
         return Ok(Caller::Local);
     }

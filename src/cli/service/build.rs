@@ -7,11 +7,11 @@ use futures_util::stream::FuturesUnordered;
 use skep_client::Client;
 use skep_compose::Build;
 use skep_proto::objects::Identified;
+use skep_proto::platform::UnixListener;
 use skep_proto::v1::ReachEngine;
 use skep_proto::v1::reach::What;
 use skep_proto::{Code, Error, Result};
 use tokio::io::AsyncWriteExt;
-use tokio::net::UnixListener;
 use tokio::process::Command;
 
 use super::reach::port_forward::relay_stream;
@@ -31,9 +31,10 @@ pub async fn build_image(ui: &mut Ui, client: &Client, image: &str, build: &Buil
     let manager = client.node("self").await?;
     ui.status(&format!("Building image {image} on {}", manager.hostname()));
     let no_socket = |e| Error::precondition(format!("cannot create a socket for the build: {e}"));
-    let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
-    let dir = tempfile::Builder::new().permissions(private).tempdir();
-    let dir = dir.map_err(no_socket)?;
+    let builder = &mut tempfile::Builder::new();
+    #[cfg(unix)]
+    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    let dir = builder.tempdir().map_err(no_socket)?;
     let socket = dir.path().join("engine.sock");
     let listener = UnixListener::bind(&socket).map_err(no_socket)?;
     let engine = format!("unix://{}", socket.display());

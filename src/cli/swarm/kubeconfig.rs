@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
+use skep_proto::platform::OpenOptionsExt;
 use skep_proto::transport::HTTP_SERVER_NAME;
 use skep_proto::{Error, Result};
 

@@ -130,11 +130,10 @@ async fn record_backup(client: &Client, held: &HeldVolume, file: &Path, at_ns: i
         .await;
     held.require_current().ok()?;
     now.ok()?.require_current().ok()?;
-    let host = nix::unistd::gethostname().unwrap_or_default();
     let file = VolumeBackupFile {
         at_ns,
         node_id: String::new(),
-        host: host.to_string_lossy().into_owned(),
+        host: crate::cli::hostname::local_hostname().unwrap_or_default(),
         path: file.canonicalize().ok()?.to_str()?.to_owned(),
         bytes: file.metadata().ok()?.len(),
     };

@@ -23,7 +23,6 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{FileSpec, Kind, Service, ServiceSpec, Task, VolumesRequest};
 use skep_proto::{Code, Error, Result};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::swarm::DockerSwarmClient;
 use crate::cli::service::registry::add_credentials;
@@ -31,6 +30,7 @@ use crate::cli::stack::apply::upsert_service_request;
 use crate::cli::values::{join_pairs, parse_duration};
 use crate::cli::{CommandError, CommandResult, Exit, Session};
 use crate::ui::Ui;
+use crate::ui::signals::Interrupts;
 
 /// Interval at which both swarms are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -92,27 +92,18 @@ struct Takeover<'a> {
 }
 
 /// Signals that ask the command to end.
-struct InterruptSignals([Signal; 3]);
+struct InterruptSignals(Interrupts);
 
 impl InterruptSignals {
     fn install() -> std::io::Result<Self> {
-        let [a, b, c] = [
-            SignalKind::interrupt(),
-            SignalKind::terminate(),
-            SignalKind::hangup(),
-        ]
-        .map(signal);
-        Ok(Self([a?, b?, c?]))
+        Interrupts::install().map(Self)
     }
 
     /// Awaits `work`, which must be safe to cancel, unless a signal has arrived or arrives meanwhile.
     async fn run_interruptible<T>(&mut self, work: impl Future<Output = T>) -> Result<T> {
-        let [a, b, c] = &mut self.0;
         tokio::select! {
             biased;
-            _ = a.recv() => {}
-            _ = b.recv() => {}
-            _ = c.recv() => {}
+            () = self.0.recv() => {}
             done = work => return Ok(done),
         }
         Err(Error::precondition("the takeover was interrupted"))

@@ -12,10 +12,9 @@ use skep_proto::companions;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState, TerminalSize};
 use skep_proto::{Code, Error, Result};
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::{CommandError, CommandResult, Exit};
-use crate::ui::{Ui, terminal};
+use crate::ui::{Ui, signals, terminal};
 
 /// Returns the size of this terminal.
 fn terminal_size() -> Option<TerminalSize> {
@@ -66,7 +65,7 @@ async fn attach_stdio(ui: &mut Ui, line: ContainerStream, stdin: bool) -> Comman
 }
 
 async fn forward_resizes(to: ContainerSender) {
-    let Ok(mut changes) = signal(SignalKind::window_change()) else {
+    let Ok(mut changes) = signals::watch_resizes() else {
         return;
     };
     while changes.recv().await.is_some() {
