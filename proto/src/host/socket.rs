@@ -42,10 +42,10 @@ pub fn tune(tcp: &TcpStream, user_timeout: Duration) -> io::Result<()> {
         .with_interval(PROBE_INTERVAL)
         .with_retries(PROBES);
     socket.set_tcp_keepalive(&keepalive)?;
-    if !user_timeout.is_zero() {
-        #[cfg(target_os = "linux")]
-        socket.set_tcp_user_timeout(Some(user_timeout))?;
-    }
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_user_timeout(Some(user_timeout))?;
+    #[cfg(not(target_os = "linux"))]
+    let _ = user_timeout;
     Ok(())
 }
 

@@ -178,7 +178,7 @@ fn read_pem_base64(path: &Path) -> Result<String> {
 fn write_private_file(path: &Path, text: &str) -> Result<()> {
     let mut options = std::fs::OpenOptions::new();
     #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options.mode(0o600);
     let made = options.write(true).create_new(true).open(path);
     let written = made.and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|e| {
