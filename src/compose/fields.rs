@@ -1,6 +1,6 @@
 //! Plain fields of a container: strings, booleans and numbers that are passed on as they are. One
 //! entry in [`FIELDS`] gives a field its flag, its compose key, its JSON, its line in
-//! `inspect --pretty` and its names in error messages. `docs/fields.md` has the steps to add one.
+//! `inspect --pretty` and its names in error messages. `docs/contributing/fields.md` has the steps to add one.
 
 use serde_json::Value;
 use skep_proto::v1::ContainerSpec;

@@ -4,7 +4,7 @@
 //! treated, `canonical` expands short forms, `merge` applies override files, `load` resolves `include`
 //! and `extends`, `lint` warns about likely mistakes, `convert` builds the specs, and `skep` defines
 //! the extensions to compose. Files are read as `docker compose config` reads them, except where
-//! `docs/stacks.md` says otherwise.
+//! `docs/reference/stacks.md` says otherwise.
 //!
 //! Invariant: pure except for [`Files`], through which every file and variable is read, so that
 //! tests need no disk. Validates the file's form, but not the specs, which the managers validate.

@@ -1,5 +1,5 @@
 //! Schema of compose files: keys, the shapes of their values, and whether they are used. This one
-//! table drives validation, merging, warnings and `docs/stacks.md`.
+//! table drives validation, merging, warnings and `docs/reference/compose.md`.
 
 use std::sync::LazyLock;
 

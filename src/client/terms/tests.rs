@@ -77,7 +77,7 @@ fn every_flag_of_the_table_exists() {
 
 #[test]
 fn every_key_of_a_service_is_in_the_manual() {
-    let manual = include_str!("../../../docs/stacks.md").replace("[]", "");
+    let manual = include_str!("../../../docs/reference/compose.md").replace("[]", "");
     let mut unknown = BTreeSet::new();
     for path in paths("ServiceSpec", "") {
         let rows = rows_for_path(&path::parse(&path).0).unwrap();

@@ -1,5 +1,5 @@
 //! Runs a whole swarm in one process: real managers and workers, on simulated networks, clocks, disks and
-//! engines. A seed determines the run, so that a failure can be replayed. `docs/simulator.md` has the limits.
+//! engines. A seed determines the run, so that a failure can be replayed. `docs/contributing/simulator.md` has the limits.
 
 // Hosts are looked up by their number everywhere, and a panic is reported like any other violation.
 #![allow(clippy::indexing_slicing)]

@@ -90,7 +90,7 @@ fn manual_matches_the_rights_table() {
         "<!-- generated from manager/core/src/rights/fields.txt -->\n\n",
         "\n<!-- end of generated text -->",
     ];
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/security.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/roles.md");
     let page = std::fs::read_to_string(path).unwrap();
     let (head, rest) = page.split_once(MARKS[0]).unwrap();
     let (_, tail) = rest.split_once(MARKS[1]).unwrap();
@@ -100,6 +100,6 @@ fn manual_matches_the_rights_table() {
     }
     assert!(
         page == wanted,
-        "docs/security.md is outdated: run this test with SKEP_REWRITE=1"
+        "docs/reference/roles.md is outdated: run this test with SKEP_REWRITE=1"
     );
 }

@@ -19,7 +19,7 @@ use crate::system::network::{Effect, Impairment};
 use crate::system::{Millis, SECOND, disk, now};
 
 /// Time for which the managers must be undisturbed before and after a host comes back with an old disk or
-/// as a clone. Only they can tell it so; see docs/managers.md.
+/// as a clone. Only they can tell it so; see docs/reference/faults.md.
 const WITNESS_TIME: Millis = 4 * SECOND;
 
 impl Faults {
