@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use skep_client::Client;
 use skep_docker::json::volume::{copy_state_name, stage_name};
 use skep_proto::Result;
-use skep_proto::grants::Owned;
+use skep_proto::grants::StackOwned;
 use skep_proto::names::Words;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::object::Object;
@@ -89,7 +89,7 @@ pub(super) async fn list_files(client: &Client) -> Result<Value> {
 
 /// Describes a secret or config; `None` for a revision that has been superseded.
 fn file_json(
-    file: &(impl SecretOrConfig + Owned),
+    file: &(impl SecretOrConfig + StackOwned),
     revision: u64,
     services: &[Service],
     references: fn(&ContainerSpec) -> &Vec<FileReference>,

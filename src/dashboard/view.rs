@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use skep_client::{Current, current};
 use skep_docker::json::action_word;
-use skep_proto::grants::Owned;
+use skep_proto::grants::StackOwned;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{self, MountType, TaskState};

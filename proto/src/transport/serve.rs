@@ -152,7 +152,11 @@ pub fn accept_with_http(
     split_by_role(listener, admission, threads)
 }
 
-fn split_by_role(listener: Listener, admission: AdmissionControl, threads: Handle) -> IncomingByRole {
+fn split_by_role(
+    listener: Listener,
+    admission: AdmissionControl,
+    threads: Handle,
+) -> IncomingByRole {
     let (managers, of_managers) = mpsc::channel(READY_MAX);
     let (members, of_members) = mpsc::channel(READY_MAX);
     let (strangers, of_strangers) = mpsc::channel(READY_MAX);
@@ -198,7 +202,12 @@ impl RoleChannels {
 }
 
 /// Accepts connections until the receiver of a channel in `ways` is dropped.
-fn accept_loop(listener: Listener, admission: AdmissionControl, ways: RoleChannels, threads: Handle) {
+fn accept_loop(
+    listener: Listener,
+    admission: AdmissionControl,
+    ways: RoleChannels,
+    threads: Handle,
+) {
     let door = Arc::new(admission);
     tokio::spawn(async move {
         loop {

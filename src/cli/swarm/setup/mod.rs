@@ -20,7 +20,7 @@ use skep_client::{Contexts, Target};
 
 use self::fleet::Fleet;
 use self::steps::Swarm;
-use crate::cli::{CommandResult, Session, fail_if};
+use crate::cli::{CommandResult, Session, exit_if_failed};
 use crate::ui::Ui;
 
 /// Install Skep on hosts over ssh, and form a swarm of them
@@ -108,7 +108,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             args.hosts.len()
         ));
     }
-    fail_if(!errors.is_empty())
+    exit_if_failed(!errors.is_empty())
 }
 
 fn print_swarm(ui: &mut Ui, swarm: &Swarm) -> CommandResult {
