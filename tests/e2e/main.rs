@@ -42,6 +42,7 @@ mod files;
 mod firewalls;
 mod follow_image;
 mod forming;
+mod getting_started;
 mod guards;
 mod histories;
 mod hosts;
