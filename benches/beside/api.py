@@ -8,7 +8,7 @@ from . import report
 from .hosts import IMAGE
 
 HEADING = "Docker's API under load"
-HEAD = ("a second; p50 / p99, ms", "Skep", "Docker Swarm", "ratio", "aim")
+HEAD = ("a second; p50 / p99, ms", "Skep", "Docker Swarm", "ratio")
 # Services, and how often all is measured with so many.
 SIZES = {200: 3, 2000: 1}
 READ_S = 1.5

@@ -1,4 +1,4 @@
-"""Figures in the rows of RESULTS.md; those of every round are kept beside it, in `results`."""
+"""Figures in the rows of benches/results/tables.md; those of every round are kept beside it."""
 
 import json
 import os
@@ -8,7 +8,7 @@ import statistics
 
 # Marks a figure of Skep that a release build may better.
 DEVELOPMENT = " †"
-HEAD = ("measured", "Skep", "Docker Swarm", "ratio", "aim")
+HEAD = ("measured", "Skep", "Docker Swarm", "ratio")
 
 
 def figure(values):
@@ -42,7 +42,7 @@ def keep(output, name, found, is_release):
 
     Steps are replaced in both systems at once, because only figures of one run can be compared.
     """
-    path = output.parent / "results" / f"{name}.json"
+    path = output.parent / f"{name}.json"
     kept = json.loads(path.read_text()) if path.exists() else {"development": [], "figures": {}}
     new = {step for steps in found.values() for step in steps}
     development = [step for step in kept["development"] if step not in new]
@@ -87,7 +87,7 @@ def cells(line):
 def with_rows(page, heading, head, found):
     """The page with these figures: each in the row that begins with its name, wherever that is.
 
-    In that row, words before a figure (a peer's name) and further cells (an aim) are left as they
+    In that row, words before a figure (a peer's name) and further cells are left as they
     are. Names without a row get one at the end of the section `heading`, which is made if need be.
     """
     lines, missing = page.rstrip("\n").split("\n"), dict(found)
