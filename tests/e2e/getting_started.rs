@@ -42,7 +42,8 @@ done
 
 /// Runs `script` in a shell on `host`, in `folder`.
 fn run_shell(lab: &Lab, host: usize, folder: &Path, script: &str) -> Said {
-    let script = format!("skep() {{ \"$0\" \"$@\"; }}; export no_proxy='*'; cd \"$1\"; {script}");
+    let script =
+        format!("skep() {{ \"$0\" \"$@\"; }}; export no_proxy='*'; cd \"$1\" || exit; {script}");
     let (host, folder) = (host.to_string(), folder.display().to_string());
     lab.try_run(&["exec", &host, "sh", "-c", &script, skep_binary(), &folder])
 }
