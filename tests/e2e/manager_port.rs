@@ -141,7 +141,7 @@ fn one_command_configures_each_client(lab: &Lab, root: &User) {
     ok(root.kubectl(&["rollout", "status", "deployment/web"]));
     let exec = ["exec", "deployment/web", "--", "echo", "hello"];
     assert_eq!(ok(root.kubectl(&exec)), "hello\n");
-    let old = debian_kubectl().join("usr/bin/kubectl");
+    let old = debian_kubectl();
     assert_eq!(ok(Said::run(root.command(&old, &exec))), "hello\n");
 
     let helm = |args: &[&str]| ok(Said::run(root.command(&programs().join("helm/helm"), args)));
