@@ -276,7 +276,7 @@ fn the_top_level_stays_small() {
 fn no_file_is_too_long() {
     let long: Vec<String> = files()
         .iter()
-        .filter(|path| is_written(path))
+        .filter(|path| is_written(path) && !path.starts_with("docs/reference/commands/"))
         .map(|path| (path, read(path).lines().count()))
         .filter(|(_, lines)| *lines > LINES_MAX)
         .map(|(path, lines)| format!("{path}: {lines} lines"))

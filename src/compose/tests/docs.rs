@@ -8,7 +8,7 @@ use crate::schema::{FILE, Shape};
 
 const BEGIN: &str = "<!-- generated: begin -->\n";
 const END: &str = "<!-- generated: end -->";
-/// Prefix of a service's keys, which the page and `meanings.txt` leave out.
+/// Prefix of a service's keys, which the page and `meanings.txt` leave out, except under `networks`.
 const SERVICE: &str = "services.*.";
 
 fn crate_path(path: &str) -> PathBuf {
@@ -28,7 +28,10 @@ fn collect_keys(shape: &Shape, path: &str, out: &mut Vec<(String, Option<&'stati
                 collect_keys(key.shape, &path, out);
                 // A mapping with known keys has a row for each key, none of its own.
                 if out.len() == before {
-                    out.push((path.trim_start_matches(SERVICE).to_owned(), key.ignored));
+                    let short = path.trim_start_matches(SERVICE);
+                    let is_ambiguous = short.starts_with("networks.");
+                    let shown = if is_ambiguous { &path } else { short };
+                    out.push((shown.to_owned(), key.ignored));
                 }
             }
         }
