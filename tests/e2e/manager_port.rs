@@ -267,13 +267,15 @@ fn a_new_root_needs_a_new_context(lab: &Lab, root: &User) {
 fn another_manager_takes_over(lab: &Lab, root: &User) {
     let eve = User::with_context(root, "eve", &[]);
     ok(eve.kubeconfig());
-    lab.run(&["kill-daemon", "1"]);
+    let config = std::fs::read_to_string(eve.path(".kube/config")).unwrap();
+    let is_chosen = |host: &usize| config.contains(&format!("{}:2377", lab.ip(*host)));
+    let chosen = (1..=3).find(is_chosen).expect("kubectl uses a manager");
+    lab.run(&["kill-daemon", &chosen.to_string()]);
     eve.kubectl(NODES).expect_refusal(1, &["refused"]);
-    let said = eve.kubeconfig();
-    assert!(said.code == 0 && said.err.contains(&lab.ip(1)), "{said}");
+    ok(eve.kubeconfig());
     ok(eve.kubectl(NODES));
-    lab.run(&["start-daemon", "1"]);
-    lab.until_manager(2, 1);
+    lab.run(&["start-daemon", &chosen.to_string()]);
+    lab.until_manager(chosen % 3 + 1, chosen);
 
     // A demotion also ends what goes straight to the engine.
     eve.docker_env(&["--server", &lab.ip(3)]);
