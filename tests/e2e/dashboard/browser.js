@@ -10,10 +10,9 @@ const FLAGS = [
   "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
   "--disable-component-update", "--disable-sync",
 ];
-const VIEWS = ["Swarm", "Services", "Hosts", "Networks", "Events", "Drill"];
+const VIEWS = ["Swarm", "Stacks", "Services", "Hosts", "Networks", "Volumes", "Secrets", "Events", "Audit", "Drill"];
 
-const { operate, look, wall, large } = require("./stories.js");
-const stories = { operate, look, wall, large };
+const stories = require("./stories.js");
 
 async function main([story, address, ...rest]) {
   // Chromium's sandbox does not work for root.

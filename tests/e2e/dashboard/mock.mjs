@@ -11,6 +11,8 @@ const folder = new URL("../../../src/dashboard/page/", import.meta.url);
 const GIB = 2 ** 30;
 const TYPES = { js: "text/javascript", css: "text/css", html: "text/html", svg: "image/svg+xml" };
 
+const STATUS_MS = 750;
+
 let seed = 7;
 function random() {
   seed = (seed * 48271) % 2147483647;
@@ -33,7 +35,9 @@ const services = Array.from({ length: count }, (_, n) => ({
   mode: n === 8 ? "global" : "replicated", replicas: hosts > 10 ? Math.round((hosts * 10) / count) : 1 + (n % 4), stopped: n === 11,
   ports: n % 3 === 0 ? [{ published: 8000 + n, target: 80, protocol: "tcp" }] : [], networks: [id("w", 0)], version: 10 + n,
   created: started, updated: started + n * 60000, previous: n % 2 === 0, schedule: "", limits: { cpus: n % 2 ? 0 : 1, memory: n % 2 ? 0 : GIB }, update: null,
+  stack: NAMES[n]?.match(/^(\w+)_/)?.[1] ?? "", volumes: n === 3 ? ["shop_data"] : [], lastRun: "",
 }));
+Object.assign(services[6], { mode: "replicated-job", replicas: 0, schedule: "0 * * * *", lastRun: "succeeded" });
 if (services[1]) services[1].update = { state: "updating", done: 3, slots: 8, failures: 0, since: Date.now() - 42000, message: "update in progress" };
 const networks = [
   { id: id("w", 0), name: "shop_default", subnets: ["10.0.16.0/20"], encrypted: true },
@@ -89,6 +93,38 @@ setInterval(() => {
   const now = Object.fromEntries(Object.entries(all).map(([key, points]) => [key, Object.fromEntries(Object.entries(points).map(([name, list]) => [name, list.at(-1)]))]));
   for (const viewer of viewers) tell(viewer, "load", { at: Date.now(), now });
 }, 5000).unref();
+setInterval(() => {
+  for (const viewer of viewers) tell(viewer, "status", { outage: null });
+}, STATUS_MS).unref();
+
+function listRevisions({ of }) {
+  const service = services.find((one) => one.id === of);
+  const spec = (Image, level) => ({
+    Name: service.name, Mode: { Replicated: { Replicas: service.replicas } }, UpdateConfig: { Parallelism: 1, Delay: 10e9 },
+    TaskTemplate: { ContainerSpec: { Image, Env: [`LOG_LEVEL=${level}`] }, Resources: { Limits: { MemoryBytes: GIB } } },
+  });
+  return [{ kind: "current", spec: spec(service.image, "info") }, { kind: "previous", spec: spec("registry.example/old:1", "debug") }];
+}
+
+function listHistory({ of }) {
+  const ago = (hours) => Date.now() - hours * 3600e3;
+  return {
+    tasks: [1, 2].map((slot) => ({
+      service: of, slot, node: nodes[0].id, state: "failed", ended: ago(slot), error: "task: non-zero exit (137)", exit: 137, image: "registry.example/old:1",
+    })),
+    runs: [3, 2, 1].map((number) => ({
+      number, scheduled: true, started: ago(4 - number), ended: ago(4 - number) + 42e3, succeeded: number !== 2, completed: Number(number !== 2), failed: Number(number === 2),
+    })),
+    ended: 2, next: ago(-1), missed: 0, skipped: 0,
+  };
+}
+
+function listSeries({ nodes = [], services = [], seconds }) {
+  const end = Date.now();
+  return Object.fromEntries([...nodes, ...services].map((key, n) => [key, Array.from({ length: 60 }, (_, i) => ({
+    at: end - ((59 - i) * seconds * 1000) / 60, cpu: wave(1 + n / 2, n, i), memory: (1 + n + i / 200) * GIB, connections: Math.round(wave(90, n, i)),
+  }))]));
+}
 
 function planned(body) {
   if (body.verb === "availability") {
@@ -110,6 +146,23 @@ function planned(body) {
 const answers = {
   enter: () => ({}),
   plan: planned,
+  rights: () => ({ shell: true, administer: true }),
+  offers: ({ changes }) => changes.map(({ verb, service }) =>
+    (services.find((one) => one.id === service)?.schedule ? ["run"] : ["availability", "scale", "restart", "stop", "pause", "abort"]).includes(verb)),
+  revisions: listRevisions,
+  history: listHistory,
+  series: listSeries,
+  volumes: () => nodes.slice(0, 300).map((node, n) => ({
+    name: n ? `cache-${n}` : "shop_data", kind: "pinned", stack: n ? "" : "shop", service: services[3].id, serviceName: services[3].name, slot: n,
+    copies: [{ node: node.id, host: node.name, state: "current" }], move: n === 1 ? { stage: "copying", to: nodes[0].id, error: "" } : null,
+    backup: n ? null : { at: started, host: node.name, path: "/var/backups/skep/shop_data.tar.zst", size: 3.2 * GIB },
+    schedule: n ? null : { cron: "0 3 * * *", due: Date.now() + 3600e3, error: "" },
+  })),
+  files: () => ["secret", "config"].map((kind) => ({ kind, name: `shop_${kind}`, stack: "shop", revision: 2, updated: started, users: [services[0].id, services[3].id] })),
+  audit: () => ({ total: services.length, gaps: [], records: services.map((service, n) => ({
+    at: Date.now() - n * 60e3, user: "ci", role: "deployer", via: "tcp", from: "10.1.9.9", action: "service update", object: service.name, detail: "",
+    refused: n % 5 === 1 ? "the role does not allow it" : "",
+  })) }),
   do: (body) => {
     const service = services.find((one) => one.id === body.service);
     if (body.verb === "scale") service.replicas = body.replicas;
@@ -186,7 +239,7 @@ const server = createServer((request, answer) => {
   }
   const name = url.pathname === "/" ? "index.html" : url.pathname.slice(1);
   try {
-    const text = readFileSync(fileURLToPath(new URL(name.replace(/[^a-z.]/g, ""), folder)));
+    const text = readFileSync(fileURLToPath(new URL(name.replace(/[^\w./]|^\/+/g, ""), folder)));
     answer.writeHead(200, { "Content-Type": TYPES[name.split(".").pop()] }).end(text);
   } catch {
     answer.writeHead(404).end();

@@ -3,12 +3,63 @@
 "use strict";
 
 const assert = require("node:assert/strict");
+const readline = require("node:readline");
+
+// An outage must show within 3 s. The rest is for machines that run other tests meanwhile.
+const OUTAGE_MS = 3000 + 5000;
 
 const view = (page, name) => page.getByRole("navigation").getByRole("link", { name, exact: true }).click();
 const row = (page, name) => page.locator(".row").filter({ hasText: name });
+const tab = (page, name) => page.getByRole("tab", { name }).click();
+const record = (page, text) => page.locator("tbody tr").filter({ hasText: text });
 
 // Resolves when the page has this text; rejects after the browser's timeout.
 const says = (place, text) => place.getByText(text).first().waitFor();
+
+// Follows the stack `shop` from its diagram to its job, settings, volume and config.
+async function exploreStack(page) {
+  const openService = async (name) => {
+    await view(page, "Stacks");
+    await page.getByRole("link", { name: "shop", exact: true }).click();
+    await says(page.getByRole("group", { name: "Networks" }), "default");
+    await says(page.getByRole("group", { name: "Volumes" }), "data");
+    await page.getByRole("group", { name: "Services" }).getByRole("link", { name }).click();
+  };
+  await openService("report");
+  await page.getByRole("button", { name: "Run now" }).click();
+  const runs = await page.locator("tbody tr").count();
+  await page.getByRole("dialog").getByRole("button", { name: "Run now" }).click();
+  await record(page, "succeeded").nth(runs).waitFor();
+  await tab(page, "Past tasks");
+  await record(page, "complete").first().waitFor();
+
+  await openService(/^db/);
+  await page.getByRole("button", { name: "Restart" }).waitFor();
+  for (const name of ["Run now", "Roll back"]) assert.equal(await page.getByRole("button", { name }).count(), 0, name);
+  await tab(page, "Settings");
+  await says(page, "<i>hi</i><U+202E>exe");
+
+  await view(page, "Volumes");
+  await says(record(page, "shop_data"), "current");
+  await view(page, "Secrets");
+  await says(record(page, "shop_site"), "shop_db");
+  const files = await page.evaluate(async () =>
+    (await fetch("/api/files", { method: "POST", headers: { "Content-Type": "application/json" }, body: "{}" })).text());
+  assert.match(files, /shop_site/);
+  assert.doesNotMatch(files, new RegExp(`content-of-site|${btoa("content-of-site")}`));
+  await view(page, "Events");
+  await says(page, "service shop_db created");
+}
+
+// Points at the newest values of the first chart.
+async function readChart(page) {
+  await page.getByRole("button", { name: "5 min", exact: true }).click();
+  await page.getByRole("button", { name: "5 min", exact: true, pressed: true }).waitFor();
+  const plot = page.locator(".u-over").first();
+  await plot.waitFor();
+  await plot.hover({ position: { x: 100, y: 20 } });
+  assert.match(await page.locator(".tip:visible").innerText(), /^\d\d:\d\d:\d\d\n/);
+}
 
 // An operator looks at a service that logs markup, scales it, reads its log, uses a shell, and
 // drains a host. `talk` runs with one replica.
@@ -16,6 +67,8 @@ exports.operate = async ({ open, address }, host) => {
   const page = await open();
   await says(page, "Everything runs");
   assert.equal(new URL(page.url()).hash, "#/", "the token does not stay in the address");
+  await readChart(page);
+  await exploreStack(page);
 
   await page.keyboard.press("/");
   await page.keyboard.type("talk");
@@ -29,6 +82,9 @@ exports.operate = async ({ open, address }, host) => {
   await dialog.getByRole("button", { name: "Scale to 3" }).click();
   await dialog.waitFor({ state: "detached" });
   await page.locator(".tasks .row .state-word.ok").nth(2).waitFor();
+  await tab(page, "Revisions");
+  const difference = record(page, "Replicas");
+  assert.deepEqual([await difference.locator("del").innerText(), await difference.locator("ins").innerText()], ["1", "3"]);
 
   await page.getByRole("tab", { name: "Log" }).click();
   await says(page.getByRole("log"), "<b>tick</b> 2");
@@ -51,6 +107,9 @@ exports.operate = async ({ open, address }, host) => {
   await page.getByRole("button", { name: "Activate" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Activate" }).click();
   await page.getByText("drained").waitFor({ state: "detached" });
+
+  await view(page, "Audit");
+  await record(page, "talk").filter({ hasText: "scale" }).first().waitFor();
 
   // Without its cookie nobody gets anything.
   const stranger = await (await open(address.split("#")[0])).request.get(new URL("/api/stream", address).href);
@@ -80,6 +139,67 @@ exports.look = async ({ open, views }) => {
   await Promise.all(pages.slice(1).map((page) => page.locator(".tile").filter({ hasText: "talk" }).getByText("2/2").waitFor()));
 };
 
+// A host dies; then the quorum, the daemon and the dashboard's own server go away. Each line of output
+// asks the test for a command of the lab, and a line of input says that it is done.
+exports.outages = async ({ open }, host) => {
+  const input = readline.createInterface({ input: process.stdin });
+  const replies = input[Symbol.asyncIterator]();
+  const ask = async (request) => {
+    console.log(request);
+    assert.equal((await replies.next()).value, "done", request);
+  };
+  const page = await open();
+  const banner = page.locator(".outage");
+  const expectOutage = async (request, title) => {
+    await ask(request);
+    const start = Date.now();
+    await banner.waitFor();
+    const delay = Date.now() - start;
+    console.error(`${request}: shown after ${delay} ms`);
+    assert.ok(delay < OUTAGE_MS, `${request}: shown after ${delay} ms`);
+    await says(banner, title);
+    await says(page, "State unknown");
+    assert.match(await page.locator("main").evaluate((main) => getComputedStyle(main).filter), /grayscale/);
+    assert.ok((await page.title()).endsWith(" · Skep") && !(await page.title()).includes("Swarm"));
+  };
+  const expectRecovery = async (request) => {
+    await ask(request);
+    await page.locator(".link.live").waitFor();
+    assert.equal(await banner.count(), 0);
+  };
+  const figure = (title) => page.locator(".figure").filter({ hasText: title });
+  const readCpus = async () => Number((await figure("CPUs").innerText()).match(/of ([\d.]+)/)[1]);
+  try {
+    await says(page, "Everything runs");
+    const cpus = await readCpus();
+
+    await ask("kill 3");
+    const card = page.locator(".card").filter({ hasText: host });
+    await says(card, "not counted in the totals");
+    assert.equal(await card.locator(".ok, .bar").count(), 0);
+    assert.match(await figure("Hosts").innerText(), /\b2\s+of 3/);
+    assert.equal(await readCpus(), (cpus * 2) / 3);
+    await says(page, /needs? attention$/);
+    await page.locator(".link.live").waitFor();
+
+    await expectOutage("kill-daemon 2", "The swarm has no quorum");
+    await view(page, "Services");
+    await row(page, "talk").getByRole("link").click();
+    await page.getByRole("heading", { name: "talk" }).waitFor();
+    const scale = page.getByRole("button", { name: "Scale" });
+    assert.equal(await scale.count(), 0, "no change is offered");
+    await expectRecovery("start-daemon 2");
+    await scale.waitFor();
+    await view(page, "Swarm");
+
+    await expectOutage("kill-daemon 1", "No connection to a manager");
+    await expectRecovery("start-daemon 1");
+    await expectOutage("end-dashboard", "No connection to skep dashboard");
+  } finally {
+    input.close();
+  }
+};
+
 // A screen on the wall shows the swarm and offers no change.
 exports.wall = async ({ open, address }) => {
   // Nobody is there to load it again when the browser gives up a request.
@@ -95,8 +215,8 @@ exports.wall = async ({ open, address }) => {
   await view(page, "Services");
   await row(page, "talk").getByRole("link").click();
   await page.getByRole("tab", { name: /^Tasks/ }).waitFor();
-  for (const name of ["Scale", "Restart", "Log", "Shell"]) {
-    assert.equal(await page.getByRole("button", { name }).count(), 0, name);
+  for (const name of ["Scale", "Restart", "Log", "Shell", "Settings"]) {
+    assert.equal(await page.getByRole("button", { name }).or(page.getByRole("tab", { name })).count(), 0, name);
   }
   const status = await page.evaluate(async () => {
     const body = JSON.stringify({ verb: "restart", service: "talk" });
@@ -138,12 +258,27 @@ exports.large = async ({ open, address, views }, pictures) => {
     for (const [size, viewport] of Object.entries(sizes)) {
       const page = await open(address, { colorScheme, viewport });
       await page.locator("canvas").waitFor();
-      for (const name of views) {
-        await view(page, name);
+      const check = async (name) => {
         await page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
+        await page.getByText("Loading…").first().waitFor({ state: "detached" });
+        assert.deepEqual((await page.locator("main .error").allInnerTexts()).filter(Boolean), [], name);
         const wide = await page.evaluate(() => document.querySelector("main").scrollWidth - innerWidth);
         assert.ok(wide <= 0, `${name} is ${wide} px too wide on a ${size}`);
         if (pictures) await page.screenshot({ path: `${pictures}/${name}-${size}-${colorScheme}.png` });
+      };
+      for (const name of views) {
+        await view(page, name);
+        await page.locator("nav a.here", { hasText: name }).waitFor();
+        await check(name);
+      }
+      await view(page, "Stacks");
+      await page.getByRole("link", { name: "shop", exact: true }).click();
+      await readChart(page);
+      await check("Stack");
+      await page.locator(".box.service").first().click();
+      for (const name of ["Past tasks", "Settings", "Revisions"]) {
+        await tab(page, name);
+        await check(name);
       }
       assert.deepEqual(await page.evaluate(screens), {
         wraps: "abcdef|gh|", scrolls: "2|3|4", moves: "ybc|  x|", erases: "ab||", edits: "a-def||", region: "2|4|3",
