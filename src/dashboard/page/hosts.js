@@ -25,7 +25,7 @@ export function hosts({ go, changed }) {
   return h("div", { class: "page" },
     h("header", { class: "bar-top" }, h("h1", {}, "Hosts"), h("span", { class: "muted" }, all.length.toLocaleString("en")),
       h("input", {
-        type: "search", placeholder: "Filter by name, address, label or state", "aria-label": "Filter hosts", value: my.find,
+        type: "search", placeholder: "Name, address, label or state", "aria-label": "Filter hosts", value: my.find,
         oninput: (event) => changed((my.find = event.target.value) || true),
       })),
     rows({

@@ -36,9 +36,11 @@ export function search({ views, go, changed }) {
     go(item.to);
   };
   const keys = (event) => {
+    // Keys may come faster than frames, so the list on the screen may be outdated.
+    const chosen = event.key === "Enter" && find(views)[my.at];
     if (event.key === "ArrowDown") my.at += 1;
     else if (event.key === "ArrowUp") my.at -= 1;
-    else if (event.key === "Enter" && found[my.at]) take(found[my.at]);
+    else if (chosen) take(chosen);
     else if (event.key === "Escape") Object.assign(my, { text: "", open: false }), event.target.blur();
     else return;
     event.preventDefault();

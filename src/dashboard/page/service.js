@@ -4,7 +4,7 @@ import { change, confirm } from "./dialog.js";
 import { h } from "./dom.js";
 import { ago, bytes, cpus, image, moment, natural, plural } from "./format.js";
 import { renderPastTasks, renderRuns } from "./history.js";
-import { call } from "./link.js";
+import { call, link } from "./link.js";
 import { logs } from "./logs.js";
 import { fetchOffers, fetchRights } from "./offers.js";
 import { renderCharts } from "./plot.js";
@@ -25,7 +25,7 @@ export function service({ id, changed }) {
   const isJob = service.mode.endsWith("job");
   if (my.id !== id) Object.assign(my, { id, tab: isJob ? "runs" : "tasks", task: "", why: null, whyOf: "", load: {}, loadAt: 0 });
   explain(service, changed);
-  if (swarm.measured && my.tab === "tasks") measure(service, changed);
+  if (swarm.measured && link.state === "live" && my.tab === "tasks") measure(service, changed);
   const requests = Object.fromEntries(VERBS.map((verb) => [verb, { verb, service: id, replicas: service.replicas }]));
   const offers = fetchOffers(requests, `${service.version} ${service.stopped} ${service.update?.state} ${service.lastRun}`, changed);
   const hasShell = fetchRights(changed).shell;
