@@ -27,7 +27,7 @@ export function query(name, body, changed, { mark = "", refreshMs = REFRESH_MS }
   const known = entries.get(name);
   const entry = known?.request === request ? known : { request, mark, at: -Infinity, isPending: false, value: null, error: null };
   entries.set(name, entry);
-  const isOld = performance.now() - entry.at > (entry.error ? REFRESH_MS : refreshMs);
+  const isOld = performance.now() - entry.at >= (entry.error ? REFRESH_MS : refreshMs);
   if (!entry.isPending && (isOld || entry.mark !== mark)) {
     Object.assign(entry, { isPending: true, mark });
     call(name, body)

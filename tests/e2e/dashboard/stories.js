@@ -27,6 +27,7 @@ async function exploreStack(page) {
   };
   await openService("report");
   await page.getByRole("button", { name: "Run now" }).click();
+  await page.locator(".answer").waitFor();
   const runs = await page.locator("tbody tr").count();
   await page.getByRole("dialog").getByRole("button", { name: "Run now" }).click();
   await record(page, "succeeded").nth(runs).waitFor();
