@@ -14,6 +14,7 @@ export function sentence(event) {
   const changes = Object.keys(values)
     .filter((key) => key.endsWith(".new"))
     .map((key) => key.slice(0, -4))
+    .filter((key) => !(key === "runstate" && values["run.new"] && values["runstate.new"] === "running"))
     .map((key) => describeChange(key, values[`${key}.old`], values[`${key}.new`]));
   const verb = { create: "created", remove: "removed", update: changes.length ? "" : "changed" }[event.action];
   const cause = values.scalecause || values.reason ? ` (${values.scalecause || values.reason})` : "";
@@ -22,6 +23,7 @@ export function sentence(event) {
 
 function describeChange(key, before, after) {
   if (key === "leader") return after === "true" ? "became the leader" : "is no longer the leader";
+  if (key === "run") return `run ${after} started`;
   if (key in WORDS) return after ? `${WORDS[key]} ${after.replace("_", " ")}` : `${WORDS[key]} ended`;
   if (key !== "image") return `${key} ${before || "–"} → ${after || "–"}`;
   return image(before) === image(after) ? `new digest of image ${image(after)}` : `image ${image(before)} → ${image(after)}`;

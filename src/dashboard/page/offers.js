@@ -18,7 +18,8 @@ export function fetchRights(changed) {
 }
 
 /**
- * Returns the names of the changes that would be accepted now; none during an outage.
+ * Returns the names of the changes that would be accepted now; none during an outage. One that the
+ * object's state rules out appears as a refusal in the audit log, so callers leave those out.
  * @param {Record<string, object>} changes Requests by name.
  * @param {string} mark Changes whenever the object's state does.
  * @param {import("./query.js").Redraw} changed

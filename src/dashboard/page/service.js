@@ -16,7 +16,6 @@ import { isUpdating, stateWord, swarm, taskName } from "./store.js";
 import { renderStackLink } from "./widgets.js";
 
 const LOAD_MS = 5000;
-const VERBS = ["scale", "restart", "run", "stop", "start", "rollback", "pause", "resume", "promote", "abort"];
 const my = { id: "", tab: "tasks", task: "", why: null, whyOf: "", load: {}, loadAt: 0 };
 
 export function service({ id, changed }) {
@@ -26,7 +25,7 @@ export function service({ id, changed }) {
   if (my.id !== id) Object.assign(my, { id, tab: isJob ? "runs" : "tasks", task: "", why: null, whyOf: "", load: {}, loadAt: 0 });
   explain(service, changed);
   if (swarm.measured && link.state === "live" && my.tab === "tasks") measure(service, changed);
-  const requests = Object.fromEntries(VERBS.map((verb) => [verb, { verb, service: id, replicas: service.replicas }]));
+  const requests = Object.fromEntries(listVerbs(service).map((verb) => [verb, { verb, service: id, replicas: service.replicas }]));
   const offers = fetchOffers(requests, `${service.version} ${service.stopped} ${service.update?.state} ${service.lastRun}`, changed);
   const hasShell = fetchRights(changed).shell;
   const tab = (name, title) => h("button", {
@@ -60,6 +59,27 @@ export function service({ id, changed }) {
     my.tab === "revisions" && renderRevisions(service, changed),
     my.tab === "log" && logs({ of: my.task || id, title: my.task ? "one task" : "", all: () => changed((my.task = "") || true), changed }),
     my.tab === "shell" && shell({ task: newest, name: newest && taskName(newest), changed }));
+}
+
+// The changes that fit the service's state. The managers are asked about no others, because they
+// record each refusal in the audit log.
+function listVerbs(service) {
+  const isJob = service.mode.endsWith("job");
+  const isActive = !service.stopped;
+  const stage = isUpdating(service) ? service.update.state : "";
+  const fits = {
+    scale: isActive && service.mode === "replicated",
+    restart: isActive && !isJob,
+    run: isActive && isJob && service.lastRun !== "running",
+    stop: isActive,
+    start: !isActive,
+    rollback: service.previous,
+    pause: stage && stage !== "canary" && !stage.endsWith("paused"),
+    resume: stage.endsWith("paused"),
+    promote: stage === "canary",
+    abort: stage && !stage.startsWith("rollback"),
+  };
+  return Object.keys(fits).filter((verb) => fits[verb]);
 }
 
 // Asks why tasks wait, again whenever the service's state changed.
@@ -102,7 +122,6 @@ function update(service, offers) {
     key: verb,
     onclick: () => confirm({ title: `${title} ${service.name}`, text, button: title, act: () => call("do", { verb, service: service.id }) }),
   }, title);
-  const isPaused = status.state.endsWith("paused");
   const part = status.slots ? status.done / status.slots : 0;
   return h("section", { class: "panel update" },
     h("div", {}, h("strong", {}, status.state.startsWith("rollback") ? "Rollback" : "Update"),
@@ -111,9 +130,10 @@ function update(service, offers) {
     h("div", { class: "progress", role: "progressbar", "aria-label": "Tasks done", "aria-valuenow": Math.round(part * 100), "aria-valuemin": 0, "aria-valuemax": 100 },
       h("i", { style: { width: `${part * 100}%` } })),
     offers.size > 0 && h("div", { class: "buttons" },
-      status.state === "canary" && steer("promote", "Promote", "The canaries are accepted, and the other tasks are updated."),
-      isPaused ? steer("resume", "Resume", "The update goes on.") : status.state !== "canary" && steer("pause", "Pause", "No further task is replaced until it is resumed."),
-      !status.state.startsWith("rollback") && steer("abort", "Abort", "The update is rolled back.")));
+      steer("promote", "Promote", "The canaries are accepted, and the other tasks are updated."),
+      steer("resume", "Resume", "The update goes on."),
+      steer("pause", "Pause", "No further task is replaced until it is resumed."),
+      steer("abort", "Abort", "The update is rolled back.")));
 }
 
 function actions(service, offers) {
@@ -123,14 +143,14 @@ function actions(service, offers) {
   const asked = (verb, title, text, isMain) => button(verb, title, () =>
     confirm({ title: `${title.split(" ")[0]} ${service.name}`, text, button: title, act: () => call("do", { verb, service: service.id }) }), isMain);
   return h("div", { class: "buttons" },
-    service.mode === "replicated" && !service.stopped && button("scale", "Scale", () => change({
+    button("scale", "Scale", () => change({
       title: `Scale ${service.name}`, body: { verb: "scale", service: service.id, replicas: service.replicas }, button: "Scale", number: "replicas",
     }), true),
     asked("run", "Run now", "Starts a run of the job, whatever its schedule.", true),
     planned("restart", "Restart", "Replaces every task, by the rules of the service's updates."),
     planned("rollback", "Roll back", "Returns to the spec before the last change."),
-    service.stopped ? asked("start", "Start", "Starts the service with new tasks.", true)
-      : asked("stop", "Stop", "Stops every task. The service keeps its settings and volumes."));
+    asked("start", "Start", "Starts the service with new tasks.", true),
+    asked("stop", "Stop", "Stops every task. The service keeps its settings and volumes."));
 }
 
 function taskRows(service, hasShell, changed) {

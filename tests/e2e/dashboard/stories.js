@@ -111,6 +111,7 @@ exports.operate = async ({ open, address }, host) => {
 
   await view(page, "Audit");
   await record(page, "talk").filter({ hasText: "scale" }).first().waitFor();
+  assert.deepEqual(await record(page, "refused").allInnerTexts(), [], "looking at a service is no refused change");
 
   // Without its cookie nobody gets anything.
   const stranger = await (await open(address.split("#")[0])).request.get(new URL("/api/stream", address).href);
