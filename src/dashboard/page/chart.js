@@ -1,4 +1,5 @@
-// Lines of the last hour, as SVG: they take their colours from the style sheet.
+// Lines of the last hour, or of as much as was measured, as SVG: they take their colours from the
+// style sheet.
 
 import { h } from "./dom.js";
 
@@ -6,15 +7,13 @@ const POINTS = 60;
 
 function shape(points, top, width, height) {
   const shown = points.slice(-POINTS - 1);
-  const first = POINTS + 1 - shown.length;
   const at = (value, index) => {
-    const x = ((first + index) / POINTS) * width;
+    const x = (index / (shown.length - 1)) * width;
     const y = height - 1 - Math.min(1, value / top) * (height - 2);
     return `${x.toFixed(1)} ${y.toFixed(1)}`;
   };
   const line = shown.map(at).join("L");
-  const left = ((first / POINTS) * width).toFixed(1);
-  return { line: `M${line}`, area: `M${left} ${height}L${line}L${width} ${height}Z` };
+  return { line: `M${line}`, area: `M0 ${height}L${line}L${width} ${height}Z` };
 }
 
 // A small line without axes, for a row. `top`: the value at the upper edge.

@@ -156,7 +156,10 @@ function target(about) {
 }
 
 function recent() {
-  const events = swarm.events.filter((event) => event.kind !== "task" && !isMinor(event)).slice(-30).reverse();
+  const all = swarm.events.filter((event) => event.kind !== "task" && !isMinor(event)).slice(-200);
+  // An update makes the same event for each of its steps; only the newest is shown.
+  const newest = new Map(all.map((event) => [sentence(event), event]));
+  const events = all.filter((event) => newest.get(sentence(event)) === event).slice(-30).reverse();
   return h("section", { class: "panel recent" }, h("h2", {}, h("a", { href: "#/events" }, "Events")),
     events.length === 0 && h("p", { class: "muted" }, "None yet."),
     h("ul", {}, events.map((event) => h("li", {},
