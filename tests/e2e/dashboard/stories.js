@@ -179,8 +179,9 @@ exports.outages = async ({ open }, host) => {
     const card = page.locator(".card").filter({ hasText: host });
     await says(card, "not counted in the totals");
     assert.equal(await card.locator(".ok, .bar").count(), 0);
-    assert.match(await figure("Hosts").innerText(), /\b2\s+of 3/);
-    assert.equal(await readCpus(), (cpus * 2) / 3);
+    // If that host was the leader, the others count again once they have found the new one.
+    await figure("Hosts").getByText("2", { exact: true }).waitFor();
+    await figure("CPUs").getByText(new RegExp(`^of ${(cpus * 2) / 3}( reserved)?$`)).waitFor();
     await says(page, /needs? attention$/);
     await page.locator(".link.live").waitFor();
 
