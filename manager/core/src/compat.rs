@@ -408,6 +408,7 @@ pub mod state_service_job {
     }
 }
 
+#[cfg(any(test, feature = "testing"))]
 mod testing {
     use crate::state::{Nanos, World};
     use crate::testing::Swarm;
