@@ -125,9 +125,11 @@ pub fn task<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Task>> {
         && let Some(service) = world.service_named(service)
     {
         let named = |task: &&Arc<Task>| {
-            rest.strip_prefix(&format!("{}.", format_slot(task)))
-                .is_some_and(|id| id == task.id())
-                || rest.eq_ignore_ascii_case(&format_slot(task))
+            let slot = match task.slot {
+                0 => task.node_id.clone(),
+                slot => slot.to_string(),
+            };
+            rest == format!("{slot}.{}", task.id()) || rest.eq_ignore_ascii_case(&slot)
         };
         let newest = world
             .tasks_of_service(service.id())
@@ -210,20 +212,14 @@ pub fn each<'a, T: Identified>(
 
 /// Returns the full id of the service, or else the task, that `reference` refers to.
 pub fn service_or_task(world: &World, reference: &str) -> Result<String> {
-    let not_service = match service(world, reference) {
-        Ok(service) => return Ok(service.id().to_owned()),
-        Err(error) => error,
+    let id = match service(world, reference) {
+        Err(error) if error.code() == Code::NotFound => task(world, reference).map(|t| t.id()),
+        found => found.map(|service| service.id()),
     };
-    if not_service.code() != Code::NotFound {
-        return Err(not_service);
-    }
-    match task(world, reference) {
-        Ok(task) => Ok(task.id().to_owned()),
-        Err(error) if error.code() == Code::NotFound => {
-            Err(no_such_service_or_task(world, reference))
-        }
-        Err(error) => Err(error),
-    }
+    id.map(str::to_owned).map_err(|error| match error.code() {
+        Code::NotFound => no_such_service_or_task(world, reference),
+        _ => error,
+    })
 }
 
 /// Returns a node's display name: the one that an operator gave it, else its hostname.
@@ -231,14 +227,6 @@ pub fn node_name(node: &Node) -> &str {
     match &node.spec {
         Some(spec) if !spec.name.is_empty() => &spec.name,
         _ => node.hostname(),
-    }
-}
-
-fn format_slot(task: &Task) -> String {
-    if task.slot == 0 {
-        task.node_id.clone()
-    } else {
-        task.slot.to_string()
     }
 }
 

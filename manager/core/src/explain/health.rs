@@ -125,7 +125,8 @@ fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<
     }
     let mut notes: Vec<Note> = Vec::new();
     if has_failed {
-        notes.extend(update_progress_notes(service, &live));
+        let progress = update_progress_notes(service, &live);
+        notes.extend(progress.into_iter().map(plain_note));
     }
     notes.extend(failure.map(plain_note));
     if lacks {

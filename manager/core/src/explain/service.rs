@@ -96,28 +96,26 @@ pub(super) fn summarise_service(
 pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos) -> Explanation {
     let live = live_tasks(world, service);
     let sum = summarise_service(world, service, &live);
-    let mut notes = update_progress_notes(service, &live);
-    notes.extend(stopped_note(service));
-    notes.extend(standby_note(service));
-    notes.extend(held_slot_notes(service, now).map(plain_note));
-    notes.extend(
-        image::image_auto_update_notes(service, now)
-            .into_iter()
-            .map(plain_note),
-    );
-    notes.extend(autoscaling_note(service, now));
-    let backups = volume_backups::volume_backup_notes(world, service, now);
-    notes.extend(backups.into_iter().map(plain_note));
-    notes.extend(wake_failure_note(service, now).map(plain_note));
-    notes.extend(idle_note(service));
-    notes.extend(exhausted_quota_notes(world, service).map(plain_note));
-    if service.is_job() {
-        notes.extend(
-            job::job_run_notes(world, service, now)
-                .into_iter()
-                .map(plain_note),
-        );
+    let mut texts = update_progress_notes(service, &live);
+    texts.extend(stopped_note(service));
+    if service.is_on_standby() {
+        let text = "the service is on standby, so its tasks do not start; start them with skep \
+                    import takeover";
+        texts.push(text.to_owned());
     }
+    texts.extend(held_slot_notes(service, now));
+    texts.extend(image::image_auto_update_notes(service, now));
+    texts.extend(autoscaling_note(service, now));
+    texts.extend(volume_backups::volume_backup_notes(world, service, now));
+    texts.extend(wake_failure_note(service, now));
+    if is_asleep(service) {
+        texts.push("the next connection to the service starts a task".to_owned());
+    }
+    texts.extend(exhausted_quota_notes(world, service));
+    if service.is_job() {
+        texts.extend(job::job_run_notes(world, service, now));
+    }
+    let mut notes: Vec<Note> = texts.into_iter().map(plain_note).collect();
     let mut probe = SchedulabilityChecker::new(world, service, now);
     let missing = OnceCell::new();
     for task in &live {
@@ -140,13 +138,7 @@ pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos)
     }
 }
 
-fn standby_note(service: &Service) -> Option<Note> {
-    let text = "the service is on standby, so its tasks do not start; start them with skep import \
-         takeover";
-    service.is_on_standby().then(|| plain_note(text.into()))
-}
-
-fn stopped_note(service: &Service) -> Option<Note> {
+fn stopped_note(service: &Service) -> Option<String> {
     let what = if service.is_job() {
         "it has no running tasks"
     } else {
@@ -154,17 +146,16 @@ fn stopped_note(service: &Service) -> Option<Note> {
     };
     let name = service.name();
     let text = format!("{what}; to start it again: skep service start {name}");
-    service.is_stopped().then(|| plain_note(text))
+    service.is_stopped().then_some(text)
 }
 
 /// Returns a note on the last scaling by load: when, and why.
-fn autoscaling_note(service: &Service, now: Nanos) -> Option<Note> {
+fn autoscaling_note(service: &Service, now: Nanos) -> Option<String> {
     let scaled = service.scaled.as_ref()?;
     let is_current = service.replicas() == scaled.to && !service.is_stopped();
     let ago = format_duration(now.saturating_sub(scaled.at_ns));
     if scaled.from == scaled.to {
-        return is_current
-            .then(|| plain_note(format!("a load metric is unavailable: {}", scaled.cause)));
+        return is_current.then(|| format!("a load metric is unavailable: {}", scaled.cause));
     }
     let mut text = format!(
         "autoscaling changed it from {} to {} replicas {ago} ago: {}",
@@ -174,13 +165,7 @@ fn autoscaling_note(service: &Service, now: Nanos) -> Option<Note> {
         let waited = format_duration(scaled.waited_ns);
         text.push_str(&format!(", and the connection was held for {waited}"));
     }
-    is_current.then(|| plain_note(text))
-}
-
-/// Returns a note on what starts the first task of a service that has scaled to zero.
-fn idle_note(service: &Service) -> Option<Note> {
-    is_asleep(service)
-        .then(|| plain_note("the next connection to the service starts a task".to_owned()))
+    is_current.then_some(text)
 }
 
 fn waits_for_dependencies(task: &Task) -> bool {
@@ -203,26 +188,26 @@ fn is_starting(task: &Task) -> bool {
         && task.desired() == task.target_state()
 }
 
-pub(super) fn update_progress_notes(service: &Service, live: &[Arc<Task>]) -> Vec<Note> {
+pub(super) fn update_progress_notes(service: &Service, live: &[Arc<Task>]) -> Vec<String> {
     let Some(status) = &service.update_status else {
         return Vec::new();
     };
     let name = service.name();
     if update_phase::is_paused(service) {
         return vec![
-            plain_note(status.message.clone()),
-            plain_note(format!(
+            status.message.clone(),
+            format!(
                 "try: skep service resume {name} to continue, or skep service rollback {name} to \
                  revert"
-            )),
+            ),
         ];
     }
     if is_awaiting_promotion(service) {
-        return vec![plain_note(status.message.clone())];
+        return vec![status.message.clone()];
     }
     if status.state() == State::RollbackCompleted && !status.first_failure.is_empty() {
         let text = format!("its last update was rolled back: {}", status.first_failure);
-        return vec![plain_note(text)];
+        return vec![text];
     }
     if update_phase::started_at(service).is_none() {
         return Vec::new();
@@ -233,10 +218,10 @@ pub(super) fn update_progress_notes(service: &Service, live: &[Arc<Task>]) -> Ve
         0 => String::new(),
         failures => format!(", {failures} failed"),
     };
-    vec![plain_note(format!(
+    vec![format!(
         "{}: {new} of {all} tasks are new, {} of {} slots are done{failed}",
         status.message, status.done, status.slots
-    ))]
+    )]
 }
 
 /// Returns notes on slots whose task has ended and is not restarted.

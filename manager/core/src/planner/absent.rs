@@ -64,13 +64,6 @@ pub(crate) fn mass_outage_size(world: &World) -> usize {
     }
 }
 
-/// Returns the nodes that have the only volumes of a slot.
-fn nodes_with_slot_volumes(world: &World) -> BTreeSet<&str> {
-    let services = world.services().filter(|service| has_homes(service));
-    let homes = services.flat_map(|service| &service.homes);
-    homes.map(|home| home.node_id.as_str()).collect()
-}
-
 impl Planner {
     /// Removes the workers that are gone for good.
     pub(super) fn remove_absent_nodes(&mut self, draft: &mut Draft) {
@@ -95,7 +88,10 @@ impl Planner {
             Some(watch) if mass_outage_size(&draft.world) == 0 => watch.since_ns,
             _ => now,
         };
-        let homes = nodes_with_slot_volumes(&draft.world);
+        // The nodes that have the only volumes of a slot.
+        let pinned = draft.world.services().filter(|service| has_homes(service));
+        let homes = pinned.flat_map(|service| &service.homes);
+        let homes: BTreeSet<&str> = homes.map(|home| home.node_id.as_str()).collect();
         let is_due = |node: &&Arc<Node>| {
             let seen = now.saturating_sub(down_since(node).max(from));
             seen >= limit

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use skep_proto::id::{ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    EndpointMode, Kind, NetworkAddress, Node, PortConfig, PortMode, Removal, Service, Verdict,
+    EndpointMode, Kind, NetworkAddress, Node, PortConfig, PortMode, Service, Verdict,
 };
 
 use super::Planner;
@@ -197,10 +197,7 @@ impl Planner {
             }
             if draft.world.network(&id).is_some_and(is_empty) {
                 self.addresses.ranges.remove(&id);
-                draft.remove_object(Removal {
-                    kind: Kind::Network.into(),
-                    id,
-                });
+                draft.remove_object(Kind::Network, &id);
             }
         }
         marked

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use prost::Message;
 use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Change, ClusterSpec, Kind, Removal, Service, Task, TaskPatch, change};
+use skep_proto::v1::{Change, ClusterSpec, Kind, Service, Task, TaskPatch, change};
 
 use super::read_cache::ReadCache;
 use super::task_records;
@@ -163,9 +163,9 @@ impl Draft {
 
     /// Removes an object that is no task: a secret or config revision, or a network, that nothing uses
     /// any more, or a node.
-    pub fn remove_object(&mut self, removal: Removal) -> Applied {
-        let key = (removal.kind(), Id::from(removal.id.as_str()));
-        let change = remove(removal.kind(), &removal.id);
+    pub fn remove_object(&mut self, kind: Kind, id: &str) -> Applied {
+        let key = (kind, Id::from(id));
+        let change = remove(kind, id);
         let applied = self.apply_to_world(&change);
         self.push_change(key, PlannedChange::Change(change));
         applied
@@ -175,7 +175,9 @@ impl Draft {
     pub fn apply_change(&mut self, change: Change) -> Applied {
         match change.change {
             Some(change::Change::Task(patch)) => self.patch_task(*patch),
-            Some(change::Change::Remove(removal)) => self.remove_object(removal),
+            Some(change::Change::Remove(removal)) => {
+                self.remove_object(removal.kind(), &removal.id)
+            }
             other => {
                 let change = Change { change: other };
                 let applied = self.apply_to_world(&change);

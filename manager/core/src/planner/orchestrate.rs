@@ -68,7 +68,7 @@ impl Planner {
         let removals = unreferenced(&draft.world, [(service, Some(&trimmed))], None);
         self.observe(&draft.put_service(trimmed));
         for removal in removals {
-            draft.remove_object(removal);
+            draft.remove_object(removal.kind(), &removal.id);
         }
     }
 }

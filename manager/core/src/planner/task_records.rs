@@ -102,7 +102,7 @@ pub(super) fn new_status(state: TaskState, message: &str, now: Nanos) -> TaskSta
 }
 
 /// Returns the key of a slot. `node_id` is empty unless the service is global.
-pub(super) fn slot_key_on_node(service_id: &str, slot: u64, node_id: &str) -> SlotKey {
+pub(crate) fn slot_key_on_node(service_id: &str, slot: u64, node_id: &str) -> SlotKey {
     SlotKey {
         service_id: service_id.into(),
         slot,
@@ -110,7 +110,7 @@ pub(super) fn slot_key_on_node(service_id: &str, slot: u64, node_id: &str) -> Sl
     }
 }
 
-pub(super) fn slot_key(service_id: &str, slot: u64) -> SlotKey {
+pub(crate) fn slot_key(service_id: &str, slot: u64) -> SlotKey {
     slot_key_on_node(service_id, slot, "")
 }
 

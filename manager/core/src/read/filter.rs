@@ -108,11 +108,10 @@ fn has_label(labels: Option<&BTreeMap<String, String>>, wanted: &str) -> bool {
 }
 
 fn matches_label<'a>(wanted: &str, look_up: impl FnOnce(&str) -> Option<&'a str>) -> bool {
-    let (name, value) = match wanted.split_once('=') {
-        Some((name, value)) => (name, Some(value)),
-        None => (wanted, None),
-    };
-    look_up(name).is_some_and(|found| value.is_none_or(|value| value == found))
+    match wanted.split_once('=') {
+        Some((name, value)) => look_up(name) == Some(value),
+        None => look_up(wanted).is_some(),
+    }
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ const SELF: &str = "self";
 /// Returns the object that `request` refers to.
 pub fn get(world: &World, view: &View, request: &GetRequest) -> Result<Object> {
     let reference = request.reference.as_str();
-    Ok(match parse_kind(request.kind)? {
+    Ok(match request.kind() {
         Kind::Cluster => view.to_response_object((**require_cluster(world)?).clone()),
         Kind::Node => view.to_response_object((**resolve_node(world, view, reference)?).clone()),
         Kind::Service => view.to_response_object((**resolve::service(world, reference)?).clone()),
@@ -53,7 +53,7 @@ pub fn get_at_version(world: &World, view: &View, request: &GetRequest) -> Optio
 
 /// Lists the objects of one kind that match the filters, ordered by id.
 pub fn list(world: &World, view: &View, request: &ListRequest) -> Result<ListResponse> {
-    let objects: Vec<Object> = match parse_kind(request.kind)? {
+    let objects: Vec<Object> = match request.kind() {
         Kind::Cluster => {
             FilterTerms::new(&request.filters, &[])?;
             vec![view.to_response_object((**require_cluster(world)?).clone())]
@@ -105,10 +105,6 @@ pub fn list(world: &World, view: &View, request: &ListRequest) -> Result<ListRes
         objects,
         version: world.version(),
     })
-}
-
-fn parse_kind(value: i32) -> Result<Kind> {
-    Kind::try_from(value).map_err(|_| invalid_kind_error())
 }
 
 fn invalid_kind_error() -> Error {

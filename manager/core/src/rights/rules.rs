@@ -232,11 +232,8 @@ impl ProposedSpec<'_> {
 
     fn check_priority(&self) -> Result<()> {
         let wanted = placement_priority(self.spec);
-        if wanted <= self.grant.priority
-            || self
-                .old
-                .is_some_and(|old| wanted <= placement_priority(old))
-        {
+        let before = self.old.map(placement_priority);
+        if wanted <= self.grant.priority || before.is_some_and(|before| wanted <= before) {
             return Ok(());
         }
         let what = format!("a priority above {}", self.grant.priority);

@@ -18,12 +18,8 @@ pub(super) fn check_target_in_scope(rights: &Rights, world: &World, verb: &Verb)
     let service = |reference: &str| rights.check_service_scope(resolve::service(world, reference)?);
     match verb {
         Verb::CreateService(verb) => verb.spec.as_ref().map_or(Ok(()), |spec| {
-            rights.check_new_name(
-                world,
-                "service",
-                &spec.name,
-                stack_from_labels(&spec.labels),
-            )
+            let stack = stack_from_labels(&spec.labels);
+            rights.check_new_name(world, "service", &spec.name, stack)
         }),
         Verb::UpdateService(verb) => service(&verb.service),
         Verb::ScaleService(verb) => service(&verb.service),
@@ -47,12 +43,10 @@ pub(super) fn check_target_in_scope(rights: &Rights, world: &World, verb: &Verb)
         Verb::CreateNetwork(verb) => match &verb.spec {
             // Clients create the network of their services if it is missing. If it exists, the
             // write says so and changes nothing.
-            Some(spec) if world.network_named(&spec.name).is_none() => rights.check_new_name(
-                world,
-                "network",
-                &spec.name,
-                stack_from_labels(&spec.labels),
-            ),
+            Some(spec) if world.network_named(&spec.name).is_none() => {
+                let stack = stack_from_labels(&spec.labels);
+                rights.check_new_name(world, "network", &spec.name, stack)
+            }
             _ => Ok(()),
         },
         Verb::RemoveNetwork(verb) => {

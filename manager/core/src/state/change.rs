@@ -1,6 +1,6 @@
 //! Changes of the World, as a transaction has them.
 
-use skep_proto::v1::{Change, Kind, NodePatch, Object, Removal, TaskPatch, change};
+use skep_proto::v1::{Change, Kind, NodePatch, Object, Removal, TaskPatch, TaskState, change};
 
 pub(crate) fn put(object: impl Into<Object>) -> Change {
     Change {
@@ -27,4 +27,13 @@ pub(crate) fn patch_task(patch: TaskPatch) -> Change {
     Change {
         change: Some(change::Change::Task(Box::new(patch))),
     }
+}
+
+/// Sets a task's desired state to `Remove`.
+pub(crate) fn request_task_removal(id: &str) -> Change {
+    patch_task(TaskPatch {
+        id: id.to_owned(),
+        desired: Some(TaskState::Remove.into()),
+        ..TaskPatch::default()
+    })
 }

@@ -165,10 +165,10 @@ pub(crate) fn dns_name(field: &str, value: &str) -> Result<()> {
         );
         return Err(Error::invalid(field, message).hint(hint));
     }
-    let alphanumeric = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
+    let alphanumeric = |c: char| c.is_ascii_alphanumeric();
     let inner = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    if !alphanumeric(value.chars().next())
-        || !alphanumeric(value.chars().next_back())
+    if !value.starts_with(alphanumeric)
+        || !value.ends_with(alphanumeric)
         || !value.chars().all(inner)
     {
         let message = format!("name must be valid as a DNS name component, and {value:?} is not");

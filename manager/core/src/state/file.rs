@@ -86,13 +86,9 @@ pub fn bytes_max(kind: Kind) -> usize {
 
 fn validate_name(field: &str, name: &str) -> Result<()> {
     let inner = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
-    let ends = [name.bytes().next(), name.bytes().next_back()];
-    if name.len() <= NAME_LEN_MAX
-        && name.bytes().all(inner)
-        && ends
-            .iter()
-            .all(|b| b.is_some_and(|b| b.is_ascii_alphanumeric()))
-    {
+    let alphanumeric = |c: char| c.is_ascii_alphanumeric();
+    let has_valid_ends = name.starts_with(alphanumeric) && name.ends_with(alphanumeric);
+    if name.len() <= NAME_LEN_MAX && name.bytes().all(inner) && has_valid_ends {
         return Ok(());
     }
     Err(Error::invalid(

@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use skep_proto::v1::{
-    BackupStatus, Cluster, Config, Meta, Network, Node, Secret, Service, SwarmVolume, Task,
-    TaskState, TaskStatus,
+    BackupStatus, Cluster, Config, Network, Node, Secret, Service, SwarmVolume, Task, TaskState,
+    TaskStatus,
 };
 
 use super::apply::Changed;
@@ -23,13 +23,6 @@ fn shift_timestamp(at: &mut Nanos, by: Nanos) {
     if *at != 0 {
         // Never becomes 0, which would mean that there is no timestamp.
         *at = at.saturating_add(by).max(1);
-    }
-}
-
-fn shift_meta(meta: &mut Option<Meta>, by: Nanos) {
-    if let Some(meta) = meta {
-        shift_timestamp(&mut meta.created_at_ns, by);
-        shift_timestamp(&mut meta.updated_at_ns, by);
     }
 }
 
@@ -168,7 +161,10 @@ impl World {
     ) {
         for old in all {
             let mut new = Arc::unwrap_or_clone(old);
-            shift_meta(new.meta_mut(), by);
+            if let Some(meta) = new.meta_mut() {
+                shift_timestamp(&mut meta.created_at_ns, by);
+                shift_timestamp(&mut meta.updated_at_ns, by);
+            }
             rest(&mut new);
             changed.push(self.upsert_object(new));
         }
@@ -179,7 +175,7 @@ impl World {
 mod tests {
     use skep_proto::objects::Identified;
     use skep_proto::v1::{
-        Change, Object, RestartHistory, Schedule, ScheduleStatus, ServiceSpec, TimeShift,
+        Change, Meta, Object, RestartHistory, Schedule, ScheduleStatus, ServiceSpec, TimeShift,
         Transaction, Verdict, change, service_spec::Mode,
     };
 

@@ -15,8 +15,9 @@ use skep_proto::v1::{
 
 use super::session::sanitize_status;
 use super::{Context, patch_task, put};
+use crate::planner::task_records::{slot_key, slot_key_on_node};
+use crate::state::World;
 use crate::state::volume::make_copy_current;
-use crate::state::{SlotKey, World};
 
 /// Returns the changes that adopt tasks among `reports` of `node_id` that the state lacks.
 pub(super) fn adopt_tasks(
@@ -86,12 +87,10 @@ pub(super) fn adopt_tasks(
 /// Returns the live task that has the slot in the restored state; `None`: the slot is not wanted.
 fn live_task_in_slot(world: &World, node_id: &str, place: &TaskPlace) -> Option<Arc<Task>> {
     let service = world.service(&place.service_id).filter(|s| !s.is_job())?;
-    let key = SlotKey::for_task(&Task {
-        service_id: service.id().to_owned(),
-        slot: place.slot,
-        node_id: node_id.to_owned(),
-        ..Task::default()
-    });
+    let key = match place.slot {
+        0 => slot_key_on_node(service.id(), 0, node_id),
+        slot => slot_key(service.id(), slot),
+    };
     let live = world.tasks_in_slot(&key).filter(|task| task.is_live());
     live.max_by_key(|task| task.meta().created_at_ns).cloned()
 }

@@ -190,17 +190,13 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
         let keeping = context.world.services_keeping(revision.id());
         keepers.extend(keeping.map(|s| s.name().to_owned()));
     }
-    if !users.is_empty() {
+    if let Some(first) = users.first() {
         let services = if users.len() == 1 {
             "service"
         } else {
             "services"
         };
-        let names: Vec<String> = users.into_iter().collect();
-        let (all, first) = (
-            names.join(", "),
-            names.first().map_or("SERVICE", String::as_str),
-        );
+        let all = Vec::from_iter(users.iter().map(String::as_str)).join(", ");
         let message = format!("{word} '{name}' is in use by the following {services}: {all}");
         let hint = format!(
             "remove it from those services first: skep service update \

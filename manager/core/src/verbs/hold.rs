@@ -1,15 +1,15 @@
 //! Keeps a slot without a task while its volumes are copied, and gives it a new home afterwards.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{
-    HoldSlot, Kind, Service, SlotHold, SwarmVolume, TaskPatch, TaskState, volume_copy::State,
-};
+use skep_proto::v1::{HoldSlot, Kind, Service, SlotHold, SwarmVolume, volume_copy::State};
 use skep_proto::{Error, Result};
 
-use super::{Context, Execution, home, patch_task, put, put_if_changed};
+use super::{Context, Execution, home, put, put_if_changed};
 use crate::planner::fit::probe::node_rejection_reason;
 use crate::planner::home::with_slot_home_node;
+use crate::planner::task_records::slot_key_on_node;
 use crate::resolve;
+use crate::state::change::request_task_removal;
 use crate::state::service::has_homes;
 use crate::state::volume::make_copy_current;
 use crate::state::{Nanos, SECOND_NS, SlotKey};
@@ -20,11 +20,7 @@ const FOR_NS_MAX: Nanos = 300 * SECOND_NS;
 /// Begins, renews or ends a hold.
 pub(super) fn hold_slot(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
-    let key = SlotKey {
-        service_id: found.id().into(),
-        slot: verb.slot,
-        node_id: verb.node_id.as_str().into(),
-    };
+    let key = slot_key_on_node(found.id(), verb.slot, &verb.node_id);
     let slot = SlotHoldTarget {
         name: match verb.slot {
             0 => found.name().to_owned(),
@@ -67,13 +63,7 @@ pub(super) fn hold_slot(context: &Context<'_>, verb: &HoldSlot) -> Result<Execut
             }
             // Their containers would keep the old copy of the volumes in use.
             let records = context.world.tasks_in_slot(&slot.key);
-            patches.extend(records.map(|task| {
-                patch_task(TaskPatch {
-                    id: task.id().to_owned(),
-                    desired: Some(TaskState::Remove.into()),
-                    ..TaskPatch::default()
-                })
-            }));
+            patches.extend(records.map(|task| request_task_removal(task.id())));
         }
         service.holds.push(SlotHold {
             until_ns: context.now,
@@ -94,11 +84,7 @@ pub(super) fn hold_slot(context: &Context<'_>, verb: &HoldSlot) -> Result<Execut
 
 /// Whether a hold still keeps its slot empty, or tells which records are history only.
 fn is_hold_needed(context: &Context<'_>, service_id: &str, hold: &SlotHold) -> bool {
-    let key = SlotKey {
-        service_id: service_id.into(),
-        slot: hold.slot,
-        node_id: hold.node_id.as_str().into(),
-    };
+    let key = slot_key_on_node(service_id, hold.slot, &hold.node_id);
     let mut tasks = context.world.tasks_in_slot(&key);
     hold.until_ns >= context.now || tasks.any(|task| task.meta().created_at_ns < hold.since_ns)
 }

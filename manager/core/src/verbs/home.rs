@@ -9,9 +9,10 @@ use skep_proto::v1::{NodeState, Service, SwarmVolume};
 use skep_proto::{Error, Result};
 
 use super::{Context, volume};
+use crate::planner::task_records::slot_key;
 use crate::resolve;
+use crate::state::World;
 use crate::state::service::{current_volumes, is_per_slot};
-use crate::state::{SlotKey, World};
 
 /// Returns the slot's own volumes that have a current copy.
 pub(super) fn slot_volumes<'a>(
@@ -57,11 +58,7 @@ pub(super) fn unbind_slots(
             )));
         };
         let node = context.world.node(&home.node_id);
-        let key = SlotKey {
-            service_id: service.id().into(),
-            slot: *slot,
-            node_id: "".into(),
-        };
+        let key = slot_key(service.id(), *slot);
         let runs = context.world.tasks_in_slot(&key).any(|t| {
             t.is_live()
                 && t.node_id == home.node_id

@@ -4,9 +4,7 @@
 
 use prost::Message;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{
-    Change, ContainerSpec, Placement, Service, ServiceSpec, TaskSpec, change, object,
-};
+use skep_proto::v1::{Change, ContainerSpec, Placement, Service, ServiceSpec, change, object};
 use skep_proto::{Code, Error, Result};
 
 use super::size_budget;
@@ -91,16 +89,16 @@ const LIMITS: &[SpecLimit] = &[
         LIST_BYTES_MAX,
         "bytes in the names of one resource kind",
         |s| {
-            let resources = task_specs(s).flat_map(|t| &t.generic_resources);
+            let resources = s.task.iter().flat_map(|t| &t.generic_resources);
             resources.map(|r| joined_len(&r.names)).max().unwrap_or(0)
         },
     ),
     ("task.gpus.ids", LIST_BYTES_MAX, "bytes", |s| {
-        let gpus = task_specs(s).flat_map(|t| &t.gpus);
+        let gpus = s.task.iter().flat_map(|t| &t.gpus);
         gpus.map(|g| joined_len(&g.ids)).sum()
     }),
     ("task.log_driver.name", NAME_BYTES_MAX, "bytes", |s| {
-        max_len(task_specs(s).flat_map(|t| &t.log_driver).map(|d| &d.name))
+        max_len(s.task.iter().flat_map(|t| &t.log_driver).map(|d| &d.name))
     }),
     (
         "task.container.mounts",
@@ -140,12 +138,8 @@ const LIMITS: &[SpecLimit] = &[
     }),
 ];
 
-fn task_specs(spec: &ServiceSpec) -> impl Iterator<Item = &TaskSpec> {
-    spec.task.iter()
-}
-
 fn placement(spec: &ServiceSpec) -> impl Iterator<Item = &Placement> {
-    task_specs(spec).flat_map(|task| &task.placement)
+    spec.task.iter().flat_map(|task| &task.placement)
 }
 
 fn sum_over_containers(spec: &ServiceSpec, count: fn(&ContainerSpec) -> usize) -> usize {

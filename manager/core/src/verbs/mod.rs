@@ -8,7 +8,6 @@
 mod adopt_tasks;
 mod backup;
 mod cluster;
-mod constraints;
 pub mod contexts;
 mod files;
 mod follow_image;
@@ -250,16 +249,10 @@ impl Context<'_> {
     ) -> Execution {
         owners::record_owners(self.world, &mut changes);
         let after = self.world_after(&changes);
-        Execution {
-            changes,
-            response: WriteResponse {
-                id: id.to_owned(),
-                object: response_object(&after, kind, id),
-                warnings,
-                version: after.version(),
-                related: Vec::new(),
-            },
-        }
+        let mut execution = self.acknowledge(id, changes, warnings);
+        execution.response.object = response_object(&after, kind, id);
+        execution.response.version = after.version();
+        execution
     }
 
     /// Builds the response to a worker's report. Omits the changed object, which workers ignore.
@@ -299,18 +292,13 @@ fn stored_object(world: &World, kind: Kind, id: &str) -> Option<Object> {
 
 /// Returns the current object for the response to a repeated request.
 pub fn object_for_replayed_request(world: &World, id: &str) -> Option<Object> {
-    let is_cluster = world.cluster().is_some_and(|cluster| cluster.id() == id);
-    let kinds = [
-        (Kind::Cluster, is_cluster),
-        (Kind::Service, true),
-        (Kind::Node, true),
-        (Kind::Secret, true),
-        (Kind::Config, true),
-        (Kind::Network, true),
-        (Kind::Volume, true),
-    ];
-    let mut possible = kinds.into_iter().filter(|(_, can_be)| *can_be);
-    possible.find_map(|(kind, _)| response_object(world, kind, id))
+    use Kind::{Config, Network, Node, Secret, Service, Volume};
+
+    if world.cluster().is_some_and(|cluster| cluster.id() == id) {
+        return response_object(world, Kind::Cluster, id);
+    }
+    let mut kinds = [Service, Node, Secret, Config, Network, Volume].into_iter();
+    kinds.find_map(|kind| response_object(world, kind, id))
 }
 
 /// Optimistic concurrency check: fails if the update was not made from the stored version.

@@ -27,7 +27,9 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Executi
     check_version(&object, &inspect, found.meta().version, verb.version)?;
     let spec = check::required("spec", verb.spec.as_ref()).map_err(|e| e.on(&object))?;
     node::validate(spec).map_err(|e| e.on(object.as_str()))?;
-    if let Some(other) = find_node_with_same_name(context, found, &spec.name) {
+    let has_name = |node: &&Arc<Node>| resolve::node_name(node).eq_ignore_ascii_case(&spec.name);
+    let mut others = context.world.nodes().filter(|node| node.id() != found.id());
+    if let Some(other) = others.find(has_name).filter(|_| !spec.name.is_empty()) {
         let message = format!(
             "name {} conflicts with an existing object: node {} has it",
             spec.name,
@@ -55,19 +57,6 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Executi
     }
     let changes = put_if_changed(Some(found), node);
     Ok(context.respond(Kind::Node, found.id(), changes, Vec::new()))
-}
-
-fn find_node_with_same_name<'a>(
-    context: &Context<'a>,
-    found: &Node,
-    name: &str,
-) -> Option<&'a Arc<Node>> {
-    if name.is_empty() {
-        return None;
-    }
-    context.world.nodes().find(|other| {
-        other.id() != found.id() && resolve::node_name(other).eq_ignore_ascii_case(name)
-    })
 }
 
 /// Registers a node. Idempotent; the spec of a known node is not changed.

@@ -136,16 +136,9 @@ fn resolve_file(
         return Ok(());
     }
     if reference.id.is_empty() {
-        let (id, name) = match kind {
-            Kind::Secret => id_and_name(world.secret_named(&reference.name)),
-            _ => id_and_name(
-                world
-                    .config_or_kube_object_by_name(&reference.name)
-                    .as_ref(),
-            ),
-        }
-        .ok_or_else(|| missing(&reference.name))?;
-        (reference.id, reference.name) = (id, name);
+        let found = file::find_by_name(world, kind, &reference.name);
+        let found = found.ok_or_else(|| missing(&reference.name))?;
+        (reference.id, reference.name) = (found.id().to_owned(), found.name().to_owned());
         return Ok(());
     }
     let found = file::by_id(world, &reference.id).filter(|(found, _)| *found == kind);
@@ -169,10 +162,6 @@ fn resolve_file(
     }
     found.name().clone_into(&mut reference.name);
     Ok(())
-}
-
-fn id_and_name<T: SecretOrConfig>(found: Option<&std::sync::Arc<T>>) -> Option<(String, String)> {
-    found.map(|file| (file.id().to_owned(), file.name().to_owned()))
 }
 
 /// Fails a rollback to a spec whose secrets, configs or networks were removed.

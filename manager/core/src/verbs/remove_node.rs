@@ -1,7 +1,7 @@
 //! Removes a node from the swarm for good.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{NodeSpec, NodeState, RemoveNode, Role, SwarmVolume, volume_copy::State};
+use skep_proto::v1::{NodeSpec, NodeState, RemoveNode, Role, volume_copy::State};
 use skep_proto::{Error, Result};
 
 use super::{Context, Execution};
@@ -37,8 +37,9 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNode) -> Result<Executi
             )));
     }
     let changes = removal_changes(context.world, found, context.now, "");
+    // A volume that was moving to this node continues with its old copy.
     let stranded = volumes_with_current_copy_on(context.world, id)
-        .filter(|volume| !reverts_to_old_copy(volume));
+        .filter(|volume| volume.copy_in_state(State::Previous).is_none());
     let stranded: Vec<&str> = stranded.map(|volume| volume.name.as_str()).collect();
     let warning = stranded.first().map(|first| {
         format!(
@@ -49,9 +50,4 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNode) -> Result<Executi
         )
     });
     Ok(context.acknowledge(id, changes, warning.into_iter().collect()))
-}
-
-/// Whether the volume was moving to its node, and continues with the old copy without it.
-fn reverts_to_old_copy(volume: &SwarmVolume) -> bool {
-    volume.copy_in_state(State::Previous).is_some()
 }

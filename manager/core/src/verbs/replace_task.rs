@@ -1,12 +1,13 @@
 //! Replaces one task on request, whatever its restart policy says.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Kind, ReplaceTask, TaskPatch, TaskState};
+use skep_proto::v1::{Kind, ReplaceTask};
 use skep_proto::{Error, Result};
 
-use super::{Context, Execution, patch_task};
+use super::{Context, Execution};
 use crate::resolve;
 use crate::state::SlotKey;
+use crate::state::change::request_task_removal;
 
 /// Has the task's slot emptied, which the planner then fills as it does a new one: at once, and
 /// without counting earlier failures.
@@ -29,13 +30,6 @@ pub(super) fn replace(context: &Context<'_>, verb: &ReplaceTask) -> Result<Execu
         let is_earlier = !task.is_live() && task.job_iteration == found.job_iteration;
         is_earlier || task.id() == found.id()
     });
-    let changes = gone.map(|task| {
-        patch_task(TaskPatch {
-            id: task.id().to_owned(),
-            desired: Some(TaskState::Remove.into()),
-            ..TaskPatch::default()
-        })
-    });
-    let changes = changes.collect();
+    let changes = gone.map(|task| request_task_removal(task.id())).collect();
     Ok(context.respond(Kind::Service, &found.service_id, changes, Vec::new()))
 }

@@ -5,10 +5,9 @@ use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{CreateService, Kind, Meta, RemoveService, Service, ServiceSpec};
 use skep_proto::{Code, Error, Result};
 
-use super::{
-    Context, Execution, constraints, mounts, put, references, remove as removal, template,
-};
-use crate::explain::volume_backups;
+use super::{Context, Execution, mounts, put, references, remove as removal, template};
+use crate::explain::volume_backups::{missing_destination_warning, over_limit_warning};
+use crate::planner::fit::constraint::{Constraint, KEYS};
 use crate::resolve;
 use crate::state::{check, network, service};
 
@@ -18,11 +17,8 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
     references::resolve(context.world, &mut spec)?;
     let mut warnings = validate_spec(&spec)?;
     warnings.extend(service::depend::check_order(context.world, &spec)?);
-    warnings.extend(volume_backups::missing_destination_warning(
-        context.world,
-        &spec,
-    ));
-    warnings.extend(volume_backups::over_limit_warning(context.world, &spec));
+    warnings.extend(missing_destination_warning(context.world, &spec));
+    warnings.extend(over_limit_warning(context.world, &spec));
     warnings.extend(mounts::check_against_volumes(context.world, None, &spec)?);
     service::check_ports_free(context.world, "", &spec)
         .map_err(|e| e.on(format!("service {}", spec.name)))?;
@@ -86,9 +82,13 @@ pub(super) fn validate_spec(spec: &ServiceSpec) -> Result<Vec<String>> {
         }
     };
     let warnings = service::validate(spec).map_err(object)?;
-    let placement = spec.task.as_ref().and_then(|t| t.placement.as_ref());
-    if let Some(placement) = placement {
-        constraints::check("task.placement.constraints", &placement.constraints).map_err(object)?;
+    let placement = spec.task.iter().flat_map(|task| &task.placement);
+    for (i, constraint) in placement.flat_map(|p| &p.constraints).enumerate() {
+        if let Err(error) = Constraint::parse(constraint) {
+            let field = format!("task.placement.constraints[{i}]");
+            let hint = format!("use KEY==VALUE or KEY!=VALUE; keys are {KEYS}");
+            return Err(object(error.at(field).hint(hint)));
+        }
     }
     Ok(warnings)
 }

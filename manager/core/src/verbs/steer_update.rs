@@ -17,21 +17,19 @@ pub(super) fn control_update(context: &Context<'_>, verb: &SteerUpdate) -> Resul
         .map_err(|_| Error::invalid("action", format!("unknown action {}", verb.action)))?;
     let status = found.update_status.clone().unwrap_or_default();
     let state = found.update_status.as_ref().map(UpdateStatus::state);
-    let service = match (action, state) {
+    let now = context.now;
+    let status = match (action, state) {
         (Action::Pause, Some(State::Updating | State::RollbackStarted)) => {
-            with_update_status(found, pause_update(status, context.now))
+            pause_update(status, now)
         }
-        (Action::Resume, Some(State::Paused | State::RollbackPaused)) => {
-            with_update_status(found, resume_update(status, context.now))
-        }
-        (Action::Promote, Some(State::Canary)) => {
-            with_update_status(found, promote_canaries(status, context.now))
-        }
+        (Action::Resume, Some(State::Paused | State::RollbackPaused)) => resume_update(status, now),
+        (Action::Promote, Some(State::Canary)) => promote_canaries(status, now),
         (Action::Promote, Some(State::Updating)) if has_canaries(found) => {
-            with_update_status(found, promote_canaries(status, context.now))
+            promote_canaries(status, now)
         }
         (Action::Abort, Some(State::Updating | State::Paused | State::Canary)) => {
-            update_service::roll_back(context, found, follow_image::ABORTED)?
+            let service = update_service::roll_back(context, found, follow_image::ABORTED)?;
+            return Ok(context.respond(Kind::Service, found.id(), vec![put(service)], Vec::new()));
         }
         // Idempotent: the update is in that state already.
         (Action::Pause, Some(State::Paused | State::RollbackPaused))
@@ -42,6 +40,8 @@ pub(super) fn control_update(context: &Context<'_>, verb: &SteerUpdate) -> Resul
         }
         (action, state) => return Err(invalid_action_error(found, action, state)),
     };
+    let mut service = Service::clone(found);
+    service.update_status = Some(status);
     Ok(context.respond(Kind::Service, found.id(), vec![put(service)], Vec::new()))
 }
 
@@ -49,13 +49,6 @@ fn has_canaries(service: &Service) -> bool {
     let config = service.spec.as_ref().and_then(|s| s.update);
     let promoted = service.update_status.as_ref().is_some_and(|s| s.promoted);
     !promoted && config.is_some_and(|c| c.canary > 0)
-}
-
-fn with_update_status(service: &Service, status: UpdateStatus) -> Service {
-    Service {
-        update_status: Some(status),
-        ..service.clone()
-    }
 }
 
 fn pause_update(mut status: UpdateStatus, now: Nanos) -> UpdateStatus {

@@ -15,7 +15,7 @@ use super::{
     Context, Execution, check_version, home, mounts, put, references, scale_by_load, steer_update,
     template,
 };
-use crate::explain::volume_backups;
+use crate::explain::volume_backups::{missing_destination_warning, over_limit_warning};
 use crate::planner::follow_image;
 use crate::resolve;
 use crate::state::check;
@@ -61,11 +61,8 @@ pub(super) fn update(
     references::resolve(context.world, &mut spec)?;
     let mut warnings = validate_spec(&spec)?;
     warnings.extend(check_order(context.world, &spec)?);
-    warnings.extend(volume_backups::missing_destination_warning(
-        context.world,
-        &spec,
-    ));
-    warnings.extend(volume_backups::over_limit_warning(context.world, &spec));
+    warnings.extend(missing_destination_warning(context.world, &spec));
+    warnings.extend(over_limit_warning(context.world, &spec));
     let of_volumes = mounts::check_against_volumes(context.world, Some(found), &spec)?;
     if verb.reset_homes.is_empty() {
         warnings.extend(of_volumes);
@@ -162,7 +159,7 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
             scaling.max
         )
     });
-    let warnings = warnings.chain(volume_backups::over_limit_warning(context.world, &spec));
+    let warnings = warnings.chain(over_limit_warning(context.world, &spec));
     let warnings = warnings.chain(mounts::check_against_volumes(
         context.world,
         Some(found),

@@ -175,11 +175,7 @@ pub(crate) fn adjust_allocated_resources(
         let of_kind = taken.entry(resource.kind.clone()).or_default();
         of_kind.count = of_kind.count.saturating_add(sign * resource.count);
         for name in &resource.names {
-            let users = of_kind.names.entry(name.clone()).or_default();
-            *users = adjust_count(*users, sign);
-            if *users == 0 {
-                of_kind.names.remove(name);
-            }
+            adjust_entry(&mut of_kind.names, name, sign);
         }
         if *of_kind == AllocatedResources::default() {
             taken.remove(&resource.kind);
@@ -190,6 +186,15 @@ pub(crate) fn adjust_allocated_resources(
 /// Returns `count` plus one; with a negative `sign`, minus one.
 pub(super) fn adjust_count(count: u32, sign: i64) -> u32 {
     count.saturating_add_signed(if sign < 0 { -1 } else { 1 })
+}
+
+/// Adjusts the count of `key`, and removes its entry at zero.
+pub(super) fn adjust_entry<K: Ord + Clone>(counts: &mut BTreeMap<K, u32>, key: &K, sign: i64) {
+    let count = counts.entry(key.clone()).or_default();
+    *count = adjust_count(*count, sign);
+    if *count == 0 {
+        counts.remove(key);
+    }
 }
 
 /// Whether a node still has the resources that a task holds, besides those in `taken`.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Node, Service, Task, Transaction, Verdict};
+use skep_proto::v1::{Node, Service, Task, Verdict};
 
 use super::affinity::Affinities;
 use super::collect_usage;
@@ -131,11 +131,7 @@ pub fn node_rejection_reason(
         ..Task::default()
     };
     let mut world = world.clone();
-    world.apply(&Transaction {
-        at_ns: now,
-        changes: vec![put(moved.clone())],
-        outcomes: Vec::new(),
-    });
+    world.apply_change(&put(moved.clone()), now);
     let verdict = SchedulabilityChecker::new(&world, &moved, now).why_unschedulable(&task)?;
     Some(verdict.summary.clone())
 }

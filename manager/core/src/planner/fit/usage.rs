@@ -8,7 +8,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{GenericResource, Node, PortConfig, PortMode, Task, TaskState};
 
 use super::filter::Requirements;
-use super::generic::{AllocationsByKind, adjust_allocated_resources, adjust_count};
+use super::generic::{AllocationsByKind, adjust_allocated_resources, adjust_count, adjust_entry};
 use crate::planner::lookup::status_applied_at;
 use crate::state::{ById, Id, Nanos, SECOND_NS};
 
@@ -100,27 +100,12 @@ impl NodeUsage {
         self.memory_bytes = self.memory_bytes.saturating_add(sign * claim.memory_bytes);
         if claim.live {
             self.live = adjust_count(self.live, sign);
-            match self.live_of.get_mut(&claim.service) {
-                Some(of) => {
-                    *of = adjust_count(*of, sign);
-                    if *of == 0 {
-                        self.live_of.remove(&claim.service);
-                    }
-                }
-                None if sign > 0 => {
-                    self.live_of.insert(claim.service.clone(), 1);
-                }
-                None => {}
-            }
+            adjust_entry(&mut self.live_of, &claim.service, sign);
         } else {
             self.stopping = adjust_count(self.stopping, sign);
         }
         for port in &claim.ports {
-            let users = self.ports.entry(*port).or_default();
-            *users = adjust_count(*users, sign);
-            if *users == 0 {
-                self.ports.remove(port);
-            }
+            adjust_entry(&mut self.ports, port, sign);
         }
         adjust_allocated_resources(&mut self.generic, &claim.generic, sign);
     }

@@ -236,12 +236,8 @@ pub(crate) fn find_volume_record<'a>(
     source: &str,
 ) -> Option<&'a Arc<SwarmVolume>> {
     // Volumes that are named after their node have no record.
-    world.volume(&volume_name_on_node(
-        service,
-        slot,
-        &Node::default(),
-        source,
-    )?)
+    let name = volume_name_on_node(service, slot, &Node::default(), source)?;
+    world.volume(&name)
 }
 
 /// Returns that record if the volume has a single copy.

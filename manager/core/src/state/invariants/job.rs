@@ -34,16 +34,13 @@ pub(super) fn find_violations(world: &World) -> Vec<String> {
             .map(|t| (SlotKey::for_task(t), t.job_iteration))
             .collect();
         for task in tasks().filter(|t| t.is_live()) {
+            let name = task.name();
             if !active.contains(&task.job_iteration) {
-                wrong.push(format!(
-                    "task {} is live, but its job run has ended",
-                    task.name()
-                ));
+                wrong.push(format!("task {name} is live, but its job run has ended"));
             }
             if done.contains(&(SlotKey::for_task(task), task.job_iteration)) {
                 wrong.push(format!(
-                    "task {} is live, but its slot has already completed this job run",
-                    task.name()
+                    "task {name} is live, but its slot has already completed this job run"
                 ));
             }
         }

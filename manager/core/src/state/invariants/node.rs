@@ -8,15 +8,14 @@ use crate::state::World;
 pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     for task in world.tasks().filter(|t| !t.is_terminal()) {
-        if !task.node_id.is_empty() && world.node(&task.node_id).is_none() {
+        let (id, node) = (task.id(), &task.node_id);
+        if !node.is_empty() && world.node(node).is_none() {
             wrong.push(format!(
-                "task {} is on node {}, which no longer exists",
-                task.id(),
-                task.node_id
+                "task {id} is on node {node}, which no longer exists"
             ));
         }
-        if task.state() >= TaskState::Assigned && task.node_id.is_empty() {
-            wrong.push(format!("task {} is assigned but has no node", task.id()));
+        if task.state() >= TaskState::Assigned && node.is_empty() {
+            wrong.push(format!("task {id} is assigned but has no node"));
         }
     }
     wrong

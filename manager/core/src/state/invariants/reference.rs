@@ -26,11 +26,11 @@ pub(super) fn find_violations(world: &World) -> Vec<String> {
         }
     }
     for task in world.tasks() {
+        let (id, slot) = (task.id(), task.slot);
         let Some(service) = world.service(&task.service_id) else {
             if task.is_live() {
                 wrong.push(format!(
-                    "task {} is live, but its service no longer exists",
-                    task.id()
+                    "task {id} is live, but its service no longer exists"
                 ));
             }
             continue;
@@ -38,18 +38,13 @@ pub(super) fn find_violations(world: &World) -> Vec<String> {
         // A large service may have let go of the templates of ended tasks.
         if !task.is_terminal() && service.template(task.template_version).is_none() {
             wrong.push(format!(
-                "task {} uses template {}, which service {} does not have",
-                task.id(),
+                "task {id} uses template {}, which service {} does not have",
                 task.template_version,
                 service.name()
             ));
         }
         if service.is_global() != (task.slot == 0) {
-            wrong.push(format!(
-                "task {} has the invalid slot number {}",
-                task.id(),
-                task.slot
-            ));
+            wrong.push(format!("task {id} has the invalid slot number {slot}"));
         }
     }
     wrong

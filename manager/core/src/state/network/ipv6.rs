@@ -86,7 +86,10 @@ pub(super) fn free_subnet(world: &World) -> Result<Subnet> {
     let networks = world.networks().flat_map(|network| &network.subnets);
     let taken = networks.filter_map(|subnet| subnet.subnet.parse::<Ipv6Net>().ok());
     let hosts = world.nodes().flat_map(|node| host_addrs(node));
-    let hosts = hosts.filter_map(|addr| Some(Ipv6Net::from(as_ipv6(addr)?)));
+    let hosts = hosts.filter_map(|addr| match addr {
+        std::net::IpAddr::V6(addr) => Some(Ipv6Net::from(addr)),
+        std::net::IpAddr::V4(_) => None,
+    });
     let taken: BTreeSet<u16> = taken
         .chain(hosts)
         .flat_map(|net| overlapping_subnets(&site, &net))
@@ -112,13 +115,6 @@ fn site_prefix(cluster_id: &str) -> Ipv6Net {
     let drawn = (hash ^ (hash >> 40)) & 0xff_ffff_ffff;
     let first = (0xfd << 40 | u128::from(drawn)) << 80;
     Ipv6Net::new_assert(first.into(), SITE_BITS)
-}
-
-fn as_ipv6(addr: std::net::IpAddr) -> Option<Ipv6Addr> {
-    match addr {
-        std::net::IpAddr::V6(addr) => Some(addr),
-        std::net::IpAddr::V4(_) => None,
-    }
 }
 
 /// Returns the numbers of the site's subnets that overlap with `net`.

@@ -104,17 +104,12 @@ pub fn free_subnet(world: &World) -> Result<Subnet> {
         })
         .ok_or_else(|| {
             let pools: Vec<String> = pools.iter().map(Ipv4Net::to_string).collect();
-            Error::new(
-                Code::Exhausted,
-                format!(
-                    "no subnet is left: every /{bits} of {} is in use by a network",
-                    pools.join(", ")
-                ),
-            )
-            .hint(
-                "remove unused networks (skep network prune), or use --subnet to choose one \
-                 outside the pool",
-            )
+            let pools = pools.join(", ");
+            let message =
+                format!("no subnet is left: every /{bits} of {pools} is in use by a network");
+            let hint = "remove unused networks (skep network prune), or use --subnet to choose one \
+                        outside the pool";
+            Error::new(Code::Exhausted, message).hint(hint)
         })
 }
 

@@ -193,11 +193,9 @@ fn canonicalize_container(container: &mut ContainerSpec) {
         if !placeholder::has_placeholder(&mount.target) {
             mount.target = check::clean_path(&mount.target);
         }
-    }
-    container.mounts.sort_by(|a, b| a.target.cmp(&b.target));
-    for mount in &mut container.mounts {
         canonicalize_mount(mount);
     }
+    container.mounts.sort_by(|a, b| a.target.cmp(&b.target));
     for device in &mut container.devices {
         canonicalize_device(device);
     }

@@ -30,8 +30,8 @@ pub(super) fn validate(
     let at = |name: &str| format!("{field}.{name}");
     image::validate(&at("image"), &spec.image)?;
     image::validate_id(&at("image_id"), &spec.image_id)?;
-    validate_strings(&at("command"), &spec.command)?;
-    validate_strings(&at("args"), &spec.args)?;
+    validate_each(&at("command"), &spec.command, check::valid_text)?;
+    validate_each(&at("args"), &spec.args, check::valid_text)?;
     validate_env(&at("env"), &spec.env)?;
     if !spec.dir.is_empty() && !spec.dir.starts_with('/') {
         let message = format!(
@@ -42,7 +42,7 @@ pub(super) fn validate(
     }
     check::valid_text(&at("dir"), &spec.dir)?;
     validate_user(&at("user"), &spec.user)?;
-    validate_no_whitespace(&at("groups"), &spec.groups)?;
+    validate_each(&at("groups"), &spec.groups, check::no_whitespace)?;
     validate_hostname(&at("hostname"), &spec.hostname)?;
     check::valid_labels(&at("labels"), &spec.labels)?;
     validate_stop_signal(&at("stop_signal"), &spec.stop_signal)?;
@@ -63,16 +63,9 @@ pub(super) fn validate(
     validate_registry_auth(&at("registry_auth"), &spec.registry_auth)
 }
 
-fn validate_strings(field: &str, values: &[String]) -> Result<()> {
+fn validate_each(field: &str, values: &[String], rule: fn(&str, &str) -> Result<()>) -> Result<()> {
     for (i, value) in values.iter().enumerate() {
-        check::valid_text(&format!("{field}[{i}]"), value)?;
-    }
-    Ok(())
-}
-
-fn validate_no_whitespace(field: &str, values: &[String]) -> Result<()> {
-    for (i, value) in values.iter().enumerate() {
-        check::no_whitespace(&format!("{field}[{i}]"), value)?;
+        rule(&format!("{field}[{i}]"), value)?;
     }
     Ok(())
 }
@@ -188,7 +181,7 @@ fn validate_network_probe(field: &str, test: &[String]) -> Result<()> {
 
 fn validate_health_check(field: &str, health: &HealthCheck) -> Result<()> {
     let at = format!("{field}.test");
-    validate_strings(&at, &health.test)?;
+    validate_each(&at, &health.test, check::valid_text)?;
     match (health.test.first().map(String::as_str), health.test.len()) {
         (None, _) | (Some("NONE"), 1) => {}
         (Some("NONE"), _) => return Err(Error::invalid(at, "NONE takes no arguments")),
@@ -240,8 +233,9 @@ fn validate_dns(field: &str, dns: &DnsConfig) -> Result<()> {
             return Err(Error::invalid(format!("{field}.nameservers[{i}]"), message));
         }
     }
-    validate_no_whitespace(&format!("{field}.search"), &dns.search)?;
-    validate_no_whitespace(&format!("{field}.options"), &dns.options)
+    let at = |name: &str| format!("{field}.{name}");
+    validate_each(&at("search"), &dns.search, check::no_whitespace)?;
+    validate_each(&at("options"), &dns.options, check::no_whitespace)
 }
 
 /// Checks registry credentials. Errors never contain them.

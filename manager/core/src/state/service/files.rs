@@ -28,7 +28,10 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
         for (i, reference) in references.iter().enumerate() {
             let at = format!("{list}[{i}]");
             validate_reference(&at, reference)?;
-            let path = check::clean_path(&target_path(word, reference));
+            let path = check::clean_path(&match word {
+                "secret" => reference.secret_path(),
+                _ => reference.config_path(),
+            });
             let target = format!("{at}.target");
             if path == "/" {
                 return Err(Error::invalid(target, "has no file name"));
@@ -66,14 +69,6 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn target_path(word: &str, reference: &FileReference) -> String {
-    if word == "secret" {
-        reference.secret_path()
-    } else {
-        reference.config_path()
-    }
 }
 
 fn validate_reference(at: &str, reference: &FileReference) -> Result<()> {

@@ -108,16 +108,11 @@ fn is_host(host: &str) -> bool {
 /// Checks a name component: lower-case letters and digits, separated by one `.`, one or two
 /// `_`, or dashes.
 fn is_name_component(component: &str) -> bool {
-    let alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    let bytes = component.as_bytes();
-    if !bytes.first().copied().is_some_and(alphanumeric)
-        || !bytes.last().copied().is_some_and(alphanumeric)
-    {
-        return false;
-    }
-    component
-        .split(|c: char| c.is_ascii() && alphanumeric(c as u8))
-        .all(|gap| matches!(gap, "" | "." | "_" | "__") || gap.bytes().all(|b| b == b'-'))
+    let alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let mut gaps = component.split(alphanumeric);
+    component.starts_with(alphanumeric)
+        && component.ends_with(alphanumeric)
+        && gaps.all(|gap| matches!(gap, "" | "." | "_" | "__") || gap.bytes().all(|b| b == b'-'))
 }
 
 fn is_tag(tag: &str) -> bool {

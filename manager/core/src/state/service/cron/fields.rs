@@ -61,8 +61,8 @@ struct CronValueSet {
 }
 
 impl CronValueSet {
-    fn contains(self, number: u32) -> bool {
-        number < 64 && self.bits & (1 << number) != 0
+    fn contains(self, number: i8) -> bool {
+        (0..64).contains(&number) && self.bits & (1 << number) != 0
     }
 }
 
@@ -126,7 +126,7 @@ impl CronFields {
         let mut date = from.date();
         let mut earliest = from.time();
         while date.year() <= last {
-            if !self.months.contains(to_u32(date.month())) {
+            if !self.months.contains(date.month()) {
                 date = date.last_of_month().tomorrow().ok()?;
                 earliest = Time::midnight();
                 continue;
@@ -145,8 +145,8 @@ impl CronFields {
     /// Whether a date matches. If day of month and weekday are both restricted, either may
     /// match.
     fn matches_date(&self, date: Date) -> bool {
-        let day = self.days.contains(to_u32(date.day()));
-        let weekday = to_u32(date.weekday().to_sunday_zero_offset());
+        let day = self.days.contains(date.day());
+        let weekday = date.weekday().to_sunday_zero_offset();
         let weekday = self.weekdays.contains(weekday);
         if self.days.any || self.weekdays.any {
             day && weekday
@@ -157,21 +157,17 @@ impl CronFields {
 
     fn next_time_of_day(&self, from: Time) -> Option<Time> {
         let (hour, minute, second) = (from.hour(), from.minute(), from.second());
-        for h in (hour..24).filter(|h| self.hours.contains(to_u32(*h))) {
+        for h in (hour..24).filter(|h| self.hours.contains(*h)) {
             let first = if h == hour { minute } else { 0 };
-            for m in (first..60).filter(|m| self.minutes.contains(to_u32(*m))) {
+            for m in (first..60).filter(|m| self.minutes.contains(*m)) {
                 let first = if (h, m) == (hour, minute) { second } else { 0 };
-                if let Some(s) = (first..60).find(|s| self.seconds.contains(to_u32(*s))) {
+                if let Some(s) = (first..60).find(|s| self.seconds.contains(*s)) {
                     return Time::new(h, m, s, 0).ok();
                 }
             }
         }
         None
     }
-}
-
-fn to_u32(of: i8) -> u32 {
-    u32::try_from(of).unwrap_or(0)
 }
 
 fn parse_value_set(kind: &FieldKind, text: &str) -> Result<CronValueSet, String> {

@@ -4,7 +4,7 @@
 mod fields;
 
 use jiff::civil::DateTime;
-use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
+use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
 
 pub use crate::compat::state_service_cron::*;
@@ -93,10 +93,10 @@ impl Timetable {
         for _ in 0..CHANGES_MAX {
             let civil = fields.next_match(from)?;
             let due = match self.zone.to_ambiguous_timestamp(civil).offset() {
-                AmbiguousOffset::Unambiguous { offset } => to_timestamp(offset, civil)?,
-                AmbiguousOffset::Fold { before, .. } => to_timestamp(before, civil)?,
+                AmbiguousOffset::Unambiguous { offset } => offset.to_timestamp(civil).ok()?,
+                AmbiguousOffset::Fold { before, .. } => before.to_timestamp(civil).ok()?,
                 AmbiguousOffset::Gap { after, .. } => {
-                    let before_gap = to_timestamp(after, civil)?;
+                    let before_gap = after.to_timestamp(civil).ok()?;
                     self.zone.following(before_gap).next()?.timestamp()
                 }
             };
@@ -115,7 +115,7 @@ impl Timetable {
         let mut from = next_second(offset.to_datetime(after))?;
         let mut since = after;
         for _ in 0..CHANGES_MAX {
-            let due = to_timestamp(offset, fields.next_match(from)?)?;
+            let due = offset.to_timestamp(fields.next_match(from)?).ok()?;
             match self.zone.following(since).next() {
                 Some(change) if change.timestamp() <= due => {
                     since = change.timestamp();
@@ -127,10 +127,6 @@ impl Timetable {
         }
         None
     }
-}
-
-fn to_timestamp(offset: Offset, civil: DateTime) -> Option<Timestamp> {
-    offset.to_timestamp(civil).ok()
 }
 
 /// Returns the next whole second.
