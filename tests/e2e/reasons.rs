@@ -60,7 +60,7 @@ fn root_cause_of_a_failure_is_shown_everywhere() {
         let said = lab.skep(1, &["explain"]);
         let words = [
             "service web: ",
-            "its last update was rolled back",
+            "the last update was rolled back",
             "service crash: ",
             "service gone: ",
             "its engine cannot be used",

@@ -54,10 +54,10 @@ pub(super) fn job_run_notes(world: &World, service: &Service, now: Nanos) -> Vec
         _ if service.is_stopped() => "the job will run again once it is started".to_owned(),
         _ if schedule.suspended => {
             format!(
-                "its schedule {times} is suspended; to run the job now: skep service run {name}"
+                "the schedule {times} is suspended; to run the job now: skep service run {name}"
             )
         }
-        0 => format!("its schedule {times} has no upcoming runs"),
+        0 => format!("the schedule {times} has no upcoming runs"),
         _ => format!("runs again in {wait} {times}"),
     });
     if status.missed > 0 {

@@ -140,7 +140,7 @@ pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos)
 
 fn stopped_note(service: &Service) -> Option<String> {
     let what = if service.is_job() {
-        "it has no running tasks"
+        "the job has no running tasks"
     } else {
         "its tasks have stopped, but its spec and replica count are kept"
     };
@@ -158,7 +158,7 @@ fn autoscaling_note(service: &Service, now: Nanos) -> Option<String> {
         return is_current.then(|| format!("a load metric is unavailable: {}", scaled.cause));
     }
     let mut text = format!(
-        "autoscaling changed it from {} to {} replicas {ago} ago: {}",
+        "the service was autoscaled from {} to {} replicas {ago} ago: {}",
         scaled.from, scaled.to, scaled.cause
     );
     if scaled.waited_ns > 0 {
@@ -206,7 +206,7 @@ pub(super) fn update_progress_notes(service: &Service, live: &[Arc<Task>]) -> Ve
         return vec![status.message.clone()];
     }
     if status.state() == State::RollbackCompleted && !status.first_failure.is_empty() {
-        let text = format!("its last update was rolled back: {}", status.first_failure);
+        let text = format!("the last update was rolled back: {}", status.first_failure);
         return vec![text];
     }
     if update_phase::started_at(service).is_none() {

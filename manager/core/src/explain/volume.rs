@@ -66,7 +66,7 @@ fn describe_move(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<(Str
     let host = |id: &str| node_name_or(world, id, "a removed node");
     let (from, to) = (host(&moving.from_node_id), host(&moving.to_node_id));
     let (error, mib) = (&moving.error, moving.bytes >> 20);
-    let under_way = |what: &str| format!("it is moving from {from} to {to}: {what}");
+    let under_way = |what: &str| format!("the data is moving from {from} to {to}: {what}");
     let what = match moving.stage() {
         Stage::Done => return None,
         Stage::Copying => under_way(&format!("{mib} MiB copied while its tasks run")),
@@ -74,15 +74,15 @@ fn describe_move(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<(Str
         Stage::Finishing => under_way("the last changes are being copied"),
         Stage::Starting if error.is_empty() => under_way("its tasks are starting on the new node"),
         Stage::Starting => error.clone(),
-        Stage::Returning => format!("it is moving back from {to} to {from}: {error}"),
+        Stage::Returning => format!("the data is moving back from {to} to {from}: {error}"),
         Stage::Failed
             if moving.automatic && current_node_id(volume) == Some(&moving.from_node_id) =>
         {
             let wait = format_duration(moving.retry_at_ns.saturating_sub(now));
-            format!("its move off {from} failed and will be retried in {wait}: {error}")
+            format!("the move off {from} failed and will be retried in {wait}: {error}")
         }
         Stage::Failed => format!(
-            "its move failed {} ago: {error}",
+            "the move failed {} ago: {error}",
             format_duration(now.saturating_sub(moving.stage_at_ns))
         ),
         Stage::Blocked => {

@@ -385,7 +385,7 @@ pub(super) fn apply_network_rule(rule: &str, world: &World, spec: &NetworkSpec) 
         };
         if !private.iter().any(|range| range.contains(&net)) {
             return refused(
-                "it is not a private range, and would make those public addresses unreachable \
+                "the subnet is not a private range, so those public addresses would be unreachable \
                  from the hosts"
                     .to_owned(),
             );

@@ -316,7 +316,7 @@ fn check_version(object: &str, inspect: &str, stored: u64, given: u64) -> Result
         return Err(Error::new(skep_proto::Code::OutOfSequence, message)
             .on(object)
             .hint(format!(
-                "it was modified concurrently: read it again (`{inspect}`) and retry the change"
+                "the object was modified concurrently: read it again (`{inspect}`) and retry"
             )));
     }
     Ok(())

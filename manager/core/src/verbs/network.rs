@@ -99,7 +99,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
         let (container, host) = (&container.name, node.hostname());
         let message = format!("{about} is in use by container {container} on {host}");
         return Err(Error::precondition(message).on(about).hint(format!(
-            "it is a standalone container: on {host}, run docker network disconnect {name} \
+            "the container is standalone: on {host}, run docker network disconnect {name} \
              {container}, or stop it"
         )));
     }

@@ -50,9 +50,9 @@ pub fn obstacle(world: &World, service: &Service) -> Option<String> {
     let of_cluster = world.cluster().and_then(|c| c.spec.as_ref());
     let strategy = own.or(of_cluster.map(|s| s.strategy()));
     let why = if spec.is_global() {
-        "it is a global service: each node has its own task"
+        "the service is global: each node has its own task"
     } else if spec.is_job() {
-        "it is a job: its tasks run to completion"
+        "the service is a job: its tasks run to completion"
     } else if spec.stopped {
         "the service is stopped"
     } else if strategy == Some(PlacementStrategy::Binpack) {

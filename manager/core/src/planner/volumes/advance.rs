@@ -317,7 +317,9 @@ impl<'a> MoveStateMachine<'a> {
             self.begin_rollback(why);
         } else if self.has_elapsed(state.stage_at_ns, patience) {
             let patience = format_duration(patience);
-            self.begin_rollback(&format!("it did not become healthy within {patience}"));
+            self.begin_rollback(&format!(
+                "the tasks did not become healthy within {patience}"
+            ));
         }
     }
 
@@ -339,7 +341,7 @@ impl<'a> MoveStateMachine<'a> {
             "{subject} has moved to {to}, which is down now; the old copy is still on {from}"
         );
         let hint = format!(
-            "it is waiting for node {to}; to continue with the old copy: skep volume recover \
+            "the move is waiting for node {to}; to continue with the old copy: skep volume recover \
              --from {from} {first}, or skep node rm {to} if that node is gone for good"
         );
         self.moving.set_reason(&error, hint);

@@ -34,8 +34,9 @@ pub fn validate_pools(spec: &ClusterSpec) -> Result<()> {
     };
     if !(u32::from(BITS_MIN)..=u32::from(BITS_MAX)).contains(&bits) {
         let message = format!("subnet size is out of range: {bits}");
-        return Err(Error::invalid("subnet_bits", message)
-            .hint(format!("it must be between {BITS_MIN} and {BITS_MAX}")));
+        return Err(Error::invalid("subnet_bits", message).hint(format!(
+            "the size must be between {BITS_MIN} and {BITS_MAX}"
+        )));
     }
     let mut before: Vec<Ipv4Net> = Vec::new();
     for (i, text) in spec.address_pools.iter().enumerate() {

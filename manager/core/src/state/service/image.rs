@@ -51,7 +51,7 @@ fn syntax_error(image: &str) -> Option<&'static str> {
         None => (image, None),
     };
     if digest.is_some_and(|d| !is_digest(d)) {
-        return Some("its digest is malformed");
+        return Some("the digest is malformed");
     }
     // A colon after the last slash starts the tag; one before it starts a port.
     let last = rest.rfind('/').map_or(0, |at| at + 1);
@@ -60,15 +60,15 @@ fn syntax_error(image: &str) -> Option<&'static str> {
         None => (rest, None),
     };
     if tag.is_some_and(|t| !is_tag(t)) {
-        return Some("its tag is malformed");
+        return Some("the tag is malformed");
     }
     if name.len() > NAME_LEN_MAX {
-        return Some("its name is longer than 255 characters");
+        return Some("the name is longer than 255 characters");
     }
     let path = match name.split_once('/') {
         Some((first, path)) if is_registry(first) => {
             if !is_host(first) {
-                return Some("its registry is malformed");
+                return Some("the registry is malformed");
             }
             path
         }
@@ -78,7 +78,7 @@ fn syntax_error(image: &str) -> Option<&'static str> {
         return Some("a name cannot be 64 hexadecimal digits, which is the format of an image id");
     }
     if !path.split('/').all(is_name_component) {
-        return Some("its name is malformed");
+        return Some("the name is malformed");
     }
     None
 }
