@@ -35,7 +35,9 @@ pub async fn run_connectivity_checks(pid: i64, ways: Vec<Way>) -> Result<WaysTri
     }
     let tried = run_on_new_thread("ways", move || run_checks_in_namespace(pid, &ways)).await?;
     tried.map_err(|e| {
-        RuntimeError::Refused(format!("cannot probe from the container's network: {e}"))
+        RuntimeError::Refused(format!(
+            "cannot run connectivity checks in the container: {e}"
+        ))
     })
 }
 
@@ -149,10 +151,10 @@ fn ping(addr: IpAddr, bytes: usize) -> io::Result<()> {
     let mut packet = vec![0; bytes.saturating_sub(ECHO_HEADERS).min(65_000) + 8];
     let mut buffer = vec![0; 66_000];
     for number in [1, 2] {
-        write_at(&mut packet, 0, &[ask, 0, 0, 0, high, low, 0, number]);
+        packet.splice(..8, [ask, 0, 0, 0, high, low, 0, number]);
         if addr.is_ipv4() {
             let sum = internet_checksum(&packet);
-            write_at(&mut packet, 2, &sum.to_be_bytes());
+            packet.splice(2..4, sum.to_be_bytes());
         }
         (&socket).write_all(&packet)?;
         let until = Instant::now() + ANSWER_TIMEOUT;
@@ -180,11 +182,6 @@ fn ping(addr: IpAddr, bytes: usize) -> io::Result<()> {
         }
     }
     Err(ErrorKind::TimedOut.into())
-}
-
-fn write_at(packet: &mut [u8], at: usize, bytes: &[u8]) {
-    let places = packet.iter_mut().skip(at);
-    places.zip(bytes).for_each(|(place, byte)| *place = *byte);
 }
 
 #[cfg(test)]

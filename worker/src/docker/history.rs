@@ -4,12 +4,11 @@
 use std::collections::HashMap;
 
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as State};
-use bollard::query_parameters::ListContainersOptionsBuilder;
 use futures_util::future::try_join_all;
 use skep_proto::v1::TaskState;
 
 use super::{DockerRuntime, ephemeral};
-use crate::engine::{ASK_TIMEOUT, LABEL_CLUSTER, LABEL_TASK};
+use crate::engine::{ASK_TIMEOUT, LABEL_CLUSTER, LABEL_TASK, all_containers_options};
 use crate::runtime::{Result, Runtime};
 use crate::task::StatusBoard;
 
@@ -19,10 +18,7 @@ impl DockerRuntime {
         let Some(board) = &self.board else {
             return Ok(());
         };
-        let options = ListContainersOptionsBuilder::default()
-            .all(true)
-            .filters(&HashMap::from([("volume", vec![volume])]))
-            .build();
+        let options = all_containers_options(&HashMap::from([("volume", vec![volume])]));
         let mut users = self.client.list_containers(ASK_TIMEOUT, options).await?;
         // The engine's filter also matches the targets of mounts.
         users.retain(|container| {

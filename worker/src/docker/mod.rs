@@ -30,8 +30,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bollard::query_parameters::{
-    CreateContainerOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
-    StopContainerOptionsBuilder,
+    CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder, StopContainerOptionsBuilder,
 };
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -47,7 +46,10 @@ use self::host::EngineHost;
 use self::pin::SubpathPins;
 use self::probe::Probes;
 use self::pull::ActivePulls;
-use crate::engine::{ACT_TIMEOUT, ASK_TIMEOUT, Client, LABEL_CLUSTER, LABEL_NODE, recent_events};
+use crate::engine::{
+    ACT_TIMEOUT, ASK_TIMEOUT, Client, LABEL_CLUSTER, LABEL_NODE, all_containers_options,
+    recent_events,
+};
 use crate::images::{self, ImageDistributor};
 use crate::network::{Bridges, Joined, Networks};
 use crate::runtime::reached::Contact;
@@ -248,10 +250,7 @@ impl Runtime for DockerRuntime {
     }
 
     async fn list(&self) -> Result<Vec<Listed>> {
-        let options = ListContainersOptionsBuilder::default()
-            .all(true)
-            .filters(&self.own_container_filters())
-            .build();
+        let options = all_containers_options(&self.own_container_filters());
         let found = self.client.list_containers(ASK_TIMEOUT, options).await?;
         Ok(found.into_iter().filter_map(view::from_summary).collect())
     }

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::engine::{Client, parse_credentials};
+use crate::publish::send_if_changed;
 use crate::runtime::{Progress, Result, RuntimeError};
 
 /// Longest time without progress, unless the pull waits for the engine's other downloads.
@@ -23,7 +24,7 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 /// Maximum duration of a pull, whatever its progress.
 const PULL_MAX: Duration = Duration::from_secs(3600);
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 enum PullState {
     Under(String),
     Done(Result<()>),
@@ -206,13 +207,7 @@ async fn pull_once(
                     Some(percent) => format!("pulling {image}: {percent} %"),
                     None => format!("pulling {image}"),
                 };
-                state.send_if_modified(|s| match s {
-                    PullState::Under(old) if *old != text => {
-                        *old = text;
-                        true
-                    }
-                    _ => false,
-                });
+                send_if_changed(state, PullState::Under(text));
             }
             Ok(Some(Err(error))) => {
                 return Err(match client.convert_error(error) {

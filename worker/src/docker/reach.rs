@@ -72,10 +72,7 @@ pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) 
                 .ok_or_else(|| RuntimeError::Refused(format!("invalid port {}", port.number)))?;
             let pid = container_pid(client, container).await?;
             let (from, to) = port::connect(pid, number).await?.into_split();
-            Ok(Contact {
-                input: Box::new(to),
-                ..Contact::from_output(raw_api::stream_raw_output(from))
-            })
+            Ok(Contact::from_output(raw_api::stream_raw_output(from)).with_input(to))
         }
         What::Ways(ways) => {
             let pid = container_pid(client, container).await?;
@@ -99,10 +96,7 @@ pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) 
 /// Connects to the engine's socket.
 pub async fn connect_engine(client: &Client) -> Result<Contact> {
     let (from, to) = client.connect().await?.into_split();
-    Ok(Contact {
-        input: Box::new(to),
-        ..Contact::from_output(raw_api::stream_raw_output(from))
-    })
+    Ok(Contact::from_output(raw_api::stream_raw_output(from)).with_input(to))
 }
 
 fn archive_url(container: &str, path: &str) -> String {
@@ -124,10 +118,7 @@ fn upload_archive(client: &Arc<Client>, container: &str, path: &str) -> Contact 
     let done =
         stream::once(async move { client.upload(&target, raw_api::body_from_reader(far)).await });
     let output = done.filter_map(|answer| async { answer.err().map(Err) });
-    Contact {
-        input: Box::new(near),
-        ..Contact::from_output(output)
-    }
+    Contact::from_output(output).with_input(near)
 }
 
 async fn exec_command(client: &Arc<Client>, container: &str, exec: ExecCommand) -> Result<Contact> {
@@ -228,11 +219,7 @@ async fn container_pid(client: &Client, container: &str) -> Result<i64> {
 /// and the write half is never shut down, since the engine would take the connection for closed.
 fn wrap_upgraded_connection(line: Upgraded, tty: bool, stdin: bool) -> Contact {
     let (from, to) = split(TokioIo::new(line));
-    let mut contact = Contact::from_output(if tty {
-        raw_api::stream_raw_output(from)
-    } else {
-        raw_api::stream_multiplexed_output(from)
-    });
+    let mut contact = Contact::from_output(raw_api::stream_output(from, !tty));
     contact.tty = tty;
     if stdin {
         contact.input = Box::new(to);

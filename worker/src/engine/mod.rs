@@ -11,7 +11,9 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 use bollard::auth::DockerCredentials;
-use bollard::query_parameters::{EventsOptions, EventsOptionsBuilder};
+use bollard::query_parameters::{
+    EventsOptions, EventsOptionsBuilder, ListContainersOptions, ListContainersOptionsBuilder,
+};
 use skep_proto::{Code, Error};
 
 pub use self::client::Client;
@@ -49,6 +51,14 @@ pub fn visible_mount_target(destination: &str) -> &str {
 pub fn recent_events(filters: &HashMap<&str, Vec<impl Into<String> + Clone>>) -> EventsOptions {
     let since_s = crate::clock::now_ns() / 1_000_000_000 - 1;
     let options = EventsOptionsBuilder::default().since(&since_s.to_string());
+    options.filters(filters).build()
+}
+
+/// Returns the options to list the containers that match `filters`, including stopped ones.
+pub fn all_containers_options(
+    filters: &HashMap<&str, Vec<impl Into<String> + Clone>>,
+) -> ListContainersOptions {
+    let options = ListContainersOptionsBuilder::default().all(true);
     options.filters(filters).build()
 }
 

@@ -162,18 +162,12 @@ pub fn stream_body(body: Incoming) -> BoxStream<'static, Result<Piece>> {
 pub fn stream_raw_output(
     from: impl AsyncRead + Send + Unpin + 'static,
 ) -> BoxStream<'static, Result<Piece>> {
-    read_chunks(from, false)
+    stream_output(from, false)
 }
 
-/// Streams multiplexed standard output and standard error. Each frame has a header: the stream,
-/// three zero bytes and the length in four bytes.
-pub fn stream_multiplexed_output(
-    from: impl AsyncRead + Send + Unpin + 'static,
-) -> BoxStream<'static, Result<Piece>> {
-    read_chunks(from, true)
-}
-
-fn read_chunks<R: AsyncRead + Send + Unpin + 'static>(
+/// Streams output; with `frames`, multiplexed standard output and standard error. Each frame has a
+/// header: the stream, three zero bytes and the length in four bytes.
+pub fn stream_output<R: AsyncRead + Send + Unpin + 'static>(
     from: R,
     frames: bool,
 ) -> BoxStream<'static, Result<Piece>> {
@@ -279,7 +273,7 @@ mod tests {
                 tokio::task::yield_now().await;
                 near.write_all(&second).await.unwrap();
             });
-            let heard = said(stream_multiplexed_output(far)).await;
+            let heard = said(stream_output(far, true)).await;
             assert_eq!(heard, ("out more".to_owned(), "err".to_owned()), "{cut}");
         }
     }

@@ -2,9 +2,9 @@
 //! mounted while the agent restarts, because containers use its files.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use skep_proto::companions;
 use skep_proto::v1::FileReference;
 
-use crate::store::ignore_missing;
+use crate::store::{create_private_dir, ignore_missing};
 
 const TMPFS: &str = "tmpfs";
 /// Separates the id of a task and the name of its companion in a folder's name. Neither has one.
@@ -154,10 +154,6 @@ impl TmpfsDir {
             Err(io::Error::new(ErrorKind::InvalidInput, why))
         }
     }
-}
-
-fn create_private_dir(folder: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)
 }
 
 fn is_in_memory(folder: &Path) -> io::Result<bool> {

@@ -1,8 +1,8 @@
 //! Certificate files in `<data>/certificates/`, with Docker Swarm's file names.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use skep_proto::seal::Key;
@@ -10,7 +10,7 @@ use skep_proto::transport::Credentials;
 use skep_proto::{Error, Result};
 
 use super::key_wrap;
-use crate::store::ignore_missing;
+use crate::store::{create_private_dir, ignore_missing};
 
 const DIRECTORY: &str = "certificates";
 const ROOT: &str = "swarm-root-ca.crt";
@@ -150,11 +150,7 @@ fn split_key_and_certs(both: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
 }
 
 fn ensure_directory(directory: &Path) -> Result<()> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(DIRECTORY_MODE)
-        .create(directory)
-        .map_err(io_error("create", directory))?;
+    create_private_dir(directory).map_err(io_error("create", directory))?;
     if let Some(parent) = directory.parent() {
         sync_directory(parent)?;
     }

@@ -134,7 +134,7 @@ impl ImageIdAliases {
         }
         let text = serde_json::to_vec(&*table).unwrap_or_default();
         if let Err(error) = std::fs::write(&self.file, text) {
-            tracing::warn!(%error, "cannot save the image id table");
+            tracing::warn!(%error, "cannot save image id aliases to disk");
         }
     }
 }

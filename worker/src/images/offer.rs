@@ -73,7 +73,7 @@ impl ImageDistributor {
             BlobSource::Arriving(mut fetch) => {
                 let known = fetch.wait_for(|progress| progress.began || progress.end.is_some());
                 tokio::select! {
-                    part = spool.wait_for_blob(&all, digest) => return Ok(part),
+                    part = spool.wait_for_blob(&all, digest, |_| true) => return Ok(part),
                     _ = known => {}
                 }
                 if let Some(part) = spool.find_in_image(&all, digest) {
@@ -88,7 +88,7 @@ impl ImageDistributor {
             }
         };
         let exported = tokio::select! {
-            part = spool.wait_for_complete_blob(&all, digest) => return Ok(part),
+            part = spool.wait_for_blob(&all, digest, SpooledBlob::is_complete) => return Ok(part),
             exported = wait_for_result(export, |_| {}) => exported,
         };
         // The blob may also be arriving for another image that contains it.

@@ -193,22 +193,8 @@ impl Spool {
         known.then(|| self.get(digest)).flatten()
     }
 
-    /// Waits until the blob exists in an image with one of these ids, complete or still arriving.
-    pub async fn wait_for_blob(&self, ids: &BTreeSet<Digest>, digest: &Digest) -> Arc<SpooledBlob> {
-        self.wait_for_matching_blob(ids, digest, |_| true).await
-    }
-
-    /// Waits until the blob is complete, in an image with one of these ids.
-    pub async fn wait_for_complete_blob(
-        &self,
-        ids: &BTreeSet<Digest>,
-        digest: &Digest,
-    ) -> Arc<SpooledBlob> {
-        self.wait_for_matching_blob(ids, digest, SpooledBlob::is_complete)
-            .await
-    }
-
-    async fn wait_for_matching_blob(
+    /// Waits until the blob exists in an image with one of these ids, and `fits`.
+    pub async fn wait_for_blob(
         &self,
         ids: &BTreeSet<Digest>,
         digest: &Digest,

@@ -188,11 +188,8 @@ impl Cgroup {
                     load.memory_bytes = load.memory_usage_bytes.saturating_sub(cache);
                     load.memory_rss_bytes = parse::value_for_key(stat, "total_rss").unwrap_or(0);
                 }
-                if let Some(text) = pids
-                    .as_ref()
-                    .and_then(|p| files.try_read(p, "pids.current"))
-                {
-                    load.pids = parse_count(text);
+                if let Some(pids) = pids {
+                    load.pids = parse_count(files.read_or_empty(pids, "pids.current"));
                 }
                 let file = "blkio.throttle.io_service_bytes";
                 if let Some(text) = blkio.as_ref().and_then(|blkio| files.try_read(blkio, file)) {

@@ -8,7 +8,7 @@ use skep_proto::id::TaskId;
 use skep_proto::names::STACK_LABEL;
 use skep_proto::v1::{Assignment, Assignments};
 
-use crate::runtime::container_name;
+use crate::runtime::{container_name, container_spec};
 
 /// Names of a task, its container and its service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -27,8 +27,7 @@ pub struct Named {
 
 impl From<&Assignment> for Named {
     fn from(assignment: &Assignment) -> Self {
-        let spec = assignment.spec.as_ref();
-        let container = spec.and_then(|spec| spec.container.as_ref());
+        let container = container_spec(assignment);
         let stack = assignment.service_labels.get(STACK_LABEL);
         Self {
             container: container_name(assignment),

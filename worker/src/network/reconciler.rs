@@ -81,12 +81,7 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
     let mut engine_fault = networks.engine_fault.subscribe();
     let mut forget_at = None;
     loop {
-        let forget = async {
-            match forget_at {
-                Some(at) => tokio::time::sleep_until(at).await,
-                None => std::future::pending().await,
-            }
-        };
+        let forget = tokio::time::sleep_until(forget_at.unwrap_or(look_at));
         let is_look = tokio::select! {
             changed = tables.changed() => match changed {
                 Ok(()) => false,
@@ -115,7 +110,7 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
                 keeper.publish_report();
                 continue;
             }
-            () = forget => {
+            () = forget, if forget_at.is_some() => {
                 keeper.delete_stale_connections().await;
                 forget_at = None;
                 continue;

@@ -28,6 +28,12 @@ impl Contact {
         Self::from_output(futures_util::stream::iter([Ok(Piece::stdout(data))]))
     }
 
+    /// Replaces the writer that accepts the client's input.
+    pub(crate) fn with_input(self, input: impl AsyncWrite + Send + Unpin + 'static) -> Self {
+        let input = Box::new(input);
+        Self { input, ..self }
+    }
+
     /// Creates a connection that has only output, and exit code 0.
     pub fn from_output(output: impl Stream<Item = Result<Piece>> + Send + 'static) -> Self {
         Self {

@@ -215,31 +215,21 @@ impl Runtime for Simulated {
             task_id: view.task_id.clone(),
             phase: view.phase,
         };
-        Ok(self
-            .lock_if_available()?
-            .containers
-            .values()
-            .map(listed)
-            .collect())
+        let engine = self.lock_if_available()?;
+        Ok(engine.containers.values().map(listed).collect())
     }
 
     async fn inspect(&self, container: &str) -> Result<Option<View>> {
-        match self.with_container(container, |view| view.clone()) {
-            Ok(view) => Ok(Some(view)),
-            Err(RuntimeError::NotFound(_)) => Ok(None),
-            Err(error) => Err(error),
-        }
+        let mut engine = self.lock_if_available()?;
+        let found = engine.find_container(container);
+        Ok(found.map(|(_, view)| view.clone()))
     }
 
     async fn pull(&self, assignment: &Assignment, progress: Progress) -> Result<()> {
         let image = image_name(assignment);
         progress(format!("pulling {image}"));
-        if self
-            .lock_if_available()?
-            .behaviour
-            .images_missing
-            .contains(&image)
-        {
+        let engine = self.lock_if_available()?;
+        if engine.behaviour.images_missing.contains(&image) {
             return Err(RuntimeError::Refused(format!("no such image: {image}")));
         }
         Ok(())

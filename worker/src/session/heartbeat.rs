@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::dialer;
-use crate::clock::uptime_ns;
+use crate::clock::{duration_from_ns, uptime_ns};
 use crate::config::Heartbeats;
 use crate::task::Lease;
 
@@ -44,7 +44,7 @@ struct HeartbeatTarget {
 }
 
 fn clamp_period(period_ns: i64) -> Duration {
-    Duration::from_nanos(period_ns.max(0).unsigned_abs()).clamp(PERIOD.0, PERIOD.1)
+    duration_from_ns(period_ns).clamp(PERIOD.0, PERIOD.1)
 }
 
 /// Sends heartbeats to one manager at a time, until it is dropped.

@@ -184,11 +184,8 @@ impl Session {
     }
 
     fn report_error(&self, why: &str) {
-        self.state.send_if_modified(|state| {
-            let changed = state.error != why;
-            why.clone_into(&mut state.error);
-            changed
-        });
+        self.state
+            .send_if_modified(|state| std::mem::replace(&mut state.error, why.to_owned()) != why);
     }
 
     async fn try_open_session(

@@ -1,7 +1,7 @@
 //! Files in a worker's folder. Each holds a checksum and a message, to detect torn and foreign
 //! files.
 
-use std::fs;
+use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -17,10 +17,12 @@ const TEMPORARY: &str = ".tmp";
 
 /// Creates the worker's folders, readable by their owner only.
 pub fn create_directories(folder: &Path) -> io::Result<()> {
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(folder.join(TASKS))
+    create_private_dir(&folder.join(TASKS))
+}
+
+/// Creates a directory that only its owner can access, with its parents.
+pub(crate) fn create_private_dir(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
 fn task_path(folder: &Path, task_id: &str) -> io::Result<PathBuf> {

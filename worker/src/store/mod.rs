@@ -26,7 +26,7 @@ use skep_proto::id::TaskId;
 use skep_proto::v1::{Assignment, ManagerPeer, TaskPlace, TaskSpec, TaskStatus};
 use tokio::sync::Notify;
 
-pub(crate) use self::files::ignore_missing;
+pub(crate) use self::files::{create_private_dir, ignore_missing};
 pub use self::journal::Journal;
 
 /// Format of the folder. Format 1: a file for each task in `tasks`, `managers` and `networks`.

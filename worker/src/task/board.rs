@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use skep_proto::id::TaskId;
-use skep_proto::v1::{CompanionStatus, TaskReport, TaskState, TaskStatus};
+use skep_proto::v1::{TaskReport, TaskState, TaskStatus};
 use tokio::sync::Notify;
 
 /// Maximum task reports per batch.
@@ -187,28 +187,17 @@ impl StatusBoard {
 }
 
 fn to_report(task_id: &str, entry: &StatusEntry) -> TaskReport {
-    let status = &entry.status;
+    let mut status = entry.status.clone();
+    status.message = truncate_text(&status.message);
+    status.error = truncate_text(&status.error);
+    for companion in &mut status.companions {
+        companion.message = truncate_text(&companion.message);
+        companion.error = truncate_text(&companion.error);
+    }
     TaskReport {
         task_id: task_id.to_owned(),
-        status: Some(TaskStatus {
-            message: truncate_text(&status.message),
-            error: truncate_text(&status.error),
-            companions: status
-                .companions
-                .iter()
-                .map(truncate_companion_status)
-                .collect(),
-            ..status.clone()
-        }),
+        status: Some(status),
         place: None,
-    }
-}
-
-fn truncate_companion_status(status: &CompanionStatus) -> CompanionStatus {
-    CompanionStatus {
-        message: truncate_text(&status.message),
-        error: truncate_text(&status.error),
-        ..status.clone()
     }
 }
 

@@ -69,7 +69,7 @@ pub async fn handle_request(
     what: What,
 ) -> Result<Contact> {
     let peers = || {
-        let text = "this node is not listening for other nodes: see skep daemon --peer-port";
+        let text = "this node accepts no connections from other nodes: see skep daemon --peer-port";
         peers.ok_or_else(|| RuntimeError::Refused(text.to_owned()))
     };
     match what {
@@ -252,10 +252,7 @@ async fn write_volume(client: &Arc<Client>, asked: WriteVolume) -> Result<Contac
     // Success has no data.
     let done = done.filter_map(|written| async { written.err().map(Err) });
     let output = stream::iter(first.map(Ok)).chain(done);
-    Ok(Contact {
-        input: Box::new(near),
-        ..Contact::from_output(output)
-    })
+    Ok(Contact::from_output(output).with_input(near))
 }
 
 /// Replaces the volume's content by that of an archive.

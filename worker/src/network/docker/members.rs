@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::models::{ContainerInspectResponse, EventMessage};
-use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder};
+use bollard::query_parameters::EventsOptionsBuilder;
 use futures_util::StreamExt;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::engine::all_containers_options;
 use crate::network::docker::attached::RETRY_INTERVAL;
 use crate::network::docker::{Bridges, LABEL_CLUSTER, TIMEOUT};
 use crate::network::names::relay::{NetworkMember, RelayCandidate, RelayRegistry};
@@ -158,10 +159,7 @@ impl Bridges {
         if attachable.is_empty() || joined.is_some_and(|name| !is_attachable(name)) {
             return Ok(false);
         }
-        let options = ListContainersOptionsBuilder::default()
-            .all(true)
-            .filters(&HashMap::from([("id", vec![id])]))
-            .build();
+        let options = all_containers_options(&HashMap::from([("id", vec![id])]));
         let Some(found) = self.client.list_containers(TIMEOUT, options).await?.pop() else {
             return Ok(false);
         };

@@ -180,20 +180,18 @@ impl Bridges {
         let _making = self.making.lock().await;
         let bridge = bridge_name(&network.id);
         let all = self.list_engine_networks(HashMap::new()).await?;
-        let mut ours = all.iter().find(|n| n.id == network.id);
-        let mut old_name = None;
+        let ours = all.iter().find(|n| n.id == network.id);
+        let mut is_missing = ours.is_none();
         if let Some(found) = ours
             && self.must_recreate(found).await?
         {
             self.tear_down_network(found).await?;
-            // The new network keeps the old name, by which its containers refer to it.
-            old_name = Some(found.name.clone());
-            ours = None;
+            is_missing = true;
         }
-        let name = match (ours, old_name) {
-            (Some(ours), _) => ours.name.clone(),
-            (None, Some(name)) => name,
-            (None, None) => {
+        let name = match ours {
+            // A recreated network keeps the old name, by which its containers refer to it.
+            Some(ours) => ours.name.clone(),
+            None => {
                 let mut name = engine_network_name(self.client.api_version().await?, network);
                 if all.iter().any(|other| other.name == name) {
                     name = format!("{name}.{}", network.id);
@@ -201,7 +199,7 @@ impl Bridges {
                 name
             }
         };
-        if ours.is_none() {
+        if is_missing {
             self.create_network(network, &name, &bridge).await?;
         }
         let settled = kernel::configure_new_bridge(&bridge).await;
@@ -210,7 +208,7 @@ impl Bridges {
             Some(fault) => RuntimeError::Refused(fault),
             None => RuntimeError::Unavailable(why),
         })?;
-        if ours.is_none() {
+        if is_missing {
             let answered = self.networks.add_proxy_neighbours(&network.id).await;
             answered.map_err(RuntimeError::Unavailable)?;
         }

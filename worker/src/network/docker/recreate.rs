@@ -7,9 +7,9 @@
 use std::collections::HashMap;
 
 use bollard::models::{EndpointIpamConfig, EndpointSettings};
-use bollard::query_parameters::ListContainersOptionsBuilder;
 use skep_proto::v1::HostNetwork;
 
+use crate::engine::all_containers_options;
 use crate::network::docker::{Bridges, EngineNetwork, TIMEOUT};
 use crate::network::kernel;
 use crate::network::plan::items::bridge_name;
@@ -71,10 +71,7 @@ impl Bridges {
     /// Removes a network of the engine, and remembers its containers for [`Self::reconnect_containers`].
     pub(super) async fn tear_down_network(&self, found: &EngineNetwork) -> Result<()> {
         let on_it = HashMap::from([("network", vec![found.engine_id.clone()])]);
-        let options = ListContainersOptionsBuilder::default()
-            .all(true)
-            .filters(&on_it)
-            .build();
+        let options = all_containers_options(&on_it);
         let containers = self.client.list_containers(TIMEOUT, options).await?;
         tracing::warn!(
             network = found.name,

@@ -53,7 +53,7 @@ pub fn missing_support_error() -> Option<String> {
     (ANSWER.get() == Some(&false)).then(|| FAULT.to_owned())
 }
 
-const FAULT: &str = "this host refuses connections to services with no tasks instead of holding them: its kernel \
+const FAULT: &str = "connections to services that are scaled to zero are refused, not queued: this host's kernel \
      has no nfnetlink_log or nft_log";
 
 fn check_support() -> Result<(), String> {

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use skep_proto::v1::{Backends, HeldConnections};
 use socket2::{Domain, Protocol, Socket, Type};
 
+use crate::clock::duration_from_ns;
 use crate::network::Networks;
 use crate::network::hold::log::PacketLog;
 use crate::network::hold::packet::Packet;
@@ -46,7 +47,7 @@ pub async fn run(networks: Arc<Networks>) {
         };
         if let Err(error) = held {
             tracing::warn!(%error,
-                "cannot hold incoming connections: services scaled to zero will not start on demand");
+                "cannot queue incoming connections: services scaled to zero will not start on demand");
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
@@ -117,7 +118,7 @@ fn release_or_expire(
         let waited_ms = held.waited_ns / 1_000_000;
         let (client, connections) = (&held.client, packets.len());
         tracing::info!(service = name, %client, waited_ms, connections,
-            "released held connections: the service now has a ready task");
+            "forwarding queued connections: the service now has a ready task");
         let again = packets.iter();
         let again =
             again.filter(|packet| can_reinject_packet(&group.service, packet.server.port()));
@@ -127,8 +128,7 @@ fn release_or_expire(
         return true;
     }
     // The limit is 0 if the service was stopped or removed, or no longer scales to zero.
-    let limit_ns = group.map_or(0, |group| group.service.hold_ns);
-    let limit = Duration::from_nanos(limit_ns.max(0).unsigned_abs());
+    let limit = duration_from_ns(group.map_or(0, |group| group.service.hold_ns));
     let over = queue.take_expired(key, limit, now);
     if !over.is_empty() {
         let connections = over.len();
@@ -136,7 +136,7 @@ fn release_or_expire(
             service = name,
             connections,
             ?limit,
-            "refused held connections: timed out waiting for a ready task"
+            "refused queued connections: timed out waiting for a ready task"
         );
         let refusals = over.iter();
         send_raw_packets(
@@ -172,7 +172,7 @@ fn send_raw_packets(packets: impl Iterator<Item = (IpAddr, Vec<u8>)>) {
         });
         if let Err(error) = sent {
             tracing::debug!(%error, %to,
-                "failed to send a held packet; the client will retransmit it");
+                "failed to resend a queued packet; the client will retransmit it");
         }
     }
 }

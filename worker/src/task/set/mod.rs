@@ -114,7 +114,7 @@ pub struct TaskLoop<R> {
     entries: BTreeMap<String, ContainerEntry>,
     operations: JoinSet<OperationResult>,
     lists: JoinSet<RuntimeResult<Vec<Listed>>>,
-    engine_error: Arc<watch::Sender<String>>,
+    engine_error: watch::Sender<String>,
     /// End of the grace period of an engine that fails; `None` while it works.
     give_up_at: Option<Instant>,
     no_space: watch::Sender<Option<Instant>>,
@@ -152,7 +152,7 @@ impl<R: Runtime> TaskLoop<R> {
             entries: BTreeMap::new(),
             operations: JoinSet::new(),
             lists: JoinSet::new(),
-            engine_error: Arc::new(engine_error),
+            engine_error,
             give_up_at: None,
             no_space: watch::Sender::default(),
             reconcile_interval,
@@ -188,14 +188,7 @@ impl<R: Runtime> TaskLoop<R> {
         let (mut lease, mut outage) = (ticks(fence::CHECK_INTERVAL), ticks(outage::CHECK_INTERVAL));
         let mut wake = self.step_all(&self.all_container_ids());
         loop {
-            let alarm = async {
-                match wake {
-                    Some(at) => {
-                        tokio::time::sleep(duration_from_ns(at.saturating_sub(now_ns()))).await
-                    }
-                    None => std::future::pending().await,
-                }
-            };
+            let left = duration_from_ns(wake.unwrap_or(0).saturating_sub(now_ns()));
             let touched: Vec<String> = tokio::select! {
                 input = self.inputs.recv() => match input {
                     Some(input) => self.handle_input(input),
@@ -212,7 +205,7 @@ impl<R: Runtime> TaskLoop<R> {
                 }
                 _ = lease.tick(), if self.fence.is_needed() => self.check_lease(),
                 _ = outage.tick(), if self.give_up_at.is_some() => self.check_outage(),
-                () = alarm => {
+                () = tokio::time::sleep(left), if wake.is_some() => {
                     // Steps all state machines, as it is unknown which are due; the others ask for
                     // the same time again.
                     wake = None;
