@@ -11,29 +11,19 @@ use crate::runtime::template::{Context, expand};
 use crate::runtime::{Result, RuntimeError, container_spec};
 
 /// Secrets and configs received from the leader, by id.
-#[derive(Debug, Default)]
-pub struct FileContents(BTreeMap<String, Arc<File>>);
+pub type FileContents = BTreeMap<String, Arc<File>>;
 
-impl FileContents {
-    /// Adds or replaces a secret or config.
-    pub fn put(&mut self, file: File) {
-        self.0.insert(file.id.clone(), Arc::new(file));
-    }
-
-    /// Removes a secret or config.
-    pub fn remove(&mut self, id: &str) {
-        self.0.remove(id);
-    }
-
-    /// Returns the requested secrets and configs, or describes the first one that is missing.
-    pub fn get_all(&self, wanted: &[(Kind, &FileReference)]) -> Result<Vec<Arc<File>>, String> {
-        let get = |(kind, reference): &(Kind, &FileReference)| {
-            let FileReference { id, name, .. } = reference;
-            let file = self.0.get(id).filter(|file| file.kind() == *kind).cloned();
-            file.ok_or_else(|| format!("{} {name} ({id})", kind_name(*kind)))
-        };
-        wanted.iter().map(get).collect()
-    }
+/// Returns the requested secrets and configs, or describes the first one that is missing.
+pub fn find_requested_files(
+    all: &FileContents,
+    wanted: &[(Kind, &FileReference)],
+) -> Result<Vec<Arc<File>>, String> {
+    let get = |(kind, reference): &(Kind, &FileReference)| {
+        let FileReference { id, name, .. } = reference;
+        let file = all.get(id).filter(|file| file.kind() == *kind).cloned();
+        file.ok_or_else(|| format!("{} {name} ({id})", kind_name(*kind)))
+    };
+    wanted.iter().map(get).collect()
 }
 
 fn kind_name(kind: Kind) -> &'static str {

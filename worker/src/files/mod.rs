@@ -60,7 +60,7 @@ impl SecretsAndConfigs {
     pub fn store_contents(&self, files: Vec<File>) {
         let mut inner = self.inner.lock();
         for file in files {
-            inner.contents.put(file);
+            inner.contents.insert(file.id.clone(), file.into());
         }
     }
 
@@ -68,7 +68,7 @@ impl SecretsAndConfigs {
     pub fn apply_assignments(&self, change: &Assignments) {
         let mut inner = self.inner.lock();
         for id in inner.held.apply_assignments(change) {
-            inner.contents.remove(&id);
+            inner.contents.remove(id.as_str());
         }
         inner.complete |= change.full;
     }
@@ -84,7 +84,8 @@ impl SecretsAndConfigs {
         let wanted: Vec<(Kind, &FileReference)> = secrets.chain(configs).collect();
         let (complete, contents) = {
             let inner = self.inner.lock();
-            (inner.complete, inner.contents.get_all(&wanted))
+            let found = contents::find_requested_files(&inner.contents, &wanted);
+            (inner.complete, found)
         };
         let contents = contents.map_err(|missing| {
             if complete {

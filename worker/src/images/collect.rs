@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use skep_proto::v1::NeededImages;
 
 use super::engine;
-use crate::clock::now_ns;
+use crate::clock::{duration_from_ns, now_ns};
 use crate::engine::Client;
 use crate::runtime::{Result, RuntimeError};
 
@@ -88,9 +88,8 @@ impl ImageCollector {
 
     /// Removes the images that have been unused for too long.
     pub async fn remove_unused(&self, needed: &NeededImages) {
-        let after_ns = i64::try_from(self.after.as_nanos()).unwrap_or(i64::MAX);
         let mut due = Vec::new();
-        self.update_and_save(|tracked| due = expired_images(tracked, needed, now_ns(), after_ns));
+        self.update_and_save(|tracked| due = expired_images(tracked, needed, now_ns(), self.after));
         for (id, brought) in due {
             match self.remove_image(&id, &brought).await {
                 Ok(()) => {
@@ -141,12 +140,12 @@ impl ImageCollector {
     }
 }
 
-/// Updates the last use of `needed` images; returns those unused for more than `after_ns`.
+/// Updates the last use of `needed` images; returns those unused for more than `after`.
 fn expired_images(
     tracked: &mut TrackedImages,
     needed: &NeededImages,
     now_ns: i64,
-    after_ns: i64,
+    after: Duration,
 ) -> Vec<(String, TrackedImage)> {
     let mut due = Vec::new();
     for (id, brought) in tracked.iter_mut() {
@@ -154,7 +153,7 @@ fn expired_images(
             || needed.names.iter().any(|name| brought.names.contains(name));
         if is_needed {
             brought.needed_at_ns = now_ns;
-        } else if now_ns.saturating_sub(brought.needed_at_ns) > after_ns {
+        } else if duration_from_ns(now_ns.saturating_sub(brought.needed_at_ns)) > after {
             due.push((id.clone(), brought.clone()));
         }
     }
@@ -180,11 +179,12 @@ mod tests {
             names: vec!["web:1".to_owned()],
             image_ids: vec!["sha256:2".to_owned()],
         };
-        assert!(expired_images(&mut tracked, &needed, 150, 50).is_empty());
-        let due = expired_images(&mut tracked, &needed, 151, 50);
+        let after = Duration::from_nanos(50);
+        assert!(expired_images(&mut tracked, &needed, 150, after).is_empty());
+        let due = expired_images(&mut tracked, &needed, 151, after);
         assert_eq!(due, [("sha256:3".to_owned(), brought("old:1"))]);
         assert_eq!(tracked["sha256:1"].needed_at_ns, 151);
-        let due = expired_images(&mut tracked, &NeededImages::default(), 202, 50);
+        let due = expired_images(&mut tracked, &NeededImages::default(), 202, after);
         assert_eq!(due.len(), 3);
     }
 }

@@ -2,7 +2,6 @@
 //! into the other. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 
 use serde_json::Value;
 
@@ -246,13 +245,11 @@ impl Ruleset {
         for table in Table::ALL.into_iter().filter(has_chains) {
             let family = table.family();
             script.0.push_str(&removal_script(table));
-            script.push_line(format_args!("add table {family} skep"));
-            script.push_line(format_args!("add chain {family} skep {LAYOUT}"));
+            script.0 += &format!("add table {family} skep\n");
+            script.0 += &format!("add chain {family} skep {LAYOUT}\n");
             for (name, definition) in table.set_definitions() {
                 let kind = set_or_map_keyword(&definition);
-                script.push_line(format_args!(
-                    "add {kind} {family} skep {name} {{ {definition} }}"
-                ));
+                script.0 += &format!("add {kind} {family} skep {name} {{ {definition} }}\n");
             }
         }
         script.0 + &Self::default().diff_script(self)
@@ -330,26 +327,18 @@ fn set_or_map_keyword(definition: &str) -> &'static str {
 struct Script(String);
 
 impl Script {
-    fn push_line(&mut self, text: std::fmt::Arguments<'_>) {
-        let _ = writeln!(self.0, "{text}");
-    }
-
     fn push_chain(&mut self, verb: &str, (table, name): &(Table, String), hook: &str) {
         let family = table.family();
         match hook {
-            "" => self.push_line(format_args!("{verb} chain {family} skep {name}")),
-            hook => self.push_line(format_args!(
-                "{verb} chain {family} skep {name} {{ {hook} }}"
-            )),
+            "" => self.0 += &format!("{verb} chain {family} skep {name}\n"),
+            hook => self.0 += &format!("{verb} chain {family} skep {name} {{ {hook} }}\n"),
         }
     }
 
     fn push_rules(&mut self, (table, name): &(Table, String), chain: &Chain) {
         let (family, print) = (table.family(), &chain.print);
         for rule in &chain.rules {
-            self.push_line(format_args!(
-                "add rule {family} skep {name} {rule} comment \"{print}\""
-            ));
+            self.0 += &format!("add rule {family} skep {name} {rule} comment \"{print}\"\n");
         }
     }
 
@@ -372,9 +361,7 @@ impl Script {
             .collect();
         if !elements.is_empty() {
             let (family, elements) = (table.family(), elements.join(", "));
-            self.push_line(format_args!(
-                "{verb} element {family} skep {set} {{ {elements} }}"
-            ));
+            self.0 += &format!("{verb} element {family} skep {set} {{ {elements} }}\n");
         }
     }
 }

@@ -171,13 +171,9 @@ fn set_entry_command(place: &EntryKey, value: &str) -> String {
 
 fn remove_entry_command(place: &EntryKey, value: &str) -> String {
     match place {
-        EntryKey::FdbEntry(mac) => {
-            format!("fdb del {mac} dev {TUNNEL} self")
-        }
+        EntryKey::FdbEntry(mac) => format!("fdb del {mac} dev {TUNNEL} self"),
         EntryKey::Neighbour(addr) => format!("neigh del {addr} dev {TUNNEL}"),
-        EntryKey::MarkRoute(_, mark) => {
-            format!("route del default table {mark} proto {PROTOCOL}")
-        }
+        EntryKey::MarkRoute(_, mark) => format!("route del default table {mark} proto {PROTOCOL}"),
         EntryKey::TaskRoute(addr) => {
             let bits = Family::from_addr(addr).addr_bits();
             format!("route del {addr}/{bits} proto {PROTOCOL}")

@@ -9,21 +9,7 @@ use super::{GRACE_NS_DEFAULT, KnownContainerState, TaskMachine};
 use crate::runtime::Phase;
 
 /// Status message while a fenced container stops.
-const STOPPING: &str = "stopping: the node lost contact with the leader";
-
-/// State of a container that is fenced. It stays so.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct FenceState {
-    /// Upper limit of its stop grace period.
-    pub(super) grace_ns: i64,
-}
-
-impl FenceState {
-    /// Restores the state after an agent's restart.
-    pub(super) fn from_status(status: &TaskStatus) -> Option<Self> {
-        (status.message == STOPPING).then_some(Self { grace_ns: i64::MAX })
-    }
-}
+pub(super) const STOPPING: &str = "stopping: the node lost contact with the leader";
 
 /// Whether a task from disk must not start before a leader has assigned it again. While this node was
 /// away, the task may have been replaced, and its volumes may have got their data elsewhere.
@@ -41,7 +27,7 @@ impl TaskMachine {
             .as_ref()
             .and_then(|a| a.spec.as_ref()?.container.as_ref()?.stop_grace_period_ns)
             .unwrap_or(GRACE_NS_DEFAULT)
-            .min(self.fenced.map_or(i64::MAX, |fenced| fenced.grace_ns))
+            .min(self.fenced.unwrap_or(i64::MAX))
     }
 
     /// Returns how long the task may go on without a leader; `None` if there is no limit, or if it has
@@ -59,7 +45,7 @@ impl TaskMachine {
             KnownContainerState::Present(view)
                 if view.phase == Phase::Exited && !self.starts_again => {}
             _ => {
-                self.fenced = Some(FenceState { grace_ns });
+                self.fenced = Some(grace_ns);
                 self.not_before_ns = 0;
                 self.set_message(STOPPING, now_ns);
             }

@@ -18,7 +18,6 @@ use skep_proto::v1::{Assignment, TaskState, TaskStatus};
 
 use crate::runtime::{Created, Health, Phase, RuntimeError, View, container_name};
 use drain::DrainState;
-use fence::FenceState;
 use outage::StatusCertainty;
 
 /// Stop grace period of a container whose spec sets none.
@@ -105,7 +104,8 @@ pub struct TaskMachine {
     failure: Option<String>,
     /// Progress of connection draining before the stop signal.
     leaving: DrainState,
-    fenced: Option<FenceState>,
+    /// Set for good once the container is fenced: the limit of its stop grace period, in ns.
+    fenced: Option<i64>,
     busy: Option<Operation>,
     /// Warnings from the container's creation, such as options that the engine does not support;
     /// reported once, when the task starts.
@@ -155,7 +155,7 @@ impl TaskMachine {
     pub fn from_stored(assignment: Assignment, status: TaskStatus, auth_withheld: bool) -> Self {
         Self {
             leaving: DrainState::from_status(&status),
-            fenced: FenceState::from_status(&status),
+            fenced: (status.message == fence::STOPPING).then_some(i64::MAX),
             needs_leader: fence::needs_leader_to_start(&assignment, &status),
             status,
             auth_withheld,
@@ -269,9 +269,8 @@ impl TaskMachine {
 
     /// Reports a pull's progress as the status message.
     pub fn report_progress(&mut self, text: String, now_ns: i64) {
-        if self.busy == Some(Operation::Pull) && self.status.message != text {
-            self.status.message = text;
-            self.status.at_ns = now_ns;
+        if self.busy == Some(Operation::Pull) {
+            self.set_message(&text, now_ns);
         }
     }
 
