@@ -162,10 +162,8 @@ fn normalize_named_entries(node: &Node, shape: &Shape, place: &ValuePosition<'_>
         .as_map()
         .ok_or_else(|| type_mismatch(node, "a mapping of names", place))?;
     let entries = entries.iter().map(|(name, entry)| {
-        Ok((
-            name.clone(),
-            canonicalize(entry, shape, &place.at_key(name))?,
-        ))
+        let entry = canonicalize(entry, shape, &place.at_key(name))?;
+        Ok((name.clone(), entry))
     });
     let entries = entries.collect::<Result<_>>()?;
     Ok(Node::new(Value::Map(entries), &node.at))
@@ -201,11 +199,8 @@ fn normalize_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                     (Value::Null, _) => Value::Null,
                     (_, Some(text)) => Value::Text(text.to_owned()),
                     _ => {
-                        return Err(type_mismatch(
-                            entry,
-                            "a string or number",
-                            &place.at_key(key),
-                        ));
+                        let place = place.at_key(key);
+                        return Err(type_mismatch(entry, "a string or number", &place));
                     }
                 };
                 let value = Node {

@@ -124,19 +124,14 @@ pub fn deduplicate<T>(items: Vec<T>, identity: Option<MergeKeyFn<T>>) -> Vec<T> 
 
 /// Removes the `!reset` nodes, and the tags of all others.
 pub fn strip_merge_tags(node: Node) -> Node {
+    let keep = |node: Node| (node.over != MergeMode::Remove).then(|| strip_merge_tags(node));
     let value = match node.value {
         Value::Map(entries) => {
-            let stays = |(_, entry): &(String, Node)| entry.over != MergeMode::Remove;
-            let entries = entries.into_iter().filter(stays);
-            let entries = entries.map(|(key, entry)| (key, strip_merge_tags(entry)));
+            let entries = entries.into_iter();
+            let entries = entries.filter_map(|(key, entry)| Some((key, keep(entry)?)));
             Value::Map(entries.collect::<Map>())
         }
-        Value::Seq(items) => {
-            let items = items
-                .into_iter()
-                .filter(|item| item.over != MergeMode::Remove);
-            Value::Seq(items.map(strip_merge_tags).collect())
-        }
+        Value::Seq(items) => Value::Seq(items.into_iter().filter_map(keep).collect()),
         value => value,
     };
     Node::new(value, &node.at)

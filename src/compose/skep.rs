@@ -153,12 +153,8 @@ fn read_schedule(view: &View<'_>) -> Result<Option<Schedule>> {
         suspended: view.get("suspended").is_true(),
         ..Schedule::default()
     };
-    if let Some(policy) = view.get("concurrency").parse_enum()? {
-        schedule.set_concurrency(policy);
-    }
-    if let Some(policy) = view.get("missed").parse_enum()? {
-        schedule.set_missed(policy);
-    }
+    schedule.set_concurrency(view.get("concurrency").parse_enum()?.unwrap_or_default());
+    schedule.set_missed(view.get("missed").parse_enum()?.unwrap_or_default());
     Ok(Some(schedule))
 }
 

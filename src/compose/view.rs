@@ -56,10 +56,8 @@ impl<'a> View<'a> {
 
     /// Parses the scalar.
     pub fn parse_with<T>(&self, parse: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>> {
-        match self.as_str() {
-            Some(word) => parse(word).map(Some).map_err(|e| self.error(e)),
-            None => Ok(None),
-        }
+        let parsed = self.as_str().map(parse).transpose();
+        parsed.map_err(|e| self.error(e))
     }
 
     /// Parses the scalar; an absent one gives the type's default.

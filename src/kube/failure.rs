@@ -1,15 +1,14 @@
 //! Errors of the API: a `Status` with a code, a reason that clients decide by, and a message that
 //! they print.
 
-use std::fmt;
-
 use serde_json::{Value, json};
 
 use crate::json::set_field;
 use crate::kinds::Kind;
 
 /// Error response.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+#[error("{message}")]
 pub struct Failure {
     /// HTTP status.
     pub code: u16,
@@ -97,23 +96,19 @@ impl Failure {
 
     /// Object with an invalid field.
     pub fn invalid(kind: &Kind, name: &str, field: &str, why: &str) -> Self {
-        let cause = match field {
-            "" => why.to_owned(),
-            field => format!("{field}: {why}"),
-        };
-        let message = format!("{} {name:?} is invalid: {cause}", kind.qualified());
-        let details = match field {
+        let object = format!("{} {name:?}", kind.qualified());
+        if field.is_empty() {
             // With details but no cause, kubectl would not print the message.
-            "" => Value::Null,
-            field => json!({
+            return Self::new(422, "Invalid", format!("{object} is invalid: {why}"));
+        }
+        let message = format!("{object} is invalid: {field}: {why}");
+        Self {
+            details: json!({
                 "name": name,
                 "group": kind.group,
                 "kind": kind.kind,
                 "causes": [{"reason": "FieldValueInvalid", "message": why, "field": field}],
             }),
-        };
-        Self {
-            details,
             ..Self::new(422, "Invalid", message)
         }
     }
@@ -135,14 +130,6 @@ impl Failure {
         status
     }
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for Failure {}
 
 #[cfg(test)]
 mod tests {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use crate::json::set_field;
-use crate::kinds::{self, KINDS, Kind};
+use crate::kinds::{self, KINDS};
 use crate::schema::{self, Field, Shape, Type};
 
 /// Version 2 in protobuf, the form that old clients ask for: an empty document with a title.
@@ -44,7 +44,7 @@ pub fn document(wanted: &str) -> Option<Value> {
     let mut schemas = Map::new();
     let mut needed = BTreeSet::new();
     for kind in kinds {
-        let about = group_version_kind(kind);
+        let about = json!({"group": kind.group, "version": kind.version, "kind": kind.kind});
         let space = if kind.is_namespaced {
             "/namespaces/{namespace}"
         } else {
@@ -80,10 +80,6 @@ pub fn document(wanted: &str) -> Option<Value> {
         "paths": paths,
         "components": {"schemas": schemas},
     }))
-}
-
-fn group_version_kind(kind: &Kind) -> Value {
-    json!({"group": kind.group, "version": kind.version, "kind": kind.kind})
 }
 
 fn schema_ref(name: &str) -> Value {

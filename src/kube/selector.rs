@@ -277,10 +277,8 @@ fn value_equals_text(value: &Value, text: &str) -> bool {
 }
 
 fn is_known_field(message: &str, path: &str) -> bool {
-    let (name, rest) = match path.split_once('.') {
-        Some((name, rest)) => (name, Some(rest)),
-        None => (path, None),
-    };
+    let mut parts = path.splitn(2, '.');
+    let (name, rest) = (parts.next().unwrap_or(path), parts.next());
     let field = schema::field(message, name);
     match (field.map(|field| (field.of, field.shape)), rest) {
         (None, None) => ["apiVersion", "kind"].contains(&name),

@@ -75,8 +75,7 @@ impl<'a> RawFields<'a> {
     fn read_varint(&mut self) -> Result<u64, Malformed> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
-            let (byte, rest) = self.0.split_first().ok_or(Malformed::Truncated)?;
-            self.0 = rest;
+            let byte = self.0.split_off_first().ok_or(Malformed::Truncated)?;
             number |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
                 return Ok(number);
@@ -87,12 +86,7 @@ impl<'a> RawFields<'a> {
 
     fn read_bytes(&mut self, length: u64) -> Result<&'a [u8], Malformed> {
         let length = usize::try_from(length).map_err(|_| Malformed::Truncated)?;
-        let (taken, rest) = self
-            .0
-            .split_at_checked(length)
-            .ok_or(Malformed::Truncated)?;
-        self.0 = rest;
-        Ok(taken)
+        self.0.split_off(..length).ok_or(Malformed::Truncated)
     }
 
     fn read_field(&mut self) -> Result<(u32, RawValue<'a>), Malformed> {
@@ -139,10 +133,9 @@ fn decode_message(name: &str, bytes: &[u8], depth: usize) -> Result<Map<String, 
     let mut object = Map::new();
     for part in RawFields(bytes) {
         let (number, part) = part?;
-        let Some(field) = fields.iter().find(|f| f.number == number) else {
-            continue;
-        };
-        insert_field(&mut object, field, part, depth)?;
+        if let Some(field) = fields.iter().find(|f| f.number == number) {
+            insert_field(&mut object, field, part, depth)?;
+        }
     }
     Ok(object)
 }

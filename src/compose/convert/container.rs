@@ -123,23 +123,19 @@ fn read_env_file(
 }
 
 fn convert_health_check(view: &View<'_>) -> Result<Option<HealthCheck>> {
-    let none = || HealthCheck {
-        test: vec!["NONE".into()],
-        ..HealthCheck::default()
-    };
     if !view.is_present() {
         return Ok(None);
-    }
-    if view.get("disable").is_true() {
-        return Ok(Some(none()));
     }
     let test = view.get("test");
     let test = match test.as_str() {
         Some(line) => vec!["CMD-SHELL".to_owned(), line.to_owned()],
         None => test.string_list(),
     };
-    if test.first().is_some_and(|t| t == "NONE") {
-        return Ok(Some(none()));
+    if view.get("disable").is_true() || test.first().is_some_and(|t| t == "NONE") {
+        return Ok(Some(HealthCheck {
+            test: vec!["NONE".into()],
+            ..HealthCheck::default()
+        }));
     }
     let kinds = ["CMD", "CMD-SHELL", "HTTP", "TCP"];
     if test.first().is_some_and(|t| !kinds.contains(&t.as_str())) {

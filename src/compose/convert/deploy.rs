@@ -66,12 +66,8 @@ fn convert_update_config(view: &View<'_>) -> Result<Option<UpdateConfig>> {
             .parse_or_default(parse::ratio)?,
         ..UpdateConfig::default()
     };
-    if let Some(action) = view.get("failure_action").parse_enum()? {
-        config.set_failure_action(action);
-    }
-    if let Some(order) = view.get("order").parse_enum()? {
-        config.set_order(order);
-    }
+    config.set_failure_action(view.get("failure_action").parse_enum()?.unwrap_or_default());
+    config.set_order(view.get("order").parse_enum()?.unwrap_or_default());
     Ok(Some(config))
 }
 
@@ -94,12 +90,8 @@ fn convert_port(view: &View<'_>) -> Result<PortConfig> {
         },
         ..PortConfig::default()
     };
-    if let Some(protocol) = view.get("protocol").parse_enum()? {
-        port.set_protocol(protocol);
-    }
-    if let Some(mode) = view.get("mode").parse_enum()? {
-        port.set_mode(mode);
-    }
+    port.set_protocol(view.get("protocol").parse_enum()?.unwrap_or_default());
+    port.set_mode(view.get("mode").parse_enum()?.unwrap_or_default());
     let version = view.get("x-skep").get("proxy_protocol");
     port.proxy_protocol = version.parse_or_default(parse::proxy_protocol)?;
     Ok(port)
@@ -233,9 +225,7 @@ fn convert_restart_policy(view: &View<'_>) -> Result<Option<RestartPolicy>> {
             window_ns: policy.get("window").parse_or_default(parse::duration)?,
             ..RestartPolicy::default()
         };
-        if let Some(condition) = policy.get("condition").parse_enum()? {
-            converted.set_condition(condition);
-        }
+        converted.set_condition(policy.get("condition").parse_enum()?.unwrap_or_default());
         return Ok(Some(converted));
     }
     view.get("restart").parse_with(|word| {

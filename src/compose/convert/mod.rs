@@ -152,12 +152,8 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn Files) -> Result
         service.spec.depends_on =
             companion::merge_dependencies(project.name, name, &waits, &owners);
         for other in containers.iter().filter(|c| owners.get(*c) == Some(name)) {
-            companion::add_companion_to_service(
-                &project,
-                other,
-                &services.get(other),
-                &mut service,
-            )?;
+            let view = services.get(other);
+            companion::add_companion_to_service(&project, other, &view, &mut service)?;
         }
         stack.services.push(service);
     }

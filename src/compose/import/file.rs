@@ -6,7 +6,8 @@ use serde::{Serialize, Serializer};
 use skep_proto::{Error, Result};
 
 /// Text with escaped dollar signs, so that it is not interpolated.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(transparent)]
 pub struct Text(String);
 
 impl Text {
@@ -35,12 +36,6 @@ impl Text {
 impl<T: AsRef<str>> From<T> for Text {
     fn from(text: T) -> Self {
         Self(text.as_ref().replace('$', "$$"))
-    }
-}
-
-impl Serialize for Text {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.0)
     }
 }
 

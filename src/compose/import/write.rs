@@ -37,11 +37,7 @@ impl ImportedStack {
                 .insert(key.clone(), to_file_service(imported, task));
             let mut waits = BTreeMap::new();
             for (own, companion) in imported.companions.iter().zip(&task.companions) {
-                let mut entry = companion
-                    .container
-                    .as_ref()
-                    .map(container_to_file_service)
-                    .unwrap_or_default();
+                let mut entry = container_to_file_service(companion.container.as_ref());
                 entry.network_mode = format!("service:{key}");
                 entry.deploy.resources =
                     to_file_resources(companion.resources.unwrap_or_default(), None);
@@ -64,11 +60,7 @@ impl ImportedStack {
 
 fn to_file_service(imported: &ImportedService, task: &v1::TaskSpec) -> file::Service {
     let spec = &imported.spec;
-    let mut entry = task
-        .container
-        .as_ref()
-        .map(container_to_file_service)
-        .unwrap_or_default();
+    let mut entry = container_to_file_service(task.container.as_ref());
     let endpoint = spec.endpoint.clone().unwrap_or_default();
     let placement = task.placement.clone().unwrap_or_default();
     let port = |port: &v1::PortConfig| file::Port {
@@ -162,7 +154,10 @@ fn to_file_service(imported: &ImportedService, task: &v1::TaskSpec) -> file::Ser
     entry
 }
 
-fn container_to_file_service(spec: &v1::ContainerSpec) -> file::Service {
+fn container_to_file_service(spec: Option<&v1::ContainerSpec>) -> file::Service {
+    let Some(spec) = spec else {
+        return file::Service::default();
+    };
     let dns = spec.dns.clone().unwrap_or_default();
     let privileges = spec.privileges.clone().unwrap_or_default();
     let seccomp = privileges.seccomp.map(|seccomp| seccomp.mode());

@@ -113,7 +113,7 @@ fn normalize_object(object: &Value) -> Value {
             job.remove("metadata");
         }
         let has_zone = text(&object, "/spec/schedule").contains("TZ=");
-        if let (Some(Value::Object(spec)), false) = (object.get_mut("spec"), has_zone) {
+        if !has_zone && let Some(Value::Object(spec)) = object.get_mut("spec") {
             spec.entry("timeZone").or_insert_with(|| "UTC".into());
         }
     }
@@ -265,7 +265,7 @@ fn mark_stdin_once(spec: &mut ServiceSpec, workload: &Value) {
     let template = get_pod_template(workload);
     let is_once = template.pointer("/spec/containers/0/stdinOnce") == Some(&Value::Bool(true));
     let task = spec.task.as_mut();
-    if let (true, Some(container)) = (is_once, task.and_then(|task| task.container.as_mut())) {
+    if is_once && let Some(container) = task.and_then(|task| task.container.as_mut()) {
         let label = INPUT_ONCE_LABEL.to_owned();
         container.labels.insert(label, "true".to_owned());
     }

@@ -228,10 +228,8 @@ pub(super) fn service_revisions(service: &Service) -> Vec<Revision> {
         let others = service.templates.iter().map(|template| template.version);
         let others = others.filter(|version| *version != service.template_version);
         let record = Workload::from_service(&before).record;
-        let (number, state) = (
-            record.history.number.max(1),
-            revision_snapshot(&record.object),
-        );
+        let number = record.history.number.max(1);
+        let state = revision_snapshot(&record.object);
         add(Revision::new(number, others.max().unwrap_or(0), state));
         earlier_revisions(&before).into_iter().for_each(&mut add);
     }

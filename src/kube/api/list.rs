@@ -117,14 +117,18 @@ pub(super) async fn handle_list(
 impl ListQuery {
     /// Parses the conditions of a request for the objects at `place`.
     pub fn from_request(call: &ApiRequest, place: &ResourcePath) -> Result<Self, Failure> {
-        let (labels, fields) = call.selectors()?;
+        let labels = call.query_param("labelSelector");
+        let fields = call.query_param("fieldSelector");
+        let key = format!("{}\n{labels}\n{fields}", call.path);
+        let labels = Labels::parse(labels).map_err(Failure::bad_request)?;
+        let fields = Fields::parse(fields).map_err(Failure::bad_request)?;
         if let Some(path) = fields.first_unknown_field(place.kind.kind) {
             return Err(Failure::bad_request(format!(
                 "field label not supported: {path}"
             )));
         }
         Ok(Self {
-            key: call.query_cache_key(),
+            key,
             kind: place.kind,
             space: place.space.clone(),
             labels,

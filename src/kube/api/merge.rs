@@ -64,10 +64,8 @@ fn keep_pinned_images(task: &mut TaskSpec, now: &TaskSpec, before: &TaskSpec, af
 /// field is forgotten.
 fn merge_fields<M: Message + Default>(now: &M, before: &M, after: &M) -> Result<M> {
     let mut now = split_protobuf_fields(now)?;
-    let (before, after) = (
-        split_protobuf_fields(before)?,
-        split_protobuf_fields(after)?,
-    );
+    let before = split_protobuf_fields(before)?;
+    let after = split_protobuf_fields(after)?;
     for number in before.keys().chain(after.keys()) {
         if before.get(number) != after.get(number) {
             match after.get(number) {
@@ -77,10 +75,10 @@ fn merge_fields<M: Message + Default>(now: &M, before: &M, after: &M) -> Result<
         }
     }
     let bytes: Vec<u8> = now.into_values().flatten().collect();
-    M::decode(bytes.as_slice()).map_err(|e| merge_error(&e))
+    M::decode(bytes.as_slice()).map_err(merge_error)
 }
 
-fn merge_error(error: &prost::DecodeError) -> Error {
+fn merge_error(error: prost::DecodeError) -> Error {
     Error::internal(format!("failed to merge service specs: {error}"))
 }
 
@@ -91,9 +89,8 @@ fn split_protobuf_fields<M: Message>(message: &M) -> Result<BTreeMap<u32, Vec<u8
     let mut fields: BTreeMap<u32, Vec<u8>> = BTreeMap::new();
     while !rest.is_empty() {
         let start = whole.len() - rest.len();
-        let (number, wire) = decode_key(&mut rest).map_err(|e| merge_error(&e))?;
-        skip_field(wire, number, &mut rest, DecodeContext::default())
-            .map_err(|e| merge_error(&e))?;
+        let (number, wire) = decode_key(&mut rest).map_err(merge_error)?;
+        skip_field(wire, number, &mut rest, DecodeContext::default()).map_err(merge_error)?;
         let field = whole.slice(start..whole.len() - rest.len());
         fields.entry(number).or_default().extend_from_slice(&field);
     }
@@ -142,13 +139,12 @@ fn merge_env(now: &[String], before: &[String], after: &[String]) -> Vec<String>
 }
 
 fn merge_ports(
-    now: Vec<PortConfig>,
+    mut all: Vec<PortConfig>,
     before: &[PortConfig],
     after: &[PortConfig],
 ) -> Vec<PortConfig> {
     let former: HashSet<&PortConfig> = before.iter().collect();
     let wanted: HashSet<&PortConfig> = after.iter().collect();
-    let mut all = now;
     all.retain(|port| !former.contains(port) || wanted.contains(port));
     let mut present: HashSet<PortConfig> = all.iter().cloned().collect();
     for port in after {

@@ -12,7 +12,6 @@ use tokio::time::timeout;
 use crate::failure::Failure;
 use crate::json::items_at;
 use crate::kinds::Kind;
-use crate::selector::{Fields, Labels};
 use crate::{DEPTH_MAX, is_within, wire};
 
 /// Maximum size of a body, bytes, as in Kubernetes.
@@ -194,24 +193,6 @@ impl ApiRequest {
     pub fn media_type(&self) -> &str {
         let media = self.header(CONTENT_TYPE);
         media.split(';').next().unwrap_or(media).trim()
-    }
-
-    /// Returns the conditions of a list or watch.
-    pub fn selectors(&self) -> Result<(Labels, Fields), Failure> {
-        let labels =
-            Labels::parse(self.query_param("labelSelector")).map_err(Failure::bad_request)?;
-        let fields =
-            Fields::parse(self.query_param("fieldSelector")).map_err(Failure::bad_request)?;
-        Ok((labels, fields))
-    }
-
-    /// Identifies what a list or watch selects.
-    pub fn query_cache_key(&self) -> String {
-        let (labels, fields) = (
-            self.query_param("labelSelector"),
-            self.query_param("fieldSelector"),
-        );
-        format!("{}\n{labels}\n{fields}", self.path)
     }
 
     /// Parses the body, which is JSON, protobuf or YAML. An empty one is null. It is refused if it is too

@@ -145,8 +145,7 @@ impl State {
             }
             if kind == "Pod" {
                 // A pod's name begins with that of its workload.
-                let services = &mut state.services;
-                services.retain(|service| {
+                state.services.retain(|service| {
                     name.is_empty() || name.starts_with(names::namespaced_name(service).1)
                 });
             }

@@ -52,6 +52,14 @@ pub(super) struct ObjectRecord {
 }
 
 impl ObjectRecord {
+    /// Creates the record of an object without a history or volumes.
+    pub fn new(object: Value) -> Self {
+        Self {
+            object,
+            ..Self::default()
+        }
+    }
+
     /// Parses a stored record; `None` if it is not one.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let mut stored: Value = serde_json::from_slice(text).ok()?;
@@ -74,8 +82,8 @@ impl ObjectRecord {
     /// Returns the object as its users want it, also if its pods are still of another template.
     pub fn desired_object(&self) -> Value {
         let mut object = self.object.clone();
-        if let (false, Some(template)) =
-            (self.waiting.is_null(), object.pointer_mut("/spec/template"))
+        if !self.waiting.is_null()
+            && let Some(template) = object.pointer_mut("/spec/template")
         {
             template.clone_from(&self.waiting);
         }
@@ -254,9 +262,7 @@ pub(super) fn collect_strings<'a>(value: &'a Value, words: &mut BTreeSet<&'a str
     match value {
         Value::String(text) => drop(words.insert(text)),
         Value::Array(items) => items.iter().for_each(|item| collect_strings(item, words)),
-        Value::Object(fields) => fields
-            .values()
-            .for_each(|field| collect_strings(field, words)),
+        Value::Object(map) => map.values().for_each(|item| collect_strings(item, words)),
         _ => {}
     }
 }

@@ -44,10 +44,8 @@ impl<'a> Workload<'a> {
             sync_from_service(&mut record.object, service);
             record
         });
-        let record = record.unwrap_or_else(|| ObjectRecord {
-            object: object_from_service(service, name),
-            ..ObjectRecord::default()
-        });
+        let record =
+            record.unwrap_or_else(|| ObjectRecord::new(object_from_service(service, name)));
         let kind = text(&record.object, "/kind");
         let kind = KINDS.iter().copied().find(|known| *known == kind);
         Self {
@@ -57,11 +55,6 @@ impl<'a> Workload<'a> {
             name,
             record,
         }
-    }
-
-    /// Whether its rollouts are paused.
-    pub fn is_paused(&self) -> bool {
-        is_paused(&self.record.object)
     }
 
     /// Returns the pod template.

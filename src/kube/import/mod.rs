@@ -132,9 +132,8 @@ fn convert(is_partial: bool, mut objects: Vec<Value>) -> Result<Importer> {
     import.set_stack_name(&objects);
     import.bind_claim_templates(&objects);
     // Imports data first, then workloads, then the objects that refer to both.
-    let is_data = |kind: &str| ["ConfigMap", "Secret"].contains(&kind);
     let rank = |kind: &str| match kind {
-        kind if is_data(kind) => 0,
+        "ConfigMap" | "Secret" => 0,
         kind if WORKLOADS.contains(&kind) => 1,
         _ => 2,
     };
@@ -290,8 +289,8 @@ impl Importer {
             let domain = key.split('/').next().unwrap_or_default();
             domain.ends_with("kubernetes.io") || domain.ends_with("helm.sh")
         };
-        let names: Vec<&str> = meta.annotations.keys().map(String::as_str).collect();
-        let names: Vec<&str> = names.into_iter().filter(|name| !own(name)).collect();
+        let names = meta.annotations.keys().map(String::as_str);
+        let names: Vec<&str> = names.filter(|name| !own(name)).collect();
         if !names.is_empty() {
             let text = "annotations are left out, nobody here reads them";
             self.remarks

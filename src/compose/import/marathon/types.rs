@@ -103,6 +103,8 @@ blocks! { "camelCase":
     }
 }
 
+const REGISTRY_AUTH: &str = "log in to the registry and deploy with --with-registry-auth";
+
 pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     silent_key_rule("version", "*"),
     silent_key_rule("versionInfo", "*"),
@@ -153,12 +155,6 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
         "tasks have a single healthcheck, which also controls whether they receive connections",
     ),
     reported_key_rule("pods", "define each of its containers as an app"),
-    reported_key_rule(
-        "credential",
-        "log in to the registry and deploy with --with-registry-auth",
-    ),
-    reported_key_rule(
-        "pullConfig",
-        "log in to the registry and deploy with --with-registry-auth",
-    ),
+    reported_key_rule("credential", REGISTRY_AUTH),
+    reported_key_rule("pullConfig", REGISTRY_AUTH),
 ];

@@ -155,15 +155,11 @@ impl<'a> Claims<'a> {
     /// Returns the names of the volumes of a claim, which need not exist: the whole one first.
     pub fn volumes_for_claim(&self, claim: &str) -> Vec<String> {
         let owner = VolumeOwner::Claim(claim.to_owned());
+        let effective = self.bindings.effective_sources(&owner).into_values();
         let mut all = Vec::new();
-        for sources in [
-            self.bindings.effective_sources(&owner),
-            self.bindings.recorded_sources(&owner),
-        ] {
-            for name in sources.into_values() {
-                if !all.contains(&name) {
-                    all.push(name);
-                }
+        for name in effective.chain(self.bindings.recorded_sources(&owner).into_values()) {
+            if !all.contains(&name) {
+                all.push(name);
             }
         }
         all

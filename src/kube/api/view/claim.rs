@@ -36,17 +36,14 @@ pub(super) fn list_claims(state: &State, wanted: ObjectFilter<'_>) -> Vec<Value>
                 own.push(stored::to_object(stored));
             }
         }
+        let template_of = |name: &str| Some(claims.bindings.template_for_claim(name)?.0);
         for (owner, template) in &claims.templates {
             let names = claims.template_ordinals(owner).into_iter();
             let names = names.map(|ordinal| format!("{}-{ordinal}", owner.name()));
             let names = names.filter(|name| {
                 wanted.includes(space, name)
                     && !claims.kept.contains_key(&VolumeOwner::Claim(name.clone()))
-                    && claims
-                        .bindings
-                        .template_for_claim(name)
-                        .map(|(first, _)| first)
-                        == Some(owner)
+                    && template_of(name) == Some(owner)
                     && !is_claim_terminating(&claims, name)
             });
             own.extend(names.map(|name| claim_from_template(&claims, template, &name)));

@@ -13,15 +13,6 @@ use super::tasks::SlotFailures;
 use super::{format_time, pod};
 use crate::text;
 
-/// Something that happened to an object.
-struct EventDetails<'a> {
-    /// Whether somebody should look after it.
-    is_warning: bool,
-    reason: &'a str,
-    message: &'a str,
-    at_ns: i64,
-}
-
 /// Returns the events of a workload and of its pods.
 pub(super) fn list_events(workload: &Workload<'_>, state: &State) -> Vec<Value> {
     let mut events = Vec::from_iter(last_update_event(workload));
@@ -36,13 +27,8 @@ pub(super) fn list_events(workload: &Workload<'_>, state: &State) -> Vec<Value> 
         });
         let version = task.meta().status_version;
         let mut tell = |is_warning: bool, reason: &str, message: &str, at_ns: i64| {
-            let happened = EventDetails {
-                is_warning,
-                reason,
-                message,
-                at_ns,
-            };
-            events.push(event_object(&about, version, &happened));
+            let event = event_object(&about, version, is_warning, reason, message, at_ns);
+            events.push(event);
         };
         let created = task.meta().created_at_ns;
         if let Some(node) = state.nodes.get(task.node_id.as_str()) {
@@ -83,21 +69,24 @@ fn last_update_event(workload: &Workload<'_>) -> Option<Value> {
         "namespace": workload.space,
         "uid": service.id(),
     });
-    let happened = EventDetails {
-        is_warning,
-        reason,
-        message: &update.message,
-        at_ns: update.state_since_ns.max(update.started_at_ns),
-    };
+    let at_ns = update.state_since_ns.max(update.started_at_ns);
     let version = service.meta().status_version;
-    Some(event_object(&about, version, &happened))
+    let event = event_object(&about, version, is_warning, reason, &update.message, at_ns);
+    Some(event)
 }
 
 /// Returns the event about an object at this version of the World.
-fn event_object(about: &Value, version: u64, happened: &EventDetails<'_>) -> Value {
+fn event_object(
+    about: &Value,
+    version: u64,
+    is_warning: bool,
+    reason: &str,
+    message: &str,
+    at_ns: i64,
+) -> Value {
     let get = |pointer| text(about, pointer);
-    let at = format_time(happened.at_ns);
-    let code = names::suffix_from_id(&format!("{}{}", get("/uid"), happened.reason), 12);
+    let at = format_time(at_ns);
+    let code = names::suffix_from_id(&format!("{}{reason}", get("/uid")), 12);
     json!({
         "apiVersion": "v1",
         "kind": "Event",
@@ -109,9 +98,9 @@ fn event_object(about: &Value, version: u64, happened: &EventDetails<'_>) -> Val
             "creationTimestamp": at,
         },
         "involvedObject": about,
-        "type": if happened.is_warning { "Warning" } else { "Normal" },
-        "reason": happened.reason,
-        "message": happened.message,
+        "type": if is_warning { "Warning" } else { "Normal" },
+        "reason": reason,
+        "message": message,
         "source": {"component": "skep"},
         "firstTimestamp": at,
         "lastTimestamp": at,

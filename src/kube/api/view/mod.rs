@@ -164,6 +164,11 @@ fn set_metadata<const N: usize>(object: &mut Value, fields: [(&str, Value); N]) 
     }
 }
 
+/// Returns the `ownerReferences` of an object that has one controller.
+fn owner_references(api_version: &str, kind: &str, name: &str, uid: &str) -> Value {
+    json!([{"apiVersion": api_version, "kind": kind, "name": name, "uid": uid, "controller": true}])
+}
+
 /// Formats a time in whole seconds, as Kubernetes does.
 fn format_time(ns: i64) -> Value {
     json!(human::rfc3339(ns - ns.rem_euclid(1_000_000_000)))

@@ -52,6 +52,7 @@ pub(super) fn to_object(node: &Node) -> Value {
         "pods": PODS,
     });
     let engine = description.engine.unwrap_or_default().version;
+    let version = or_if_empty(&description.skep_version, env!("CARGO_PKG_VERSION"));
     let meta = node.meta();
     json!({
         "apiVersion": "v1",
@@ -76,7 +77,7 @@ pub(super) fn to_object(node: &Node) -> Value {
             "capacity": capacity,
             "allocatable": capacity,
             "nodeInfo": {
-                "kubeletVersion": format!("v{}+skep", version_or_default(&description.skep_version)),
+                "kubeletVersion": format!("v{version}+skep"),
                 "containerRuntimeVersion": format!("docker://{engine}"),
                 "operatingSystem": platform.os,
                 "architecture": architecture,
@@ -89,8 +90,4 @@ pub(super) fn to_object(node: &Node) -> Value {
             },
         },
     })
-}
-
-fn version_or_default(reported: &str) -> &str {
-    or_if_empty(reported, env!("CARGO_PKG_VERSION"))
 }

@@ -14,7 +14,8 @@ use super::super::{names, template};
 use super::tasks::SlotFailures;
 use super::workload::JOB;
 use super::{
-    DetailLevel, ObjectFilter, claim, container, format_time, replicaset, run, status_condition,
+    DetailLevel, ObjectFilter, claim, container, format_time, owner_references, replicaset, run,
+    status_condition,
 };
 use crate::json::{non_empty, object_without_nulls, set_field};
 
@@ -119,12 +120,7 @@ impl PodBuilder<'_> {
             }
             template
         });
-        let template = template.clone();
-        self.build_from_template(task, name, template)
-    }
-
-    fn build_from_template(&self, task: &Task, name: String, mut template: Value) -> Value {
-        let workload = self.workload;
+        let mut template = template.clone();
         let service = workload.service;
         let mut part = |pointer| template.pointer_mut(pointer).map(Value::take);
         let mut labels = part("/metadata/labels").unwrap_or_default();
@@ -138,32 +134,24 @@ impl PodBuilder<'_> {
             crate::patch::merge(&mut labels, &json!({JOB: job, "job-name": job}));
         }
         let owner = match workload.kind {
-            "Pod" => None,
+            "Pod" => Value::Null,
             "Deployment" => {
                 let hash = replicaset::template_hash(service, task.template_version);
                 replicaset::add_hash_label(&mut labels, &hash);
                 let name = format!("{}-{hash}", workload.name);
                 let id = format!("{}-{}", service.id(), task.template_version);
-                Some(("apps/v1", "ReplicaSet", name, id))
+                owner_references("apps/v1", "ReplicaSet", &name, &id)
             }
             "CronJob" => {
                 let run = task.job_iteration;
                 let (name, uid) = (run::job_name(workload, run), run::job_uid(workload, run));
-                Some(("batch/v1", "Job", name, uid))
+                owner_references("batch/v1", "Job", &name, &uid)
             }
-            kind => {
-                let version = if service.is_job() {
-                    "batch/v1"
-                } else {
-                    "apps/v1"
-                };
-                let (name, uid) = (workload.name.to_owned(), service.id().to_owned());
-                Some((version, kind, name, uid))
+            kind if service.is_job() => {
+                owner_references("batch/v1", kind, workload.name, service.id())
             }
+            kind => owner_references("apps/v1", kind, workload.name, service.id()),
         };
-        let owner = owner.map(|(version, kind, name, uid)| {
-            json!([{"apiVersion": version, "kind": kind, "name": name, "uid": uid, "controller": true}])
-        });
         let node = self.state.nodes.get(task.node_id.as_str());
         let status = self.status(task, node, &template);
         let spec = template.get_mut("spec").map(Value::take);
@@ -186,7 +174,7 @@ impl PodBuilder<'_> {
             ("deletionTimestamp", json!(going)),
             ("labels", labels),
             ("annotations", notes),
-            ("ownerReferences", owner.unwrap_or_default()),
+            ("ownerReferences", owner),
         ]);
         // The macro would copy the parts, and there are thousands of pods.
         object_without_nulls([
@@ -285,12 +273,9 @@ fn trim_for_table(template: &mut Value) {
     };
     spec.retain(|name, value| match (name.as_str(), value) {
         ("containers" | "initContainers", Value::Array(containers)) => {
-            for container in containers {
-                if let Value::Object(fields) = container {
-                    fields.retain(|name, _| {
-                        ["name", "image", "restartPolicy"].contains(&name.as_str())
-                    });
-                }
+            for fields in containers.iter_mut().filter_map(Value::as_object_mut) {
+                fields
+                    .retain(|name, _| ["name", "image", "restartPolicy"].contains(&name.as_str()));
             }
             true
         }

@@ -7,7 +7,7 @@ use super::super::history::{self, Revision};
 use super::super::state::State;
 use super::super::template;
 use super::super::workload::Workload;
-use super::{format_time, replicaset};
+use super::{format_time, owner_references, replicaset};
 use crate::patch::merge;
 
 /// Returns the revisions of a workload; none for a kind that has ReplicaSets, or no revisions.
@@ -24,6 +24,7 @@ pub(super) fn list_controller_revisions(workload: &Workload<'_>, state: &State) 
 fn to_object(workload: &Workload<'_>, state: &State, revision: &Revision) -> Value {
     let service = workload.service;
     let hash = replicaset::template_hash(service, revision.version);
+    let owners = owner_references("apps/v1", workload.kind, workload.name, service.id());
     // The patch that restores it.
     let mut template = revision.template().clone();
     merge(&mut template, &json!({"$patch": "replace"}));
@@ -38,13 +39,7 @@ fn to_object(workload: &Workload<'_>, state: &State, revision: &Revision) -> Val
             "creationTimestamp": format_time(service.meta().created_at_ns),
             "labels": revision.template().pointer("/metadata/labels"),
             "annotations": revision.annotations(),
-            "ownerReferences": [{
-                "apiVersion": "apps/v1",
-                "kind": workload.kind,
-                "name": workload.name,
-                "uid": service.id(),
-                "controller": true,
-            }],
+            "ownerReferences": owners,
         },
         "data": {"spec": {"template": template}},
         "revision": revision.number,

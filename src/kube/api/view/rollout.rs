@@ -5,11 +5,11 @@ mod available;
 
 use serde_json::Value;
 use skep_proto::v1::update_status::State as Update;
-use skep_proto::v1::{Service, TaskState, UpdateStatus};
+use skep_proto::v1::{TaskState, UpdateStatus};
 
 use super::super::history::rolled_back_update;
 use super::super::state::State;
-use super::super::workload::Workload;
+use super::super::workload::{Workload, is_paused};
 use super::status_condition;
 use super::tasks::{SlotFailures, TaskCounts};
 use crate::json::set_field;
@@ -26,13 +26,6 @@ fn failed_update<'a>(workload: &Workload<'a>) -> Option<&'a UpdateStatus> {
     stopped.or_else(|| rolled_back_update(workload))
 }
 
-/// Returns the status of an update that waits for somebody to let it go on.
-fn paused_update(service: &Service) -> Option<&UpdateStatus> {
-    let update = service.update_status.as_ref()?;
-    let waiting = [Update::Paused, Update::RollbackPaused, Update::Canary];
-    waiting.contains(&update.state()).then_some(update)
-}
-
 /// Returns the condition `Progressing`.
 pub(super) fn progressing_condition(
     workload: &Workload<'_>,
@@ -41,7 +34,6 @@ pub(super) fn progressing_condition(
     counts: &TaskCounts,
     since: i64,
 ) -> Value {
-    let service = workload.service;
     let progressing = |is_true: bool, reason: &str, message: &str| {
         status_condition("Progressing", is_true, reason, message, since)
     };
@@ -53,10 +45,12 @@ pub(super) fn progressing_condition(
     if let Some(update) = failed_update(workload) {
         return progressing(false, "ProgressDeadlineExceeded", &update.message);
     }
-    if workload.is_paused() {
+    if is_paused(&workload.record.object) {
         return paused("Deployment is paused");
     }
-    if let Some(update) = paused_update(service) {
+    if let Some(update) = &workload.service.update_status
+        && [Update::Paused, Update::RollbackPaused, Update::Canary].contains(&update.state())
+    {
         return paused(&update.message);
     }
     let (updated, ready, available) = (counts.updated, counts.ready, counts.available);

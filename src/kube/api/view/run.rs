@@ -7,7 +7,7 @@ use skep_proto::v1::JobRun;
 use super::super::state::State;
 use super::super::workload::Workload;
 use super::workload::JOB;
-use super::{format_time, status};
+use super::{format_time, owner_references, status};
 use crate::json::value_at;
 use crate::patch::merge;
 
@@ -39,6 +39,7 @@ fn to_object(workload: &Workload<'_>, state: &State, run: &JobRun) -> Value {
         "template": {"metadata": {"labels": labels}},
     });
     merge(&mut spec, &own);
+    let owners = owner_references("batch/v1", "CronJob", workload.name, workload.service.id());
     json!({
         "apiVersion": "batch/v1",
         "kind": "Job",
@@ -50,13 +51,7 @@ fn to_object(workload: &Workload<'_>, state: &State, run: &JobRun) -> Value {
             "generation": 1,
             "creationTimestamp": format_time(run.started_at_ns),
             "labels": labels,
-            "ownerReferences": [{
-                "apiVersion": "batch/v1",
-                "kind": "CronJob",
-                "name": workload.name,
-                "uid": workload.service.id(),
-                "controller": true,
-            }],
+            "ownerReferences": owners,
         },
         "spec": spec,
         "status": status::job_run_status(workload, workload.tasks(state), run),

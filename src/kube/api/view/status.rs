@@ -137,21 +137,10 @@ pub(super) fn job_run_status(workload: &Workload<'_>, tasks: &[Task], run: &JobR
     let ended = ended.unwrap_or(started);
     let completed = is_complete.then(|| format_time(ended));
     let has_failed = is_over || (active == 0 && failed > 0);
+    let condition = |kind, reason| json!([status_condition(kind, true, reason, "", ended)]);
     let conditions = match (is_complete, has_failed) {
-        (true, _) => json!([status_condition(
-            "Complete",
-            true,
-            "CompletionsReached",
-            "",
-            ended
-        )]),
-        (_, true) => json!([status_condition(
-            "Failed",
-            true,
-            "BackoffLimitExceeded",
-            "",
-            ended
-        )]),
+        (true, _) => condition("Complete", "CompletionsReached"),
+        (_, true) => condition("Failed", "BackoffLimitExceeded"),
         _ => Value::Null,
     };
     object_without_nulls([

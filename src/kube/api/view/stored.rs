@@ -47,8 +47,8 @@ pub(super) fn list_stored_objects(kind: &str, state: &State, space: &str) -> Vec
 /// Adds the account `default` of each namespace that has none of its own. Scripts wait for it before
 /// they create a pod.
 fn add_default_service_accounts(accounts: &mut Vec<Value>, state: &State, space: &str) {
-    let own = |account: &Value| text(account, "/metadata/name") == ACCOUNT;
-    let made = accounts.iter().filter(|account| own(account));
+    let own = |account: &&Value| text(account, "/metadata/name") == ACCOUNT;
+    let made = accounts.iter().filter(own);
     let made: BTreeSet<&str> = made.map(|own| text(own, "/metadata/namespace")).collect();
     let spaces = list_namespaces(state).into_iter().filter(|namespace| {
         let name = text(namespace, "/metadata/name");

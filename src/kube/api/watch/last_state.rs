@@ -49,17 +49,7 @@ impl LastKnownObjects {
     /// Keeps as many of the present objects as there is room for.
     pub fn update(&mut self, items: &[Value], now: &ListSnapshot) {
         let most = self.room.resize_up_to(BYTES_MAX);
-        let left = self.update_within_budget(most, items, now);
-        self.room.resize_up_to(most - left);
-    }
-
-    /// Keeps objects of at most `left` bytes. Returns how many are left over.
-    fn update_within_budget(
-        &mut self,
-        mut left: usize,
-        items: &[Value],
-        now: &ListSnapshot,
-    ) -> usize {
+        let mut left = most;
         let mut before = std::mem::take(&mut self.objects);
         let mut misses = 0;
         for item in items {
@@ -82,7 +72,7 @@ impl LastKnownObjects {
                 misses += 1;
             }
         }
-        left
+        self.room.resize_up_to(most - left);
     }
 }
 

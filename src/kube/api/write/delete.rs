@@ -7,7 +7,7 @@ use skep_client::{Client, term};
 use skep_proto::names::STACK_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{PortMode, RemoveNetwork, RemoveService, ReplaceTask, Service};
+use skep_proto::v1::{EndpointSpec, PortMode, RemoveNetwork, RemoveService, ReplaceTask, Service};
 use skep_proto::{Code, Error, Result};
 
 use super::super::claims::CLAIM;
@@ -61,14 +61,9 @@ pub(super) async fn handle_delete(
         _ if is_dry => {}
         ("Namespace", _) => Box::pin(delete_namespace(client, about, warnings)).await?,
         (CLAIM, source) => {
-            let deleted = Box::pin(claim::delete_claim(
-                client,
-                &about.space,
-                &about.name,
-                warnings,
-            ))
-            .await;
-            deleted.map_err(fail)?;
+            let (space, name) = (&about.space, &about.name);
+            let deleted = Box::pin(claim::delete_claim(client, space, name, warnings));
+            deleted.await.map_err(fail)?;
             if matches!(source, BackingObject::Derived) {
                 // Its StatefulSet may bring it back with the same uid, and clients would keep waiting.
                 uid = "";
@@ -166,10 +161,8 @@ async fn unpublish_ports(client: &Arc<Client>, about: &Target) -> Result<()> {
     let name = names::service_name(&about.space, &about.name);
     let service = client.service(&name).await?;
     let mut spec = service.spec.clone().unwrap_or_default();
-    if let Some(endpoint) = &mut spec.endpoint {
-        endpoint
-            .ports
-            .retain(|port| port.mode() != PortMode::Ingress);
+    if let Some(EndpointSpec { ports, .. }) = &mut spec.endpoint {
+        ports.retain(|port| port.mode() != PortMode::Ingress);
     }
     workload::apply_service_spec(client, spec, Some(&service), false, &mut Vec::new()).await?;
     Ok(())
@@ -204,15 +197,9 @@ async fn delete_namespace(
     for object in objects {
         let old = &object.record.object;
         if text(old, "/kind") == quota::KIND {
-            match Box::pin(quota::sync_quota_to_grant(
-                client,
-                space,
-                Some(old),
-                None,
-                false,
-            ))
-            .await
-            {
+            let old = Some(old);
+            let synced = Box::pin(quota::sync_quota_to_grant(client, space, old, None, false));
+            match synced.await {
                 // A deployer does not get rid of its quota this way.
                 Err(error) if error.code() == Code::Permission => continue,
                 done => drop(done.map_err(fail)?),

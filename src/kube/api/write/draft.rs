@@ -150,11 +150,10 @@ fn check_name_and_namespace(about: &Target, object: &Value) -> Result<(), Failur
         return invalid("does not match the name on the URL");
     }
     let is_sound = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-    let ends = [about.name.chars().next(), about.name.chars().next_back()];
-    let is_end = |c: &Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
+    let is_end = |c: char| c.is_ascii_alphanumeric();
     if about.name.len() > NAME_LEN_MAX
         || !about.name.chars().all(is_sound)
-        || !ends.iter().all(is_end)
+        || !(about.name.starts_with(is_end) && about.name.ends_with(is_end))
     {
         return invalid(
             "must consist of letters, digits, '-' and '.', and start and end with a letter or \
@@ -184,12 +183,10 @@ fn check_resource_version(
     now: &ExistingObject,
 ) -> Result<(), Failure> {
     let uid = text(object, "/metadata/uid");
-    if !uid.is_empty() && uid != text(&now.shown, "/metadata/uid") {
-        return Err(about.conflict());
-    }
+    let is_replaced = !uid.is_empty() && uid != text(&now.shown, "/metadata/uid");
     let version = text(object, "/metadata/resourceVersion");
     // A derived object has version 0: nobody's change can be lost.
-    if is_outdated(about, version, now.version)? {
+    if is_replaced || is_outdated(about, version, now.version)? {
         return Err(about.conflict());
     }
     Ok(())

@@ -183,13 +183,8 @@ async fn find_existing_object(
             })
         }
     };
-    let (version, record, source) = source.unwrap_or_else(|| {
-        let record = ObjectRecord {
-            object: object.clone(),
-            ..ObjectRecord::default()
-        };
-        (0, record, BackingObject::Derived)
-    });
+    let (version, record, source) =
+        source.unwrap_or_else(|| (0, ObjectRecord::new(object.clone()), BackingObject::Derived));
     Ok(Some(ExistingObject {
         shown: object,
         record,

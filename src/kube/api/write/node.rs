@@ -1,7 +1,5 @@
 //! Writes nodes: labels, and whether new tasks may be placed on them (`kubectl cordon`).
 
-use std::collections::BTreeMap;
-
 use serde_json::json;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
@@ -21,15 +19,12 @@ pub(super) fn to_record(node: &Node) -> ObjectRecord {
         Availability::Active => json!({}),
         _ => json!({"unschedulable": true}),
     };
-    ObjectRecord {
-        object: json!({
-            "apiVersion": "v1",
-            "kind": "Node",
-            "metadata": {"name": node.hostname(), "labels": labels},
-            "spec": spec,
-        }),
-        ..ObjectRecord::default()
-    }
+    ObjectRecord::new(json!({
+        "apiVersion": "v1",
+        "kind": "Node",
+        "metadata": {"name": node.hostname(), "labels": labels},
+        "spec": spec,
+    }))
 }
 
 pub(super) async fn store_node(
@@ -45,7 +40,7 @@ pub(super) async fn store_node(
         (!derived).then(|| (key.clone(), value.as_str().unwrap_or_default().to_owned()))
     });
     let mut spec = node.spec.clone().unwrap_or_default();
-    spec.labels = labels.collect::<BTreeMap<_, _>>();
+    spec.labels = labels.collect();
     let is_closed = object.pointer("/spec/unschedulable") == Some(&json!(true));
     match (is_closed, node.availability()) {
         (true, Availability::Active) => spec.set_availability(Availability::Pause),

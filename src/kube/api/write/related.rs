@@ -146,14 +146,11 @@ fn validate_and_normalize(draft: &ValidatedObject, object: &mut Value) -> Result
         return Ok(());
     };
     if kind == "Secret" {
-        if let Some(Value::Object(texts)) = fields.remove("stringData") {
-            let data = fields.entry("data").or_insert_with(|| json!({}));
-            if let Value::Object(data) = data {
-                let texts = texts.into_iter().map(|(key, value)| {
-                    let value = value.as_str().unwrap_or_default();
-                    (key, json!(BASE64_STANDARD.encode(value)))
-                });
-                data.extend(texts);
+        if let Some(Value::Object(texts)) = fields.remove("stringData")
+            && let Value::Object(data) = fields.entry("data").or_insert_with(|| json!({}))
+        {
+            for (key, value) in texts {
+                data.insert(key, BASE64_STANDARD.encode(text(&value, "")).into());
             }
         }
         fields.entry("type").or_insert_with(|| json!("Opaque"));
@@ -199,7 +196,8 @@ pub(super) async fn update_affected_services(
     is_dry: bool,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    let kind = old.or(new).map_or("", |object| text(object, "/kind"));
+    let field = |pointer| old.or(new).map_or("", |object| text(object, pointer));
+    let (kind, name) = (field("/kind"), field("/metadata/name"));
     if kind == quota::KIND {
         warnings
             .extend(Box::pin(quota::sync_quota_to_grant(client, space, old, new, is_dry)).await?);
@@ -222,9 +220,6 @@ pub(super) async fn update_affected_services(
     if services.is_empty() {
         return Ok(());
     }
-    let name = old
-        .or(new)
-        .map_or("", |object| text(object, "/metadata/name"));
     let workloads: Vec<&Value> = services.iter().map(|(_, own)| own).collect();
     let mut others = stored::related_objects(client, space, &workloads).await?;
     others.retain(|object| (text(object, "/kind"), text(object, "/metadata/name")) != (kind, name));

@@ -352,9 +352,7 @@ pub(super) async fn create_dependencies(
         }
     }
     for file in &after.files {
-        if renamed.contains(&file.spec.name)
-            || !before.files.iter().any(|other| is_same_file(other, file))
-        {
+        if renamed.contains(&file.spec.name) || !before.files.contains(file) {
             has_changed |= upsert_file(client, file).await?;
         }
     }
@@ -406,10 +404,6 @@ pub(super) fn migrate_legacy_file_names(
         }
     }
     renamed
-}
-
-fn is_same_file(one: &DesiredFile, other: &DesiredFile) -> bool {
-    (one.kind, &one.spec) == (other.kind, &other.spec)
 }
 
 /// Creates a secret or config, or gives the present one another content. Returns whether it existed.
