@@ -3,7 +3,7 @@
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 /// Remark on a health check by HTTPS.
-pub const OF_HTTPS: &str = "its HTTPS health check only opens a connection and sends no request";
+pub const OF_HTTPS: &str = "the HTTPS health check only opens a connection and sends no request";
 
 /// Characters that a request's path cannot contain as they are.
 const NOT_IN_PATHS: &AsciiSet = &CONTROLS.add(b' ');

@@ -157,7 +157,7 @@ pub fn check_name_length(kind: &str, name: &str) -> Result<()> {
     }
     let start: String = name.chars().take(NAME_MAX).collect();
     let message = format!(
-        "its name is {} bytes long; at most {GIVEN_MAX} are allowed",
+        "the name is {} bytes long; at most {GIVEN_MAX} are allowed",
         name.len()
     );
     Err(Error::invalid(format!("{kind} {start}…"), message))

@@ -99,12 +99,9 @@ spec: {template: {spec: {containers: [{name: c, image: x}]}}}
     let (stack, said) = import_stack(System::Kube, text);
     let names: Vec<&str> = stack.services.iter().map(|s| &*s.spec.name).collect();
     assert_eq!(names, ["shop_migrate", "shop_shop"]);
-    assert_said(&said, "Pod test: is left out: it is a Helm hook");
-    assert_said(&said, "Job bye: is left out: it is a Helm hook");
-    assert_said(
-        &said,
-        "Job migrate: is a Helm hook that runs at pre-upgrade",
-    );
+    assert_said(&said, "Pod test: this Helm hook is ignored");
+    assert_said(&said, "Job bye: this Helm hook is ignored");
+    assert_said(&said, "Job migrate: this Helm hook runs at pre-upgrade");
 }
 
 #[test]
@@ -277,7 +274,7 @@ fn run_as_group_alone_does_not_imply_root() {
         "{securityContext: {runAsGroup: 3000}, containers: [{name: c, image: x}]}",
     );
     assert_eq!(stack.services[0].spec.container().unwrap().user, "");
-    assert_said(&said, "runAsGroup 3000 is left out");
+    assert_said(&said, "runAsGroup 3000 is ignored");
 }
 
 #[test]

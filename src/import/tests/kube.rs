@@ -282,8 +282,8 @@ items:
     );
     for words in [
         "Ingress front: is left out: run a proxy",
-        "Service lost: is left out: it selects no workload",
-        "ConfigMap idle: is left out: no container uses it",
+        "Service lost: not imported: the selector matches no workload",
+        "ConfigMap idle: not imported: no container uses it",
         "Pod one: spec.tolerations is left out: nodes have no taints",
         "Pod one: spec.hostPID is left out: a stack has nothing like it",
         "Pod one: spec.containers.weird is left out: a stack has nothing like it",
@@ -381,7 +381,7 @@ fn selector_finds_workloads_among_many_similar_ones() {
     let remarks = imported.remarks.lines().join("\n");
     assert!(remarks.contains("not to Deployment w1, "), "{remarks}");
     assert!(remarks.contains("w10 and others"), "{remarks}");
-    assert!(remarks.contains("Service none: is left out"), "{remarks}");
+    assert!(remarks.contains("Service none: not imported"), "{remarks}");
 }
 
 #[test]

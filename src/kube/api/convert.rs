@@ -134,7 +134,10 @@ pub(super) fn convert_workload(
     let (mut stack, remarks) = import::convert_to_specs(objects.collect())?;
     let Some((key, service)) = stack.services.pop_first() else {
         let who = display_name(workload);
-        return Err(Error::invalid(who, "has no container to deploy"));
+        return Err(Error::invalid(
+            who,
+            "the workload has no container to deploy",
+        ));
     };
     let mut labels = BTreeMap::new();
     set_stack_label(space, &mut labels);

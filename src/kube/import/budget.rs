@@ -29,7 +29,7 @@ impl<'a> ByteBudget<'a> {
     pub fn take(&self, bytes: usize) -> Result<()> {
         let left = self.left.get().checked_sub(bytes).ok_or_else(|| {
             let message = format!(
-                "its variables, arguments, labels and mounts exceed {BYTES_MAX} bytes after \
+                "the variables, arguments, labels and mounts exceed {BYTES_MAX} bytes after \
                  expanding $(NAME) and ConfigMap names"
             );
             Error::invalid(self.who, message).hint(

@@ -77,7 +77,7 @@ impl Importer {
         for (amounts, words) in [(&mut limits, &of.limits), (&mut reservations, &asked)] {
             for (kind, word) in words {
                 let Some(amount) = units::parse_quantity(word) else {
-                    let text = format!("{kind}: {word} is left out: it is not a valid quantity");
+                    let text = format!("{kind}: {word} is ignored: it is not a valid quantity");
                     self.remarks.add(who, text);
                     continue;
                 };
@@ -142,7 +142,7 @@ impl Importer {
             (Some(user), None) => user.to_string(),
             (None, Some(group)) => {
                 let text = format!(
-                    "runAsGroup {group} is left out: a group requires a user; set user: \
+                    "runAsGroup {group} is ignored: a group requires a user; set user: \
                      \"UID:{group}\" with the image's UID"
                 );
                 self.remarks.add(common.who, text);
@@ -177,7 +177,7 @@ impl Importer {
                 });
             }
             "Localhost" => {
-                let text = "its seccomp profile is left out: set seccomp=FILE in security_opt";
+                let text = "the seccomp profile is ignored: set seccomp=FILE in security_opt";
                 self.remarks.add(common.who, text);
             }
             _ => {}
@@ -213,7 +213,7 @@ impl Importer {
             }
         }
         let Some(test) = test else {
-            let text = "its probe is left out: define a healthcheck command that runs inside the \
+            let text = "the probe is ignored: define a healthcheck command that runs inside the \
                         container";
             return self.remarks.add(who, text);
         };
@@ -227,7 +227,7 @@ impl Importer {
             self.remarks.add(who, text);
         } else if alive.is_none() {
             let text =
-                "its readinessProbe becomes its healthcheck: a task that fails it is replaced";
+                "the readinessProbe becomes the healthcheck: a task that fails it is replaced";
             self.remarks.add(who, text);
         }
         let starting = container.startup_probe.as_ref().map_or(0, |p: &Probe| {

@@ -265,10 +265,10 @@ impl Importer {
         let deploys = ["pre-install", "post-install", "pre-upgrade", "post-upgrade"];
         let is_elsewhen = !when.split(',').any(|w| deploys.contains(&w.trim()));
         let text = if is_elsewhen {
-            format!("is left out: it is a Helm hook that runs at {when}, not on deploy")
+            format!("this Helm hook is ignored: it runs at {when}, not on deploy")
         } else {
             format!(
-                "is a Helm hook that runs at {when}, but will now run when the stack is deployed; \
+                "this Helm hook runs at {when}, but will now run when the stack is deployed; \
                  add depends_on to services that must wait for it"
             )
         };
@@ -302,7 +302,7 @@ impl Importer {
         self.add_headless_service_aliases();
         std::mem::take(&mut self.objects).report_unused_keys(UNSUPPORTED_KEYS, &mut self.remarks);
         for who in self.shelf.unused_objects() {
-            self.remarks.add(&who, "is left out: no container uses it");
+            self.remarks.add(&who, "not imported: no container uses it");
         }
         if !self.stack.secrets.is_empty() {
             let text = "are in the file in clear, as they were before: keep it as safe";

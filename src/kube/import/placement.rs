@@ -59,7 +59,7 @@ impl Importer {
                 }
             }
             _ => {
-                let text = "its node affinity is left out: constraints cannot express alternatives (OR); \
+                let text = "the node affinity is ignored: constraints cannot express alternatives (OR); \
                      give the nodes a common label instead";
                 self.remarks.add(who, text);
             }
@@ -69,7 +69,7 @@ impl Importer {
             // Omits the selector from the report, because a remark covers those of other workloads.
             term.label_selector.mark_handled();
             if !is_own {
-                let text = "its anti-affinity to other workloads is left out: list their services in \
+                let text = "anti-affinity to other workloads is ignored: list their services in \
                      x-skep.anti_affinity";
                 self.remarks.add(who, text);
             } else if *term.topology_key == *HOSTNAME {
@@ -91,7 +91,7 @@ impl Importer {
                 placement.spread_over.push(format!("node.labels.{label}"));
             }
             if *spread.when_unsatisfiable == *"DoNotSchedule" {
-                let text = "its tasks are spread as evenly as possible, but still run if an even spread \
+                let text = "tasks are spread as evenly as possible, but still run if an even spread \
                      is impossible";
                 self.remarks.add(who, text);
             }
@@ -117,7 +117,7 @@ impl Importer {
             ("DoesNotExist", _) => self.add_constraint(who, key, "!=", "", placement),
             (operator, _) => {
                 let text = format!(
-                    "the node affinity on {key} ({operator}) is left out: a constraint can only \
+                    "the node affinity on {key} ({operator}) is ignored: a constraint can only \
                      compare against one value"
                 );
                 self.remarks.add(who, text);

@@ -62,7 +62,7 @@ impl Importer {
         };
         for (name, volume) in common.volumes.unmounted_volumes() {
             volume.mark_handled();
-            let text = format!("the volume {name} is left out: no container mounts it");
+            let text = format!("the volume {name} is ignored: no container mounts it");
             self.remarks.add(who, text);
         }
         let Some((first, beside)) = spec.containers.split_first() else {

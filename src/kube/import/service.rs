@@ -75,7 +75,10 @@ impl Importer {
         let (name, spec) = (&*service.metadata.name, &service.spec);
         if *spec.kind == *"ExternalName" {
             spec.mark_handled();
-            let text = format!("is left out: connect to {} directly", spec.external_name);
+            let text = format!(
+                "ExternalName is not supported: connect to {} directly",
+                spec.external_name
+            );
             return self.remarks.add(who, text);
         }
         let found = if spec.selector.is_empty() {
@@ -86,7 +89,7 @@ impl Importer {
         };
         let Some((&index, others)) = found.split_first() else {
             spec.mark_handled();
-            let text = "is left out: it selects no workload in the file";
+            let text = "not imported: the selector matches no workload in the file";
             return self.remarks.add(who, text);
         };
         if !others.is_empty() {
@@ -114,7 +117,7 @@ impl Importer {
             match resolve_port(&known, port) {
                 Some(number) => ports.push((number, port)),
                 None => {
-                    let text = format!("port {} is left out: no container exposes it", port.port);
+                    let text = format!("port {} is ignored: no container exposes it", port.port);
                     self.remarks.add(who, text);
                 }
             }
@@ -190,7 +193,7 @@ impl Importer {
         }
         if self.stack.containers.contains_key(name) {
             let text = format!(
-                "is reachable only as {target}, because another service is already named \
+                "the Service is reachable only as {target}, because another service is already named \
                      {name}"
             );
             return self.remarks.add(who, text);
@@ -214,7 +217,7 @@ impl Importer {
             _ => return,
         };
         if kind == "LoadBalancer" {
-            let text = "is published on every node: no external load balancer is created";
+            let text = "the port is published on every node: no external load balancer is created";
             self.remarks.add(who, text);
         }
         let taken = self
@@ -246,7 +249,7 @@ impl Importer {
         spec.mark_handled();
         let target = &spec.scale_target_ref;
         let Some(made) = self.find_by_name(&target.kind, &target.name) else {
-            let text = "is left out: its scale target is not in the file";
+            let text = "not imported: the scale target is not in the file";
             return self.remarks.add(who, text);
         };
         let key = made.service.clone();
@@ -261,7 +264,7 @@ impl Importer {
                 ("cpu", Some(_)) => &mut scale.cpu_percent,
                 ("memory", Some(_)) => &mut scale.memory_percent,
                 _ => {
-                    let text = "one of its metrics is left out: only average CPU and memory usage are \
+                    let text = "a metric is ignored: only average CPU and memory usage are \
                          imported; use --scale-prometheus for a custom query";
                     self.remarks.add(who, text);
                     continue;
@@ -303,7 +306,7 @@ impl Importer {
         let found = self.find_by_labels(&spec.selector.match_labels, is_selected, 1);
         let made = found.first().and_then(|place| self.made.get(*place));
         let Some(service) = made.and_then(|made| self.stack.services.get_mut(&made.service)) else {
-            let text = "is left out: it selects no workload in the file";
+            let text = "not imported: the selector matches no workload in the file";
             return self.remarks.add(who, text);
         };
         let scaled = service.spec.scaling.as_ref().map(|scale| scale.min.max(1));
@@ -314,7 +317,7 @@ impl Importer {
             (None, None) => return,
         };
         if most == 0 {
-            let text = "allows no disruptions, which would block node drains forever: one disruption is \
+            let text = "the budget allows no disruptions, which would block node drains forever: one disruption is \
                  allowed instead";
             self.remarks.add(who, text);
         }

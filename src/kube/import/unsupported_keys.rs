@@ -125,7 +125,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     ),
     reported_key_rule(
         "runAsNonRoot",
-        "it is not enforced: set the user field to run the container as non-root",
+        "this setting is not enforced: set the user field to run the container as non-root",
     ),
     silent_key_rule("procMount", "Default"),
     silent_key_rule("fsGroupChangePolicy", "*"),

@@ -106,7 +106,7 @@ impl Importer {
                 Some(volume) => self.convert_mount(common, mount, volume, spec)?,
                 None => {
                     let text =
-                        format!("the mount of {name} is left out: the pod has no such volume");
+                        format!("the mount of {name} is ignored: the pod has no such volume");
                     self.remarks.add(common.who, text);
                 }
             }
@@ -161,7 +161,7 @@ impl Importer {
         common.allowance.take(owner.name().len())?;
         let (space, bindings) = self.namespace_bindings(&common.pod.metadata.namespace);
         let source = bindings.bind(owner, |_| true).ok_or_else(|| {
-            let why = format!("its claims {}-N belong to other workloads", owner.name());
+            let why = format!("the claims {}-N belong to other workloads", owner.name());
             Error::invalid(common.who, why).hint("rename its volumeClaimTemplates")
         })?;
         let is_of_pod = match owner {
@@ -185,7 +185,7 @@ impl Importer {
             ..Mount::default()
         });
         if common.volumes.is_global {
-            let text = "its pods do not share a claim: each node has its own volume, unless another \
+            let text = "the pods do not share a claim: each node has its own volume, unless another \
                  workload also mounts the claim";
             self.remarks.add(common.who, text);
         } else {
@@ -343,7 +343,7 @@ impl Importer {
         }
         if sources.is_empty() {
             let text = format!(
-                "the volume {} is left out: only volumes, host paths, tmpfs, configs and secrets \
+                "the volume {} is ignored: only volumes, host paths, tmpfs, configs and secrets \
                  can be mounted",
                 mount.name
             );
@@ -451,7 +451,7 @@ impl Importer {
             ),
         };
         let remark = match text {
-            Some("") => "is empty, which is not allowed: a newline is stored instead".to_owned(),
+            Some("") => "empty content is not allowed: a newline is stored instead".to_owned(),
             Some(_) => return name,
             None => format!("contains binary data: create it with skep {word} create {name} FILE"),
         };

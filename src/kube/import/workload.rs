@@ -43,7 +43,7 @@ impl Importer {
         }
         service.spec.update = rollout::convert_rollout(kind, &spec);
         if *spec.update_strategy.kind == *"OnDelete" {
-            let text = "updateStrategy OnDelete is left out: service changes are always rolled out";
+            let text = "updateStrategy OnDelete is ignored: service changes are always rolled out";
             self.remarks.add(who, text);
         }
         if kind == "StatefulSet" && spec.replicas.is_some_and(|replicas| replicas > 1) {

@@ -81,7 +81,7 @@ pub fn story(cluster: &Cluster) {
     let said = cluster.kubectl(&["apply", "-f", &file]);
     said.expect_ok("kubectl apply");
     for kind in ["Ingress", "NetworkPolicy", "RoleBinding"] {
-        let wanted = format!("{kind} web is kept, but");
+        let wanted = format!("{kind} web is stored, but");
         assert_eq!(said.err.matches(&wanted).count(), 1, "{said}");
     }
     let shop = |args: &[&str]| cluster.ok(&[&["-n", "shop"], args].concat());

@@ -74,7 +74,7 @@ impl Import {
                 self.convert_app(&id, inner, depth + 1)?;
             }
             if !app.dependencies.is_empty() {
-                let text = "group dependencies are left out: depends_on only applies to services";
+                let text = "group dependencies are ignored: depends_on only applies to services";
                 self.remarks.add(&format!("group {id}"), text);
             }
             return Ok(());
@@ -268,7 +268,7 @@ impl Import {
                 if let Some((published, mode)) = published
                     && let Err(why) = service.publish("", published, number, protocol, mode)
                 {
-                    let text = format!("port {published} is left out: protocol: {why}");
+                    let text = format!("port {published} is ignored: protocol: {why}");
                     self.remarks.add(who, text);
                 }
             }
@@ -293,7 +293,7 @@ impl Import {
         };
         for other in app.health_checks.iter().skip(1) {
             other.mark_handled();
-            let text = "only one healthcheck is supported: its other checks are left out";
+            let text = "only one healthcheck is supported: the other checks are ignored";
             self.remarks.add(who, text);
         }
         let port = check.port.or(ports.get(*check.port_index).copied());
@@ -308,7 +308,7 @@ impl Import {
             _ => None,
         };
         let Some(test) = test else {
-            let text = "its health check is left out: its port is not in the file";
+            let text = "the health check is ignored: its port is not defined in the file";
             return self.remarks.add(who, text);
         };
         if probe::is_https(kind) {
@@ -361,7 +361,7 @@ impl Import {
                 mount.source = volume.host_path.to_string();
             } else {
                 let text = format!(
-                    "the volume at {} is left out: {:?} is not a host path",
+                    "the volume at {} is ignored: {:?} is not a host path",
                     volume.container_path, &*volume.host_path
                 );
                 self.remarks.add(who, text);

@@ -154,7 +154,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
         "readinessChecks",
         "tasks have a single healthcheck, which also controls whether they receive connections",
     ),
-    reported_key_rule("pods", "define each of its containers as an app"),
+    reported_key_rule("pods", "define each container as a separate app"),
     reported_key_rule("credential", REGISTRY_AUTH),
     reported_key_rule("pullConfig", REGISTRY_AUTH),
 ];

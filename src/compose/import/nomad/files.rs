@@ -29,7 +29,7 @@ impl Import {
             let (text, unknown) = facts.interpolate(line, false);
             if !unknown.is_empty() {
                 let text =
-                    format!("the volume {line} is left out: its variables cannot be expanded");
+                    format!("the volume {line} is ignored: its variables cannot be expanded");
                 self.remarks.add(who, text);
                 continue;
             }
@@ -42,8 +42,7 @@ impl Import {
                 "tmpfs" => MountType::Tmpfs,
                 kind => {
                     mount.mark_handled();
-                    let text =
-                        format!("the mount of type {kind} is left out: unsupported mount type");
+                    let text = format!("a mount is ignored: type {kind} is not supported");
                     self.remarks.add(who, text);
                     continue;
                 }
@@ -68,7 +67,7 @@ impl Import {
         for mount in &task.volume_mounts {
             let Some(volume) = group.volumes.get(&*mount.volume) else {
                 let text = format!(
-                    "the mount of {} is left out: the group has no such volume",
+                    "the mount of {} is ignored: the group has no such volume",
                     mount.volume
                 );
                 self.remarks.add(who, text);
@@ -102,7 +101,7 @@ impl Import {
     fn convert_volume(&mut self, who: &str, line: &str, task: &Task, spec: &mut ContainerSpec) {
         let mut parts = line.split(':');
         let (Some(source), Some(target)) = (parts.next(), parts.next()) else {
-            let text = format!("the volume {line} is left out: expected SOURCE:TARGET");
+            let text = format!("the volume {line} is ignored: expected SOURCE:TARGET");
             return self.remarks.add(who, text);
         };
         let read_only = parts
@@ -126,7 +125,7 @@ impl Import {
         let is_path = source.starts_with('/');
         if !is_path && source.contains('/') {
             let text = format!(
-                "the volume {line} is left out: there is no task directory for relative paths"
+                "the volume {line} is ignored: there is no task directory for relative paths"
             );
             return self.remarks.add(who, text);
         }
@@ -172,7 +171,7 @@ impl Import {
         let path = &template.dest_path;
         if template.embedded_tmpl.is_empty() {
             let text =
-                format!("the template {path} is left out: its content is not embedded in the job");
+                format!("the template {path} is ignored: its content is not embedded in the job");
             self.remarks.add(who, text);
             return None;
         }
@@ -208,7 +207,7 @@ impl Import {
                 }
                 Err(error) => {
                     let text = format!(
-                        "line {} of the template {} is left out: {}",
+                        "line {} of the template {} is ignored: {}",
                         index + 1,
                         template.dest_path,
                         error.message

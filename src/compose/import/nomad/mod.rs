@@ -155,7 +155,7 @@ impl Import {
                 && *lifecycle.hook == *"poststop"
             {
                 let text = format!(
-                    "the task {} is left out: poststop tasks are not supported",
+                    "the task {} is ignored: poststop tasks are not supported",
                     task.name
                 );
                 self.remarks.add(&who, text);
@@ -211,7 +211,7 @@ impl Import {
             }
             None => {
                 let text = format!(
-                    "the constraint on {left} is left out: label the nodes and use a node.labels \
+                    "the constraint on {left} is ignored: label the nodes and use a node.labels \
                      constraint"
                 );
                 self.remarks.add(who, text);
@@ -230,7 +230,7 @@ impl Import {
             None if spread.attribute.contains("unique") => {}
             None => {
                 let text = format!(
-                    "the spread over {} is left out: spread over a node label instead",
+                    "the spread over {} is ignored: spread over a node label instead",
                     spread.attribute
                 );
                 self.remarks.add(who, text);

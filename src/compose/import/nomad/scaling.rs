@@ -28,12 +28,12 @@ impl Import {
         if scaling.enabled == Some(false) {
             return self
                 .remarks
-                .add(who, "its scaling policy is left out: it is disabled");
+                .add(who, "the disabled scaling policy is ignored");
         }
         if service.spec.mode_word().ends_with("-job") {
             return self.remarks.add(
                 who,
-                "its scaling policy is left out: jobs cannot be autoscaled",
+                "the scaling policy is ignored: jobs cannot be autoscaled",
             );
         }
         let policy = &scaling.policy;
@@ -48,7 +48,7 @@ impl Import {
                 Ok(ScalingTarget::Cpu(percent)) => scale.cpu_percent = percent,
                 Ok(ScalingTarget::Memory(percent)) => scale.memory_percent = percent,
                 Err(why) => {
-                    let text = format!("the scaling check {name} is left out: {why}");
+                    let text = format!("the scaling check {name} is ignored: {why}");
                     self.remarks.add(who, text);
                 }
             }
@@ -100,7 +100,7 @@ fn parse_scaling_target(check: &Value) -> Result<ScalingTarget, String> {
     let target = &settings["target"];
     let number = target.as_f64().or_else(|| target.as_str()?.parse().ok());
     let number = number.filter(|number| *number >= 1.0);
-    let number = number.ok_or_else(|| "its target must be a number of at least 1".to_owned())?;
+    let number = number.ok_or_else(|| "the target must be a number of at least 1".to_owned())?;
     if !matches!(source, "" | "nomad-apm") {
         return Err(format!(
             "a {source} query needs a server address: set x-skep.scale.prometheus with a query \

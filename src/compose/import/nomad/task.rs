@@ -171,7 +171,7 @@ impl Import {
                 spec.gpus = Some(specs::gpu_request(device.count.unwrap_or(1)));
             } else {
                 let text = format!(
-                    "the device {} is left out: service devices are specified by path",
+                    "the device {} is ignored: service devices are specified by path",
                     device.name
                 );
                 self.remarks.add(who, text);
@@ -257,13 +257,13 @@ impl Import {
                 }
                 Some(_) => {
                     check.mark_handled();
-                    let text = "only one healthcheck is supported: its other checks are left out";
+                    let text = "only one healthcheck is supported: the other checks are ignored";
                     self.remarks.add(who, text);
                 }
                 None => {
                     check.mark_handled();
                     let text = format!(
-                        "its {} check is left out: write a healthcheck that the container can run",
+                        "the {} check is ignored: write a healthcheck that the container can run",
                         check.kind
                     );
                     self.remarks.add(who, text);

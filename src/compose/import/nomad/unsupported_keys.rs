@@ -40,7 +40,7 @@ pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
     ),
     reported_key_rule(
         "Meta",
-        "it is not interpolated: use labels or environment instead",
+        "Meta values are not interpolated: use labels or environment instead",
     ),
     silent_key_rule("Periodic.SpecType", "cron"),
     silent_key_rule("Update.HealthCheck", "*"),

@@ -107,7 +107,7 @@ pub(super) async fn store_related_object(
     let known = old.and_then(no_effect_warning);
     if let Some(text) = no_effect_warning(&record.object).filter(|text| known != Some(*text)) {
         let kind = draft.about.kind.kind;
-        warnings.push(format!("{kind} {} is kept, but {text}", draft.about.name));
+        warnings.push(format!("{kind} {} is stored, but {text}", draft.about.name));
     }
     let (space, new) = (&draft.about.space, Some(&record.object));
     let updated = update_affected_services(client, space, old, new, draft.is_dry, warnings).await;
