@@ -132,9 +132,8 @@ fn convert(is_partial: bool, mut objects: Vec<Value>) -> Result<Importer> {
     import.set_stack_name(&objects);
     import.bind_claim_templates(&objects);
     // Imports data first, then workloads, then the objects that refer to both.
-    let is_data = |kind: &str| ["ConfigMap", "Secret"].contains(&kind);
     let rank = |kind: &str| match kind {
-        kind if is_data(kind) => 0,
+        "ConfigMap" | "Secret" => 0,
         kind if WORKLOADS.contains(&kind) => 1,
         _ => 2,
     };
@@ -266,10 +265,10 @@ impl Importer {
         let deploys = ["pre-install", "post-install", "pre-upgrade", "post-upgrade"];
         let is_elsewhen = !when.split(',').any(|w| deploys.contains(&w.trim()));
         let text = if is_elsewhen {
-            format!("is left out: it is a Helm hook that runs at {when}, not on deploy")
+            format!("this Helm hook is ignored: it runs at {when}, not on deploy")
         } else {
             format!(
-                "is a Helm hook that runs at {when}, but will now run when the stack is deployed; \
+                "this Helm hook runs at {when}, but will now run when the stack is deployed; \
                  add depends_on to services that must wait for it"
             )
         };
@@ -290,8 +289,8 @@ impl Importer {
             let domain = key.split('/').next().unwrap_or_default();
             domain.ends_with("kubernetes.io") || domain.ends_with("helm.sh")
         };
-        let names: Vec<&str> = meta.annotations.keys().map(String::as_str).collect();
-        let names: Vec<&str> = names.into_iter().filter(|name| !own(name)).collect();
+        let names = meta.annotations.keys().map(String::as_str);
+        let names: Vec<&str> = names.filter(|name| !own(name)).collect();
         if !names.is_empty() {
             let text = "annotations are left out, nobody here reads them";
             self.remarks
@@ -303,7 +302,7 @@ impl Importer {
         self.add_headless_service_aliases();
         std::mem::take(&mut self.objects).report_unused_keys(UNSUPPORTED_KEYS, &mut self.remarks);
         for who in self.shelf.unused_objects() {
-            self.remarks.add(&who, "is left out: no container uses it");
+            self.remarks.add(&who, "not imported: no container uses it");
         }
         if !self.stack.secrets.is_empty() {
             let text = "are in the file in clear, as they were before: keep it as safe";
