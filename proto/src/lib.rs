@@ -80,6 +80,8 @@ pub mod response_queue;
 pub mod seal;
 #[cfg(feature = "transport")]
 pub mod shares;
+#[doc(hidden)]
+pub mod shell;
 pub mod suggest;
 pub mod template;
 pub mod token;

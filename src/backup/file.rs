@@ -175,18 +175,12 @@ impl Input {
 
     /// Opens `path` and reads its header; `-` is the standard input.
     pub fn open_as(path: &Path, subject: Subject) -> Result<Self> {
-        let name = if path == Path::new("-") {
-            "standard input".to_owned()
-        } else {
-            path.display().to_string()
-        };
-        let reader: Box<dyn Read + Send> = if path == Path::new("-") {
-            Box::new(io::stdin())
-        } else {
-            let file = File::open(path);
-            Box::new(file.map_err(|e| Error::invalid("FILE", format!("{name}: {e}")))?)
-        };
-        Self::from_reader(reader, name, subject)
+        if path == Path::new("-") {
+            return Self::from_reader(Box::new(io::stdin()), "standard input".to_owned(), subject);
+        }
+        let name = path.display().to_string();
+        let file = File::open(path).map_err(|e| Error::invalid("FILE", format!("{name}: {e}")))?;
+        Self::from_reader(Box::new(file), name, subject)
     }
 
     /// Reads the header of a backup. `name` stands for it in errors.
@@ -254,10 +248,7 @@ impl Content {
         match reader.read_to_end(&mut piece) {
             Ok(0) => Ok(None),
             Ok(_) => Ok(Some(piece)),
-            Err(error) => Err(add_file_name_to_error(
-                &self.name,
-                Error::precondition(error.to_string()),
-            )),
+            Err(error) => Err(self.named(Error::precondition(error.to_string()))),
         }
     }
 
@@ -277,19 +268,14 @@ impl Content {
         let mut decoder = backup::Decoder::default();
         while let Some(piece) = self.piece()? {
             decoder.push(&piece);
-            while let Some(mut item) = decoder
-                .next_item()
-                .map_err(|e| add_file_name_to_error(&self.name, e))?
-            {
+            while let Some(mut item) = decoder.next_item().map_err(|e| self.named(e))? {
                 if let backup::Item::Object(object) = &mut item {
                     label_form::to_label_form(object);
                 }
                 each(item);
             }
         }
-        decoder
-            .finish()
-            .map_err(|e| add_file_name_to_error(&self.name, e))
+        decoder.finish().map_err(|e| self.named(e))
     }
 
     /// Returns the file's name, as errors have it.

@@ -3,7 +3,7 @@
 use std::io::{BufRead, Cursor, Read, Write};
 
 use age::{DecryptError, Decryptor, Encryptor};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
 use super::key::{Identity, Lock};
 use super::{Opening, Sealing};
@@ -126,13 +126,15 @@ impl Header {
             }
             (DecryptError::NoMatchingKeys, Opener::Identities(keys)) => {
                 let keys: Vec<_> = keys.iter().map(|key| key.recipient().to_string()).collect();
-                Error::permission(format!("the backup is not encrypted for recipient {}", keys.join(" or ")))
-                    .hint("use the private key of one of the backup's recipients")
+                Error::permission(format!(
+                    "the backup is not encrypted for recipient {}",
+                    keys.join(" or ")
+                ))
+                .hint("use the private key of one of the backup's recipients")
             }
-            (DecryptError::ExcessiveWork { required, .. }, _) => Error::new(
-                Code::Unsupported,
-                format!("the backup's scrypt work factor of 2^{required} exceeds the limit of 2^{WORK_MAX}"),
-            ),
+            (DecryptError::ExcessiveWork { required, .. }, _) => Error::unsupported(format!(
+                "the backup's scrypt work factor of 2^{required} exceeds the limit of 2^{WORK_MAX}"
+            )),
             _ => damaged_header_error(),
         })
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::Stream;
 use skep_proto::v1::{BackupPart, BackupRequest, RestoreRequest, RestoreResponse};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 use tonic::Streaming;
 
 use super::Client;
@@ -23,10 +23,8 @@ impl BackupStream {
     pub async fn next_part(&mut self) -> Result<Option<BackupPart>> {
         match tokio::time::timeout(self.timeout, self.parts.message()).await {
             Ok(part) => Ok(part?),
-            Err(_) => Err(
-                Error::new(Code::Timeout, "the manager stopped sending the backup")
-                    .hint("try again, or use another manager: --host HOST"),
-            ),
+            Err(_) => Err(Error::timeout("the manager stopped sending the backup")
+                .hint("try again, or use another manager: --host HOST")),
         }
     }
 }
@@ -49,10 +47,8 @@ impl Client {
         let mut local = self.local("swarm restore")?;
         match tokio::time::timeout(START_TIMEOUT, local.restore(requests)).await {
             Ok(response) => Ok(response?.into_inner()),
-            Err(_) => Err(
-                Error::new(Code::Timeout, "the daemon did not respond in time")
-                    .hint("run skep info to see whether the swarm has started"),
-            ),
+            Err(_) => Err(Error::timeout("the daemon did not respond in time")
+                .hint("run skep info to see whether the swarm has started")),
         }
     }
 }

@@ -1,25 +1,19 @@
 //! Dry runs of writes, and checks of the hosts' networks.
 
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{CheckNetworksRequest, CheckRequest, HostCheck, WriteRequest};
+use skep_proto::v1::{CheckNetworksRequest, CheckRequest, HostCheck};
 use skep_proto::{Code, Error, Result};
 
-use super::{Client, new_request_id};
+use super::{Client, new_write_request};
 
 impl Client {
     /// Validates a sequence of writes without making them. Returns the index and error of each that
     /// would be refused; empty if the managers' version does not support the check.
     pub async fn check(&self, verbs: Vec<Verb>) -> Result<Vec<(usize, Error)>> {
-        let write = |verb| WriteRequest {
-            request_id: new_request_id(),
-            verb: Some(verb),
-            ..WriteRequest::default()
-        };
         let check = CheckRequest {
-            writes: verbs.into_iter().map(write).collect(),
+            writes: verbs.into_iter().map(new_write_request).collect(),
         };
-        let checked = call!(self, check, check.clone()).await;
-        match checked {
+        match call!(self, check, check.clone()).await {
             Ok(checked) => Ok(checked
                 .refused
                 .into_iter()

@@ -270,7 +270,7 @@ fn create_dir(dir: &Path) -> Result<()> {
         .recursive(true)
         .mode(0o700)
         .create(dir)
-        .map_err(|e| io_error("make", dir, &e))
+        .map_err(|e| io_error("create", dir, &e))
 }
 
 fn write_new_private_file(path: &Path, data: &[u8]) -> Result<()> {
@@ -279,7 +279,7 @@ fn write_new_private_file(path: &Path, data: &[u8]) -> Result<()> {
         .create_new(true)
         .mode(0o600)
         .open(path)
-        .map_err(|e| io_error("make", path, &e))?;
+        .map_err(|e| io_error("create", path, &e))?;
     file.write_all(data)
         .and_then(|()| file.sync_all())
         .map_err(|e| io_error("write", path, &e))
@@ -287,22 +287,17 @@ fn write_new_private_file(path: &Path, data: &[u8]) -> Result<()> {
 
 /// Checks that a context's name is safe as a folder name.
 fn check_context_name(name: &str) -> Result<()> {
-    let sound = !name.is_empty()
-        && name.len() <= NAME_MAX
+    let sound = name.len() <= NAME_MAX
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
     if sound {
-        Ok(())
-    } else {
-        Err(
-            Error::invalid("name", format!("{name:?} is not a valid context name")).hint(
-                "use up to 63 letters, digits, '-', '_' and '.', starting with a letter or \
-                     digit",
-            ),
-        )
+        return Ok(());
     }
+    let message = format!("{name:?} is not a valid context name");
+    let hint = "use up to 63 letters, digits, '-', '_' and '.', starting with a letter or digit";
+    Err(Error::invalid("name", message).hint(hint))
 }
 
 fn io_error(verb: &str, path: &Path, error: &std::io::Error) -> Error {

@@ -181,35 +181,22 @@ impl PendingChanges {
     }
 
     async fn fetch_changed_objects(self, client: &Client) -> Result<Changes> {
-        let nodes = match self.read_scope(&self.nodes) {
-            None => None,
-            Some(scope) => {
-                let found = client.nodes(scope.filter_terms()).await?;
-                Some(Part { scope, found })
-            }
-        };
-        let services = match self.read_scope(&self.services) {
-            None => None,
-            Some(scope) => {
-                let found = client.services(scope.filter_terms()).await?;
-                Some(Part { scope, found })
-            }
-        };
-        let networks = if self.everything || self.networks {
-            Some(Part {
-                scope: Scope::All,
-                found: client.networks(Vec::new()).await?,
-            })
-        } else {
-            None
-        };
-        Ok(Changes {
-            nodes,
-            services,
-            networks,
-            tasks: self.read_tasks(client).await?,
-            events: self.events,
-        })
+        let mut changes = Changes::default();
+        if let Some(scope) = self.read_scope(&self.nodes) {
+            let found = client.nodes(scope.filter_terms()).await?;
+            changes.nodes = Some(Part { scope, found });
+        }
+        if let Some(scope) = self.read_scope(&self.services) {
+            let found = client.services(scope.filter_terms()).await?;
+            changes.services = Some(Part { scope, found });
+        }
+        if self.everything || self.networks {
+            let (scope, found) = (Scope::All, client.networks(Vec::new()).await?);
+            changes.networks = Some(Part { scope, found });
+        }
+        changes.tasks = self.read_tasks(client).await?;
+        changes.events = self.events;
+        Ok(changes)
     }
 
     /// Reads the tasks of services with changed tasks.

@@ -64,7 +64,7 @@ use skep_proto::v1::{
     LogsRequest, LogsResponse, MarkRequest, Network, Node, Object, PlanRequest, PlanResponse,
     Service, StateMark, Task, UnlockKeyRequest, WatchRequest, WriteRequest, WriteResponse, object,
 };
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 use tonic::service::Routes;
 use tonic::{Response, Status, Streaming};
 
@@ -254,30 +254,20 @@ impl Client {
     }
 
     fn timeout_error(&self) -> Error {
-        Error::new(
-            Code::Timeout,
-            format!("no response within {:?}", self.timeout),
-        )
-        .hint("the request may have taken effect; use --timeout to wait longer")
+        Error::timeout(format!("no response within {:?}", self.timeout))
+            .hint("the request may have taken effect; use --timeout to wait longer")
     }
 
     /// Applies one write to the swarm, exactly once even if it is retried.
     pub async fn write(&self, verb: Verb) -> Result<WriteResponse> {
-        self.send_write(verb, false).await
+        let request = new_write_request(verb);
+        call!(self, write, request.clone()).await
     }
 
     /// Applies one write, and gives the updated object a new version even if nothing in it changes.
     pub async fn renew(&self, verb: Verb) -> Result<WriteResponse> {
-        self.send_write(verb, true).await
-    }
-
-    async fn send_write(&self, verb: Verb, renew: bool) -> Result<WriteResponse> {
-        let request = WriteRequest {
-            request_id: new_request_id(),
-            renew,
-            verb: Some(verb),
-            ..WriteRequest::default()
-        };
+        let mut request = new_write_request(verb);
+        request.renew = true;
         call!(self, write, request.clone()).await
     }
 
@@ -313,11 +303,7 @@ impl Client {
     /// Returns the effects of a write without applying it (dry run).
     pub async fn plan(&self, verb: Verb) -> Result<PlanResponse> {
         let plan = PlanRequest {
-            write: Some(WriteRequest {
-                request_id: new_request_id(),
-                verb: Some(verb),
-                ..WriteRequest::default()
-            }),
+            write: Some(new_write_request(verb)),
         };
         call!(self, plan, plan.clone()).await
     }
@@ -371,11 +357,8 @@ impl Client {
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T> {
-        match tokio::time::timeout(self.timeout, call).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(Error::from(status)),
-            Err(_) => Err(self.timeout_error()),
-        }
+        let response = tokio::time::timeout(self.timeout, call).await;
+        Ok(response.map_err(|_| self.timeout_error())??.into_inner())
     }
 
     /// Makes one call without a deadline, because the daemon sets its own: tasks may take their
@@ -459,6 +442,15 @@ fn unexpected_object_error(wanted: &str, got: Option<&object::Object>) -> Error 
     };
     Error::internal(format!("expected {wanted} from the manager, got {got}"))
         .hint("check with skep version that the client and daemon versions match")
+}
+
+/// Builds a write request with a new request id.
+fn new_write_request(verb: Verb) -> WriteRequest {
+    WriteRequest {
+        request_id: new_request_id(),
+        verb: Some(verb),
+        ..WriteRequest::default()
+    }
 }
 
 /// Generates a unique request id, by which managers deduplicate retries.

@@ -13,17 +13,12 @@ use super::Client;
 impl Client {
     /// Lists the objects of a kind that match `filters`.
     pub async fn list(&self, kind: Kind, filters: Vec<FilterTerm>) -> Result<Vec<Object>> {
-        self.send_list_request(ListRequest {
+        let list = ListRequest {
             kind: kind.into(),
             filters,
-            ..ListRequest::default()
-        })
-        .await
-    }
-
-    async fn send_list_request(&self, list: ListRequest) -> Result<Vec<Object>> {
-        let response = call!(self, list, list.clone()).await?;
-        Ok(response.objects)
+            brief: false,
+        };
+        Ok(call!(self, list, list.clone()).await?.objects)
     }
 
     /// Lists the services that match `filters`.
@@ -39,7 +34,7 @@ impl Client {
             filters,
             brief: true,
         };
-        let objects = self.send_list_request(list).await?;
+        let objects = call!(self, list, list.clone()).await?.objects;
         Ok(objects_of_kind!(Service, objects))
     }
 

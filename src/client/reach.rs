@@ -6,7 +6,7 @@ use skep_proto::v1::{
     Reach, ReachData, ReachInputEnd, ReachRequest, ReachResponse, Reached, TerminalSize,
     reach_request,
 };
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -110,7 +110,7 @@ impl ContainerSender {
         self.0
             .send(request)
             .await
-            .map_err(|_| Error::new(Code::Unavailable, "the container is no longer reachable"))
+            .map_err(|_| Error::unavailable("the container is no longer reachable"))
     }
 
     /// Sends bytes; waits while the buffer is full (backpressure).

@@ -18,10 +18,6 @@ impl WriteTimeoutExemption {
     pub fn set(&self, is_patient: bool) {
         self.0.store(is_patient, Ordering::Relaxed);
     }
-
-    fn is_set(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
-    }
 }
 
 /// Stream whose writes fail when the client has taken nothing for too long.
@@ -50,7 +46,7 @@ impl<S> WriteTimeoutStream<S> {
         written: Poll<io::Result<T>>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
-        if written.is_ready() || self.patience.is_set() {
+        if written.is_ready() || self.patience.0.load(Ordering::Relaxed) {
             self.stalled = None;
             return written;
         }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    ChangeVolume, Kind, MoveVolumeRequest, NodeVolumes, RemoveVolume, SwarmVolume, Volume,
-    VolumeCopy, VolumeKind, VolumeMoved, VolumesRequest, WriteResponse, change_volume, object,
+    ChangeVolume, Kind, MoveVolumeRequest, RemoveVolume, SwarmVolume, Volume, VolumeCopy,
+    VolumeKind, VolumeMoved, VolumesRequest, WriteResponse, change_volume, object,
 };
 use skep_proto::{Code, Error, Result};
 use tonic::Streaming;
@@ -152,29 +152,21 @@ impl Client {
         loop {
             let next = tokio::time::timeout(limit, answers.message()).await;
             let next = next.map_err(|_| {
-                Error::new(
-                    Code::Timeout,
-                    "the manager stopped responding while listing volumes",
-                )
-                .hint("try again, or use another manager: --host HOST")
+                Error::timeout("the manager stopped responding while listing volumes")
+                    .hint("try again, or use another manager: --host HOST")
             })?;
             let Some(node) = next? else { break };
-            let NodeVolumes {
-                node_id,
-                hostname,
-                volumes,
-                error,
-            } = node;
-            if !error.is_empty() {
-                errors.insert(node_id.clone(), error.clone());
-                all.silent.push((hostname.clone(), error));
+            if !node.error.is_empty() {
+                errors.insert(node.node_id.clone(), node.error.clone());
+                all.silent.push((node.hostname.clone(), node.error));
             }
-            all.held
-                .extend(volumes.into_iter().map(|volume| HeldVolume {
-                    node_id: node_id.clone(),
-                    node: hostname.clone(),
+            for volume in node.volumes {
+                all.held.push(HeldVolume {
+                    node_id: node.node_id.clone(),
+                    node: node.hostname.clone(),
                     volume,
-                }));
+                });
+            }
         }
         all.silent.sort();
         let key = |held: &HeldVolume| (held.volume.name.clone(), held.node.clone());
@@ -293,7 +285,7 @@ impl Client {
             while let ContainerMessage::Data(_) = line.from.next().await? {}
             Ok(())
         };
-        let late = |_| Error::new(Code::Timeout, "the node is still removing the volume");
+        let late = |_| Error::timeout("timed out waiting for the node to remove the volume");
         let removed = tokio::time::timeout(REMOVE_TIMEOUT, removed).await;
         removed.map_err(late)?
     }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use skep_manager::keys::ManagerKeys;
 use skep_manager::manager::Manager;
 use skep_proto::seal::Key;
-use skep_proto::transport::{Credentials, PeerRole};
+use skep_proto::transport::{Credentials, PeerRole, host_of};
 use skep_proto::v1::{
     InfoResponse, JoinTokens, ManagerPeer, NodeDescription, Notice, Role, WriteRequest, notice,
 };
@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use self::role::{open_manager, reconcile_role};
 use super::data_dir::NodeFile;
 use super::local::not_a_manager_error;
-use super::node::{Host, new_raft_id};
+use super::node::{Host, MembershipState, new_raft_id};
 use super::{addr, clock, docker_socket, renewal};
 
 /// Longest wait for a leadership transfer before the manager stops anyway.
@@ -116,15 +116,16 @@ impl ActiveNode {
             }
         }
         let is_manager = manager.is_some() || failure.is_some();
+        let mut managers = node.managers.clone();
+        if is_manager && !managers.contains(&node.advertise_addr) {
+            managers.push(node.advertise_addr.clone());
+        }
         let mut config = WorkerConfig::new(
             host.data.worker_path(),
             host.settings.hostname.clone(),
             host.settings.engine_socket.display().to_string(),
             credentials.clone(),
-            add_own_addr(
-                node.managers.clone(),
-                is_manager.then(|| node.advertise_addr.clone()),
-            ),
+            managers,
         );
         config.files_dir = host.settings.files_dir();
         config.registry_config = Some(registry_config_path());
@@ -256,10 +257,7 @@ impl ActiveNode {
             .unwrap_or_default();
         info.node_id = node.node_id;
         info.cluster_id = node.cluster_id;
-        info.node_addr = node
-            .advertise_addr
-            .rsplit_once(':')
-            .map_or(node.advertise_addr.clone(), |(host, _)| host.to_owned());
+        info.node_addr = host_of(&node.advertise_addr).to_owned();
         info.managers = self.managers.borrow().clone();
         info.tasks_here = u64::try_from(status.tasks_running).unwrap_or(0);
         info.term = status.term;
@@ -459,9 +457,8 @@ async fn handle_leader_notices(active: Arc<ActiveNode>, mut notices: mpsc::Recei
                     why => why,
                 };
                 tracing::error!("{what}");
-                active.host.mark_removed(&format!(
-                    "{what}; run skep swarm leave --force before joining again"
-                ));
+                let why = format!("{what}; run skep swarm leave --force before joining again");
+                active.host.set_state(MembershipState::Error(why));
                 active.remove_all_tasks().await;
                 if let Some(manager) = active.take_manager_permanently().await {
                     manager.stop().await;
@@ -476,13 +473,4 @@ async fn handle_leader_notices(active: Arc<ActiveNode>, mut notices: mpsc::Recei
 fn registry_config_path() -> PathBuf {
     skep_proto::registry::config_path()
         .unwrap_or_else(|| Path::new("/root").join(".docker/config.json"))
-}
-
-fn add_own_addr(mut managers: Vec<String>, own: Option<String>) -> Vec<String> {
-    if let Some(own) = own
-        && !managers.contains(&own)
-    {
-        managers.push(own);
-    }
-    managers
 }

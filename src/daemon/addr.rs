@@ -122,6 +122,10 @@ fn split_host_port<'a>(text: &'a str, field: &str) -> Result<(&'a str, Option<u1
             "use an IP address, interface or hostname, with an optional port: 192.168.0.1:2377",
         )
     };
+    let parse_port = |port: &str| match port.parse::<u16>() {
+        Ok(0) | Err(_) => Err(bad("has an invalid port")),
+        Ok(port) => Ok(port),
+    };
     if text.trim() != text || text.is_empty() {
         return Err(bad("is not a valid address"));
     }
@@ -129,28 +133,22 @@ fn split_host_port<'a>(text: &'a str, field: &str) -> Result<(&'a str, Option<u1
         return Ok((text, None));
     }
     if let Some(rest) = text.strip_prefix('[') {
-        let (host, port) = rest.split_once(']').ok_or_else(|| bad("lacks a ]"))?;
+        let (host, port) = rest
+            .split_once(']')
+            .ok_or_else(|| bad("has no closing bracket"))?;
         return match port.strip_prefix(':') {
-            Some(port) => Ok((
-                host,
-                Some(parse_port(port).ok_or_else(|| bad("has an invalid port"))?),
-            )),
+            Some(port) => Ok((host, Some(parse_port(port)?))),
             None if port.is_empty() => Ok((host, None)),
             None => Err(bad("has unexpected characters after the closing bracket")),
         };
     }
     match text.rsplit_once(':') {
         None => Ok((text, None)),
-        Some((host, port)) if !host.is_empty() && !host.contains(':') => Ok((
-            host,
-            Some(parse_port(port).ok_or_else(|| bad("has an invalid port"))?),
-        )),
+        Some((host, port)) if !host.is_empty() && !host.contains(':') => {
+            Ok((host, Some(parse_port(port)?)))
+        }
         Some(_) => Err(bad("is not a valid address")),
     }
-}
-
-fn parse_port(text: &str) -> Option<u16> {
-    text.parse().ok().filter(|port| *port != 0)
 }
 
 /// Resolves an address, an interface (IPv4 before IPv6) or a name.

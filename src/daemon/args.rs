@@ -9,7 +9,7 @@ use skep_compose::parse;
 use skep_compose::text;
 use skep_proto::suggest;
 use skep_proto::v1::GenericResource;
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
 use super::log_level;
 use super::tls::DockerTcp;
@@ -290,8 +290,7 @@ fn parse_peer_port(text: Option<String>) -> Result<Option<u16>> {
 fn read_config_file(named: Option<&Path>) -> Result<Args> {
     let path = named.unwrap_or(Path::new(DEFAULT_FILE));
     let unread = |error: String| {
-        let message = format!("cannot read {}: {error}", path.display());
-        Error::new(Code::Invalid, message).at("config")
+        Error::invalid("config", format!("cannot read {}: {error}", path.display()))
     };
     let text = match std::fs::read(path) {
         Ok(data) => text::decode(data).map_err(unread)?,
@@ -307,12 +306,8 @@ fn read_config_file(named: Option<&Path>) -> Result<Args> {
             Some(meant) => format!("{meant} {keys}"),
             None => keys.to_owned(),
         };
-        Error::new(
-            Code::Invalid,
-            format!("{}: {}", path.display(), error.trim_end()),
-        )
-        .at("config")
-        .hint(hint)
+        let message = format!("{}: {}", path.display(), error.trim_end());
+        Error::invalid("config", message).hint(hint)
     })
 }
 

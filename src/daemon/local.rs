@@ -38,14 +38,12 @@ impl LocalApi for LocalService {
 
     async fn init(&self, request: Request<InitRequest>) -> RpcResult<InitResponse> {
         let (host, request) = (self.0.clone(), request.into_inner());
-        let response = run_to_completion(async move { host.init(request).await }).await?;
-        Ok(Response::new(response))
+        run_to_completion(async move { host.init(request).await }).await
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> RpcResult<JoinResponse> {
         let (host, request) = (self.0.clone(), request.into_inner());
-        let response = run_to_completion(async move { host.join(request).await }).await?;
-        Ok(Response::new(response))
+        run_to_completion(async move { host.join(request).await }).await
     }
 
     async fn restore(
@@ -55,8 +53,7 @@ impl LocalApi for LocalService {
         self.0.require_not_in_swarm()?;
         let received = ReceivedBackup::from_stream(request.into_inner()).await?;
         let host = self.0.clone();
-        let response = run_to_completion(async move { host.restore(received).await }).await?;
-        Ok(Response::new(response))
+        run_to_completion(async move { host.restore(received).await }).await
     }
 
     async fn rejoin(&self, request: Request<RejoinRequest>) -> RpcResult<RejoinResponse> {
@@ -92,10 +89,9 @@ impl LocalApi for LocalService {
 /// Runs a change of this host to completion, even if the client disconnects.
 async fn run_to_completion<T: Send + 'static>(
     change: impl Future<Output = skep_proto::Result<T>> + Send + 'static,
-) -> skep_proto::Result<T> {
-    tokio::spawn(change).await.map_err(|e| {
-        Error::internal(format!("the swarm operation on this node was aborted: {e}"))
-    })?
+) -> RpcResult<T> {
+    let aborted = |e| Error::internal(format!("the swarm operation on this node was aborted: {e}"));
+    Ok(Response::new(tokio::spawn(change).await.map_err(aborted)??))
 }
 
 /// gRPC services of this host's current manager, to which requests are forwarded.

@@ -69,9 +69,7 @@ impl Host {
         }
         self.set_state(MembershipState::Pending);
         let started = async {
-            let files = self
-                .load_certificates()?
-                .ok_or_else(|| Error::precondition("this node's certificates are missing"))?;
+            let files = self.load_certificates()?;
             let mut start =
                 self.start_params(self.refresh_listen_addr(&node)?, files.credentials()?);
             start.force_new_cluster = true;
@@ -96,10 +94,7 @@ impl Host {
         let joined = self
             .join_with_addresses(&request, addresses, deadline)
             .await;
-        self.finish_membership_change(joined)?;
-        let active = self
-            .active_node()
-            .ok_or_else(|| not_a_manager_error(false))?;
+        let active = self.finish_membership_change(joined)?;
         Ok(JoinResponse {
             node_id: active.node_file().node_id,
             role: active.role().into(),

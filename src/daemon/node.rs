@@ -146,12 +146,7 @@ impl Host {
             return Ok(());
         }
         let started = async {
-            let files = self.load_certificates()?.ok_or_else(|| {
-                Error::precondition("this node's certificates are missing").hint(
-                    "restore the certificates directory in the data directory, or leave the swarm \
-                     with --force and join again",
-                )
-            })?;
+            let files = self.load_certificates()?;
             let node = self.refresh_listen_addr(node)?;
             ActiveNode::start(self.start_params(node, files.credentials()?)).await
         };
@@ -302,22 +297,16 @@ impl Host {
         &self,
         outcome: Result<Arc<ActiveNode>>,
     ) -> Result<Arc<ActiveNode>> {
-        match outcome {
-            Ok(active) => {
-                self.set_state(MembershipState::Active(active.clone()));
-                Ok(active)
-            }
-            Err(error) => {
-                if let Err(left) = self.remove_swarm_data() {
-                    tracing::warn!(
-                        error = %left,
-                        "cannot clean up all swarm files after a failed join"
-                    );
+        match &outcome {
+            Ok(active) => self.set_state(MembershipState::Active(active.clone())),
+            Err(_) => {
+                if let Err(error) = self.remove_swarm_data() {
+                    tracing::warn!(%error, "cannot clean up all swarm files after a failed join");
                 }
                 self.set_state(MembershipState::Inactive);
-                Err(error)
             }
         }
+        outcome
     }
 
     /// Removes all data of the swarm from this host.
@@ -328,8 +317,14 @@ impl Host {
     }
 
     /// Loads this node's certificate, with its private key decrypted.
-    pub(super) fn load_certificates(&self) -> Result<Option<CertificateFiles>> {
-        self.keeper.load(&self.keys.node_wrapping_keys(&self.data)?)
+    pub(super) fn load_certificates(&self) -> Result<CertificateFiles> {
+        let keys = self.keys.node_wrapping_keys(&self.data)?;
+        self.keeper.load(&keys)?.ok_or_else(|| {
+            Error::precondition("this node's certificates are missing").hint(
+                "restore the certificates directory in the data directory, or leave the swarm \
+                 with --force and join again",
+            )
+        })
     }
 
     pub(super) fn require_unlocked(&self) -> Result<()> {
@@ -369,11 +364,6 @@ impl Host {
 
     pub(super) fn set_state(&self, state: MembershipState) {
         *self.state.write() = state;
-    }
-
-    /// Marks this node as removed from the swarm or unable to be in it.
-    pub(super) fn mark_removed(&self, why: &str) {
-        self.set_state(MembershipState::Error(why.to_owned()));
     }
 }
 

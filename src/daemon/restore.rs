@@ -13,7 +13,7 @@ use skep_proto::v1::{
     BackupHead, Record, RestoreOptions, RestoreRequest, RestoreResponse, RootCertificateRequest,
     record,
 };
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 use skep_worker::identity::CertificateFiles;
 use tonic::Streaming;
 
@@ -46,12 +46,8 @@ impl ReceivedBackup {
         let (mut decoder, mut head, mut world) = (Decoder::default(), None, World::default());
         loop {
             let next = tokio::time::timeout(PIECE_TIMEOUT, requests.message()).await;
-            let next = next.map_err(|_| {
-                Error::new(
-                    Code::Timeout,
-                    "timed out waiting for the rest of the backup",
-                )
-            })?;
+            let next =
+                next.map_err(|_| Error::timeout("timed out waiting for the rest of the backup"))?;
             let Some(request) = next? else { break };
             options = options.or(request.options);
             decoder.push(&request.data);
@@ -188,9 +184,7 @@ impl Host {
                      run skep swarm leave --force and join the swarm at the new address",
                 ));
             }
-            let files = self
-                .load_certificates()?
-                .ok_or_else(|| Error::precondition("this node's certificates are missing"))?;
+            let files = self.load_certificates()?;
             probe_managers(&managers, &files.credentials()?).await?;
             if let Some(active) = self.active_node() {
                 active.stop().await;
@@ -215,13 +209,10 @@ impl Host {
                     // The node did not start, or was removed from the swarm.
                     None => self.info().await.error,
                 };
-                return Err(Error::new(
-                    Code::Timeout,
-                    format!(
-                        "this node saved the new manager address but has not connected to it yet: \
-                         {why}"
-                    ),
-                )
+                return Err(Error::timeout(format!(
+                    "this node saved the new manager address but has not connected to it yet: \
+                     {why}"
+                ))
                 .hint("the daemon keeps retrying; check its state with skep info"));
             }
             tokio::time::sleep(SESSION_PAUSE).await;

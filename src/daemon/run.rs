@@ -72,11 +72,8 @@ pub async fn run(args: Args) -> Result<()> {
     let router = super::apis::build_api_router(&settings.engine_socket, services);
     host.api_router.get_or_init(|| Arc::downgrade(&router));
     let stand_ins = docker_socket::start(&settings, router.clone(), shutdown.clone()).await;
-    if let Some(listener) = docker_listener {
-        let listener = Listener::Socket(listener);
-        tokio::spawn(docker::serve(listener, router.clone(), shutdown.clone()));
-    }
-    if let Some(listener) = docker_tcp {
+    let docker_listener = docker_listener.map(Listener::Socket);
+    for listener in docker_listener.into_iter().chain(docker_tcp) {
         tokio::spawn(docker::serve(listener, router.clone(), shutdown.clone()));
     }
     tracing::info!(

@@ -15,16 +15,11 @@ pub async fn bind(setting: &str, path: &Path, group: Option<&str>) -> Result<Uni
     let failed = |what: &str, error: &dyn std::fmt::Display| {
         Error::precondition(format!("{}: {what}: {error}", path.display())).at(setting)
     };
-    let gid = match group {
-        Some(name) => Some(
-            Group::from_name(name)
-                .ok()
-                .flatten()
-                .ok_or_else(|| Error::invalid("group", format!("no such group: {name}")))?
-                .gid,
-        ),
-        None => None,
+    let find_gid = |name: &str| match Group::from_name(name) {
+        Ok(Some(group)) => Ok(group.gid),
+        _ => Err(Error::invalid("group", format!("no such group: {name}"))),
     };
+    let gid = group.map(find_gid).transpose()?;
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir)
             .map_err(|e| failed("cannot create the parent directory", &e))?;

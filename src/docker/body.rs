@@ -48,16 +48,12 @@ pub(super) async fn read_to_end(mut body: RequestBody) -> Result<Vec<u8>, ApiErr
     let mut bytes = Vec::new();
     let mut length = 0_usize;
     loop {
-        let frame = match tokio::time::timeout(PIECE_TIMEOUT, body.frame()).await {
-            Ok(Some(frame)) => frame,
-            Ok(None) => break,
-            Err(_) => {
-                return Err(ApiError::new(
-                    StatusCode::REQUEST_TIMEOUT,
-                    format!("timed out reading the request body: no data for {PIECE_TIMEOUT:?}"),
-                ));
-            }
-        };
+        let frame = tokio::time::timeout(PIECE_TIMEOUT, body.frame()).await;
+        let frame = frame.map_err(|_| {
+            let text = format!("timed out reading the request body: no data for {PIECE_TIMEOUT:?}");
+            ApiError::new(StatusCode::REQUEST_TIMEOUT, text)
+        })?;
+        let Some(frame) = frame else { break };
         let frame = frame
             .map_err(|e| ApiError::bad_request(format!("the request body ended early: {e}")))?;
         let data = frame.into_data().unwrap_or_default();

@@ -115,11 +115,8 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
     let mut bytes = Vec::new();
     let head = loop {
         let first = tokio::time::timeout(HEAD_TIMEOUT, read_head(&mut stream, &mut bytes)).await;
-        let head = match first {
-            Err(_) | Ok(Ok(ReadHeadOutcome::Nothing)) => return Ok(()),
-            Ok(Ok(ReadHeadOutcome::Head(head))) => head,
-            Ok(Ok(ReadHeadOutcome::Malformed)) => return stream.write_all(BAD_REQUEST).await,
-            Ok(Err(error)) => return Err(error),
+        let Some(head) = first.unwrap_or(Ok(None))? else {
+            return Ok(());
         };
         if let Some(api) = router.secondary_api_for_request(head.path(), head.user_agent()) {
             let stream = Box::new(prepend_buffered(stream, bytes));
@@ -235,30 +232,28 @@ async fn take_body(
     Ok(body)
 }
 
-/// Result of reading a request's head.
-enum ReadHeadOutcome {
-    /// The connection was closed before the head was complete.
-    Nothing,
-    Malformed,
-    Head(RequestHead),
-}
-
 const BAD_REQUEST: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\n\
     Connection: close\r\n\r\n400 Bad Request";
 
-/// Reads until `bytes` begin with a complete head.
-async fn read_head(stream: &mut ClientStream, bytes: &mut Vec<u8>) -> io::Result<ReadHeadOutcome> {
+/// Reads until `bytes` begin with a complete head. Returns `None` if the connection was closed before
+/// that, or after refusing a malformed head.
+async fn read_head(
+    stream: &mut ClientStream,
+    bytes: &mut Vec<u8>,
+) -> io::Result<Option<RequestHead>> {
     let mut partial = RequestHeadParser::default();
     loop {
         match partial.parse(bytes) {
-            Ok(Some(head)) => return Ok(ReadHeadOutcome::Head(head)),
+            Ok(Some(head)) => return Ok(Some(head)),
             Ok(None) if bytes.len() < HEAD_BYTES_MAX => {}
-            Ok(None) | Err(MalformedRequest) => return Ok(ReadHeadOutcome::Malformed),
+            Ok(None) | Err(MalformedRequest) => {
+                return stream.write_all(BAD_REQUEST).await.map(|()| None);
+            }
         }
         bytes.reserve(HEAD_BYTES);
         if stream.read_buf(bytes).await? == 0 {
-            return Ok(ReadHeadOutcome::Nothing);
+            return Ok(None);
         }
     }
 }

@@ -49,9 +49,11 @@ pub(super) async fn stream_events(call: &ApiCall<'_>) -> ApiResult {
         return Ok(json_lines_response(call, stream::iter(history.lines)));
     }
     let engine = match call.router.engine().get_streaming(&history.rest).await {
-        Ok(response) if response.status() == StatusCode::OK => {
-            Some(LineReader::new(response.into_body()))
-        }
+        Ok(response) if response.status() == StatusCode::OK => Some(LineReader {
+            body: response.into_body(),
+            read: Vec::new(),
+            skips: false,
+        }),
         Ok(response) => {
             let (parts, body) = response.into_parts();
             let body = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
@@ -213,14 +215,6 @@ struct LineReader {
 }
 
 impl LineReader {
-    fn new(body: Incoming) -> Self {
-        Self {
-            body,
-            read: Vec::new(),
-            skips: false,
-        }
-    }
-
     /// Returns all complete lines that have arrived, at least one. Cancel-safe: no data is lost.
     async fn next(&mut self) -> Option<Bytes> {
         loop {

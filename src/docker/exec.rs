@@ -250,10 +250,8 @@ fn inspect_json(id: &str, command: &ExecInstance) -> serde_json::Value {
         ExecState::Starting | ExecState::Running(_) => (true, None),
         ExecState::Ended(code) => (false, Some(code)),
     };
-    let (program, arguments) = match exec.command.split_first() {
-        Some((program, arguments)) => (program.as_str(), arguments),
-        None => ("", &[][..]),
-    };
+    let program = exec.command.first().map_or("", String::as_str);
+    let arguments = exec.command.get(1..).unwrap_or_default();
     json!({
         "ID": id,
         "Running": running,

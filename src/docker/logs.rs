@@ -49,12 +49,13 @@ fn has_terminal(task: Option<&TaskSpec>) -> bool {
 
 async fn stream_logs(
     call: &ApiCall<'_>,
-    options: LogOptions,
+    mut options: LogOptions,
     id: &str,
     terminal: bool,
 ) -> ApiResult {
-    let lines = call.client().logs(options.to_request(id)).await?;
     let printer = LogFormatter::new(&options, !terminal);
+    options.request.reference = id.to_owned();
+    let lines = call.client().logs(options.request).await?;
     let state = Some((lines, printer));
     let pieces = stream::unfold(state, |state| async move {
         let (mut lines, mut printer) = state?;
@@ -76,15 +77,11 @@ async fn stream_logs(
 }
 
 /// Options of a logs request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 struct LogOptions {
-    follow: bool,
-    tail: Option<u64>,
-    since_ns: i64,
-    stdout: bool,
-    stderr: bool,
+    /// Request to the managers, without its reference.
+    request: LogsRequest,
     timestamps: bool,
-    details: bool,
 }
 
 impl LogOptions {
@@ -104,28 +101,19 @@ impl LogOptions {
                 Some(u64::try_from(lines).map_err(negative)?)
             }
         };
-        Ok(Self {
+        let request = LogsRequest {
             follow: query.is_flag_set("follow"),
             tail,
             since_ns: query.parse_time_ns("since")?.unwrap_or_default(),
             stdout,
             stderr,
-            timestamps: query.is_flag_set("timestamps"),
             details: query.is_flag_set("details"),
-        })
-    }
-
-    fn to_request(self, id: &str) -> LogsRequest {
-        LogsRequest {
-            reference: id.to_owned(),
-            follow: self.follow,
-            tail: self.tail,
-            since_ns: self.since_ns,
-            stdout: self.stdout,
-            stderr: self.stderr,
-            details: self.details,
             ..LogsRequest::default()
-        }
+        };
+        Ok(Self {
+            request,
+            timestamps: query.is_flag_set("timestamps"),
+        })
     }
 }
 
@@ -144,7 +132,7 @@ impl LogFormatter {
         Self {
             framed,
             timestamps: options.timestamps,
-            details: options.details,
+            details: options.request.details,
             sources: BTreeMap::new(),
             gaps: Vec::new(),
         }
@@ -269,9 +257,9 @@ mod tests {
 
     #[test]
     fn log_options_are_validated_before_streaming() {
-        let all = options("stdout=1&stderr=0").unwrap();
+        let all = options("stdout=1&stderr=0").unwrap().request;
         assert_eq!((all.stdout, all.stderr, all.tail), (true, false, None));
-        assert_eq!(options("stdout=1&tail=0").unwrap().tail, Some(0));
+        assert_eq!(options("stdout=1&tail=0").unwrap().request.tail, Some(0));
         for (query, words) in [
             ("", "at least one stream"),
             ("stdout=1&tail=-1", "negative tail"),

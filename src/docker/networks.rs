@@ -9,13 +9,13 @@ use skep_client::engine::Engine;
 use skep_client::term;
 use skep_compose::OF_THE_ENGINE;
 use skep_compose::parse;
+use skep_proto::Code;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     CreateNetwork, FilterTerm, Network, NetworkSpec, PruneNetworks, RemoveNetwork, ServiceSpec,
     SwarmState,
 };
-use skep_proto::{Code, Error};
 
 use super::body::{self, RequestBody};
 use super::error::ApiError;
@@ -56,22 +56,15 @@ pub(super) async fn list(call: &ApiCall<'_>) -> ApiResult {
         labels.and_then(|labels| labels.get(LABEL)).is_none()
     });
     for network in &networks {
-        shown.push(to_json(&network::Network::from(network))?);
+        shown.push(crate::json::value(&network::Network::from(network))?);
     }
     json_response(StatusCode::OK, &shown)
 }
 
-fn to_json(network: &network::Network) -> Result<Value, ApiError> {
-    let written = serde_json::to_value(network);
-    written.map_err(|e| Error::internal(format!("cannot serialise a network: {e}")).into())
-}
-
 pub(super) fn parse_list(body: &[u8]) -> Result<Vec<Value>, ApiError> {
     serde_json::from_slice(body).map_err(|e| {
-        ApiError::new(
-            StatusCode::BAD_GATEWAY,
-            format!("this host's Docker Engine returned an invalid JSON list: {e}"),
-        )
+        let message = format!("this host's Docker Engine returned an invalid JSON list: {e}");
+        ApiError::new(StatusCode::BAD_GATEWAY, message)
     })
 }
 
@@ -169,7 +162,7 @@ pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
         let nodes = call.client().nodes(Vec::new()).await?;
         shown = shown.with_services_and_peers(&services, &tasks, &nodes);
     }
-    let mut shown = to_json(&shown)?;
+    let mut shown = crate::json::value(&shown)?;
     if let Some(containers) = local_containers(call, network.id()).await?
         && let Value::Object(fields) = &mut shown
     {

@@ -87,12 +87,8 @@ impl Query {
         if !decimals.chars().all(|c| c.is_ascii_digit()) {
             return Err(bad());
         }
-        let nanos: String = decimals
-            .chars()
-            .chain("000000000".chars())
-            .take(9)
-            .collect();
-        let nanos: i64 = nanos.parse().map_err(|_| bad())?;
+        // Pads or truncates to nine digits.
+        let nanos: i64 = format!("{decimals:0<9.9}").parse().map_err(|_| bad())?;
         Ok(Some(
             seconds.saturating_mul(1_000_000_000).saturating_add(nanos),
         ))

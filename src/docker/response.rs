@@ -26,9 +26,8 @@ pub(super) fn json_response<T: Serialize>(status: StatusCode, value: &T) -> ApiR
     body.push(b'\n');
     let mut response = Response::new(full_body(body));
     *response.status_mut() = status;
-    response
-        .headers_mut()
-        .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok(response)
 }
 

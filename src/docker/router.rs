@@ -63,9 +63,6 @@ struct RouterState {
     other_api: Option<Box<dyn SecondaryApi>>,
 }
 
-/// Turn of a read, which ends when this is dropped.
-pub(super) type ReadPermit = OwnedSemaphorePermit;
-
 /// A request's route, with the values in its path.
 #[derive(Clone)]
 pub(super) struct MatchedRoute {
@@ -221,7 +218,7 @@ impl Router {
     pub(super) async fn acquire_read_permit(
         &self,
         matched: &MatchedRoute,
-    ) -> Result<Option<ReadPermit>, Error> {
+    ) -> Result<Option<OwnedSemaphorePermit>, Error> {
         let caller = self.behalf.as_ref().map(|behalf| &behalf.caller);
         let Some(Caller::Certified(peer, _)) = caller.filter(|_| matched.is_read()) else {
             return Ok(None);

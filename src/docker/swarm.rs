@@ -39,13 +39,10 @@ struct UnlockBody {
 /// Answers `POST /swarm/unlock`.
 pub(super) async fn unlock(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted: UnlockBody = body::read_json(sent).await?;
-    let request = UnlockRequest {
-        key: wanted.unlock_key,
-    };
-    let mut local = call.client().local("unlock")?;
-    call.client()
-        .call_with_timeout(local.unlock(request))
-        .await?;
+    let (client, key) = (call.client(), wanted.unlock_key);
+    let mut local = client.local("unlock")?;
+    let unlocked = local.unlock(UnlockRequest { key });
+    client.call_with_timeout(unlocked).await?;
     Ok(empty_response(StatusCode::OK))
 }
 

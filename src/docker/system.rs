@@ -6,8 +6,8 @@ use hyper::{Method, Response, StatusCode};
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
+use skep_proto::Result;
 use skep_proto::v1::{InfoResponse, SwarmState};
-use skep_proto::{Error, Result};
 
 use super::error::ApiError;
 use super::response::{ApiResponse, ApiResult, error_response, full_body, json_response};
@@ -76,9 +76,7 @@ pub(super) async fn info(call: &ApiCall<'_>) -> ApiResult {
         }
     }
     let swarm = json::Info::new(&info, cluster.as_ref());
-    let swarm = serde_json::to_value(swarm)
-        .map_err(|e| Error::internal(format!("cannot serialise the swarm as JSON: {e}")))?;
-    fields.set("Swarm", swarm);
+    fields.set("Swarm", json::value(&swarm)?);
     json_response(StatusCode::OK, &fields)
 }
 
@@ -140,23 +138,22 @@ impl Serialize for OrderedFields {
 
 impl<'de> Deserialize<'de> for OrderedFields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct OrderedFieldsVisitor;
-        impl<'de> Visitor<'de> for OrderedFieldsVisitor {
-            type Value = OrderedFields;
+        deserializer.deserialize_map(Self(Vec::new()))
+    }
+}
 
-            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("an object")
-            }
+impl<'de> Visitor<'de> for OrderedFields {
+    type Value = Self;
 
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<OrderedFields, A::Error> {
-                let mut fields = Vec::new();
-                while let Some(field) = map.next_entry()? {
-                    fields.push(field);
-                }
-                Ok(OrderedFields(fields))
-            }
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(field) = map.next_entry()? {
+            self.0.push(field);
         }
-        deserializer.deserialize_map(OrderedFieldsVisitor)
+        Ok(self)
     }
 }
 

@@ -22,9 +22,7 @@ const JOINED_BYTES_MAX: usize = 32 << 10;
 
 /// Waits for one chunk of a transfer, with a timeout.
 pub(super) async fn with_timeout<T>(piece: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let timed_out = |_| Err(io::ErrorKind::TimedOut.into());
-    let piece = tokio::time::timeout(PIECE_TIMEOUT, piece).await;
-    piece.unwrap_or_else(timed_out)
+    tokio::time::timeout(PIECE_TIMEOUT, piece).await?
 }
 
 /// Serialized response without its `Date` header.

@@ -1,7 +1,7 @@
 //! `skep swarm docker-env`
 
 use skep_client::Contexts;
-use skep_proto::Error;
+use skep_proto::{Error, shell};
 
 use super::api_access::{ApiAccess, VerifiedName};
 use crate::cli::{CommandResult, Session};
@@ -31,7 +31,7 @@ enum Shell {
 impl Shell {
     fn format_assignment(self, name: &str, value: &str) -> String {
         match self {
-            Self::Sh => format!("export {name}='{}'", value.replace('\'', r"'\''")),
+            Self::Sh => format!("export {name}={}", shell::quote(value)),
             Self::Powershell => {
                 // PowerShell takes typographic quotes for quotes, too.
                 let quotes = ['\'', '\u{2018}', '\u{2019}', '\u{201a}', '\u{201b}'];

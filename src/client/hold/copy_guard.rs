@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{ExecCommand, Task, VolumeUse};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
 use super::Holds;
 use crate::{Client, ContainerMessage, HeldVolume, term};
@@ -120,8 +120,7 @@ impl<'a> VolumeCopyGuard<'a> {
                     return Ok(());
                 }
                 if Instant::now() > deadline {
-                    return Err(Error::new(
-                        Code::Timeout,
+                    return Err(Error::timeout(
                         "timed out waiting for the tasks that use the volume to stop",
                     ));
                 }
@@ -166,13 +165,10 @@ impl<'a> VolumeCopyGuard<'a> {
     fn running_task_id(&self) -> Result<String> {
         let running = self.running_volume_users();
         let of = self.measures.service_id.as_str();
-        let is_its = |used: &&VolumeUse| of.is_empty() || used.service_id == of;
-        let mut tasks = running
-            .iter()
-            .filter(|used| !used.service_id.is_empty())
-            .filter(is_its);
-        let task = tasks.next().map(|used| used.task_id.clone());
-        task.ok_or_else(|| {
+        let is_its = |used: &VolumeUse| of.is_empty() || used.service_id == of;
+        let mut tasks = running.into_iter().filter(is_its);
+        let task = tasks.find(|used| !used.service_id.is_empty());
+        task.map(|used| used.task_id).ok_or_else(|| {
             Error::precondition("cannot run the command: no running task uses the volume")
                 .hint("omit --before and --after, or start the volume's service")
         })
@@ -208,8 +204,7 @@ impl<'a> VolumeCopyGuard<'a> {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(Error::new(
-                    Code::Timeout,
+                return Err(Error::timeout(
                     "timed out waiting for a task to restart, so the post-copy command was not run",
                 ));
             }
@@ -230,13 +225,12 @@ async fn exec_in_task(
         ..ExecCommand::default()
     };
     let mut line = client.reach(task, What::Exec(exec)).await?;
-    let deadline = Instant::now() + COMMAND_TIMEOUT;
+    let deadline = tokio::time::Instant::now() + COMMAND_TIMEOUT;
     loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let next = tokio::time::timeout(left, line.from.next()).await;
+        let next = tokio::time::timeout_at(deadline, line.from.next()).await;
         let late = |_| {
             let text = format!("the command timed out after {COMMAND_TIMEOUT:?}: {command}");
-            Error::new(Code::Timeout, text)
+            Error::timeout(text)
         };
         match next.map_err(late)?? {
             ContainerMessage::Data(data) => said(&data.data),

@@ -87,10 +87,9 @@ impl VolumeDestination for VolumeBackupWriter {
 
 fn stalled_error() -> Error {
     let minutes = SILENCE_MAX.as_secs() / 60;
-    Error::new(
-        Code::Timeout,
-        format!("backup aborted: no data written for {minutes} minutes"),
-    )
+    Error::timeout(format!(
+        "backup aborted: no data written for {minutes} minutes"
+    ))
     .hint("check that host for a hung disk or backup command")
 }
 
@@ -184,10 +183,7 @@ async fn read_volume(
     let ended = care.end(|text| said.append(text)).await;
     let ended = ended.map_err(|error| said.attach_to_error(error));
     let warning = copied?;
-    Ok(match ended {
-        Ok(()) => warning,
-        Err(error) => error.message,
-    })
+    Ok(ended.err().map_or(warning, |error| error.message))
 }
 
 /// Passes the volume's archive on. Returns how many files changed meanwhile, as a sentence.
@@ -206,8 +202,8 @@ async fn forward_archive(
     let mut notes = Vec::new();
     loop {
         let next = tokio::time::timeout(SILENCE_MAX, line.from.next()).await;
-        let next = next
-            .map_err(|_| Error::new(Code::Timeout, "the node stopped sending the volume's data"))?;
+        let next =
+            next.map_err(|_| Error::timeout("the node stopped sending the volume's data"))?;
         match next? {
             ContainerMessage::End(_) => return Ok(String::from_utf8_lossy(&notes).into_owned()),
             ContainerMessage::Data(data) if data.stderr => notes.extend_from_slice(&data.data),

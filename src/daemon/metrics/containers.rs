@@ -1,15 +1,15 @@
 //! Metrics of this host and its containers. Names and labels are cAdvisor's where it has the
 //! metric, so that dashboards for cAdvisor work. Pure.
 
-use skep_proto::v1::{HostLoad, LoadReading, TaskLoad, TrafficLoad};
+use skep_proto::v1::{HostLoad, TaskLoad, TrafficLoad};
 use skep_worker::Loads;
 
 use super::text::{MetricKind, MetricsPage};
 
-/// A metric of a container: name, type, help text and getter.
-type ContainerMetricDef = (&'static str, MetricKind, &'static str, fn(&TaskLoad) -> f64);
+/// A metric of a container or a service's port: name, type, help text and getter.
+type MetricDef<L, V> = (&'static str, MetricKind, &'static str, fn(&L) -> V);
 
-const OF_TASKS: &[ContainerMetricDef] = &[
+const OF_TASKS: &[MetricDef<TaskLoad, f64>] = &[
     (
         "container_cpu_usage_seconds",
         MetricKind::Counter,
@@ -84,28 +84,6 @@ pub fn write_usage_metrics(page: &mut MetricsPage, loads: &Loads, node_id: &str,
         return;
     };
     let host = reading.host.unwrap_or_default();
-    write_container_metrics(page, loads, &reading, &host, node_id);
-    let mut seen = page.family(
-        "container_last_seen",
-        MetricKind::Gauge,
-        "Last time a container was seen by the exporter.",
-    );
-    for task in &reading.tasks {
-        with_cadvisor_labels(loads, task, node_id, |labels| {
-            seen.add_sample(labels, now_s)
-        });
-    }
-    write_machine_metrics(page, &host);
-    write_traffic_metrics(page, &reading.traffic);
-}
-
-fn write_container_metrics(
-    page: &mut MetricsPage,
-    loads: &Loads,
-    reading: &LoadReading,
-    host: &HostLoad,
-    node_id: &str,
-) {
     // cAdvisor reports the host as one more container, with the cgroup `/`.
     let used = host
         .memory_total_bytes
@@ -127,6 +105,18 @@ fn write_container_metrics(
             });
         }
     }
+    let mut seen = page.family(
+        "container_last_seen",
+        MetricKind::Gauge,
+        "Last time a container was seen by the exporter.",
+    );
+    for task in &reading.tasks {
+        with_cadvisor_labels(loads, task, node_id, |labels| {
+            seen.add_sample(labels, now_s)
+        });
+    }
+    write_machine_metrics(page, &host);
+    write_traffic_metrics(page, &reading.traffic);
 }
 
 /// Calls `write` with the labels that cAdvisor gives to the task's container.
@@ -209,15 +199,7 @@ fn write_machine_metrics(page: &mut MetricsPage, host: &HostLoad) {
     }
 }
 
-/// A metric of a service's port: name, type, help text and getter.
-type PortMetricDef = (
-    &'static str,
-    MetricKind,
-    &'static str,
-    fn(&TrafficLoad) -> u64,
-);
-
-const OF_PORTS: &[PortMetricDef] = &[
+const OF_PORTS: &[MetricDef<TrafficLoad, u64>] = &[
     (
         "skep_service_connections",
         MetricKind::Gauge,

@@ -46,7 +46,9 @@ pub fn write_node_metrics(page: &mut MetricsPage, info: &InfoResponse, has_faile
 
 /// Writes the metrics of this node's manager. `store_bytes`: size of its log and state on disk.
 pub fn write_manager_metrics(page: &mut MetricsPage, manager: &Manager, store_bytes: u64) {
-    let (info, figures, voters) = (manager_info(manager), manager.figures(), manager.voters());
+    let mut info = InfoResponse::default();
+    manager.describe(&mut info);
+    let (figures, voters) = (manager.figures(), manager.voters());
     let healthy = voters.values().filter(|healthy| **healthy).count();
     for (name, help, value) in [
         (
@@ -122,12 +124,6 @@ fn write_manager_health(page: &mut MetricsPage, manager: &Manager) {
         ];
         family.add_sample(&labels, f64::from(u8::from(problem.is_none())));
     }
-}
-
-fn manager_info(manager: &Manager) -> InfoResponse {
-    let mut info = InfoResponse::default();
-    manager.describe(&mut info);
-    info
 }
 
 /// Returns the size of all files in a folder.

@@ -7,7 +7,7 @@ use skep_core::planner::volume_backups::{self, SlotVolume};
 use skep_core::state::World;
 use skep_proto::names::{STACK_LABEL, Words};
 use skep_proto::objects::Identified;
-use skep_proto::v1::{BackupStatus, Filter, NodeState, Service, Task, TaskState};
+use skep_proto::v1::{BackupStatus, NodeState, Service, Task, TaskState};
 
 use super::text::{MetricKind, MetricsPage};
 
@@ -78,13 +78,8 @@ fn pending_reason(task: &Task) -> &'static str {
     let verdict = task.verdict.as_ref();
     match verdict.and_then(|verdict| verdict.refusals.first()) {
         None => "scheduling",
-        Some(refusal) => filter_label(refusal.filter()),
+        Some(refusal) => refusal.filter().as_str_name().trim_start_matches("FILTER_"),
     }
-}
-
-fn filter_label(filter: Filter) -> &'static str {
-    let name = filter.as_str_name();
-    name.strip_prefix("FILTER_").unwrap_or(name)
 }
 
 /// Writes the metrics of the swarm's state.

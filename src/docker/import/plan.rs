@@ -7,10 +7,8 @@ use serde::Deserialize;
 use serde_json::Value;
 use skep_compose::import::read::{self, UnsupportedKey, reported_key_rule, silent_key_rule};
 use skep_compose::import::remarks::Remarks;
-use skep_proto::v1::{
-    FileReference, FileSpec, NetworkAttachment, NetworkSpec, ServiceSpec, Subnet,
-};
-use skep_proto::{Error, Result};
+use skep_proto::v1::{FileReference, FileSpec, NetworkSpec, ServiceSpec, Subnet};
+use skep_proto::{Error, Result, shell};
 
 use crate::json::{self, file};
 
@@ -121,14 +119,6 @@ struct NodeSpec {
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Attachment {
-    target: String,
-    aliases: Vec<String>,
-    driver_opts: BTreeMap<String, String>,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
 struct Network {
     name: String,
     scope: String,
@@ -175,7 +165,7 @@ pub fn plan(there: &DockerObjects, here: &ExistingNames) -> Plan {
             continue;
         }
         let file = read::read_object::<File>(config, &who, UNSUPPORTED_KEYS, &mut plan.remarks);
-        let refused = |error: json::ConversionError| conversion_error(&who, &error);
+        let refused = |error: json::ConversionError| Error::invalid(&who, error.to_string());
         match file.and_then(|file| FileSpec::try_from(file.spec).map_err(refused)) {
             Ok(spec) => plan.configs.push(spec),
             Err(error) => plan.refused.push(error),
@@ -338,23 +328,21 @@ impl Plan {
         for place in ["/Spec", "/Spec/TaskTemplate"] {
             let spec = service.pointer_mut(place).and_then(Value::as_object_mut);
             let found = spec.and_then(|spec| spec.remove("Networks"));
-            let found: Vec<Attachment> = match found {
+            let found: Vec<json::network::AttachmentConfig> = match found {
                 Some(found) => read::read_object(&found, who, UNSUPPORTED_KEYS, &mut self.remarks)?,
                 None => Vec::new(),
             };
-            attached.extend(found.into_iter().map(|network| NetworkAttachment {
-                network: match networks.get(network.target.as_str()) {
-                    Some(name) => (*name).to_owned(),
-                    None => network.target,
-                },
-                aliases: network.aliases,
-                options: network.driver_opts,
-                ..NetworkAttachment::default()
-            }));
+            for network in found {
+                let mut attachment = network.merge_onto(&[]);
+                if let Some(name) = networks.get(attachment.network.as_str()) {
+                    attachment.network = (*name).to_owned();
+                }
+                attached.push(attachment);
+            }
         }
         let read: Service = read::read_object(&service, who, UNSUPPORTED_KEYS, &mut self.remarks)?;
         let spec = read.spec.merge_onto(ServiceSpec::default());
-        let mut spec = spec.map_err(|error| conversion_error(who, &error))?;
+        let mut spec = spec.map_err(|error| Error::invalid(who, error.to_string()))?;
         spec.task.get_or_insert_default().networks = attached;
         if let Some(container) = spec.task.as_mut().and_then(|t| t.container.as_mut()) {
             // Ids of another swarm are meaningless here; references resolve by name.
@@ -364,10 +352,6 @@ impl Plan {
         }
         Ok(spec)
     }
-}
-
-fn conversion_error(who: &str, error: &json::ConversionError) -> Error {
-    Error::invalid(who, error.to_string())
 }
 
 pub fn str_at_pointer<'a>(value: &'a Value, pointer: &str) -> &'a str {
@@ -386,7 +370,7 @@ fn plan_missing_secret(secret: &Value, services: &[Value]) -> Secret {
     let labels = secret.pointer("/Spec/Labels").and_then(Value::as_object);
     let flag = |(key, value): (&String, &Value)| {
         let pair = format!("{key}={}", value.as_str()?);
-        Some(format!("--label {} ", shell_quote(&pair)))
+        Some(format!("--label {} ", shell::quote_if_needed(&pair)))
     };
     let labels: String = labels.into_iter().flatten().filter_map(flag).collect();
     let holder = services.iter().find_map(|service| {
@@ -397,7 +381,7 @@ fn plan_missing_secret(secret: &Value, services: &[Value]) -> Secret {
             .find(|f| str_at_pointer(f, "/SecretName") == own)?;
         Some((spec_name(service), str_at_pointer(file, "/File/Name")))
     });
-    let create = format!("skep secret create {labels}{}", shell_quote(own));
+    let create = format!("skep secret create {labels}{}", shell::quote_if_needed(own));
     let command = match holder {
         Some((service, target)) => {
             let folder = if target.starts_with('/') {
@@ -405,7 +389,7 @@ fn plan_missing_secret(secret: &Value, services: &[Value]) -> Secret {
             } else {
                 "/run/secrets/"
             };
-            let path = shell_quote(&format!("{folder}{target}"));
+            let path = shell::quote_if_needed(&format!("{folder}{target}"));
             let filter = format!("label=com.docker.swarm.service.name={service}");
             format!("docker exec $(docker ps -q -f {filter} | head -n 1) cat {path} | {create} -")
         }
@@ -415,15 +399,5 @@ fn plan_missing_secret(secret: &Value, services: &[Value]) -> Secret {
         name: own.to_owned(),
         command,
         service: holder.map_or("", |(service, _)| service).to_owned(),
-    }
-}
-
-/// Quotes a word for a POSIX shell, if necessary.
-fn shell_quote(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:@,".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', "'\\''"))
     }
 }

@@ -8,6 +8,7 @@ use serde_json::Value;
 use skep_proto::names::STACK_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::template::{self, TemplateContext};
+use skep_proto::transport::host_of;
 use skep_proto::v1::{Mount, MountType, Node, NodeState, Service, ServiceSpec, SwarmVolume};
 use skep_proto::volumes::is_shared;
 use skep_proto::{Error, Result};
@@ -248,11 +249,8 @@ fn find_volume_node<'a>(
 /// Returns the node of this swarm that is the same host as `old`, a node of the Docker Swarm.
 pub fn node_on_same_host<'a>(old: &Value, nodes: &'a [Node]) -> Option<&'a Node> {
     let host = str_at_pointer(old, "/Description/Hostname");
-    let manager = str_at_pointer(old, "/ManagerStatus/Addr").rsplit_once(':');
-    let addresses = [
-        str_at_pointer(old, "/Status/Addr"),
-        manager.map_or("", |(ip, _)| ip),
-    ];
+    let manager = host_of(str_at_pointer(old, "/ManagerStatus/Addr"));
+    let addresses = [str_at_pointer(old, "/Status/Addr"), manager];
     let likeness = |node: &Node| {
         let address = node.status.as_ref().map_or("", |status| &status.addr);
         let is_specific = !["", "0.0.0.0", "127.0.0.1"].contains(&address);

@@ -300,7 +300,7 @@ json_objects! {
 impl AttachmentConfig {
     /// Converts to Skep's attachment; the static addresses, which Docker's API lacks, come from
     /// `base`.
-    pub(super) fn merge_onto(self, base: &[v1::NetworkAttachment]) -> v1::NetworkAttachment {
+    pub(crate) fn merge_onto(self, base: &[v1::NetworkAttachment]) -> v1::NetworkAttachment {
         let base = base.iter().find(|base| base.network == self.target);
         v1::NetworkAttachment {
             network: self.target,

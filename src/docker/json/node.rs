@@ -133,26 +133,20 @@ impl Node {
     fn new(node: &v1::Node, tls_info: Option<TlsInfo>, view: View) -> Self {
         let status = node.status.clone().unwrap_or_default();
         let description = node.description.clone().unwrap_or_default();
+        let resources = description.resources.unwrap_or_default();
         Self {
             head: Head::new(node.meta(), view),
             spec: NodeSpec::new(&node.spec.clone().unwrap_or_default(), view),
-            description: Description::new(description, tls_info, view),
+            description: Description {
+                hostname: view.always_in_inspect(description.hostname),
+                platform: Platform::new(&description.platform.unwrap_or_default(), view),
+                resources: ResourceAmounts::new(&resources, &description.generic),
+                engine: Engine::new(&description.engine.unwrap_or_default(), view),
+                tls_info,
+                skep_version: view.only_in_inspect(none_if_default(description.skep_version)),
+            },
             status: Status::new(&status, view),
             manager_status: node.manager.as_ref().map(|m| ManagerStatus::new(m, view)),
-        }
-    }
-}
-
-impl Description {
-    fn new(description: v1::NodeDescription, tls_info: Option<TlsInfo>, view: View) -> Self {
-        let resources = description.resources.unwrap_or_default();
-        Self {
-            hostname: view.always_in_inspect(description.hostname),
-            platform: Platform::new(&description.platform.unwrap_or_default(), view),
-            resources: ResourceAmounts::new(&resources, &description.generic),
-            engine: Engine::new(&description.engine.unwrap_or_default(), view),
-            tls_info,
-            skep_version: view.only_in_inspect(none_if_default(description.skep_version)),
         }
     }
 }

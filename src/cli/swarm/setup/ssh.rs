@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use skep_proto::{Error, Result};
+use skep_proto::{Error, Result, shell};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 
@@ -132,8 +132,8 @@ fn remote_command(bytes: usize) -> String {
 
 /// Returns the script with a call at its end. The braces keep a part of it from running.
 fn build_script(words: &[&str]) -> String {
-    let quote = |word: &&str| format!("'{}'", word.replace('\'', r"'\''"));
-    let call = words.iter().map(quote).collect::<Vec<_>>().join(" ");
+    let words: Vec<String> = words.iter().copied().map(shell::quote).collect();
+    let call = words.join(" ");
     // A checkout on Windows may have given the embedded files CRLF.
     format!("{{\nprintf %s '{MARKER}'\n{SCRIPT}\n{call}\n}}\n").replace("\r\n", "\n")
 }

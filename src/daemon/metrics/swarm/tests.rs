@@ -1,8 +1,8 @@
 //! Tests of the swarm's metrics.
 
 use skep_proto::v1::{
-    BackupOutcome, BackupStatus, Change, Cluster, Meta, Node, NodeDescription, Object, Refusal,
-    Replicated, RestartHistory, ServiceSpec, SlotBackup, TaskStatus, Transaction, Verdict,
+    BackupOutcome, BackupStatus, Change, Cluster, Filter, Meta, Node, NodeDescription, Object,
+    Refusal, Replicated, RestartHistory, ServiceSpec, SlotBackup, TaskStatus, Transaction, Verdict,
     VolumeBackup, VolumeBackupStatus, change, service_spec::Mode,
 };
 
