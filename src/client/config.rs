@@ -142,7 +142,7 @@ impl Contexts {
         if name == DEFAULT_CONTEXT {
             return Err(Error::invalid(
                 "name",
-                "the name default is reserved for the local daemon",
+                "the context name \"default\" is reserved for the local daemon",
             ));
         }
         if self.context_dir(name).join("context.json").exists() {

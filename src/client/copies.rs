@@ -22,7 +22,7 @@ impl HeldVolume {
         is_current.then_some(()).ok_or_else(|| {
             let (name, node) = (&self.volume.name, &self.node);
             Error::precondition(format!(
-                "the copy of volume {name} on node {node} is not the current one"
+                "the copy of volume {name} on node {node} is not the current copy"
             ))
             .hint("run skep explain to see where the volume's data is")
         })

@@ -161,8 +161,8 @@ fn connect_error(path: &Path, error: &std::io::Error) -> Error {
             said.hint("run as root, or join the socket's group (skep daemon --group)")
         }
         _ => said.hint(
-            "is it running? start it with systemctl start skep or skep daemon; to connect \
-             elsewhere, use --socket, --host or --context",
+            "is the daemon running? start it with systemctl start skep or skep daemon; to \
+             connect elsewhere, use --socket, --host or --context",
         ),
     }
 }

@@ -58,8 +58,8 @@ impl Engine {
                     self.socket.display()
                 ))
                 .hint(
-                    "is it running? start it with systemctl start docker, or set its address with \
-                     skep daemon --engine",
+                    "is Docker running? start it with systemctl start docker, or set its address \
+                     with skep daemon --engine",
                 )
             })
     }

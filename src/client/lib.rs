@@ -254,7 +254,7 @@ impl Client {
     }
 
     fn timeout_error(&self) -> Error {
-        Error::timeout(format!("no response within {:?}", self.timeout))
+        Error::timeout(format!("the request timed out after {:?}", self.timeout))
             .hint("the request may have taken effect; use --timeout to wait longer")
     }
 

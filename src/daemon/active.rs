@@ -91,7 +91,7 @@ impl ActiveNode {
                 Err(error) if resumes && Manager::is_disk_unwritable(&host.data.raft_path()) => {
                     tracing::error!(
                         %error,
-                        "this node's manager cannot start yet; its tasks keep running"
+                        "cannot start the manager yet; this node's tasks keep running"
                     );
                     failure = Some(error);
                 }

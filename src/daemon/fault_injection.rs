@@ -44,7 +44,7 @@ struct PacketFilter {
 
 impl HostIsolator for PacketFilter {
     fn isolate(&self, host: IpAddr, duration: Duration) -> BoxFuture<'_, Result<()>> {
-        tracing::warn!(%host, ?duration, "a drill is disconnecting a host from this manager");
+        tracing::warn!(%host, ?duration, "failure drill: isolating a host from this manager");
         Box::pin(async move { run_nft(&host_isolation_script(self.port, host, duration)).await })
     }
 
@@ -107,7 +107,7 @@ async fn serve_drill_requests(
             EndMode::Cut(cut) => {
                 tracing::warn!(
                     duration = ?cut.duration,
-                    "a drill is partitioning this manager from the network"
+                    "failure drill: partitioning this manager from the network"
                 );
                 let begun = run_nft(&partition_script(port, cut.spared, cut.duration)).await;
                 let failed = begun.is_err();
@@ -146,10 +146,7 @@ pub async fn heal_partitions() -> Result<()> {
 
 async fn run_nft(rules: &str) -> Result<()> {
     let failed = |why: String| {
-        Error::precondition(format!(
-            "nft cannot change this host's packet filter: {why}"
-        ))
-        .hint(
+        Error::precondition(format!("cannot update the firewall rules with nft: {why}")).hint(
             "a network partition requires the nft command (Debian package nftables) and \
              permission to run it",
         )

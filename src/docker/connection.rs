@@ -75,7 +75,7 @@ pub async fn serve(listener: Listener, router: Arc<Router>, shutdown: Cancellati
             accepted = accepted => match accepted {
                 Some((Ok(client), slot)) => (client, slot),
                 Some((Err(error), _)) => {
-                    tracing::warn!(%error, "cannot accept a Docker client; retrying");
+                    tracing::warn!(%error, "cannot accept a Docker API connection; retrying");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -105,7 +105,7 @@ pub async fn serve_context(
 ) {
     let router = router.for_caller(peer_identity(context, remote));
     if let Err(error) = serve_client(Box::pin(stream), &router).await {
-        tracing::debug!(%remote, %error, "HTTP connection of a context failed");
+        tracing::debug!(%remote, %error, "connection to a remote API client failed");
     }
 }
 
@@ -147,7 +147,7 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
             _ => return serve_last_request(stream, bytes, router, Ok(matched)).await,
         }
     };
-    tracing::debug!(request = %head, "relayed to Docker Engine");
+    tracing::debug!(request = %head, "forwarding a request to the Docker Engine");
     let admitted = match router.check_access().await {
         Ok(()) => router.engine().connect().await,
         Err(error) => Err(error),

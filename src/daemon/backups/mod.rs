@@ -95,7 +95,7 @@ fn encryption_for_schedule(schedule: &BackupSchedule) -> Result<Lock> {
     if keys.is_empty() {
         return Err(Error::invalid(
             "recipients",
-            "must not be empty, or the backup could not be decrypted",
+            "must not be empty: a public key is required to encrypt the backup",
         ));
     }
     Ok(Lock::Recipients(keys))

@@ -108,9 +108,7 @@ pub(super) fn backup_chunk_stream(
             Some(Some(data)) => Some((Ok(BackupPart { data }), (None, Some(pieces)))),
             Some(None) => None,
             None => Some((
-                Err(Error::unavailable(
-                    "the volume could not be read completely",
-                )),
+                Err(Error::unavailable("failed to read the entire volume")),
                 (None, None),
             )),
         }

@@ -78,7 +78,7 @@ pub(super) async fn start(
     {
         tracing::warn!(
             %error,
-            "tasks that mount the Docker socket will reach only the engine, not the swarm"
+            "cannot open the Docker API socket for tasks; they will reach the engine, not the swarm"
         );
     }
     stand_ins.reconcile().await;
@@ -135,7 +135,7 @@ impl ProxySockets {
             && let Err(error) = chown(path, None, Some(engine.gid()))
                 .and_then(|()| fs::set_permissions(path, engine.permissions()))
         {
-            tracing::warn!(%error, path = %path.display(), "cannot set a socket's group and mode");
+            tracing::warn!(%error, path = %path.display(), "cannot set the socket's permissions");
         }
     }
 

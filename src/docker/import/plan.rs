@@ -236,7 +236,7 @@ impl Plan {
         };
         if !["", "active"].contains(&spec.availability.as_str()) {
             let text = format!(
-                "has availability {} in the Docker Swarm; its availability here is unchanged",
+                "has availability {} in the Docker Swarm; availability is not imported",
                 spec.availability
             );
             self.remarks.add(&who, text);

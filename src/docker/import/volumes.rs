@@ -96,7 +96,7 @@ pub fn locate_volumes(
             Ok(node) => match current.get(name) {
                 Some((id, _)) if *id == node.id() => AdoptionStep::Known,
                 Some((_, other)) => AdoptionStep::Obstacle(format!(
-                    "its volume {name} is on {host}, but this swarm uses the one on {other}; to \
+                    "volume {name} is on {host}, but this swarm uses the one on {other}; to \
                      switch, run skep volume recover --from {host} {name}",
                     host = node.hostname()
                 )),
@@ -219,13 +219,13 @@ fn find_volume_node<'a>(
         .find(|node| str_at_pointer(node, "/ID") == id)
     else {
         return Err(format!(
-            "its volume {name} is on a host that has left the Docker Swarm"
+            "volume {name} is on a host that has left the Docker Swarm"
         ));
     };
     let host = str_at_pointer(old, "/Description/Hostname");
     if has_placeholder(used.mount, &[".Service.ID"]) {
         return Err(format!(
-            "its volume {name} on {host} is named after the service id, which will change; use \
+            "volume {name} on {host} is named after the service id, which will change; use \
              the literal name in the mount"
         ));
     }
@@ -235,13 +235,13 @@ fn find_volume_node<'a>(
         && (1..slot).contains(&replicas)
     {
         return Err(format!(
-            "its volume {name} on {host} belongs to slot {slot}, but the service only has slots 1 \
+            "volume {name} on {host} belongs to slot {slot}, but the service only has slots 1 \
              to {replicas} here"
         ));
     }
     node_on_same_host(old, nodes).ok_or_else(|| {
         format!(
-            "its volume {name} is on {host}, which has not joined this swarm; import again once it has"
+            "volume {name} is on {host}, which has not joined this swarm; import again once it has"
         )
     })
 }
@@ -379,7 +379,7 @@ mod tests {
         let both = steps(&[&dump, &db], &tasks, &[]);
         assert_eq!(both[0], "data on A");
         assert!(
-            both[1].starts_with("dump: its volume data is on bee, but"),
+            both[1].starts_with("dump: volume data is on bee, but"),
             "{both:?}"
         );
         let record = SwarmVolume {

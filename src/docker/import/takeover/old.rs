@@ -193,7 +193,7 @@ impl SourceSwarm {
             let message = format!("the Docker Swarm has no stack or service {name}");
             return Err(
                 Error::new(Code::NotFound, message).hint(if groups.is_empty() {
-                    "it has no services".to_owned()
+                    "the Docker Swarm has no services".to_owned()
                 } else {
                     format!("available: {}", groups.join(", "))
                 }),

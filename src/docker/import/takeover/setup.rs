@@ -366,14 +366,14 @@ impl<'a> TakeoverPlan<'a> {
             Some(Mode::Replicated(replicated)) => {
                 let replicas = std::mem::take(&mut replicated.replicas);
                 format!(
-                    "service {name} has finished and is created with 0 replicas; to run it again: \
-                     skep service scale {name}={replicas}"
+                    "service {name} has finished, so it will be created with 0 replicas; to run it \
+                     again: skep service scale {name}={replicas}"
                 )
             }
             _ => {
                 spec.stopped = true;
                 format!(
-                    "service {name} is not running and is created stopped; to run it: skep \
+                    "service {name} is not running, so it will be created stopped; to run it: skep \
                      service start {name}"
                 )
             }

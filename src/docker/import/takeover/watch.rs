@@ -133,14 +133,14 @@ fn has_failed(task: &Task) -> bool {
 /// Returns why the newest task has failed, or why a task has no node.
 fn failure_reason(tasks: &[&Task]) -> Option<String> {
     if tasks.is_empty() {
-        return Some("no node meets its constraints".into());
+        return Some("no node meets the placement constraints".into());
     }
     let failed = tasks.iter().filter(|task| has_failed(task));
     let failed = failed
         .max_by_key(|task| task.meta().created_at_ns)
         .map(
             |task| match task.status.as_ref().map_or("", |s| s.error.as_str()) {
-                "" => "its container has exited".to_owned(),
+                "" => "the container exited".to_owned(),
                 error => error.to_owned(),
             },
         );
