@@ -30,13 +30,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     // Reports a missing swarm or permission here instead of in the browser.
     client.cluster().await?;
     let here = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+    let names = Vec::from_iter(super::hostname::local_hostname());
     let (addr, mode) = match args.listen {
-        Some(addr) => (
-            addr,
-            Mode::Wall {
-                names: local_hostnames(),
-            },
-        ),
+        Some(addr) => (addr, Mode::Wall { names }),
         None => (here, Mode::Operator),
     };
     let is_wall = mode != Mode::Operator;
@@ -51,11 +47,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         () = dashboard.serve() => Err(Error::internal("the dashboard's web server stopped unexpectedly").into()),
         stopped = tokio::signal::ctrl_c() => stopped.map_err(CommandError::from),
     }
-}
-
-/// Returns this machine's hostname, by which other machines may open the dashboard.
-fn local_hostnames() -> Vec<String> {
-    super::hostname::local_hostname().into_iter().collect()
 }
 
 /// Opens a URL in the user's browser; returns whether a browser could be started.

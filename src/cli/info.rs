@@ -10,6 +10,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{self, Cluster, InfoResponse, Node, Reachability, SwarmState};
 
 use super::backup_status::format_schedule;
+use super::values::{write_if_set, write_section};
 use super::{CommandResult, Session, inspect};
 use crate::ui::Ui;
 
@@ -210,9 +211,7 @@ fn write_info(text: &mut String, info: &Info) -> std::fmt::Result {
     writeln!(text, "Total Memory: {}", human::bytes(info.mem_total))?;
     writeln!(text, "Data Directory: {}", info.data_dir)?;
     writeln!(text, "Swarm: {}", swarm.local_node_state)?;
-    if !swarm.error.is_empty() {
-        writeln!(text, " Error: {}", swarm.error)?;
-    }
+    write_if_set(text, " Error: ", &swarm.error)?;
     if swarm.node_id.is_empty() {
         return Ok(());
     }
@@ -235,19 +234,10 @@ fn write_info(text: &mut String, info: &Info) -> std::fmt::Result {
         writeln!(text, " Certificate Expires: {end}")?;
     }
     writeln!(text, " Node Address: {}", swarm.node_addr)?;
-    if !swarm.remote_managers.is_empty() {
-        writeln!(text, " Manager Addresses:")?;
-        let mut addrs: Vec<&str> = swarm
-            .remote_managers
-            .iter()
-            .map(|m| m.addr.as_str())
-            .collect();
-        addrs.sort_unstable();
-        for addr in addrs {
-            writeln!(text, "  {addr}")?;
-        }
-    }
-    Ok(())
+    let managers = swarm.remote_managers.iter();
+    let mut addrs: Vec<String> = managers.map(|m| format!("  {}", m.addr)).collect();
+    addrs.sort_unstable();
+    write_section(text, " Manager Addresses:", addrs.into_iter())
 }
 
 impl StateLevelInfo {

@@ -10,6 +10,7 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, PortConfig, PortMode, Service, Task, TaskState};
 
+use super::values::or_if_empty;
 use super::{CommandResult, restart_delay};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
@@ -58,12 +59,7 @@ impl NameResolver {
 
     /// Returns a node's hostname, or its id if the node is gone.
     pub fn node_name(&self, id: &str) -> String {
-        self.nodes
-            .get(id)
-            .map(Node::hostname)
-            .filter(|name| !name.is_empty())
-            .unwrap_or(id)
-            .to_owned()
+        or_if_empty(self.nodes.get(id).map_or("", Node::hostname), id).to_owned()
     }
 
     fn image_name(&self, task: &Task) -> String {
@@ -126,13 +122,7 @@ impl TaskListFormat {
                 .then_with(|| b.meta().created_at_ns.cmp(&a.meta().created_at_ns))
                 .then_with(|| a.id().cmp(b.id()))
         });
-        let id = |id: &str| {
-            if self.no_trunc {
-                id.to_owned()
-            } else {
-                short_id(id)
-            }
-        };
+        let id = |id: &str| format_id(id, self.no_trunc);
         if self.quiet {
             return Ok(tasks.iter().map(|t| format!("{}\n", id(t.id()))).collect());
         }
@@ -264,6 +254,15 @@ pub fn status_reason(task: &Task) -> &str {
 /// Returns the first characters of an id.
 pub fn short_id(id: &str) -> String {
     id.chars().take(ID_SHOWN).collect()
+}
+
+/// Shortens an id, unless `--no-trunc` is given.
+pub fn format_id(id: &str, no_trunc: bool) -> String {
+    if no_trunc {
+        id.to_owned()
+    } else {
+        short_id(id)
+    }
 }
 
 /// Capitalizes a word: `ready` becomes `Ready`.

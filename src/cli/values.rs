@@ -1,6 +1,7 @@
 //! Parsers of flag values and formatters that several commands share.
 
 use std::collections::BTreeMap;
+use std::fmt::{self, Display, Write};
 use std::time::Duration;
 
 use skep_proto::names::Words;
@@ -50,4 +51,37 @@ pub fn or_if_empty<'a>(value: &'a str, fallback: &'a str) -> &'a str {
 pub fn join_pairs(pairs: &BTreeMap<String, String>, separator: &str) -> String {
     let pairs: Vec<String> = pairs.iter().map(|(k, v)| format!("{k}={v}")).collect();
     pairs.join(separator)
+}
+
+/// Writes a line with a label and a value, unless the value is the default.
+pub fn write_if_set<T>(text: &mut String, label: &str, value: &T) -> fmt::Result
+where
+    T: Default + PartialEq + Display,
+{
+    if *value == T::default() {
+        return Ok(());
+    }
+    writeln!(text, "{label}{value}")
+}
+
+/// Writes a line with a label and the items, unless there are none.
+pub fn write_list(
+    text: &mut String,
+    label: &str,
+    items: &[String],
+    separator: &str,
+) -> fmt::Result {
+    if items.is_empty() {
+        return Ok(());
+    }
+    writeln!(text, "{label}{}", items.join(separator))
+}
+
+/// Writes a heading and its lines, unless there are none.
+pub fn write_section(
+    text: &mut String,
+    heading: &str,
+    lines: impl Iterator<Item = String>,
+) -> fmt::Result {
+    write_list(text, &format!("{heading}\n"), &Vec::from_iter(lines), "\n")
 }

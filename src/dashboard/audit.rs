@@ -8,7 +8,7 @@ use skep_client::Client;
 use skep_proto::names::Words;
 use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::{AuditFilter, AuditRecord, AuditRequest};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
 use super::view::MS;
 
@@ -57,7 +57,7 @@ pub(super) async fn fetch_records(client: &Client, query: &AuditQuery) -> Result
     };
     let read = tokio::time::timeout(client.timeout(), read).await;
     read.map_err(|_| {
-        Error::new(Code::Timeout, "timed out reading the audit log").hint("choose a shorter period")
+        Error::timeout("timed out reading the audit log").hint("choose a shorter period")
     })??;
     let records: Vec<Value> = records.iter().rev().map(record_json).collect();
     Ok(json!({ "records": records, "total": total, "gaps": gaps }))

@@ -58,13 +58,11 @@ async fn publish_load(client: &Client, board: &ViewerHub, past: bool) -> Result<
     let now_ns = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or(0);
     let at = now_ns / 1_000_000;
     if past {
-        board.publish_load_history(&snapshot::to_json(
-            &json!({ "at": at, "past": load_histories(&load) }),
-        ))
+        let message = json!({ "at": at, "past": load_histories(&load) });
+        board.publish_load_history(&snapshot::to_json(&message));
     } else {
-        board.publish_load(&snapshot::to_json(
-            &json!({ "at": at, "now": current_loads(&load) }),
-        ))
+        let message = json!({ "at": at, "now": current_loads(&load) });
+        board.publish_load(&snapshot::to_json(&message));
     }
     Ok(())
 }

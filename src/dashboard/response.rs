@@ -2,7 +2,7 @@
 
 use futures_util::Stream;
 use hyper::body::Bytes;
-use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde::Serialize;
 use skep_client::body::{Body, full_body, streaming_body};
@@ -33,10 +33,7 @@ fn build_response(status: StatusCode, kind: &'static str, body: Body) -> HttpRes
     let headers = answer.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     for (name, value) in HEADERS {
-        headers.insert(
-            HeaderName::from_static(name),
-            HeaderValue::from_static(value),
-        );
+        headers.insert(*name, HeaderValue::from_static(value));
     }
     answer
 }

@@ -249,7 +249,7 @@ async fn read_json<T: DeserializeOwned>(body: Incoming) -> Result<T> {
     let whole = Limited::new(body, BODY_BYTES_MAX).collect();
     let whole = tokio::time::timeout(REQUEST_TIMEOUT, whole).await;
     let whole = whole
-        .map_err(|_| Error::new(Code::Timeout, "timed out reading the request body"))?
+        .map_err(|_| Error::timeout("timed out reading the request body"))?
         .map_err(|e| Error::invalid("body", format!("cannot be read: {e}")))?;
     serde_json::from_slice(&whole.to_bytes())
         .map_err(|e| Error::invalid("body", format!("unexpected content: {e}")))

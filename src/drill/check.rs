@@ -37,11 +37,11 @@ pub fn plan(nodes: &[Node]) -> Result<Survivors> {
             managers.len(),
         ))
         .hint(match managers.len() {
-            1 | 2 => "a swarm needs at least three managers to survive losing one: skep swarm \
+            1 | 2 => {
+                "a swarm needs at least three managers to survive losing one: skep swarm \
                  join-token manager, or skep node promote NODE"
-                .to_owned(),
-            _ => "bring the other managers back first; skep node ls shows which are unhealthy"
-                .to_owned(),
+            }
+            _ => "bring the other managers back first; skep node ls shows which are unhealthy",
         }));
     }
     Ok(Survivors {

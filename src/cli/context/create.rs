@@ -1,9 +1,9 @@
 //! `skep context create`
 
 use skep_client::{Bundle, Contexts};
+use skep_proto::Error;
 use skep_proto::names::Words;
 use skep_proto::v1::{ContextRole, IssueOperatorRequest};
-use skep_proto::{Code, Error};
 
 use crate::cli::{CommandResult, Session, parse};
 use crate::ui::Ui;
@@ -70,8 +70,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     };
     let given = bundle.peer().and_then(|peer| peer.role.context());
     if given != Some(args.role) {
-        return Err(Error::new(
-            Code::Unsupported,
+        return Err(Error::unsupported(
             "the local daemon is an older version that grants every context full access",
         )
         .at("role")

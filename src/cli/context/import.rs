@@ -4,7 +4,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use skep_client::{Contexts, parse_bundle};
-use skep_proto::{Error, Result};
+use skep_proto::Error;
+use skep_proto::transport::Credentials;
 
 use crate::cli::CommandResult;
 use crate::ui::Ui;
@@ -28,7 +29,11 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
         .map_err(|e| Error::invalid("FILE", format!("{}: {e}", args.file.display())))?;
     let mut bundle = parse_bundle(&text, &args.file.display().to_string())?;
     bundle.name = args.name.clone();
-    check_credentials(&bundle.cert_pem, &bundle.key_pem, &bundle.root_pem)?;
+    let [cert, key, root] = [&bundle.cert_pem, &bundle.key_pem, &bundle.root_pem];
+    Credentials::from_pem(cert.as_bytes(), key.as_bytes(), root.as_bytes()).map_err(|e| {
+        Error::invalid("context", e.to_string())
+            .hint("export the context again on the host that created it: skep context export NAME")
+    })?;
     Contexts::for_user()?.save(&bundle)?;
     ui.line(&args.name)?;
     ui.status(&format!(
@@ -45,16 +50,4 @@ fn read_bundle_file(path: &Path) -> std::io::Result<String> {
         Box::new(std::fs::File::open(path)?)
     };
     std::io::read_to_string(input.take(FILE_BYTES_MAX))
-}
-
-/// Checks that certificate, key and root match, before they are stored.
-fn check_credentials(cert: &str, key: &str, root: &str) -> Result<()> {
-    skep_proto::transport::Credentials::from_pem(cert.as_bytes(), key.as_bytes(), root.as_bytes())
-        .map(|_| ())
-        .map_err(|e| {
-            Error::invalid("context", e.to_string()).hint(
-                "export the context again on the host that created it: skep context export \
-                     NAME",
-            )
-        })
 }

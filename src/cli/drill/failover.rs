@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use skep_proto::{Code, Error};
+use skep_proto::Error;
 
-use super::super::{CommandError, CommandResult, Exit, Session};
+use super::super::{CommandResult, Session};
 use super::{COLUMNS, connect_to_managers, print_json};
 use crate::cli::values::parse_duration;
 use crate::drill::{self, Mode, Options, Report};
@@ -75,17 +75,12 @@ pub(super) fn ensure_drill_passed(reports: &[Report]) -> CommandResult {
     if lost == 0 && changed == 0 {
         return Ok(());
     }
-    Err(CommandError::new(
-        Exit::Failed,
-        Error::new(
-            Code::Internal,
-            format!("{lost} acknowledged writes were lost and {changed} tasks changed"),
-        )
-        .hint(
-            "tasks are replaced if the daemon stays down longer than the node's grace period; a \
+    let message = format!("{lost} acknowledged writes were lost and {changed} tasks changed");
+    let error = Error::internal(message).hint(
+        "tasks are replaced if the daemon stays down longer than the node's grace period; a \
              supervisor should restart it immediately",
-        ),
-    ))
+    );
+    Err(error.into())
 }
 
 fn drill_options(args: &Args) -> Options {

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use skep_proto::{Code, Error};
+use skep_proto::Error;
 
-use super::super::{CommandError, CommandResult, Exit, Session};
+use super::super::{CommandResult, Session};
 use super::{connect_to_managers, print_json};
 use crate::cli::prompt::confirm;
 use crate::cli::values::parse_duration;
@@ -62,11 +62,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             tasks.len()
         ),
     };
-    let error = Error::new(Code::Timeout, why).hint(
+    let error = Error::timeout(why).hint(
         "constraints, insufficient capacity or a disconnect policy can delay tasks: see skep \
          explain, or allow more time with --wait",
     );
-    Err(CommandError::new(Exit::Failed, error))
+    Err(error.into())
 }
 
 fn format_report_lines(name: &str, report: &HostReport) -> Vec<String> {

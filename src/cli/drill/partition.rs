@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
-use skep_proto::{Code, Error};
+use skep_proto::Error;
 
-use super::super::{CommandError, CommandResult, Exit, Session};
+use super::super::{CommandResult, Session};
 use super::failover::ensure_drill_passed;
 use super::{COLUMNS, connect_to_managers, print_json};
 use crate::cli::values::parse_duration;
@@ -85,6 +85,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     } else {
         return Ok(());
     };
-    let error = Error::new(Code::Internal, format!("{name} {why}")).hint(hint);
-    Err(CommandError::new(Exit::Failed, error))
+    let error = Error::internal(format!("{name} {why}")).hint(hint);
+    Err(error.into())
 }

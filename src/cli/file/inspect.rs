@@ -11,6 +11,7 @@ use skep_proto::v1::Kind;
 use super::{SecretOrConfigKind, StoredSecretOrConfig};
 use crate::cli::batch::fetch_each;
 use crate::cli::inspect::FormatFlag;
+use crate::cli::values::write_section;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -57,12 +58,8 @@ pub(super) fn format_pretty(kind: Kind, file: &StoredSecretOrConfig) -> String {
     // Writing to a String cannot fail.
     let _ = writeln!(text, "ID:\t\t\t{}", meta.id);
     let _ = writeln!(text, "Name:\t\t\t{}", spec.name);
-    if !spec.labels.is_empty() {
-        let _ = writeln!(text, "Labels:");
-        for (key, value) in &spec.labels {
-            let _ = writeln!(text, " - {key}={value}");
-        }
-    }
+    let labels = spec.labels.iter().map(|(k, v)| format!(" - {k}={v}"));
+    let _ = write_section(&mut text, "Labels:", labels);
     if kind == Kind::Secret {
         let _ = writeln!(text, "Driver:\t\t\t");
     }

@@ -102,10 +102,8 @@ fn render_image_table(nodes: &[NodeImages], format: Option<&str>) -> skep_proto:
             .filter(|name| !holders.contains(name))
             .collect();
         let mut named = lacking
-            .iter()
-            .take(NAMED_MAX)
-            .copied()
-            .collect::<Vec<_>>()
+            .get(..NAMED_MAX)
+            .unwrap_or(lacking.as_slice())
             .join(", ");
         if lacking.len() > NAMED_MAX {
             named = format!("{named} and {} more", lacking.len() - NAMED_MAX);

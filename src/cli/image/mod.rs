@@ -39,11 +39,8 @@ async fn list_node_images(client: &Client, reference: &str) -> Result<Vec<NodeIm
     let mut nodes = all
         .await
         .map_err(|_| {
-            Error::new(
-                skep_proto::Code::Timeout,
-                "some nodes did not respond in time",
-            )
-            .hint("increase --timeout to wait longer")
+            Error::timeout("some nodes did not respond in time")
+                .hint("increase --timeout to wait longer")
         })?
         .map_err(Error::from)?;
     nodes.sort_by(|a, b| natural(&a.hostname, &b.hostname));

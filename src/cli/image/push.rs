@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap_complete::ArgValueCandidates;
+use skep_proto::Error;
 use skep_proto::v1::{PushImageRequest, TakenImage};
-use skep_proto::{Code, Error};
 
 use crate::cli::values::format_bytes;
-use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
+use crate::cli::{CommandResult, Session, completion, exit_if_failed};
 use crate::ui::Ui;
 
 /// Push an image from this host's engine to the other nodes, without a registry
@@ -55,8 +55,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             Ok(Ok(None)) => break Ok(()),
             Ok(Err(status)) => break Err(Error::from(status)),
             Err(_) => {
-                break Err(Error::new(
-                    Code::Timeout,
+                break Err(Error::timeout(
                     "the nodes stopped responding during the image push",
                 ));
             }
@@ -64,13 +63,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     };
     progress.end();
     ended?;
-    let failed = nodes.values().filter(|taken| !taken.done).count();
-    if failed > 0 {
-        for (node, taken) in nodes.iter().filter(|(_, taken)| !taken.done) {
-            ui.error(&Error::unavailable(format!("{node}: {}", taken.error)));
-        }
-        return Err(CommandError::already_reported(Exit::Failed));
+    for (node, taken) in nodes.iter().filter(|(_, taken)| !taken.done) {
+        ui.error(&Error::unavailable(format!("{node}: {}", taken.error)));
     }
+    exit_if_failed(nodes.values().any(|taken| !taken.done))?;
     if !args.quiet {
         ui.line(&format!("{}: on {} other nodes", args.image, nodes.len()))?;
     }

@@ -6,7 +6,7 @@ use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Network};
 
-use crate::cli::rows::short_id;
+use crate::cli::rows::format_id;
 use crate::cli::values::{join_pairs, or_if_empty};
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
@@ -48,13 +48,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut networks = client.networks(args.filter).await?;
     networks.sort_by(|a, b| natural(a.name(), b.name()));
-    let id = |network: &Network| {
-        if args.no_trunc {
-            network.id().to_owned()
-        } else {
-            short_id(network.id())
-        }
-    };
+    let id = |network: &Network| format_id(network.id(), args.no_trunc);
     if args.quiet {
         return Ok(ui.write_lines(networks.iter().map(id))?);
     }

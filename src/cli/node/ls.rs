@@ -66,7 +66,8 @@ fn render_node_table(
 ) -> skep_proto::Result<String> {
     let mut listing = Listing::new(COLUMNS);
     for node in nodes {
-        let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
+        let (description, status) = (node.description.as_ref(), node.status.as_ref());
+        let engine = description.and_then(|d| d.engine.as_ref());
         listing.push(vec![
             (node.id() == own).to_string(),
             node.id().to_owned(),
@@ -75,23 +76,14 @@ fn render_node_table(
             capitalize(node.availability().word()),
             manager_status(node),
             engine.map(|e| e.version.clone()).unwrap_or_default(),
-            node.status
-                .as_ref()
-                .map(|s| s.addr.clone())
-                .unwrap_or_default(),
-            node.description
-                .as_ref()
-                .map(|d| d.skep_version.clone())
-                .unwrap_or_default(),
+            status.map(|s| s.addr.clone()).unwrap_or_default(),
+            description.map_or_else(String::new, |d| d.skep_version.clone()),
             describe_node_problem(node).to_owned(),
         ]);
     }
+    let has_problem = |node: &Node| !describe_node_problem(node).is_empty();
     match format.map(str::trim) {
-        None | Some("" | "table")
-            if nodes
-                .iter()
-                .any(|node| !describe_node_problem(node).is_empty()) =>
-        {
+        None | Some("" | "table") if nodes.iter().any(has_problem) => {
             listing.render(Some(&format!("{TABLE}\t{{{{.Problem}}}}")))
         }
         None | Some("" | "table") => listing.render(Some(TABLE)),

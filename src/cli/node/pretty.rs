@@ -1,5 +1,6 @@
 //! Human-readable node details, in Docker's layout.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use skep_proto::human;
@@ -9,6 +10,7 @@ use skep_proto::v1::Node;
 
 use super::drain::RemainingTask;
 use crate::cli::rows::capitalize;
+use crate::cli::values::{write_if_set, write_section};
 
 /// Returns the details of one node; `left` are the tasks still on it although it is drained.
 pub fn format_node(node: &Node, left: &[RemainingTask]) -> String {
@@ -23,15 +25,9 @@ fn write_node(text: &mut String, node: &Node, left: &[RemainingTask]) -> std::fm
     let status = node.status.clone().unwrap_or_default();
     let description = node.description.clone().unwrap_or_default();
     writeln!(text, "ID:\t\t\t{}", node.id())?;
-    if !spec.name.is_empty() {
-        writeln!(text, "Name:\t\t\t{}", spec.name)?;
-    }
-    if !spec.labels.is_empty() {
-        writeln!(text, "Labels:")?;
-        for (key, value) in &spec.labels {
-            writeln!(text, " - {key}={value}")?;
-        }
-    }
+    write_if_set(text, "Name:\t\t\t", &spec.name)?;
+    let label = |(key, value): (&String, &String)| format!(" - {key}={value}");
+    write_section(text, "Labels:", spec.labels.iter().map(label))?;
     writeln!(text, "Hostname:              \t{}", description.hostname)?;
     writeln!(
         text,
@@ -40,20 +36,14 @@ fn write_node(text: &mut String, node: &Node, left: &[RemainingTask]) -> std::fm
     )?;
     writeln!(text, "Status:")?;
     writeln!(text, " State:\t\t\t{}", capitalize(node.state().word()))?;
-    if !status.message.is_empty() {
-        writeln!(text, " Message:              \t{}", status.message)?;
-    }
+    write_if_set(text, " Message:              \t", &status.message)?;
     writeln!(
         text,
         " Availability:         \t{}",
         capitalize(node.availability().word())
     )?;
-    if !left.is_empty() {
-        writeln!(text, " Not drained yet:")?;
-        for task in left {
-            writeln!(text, "  - {} {}", task.name, task.why)?;
-        }
-    }
+    let left = left.iter().map(|t| format!("  - {} {}", t.name, t.why));
+    write_section(text, " Not drained yet:", left)?;
     writeln!(text, " Address:\t\t{}", status.addr)?;
     if let Some(manager) = &node.manager {
         writeln!(text, "Manager Status:")?;
@@ -63,9 +53,7 @@ fn write_node(text: &mut String, node: &Node, left: &[RemainingTask]) -> std::fm
             " Raft Status:\t\t{}",
             capitalize(manager.reachability().word())
         )?;
-        if !manager.problem.is_empty() {
-            writeln!(text, " Problem:\t\t{}", manager.problem)?;
-        }
+        write_if_set(text, " Problem:\t\t", &manager.problem)?;
         let leader = if manager.leader { "Yes" } else { "No" };
         writeln!(text, " Leader:\t\t{leader}")?;
     }
@@ -78,11 +66,8 @@ fn write_node(text: &mut String, node: &Node, left: &[RemainingTask]) -> std::fm
     writeln!(text, " CPUs:\t\t\t{}", human::cpus(resources.nano_cpus))?;
     writeln!(text, " Memory:\t\t{}", human::bytes(resources.memory_bytes))?;
     if !description.generic.is_empty() {
-        writeln!(
-            text,
-            " Generic Resources:\t{}",
-            human::generic(&description.generic)
-        )?;
+        let generic = human::generic(&description.generic);
+        writeln!(text, " Generic Resources:\t{generic}")?;
     }
     let allow = spec.allow.unwrap_or_default();
     let words = [
@@ -91,37 +76,21 @@ fn write_node(text: &mut String, node: &Node, left: &[RemainingTask]) -> std::fm
         (allow.gpus, "gpus"),
     ];
     let words: Vec<&str> = words.into_iter().filter(|w| w.0).map(|w| w.1).collect();
-    if !words.is_empty() {
-        writeln!(text, "Allows:\t\t\t{}", words.join(", "))?;
-    }
+    write_if_set(text, "Allows:\t\t\t", &words.join(", "))?;
     let engine = description.engine.unwrap_or_default();
-    if !engine.plugins.is_empty() {
-        writeln!(text, "Plugins:")?;
-        let mut kinds: Vec<&str> = engine.plugins.iter().map(|p| p.r#type.as_str()).collect();
-        kinds.sort_unstable();
-        kinds.dedup();
-        for kind in kinds {
-            let mut names: Vec<&str> = engine
-                .plugins
-                .iter()
-                .filter(|p| p.r#type == kind)
-                .map(|p| p.name.as_str())
-                .collect();
-            names.sort_unstable();
-            writeln!(text, " {kind}:\t\t{}", names.join(", "))?;
-        }
+    let mut plugins: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for plugin in &engine.plugins {
+        let names = plugins.entry(plugin.r#type.as_str()).or_default();
+        names.push(plugin.name.as_str());
     }
+    let plugins = plugins.into_iter().map(|(kind, mut names)| {
+        names.sort_unstable();
+        format!(" {kind}:\t\t{}", names.join(", "))
+    });
+    write_section(text, "Plugins:", plugins)?;
     writeln!(text, "Engine Version:\t\t{}", engine.version)?;
-    if !engine.error.is_empty() {
-        writeln!(text, "Engine Error:\t\t{}", engine.error)?;
-    }
-    if !engine.labels.is_empty() {
-        writeln!(text, "Engine Labels:")?;
-        for (key, value) in &engine.labels {
-            writeln!(text, " - {key}={value}")?;
-        }
-    }
-    Ok(())
+    write_if_set(text, "Engine Error:\t\t", &engine.error)?;
+    write_section(text, "Engine Labels:", engine.labels.iter().map(label))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use skep_proto::v1::{LogLine, LogSource, LogStream, LogsRequest};
 use skep_proto::{Code, Error};
 
 use super::reach::container_reference;
-use crate::cli::rows::short_id;
+use crate::cli::rows::format_id;
 use crate::cli::values::{join_pairs, or_if_empty, parse_time};
 use crate::cli::{CommandResult, Session, completion, exit_if_failed};
 use crate::ui::Ui;
@@ -194,12 +194,7 @@ impl LogPrinter {
         let (task_id, container) = companions::split(&source.task_id);
         let mut name = format!("{service}.{slot}");
         if !self.flags.no_task_ids {
-            let id = if self.flags.no_trunc {
-                task_id.to_owned()
-            } else {
-                short_id(task_id)
-            };
-            name = format!("{name}.{id}");
+            name = format!("{name}.{}", format_id(task_id, self.flags.no_trunc));
         }
         name = companions::reference(&name, container);
         let node = if !self.flags.no_resolve && !source.hostname.is_empty() {

@@ -4,7 +4,7 @@ mod backups;
 mod container;
 mod job;
 
-use std::fmt::{Display, Result, Write};
+use std::fmt::{Result, Write};
 
 use skep_docker::json::NetworkIndex;
 use skep_proto::human;
@@ -16,6 +16,7 @@ use skep_proto::v1::{
 };
 
 use super::flags::affinity_text;
+use crate::cli::values::{write_if_set, write_list, write_section};
 
 /// Formats one service; `networks` holds the names of the networks it may be on.
 pub fn format_service(service: &Service, networks: &NetworkIndex, now_ns: i64) -> String {
@@ -34,12 +35,8 @@ fn write_service(
     let spec = service.spec.clone().unwrap_or_default();
     writeln!(text, "\nID:\t\t{}", service.id())?;
     writeln!(text, "Name:\t\t{}", spec.name)?;
-    if !spec.labels.is_empty() {
-        writeln!(text, "Labels:")?;
-        for (key, value) in &spec.labels {
-            writeln!(text, " {key}={value}")?;
-        }
-    }
+    let labels = spec.labels.iter().map(|(k, v)| format!(" {k}={v}"));
+    write_section(text, "Labels:", labels)?;
     if spec.is_job() {
         job::write_mode(text, service, &spec, now_ns)?;
     } else if spec.is_global() {
@@ -67,25 +64,6 @@ fn write_service(
     write_networks(text, &task, known)?;
     write_endpoint(text, service, &spec)?;
     write_healthcheck(text, &container)
-}
-
-/// Writes a line with a label and a value, unless the value is its type's default.
-fn write_if_set<T>(text: &mut String, label: &str, value: &T) -> Result
-where
-    T: Default + PartialEq + Display,
-{
-    if *value == T::default() {
-        return Ok(());
-    }
-    writeln!(text, "{label}{value}")
-}
-
-/// Writes a line with a label and the items, unless there are none.
-fn write_list(text: &mut String, label: &str, items: &[String], separator: &str) -> Result {
-    if items.is_empty() {
-        return Ok(());
-    }
-    writeln!(text, "{label}{}", items.join(separator))
 }
 
 /// Writes a line with a label and a duration, if there is one.
@@ -253,13 +231,9 @@ fn write_relocation_settings(text: &mut String, service: &Service, spec: &Servic
             writeln!(text, " Last change:\t{from} to {to}: {}", last.cause)?;
         }
     }
-    if !service.homes.is_empty() {
-        writeln!(text, "Homes:")?;
-        for home in &service.homes {
-            writeln!(text, " Slot {}:\t{}", home.slot, home.node_id)?;
-        }
-    }
-    Ok(())
+    let homes = service.homes.iter();
+    let homes = homes.map(|home| format!(" Slot {}:\t{}", home.slot, home.node_id));
+    write_section(text, "Homes:", homes)
 }
 
 fn write_log_driver(text: &mut String, task: &TaskSpec) -> Result {

@@ -326,17 +326,13 @@ async fn prune_orphans(
     for (kind, file) in apply::surplus_files(stack, present) {
         ui.line(&format!("Removing {} {}", kind.word(), file.spec.name))?;
         // Fails if a service outside the stack uses the secret or config.
-        each.record(
-            ui,
-            client.write(apply::remove_file_request(kind, file)).await,
-        );
+        let verb = apply::remove_file_request(kind, file);
+        each.record(ui, client.write(verb).await);
     }
     for network in apply::surplus_networks(stack, present) {
         ui.line(&format!("Removing network {}", network.name()))?;
-        each.record(
-            ui,
-            client.write(apply::remove_network_request(network)).await,
-        );
+        let verb = apply::remove_network_request(network);
+        each.record(ui, client.write(verb).await);
     }
     each.finish()
 }

@@ -121,7 +121,7 @@ async fn wait_until_removed(
                 first.short_name(),
             );
             let hint = "the remaining tasks may be on unreachable nodes: check skep node ls";
-            let error = Error::new(Code::Timeout, message).hint(hint);
+            let error = Error::timeout(message).hint(hint);
             return Err(CommandError::new(Exit::NotConverged, error));
         }
         tokio::time::sleep(LOOK_INTERVAL).await;

@@ -7,12 +7,12 @@ use skep_client::Client;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Cluster, ClusterSpec, Node, NodeState, RootCa, RotateRootCa, UpdateCluster};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 use tokio::time::Instant;
 
 use super::unsupported;
 use crate::cli::file::data;
-use crate::cli::values::parse_duration;
+use crate::cli::values::{or_if_empty, parse_duration};
 use crate::cli::{CommandError, CommandResult, Exit, Session, parse};
 use crate::ui::{Progress, Ui};
 
@@ -163,22 +163,13 @@ fn nodes_pending_rotation<'a>(root: &RootCa, nodes: &'a [Node]) -> Vec<&'a Node>
 fn rotation_timeout_error(nodes: &[&Node]) -> Error {
     let names: Vec<&str> = nodes
         .iter()
-        .map(|n| {
-            if n.hostname().is_empty() {
-                n.id()
-            } else {
-                n.hostname()
-            }
-        })
+        .map(|n| or_if_empty(n.hostname(), n.id()))
         .collect();
     let down = nodes.iter().any(|n| n.state() != NodeState::Ready);
-    Error::new(
-        Code::Timeout,
-        format!(
-            "certificates have not been rotated yet on {}",
-            names.join(", ")
-        ),
-    )
+    Error::timeout(format!(
+        "certificates have not been rotated yet on {}",
+        names.join(", ")
+    ))
     .hint(if down {
         "a node that is down renews its certificate when it reconnects; if it is gone for good, \
          remove it with skep node rm"

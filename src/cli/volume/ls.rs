@@ -153,12 +153,8 @@ fn format_owner(volume: &Volume) -> String {
 
 /// Describes a copy: `current`, `outdated, unreachable`, `current, moving (copying)`.
 fn format_copy_state(held: &HeldVolume, unreachable: bool) -> String {
-    let mut words: Vec<String> = held
-        .copy_record()
-        .map(copy_state_name)
-        .map(Into::into)
-        .into_iter()
-        .collect();
+    let state = held.copy_record().map(copy_state_name);
+    let mut words: Vec<String> = state.into_iter().map(Into::into).collect();
     if unreachable {
         words.push("unreachable".into());
     }

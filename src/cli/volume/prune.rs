@@ -107,13 +107,10 @@ fn explain_retained_copy(held: &HeldVolume) -> Option<String> {
 
 /// Lists what is to be removed, and asks.
 async fn confirm_removal(ui: &mut Ui, volumes: &Volumes) -> Result<bool> {
-    let total = volumes
-        .held
-        .iter()
-        .filter_map(|held| held.volume.size_bytes);
-    let total = total.fold(0_i64, i64::saturating_add);
+    let mut total = 0_i64;
     ui.status("This will remove:");
     for held in &volumes.held {
+        total = total.saturating_add(held.volume.size_bytes.unwrap_or(0));
         let (name, size) = (&held.volume.name, format_size(held.volume.size_bytes));
         ui.status(&format!("  {name} on {}, {size}", held.node));
     }

@@ -8,7 +8,7 @@ use skep_client::{Client, HeldVolume};
 use skep_proto::human;
 use skep_proto::v1::volume_moved::Stage;
 use skep_proto::v1::{MoveVolumeRequest, VolumeMoved};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
 use crate::cli::values::format_bytes;
 use crate::cli::{CommandResult, Session, completion};
@@ -134,8 +134,7 @@ async fn follow_move(
         let name = request.name.clone();
         progress.rows(&BTreeMap::from([(name.clone(), format!("{name}: {text}"))]));
     }
-    Err(Error::new(
-        Code::Unavailable,
+    Err(Error::unavailable(
         "the manager closed the connection before the volume move completed",
     ))
 }

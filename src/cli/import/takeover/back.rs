@@ -20,7 +20,7 @@ use skep_proto::{Code, Error, Result};
 
 use super::{POLL_INTERVAL, PROXY_WAIT, Takeover, fetch_target_swarm};
 use crate::cli::stack::apply::{remove_network_request, remove_service_request};
-use crate::cli::{CommandError, CommandResult, Exit};
+use crate::cli::{CommandError, CommandResult, Exit, exit_if_failed};
 use crate::ui::Ui;
 
 const UNFINISHED: &str =
@@ -90,9 +90,7 @@ impl Takeover<'_> {
             .filter_map(Result::err)
             .collect();
         errors.iter().for_each(|error| ui.error(error));
-        if !errors.is_empty() {
-            return Err(CommandError::already_reported(Exit::Failed));
-        }
+        exit_if_failed(!errors.is_empty())?;
         ui.status("The services are running in the Docker Swarm again.");
         Ok(())
     }
@@ -243,7 +241,7 @@ impl Takeover<'_> {
                      down, remove it with skep node rm --force",
                     task.service_name
                 );
-                return Err(Error::new(Code::Timeout, message).hint(hint));
+                return Err(Error::timeout(message).hint(hint));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -271,7 +269,7 @@ impl Takeover<'_> {
                 let error = errors.max().filter(|error| !error.is_empty());
                 let why = error.map(|error| format!(" ({error})")).unwrap_or_default();
                 let what = format!("service {} {what} in the Docker Swarm{why}", service.name);
-                return Err(Error::new(Code::Timeout, what).hint(UNFINISHED));
+                return Err(Error::timeout(what).hint(UNFINISHED));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };

@@ -22,7 +22,7 @@ use skep_docker::import::takeover::setup::{
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{FileSpec, Kind, Service, ServiceSpec, Task, VolumesRequest};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
 use super::swarm::DockerSwarmClient;
 use crate::cli::service::registry::add_credentials;
@@ -353,7 +353,7 @@ impl Takeover<'_> {
 }
 
 fn timeout_error(what: &str, limit: Duration, flag: &str) -> Error {
-    Error::new(Code::Timeout, format!("{what} after {limit:?}"))
+    Error::timeout(format!("{what} after {limit:?}"))
         .hint(format!("increase {flag} to allow more time"))
 }
 

@@ -12,7 +12,7 @@ use skep_proto::v1::{Task, TryWays, WaysTried};
 use skep_proto::{Error, Result};
 
 use self::walk::{Destination, PathFault, Topology};
-use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
+use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
 /// Trace the path from one task to another, and show where it breaks
@@ -77,7 +77,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ui.warning(&format!("{}: {}", found.what, found.remedy));
     }
     let error = Error::unavailable(&first.what).hint(&first.remedy);
-    Err(CommandError::new(Exit::Failed, error))
+    Err(error.into())
 }
 
 async fn run_probes(client: &Client, source: &Task, ways: TryWays) -> Result<WaysTried> {

@@ -3,12 +3,14 @@
 use std::net::IpAddr;
 
 use skep_proto::objects::Identified;
+use skep_proto::transport::host_of;
 use skep_proto::v1::{
     HostCheck, Network, NetworkAddress, Node, PortMode, PortProtocol, Service, Task, TaskState,
     Way, WayTried,
 };
 
 use super::source::{display_name as source_name, is_standalone_container};
+use crate::cli::values::or_if_empty;
 use crate::ui::table::columns_with;
 
 /// Maximum tasks of the destination service that are checked one by one.
@@ -41,7 +43,7 @@ impl Destination {
             .map(|(name, port)| (name, port.parse()))
         {
             Some((name, Ok(port))) if !name.is_empty() => Self {
-                name: name.trim_matches(['[', ']']).to_owned(),
+                name: host_of(text).to_owned(),
                 port: Some(port),
             },
             _ => whole(),
@@ -103,11 +105,7 @@ fn new_fault(what: impl Into<String>, remedy: impl Into<String>) -> PathFault {
 impl Topology {
     fn node_name(&self, id: &str) -> String {
         let node = self.nodes.iter().find(|node| node.id() == id);
-        let hostname = node.map(|node| node.hostname());
-        hostname
-            .filter(|name| !name.is_empty())
-            .unwrap_or(id)
-            .to_owned()
+        or_if_empty(node.map_or("", Node::hostname), id).to_owned()
     }
 
     /// Returns a node's address for overlay traffic.
@@ -235,8 +233,7 @@ impl Topology {
 
         let is_shared = |network: &&Network| {
             let on = |task: &Task| task.addresses.iter().any(|a| a.network_id == network.id());
-            let is_ingress = network.spec.as_ref().is_some_and(|spec| spec.ingress);
-            !is_ingress && on(source) && targets.iter().any(|task| on(task))
+            !network.is_ingress() && on(source) && targets.iter().any(|task| on(task))
         };
         let shared: Vec<&Network> = self.networks.iter().filter(is_shared).collect();
         let Some(network) = shared.first() else {

@@ -5,7 +5,7 @@ use skep_proto::v1::{RestartCondition, TaskSpec};
 
 use super::set_if_some;
 
-#[derive(Debug, Default, clap::Args)]
+#[derive(Debug, Default, PartialEq, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Restart")]
 pub struct Flags {
@@ -29,12 +29,7 @@ pub struct Flags {
 
 impl Flags {
     pub(super) fn apply(&self, task: &mut TaskSpec) {
-        let any = self.restart_condition.is_some()
-            || self.restart_delay.is_some()
-            || self.restart_max_delay.is_some()
-            || self.restart_max_attempts.is_some()
-            || self.restart_window.is_some();
-        if !any {
+        if *self == Self::default() {
             return;
         }
         let policy = task.restart.get_or_insert_default();

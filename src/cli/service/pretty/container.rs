@@ -7,7 +7,7 @@ use skep_docker::json::{app_armor_mode_name, mount_type_name, seccomp_mode_name}
 use skep_proto::names::Words;
 use skep_proto::v1::{ContainerSpec, FileReference, Mount, VolumeKind};
 
-use super::{write_if_set, write_list};
+use crate::cli::values::{write_if_set, write_list, write_section};
 
 /// Writes the container spec, and the blocks for its capabilities, security and mounts.
 pub(super) fn write_container_spec(text: &mut String, c: &ContainerSpec) -> Result {
@@ -60,27 +60,17 @@ fn write_host_access(text: &mut String, c: &ContainerSpec) -> Result {
         write_list(text, " Add: ", &c.cap_add, ", ")?;
         write_list(text, " Drop: ", &c.cap_drop, ", ")?;
     }
-    if !c.sysctls.is_empty() {
-        writeln!(text, "SysCtls:")?;
-        for (key, value) in &c.sysctls {
-            writeln!(text, " {key}: {value}")?;
-        }
-    }
-    if !c.ulimits.is_empty() {
-        writeln!(text, "Ulimits:")?;
-        for limit in &c.ulimits {
-            writeln!(text, " {}: {}:{}", limit.name, limit.soft, limit.hard)?;
-        }
-    }
-    if !c.devices.is_empty() {
-        writeln!(text, "Devices:")?;
-        for device in &c.devices {
-            let mut parts = vec![&*device.source, &*device.target, &*device.permissions];
-            parts.retain(|part| !part.is_empty());
-            writeln!(text, " {}", parts.join(":"))?;
-        }
-    }
-    Ok(())
+    let sysctls = c.sysctls.iter().map(|(k, v)| format!(" {k}: {v}"));
+    write_section(text, "SysCtls:", sysctls)?;
+    let ulimits = c.ulimits.iter();
+    let ulimits = ulimits.map(|limit| format!(" {}: {}:{}", limit.name, limit.soft, limit.hard));
+    write_section(text, "Ulimits:", ulimits)?;
+    let devices = c.devices.iter().map(|device| {
+        let mut parts = vec![&*device.source, &*device.target, &*device.permissions];
+        parts.retain(|part| !part.is_empty());
+        format!(" {}", parts.join(":"))
+    });
+    write_section(text, "Devices:", devices)
 }
 
 /// Writes the security options: no-new-privileges, seccomp, AppArmor and SELinux.

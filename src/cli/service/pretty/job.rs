@@ -7,7 +7,7 @@ use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::v1::{JobRun, Service, ServiceSpec};
 
-use super::write_if_set;
+use crate::cli::values::{write_if_set, write_section};
 
 /// Writes a job's mode, schedule and runs.
 pub(super) fn write_mode(
@@ -44,14 +44,8 @@ pub(super) fn write_mode(
             writeln!(text, " Skipped:\t{}", status.skipped)?;
         }
     }
-    if status.runs.is_empty() {
-        return Ok(());
-    }
-    writeln!(text, "Runs:")?;
-    for run in &status.runs {
-        writeln!(text, " {}:\t\t{}", run.iteration, format_outcome(run, now))?;
-    }
-    Ok(())
+    let line = |run: &JobRun| format!(" {}:\t\t{}", run.iteration, format_outcome(run, now));
+    write_section(text, "Runs:", status.runs.iter().map(line))
 }
 
 /// Formats a job run's outcome: `succeeded 2 minutes ago, 3 tasks completed, 0 failed`.

@@ -7,7 +7,7 @@ use skep_client::Client;
 use skep_proto::human;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{BackupOutcome, BackupStatus, Kind, Object, RunBackup, object};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
 use crate::cli::values::{format_bytes, parse_duration};
 use crate::ui::Ui;
@@ -70,7 +70,7 @@ impl Flags {
                     let waited =
                         human::exact(self.wait_timeout.as_nanos().try_into().unwrap_or(i64::MAX));
                     let text = format!("the backup of {what} did not complete within {waited}");
-                    return Err(Error::new(Code::Timeout, text).hint(
+                    return Err(Error::timeout(text).hint(
                         "the backup continues in the background; if it fails, skep explain shows \
                          the error",
                     ));

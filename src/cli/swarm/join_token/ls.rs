@@ -30,12 +30,11 @@ const COLUMNS: &[Column] = &[
 
 pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let cluster = session.client().await?.cluster().await?;
+    if args.quiet {
+        return Ok(ui.write_lines(cluster.labelled_tokens.iter().map(|token| &token.id))?);
+    }
     let mut listing = Listing::new(COLUMNS);
     for token in &cluster.labelled_tokens {
-        if args.quiet {
-            ui.line(&token.id)?;
-            continue;
-        }
         listing.push(vec![
             token.id.clone(),
             token.role().word().to_owned(),
@@ -44,8 +43,5 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
             token.token.clone(),
         ]);
     }
-    if !args.quiet {
-        ui.data(&listing.render(args.format.as_deref())?)?;
-    }
-    Ok(())
+    Ok(ui.data(&listing.render(args.format.as_deref())?)?)
 }

@@ -36,14 +36,12 @@ pub struct ObjectSelector {
 
 /// Parses a value of `--only`, such as `service/web`.
 pub fn parse_selector(text: &str) -> std::result::Result<ObjectSelector, String> {
-    let kind = text.split_once('/').and_then(|(kind, name)| {
+    let selector = text.split_once('/').and_then(|(kind, name)| {
         let kind = KINDS.into_iter().find(|k| k.word() == kind)?;
-        (!name.is_empty()).then(|| (kind, name.to_owned()))
+        let name = name.to_owned();
+        (!name.is_empty()).then_some(ObjectSelector { kind, name })
     });
-    let (kind, name) = kind.ok_or_else(|| {
-        "expected service/NAME, secret/NAME, config/NAME or network/NAME".to_owned()
-    })?;
-    Ok(ObjectSelector { kind, name })
+    selector.ok_or_else(|| "expected service/NAME, secret/NAME, config/NAME or network/NAME".into())
 }
 
 /// Backup that objects are restored from.

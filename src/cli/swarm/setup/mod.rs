@@ -20,6 +20,7 @@ use skep_client::{Contexts, Target};
 
 use self::fleet::Fleet;
 use self::steps::Swarm;
+use crate::cli::values::format_count;
 use crate::cli::{CommandResult, Session, exit_if_failed};
 use crate::ui::Ui;
 
@@ -114,12 +115,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 fn print_swarm(ui: &mut Ui, swarm: &Swarm) -> CommandResult {
     let managers = swarm.roster.managers.len();
     let workers = swarm.roster.nodes.len().saturating_sub(managers);
-    let count = |n: usize, noun: &str| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
     ui.line(&format!(
         "Swarm {} has {} and {}.",
         swarm.cluster_id,
-        count(managers, "manager"),
-        count(workers, "worker")
+        format_count(managers as u64, "manager"),
+        format_count(workers as u64, "worker")
     ))?;
     ui.print_warnings(&swarm.warnings);
     if managers == 2 {

@@ -8,7 +8,7 @@ use skep_client::Client;
 use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{AuditFilter, AuditRequest, RaiseLevel};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
 use self::plan::{SwarmSnapshot, UpgradePlan};
 use crate::cli::{CommandResult, Session, exit_if_failed};
@@ -90,7 +90,7 @@ async fn last_backup_time(client: &Client) -> Result<i64> {
         }
         Ok(last)
     };
-    let late = |_| Error::new(Code::Timeout, "timed out reading the audit log");
+    let late = |_| Error::timeout("timed out reading the audit log");
     tokio::time::timeout(client.timeout(), read)
         .await
         .map_err(late)?

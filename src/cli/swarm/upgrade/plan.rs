@@ -8,6 +8,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::update_status::State;
 use skep_proto::v1::{Cluster, Node, NodeState, Reachability, Service, Task, TaskState};
 
+use crate::cli::values::or_if_empty;
 use crate::ui::table::{columns, natural};
 
 /// Age at which a backup is too old to upgrade with.
@@ -177,10 +178,7 @@ impl UpgradePlan {
         for host in &self.hosts {
             let notes = host.problems.iter().chain(&host.notes).cloned();
             let notes = notes.collect::<Vec<_>>().join("; ");
-            let version = match host.version.as_str() {
-                "" => "unknown",
-                version => version,
-            };
+            let version = or_if_empty(&host.version, "unknown");
             let cells = [host.name.as_str(), host.role, version, notes.as_str()].into_iter();
             let cells = cells.filter(|cell| !cell.is_empty());
             rows.push(cells.map(str::to_owned).collect());
@@ -226,10 +224,8 @@ fn check_host_readiness(node: &Node, seen: &SwarmSnapshot) -> UpgradeHost {
         problems.push("its daemon is not connected".to_owned());
     }
     if let Some(manager) = manager.filter(|m| m.reachability() == Reachability::Unreachable) {
-        problems.push(match manager.problem.as_str() {
-            "" => "the other managers cannot reach it".to_owned(),
-            problem => problem.to_owned(),
-        });
+        let problem = or_if_empty(&manager.problem, "the other managers cannot reach it");
+        problems.push(problem.to_owned());
     }
     if role == "leader" && seen.nodes.iter().filter(|n| n.manager.is_some()).count() > 1 {
         notes.push("hands over leadership when it stops".to_owned());
@@ -256,8 +252,7 @@ fn check_host_readiness(node: &Node, seen: &SwarmSnapshot) -> UpgradeHost {
 fn services_with_sole_task_on_node(seen: &SwarmSnapshot, node_id: &str) -> Vec<String> {
     let mut places = BTreeMap::<&str, Vec<&str>>::new();
     for task in &seen.tasks {
-        let runs = task.status.as_ref().map(|status| status.state()) == Some(TaskState::Running);
-        if runs && task.desired() <= TaskState::Running {
+        if task.state() == TaskState::Running && task.desired() <= TaskState::Running {
             places
                 .entry(&task.service_id)
                 .or_default()
