@@ -30,6 +30,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     // Reports a missing swarm or permission here instead of in the browser.
     client.cluster().await?;
     let here = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+    // Other machines may open the dashboard by this hostname.
     let names = Vec::from_iter(super::hostname::local_hostname());
     let (addr, mode) = match args.listen {
         Some(addr) => (addr, Mode::Wall { names }),

@@ -288,11 +288,7 @@ struct RemoteSwarmInfo {
 
 impl RemoteSwarmInfo {
     fn from_cluster(cluster: &Cluster, nodes: &[Node], services: usize, tasks: usize) -> Self {
-        let managers = || {
-            nodes
-                .iter()
-                .filter_map(|n| n.manager.as_ref().map(|m| (n, m)))
-        };
+        let managers = || nodes.iter().filter_map(|n| Some((n, n.manager.as_ref()?)));
         Self {
             cluster_id: cluster.id().to_owned(),
             leader: managers()

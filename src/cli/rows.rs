@@ -208,12 +208,8 @@ fn truncate_errors(rows: &mut [Vec<String>], columns: usize) {
 
 /// Formats a task's state and its age: `Running 5 minutes ago`.
 fn format_current_state(task: &Task, now_ns: i64) -> String {
-    let since = task.status.as_ref().map_or(0, |s| s.at_ns);
-    let since = if since == 0 {
-        task.meta().created_at_ns
-    } else {
-        since
-    };
+    let since = task.status.as_ref().map(|s| s.at_ns).filter(|ns| *ns != 0);
+    let since = since.unwrap_or(task.meta().created_at_ns);
     format!(
         "{} {}",
         capitalize(task.state().word()),

@@ -67,8 +67,7 @@ impl Authenticator {
     /// Returns a new token that is valid once.
     pub fn one_time_token(&self) -> String {
         let token = generate_secret();
-        let mut first = self.first.lock();
-        *first = Some(token.clone());
+        *self.first.lock() = Some(token.clone());
         token
     }
 

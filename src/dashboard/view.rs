@@ -44,9 +44,9 @@ impl<'a> From<&'a v1::Node> for Node<'a> {
         let description = node.description.as_ref();
         let engine = description.and_then(|d| d.engine.as_ref());
         let platform = description.and_then(|d| d.platform.as_ref());
-        let status = node.status.as_ref();
+        let (status, manager) = (node.status.as_ref(), node.manager.as_ref());
         let own_name = node.spec.as_ref().map_or("", |s| s.name.as_str());
-        let error = match &node.manager {
+        let error = match manager {
             Some(manager) if !manager.problem.is_empty() => manager.problem.as_str(),
             _ => engine.map_or("", |e| e.error.as_str()),
         };
@@ -57,15 +57,9 @@ impl<'a> From<&'a v1::Node> for Node<'a> {
                 ("", hostname) => hostname,
                 (name, _) => name,
             },
-            role: match node.manager {
-                Some(_) => "manager",
-                None => "worker",
-            },
-            leader: node.manager.as_ref().is_some_and(|m| m.leader),
-            reach: node
-                .manager
-                .as_ref()
-                .map_or("", |m| m.reachability().word()),
+            role: manager.map_or("worker", |_| "manager"),
+            leader: manager.is_some_and(|m| m.leader),
+            reach: manager.map_or("", |m| m.reachability().word()),
             state: node.state().word(),
             availability: node.availability().word(),
             cpus: nano_to_cpus(node.capacity().nano_cpus),

@@ -331,9 +331,8 @@ async fn remove_drill_services(manager: &Manager, prefix: &str) {
 
 /// Whether `addr` belongs to this host, tested by binding a socket to it.
 fn is_local_addr(addr: &str) -> bool {
-    let addrs = addr.to_socket_addrs().into_iter().flatten();
-    let mut own = addrs.map(|addr| UdpSocket::bind((addr.ip(), 0)).is_ok());
-    own.any(|own| own)
+    let mut addrs = addr.to_socket_addrs().into_iter().flatten();
+    addrs.any(|addr| UdpSocket::bind((addr.ip(), 0)).is_ok())
 }
 
 pub(super) fn find_manager<'a>(managers: &'a [Manager], node_id: &str) -> Result<&'a Manager> {

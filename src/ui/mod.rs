@@ -221,8 +221,7 @@ impl Ui {
         }
         self.write_stderr(&format!("{label} {}\n", plain(&text)));
         if !error.hint.is_empty() {
-            let hint = error.hint.clone();
-            self.hint(&hint);
+            self.hint(&error.hint);
         }
     }
 

@@ -141,8 +141,7 @@ impl<'a> Progress<'a> {
             return;
         }
         last.insert(key.to_owned(), text.to_owned());
-        let text = text.to_owned();
-        self.ui.status(&text);
+        self.ui.status(text);
     }
 }
 
@@ -157,13 +156,7 @@ fn new_row_bar() -> ProgressBar {
 /// Draws a bar for `step` of `steps`: `[=====>    ]`.
 pub fn bar(step: usize, steps: usize) -> String {
     let filled = (BAR * step.min(steps)).checked_div(steps).unwrap_or(0);
-    let mut text = String::with_capacity(BAR + 3);
-    text.push('[');
-    text.extend(std::iter::repeat_n('=', filled));
-    text.push('>');
-    text.extend(std::iter::repeat_n(' ', BAR.saturating_sub(filled)));
-    text.push(']');
-    text
+    format!("[{}>{}]", "=".repeat(filled), " ".repeat(BAR - filled))
 }
 
 #[cfg(test)]

@@ -65,36 +65,20 @@ pub fn ellipsis(text: &str, max: usize) -> String {
 
 /// Natural sort order: runs of digits compare as numbers, `web2` before `web10`.
 pub fn natural(a: &str, b: &str) -> std::cmp::Ordering {
-    let (mut left, mut right) = (
-        split_digit_runs(a).into_iter(),
-        split_digit_runs(b).into_iter(),
-    );
-    loop {
-        let order = match (left.next(), right.next()) {
-            (None, None) => return a.cmp(b),
-            (None, Some(_)) => return std::cmp::Ordering::Less,
-            (Some(_), None) => return std::cmp::Ordering::Greater,
-            (Some(NaturalSortChunk::Number(x)), Some(NaturalSortChunk::Number(y))) => {
-                let (x, y) = (x.trim_start_matches('0'), y.trim_start_matches('0'));
-                x.len().cmp(&y.len()).then_with(|| x.cmp(y))
-            }
-            (
-                Some(NaturalSortChunk::Number(x) | NaturalSortChunk::Text(x)),
-                Some(NaturalSortChunk::Number(y) | NaturalSortChunk::Text(y)),
-            ) => x.cmp(y),
-        };
-        if order.is_ne() {
-            return order;
+    let (left, right) = (split_digit_runs(a), split_digit_runs(b));
+    let is_number = |run: &str| run.starts_with(|c: char| c.is_ascii_digit());
+    let mut orders = left.iter().zip(&right).map(|(&x, &y)| {
+        if !is_number(x) || !is_number(y) {
+            return x.cmp(y);
         }
-    }
+        let (x, y) = (x.trim_start_matches('0'), y.trim_start_matches('0'));
+        x.len().cmp(&y.len()).then_with(|| x.cmp(y))
+    });
+    let difference = orders.find(|order| order.is_ne());
+    difference.unwrap_or_else(|| left.len().cmp(&right.len()).then_with(|| a.cmp(b)))
 }
 
-enum NaturalSortChunk<'a> {
-    Number(&'a str),
-    Text(&'a str),
-}
-
-fn split_digit_runs(text: &str) -> Vec<NaturalSortChunk<'_>> {
+fn split_digit_runs(text: &str) -> Vec<&str> {
     text.as_bytes()
         .chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit())
         .scan(0, |start, chunk| {
@@ -102,11 +86,7 @@ fn split_digit_runs(text: &str) -> Vec<NaturalSortChunk<'_>> {
             // Chunks are split next to ASCII digits, so never within a UTF-8 character.
             let piece = text.get(*start..end).unwrap_or("");
             *start = end;
-            Some(if piece.starts_with(|c: char| c.is_ascii_digit()) {
-                NaturalSortChunk::Number(piece)
-            } else {
-                NaturalSortChunk::Text(piece)
-            })
+            Some(piece)
         })
         .collect()
 }

@@ -53,6 +53,6 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
         return Ok(());
     }
     write_private(&path, &bundle)?;
-    ui.status(&format!("Written file \"{}\".", path.display()));
+    ui.status(&format!("Wrote file \"{}\".", path.display()));
     Ok(())
 }

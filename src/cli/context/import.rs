@@ -29,6 +29,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
         .map_err(|e| Error::invalid("FILE", format!("{}: {e}", args.file.display())))?;
     let mut bundle = parse_bundle(&text, &args.file.display().to_string())?;
     bundle.name = args.name.clone();
+    // Checks that the certificate, key and root match before they are stored.
     let [cert, key, root] = [&bundle.cert_pem, &bundle.key_pem, &bundle.root_pem];
     Credentials::from_pem(cert.as_bytes(), key.as_bytes(), root.as_bytes()).map_err(|e| {
         Error::invalid("context", e.to_string())

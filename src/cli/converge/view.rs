@@ -167,12 +167,8 @@ impl ServiceProgress {
             return None;
         }
         let (running, wanted) = (self.running, self.wanted);
-        Some(
-            Error::precondition(format!(
-                "service {name}: {running} of {wanted} tasks running; {why}"
-            ))
-            .hint(hints::failing_tasks_hint(name)),
-        )
+        let message = format!("service {name}: {running} of {wanted} tasks running; {why}");
+        Some(Error::precondition(message).hint(hints::failing_tasks_hint(name)))
     }
 
     /// Returns the error for tasks that have no node.

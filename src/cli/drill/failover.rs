@@ -78,7 +78,7 @@ pub(super) fn ensure_drill_passed(reports: &[Report]) -> CommandResult {
     let message = format!("{lost} acknowledged writes were lost and {changed} tasks changed");
     let error = Error::internal(message).hint(
         "tasks are replaced if the daemon stays down longer than the node's grace period; a \
-             supervisor should restart it immediately",
+         supervisor should restart it immediately",
     );
     Err(error.into())
 }

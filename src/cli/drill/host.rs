@@ -45,7 +45,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         tasks.join(", ")
     ));
     if !args.force {
-        confirm(ui, format!("{name} was not cut off")).await?;
+        confirm(
+            ui,
+            format!("drill cancelled; node {name} was not disconnected"),
+        )
+        .await?;
     }
     let report = drill.run(args.wait).await?;
     if args.format == "json" {

@@ -36,13 +36,10 @@ async fn list_node_images(client: &Client, reference: &str) -> Result<Vec<NodeIm
     let mut images = client.images()?;
     let nodes = client.call_with_timeout(images.list(request)).await?;
     let all = tokio::time::timeout(client.timeout(), nodes.try_collect::<Vec<_>>());
-    let mut nodes = all
-        .await
-        .map_err(|_| {
-            Error::timeout("some nodes did not respond in time")
-                .hint("increase --timeout to wait longer")
-        })?
-        .map_err(Error::from)?;
+    let mut nodes = all.await.map_err(|_| {
+        Error::timeout("some nodes did not respond in time")
+            .hint("increase --timeout to wait longer")
+    })??;
     nodes.sort_by(|a, b| natural(&a.hostname, &b.hostname));
     Ok(nodes)
 }

@@ -165,11 +165,8 @@ async fn remaining_tasks(
     names: &NameResolver,
     records: &[SwarmVolume],
 ) -> Result<Vec<RemainingTask>> {
-    let on_node = client.tasks(vec![term("node", node.id())]).await?;
-    let on_node: Vec<Task> = on_node
-        .into_iter()
-        .filter(|t| t.is_placed() && !t.is_terminal())
-        .collect();
+    let mut on_node = client.tasks(vec![term("node", node.id())]).await?;
+    on_node.retain(|t| t.is_placed() && !t.is_terminal());
     let mut left = Vec::new();
     let mut slots: BTreeMap<String, Vec<Task>> = BTreeMap::new();
     for task in &on_node {

@@ -110,18 +110,13 @@ fn render_service_table(
     let mut listing = Listing::new(COLUMNS);
     for service in services {
         let count = counts.get(service.id()).copied().unwrap_or_default();
+        let container = service.spec.as_ref().and_then(|s| s.container());
         listing.push(vec![
             short_id(service.id()),
             service.name().to_owned(),
             mode_name(service).to_owned(),
             format_replicas(service, count, next_from_ns),
-            without_digest(
-                service
-                    .spec
-                    .as_ref()
-                    .and_then(|s| s.container())
-                    .map_or("", |c| c.image.as_str()),
-            ),
+            without_digest(container.map_or("", |c| c.image.as_str())),
             format_ports(service.published(), PortMode::Ingress),
             format_schedule(service),
             match next_run_time_ns(service) {

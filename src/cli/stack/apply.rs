@@ -181,11 +181,7 @@ pub fn orphaned_services<'a>(
     stack: &'a Stack,
     present: &'a DeployedStack,
 ) -> impl Iterator<Item = &'a Service> {
-    let kept: BTreeSet<&str> = stack
-        .services
-        .iter()
-        .map(|s| s.spec.name.as_str())
-        .collect();
+    let kept: BTreeSet<&str> = stack.services.iter().map(|s| &*s.spec.name).collect();
     let services = present.services.values();
     services.filter(move |service| !kept.contains(service.name()))
 }

@@ -89,7 +89,7 @@ pub async fn check_external_objects_exist(client: &Client, stack: &Stack) -> Res
             Err(error) if error.code() != Code::NotFound => return Err(error),
             _ => {
                 return Err(Error::not_found(word, name).hint(format!(
-                    "it is declared as external; create it with skep {word} create {name}{content}"
+                    "the {word} is external; create it with skep {word} create {name}{content}"
                 )));
             }
         }

@@ -77,7 +77,7 @@ impl ApiAccess {
         }
         Err(failure.unwrap_or_else(|| {
             Error::unavailable(format!("context {} lists no managers", bundle.name))
-                .hint("name one with --server")
+                .hint("specify a manager with --server")
         }))
     }
 }
@@ -85,7 +85,7 @@ impl ApiAccess {
 fn load_credentials(bundle: &Bundle, now_ns: i64) -> Result<Credentials> {
     let unusable = |why: String| {
         Error::precondition(format!("context {} {why}", bundle.name))
-            .hint("create a new one on a manager: skep context create NAME")
+            .hint("create a new context on a manager: skep context create NAME")
     };
     let [cert, key, root] =
         [&bundle.cert_pem, &bundle.key_pem, &bundle.root_pem].map(|pem| pem.as_bytes());
@@ -145,7 +145,7 @@ async fn context_of_local_user(client: &Client, ui: &mut Ui) -> Result<(Bundle, 
         contexts.save(&bundle)?;
     }
     ui.status(&format!(
-        "Created the administrator's context \"{name}\"; skep context revoke {name} ends its access."
+        "Created administrator context \"{name}\"; to revoke it, run skep context revoke {name}"
     ));
     let addrs = bundle.managers.clone();
     Ok((bundle, addrs))

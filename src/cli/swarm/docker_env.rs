@@ -61,8 +61,8 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     if ui.is_out_terminal() {
         ui.hint(match args.shell {
-            Shell::Sh => "to set them, run this command within eval \"$(...)\"",
-            Shell::Powershell => "to set them, pipe this command to Invoke-Expression",
+            Shell::Sh => "to set the variables, wrap this command in eval \"$(...)\"",
+            Shell::Powershell => "to set the variables, pipe this command to Invoke-Expression",
         });
     }
     Ok(())

@@ -17,7 +17,7 @@ pub(super) fn default_path() -> Result<PathBuf> {
         .or_else(|| Some(env::home_dir()?.join(".kube").join("config")))
         .ok_or_else(|| {
             Error::precondition("neither HOME nor KUBECONFIG is set")
-                .hint("name a file: skep swarm kubeconfig FILE")
+                .hint("specify a file: skep swarm kubeconfig FILE")
         })
 }
 
@@ -31,7 +31,7 @@ pub(super) fn to_yaml(config: &Value) -> Result<String> {
 pub(super) fn merge_into_file(path: &Path, name: &str, addition: &Value) -> Result<Option<String>> {
     let refuse = |why: String| {
         Error::precondition(format!("cannot update {}: {why}", path.display()))
-            .hint("the file is unchanged; skep swarm kubeconfig FILE writes a separate one")
+            .hint("the file is unchanged; skep swarm kubeconfig FILE writes a new file")
     };
     let text = match fs::read_to_string(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
@@ -52,10 +52,10 @@ fn parse(text: &str) -> Result<Map<String, Value>, String> {
     match parsed {
         Ok(Value::Object(config)) => Ok(config),
         Ok(Value::Null) => Ok(Map::new()),
-        Ok(_) => Err("it is not a kubeconfig".to_owned()),
+        Ok(_) => Err("the file is not a kubeconfig".to_owned()),
         Err(error) => Err(match error.location() {
             Some(at) => format!("line {} is not valid YAML", at.line()),
-            None => "it is not valid YAML".to_owned(),
+            None => "the file is not valid YAML".to_owned(),
         }),
     }
 }
@@ -71,7 +71,7 @@ fn merge(config: &mut Map<String, Value>, name: &str, addition: &Value) -> Resul
         let value = config.entry(key).or_insert(Value::Null);
         let Some(entry) = added.get(0) else {
             if key == "kind" && !value.is_null() && value != added {
-                return Err("it is not a kubeconfig".to_owned());
+                return Err("the file is not a kubeconfig".to_owned());
             }
             value.clone_from(added);
             continue;
@@ -85,7 +85,7 @@ fn merge(config: &mut Map<String, Value>, name: &str, addition: &Value) -> Resul
         if let Some(old) = entries.iter().find(|entry| is_named(entry)) {
             if !is_ours {
                 return Err(format!(
-                    "its {key} already include {name:?}; choose another name with --name"
+                    "{key} already has an entry named {name:?}; choose another name with --name"
                 ));
             }
             if let Some(namespace) = old.pointer("/context/namespace")

@@ -158,12 +158,10 @@ impl ArchiveWriter {
     /// Completes the file.
     fn finish(self, path: &Path) -> Result<()> {
         let output = match self {
-            Self::Plain(output) => Ok(output),
-            Self::Sealed(output) => output.finish(),
+            Self::Plain(output) => output,
+            Self::Sealed(output) => output.finish().map_err(|e| Output::failed(path, &e))?,
         };
-        output
-            .map_err(|error| Output::failed(path, &error))?
-            .finish()
+        output.finish()
     }
 }
 

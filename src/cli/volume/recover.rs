@@ -237,7 +237,7 @@ async fn open_latest_backup(
 ) -> Result<Input> {
     let VolumeBackupFile { host, path, .. } = file;
     let reason = if !path.starts_with('/') {
-        "it was handed to the configured backup command, not stored as a file".to_owned()
+        "the backup was sent to the backup command, not stored as a file".to_owned()
     } else if file.node_id.is_empty() {
         "no such file on this machine".to_owned()
     } else {

@@ -71,18 +71,13 @@ fn describe_move(held: &HeldVolume, moved: &VolumeMoved, to: &str) -> String {
     let (name, from) = (&held.volume.name, &held.node);
     let bytes = format_bytes(moved.bytes);
     let text = format!("Moved volume {name} from {from} to {to}: {bytes}");
-    match moved.task.as_str() {
-        "" => format!("{text}."),
-        // Unknown if the move was continued through another manager.
-        _ if moved.stopped_ns < 1_000_000 => format!("{text}."),
-        task => {
-            let ms = moved.stopped_ns / 1_000_000;
-            format!(
-                "{text}; {task} was down for {}.",
-                human::exact(ms * 1_000_000)
-            )
-        }
+    let (task, ms) = (&moved.task, moved.stopped_ns / 1_000_000);
+    // The downtime is unknown if the move was continued through another manager.
+    if task.is_empty() || ms < 1 {
+        return format!("{text}.");
     }
+    let downtime = human::exact(ms * 1_000_000);
+    format!("{text}; {task} was down for {downtime}.")
 }
 
 /// Follows the move to its end, and continues it through another manager if one is lost.

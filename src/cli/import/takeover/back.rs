@@ -115,8 +115,8 @@ impl Takeover<'_> {
                 self.record_volume_hosts(old, &new, found, service).await?;
             } else if !is_takeover_pending(found) && !is_idle {
                 ui.warning(&format!(
-                    "service {} is not switched back to Docker Swarm because no takeover paused \
-                     it there",
+                    "service {} was not switched back: it was not paused in the Docker Swarm by \
+                     a takeover",
                     service.name
                 ));
                 continue;

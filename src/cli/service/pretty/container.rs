@@ -124,14 +124,8 @@ fn write_mounts(text: &mut String, c: &ContainerSpec) -> Result {
 }
 
 fn write_file_references(text: &mut String, title: &str, files: &[FileReference]) -> Result {
-    if !files.is_empty() {
-        writeln!(text, "{title}:")?;
-    }
-    for file in files {
-        writeln!(text, " Target:\t{}", file.target)?;
-        writeln!(text, "  Source:\t{}", file.name)?;
-    }
-    Ok(())
+    let lines = |f: &FileReference| format!(" Target:\t{}\n  Source:\t{}", f.target, f.name);
+    write_section(text, &format!("{title}:"), files.iter().map(lines))
 }
 
 /// Returns the mount's options in the syntax of `--mount`.

@@ -65,19 +65,18 @@ fn format_outcome(run: &JobRun, now: i64) -> String {
 
 /// Writes the services that have to be up or complete first.
 pub(super) fn write_dependencies(text: &mut String, spec: &ServiceSpec) -> Result {
-    if spec.depends_on.is_empty() {
-        return Ok(());
-    }
-    writeln!(text, "Depends on:")?;
-    for dependency in &spec.depends_on {
-        let condition = dependency.condition().word();
-        write!(text, " {}:\t{condition}", dependency.service)?;
-        if dependency.timeout_ns > 0 {
-            write!(text, " within {}", human::exact(dependency.timeout_ns))?;
+    let lines = spec.depends_on.iter().map(|dependency| {
+        let line = format!(
+            " {}:\t{}",
+            dependency.service,
+            dependency.condition().word()
+        );
+        match dependency.timeout_ns {
+            ..=0 => line,
+            ns => format!("{line} within {}", human::exact(ns)),
         }
-        writeln!(text)?;
-    }
-    Ok(())
+    });
+    write_section(text, "Depends on:", lines)
 }
 
 #[cfg(test)]

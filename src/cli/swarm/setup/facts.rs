@@ -120,6 +120,6 @@ impl Roster {
 pub(super) fn parse_json<T: DeserializeOwned>(text: &str) -> Result<T> {
     serde_json::from_str(text).map_err(|e| {
         Error::unsupported(format!("cannot parse the output of skep on the host: {e}"))
-            .hint("use the same version of Skep here and there")
+            .hint("use the same version of Skep on this machine and on the host")
     })
 }

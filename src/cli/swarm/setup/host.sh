@@ -72,7 +72,7 @@ start() {
 check_version() {
   case $1 in "${2:-$1}" | "$2"[-+~]*) return ;; esac
   fail "cannot install Skep $1, because the swarm runs $2" \
-    "give --package with version $2, or upgrade the swarm first: skep swarm upgrade"
+    "pass --package with version $2, or upgrade the swarm first: skep swarm upgrade"
 }
 
 apt_install() {
@@ -86,7 +86,7 @@ install_package() {
   package=$scratch/skep.deb
   receive "$package" "$1"
   [ "$(dpkg-deb -f "$package" Package)" = skep ] ||
-    fail "the file is not a package of Skep" "deploy/package makes one"
+    fail "the file is not a Skep package" "build a package with deploy/package"
   built_for=$(dpkg-deb -f "$package" Architecture)
   needed=$(dpkg --print-architecture)
   [ "$built_for" = "$needed" ] ||
@@ -113,9 +113,9 @@ install_binary() {
   receive "$binary" "$1"
   chmod 0755 "$binary"
   version=$("$binary" --version 2>&1) ||
-    fail "this binary cannot run on the host: $version" "give --package FILE.deb"
+    fail "this binary cannot run on the host: $version" "pass --package FILE.deb"
   has_daemon "$binary" ||
-    fail "this binary is a client, without the daemon" "give --package FILE.deb"
+    fail "this binary is a client, without the daemon" "pass --package FILE.deb"
   check_version "${version##* }" "$2"
   completions=/usr/local/share/bash-completion/completions
   mkdir -p /etc/systemd/system /etc/skep "$completions"

@@ -94,9 +94,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     ui.status(&format!("Current context is now \"{}\".", swarm.context));
     if let Some(problem) = problem {
         ui.warning(&format!(
-            "the context cannot reach a manager from this machine: {problem}"
+            "cannot reach a manager from this machine with the saved context: {problem}"
         ));
-        ui.hint("open port 2377/tcp of the managers to this machine, and run the command again");
+        ui.hint("allow this machine to reach the managers on port 2377/tcp, then try again");
     }
     let target = session.target();
     if !matches!(target, Ok(Target::Managers { bundle, .. }) if bundle.name == swarm.context) {
@@ -104,7 +104,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     if !errors.is_empty() {
         ui.status(&format!(
-            "{} of {} hosts failed; the same command tries them again.",
+            "{} of {} hosts failed; run the command again to retry them.",
             errors.len(),
             args.hosts.len()
         ));

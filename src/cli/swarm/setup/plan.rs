@@ -47,7 +47,7 @@ pub(super) fn choose_swarm(
             let ids = Vec::from_iter(swarms).join(", ");
             return Err(
                 Error::precondition(format!("the hosts are in different swarms: {ids}"))
-                    .hint("list the hosts of one swarm only; skep info on a host names its swarm"),
+                    .hint("list hosts from one swarm only; skep info on a host shows its swarm ID"),
             );
         }
         None => swarms.first().copied(),
@@ -60,18 +60,18 @@ pub(super) fn choose_swarm(
         (Some(context), _) => context.name.as_str(),
         (None, None) => wanted,
         (None, Some(named)) if Some(&*named.cluster_id) == cluster_id => {
-            return Err(
-                Error::precondition(format!("context {wanted} is not an administrator's"))
-                    .hint("choose another name with --name"),
-            );
+            return Err(Error::precondition(format!(
+                "context {wanted} does not have the administrator role"
+            ))
+            .hint("choose another name with --name"));
         }
         (None, Some(_)) => {
             return Err(Error::precondition(format!(
-                "context {wanted} is for a swarm that none of the hosts that answered is in"
+                "none of the hosts that responded is in the swarm of context {wanted}"
             ))
             .hint(format!(
                 "to add hosts to that swarm, list one of its managers too; for another swarm, \
-                 give --name NAME; if it is gone, run skep context rm --force {wanted}"
+                 pass --name NAME; if it is gone, run skep context rm --force {wanted}"
             )));
         }
     };
@@ -81,7 +81,7 @@ pub(super) fn choose_swarm(
             return Err(Error::precondition(
                 "cannot create a swarm, because a host that failed may already be in one",
             )
-            .hint("repair that host, or leave it out"));
+            .hint("fix the failed host, or remove it from the host list"));
         }
     }
     Ok(Goal {
@@ -98,12 +98,12 @@ pub(super) fn check_membership(info: &Info, cluster_id: Option<&str>) -> Result<
             "the host is in another swarm ({})",
             swarm.cluster_id
         ))
-        .hint("to move it, run skep swarm leave there first"));
+        .hint("to move the host, run skep swarm leave on it first"));
     }
     match swarm.state {
         State::Inactive | State::Active => Ok(()),
         State::Locked => Err(Error::precondition("the manager is locked")
-            .hint("run skep swarm unlock there; skep swarm unlock-key shows the key")),
+            .hint("run skep swarm unlock on the host; skep swarm unlock-key shows the key")),
         State::Pending | State::Error => Err(Error::precondition(format!(
             "the node failed to start: {}",
             swarm.error
@@ -116,14 +116,18 @@ pub(super) fn check_membership(info: &Info, cluster_id: Option<&str>) -> Result<
 pub(super) fn check_newcomer(info: &Info, version: &str) -> Result<()> {
     if !info.engine_error.is_empty() {
         let message = format!("the Docker Engine is unavailable: {}", info.engine_error);
-        return Err(Error::precondition(message).hint("run systemctl enable --now docker there"));
+        return Err(
+            Error::precondition(message).hint("run systemctl enable --now docker on the host")
+        );
     }
     if info.server_version != version {
         return Err(Error::precondition(format!(
-            "the host runs Skep {}, and the swarm {version}",
+            "the host runs Skep {}, but the swarm runs {version}",
             info.server_version
         ))
-        .hint(format!("install {version} there, or upgrade the swarm")));
+        .hint(format!(
+            "install Skep {version} on the host, or upgrade the swarm"
+        )));
     }
     Ok(())
 }
@@ -157,7 +161,7 @@ pub(super) fn find_ready_node<'a>(roster: &'a Roster, info: &Info) -> Result<&'a
     let node = roster.nodes.iter().find(|node| node.id == *id);
     let node = node.ok_or_else(|| {
         Error::precondition("the node was removed from the swarm")
-            .hint("to add it again, run skep swarm leave --force there first")
+            .hint("to add the host again, run skep swarm leave --force on it first")
     })?;
     let problem = match (node.status.as_str(), node.manager_status.as_str()) {
         ("Ready", "Leader" | "Reachable") => return Ok(node),
@@ -170,5 +174,5 @@ pub(super) fn find_ready_node<'a>(roster: &'a Roster, info: &Info) -> Result<&'a
         reason => format!("{problem}: {reason}"),
     };
     Err(Error::unavailable(message)
-        .hint("every host has to reach the managers on port 2377/tcp; see skep info on the host"))
+        .hint("every host must reach the managers on port 2377/tcp; see skep info on the host"))
 }

@@ -12,7 +12,7 @@ const UNIT: &str = include_str!("../../../../deploy/skep.service");
 const SETTINGS: &str = include_str!("../../../../deploy/skep.toml");
 /// First bytes of a Debian package.
 const PACKAGE_MAGIC: &[u8; 21] = b"!<arch>\ndebian-binary";
-const PACKAGE_HINT: &str = "give --package FILE.deb";
+const PACKAGE_HINT: &str = "pass --package FILE.deb";
 
 /// Source of an installation.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(super) fn check_package(path: &Path) -> Result<()> {
         .and_then(|file| file.take(64).read_to_end(&mut start))
         .map_err(|e| invalid(&e.to_string()))?;
     if !start.starts_with(PACKAGE_MAGIC) {
-        return Err(invalid("not a Debian package").hint("deploy/package makes one"));
+        return Err(invalid("not a Debian package").hint("build a package with deploy/package"));
     }
     Ok(())
 }
@@ -46,14 +46,14 @@ pub(super) fn choose_software<'a>(
     }
     if facts.is_in_docker_swarm {
         return Err(Error::precondition("the host is in a Docker Swarm")
-            .hint("take it over with skep import, or run docker swarm leave there"));
+            .hint("migrate with skep import, or run docker swarm leave on the host"));
     }
     if facts.has("skep") && packages.is_empty() {
         return Ok(None);
     }
     if !facts.has("systemd") {
         return Err(Error::unsupported("the host does not run systemd")
-            .hint("start skep daemon there by other means, and leave out --package"));
+            .hint("start skep daemon on the host manually, and omit --package"));
     }
     if !packages.is_empty() {
         return choose_package(facts, packages).map(|path| Some(Software::Package(path)));
@@ -63,7 +63,7 @@ pub(super) fn choose_software<'a>(
     let (system, architecture) = own;
     if system != "linux" || (is_comparable && facts.machine != architecture) {
         return Err(Error::unsupported(format!(
-            "this binary is for {system} on {architecture}, and cannot run on Linux on {}",
+            "this {system}/{architecture} binary cannot run on linux/{}",
             facts.machine
         ))
         .hint(PACKAGE_HINT));
@@ -72,10 +72,12 @@ pub(super) fn choose_software<'a>(
     missing.retain(|program| !facts.has(program));
     if !missing.is_empty() {
         return Err(
-            Error::precondition(format!("the host lacks {}", missing.join(", "))).hint(format!(
-                "install Docker Engine, iproute2, nftables and iptables, or {PACKAGE_HINT}, \
-                 which brings them"
-            )),
+            Error::precondition(format!("the host is missing {}", missing.join(", "))).hint(
+                format!(
+                    "install Docker Engine, iproute2, nftables and iptables, or {PACKAGE_HINT}, \
+                 which installs them"
+                ),
+            ),
         );
     }
     Ok(Some(Software::OwnBinary))
@@ -86,14 +88,17 @@ fn choose_package<'a>(facts: &Facts, packages: &'a [PathBuf]) -> Result<&'a Path
         return Err(Error::unsupported(
             "the host cannot install a Debian package: it has no apt-get",
         )
-        .hint("without --package, this binary is installed"));
+        .hint("omit --package to install the running skep binary instead"));
     }
     let ending = format!("_{}.deb", facts.architecture);
     let fits = |path: &&PathBuf| packages.len() == 1 || path.to_string_lossy().ends_with(&ending);
     let found = packages.iter().find(fits).map(PathBuf::as_path);
     found.ok_or_else(|| {
-        Error::precondition(format!("no package is for {}", facts.architecture))
-            .hint(format!("add --package skep_VERSION{ending}"))
+        Error::precondition(format!(
+            "no package matches architecture {}",
+            facts.architecture
+        ))
+        .hint(format!("add --package skep_VERSION{ending}"))
     })
 }
 

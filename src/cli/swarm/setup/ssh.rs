@@ -48,7 +48,7 @@ pub(super) fn parse_destination(text: &str) -> Result<String, String> {
         return Err("expected [USER@]HOST or ssh://[USER@]HOST[:PORT]".into());
     }
     if url.is_none() && text.matches(':').count() == 1 {
-        return Err(format!("a port needs the form ssh://{text}"));
+        return Err(format!("to specify a port, use ssh://{text}"));
     }
     Ok(text.to_owned())
 }
@@ -162,8 +162,8 @@ async fn run(
     };
     let all = async { tokio::join!(send, read_text(stdout), read_text(stderr), child.wait()) };
     let ((), out, err, status) = tokio::time::timeout(timeout, all).await.map_err(|_| {
-        Error::timeout(format!("the step timed out after {timeout:?}"))
-            .hint("it may still take effect; run the command again")
+        Error::timeout(format!("the ssh command timed out after {timeout:?}"))
+            .hint("the step may still complete on the host; run the command again")
     })?;
     Ok((status.map_err(failed)?, out, err))
 }
@@ -184,17 +184,19 @@ fn describe_failure(host: &str, status: Option<i32>, started: bool, stderr: &str
     let tail = |lines: &[&str]| {
         let first = lines.len().saturating_sub(ERROR_LINES_MAX);
         match lines.get(first..).unwrap_or_default() {
-            [] => "no reason was given".to_owned(),
+            [] => "no error output".to_owned(),
             lines => lines.join("\n  "),
         }
     };
     if status == Some(SSH_FAILED) {
         let hint = if stderr.contains("IDENTIFICATION HAS CHANGED") {
-            format!("the host's key has changed; ssh {host} says more")
+            format!("the host's key has changed; run ssh {host} for details")
         } else if stderr.contains("Host key verification failed") {
-            format!("accept its key with ssh {host}, or add -o StrictHostKeyChecking=accept-new")
+            format!(
+                "accept the host key with ssh {host}, or add -o StrictHostKeyChecking=accept-new"
+            )
         } else {
-            format!("ssh {host} has to work without a prompt")
+            format!("make sure that ssh {host} works without a prompt")
         };
         return Error::unavailable(format!("ssh failed: {}", tail(&lines))).hint(hint);
     }

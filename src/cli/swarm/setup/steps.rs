@@ -118,7 +118,7 @@ impl Setup<'_, '_> {
         self.fleet.show(host, "checking");
         let mut facts = Facts::parse(&self.call(host, &["probe"]).await?)?;
         if facts.system != "Linux" {
-            let message = format!("the host runs {}, and a node needs Linux", facts.system);
+            let message = format!("the host runs {}, but nodes require Linux", facts.system);
             return Err(Error::unsupported(message));
         }
         // Only a running daemon can tell which swarm its host is in.
@@ -148,8 +148,8 @@ impl Setup<'_, '_> {
         }
         let goal = goal?;
         if goal.cluster_id.is_some() && self.select(|info| info.swarm.is_manager).is_empty() {
-            let message = "cannot reach the swarm: none of the usable hosts is a manager of it";
-            return Err(Error::unavailable(message).hint("list a running manager too"));
+            let message = "cannot reach the swarm: none of the available hosts is a manager";
+            return Err(Error::unavailable(message).hint("add a running manager to the host list"));
         }
         Ok(goal)
     }
@@ -218,8 +218,8 @@ impl Setup<'_, '_> {
             }
         }
         Err(
-            Error::unavailable("cannot reach the swarm: none of the listed managers answers")
-                .hint("more than half of its managers have to run"),
+            Error::unavailable("cannot reach the swarm: none of the listed managers responds")
+                .hint("a majority of the swarm's managers must be running"),
         )
     }
 
@@ -312,7 +312,7 @@ impl Setup<'_, '_> {
         let version = self.info(manager).server_version;
         let describe = |host| {
             format!(
-                "{} runs Skep {}, and {} runs {version}; see skep swarm upgrade",
+                "{} runs Skep {}, but {} runs {version}; see skep swarm upgrade",
                 self.fleet.name(host),
                 self.info(host).server_version,
                 self.fleet.name(manager)

@@ -78,7 +78,7 @@ fn only_an_administrators_context_of_the_swarm_is_reused() {
     assert_eq!(choose("a", "swarm=b ci=a! prod=a", None), "a as prod");
     assert_eq!(choose("a", "ci=a!", None), "a as swarm");
     assert_eq!(choose("a", "prod=a", Some("me")), "a as me");
-    assert!(choose("a", "ci=a!", Some("ci")).contains("not an administrator's"));
+    assert!(choose("a", "ci=a!", Some("ci")).contains("administrator role"));
     assert!(choose("a", "swarm=b", None).contains("none of the hosts"));
 }
 
@@ -156,11 +156,11 @@ fn software_fits_the_host() {
     let refused = |facts: &Facts, packages: &[PathBuf], words| {
         assert_refused(choose_software(facts, packages, OWN), words);
     };
-    refused(&host("systemd ip iptables"), &[], "lacks dockerd, nft");
+    refused(&host("systemd ip iptables"), &[], "missing dockerd, nft");
     refused(&host("apt-get"), &packages, "systemd");
     refused(&host("systemd"), &packages, "no apt-get");
     let others = [packages[0].clone(), packages[2].clone()];
-    refused(&host(ALL), &others, "no package is for amd64");
+    refused(&host(ALL), &others, "no package matches architecture amd64");
     let docker = Facts::parse("docker-swarm=active").unwrap();
     refused(&docker, &[], "Docker Swarm");
 }
