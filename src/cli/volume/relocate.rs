@@ -8,7 +8,7 @@ use skep_client::{Client, HeldVolume};
 use skep_proto::human;
 use skep_proto::v1::volume_moved::Stage;
 use skep_proto::v1::{MoveVolumeRequest, VolumeMoved};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
 use crate::cli::values::format_bytes;
 use crate::cli::{CommandResult, Session, completion};
@@ -71,18 +71,13 @@ fn describe_move(held: &HeldVolume, moved: &VolumeMoved, to: &str) -> String {
     let (name, from) = (&held.volume.name, &held.node);
     let bytes = format_bytes(moved.bytes);
     let text = format!("Moved volume {name} from {from} to {to}: {bytes}");
-    match moved.task.as_str() {
-        "" => format!("{text}."),
-        // Unknown if the move was continued through another manager.
-        _ if moved.stopped_ns < 1_000_000 => format!("{text}."),
-        task => {
-            let ms = moved.stopped_ns / 1_000_000;
-            format!(
-                "{text}; {task} was down for {}.",
-                human::exact(ms * 1_000_000)
-            )
-        }
+    let (task, ms) = (&moved.task, moved.stopped_ns / 1_000_000);
+    // The downtime is unknown if the move was continued through another manager.
+    if task.is_empty() || ms < 1 {
+        return format!("{text}.");
     }
+    let downtime = human::exact(ms * 1_000_000);
+    format!("{text}; {task} was down for {downtime}.")
 }
 
 /// Follows the move to its end, and continues it through another manager if one is lost.
@@ -134,8 +129,7 @@ async fn follow_move(
         let name = request.name.clone();
         progress.rows(&BTreeMap::from([(name.clone(), format!("{name}: {text}"))]));
     }
-    Err(Error::new(
-        Code::Unavailable,
+    Err(Error::unavailable(
         "the manager closed the connection before the volume move completed",
     ))
 }

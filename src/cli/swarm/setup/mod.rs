@@ -20,6 +20,7 @@ use skep_client::{Contexts, Target};
 
 use self::fleet::Fleet;
 use self::steps::Swarm;
+use crate::cli::values::format_count;
 use crate::cli::{CommandResult, Session, exit_if_failed};
 use crate::ui::Ui;
 
@@ -93,9 +94,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     ui.status(&format!("Current context is now \"{}\".", swarm.context));
     if let Some(problem) = problem {
         ui.warning(&format!(
-            "the context cannot reach a manager from this machine: {problem}"
+            "cannot reach a manager from this machine with the saved context: {problem}"
         ));
-        ui.hint("open port 2377/tcp of the managers to this machine, and run the command again");
+        ui.hint("allow this machine to reach the managers on port 2377/tcp, then try again");
     }
     let target = session.target();
     if !matches!(target, Ok(Target::Managers { bundle, .. }) if bundle.name == swarm.context) {
@@ -103,7 +104,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     if !errors.is_empty() {
         ui.status(&format!(
-            "{} of {} hosts failed; the same command tries them again.",
+            "{} of {} hosts failed; run the command again to retry them.",
             errors.len(),
             args.hosts.len()
         ));
@@ -114,12 +115,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 fn print_swarm(ui: &mut Ui, swarm: &Swarm) -> CommandResult {
     let managers = swarm.roster.managers.len();
     let workers = swarm.roster.nodes.len().saturating_sub(managers);
-    let count = |n: usize, noun: &str| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
     ui.line(&format!(
         "Swarm {} has {} and {}.",
         swarm.cluster_id,
-        count(managers, "manager"),
-        count(workers, "worker")
+        format_count(managers as u64, "manager"),
+        format_count(workers as u64, "worker")
     ))?;
     ui.print_warnings(&swarm.warnings);
     if managers == 2 {
