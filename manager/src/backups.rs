@@ -253,7 +253,7 @@ fn truncate_text(text: &str) -> String {
 
 fn backup_timeout_error() -> Error {
     let minutes = TIMEOUT.as_secs() / 60;
-    let message = format!("backup aborted: not complete after {minutes} minutes");
+    let message = format!("the backup timed out after {minutes} minutes");
     Error::new(Code::Timeout, message)
         .hint("check whether the disk or the backup command is hanging on that host")
 }

@@ -83,7 +83,9 @@ impl HttpServer for HttpApi {
         let not_after_ns = now_ns.saturating_add(VALID_FOR_NS);
         let key = RootAuthority::from_root_ca(root)
             .and_then(|root| root.issue_server_certificate(&names, now_ns, not_after_ns))
-            .inspect_err(|error| tracing::warn!(%error, "cannot issue the certificate for HTTP"));
+            .inspect_err(
+                |error| tracing::warn!(%error, "cannot issue the HTTPS server certificate"),
+            );
         let key = Arc::new(key.ok()?);
         *issued = Some(IssuedCertificate {
             key: key.clone(),

@@ -146,7 +146,7 @@ impl Decoder {
                 ))
                 .hint("use the version of skep that wrote it, or a newer one"))
             }
-            _ => Err(corrupt_backup_error("the records are out of order")),
+            _ => Err(corrupt_backup_error("the backup records are out of order")),
         }
     }
 

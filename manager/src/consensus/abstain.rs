@@ -180,7 +180,7 @@ impl ConsensusCore {
                 Err(error) => consensus_stopped_error(error).message,
             };
             if std::mem::take(&mut is_first) {
-                tracing::warn!(error, "cannot save whether this manager may vote");
+                tracing::warn!(error, "cannot persist this manager's voting eligibility");
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }

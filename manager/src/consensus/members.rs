@@ -299,7 +299,7 @@ impl ConsensusCore {
         waited.unwrap_or_else(|_| {
             let addr = &member.addr;
             let text = format!("the new manager at {addr} did not catch up in time");
-            Err(Error::timeout(text).hint("it is still catching up: try again later"))
+            Err(Error::timeout(text).hint("the manager is still catching up: try again later"))
         })
     }
 

@@ -122,7 +122,7 @@ fn publish_leadership(
                 term = new.term,
                 leader = new.leader.as_ref().map_or("", |l| l.node_id.as_str()),
                 is_self = new.is_self,
-                "leadership"
+                "leadership changed"
             );
             *old = new;
         }

@@ -46,7 +46,7 @@ fn require_container<'a>(
     let message = format!("{owner} has no sidecar or init container named {wanted}");
     let hint = match names.join(", ").as_str() {
         "" => "omit the container name: there is only a main container".to_owned(),
-        names => format!("it has {names}; omit the name for the main container"),
+        names => format!("choose one of {names}, or omit the name for the main container"),
     };
     Err(Error::new(Code::NotFound, message).hint(hint))
 }

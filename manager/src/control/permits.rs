@@ -39,7 +39,8 @@ impl StreamLimiter {
         let (max, what) = (self.max, self.what);
         let full = |who: &str, has: usize| {
             let message = format!("{who} already has {has} {what} open, which is the limit");
-            Error::new(Code::Exhausted, message).hint("close some, or try another manager")
+            Error::new(Code::Exhausted, message)
+                .hint("close some of the open streams, or try another manager")
         };
         let share = match caller {
             // Managers and the local socket forward the calls of others.

@@ -276,7 +276,7 @@ fn list_too_large_error(objects: usize, bytes: usize) -> Error {
         Code::Exhausted,
         format!("the list of {objects} objects is {megabytes} MB; the response limit is {most}"),
     )
-    .hint("filter it, for example by label or by part of the name")
+    .hint("filter the list, for example by label or by part of the name")
 }
 
 #[tonic::async_trait]

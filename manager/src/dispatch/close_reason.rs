@@ -90,7 +90,9 @@ pub fn not_leader_status(leadership: &Leadership) -> Status {
     let Some(Leader { addr, .. }) = leader else {
         return Error::unavailable("no leader is currently known").into();
     };
-    let error = Error::unavailable(format!("this manager is not the leader; {addr} is"));
+    let error = Error::unavailable(format!(
+        "this manager is not the leader; the leader is at {addr}"
+    ));
     let mut status = Status::from(error);
     if let Ok(addr) = MetadataValue::try_from(addr.as_str()) {
         status.metadata_mut().insert(LEADER_METADATA, addr);

@@ -156,7 +156,7 @@ async fn request_reverse_connection(
     } else {
         (
             &reach.node,
-            "its volumes are stored on that node".to_owned(),
+            "the volumes are stored on that node".to_owned(),
         )
     };
     let name = world.node(node_id).map_or("", |n| n.hostname());
@@ -179,7 +179,7 @@ async fn request_reverse_connection(
                 Ok(Err(_)) | Err(_) => Err(Error::timeout(
                     format!("node {name} did not respond within {CALL_TIMEOUT:?}"),
                 )
-                .hint("its daemon may be an older version: see skep node ls")),
+                .hint("the node may be running an older version: see skep node ls")),
             },
         }
     } else {

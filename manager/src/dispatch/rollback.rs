@@ -66,7 +66,7 @@ pub(super) async fn detect_state_rollback(
             node_id,
             seen = hello.revision,
             version = newest,
-            "a node has seen a newer state: changes were lost (restored disk or VM snapshot?); \
+            "a node is ahead of the managers: changes were lost (restored disk or VM snapshot?); \
              its newer containers keep running"
         );
     }

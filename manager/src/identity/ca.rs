@@ -234,7 +234,7 @@ impl RootAuthority {
                 Tag::Utf8String => Ok(DnValue::Utf8String(text.to_owned())),
                 Tag::PrintableString => text.try_into().map(DnValue::PrintableString),
                 Tag::Ia5String => text.try_into().map(DnValue::Ia5String),
-                _ => return Err(unreadable(&"its subject is neither UTF-8 nor ASCII text")),
+                _ => return Err(unreadable(&"the subject is neither UTF-8 nor ASCII text")),
             };
             let value = value.map_err(|e| unreadable(&e))?;
             name.push(DnType::from_oid(&oid.collect::<Vec<u64>>()), value);

@@ -56,11 +56,11 @@ pub fn restore(head: &BackupHead, world: World, options: HostOptions) -> Result<
         .cluster()
         .filter(|cluster| cluster.id() == head.cluster_id)
         .cloned()
-        .ok_or_else(|| unusable("it contains no swarm"))?;
+        .ok_or_else(|| unusable("the file contains no swarm state"))?;
     let root = cluster
         .root_ca
         .as_ref()
-        .ok_or_else(|| unusable("it contains no root certificate"))?;
+        .ok_or_else(|| unusable("the file contains no root certificate"))?;
     let expiry_ns = cert_expiry_ns(cluster.spec.as_ref());
     let authority = RootAuthority::from_root_ca(root)?;
     let first = create_first_manager(&authority, cluster.id(), expiry_ns, options)?;

@@ -51,15 +51,15 @@ fn issue_own_certificate(
     let cluster = world
         .cluster()
         .filter(|_| !world.is_removed(node_id))
-        .ok_or_else(|| not_one("its local state shows that it is not in the swarm"))?;
+        .ok_or_else(|| not_one("the local state shows that this node is not in the swarm"))?;
     let node = world.node(node_id);
     if node.is_none_or(|node| wanted_role(node) != Role::Manager) {
-        return Err(not_one("its local state shows that it was demoted"));
+        return Err(not_one("the local state shows that this node was demoted"));
     }
     let root = cluster
         .root_ca
         .as_ref()
-        .ok_or_else(|| not_one("it has no root certificate"))?;
+        .ok_or_else(|| not_one("the local state has no root certificate"))?;
     let subject = Subject {
         name: node_id.to_owned(),
         role: PeerRole::Manager,

@@ -130,7 +130,7 @@ impl ImagesService {
         let answer = match self.resolve_tag(&inquiry).await {
             Ok(LookupResult::Found(found)) if found.pinned.is_empty() => {
                 LookupResult::Failed(match (&*found.registry_error, &*found.image_id) {
-                    ("", "") => "its registry returned no digest".to_owned(),
+                    ("", "") => "the registry returned no digest".to_owned(),
                     ("", _) => format!(
                         "the engine on {} has a local-only image with that name (remove it there \
                          with docker rmi {image})",
@@ -171,7 +171,7 @@ impl ImagesService {
             }
             Err(LookupError::Limited(wait)) => {
                 let wait = wait.and_then(|wait| Nanos::try_from(wait.as_nanos()).ok());
-                let why = "its registry is rate limiting requests (429)".to_owned();
+                let why = "the registry is rate limiting requests (429)".to_owned();
                 return Ok(LookupResult::Limited(why, wait));
             }
             // Docker Hub would count each of the engine's requests as a pull.

@@ -106,7 +106,7 @@ pub fn decrypt(path: &Path, locked: &LockedContent, key: &UnlockKey) -> Result<K
     let text = key
         .key()
         .open(&aead_associated_data(locked.since_ns), &sealed);
-    let why = "it was modified or damaged: integrity check failed";
+    let why = "the file was modified or damaged: integrity check failed";
     let text = text.ok_or_else(|| unusable_keys_error(path, why))?;
     let keys = serde_json::from_slice(&text).map_err(|e| unusable_keys_error(path, e))?;
     parse_content(path, &keys)
@@ -191,14 +191,14 @@ fn parse_content(path: &Path, keys: &StoredKeys) -> Result<KeyFileContent> {
         let bytes = STANDARD.decode(text).ok();
         let secret: Option<[u8; KEY_BYTES]> = bytes.and_then(|bytes| bytes.try_into().ok());
         Key::from_secret(
-            secret.ok_or_else(|| unusable_keys_error(path, "it contains an invalid key"))?,
+            secret.ok_or_else(|| unusable_keys_error(path, "the file contains an invalid key"))?,
         )
     };
     let mut data = keys.data.iter().map(key).collect::<Result<Vec<Key>>>()?;
     if data.is_empty() {
         return Err(unusable_keys_error(
             path,
-            "it contains no key for the store",
+            "the file contains no key for the store",
         ));
     }
     Ok(KeyFileContent {

@@ -100,7 +100,7 @@ impl Batch {
                 Reason::NodeForgotten { .. } | Reason::TooLarge { .. } => {
                     tracing::warn!("{reason}");
                 }
-                _ => tracing::debug!(%reason, "decided"),
+                _ => tracing::debug!(%reason, "the planner made a decision"),
             }
         }
         let (changes, is_whole) = downgrade_changes(decision.changes, self.world.level());

@@ -59,9 +59,9 @@ impl LeaderLoop {
                     continue;
                 }
                 failed_in = Some(now.term);
-                tracing::info!(term = now.term, "leading");
+                tracing::info!(term = now.term, "this manager is now the leader");
                 let why = self.run_term(now.term).await;
-                tracing::info!(term = now.term, why, "no longer the leader");
+                tracing::info!(term = now.term, why, "this manager is no longer the leader");
                 self.reject_queued_writes();
                 continue;
             }

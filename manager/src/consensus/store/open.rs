@@ -60,15 +60,19 @@ pub fn open(
 ) -> Result<OpenedStore> {
     let store = open_database(dir, keys, force)?;
     store.reencrypt_all(&|| false).map_err(|error| {
-        unusable_store_error(dir, "it cannot be re-encrypted with the newest key", &error)
+        unusable_store_error(dir, "re-encryption with the newest key failed", &error)
     })?;
     let snapshot = snapshot::find_latest(store.location())
-        .map_err(|error| unreadable_store_error(dir, "its snapshots cannot be read", error))?;
+        .map_err(|error| unreadable_store_error(dir, "the Raft snapshots cannot be read", error))?;
     store
         .check_log_has_no_gaps()
-        .map_err(|error| unusable_store_error(dir, "its log cannot be read", &error))?;
+        .map_err(|error| unusable_store_error(dir, "the Raft log cannot be read", &error))?;
     let snapshot = store.recover(snapshot).map_err(|error| {
-        unreadable_store_error(dir, "its state and log cannot be reconciled", error)
+        unreadable_store_error(
+            dir,
+            "the state and the Raft log cannot be reconciled",
+            error,
+        )
     })?;
     let lost_writes =
         watermark::has_lost_writes(dir).map_err(|error| unwritable_store_error(dir, &error))?;
@@ -76,7 +80,7 @@ pub fn open(
         require_other_voters(&store)?;
     }
     let machine = Machine::load(store.clone(), published, snapshot)
-        .map_err(|error| unusable_store_error(dir, "its state cannot be read", &error))?;
+        .map_err(|error| unusable_store_error(dir, "the stored state cannot be read", &error))?;
     let flusher = Flusher::start(store.clone()).map_err(|error| {
         Error::internal(format!("cannot start the disk flushing thread: {error}"))
     })?;
@@ -129,7 +133,7 @@ fn require_other_voters(store: &Store) -> Result<()> {
     let dir = store.location().dir();
     let has_others = store
         .has_other_voters()
-        .map_err(|error| unusable_store_error(dir, "its log cannot be read", &error))?;
+        .map_err(|error| unusable_store_error(dir, "the Raft log cannot be read", &error))?;
     if has_others {
         return Ok(());
     }
@@ -155,7 +159,7 @@ fn database_open_error(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error
     let text = error.as_ref().to_lowercase();
     if text.contains("lock") && error.kind() == rocksdb::ErrorKind::IOError {
         return Error::precondition(format!("another skep daemon is using {}", dir.display()))
-            .hint("stop it first, or give this daemon its own data directory");
+            .hint("stop the other daemon, or give this daemon its own data directory");
     }
     let corrupt = matches!(
         error.kind(),
@@ -166,7 +170,7 @@ fn database_open_error(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error
     ) || text.contains("no such file")
         || text.contains("truncat");
     if corrupt {
-        return unusable_store_error(dir, "its database is damaged", error);
+        return unusable_store_error(dir, "the Raft database is damaged", error);
     }
     Error::precondition(format!("cannot open {}: {error}", path.display())).hint(
         "the directory must be on a writable disk with free space and belong to the daemon's user",
@@ -182,7 +186,7 @@ fn unreadable_store_error(dir: &Path, what: &str, error: std::io::Error) -> Erro
 }
 
 fn unusable_store_error(dir: &Path, what: &str, error: &dyn std::fmt::Display) -> Error {
-    Error::internal(format!("{} cannot be used, {what}: {error}", dir.display())).hint(format!(
+    Error::internal(format!("{} cannot be used: {what}: {error}", dir.display())).hint(format!(
         "move {} aside, remove this manager from the swarm with `skep node rm --force` on another \
          manager, and join again; if it is the only manager, restore the directory from a backup",
         dir.display()

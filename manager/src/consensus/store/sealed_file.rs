@@ -52,7 +52,9 @@ impl EncryptedFile {
             return Err(wrong("is truncated"));
         };
         if mark != MARK {
-            return Err(wrong("is not encrypted, although the store is"));
+            return Err(wrong(
+                "is not encrypted, but the Raft store requires encryption",
+            ));
         }
         let key = sealer.decryption_key_for(rest).map_err(|why| wrong(&why))?;
         let body = sealed.saturating_sub(HEAD_BYTES as u64);

@@ -47,8 +47,9 @@ impl Sealer {
     /// Returns the key with which `sealed` was encrypted.
     pub(super) fn decryption_key_for(&self, sealed: &[u8]) -> Result<Key, String> {
         let keys = self.keys.data_keys();
-        let id = sealed_with(sealed)
-            .ok_or("is not encrypted, although the store is: it was tampered with or damaged")?;
+        let id = sealed_with(sealed).ok_or(
+            "is not encrypted, unlike the rest of the store: it was tampered with or damaged",
+        )?;
         let key = keys.all().find(|key| key.id() == id).cloned();
         key.ok_or_else(|| {
             format!(

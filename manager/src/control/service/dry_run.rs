@@ -172,7 +172,7 @@ impl ControlService {
                     Ok(write)
                 } else {
                     Err(Error::new(Code::Timeout, "the dry run timed out")
-                        .hint("try another manager, or deploy in parts"))
+                        .hint("try another manager, or deploy fewer services at a time"))
                 }
             };
             let refused = check::find_rejected_writes(

@@ -166,7 +166,7 @@ fn move_outcome(world: &World, moving: &VolumeMove, is_late: bool) -> Option<Res
             let host = resolve::node_name(node);
             let text = format!("the volume has moved, but its old copy is still on {host}");
             Err(Error::precondition(text)
-                .hint("it will be deleted as soon as no container uses it"))
+                .hint("the old copy will be deleted as soon as no container uses it"))
         }
         (Stage::Done, _) => Ok(progress_message(moving, volume_moved::Stage::Done)),
         _ => Err(move_error(moving)),

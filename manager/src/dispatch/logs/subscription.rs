@@ -182,8 +182,9 @@ async fn reconcile_requests(term: &LeadershipTerm, subscription: &Subscription) 
             let part = ask.id.clone();
             let session = term.roster.session(&node_id);
             if !session.is_some_and(|s| s.serial == serial && s.mailbox.subscribe_logs(ask)) {
-                let outcome =
-                    StreamOutcome::Missing("the log request could not be sent to it".to_owned());
+                let outcome = StreamOutcome::Missing(
+                    "the log request could not be sent to the node".to_owned(),
+                );
                 subscription.tracker().mark_ended(&part, outcome, now_ns);
                 subscription.changed.notify_one();
             }

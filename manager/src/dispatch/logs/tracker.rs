@@ -142,7 +142,7 @@ impl LogRequestTracker {
         for (node_id, task_ids) in self.unrequested_tasks(wanted, &session_of, now_ns) {
             match session_of(&node_id) {
                 Some(session) => self.request_logs(&node_id, session, task_ids, now_ns, &mut next),
-                None => self.mark_node_missing(&node_id, "it is not connected to the leader"),
+                None => self.mark_node_missing(&node_id, "the node is not connected to the leader"),
             }
         }
         for (node_id, (reason, said)) in &mut self.missing {
@@ -277,9 +277,12 @@ impl LogRequestTracker {
             part.state = RequestState::Lost;
             next.stop.push((id.clone(), part.node_id.clone()));
             if session.is_none() {
-                lost.push((part.node_id.clone(), "it lost its connection to the leader"));
+                lost.push((
+                    part.node_id.clone(),
+                    "the node lost its connection to the leader",
+                ));
             } else if late {
-                lost.push((part.node_id.clone(), "it did not respond within 5 s"));
+                lost.push((part.node_id.clone(), "the node did not respond within 5 s"));
             }
         }
         for (node_id, reason) in lost {
@@ -321,7 +324,7 @@ impl LogRequestTracker {
         if !self.request.follow {
             let attempts = self.attempts.entry(node_id.to_owned()).or_default();
             if *attempts >= ATTEMPTS_MAX {
-                self.mark_node_missing(node_id, "its log stream keeps failing");
+                self.mark_node_missing(node_id, "the node's log stream keeps failing");
                 return;
             }
             *attempts += 1;
