@@ -32,7 +32,8 @@ pub type HttpHandler =
 pub(crate) struct HttpApi {
     node_id: String,
     follow: Arc<dyn Follow>,
-    handler: OnceLock<HttpHandler>,
+    /// The first handler that is set stays.
+    pub handler: OnceLock<HttpHandler>,
     issued: Mutex<Option<IssuedCertificate>>,
     shutdown: CancellationToken,
 }
@@ -54,11 +55,6 @@ impl HttpApi {
             issued: Mutex::default(),
             shutdown,
         }
-    }
-
-    /// Sets the handler; the first one stays.
-    pub fn set_handler(&self, handler: HttpHandler) {
-        self.handler.get_or_init(|| handler);
     }
 }
 

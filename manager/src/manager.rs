@@ -234,7 +234,7 @@ impl Manager {
 
     /// Serves HTTP on this manager's port, to clients with the certificate of a context.
     pub fn serve_http(&self, handler: HttpHandler) {
-        self.http.set_handler(handler);
+        self.http.handler.get_or_init(|| handler);
     }
 
     /// Founds a new swarm with this manager as the only one.

@@ -13,8 +13,11 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{WriteRequest, WriteResponse};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
-use tonic::Request;
 use tonic::metadata::MetadataValue;
+use tonic::{Request, Response, Status};
+
+/// Result of a gRPC method.
+pub(crate) type RpcResult<T> = Result<Response<T>, Status>;
 
 /// Current leader, as this manager knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -31,11 +31,6 @@ pub struct Format {
 }
 
 impl Format {
-    /// Returns the newest format that this version knows.
-    fn latest_version(&self) -> usize {
-        self.steps.len() + 1
-    }
-
     /// Brings the data in `folder` to the newest format, and names it there. Fails if the data is
     /// newer than this version.
     pub fn open(&self, folder: &Path) -> Result<()> {
@@ -43,7 +38,7 @@ impl Format {
             Error::precondition(format!("cannot use {}: {error}", folder.display()))
                 .hint("the directory must be on a writable disk with free space; no data was lost")
         };
-        let newest = self.latest_version();
+        let newest = self.steps.len() + 1;
         let mut format = match self.read_marker(folder)? {
             Some((format, version)) if format > newest => {
                 let own = env!("CARGO_PKG_VERSION");
@@ -84,15 +79,13 @@ impl Format {
             Err(error) => return Err(unreadable(&error.to_string())),
         };
         let words: Vec<&str> = text.split_whitespace().collect();
-        match words.as_slice() {
-            ["skep", name, format, version] if *name == self.name => {
-                let format = format.parse().ok().filter(|format| *format > 0);
-                let format =
-                    format.ok_or_else(|| unreadable("the file contains no format version"))?;
-                Ok(Some((format, (*version).to_owned())))
-            }
-            _ => Err(unreadable("the file contains no format version")),
+        if let ["skep", name, format, version] = words.as_slice()
+            && *name == self.name
+            && let Ok(format @ 1..) = format.parse::<usize>()
+        {
+            return Ok(Some((format, (*version).to_owned())));
         }
+        Err(unreadable("the file contains no format version"))
     }
 
     fn write_marker(&self, folder: &Path, format: usize) -> io::Result<()> {

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::str::Utf8Error;
 use std::time::{Duration, Instant};
 
-use gtmpl_ng::{Context, ExecError, Func, FuncError, Limits, ParseError, Template, Value};
+use gtmpl_ng::{Context, Func, FuncError, Limits, ParseError, Template, Value};
 
 pub use crate::compat::template::*;
 pub use source::prepare;
@@ -112,12 +112,8 @@ pub fn expand(text: &str, facts: &TemplateContext) -> Result<String, TemplateErr
     if !has_placeholder(text) {
         return Ok(text.to_owned());
     }
-    render_strict(
-        text,
-        facts,
-        &[("join", join_func)],
-        expansion_limits(FIELD_BYTES_MAX),
-    )
+    let limits = expansion_limits(FIELD_BYTES_MAX);
+    render_strict(text, facts, &[("join", join_func)], limits)
 }
 
 /// Expands the Go template of a name. Managers do this for each task that they place, and have to get
@@ -144,12 +140,8 @@ pub fn expand_file(
 ) -> Result<Vec<u8>, TemplateError> {
     let text = std::str::from_utf8(data).map_err(|error| utf8_error(data, &error))?;
     let reading = LookupGuard::begin(contents);
-    match render_strict(
-        text,
-        facts,
-        FILE_FUNCTIONS,
-        expansion_limits(EXPANDED_BYTES_MAX),
-    ) {
+    let limits = expansion_limits(EXPANDED_BYTES_MAX);
+    match render_strict(text, facts, FILE_FUNCTIONS, limits) {
         Ok(text) => Ok(text.into_bytes()),
         // The error message may quote a secret that a function received.
         Err(fault) if reading.has_read_secret() => Err(TemplateError {
@@ -300,12 +292,15 @@ fn render(
     for (name, function) in functions {
         template.add_func(name, *function);
     }
-    template
-        .parse(text)
-        .map_err(|error| from_parse_error(&error))?;
-    template
-        .render(&Context::from(facts.to_value()))
-        .map_err(|error| from_exec_error(&error))
+    template.parse(text).map_err(|error| match &error {
+        ParseError::WithContext(at, message) => TemplateError::new(at.line, at.col, message),
+        other => TemplateError::new(1, 1, other.to_string()),
+    })?;
+    let rendered = template.render(&Context::from(facts.to_value()));
+    rendered.map_err(|error| match error.as_structured() {
+        Some(at) => TemplateError::new(at.context.line, at.context.col, &at.message),
+        None => TemplateError::new(1, 1, error.to_string()),
+    })
 }
 
 /// Expands a template; fails if it reads a missing label as a field.
@@ -443,20 +438,6 @@ fn error_at(data: &[u8], at: usize, message: &str) -> TemplateError {
     let line = before.iter().filter(|b| **b == b'\n').count();
     let column = before.iter().rev().take_while(|b| **b != b'\n').count();
     TemplateError::new(line + 1, column + 1, message)
-}
-
-fn from_parse_error(error: &ParseError) -> TemplateError {
-    match error {
-        ParseError::WithContext(at, message) => TemplateError::new(at.line, at.col, message),
-        other => TemplateError::new(1, 1, other.to_string()),
-    }
-}
-
-fn from_exec_error(error: &ExecError) -> TemplateError {
-    match error.as_structured() {
-        Some(at) => TemplateError::new(at.context.line, at.context.col, &at.message),
-        None => TemplateError::new(1, 1, error.to_string()),
-    }
 }
 
 #[cfg(test)]

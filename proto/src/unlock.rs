@@ -18,10 +18,8 @@ impl UnlockKey {
     /// Creates the key from its bytes, as the swarm stores them.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
         let secret: [u8; KEY_BYTES] = bytes.try_into().map_err(|_| {
-            Error::invalid(
-                "unlock_key",
-                format!("must be {KEY_BYTES} bytes long, got {}", bytes.len()),
-            )
+            let why = format!("must be {KEY_BYTES} bytes long, got {}", bytes.len());
+            Error::invalid("unlock_key", why)
         })?;
         Ok(Self(Key::from_secret(secret)?))
     }

@@ -137,13 +137,9 @@ impl Config {
             ..openraft::Config::default()
         };
         config.validate().map_err(|error| {
-            Error::invalid(
-                "timers",
-                format!(
-                    "the Raft heartbeat interval and election timeouts are inconsistent: {error}"
-                ),
-            )
-            .hint("heartbeat < election_min < election_max")
+            let why = "the Raft heartbeat interval and election timeouts are inconsistent";
+            Error::invalid("timers", format!("{why}: {error}"))
+                .hint("heartbeat < election_min < election_max")
         })
     }
 }

@@ -16,6 +16,7 @@ use skep_proto::{Code, Error, Result};
 
 use super::convert::member_to_proto;
 use super::core::{ConsensusCore, consensus_stopped_error};
+use super::network::TrafficClass;
 use super::types::{LogId, Member, RaftGroupMembership, RaftId, TypeConfig, Vote};
 use crate::seam::Leader;
 
@@ -244,7 +245,7 @@ impl ConsensusCore {
             .at("advertise_addr")
             .hint("use an --advertise-addr that the other managers can reach, and open its port")
         };
-        let mut client = self.peers.dial(addr);
+        let mut client = self.peers.dial(TrafficClass::Control, addr);
         let hello = tokio::time::timeout(DIAL_BACK_TIMEOUT, client.hello(RaftHelloRequest {}));
         let answer = hello
             .await

@@ -195,7 +195,7 @@ impl Consensus {
     /// Returns the runtime of consensus' own threads. [`Consensus::raft_service`] should be served
     /// there, so that load elsewhere cannot delay heartbeats and look like a dead manager.
     pub fn runtime(&self) -> tokio::runtime::Handle {
-        self.threads.handle()
+        self.threads.handle.clone()
     }
 
     /// Returns this manager's id in the Raft group.

@@ -30,7 +30,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Dedicated threads, so that load elsewhere cannot delay heartbeats and look like a dead manager.
 pub(super) struct ConsensusRuntime {
     runtime: Option<Runtime>,
-    handle: Handle,
+    pub handle: Handle,
     stop: CancellationToken,
 }
 
@@ -60,10 +60,6 @@ impl ConsensusRuntime {
         })
     }
 
-    pub(super) fn handle(&self) -> Handle {
-        self.handle.clone()
-    }
-
     /// Runs `work` on the threads of consensus, whichever thread awaits it.
     pub(super) async fn run<T: Send + 'static>(
         &self,
@@ -87,15 +83,12 @@ impl Drop for ConsensusRuntime {
 pub(super) async fn start(config: Config) -> Result<Consensus> {
     let stop = CancellationToken::new();
     let threads = Arc::new(ConsensusRuntime::new(stop.clone())?);
-    let peers = Arc::new(PeerConnections::new(
-        config.credentials.clone(),
-        threads.handle(),
-    ));
+    let handle = threads.handle.clone();
+    let peers = PeerConnections::new(config.credentials.clone(), handle.clone());
     let timers = config.timers;
     let core = threads.run(build_core(config, peers, stop)).await??;
     core.publish_health_report(core.assess_health());
     let (readers, waiting) = mpsc::channel(reads::READERS_MAX);
-    let handle = threads.handle();
     handle.spawn(publish::publish_raft_state(core.clone(), timers));
     handle.spawn(ticker::send_heartbeats(core.clone(), timers.heartbeat));
     handle.spawn(takeover::watch_leader(core.clone()));
@@ -121,7 +114,7 @@ pub(super) async fn start(config: Config) -> Result<Consensus> {
 
 async fn build_core(
     config: Config,
-    peers: Arc<PeerConnections>,
+    peers: PeerConnections,
     stop: CancellationToken,
 ) -> Result<Arc<ConsensusCore>> {
     let raft_config = Arc::new(config.to_openraft()?);
@@ -132,6 +125,7 @@ async fn build_core(
     let (place, weak) = (opened.store.location().clone(), opened.store.weak());
     let (log, machine) = (opened.log, opened.machine);
     drop(opened.store);
+    let peers = Arc::new(peers);
     let evidence = Arc::new(PeerFailureDetector::default());
     let eligibility = Arc::new(VotingEligibility::new(config.raft_id, opened.lost_writes));
     let network = Network {

@@ -57,14 +57,11 @@ impl Proposal {
     pub fn new(transaction: &Transaction) -> Result<Self> {
         let length = transaction.encoded_len();
         if length > PROPOSAL_BYTES_MAX {
-            return Err(Error::new(
-                Code::Exhausted,
-                format!(
-                    "the change is too large: {length} bytes; at most {PROPOSAL_BYTES_MAX} are \
-                     allowed"
-                ),
-            )
-            .hint("split the request, or make the specs in it smaller"));
+            let message = format!(
+                "the change is too large: {length} bytes; at most {PROPOSAL_BYTES_MAX} are allowed"
+            );
+            return Err(Error::new(Code::Exhausted, message)
+                .hint("split the request, or make the specs in it smaller"));
         }
         Ok(Self(transaction.encode_to_vec().into()))
     }

@@ -100,7 +100,10 @@ impl UnreadItemQueue {
         if self.bytes > self.bytes_max || self.news.len() >= ITEMS_MAX {
             self.discard_all();
         }
-        let bytes = estimated_size(&news);
+        let bytes = match &news {
+            Ok(ChangeFeedItem::Applied(applied)) => ITEM_BYTES + changed_objects_size(applied),
+            _ => ITEM_BYTES,
+        };
         self.bytes += bytes;
         self.news.push_back((news, bytes));
     }
@@ -122,14 +125,6 @@ impl UnreadItemQueue {
         self.news
             .push_back((Ok(ChangeFeedItem::Missed(missed)), ITEM_BYTES));
         self.bytes = ITEM_BYTES;
-    }
-}
-
-/// Returns about how much memory an item keeps.
-fn estimated_size(news: &Result<ChangeFeedItem>) -> usize {
-    match news {
-        Ok(ChangeFeedItem::Applied(applied)) => ITEM_BYTES + changed_objects_size(applied),
-        _ => ITEM_BYTES,
     }
 }
 

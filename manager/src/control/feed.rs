@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use skep_core::read::{FilterableEvent, leader_events};
-use skep_core::state::{Applied, World};
+use skep_core::state::Applied;
 use skep_proto::Result;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
@@ -41,10 +41,6 @@ impl ChangeFeed {
             leadership,
             leader,
         }
-    }
-
-    pub fn world(&self) -> Arc<World> {
-        self.follow.world()
     }
 
     /// Waits for the next item. Fails when this manager stops.

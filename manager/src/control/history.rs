@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use skep_core::read::{FilterableEvent, lasting_events};
 use skep_core::state::Nanos;
 use tokio::sync::watch;
@@ -21,30 +20,23 @@ const REACH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Ring buffer of the latest events. Leaves out task events, which are too many.
 #[derive(Debug)]
-pub(super) struct EventHistory {
-    buffer: Mutex<EventBuffer>,
-    /// The world version up to which events are recorded.
-    reached: watch::Sender<u64>,
-}
+pub(super) struct EventHistory(watch::Sender<EventBuffer>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct EventBuffer {
     events: VecDeque<FilterableEvent>,
+    /// The world version up to which events are recorded.
     version: u64,
 }
 
 impl EventHistory {
     /// Starts recording events, until `shutdown`.
     pub fn start(follow: Arc<dyn Follow>, shutdown: CancellationToken) -> Arc<Self> {
-        let feed = ChangeFeed::new(follow);
-        let version = feed.world().version();
-        let past = Arc::new(Self {
-            buffer: Mutex::new(EventBuffer {
-                events: VecDeque::new(),
-                version,
-            }),
-            reached: watch::Sender::new(version),
-        });
+        let feed = ChangeFeed::new(follow.clone());
+        let past = Arc::new(Self(watch::Sender::new(EventBuffer {
+            events: VecDeque::new(),
+            version: follow.world().version(),
+        })));
         let remembering = past.clone();
         tokio::spawn(async move {
             let recording = remembering.record_events_from_feed(feed);
@@ -67,24 +59,24 @@ impl EventHistory {
     }
 
     fn add_events(&self, happened: impl IntoIterator<Item = FilterableEvent>, version: u64) {
-        let mut buffer = self.buffer.lock();
-        for happened in happened {
-            if buffer.events.len() == EVENTS_MAX {
-                buffer.events.pop_front();
+        self.0.send_modify(|buffer| {
+            for happened in happened {
+                if buffer.events.len() == EVENTS_MAX {
+                    buffer.events.pop_front();
+                }
+                buffer.events.push_back(happened);
             }
-            buffer.events.push_back(happened);
-        }
-        buffer.version = buffer.version.max(version);
-        self.reached.send_replace(buffer.version);
+            buffer.version = buffer.version.max(version);
+        });
     }
 
     /// Returns the events since `since_ns`, and the world version that they reach: at least
     /// `version`, unless recording is further behind than the timeout.
     pub async fn events_since(&self, since_ns: Nanos, version: u64) -> (Vec<FilterableEvent>, u64) {
-        let mut reached = self.reached.subscribe();
-        let enough = reached.wait_for(|reached| *reached >= version);
+        let mut recorded = self.0.subscribe();
+        let enough = recorded.wait_for(|buffer| buffer.version >= version);
         let _ = tokio::time::timeout(REACH_TIMEOUT, enough).await;
-        let buffer = self.buffer.lock();
+        let buffer = self.0.borrow();
         let events = buffer.events.iter();
         let events = events.filter(|happened| happened.event.at_ns >= since_ns);
         (events.cloned().collect(), buffer.version)

@@ -1,10 +1,10 @@
 //! Audit records of connections to containers and nodes, which are written once the node has answered.
 
 use futures_util::StreamExt;
+use skep_proto::Result;
 use skep_proto::v1::AuditRecord;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::reach_response::Item;
-use skep_proto::{Error, Result};
 
 use super::reach::Responses;
 use crate::audit::AuditLog;
@@ -40,17 +40,13 @@ impl PendingAuditRecord {
 
     /// Passes the responses on, and writes the record at the first one that decides the result.
     pub fn record_on_response(mut self, opened: Result<Responses>) -> Result<Responses> {
-        let responses = opened.inspect_err(|error| self.record_denial(error))?;
+        let responses = opened.inspect_err(|error| self.write_record(&error.to_string()))?;
         let followed = responses.inspect(move |response| match response {
-            Err(error) => self.record_denial(error),
+            Err(error) => self.write_record(&error.to_string()),
             Ok(response) if self.is_change && !matches!(response.item, Some(Item::End(_))) => {}
             Ok(_) => self.write_record(""),
         });
         Ok(followed.boxed())
-    }
-
-    fn record_denial(&mut self, error: &Error) {
-        self.write_record(&error.to_string());
     }
 
     fn write_record(&mut self, refused: &str) {

@@ -119,12 +119,8 @@ impl ControlService {
             return allowed;
         };
         if let Err(error) = allowed {
-            return Err(self.record_denied_call(
-                &call.origin,
-                reading.action,
-                &reading.object,
-                error,
-            ));
+            let (action, object) = (reading.action, &reading.object);
+            return Err(self.record_denied_call(&call.origin, action, object, error));
         }
         if !call.from_manager && !call.origin.is_daemon() {
             self.audit_log().read(AuditRecord {

@@ -42,7 +42,7 @@ use super::watch::EventWatcher;
 use super::{backup, containers, managers, volumes};
 use crate::audit::{AuditLog, Filter};
 use crate::clock::now_ns;
-use crate::seam::Leadership;
+use crate::seam::{Leadership, RpcResult};
 
 /// Maximum request size, in bytes; a proposal has a lower limit of its own.
 const MESSAGE_BYTES_MAX: usize = 8 << 20;
@@ -62,7 +62,6 @@ const EXPLANATIONS_MAX: usize = 2;
 /// Maximum concurrent backups per manager, because each holds a version of the state in memory.
 const BACKUPS_MAX: usize = 4;
 
-type RpcResult<T> = Result<Response<T>, Status>;
 type ResponseStream<T> = BoxStream<'static, Result<T, Status>>;
 
 /// gRPC service `Control` of one manager. Clones share all state.
@@ -457,17 +456,15 @@ impl Control for ControlService {
     ) -> RpcResult<CheckNetworksResponse> {
         let call = self.authorize_call(&request, "CheckNetworks", "network check")?;
         let check = self.parts.networks.check(call.forwarded);
-        Ok(Response::new(
-            call.await_with_deadline("a leader", check).await?,
-        ))
+        let status = call.await_with_deadline("a leader", check).await?;
+        Ok(Response::new(status))
     }
 
     async fn load(&self, request: Request<LoadRequest>) -> RpcResult<LoadResponse> {
         let call = self.authorize_call(&request, "Load", "stats")?;
         let load = self.parts.loads.load(request.into_inner(), call.forwarded);
-        Ok(Response::new(
-            call.await_with_deadline("a leader", load).await?,
-        ))
+        let load = call.await_with_deadline("a leader", load).await?;
+        Ok(Response::new(load))
     }
 
     async fn get_unlock_key(

@@ -95,7 +95,12 @@ impl EventWatcher {
                 ChangeFeedItem::Applied(applied) => self.current = Some((applied, 0)),
                 ChangeFeedItem::Led(happened) => self.enqueue(happened),
                 ChangeFeedItem::Missed(missed) => {
-                    return Ok(Some(self.missed_events_notice(missed)));
+                    return Ok(Some(Event {
+                        at_ns: now_ns(),
+                        version: self.follow.world().version(),
+                        missed,
+                        ..Event::default()
+                    }));
                 }
             }
         }
@@ -104,15 +109,5 @@ impl EventWatcher {
     fn enqueue(&mut self, happened: impl IntoIterator<Item = FilterableEvent>) {
         let wanted = happened.into_iter().filter(|one| self.filter.wants(one));
         self.ready.extend(wanted.map(|one| one.event));
-    }
-
-    /// Returns the event that reports how many transactions were missed.
-    fn missed_events_notice(&self, missed: u64) -> Event {
-        Event {
-            at_ns: now_ns(),
-            version: self.follow.world().version(),
-            missed,
-            ..Event::default()
-        }
     }
 }

@@ -81,8 +81,7 @@ pub(super) async fn check_session_claim(
             break;
         };
         // The node is not silent while one of its processes waits here.
-        let timeout_ns = u64::try_from(PROBE_TIMEOUT.as_nanos()).unwrap_or(u64::MAX);
-        member.extend_grace_period(term.now_ns().saturating_add(timeout_ns));
+        member.extend_grace_period(term.now_ns(), PROBE_TIMEOUT);
         let probe = holder.probe(term.shared.next_serial());
         match tokio::time::timeout(PROBE_TIMEOUT, probe).await {
             Ok(true) => return Err(duplicate_host_error(node_id)),

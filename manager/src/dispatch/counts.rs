@@ -44,10 +44,8 @@ impl<'a> ConnectionCounts<'a> {
             .or_else(|| least_recently_reporting_node(&loads, present()));
         let tasks = world.tasks_of_service(service.id());
         let live = tasks.filter(|task| task.is_live());
-        let hosts = least_recently_reporting_node(
-            &loads,
-            live.filter_map(|task| world.node(&task.node_id)),
-        );
+        let hosts = live.filter_map(|task| world.node(&task.node_id));
+        let hosts = least_recently_reporting_node(&loads, hosts);
         let counts = self.oldest.into_iter().chain(hosts);
         let last = counts.min_by_key(|(at, _)| *at);
         let forwards = |node: &Arc<Node>| loads.is_forwarding(node.id(), service.id());

@@ -91,11 +91,6 @@ impl Dispatcher {
             credentials,
         }
     }
-
-    /// Returns the gRPC service for workers, to be mounted on the cluster listener.
-    pub fn service(&self) -> service::Server {
-        service::Service::server(self.clone())
-    }
 }
 
 impl std::fmt::Debug for Dispatcher {

@@ -37,12 +37,7 @@ const FILES_BYTES_MAX: usize = 1 << 20;
 
 impl WorkerSession<'_> {
     /// Sends pending messages until the session ends.
-    pub async fn write_loop(&self, version: u64) -> CloseReason {
-        let Err(ending) = self.deliver_messages(version).await;
-        ending
-    }
-
-    async fn deliver_messages(&self, version: u64) -> Result<Infallible, CloseReason> {
+    pub async fn write_loop(&self, version: u64) -> Result<Infallible, CloseReason> {
         let world = self.wait_for_state_version(version).await?;
         let timing = self.term.heartbeat_timing();
         let mut sent_managers = self.term.members.manager_list(&world);
@@ -222,13 +217,9 @@ impl WorkerSession<'_> {
                 tokio::time::sleep(WORLD_PAUSE).await;
             }
         };
-        let behind = || {
-            Error::unavailable(
-                "timed out waiting for this manager to apply the latest Raft log entries",
-            )
-        };
+        let why = "timed out waiting for this manager to apply the latest Raft log entries";
         let world = tokio::time::timeout(WORLD_TIMEOUT, caught_up).await;
-        world.map_err(|_| CloseReason::Refused(behind()))
+        world.map_err(|_| CloseReason::Refused(Error::unavailable(why)))
     }
 
     pub(super) async fn send(&self, message: Message) -> Result<(), CloseReason> {

@@ -196,10 +196,8 @@ async fn mark_nodes_lost(
     if state == NodeState::Down {
         // The node's tasks are being replaced, so it must open a new session and report what it
         // runs.
-        for node_id in node_ids {
-            if let Some(session) = term.roster.session(node_id) {
-                session.end(CloseReason::Silent);
-            }
+        for session in node_ids.iter().filter_map(|id| term.roster.session(id)) {
+            session.end(CloseReason::Silent);
         }
     }
 }

@@ -133,8 +133,7 @@ impl Dispatcher {
 
 /// Error for a command that may have started; it must not be retried automatically.
 fn unknown_outcome_error(why: &str) -> Error {
-    let message = format!("{why} while connecting to the container");
-    Error::new(Code::Timeout, message)
+    Error::timeout(format!("{why} while connecting to the container"))
         .hint("the command may have started: check before trying again")
 }
 
@@ -149,15 +148,11 @@ async fn request_reverse_connection(
         let task = world
             .task(task_id)
             .ok_or_else(|| Error::not_found("task", task_id))?;
-        (
-            &task.node_id,
-            format!("task {} runs there", task.short_name()),
-        )
+        let what = format!("task {} runs there", task.short_name());
+        (&task.node_id, what)
     } else {
-        (
-            &reach.node,
-            "the volumes are stored on that node".to_owned(),
-        )
+        let what = "the volumes are stored on that node";
+        (&reach.node, what.to_owned())
     };
     let name = world.node(node_id).map_or("", |n| n.hostname());
     let session = term.roster.session(node_id).ok_or_else(|| {

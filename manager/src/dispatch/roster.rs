@@ -232,8 +232,9 @@ impl NodeEntry {
         current
     }
 
-    /// Excuses the node's silence until `until_ns`, because it was told to retry later.
-    pub fn extend_grace_period(&self, until_ns: u64) {
+    /// Excuses the node's silence for `wait` from `now_ns`, because it was told to retry later.
+    pub fn extend_grace_period(&self, now_ns: u64, wait: Duration) {
+        let until_ns = now_ns.saturating_add(u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX));
         let mut links = self.links.lock();
         links.expected_ns = links.expected_ns.max(until_ns);
     }

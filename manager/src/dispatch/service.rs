@@ -22,6 +22,7 @@ use super::close_reason::not_leader_status;
 use super::leadership_term::LeadershipTerm;
 use super::outbox::{attach_streaming_body, outbox_channel};
 use super::{Dispatcher, MESSAGE_BYTES_MAX, heartbeat, logs, reach, session};
+use crate::seam::RpcResult;
 
 /// How long a call waits for a newly elected manager to start dispatching.
 const BEGIN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -30,7 +31,6 @@ const BEGIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// retry all the time.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-type RpcResult<T> = Result<Response<T>, Status>;
 type AttachBodyFn = fn(hyper::Response<Body>) -> hyper::Response<Body>;
 
 /// gRPC server for workers, in which sessions have a response body of their own.
@@ -42,12 +42,6 @@ pub type Server =
 pub struct Service(Dispatcher);
 
 impl Service {
-    pub(super) fn server(dispatcher: Dispatcher) -> Server {
-        let server =
-            DispatchServer::new(Self(dispatcher)).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        MapResponseLayer::new(attach_streaming_body as AttachBodyFn).named_layer(server)
-    }
-
     /// Returns the current term's state, if this manager leads, and the calling node.
     async fn authorize_as_leader<T>(
         &self,
@@ -60,6 +54,13 @@ impl Service {
 }
 
 impl Dispatcher {
+    /// Returns the gRPC service for workers, to be mounted on the cluster listener.
+    pub fn service(&self) -> Server {
+        let server = DispatchServer::new(Service(self.clone()));
+        let server = server.max_decoding_message_size(MESSAGE_BYTES_MAX);
+        MapResponseLayer::new(attach_streaming_body as AttachBodyFn).named_layer(server)
+    }
+
     /// Returns the current term's state. A newly elected manager gets `patience` to create it.
     pub(super) async fn current_term(
         &self,

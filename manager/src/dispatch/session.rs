@@ -84,18 +84,13 @@ async fn serve_session(
             message: Some(Message::Hello(hello)),
         }))) => hello,
         Ok(Ok(Some(_))) => {
-            let error = Error::invalid(
-                "message",
-                "a worker session must begin with a hello message",
-            );
-            return CloseReason::Refused(error);
+            let why = "a worker session must begin with a hello message";
+            return CloseReason::Refused(Error::invalid("message", why));
         }
         Ok(Ok(None) | Err(_)) => return CloseReason::Gone,
         Err(_) => {
-            let error = Error::timeout(format!(
-                "the worker sent no hello message within {HELLO_TIMEOUT:?}"
-            ));
-            return CloseReason::Refused(error);
+            let why = format!("the worker sent no hello message within {HELLO_TIMEOUT:?}");
+            return CloseReason::Refused(Error::timeout(why));
         }
     };
     let member = term.node_entry(&peer.node_id);
@@ -109,8 +104,7 @@ async fn serve_session(
         Ok(place) => place,
         Err(back_in) => {
             // A node that waits as told is not silent, so expect it only after twice the delay.
-            let wait_ns = u64::try_from(back_in.as_nanos()).unwrap_or(u64::MAX);
-            member.extend_grace_period(now_ns.saturating_add(wait_ns.saturating_mul(2)));
+            member.extend_grace_period(now_ns, back_in.saturating_mul(2));
             return CloseReason::Busy(back_in);
         }
     };
@@ -206,7 +200,7 @@ impl WorkerSession<'_> {
         self.term.logs.refresh_all();
         let (batches, waiting) = mpsc::channel(statuses::BATCHES_MAX);
         tokio::select! {
-            ending = self.write_loop(version) => ending,
+            Err(ending) = self.write_loop(version) => ending,
             ending = self.read_loop(inbound, batches) => ending,
             () = statuses::commit_batches(self.term, self.node_id, self.session, waiting) => CloseReason::Gone,
         }
@@ -283,11 +277,8 @@ impl WorkerSession<'_> {
                 }
                 Some(Message::Goodbye(_)) => return CloseReason::Left,
                 Some(Message::Hello(_)) => {
-                    let error = Error::invalid(
-                        "message",
-                        "unexpected second hello message in a worker session",
-                    );
-                    return CloseReason::Refused(error);
+                    let why = "unexpected second hello message in a worker session";
+                    return CloseReason::Refused(Error::invalid("message", why));
                 }
                 Some(Message::Network(report)) => {
                     self.term

@@ -20,7 +20,9 @@ const SKEW_NS_MAX: Nanos = 600 * 1_000_000_000;
 /// `roles`. A demoted manager counts as a worker, whatever its old certificate says. A node that
 /// this manager does not know *yet* gets a retryable error.
 pub fn authorize<'a>(world: &World, caller: &'a Caller, roles: &[PeerRole]) -> Result<&'a Peer> {
-    let peer = require_certificate(caller)?;
+    let Caller::Certified(peer, _) = caller else {
+        return caller.require(&[]);
+    };
     let cluster = require_cluster(world)?;
     check_membership(world, cluster, peer)?;
     let role = match peer.role {
@@ -172,13 +174,6 @@ pub fn refuse(world: &World, peer: &Peer) -> Result<()> {
     match world.cluster() {
         Some(cluster) => check_membership(world, cluster, peer),
         None => Ok(()),
-    }
-}
-
-fn require_certificate(caller: &Caller) -> Result<&Peer> {
-    match caller {
-        Caller::Certified(peer, _) => Ok(peer),
-        Caller::Local | Caller::Unknown(_) => caller.require(&[]),
     }
 }
 

@@ -186,8 +186,7 @@ impl RootAuthority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
-        set_validity(&mut params, now_ns, not_after_ns);
-        params.serial_number = Some(random_serial()?);
+        set_serial_and_validity(&mut params, now_ns, not_after_ns)?;
         let key = KeyPair::generate().map_err(rcgen_error("generate a key"))?;
         let certificate = params
             .signed_by(&key, &self.issuer)
@@ -317,8 +316,7 @@ fn root_cert_params(now_ns: i64) -> Result<CertificateParams> {
     params.distinguished_name = name;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    set_validity(&mut params, now_ns, now_ns.saturating_add(ROOT_EXPIRY_NS));
-    params.serial_number = Some(random_serial()?);
+    set_serial_and_validity(&mut params, now_ns, now_ns.saturating_add(ROOT_EXPIRY_NS))?;
     Ok(params)
 }
 
@@ -352,25 +350,26 @@ fn leaf_cert_params(
             params.subject_alt_names.push(SanType::DnsName(name));
         }
     }
-    set_validity(&mut params, now_ns, not_after_ns);
-    params.serial_number = Some(random_serial()?);
+    set_serial_and_validity(&mut params, now_ns, not_after_ns)?;
     Ok(params)
 }
 
-fn set_validity(params: &mut CertificateParams, now_ns: i64, not_after_ns: i64) {
+fn set_serial_and_validity(
+    params: &mut CertificateParams,
+    now_ns: i64,
+    not_after_ns: i64,
+) -> Result<()> {
     let at =
         |ns: i64| date_time_ymd(1970, 1, 1) + Duration::from_nanos(u64::try_from(ns).unwrap_or(0));
     params.not_before = at(now_ns.saturating_sub(CERT_BACKDATE_NS));
     params.not_after = at(not_after_ns);
-}
-
-fn random_serial() -> Result<SerialNumber> {
     let mut bytes = seal::random::<16>()?;
     // X.509 requires a positive number without a leading zero.
     if let Some(first) = bytes.first_mut() {
         *first = (*first & 0x7f) | 0x40;
     }
-    Ok(SerialNumber::from_slice(&bytes))
+    params.serial_number = Some(SerialNumber::from_slice(&bytes));
+    Ok(())
 }
 
 #[cfg(test)]

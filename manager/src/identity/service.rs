@@ -17,7 +17,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 use super::authorize::{authorize, authorize_expired, require_cluster};
 use super::ca::{Csr, RootAuthority, Subject, require_root};
@@ -25,7 +25,7 @@ use super::random::random_id;
 use super::self_issue::EXPIRY_NS_MAX;
 use super::{cert_expiry_ns, register, trust_digest, wanted_role};
 use crate::clock::now_ns;
-use crate::seam::{Follow, Write};
+use crate::seam::{Follow, RpcResult, Write};
 
 /// Maximum message size: a token, a signing request and a description.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
@@ -246,16 +246,13 @@ impl Identity for IdentityService {
     async fn root_certificate(
         &self,
         _: Request<RootCertificateRequest>,
-    ) -> Result<Response<RootCertificateResponse>, Status> {
+    ) -> RpcResult<RootCertificateResponse> {
         let world = self.follow.world();
         let cert_pem = require_root(require_cluster(&world)?)?.cert_pem.clone();
         Ok(Response::new(RootCertificateResponse { cert_pem }))
     }
 
-    async fn issue(
-        &self,
-        request: Request<IssueRequest>,
-    ) -> Result<Response<IssueResponse>, Status> {
+    async fn issue(&self, request: Request<IssueRequest>) -> RpcResult<IssueResponse> {
         let from = caller_ip(&caller(&request)?);
         let _slot = self.acquire_permit()?;
         let issued = self.handle_issue(request.into_inner(), from).await;
@@ -265,10 +262,7 @@ impl Identity for IdentityService {
         Ok(Response::new(issued?))
     }
 
-    async fn renew(
-        &self,
-        request: Request<RenewRequest>,
-    ) -> Result<Response<IssueResponse>, Status> {
+    async fn renew(&self, request: Request<RenewRequest>) -> RpcResult<IssueResponse> {
         let caller = caller(&request)?;
         let _slot = self.acquire_permit()?;
         let renewed = self.handle_renew(request.get_ref(), &caller).await?;
@@ -278,7 +272,7 @@ impl Identity for IdentityService {
     async fn renew_expired(
         &self,
         request: Request<RenewExpiredRequest>,
-    ) -> Result<Response<IssueResponse>, Status> {
+    ) -> RpcResult<IssueResponse> {
         let from = caller_ip(&caller(&request)?);
         let _slot = self.acquire_permit()?;
         let renewed = self.handle_renew_expired(request.get_ref()).await;

@@ -37,7 +37,7 @@ pub(crate) use self::nodes::{node_timeout_error, peer_addr};
 
 use crate::audit::{AuditLog, new_audit_record};
 use crate::identity::{admit, authorize};
-use crate::seam::Follow;
+use crate::seam::{Follow, RpcResult};
 
 /// Maximum nodes queried concurrently for their images.
 const ASKED_MAX: usize = 32;
@@ -49,8 +49,6 @@ const MEANING_TIMEOUT: Duration = Duration::from_millis(1_500);
 const NEEDED_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for resolving an image name, including the registry's answer.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(18);
-
-type RpcResult<T> = Result<Response<T>, Status>;
 
 /// Images service of one manager. Clones share all state.
 #[derive(Clone)]
@@ -77,7 +75,7 @@ impl ImagesService {
     pub fn new(follow: Arc<dyn Follow>, credentials: Credentials, node_id: String) -> Self {
         Self {
             follow,
-            nodes: NodeClients::new(credentials),
+            nodes: NodeClients(credentials),
             node_id,
             grants: ImageReadGrants::default(),
             groups: PullGroupCache::default(),

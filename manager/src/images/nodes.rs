@@ -7,7 +7,7 @@ use skep_proto::objects::Identified;
 use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
 use skep_proto::v1::image_peer_client::ImagePeerClient;
 use skep_proto::v1::{ImageSource, Node, NodeState, ResolveImageRequest, ResolvedImage};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
@@ -16,13 +16,9 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
 /// Client factory for the nodes.
 #[derive(Clone)]
-pub struct NodeClients(Credentials);
+pub struct NodeClients(pub Credentials);
 
 impl NodeClients {
-    pub fn new(credentials: Credentials) -> Self {
-        Self(credentials)
-    }
-
     /// Returns a client for a node; it connects on first use.
     pub fn image_peer_client(&self, node: &Node) -> Result<ImagePeerClient<Channel>> {
         let addr = peer_addr(node).ok_or_else(|| {
@@ -65,8 +61,7 @@ pub async fn call_with_timeout<T>(
 
 /// Error of a node that did not respond within `limit`.
 pub fn node_timeout_error(limit: Duration) -> Error {
-    let message = format!("the node did not respond within {limit:?}");
-    Error::new(Code::Timeout, message)
+    Error::timeout(format!("the node did not respond within {limit:?}"))
 }
 
 /// Whether the node is ready, and so worth a call.

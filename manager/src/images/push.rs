@@ -93,22 +93,17 @@ impl ImagesService {
                 };
                 let ids = [&image.image_id].into_iter().chain(&image.other_ids);
                 ids.for_each(|id| service.grants.grant(node.id(), id, Instant::now()));
-                match service.start_transfer(&node, take).await {
-                    Ok((first, rest)) => {
-                        let over = first.done || !first.error.is_empty();
-                        if !send_progress(&news, &node, first).await {
-                            return;
-                        }
-                        if !over {
-                            tokio::spawn(forward_progress(news.clone(), node.clone(), rest));
-                            before = Some((node, place));
-                        }
-                    }
-                    Err(error) => {
-                        if !send_progress(&news, &node, transfer_failure_response(error)).await {
-                            return;
-                        }
-                    }
+                let (first, rest) = match service.start_transfer(&node, take).await {
+                    Ok((first, rest)) => (first, Some(rest)),
+                    Err(error) => (transfer_failure_response(error), None),
+                };
+                let over = first.done || !first.error.is_empty();
+                if !send_progress(&news, &node, first).await {
+                    return;
+                }
+                if let Some(rest) = rest.filter(|_| !over) {
+                    tokio::spawn(forward_progress(news.clone(), node.clone(), rest));
+                    before = Some((node, place));
                 }
             }
         });

@@ -196,10 +196,8 @@ fn parse_content(path: &Path, keys: &StoredKeys) -> Result<KeyFileContent> {
     };
     let mut data = keys.data.iter().map(key).collect::<Result<Vec<Key>>>()?;
     if data.is_empty() {
-        return Err(unusable_keys_error(
-            path,
-            "the file contains no key for the store",
-        ));
+        let why = "the file contains no key for the store";
+        return Err(unusable_keys_error(path, why));
     }
     Ok(KeyFileContent {
         current: data.remove(0),

@@ -200,12 +200,10 @@ impl Store {
         }
         for (service_id, ports) in services {
             let key = (ServiceId::from(service_id), NodeId::from(node_id));
-            if let Some(series) = self.flows.get_mut(&key) {
+            let is_known = self.flows.contains_key(&key);
+            if is_known || (self.flows.len() < FLOWS_MAX && is_service(service_id)) {
+                let series = self.flows.entry(key).or_default();
                 series.push(at, connection_stats(&ports, &before, seconds), POINTS_MAX);
-            } else if self.flows.len() < FLOWS_MAX && is_service(service_id) {
-                let mut series = Series::default();
-                series.push(at, connection_stats(&ports, &before, seconds), POINTS_MAX);
-                self.flows.insert(key, series);
             }
         }
     }

@@ -61,7 +61,8 @@ impl Clock {
         let steady = self.last.saturating_add(passed);
         let off = host.saturating_sub(steady);
         let next = if off.saturating_abs() > SKEW_NS_MAX {
-            let earlier = self.astray.filter(|(_, by)| is_within_tolerance(*by, off));
+            let is_same = |by: Nanos| by.saturating_sub(off).saturating_abs() <= SKEW_NS_MAX;
+            let earlier = self.astray.filter(|(_, by)| is_same(*by));
             self.astray = Some(earlier.unwrap_or((at, off)));
             steady
         } else {
@@ -85,11 +86,6 @@ impl Clock {
         self.last = host;
         Some(host.saturating_sub(now))
     }
-}
-
-/// Whether two clock offsets are equal, within the tolerance.
-fn is_within_tolerance(a: Nanos, b: Nanos) -> bool {
-    a.saturating_sub(b).saturating_abs() <= SKEW_NS_MAX
 }
 
 fn latest_timestamp(world: &World) -> Nanos {

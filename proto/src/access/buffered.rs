@@ -82,38 +82,29 @@ impl http_body::Body for BufferedBody {
 pub(super) struct BufferedResponse {
     head: response::Parts,
     frames: VecDeque<Frame<Bytes>>,
-    bytes: usize,
 }
 
 impl BufferedResponse {
     /// Reads a response with one message to its end.
     pub async fn collect(response: Response<Body>) -> Self {
-        let (head, mut body) = response.into_parts();
-        let mut whole = Self {
-            head,
-            frames: VecDeque::new(),
-            bytes: 0,
-        };
+        let (mut head, mut body) = response.into_parts();
+        let mut frames = VecDeque::new();
         while let Some(frame) = body.frame().await {
             match frame {
-                Ok(frame) => {
-                    whole.bytes += frame.data_ref().map_or(0, Bytes::len);
-                    whole.frames.push_back(frame);
-                }
+                Ok(frame) => frames.push_back(frame),
                 Err(status) => {
-                    return Self {
-                        head: status.into_http::<Body>().into_parts().0,
-                        frames: VecDeque::new(),
-                        bytes: 0,
-                    };
+                    head = status.into_http::<Body>().into_parts().0;
+                    frames.clear();
+                    break;
                 }
             }
         }
-        whole
+        Self { head, frames }
     }
 
     pub fn size_bytes(&self) -> usize {
-        self.bytes
+        let data = self.frames.iter().filter_map(Frame::data_ref);
+        data.map(Bytes::len).sum()
     }
 
     /// Returns the response, whose data have their place until they have gone.
@@ -136,7 +127,7 @@ pub(super) fn chunked_response(
     size: usize,
     pause: Duration,
 ) -> Response<Body> {
-    let BufferedResponse { head, frames, .. } = answer;
+    let BufferedResponse { head, frames } = answer;
     let mut pieces = Vec::new();
     for frame in frames {
         match frame.into_data() {

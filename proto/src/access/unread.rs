@@ -102,11 +102,8 @@ impl ResponseBudgets {
             (writes.clone(), writes, true)
         } else if READS.contains(&method.path) {
             let short = CallerBudget::new(&self.short, &name, limits.short);
-            (
-                short,
-                CallerBudget::new(&self.long, &name, limits.long),
-                false,
-            )
+            let long = CallerBudget::new(&self.long, &name, limits.long);
+            (short, long, false)
         } else {
             return None;
         };

@@ -109,10 +109,6 @@ impl ClientVerifier {
 }
 
 impl ClientCertVerifier for ClientVerifier {
-    fn offer_client_auth(&self) -> bool {
-        self.0.offer_client_auth()
-    }
-
     fn client_auth_mandatory(&self) -> bool {
         self.0.client_auth_mandatory()
     }

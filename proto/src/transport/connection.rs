@@ -11,7 +11,7 @@ use tokio::time::{Instant, Sleep, sleep};
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
-use super::peer::{PeerInfo, PeerRole};
+use super::peer::PeerInfo;
 use crate::host::Stream;
 
 /// Idle timeout for a client without a certificate, which connects for a single request.
@@ -52,12 +52,6 @@ impl AnonymousTimeouts {
     fn record_activity(&mut self) {
         let end = self.until.min(Instant::now() + IDLE_MAX);
         self.end.as_mut().reset(end);
-    }
-}
-
-impl TlsConnection {
-    pub(super) fn role(&self) -> Option<PeerRole> {
-        self.info.peer.as_ref().map(|peer| peer.role)
     }
 }
 

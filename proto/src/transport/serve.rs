@@ -133,11 +133,8 @@ pub fn accept_on(
     options: AcceptOptions,
     threads: Handle,
 ) -> IncomingByRole {
-    split_by_role(
-        listener,
-        AdmissionControl::new(credentials, options, None),
-        threads,
-    )
+    let admission = AdmissionControl::new(credentials, options, None);
+    split_by_role(listener, admission, threads)
 }
 
 /// Accepts connections like [`accept_on`], but gives those of contexts that speak HTTP/1.1 to `http`.
@@ -183,7 +180,7 @@ struct RoleChannels {
 
 impl RoleChannels {
     async fn route(self, connection: TlsConnection) {
-        let way = match connection.role() {
+        let way = match connection.info.peer.as_ref().map(|peer| peer.role) {
             Some(PeerRole::Manager) => self.managers,
             Some(_) => self.members,
             None => self.strangers,

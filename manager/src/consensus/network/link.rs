@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{StreamExt, stream};
 use skep_proto::host;
 use skep_proto::v1::{RaftHelloRequest, RaftLinkBeat, RaftReportRequest};
 use tokio::task::JoinSet;
@@ -93,10 +93,7 @@ impl PeerLinkMonitor {
     /// Reads a failure detection stream to its end. Returns whether it could be opened.
     async fn read_until_closed(&self, is_news: bool) -> bool {
         let mut client = self.core.peers.control_client(self.id, &self.addr);
-        let hello = futures_util::stream::once(futures_util::future::ready(
-            self.core.build_link_heartbeat(),
-        ))
-        .chain(futures_util::future::pending().into_stream());
+        let hello = stream::iter([self.core.build_link_heartbeat()]).chain(stream::pending());
         let opened = tokio::time::timeout(OPEN_TIMEOUT, async {
             let mut beats = client.link(hello).await?.into_inner();
             let first = beats.message().await?;

@@ -74,7 +74,7 @@ impl PeerConnections {
         {
             return known.client.clone();
         }
-        let client = self.dial_for_class(lane, addr);
+        let client = self.dial(lane, addr);
         let connection = Connection {
             addr: addr.to_owned(),
             certificate,
@@ -94,11 +94,7 @@ impl PeerConnections {
     }
 
     /// Returns a client on a separate, uncached connection.
-    pub(in crate::consensus) fn dial(&self, addr: &str) -> RaftClient<Channel> {
-        self.dial_for_class(TrafficClass::Control, addr)
-    }
-
-    fn dial_for_class(&self, lane: TrafficClass, addr: &str) -> RaftClient<Channel> {
+    pub(in crate::consensus) fn dial(&self, lane: TrafficClass, addr: &str) -> RaftClient<Channel> {
         // The connection's Tokio tasks must run on consensus' own threads, whoever calls this.
         let _inside = self.runtime.enter();
         let keepalive_interval = match lane {

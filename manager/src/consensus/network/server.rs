@@ -31,6 +31,7 @@ use crate::consensus::members::MembershipChange;
 use crate::consensus::store::{SNAPSHOT_BYTES_MAX, SealedWriter, SnapshotFile};
 use crate::consensus::types::{RaftId, Snapshot, TypeConfig, Vote};
 use crate::identity::authorize_member;
+use crate::seam::RpcResult;
 
 /// How long to wait for this manager's own evidence of a failure that a caller reports.
 const EVIDENCE_PATIENCE: Duration = Duration::from_millis(30);
@@ -39,7 +40,6 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum time spent on a membership change or leadership transfer for a caller.
 const CHANGE_MAX: Duration = Duration::from_secs(120);
 
-type RpcResult<T> = Result<Response<T>, Status>;
 type ResponseStream<T> = RpcResult<BoxStream<'static, Result<T, Status>>>;
 
 /// Serves Raft calls to managers of this cluster that have not been removed.

@@ -96,10 +96,8 @@ impl Machine {
                 }
                 EntryPayload::Normal(proposal) => {
                     let transaction = proposal.transaction().map_err(|error| {
-                        malformed_message_error(format!(
-                            "log entry {}: {error}",
-                            entry.log_id.index
-                        ))
+                        let index = entry.log_id.index;
+                        malformed_message_error(format!("log entry {index}: {error}"))
                     })?;
                     let applied = self.world.apply(&transaction);
                     put_changes(&mut batch, &self.world, &applied);

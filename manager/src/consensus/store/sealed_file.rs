@@ -105,12 +105,8 @@ impl EncryptedFile {
         }
         let frame = self.read_frame(offset / FRAME_BYTES as u64)?;
         let skip = usize::try_from(offset % FRAME_BYTES as u64).unwrap_or(0);
-        let content = frame.get(skip..).unwrap_or_default();
-        let length = content.len().min(into.len());
-        for (to, from) in into.iter_mut().zip(content) {
-            *to = *from;
-        }
-        Ok(length)
+        let mut content = frame.get(skip..).unwrap_or_default();
+        io::Read::read(&mut content, into)
     }
 
     /// Fills `into` with content of the file from `offset` on.

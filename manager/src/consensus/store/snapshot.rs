@@ -166,6 +166,7 @@ impl Read for SectionReader {
 
 /// Reads one length-delimited message; `None` at the end.
 fn read_delimited(reader: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
+    let invalid_length = || malformed_message_error("snapshot record has an invalid length");
     let (mut length, mut shift) = (0u64, 0);
     loop {
         let mut byte = [0u8];
@@ -183,15 +184,11 @@ fn read_delimited(reader: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
         }
         shift += 7;
         if shift > 56 {
-            return Err(malformed_message_error(
-                "snapshot record has an invalid length",
-            ));
+            return Err(invalid_length());
         }
     }
     if length > RECORD_BYTES_MAX {
-        return Err(malformed_message_error(
-            "snapshot record has an invalid length",
-        ));
+        return Err(invalid_length());
     }
     let mut bytes = Vec::new();
     reader.by_ref().take(length).read_to_end(&mut bytes)?;
@@ -199,18 +196,6 @@ fn read_delimited(reader: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
         return Err(malformed_message_error("snapshot record is truncated"));
     }
     Ok(Some(bytes))
-}
-
-struct ChecksumWriter<W> {
-    inner: W,
-    sum: Context,
-}
-
-impl<W: Write> ChecksumWriter<W> {
-    fn write_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.sum.update(bytes);
-        self.inner.write_all(bytes)
-    }
 }
 
 /// Writes a snapshot of the state and makes it the newest. Blocks.
@@ -221,17 +206,19 @@ pub fn write(
 ) -> io::Result<SnapshotFile> {
     let name = format!("{}.part", snapshot_file_name(meta));
     let unfinished = place.snapshots().join(name);
-    let mut out = ChecksumWriter {
-        inner: SealedWriter::create(&unfinished, place.sealer())?,
-        sum: Context::new(&SHA256),
+    let mut file = SealedWriter::create(&unfinished, place.sealer())?;
+    let mut sum = Context::new(&SHA256);
+    let mut append = |bytes: &[u8]| {
+        sum.update(bytes);
+        file.write_all(bytes)
     };
-    out.write_bytes(MARK)?;
-    out.write_bytes(&snapshot_meta_to_proto(meta).encode_length_delimited_to_vec())?;
+    append(MARK)?;
+    append(&snapshot_meta_to_proto(meta).encode_length_delimited_to_vec())?;
     for record in world.records() {
-        out.write_bytes(&record.encode_length_delimited_to_vec())?;
+        append(&record.encode_length_delimited_to_vec())?;
     }
-    out.inner.write_all(out.sum.finish().as_ref())?;
-    out.inner.finish()?;
+    file.write_all(sum.finish().as_ref())?;
+    file.finish()?;
     let whole = SnapshotFile::open(&unfinished, place.sealer())?;
     move_into_place(place, &whole, meta)
 }
@@ -251,11 +238,8 @@ pub fn move_into_place(
     if ours && whole.file.key_id() == place.sealer().current_key().id() {
         fs::rename(&whole.path, &path)?;
     } else {
-        write_encrypted(
-            &mut whole.section_reader(0, whole.length()),
-            &path,
-            place.sealer(),
-        )?;
+        let mut content = whole.section_reader(0, whole.length());
+        write_encrypted(&mut content, &path, place.sealer())?;
     }
     File::open(&folder)?.sync_all()?;
     for entry in fs::read_dir(folder)? {
@@ -297,11 +281,8 @@ pub fn reencrypt_all(place: &StoreLocation, plain: bool) -> io::Result<()> {
         }
         let snapshot = SnapshotFile::open(&path, sealer)?;
         if snapshot.file.key_id() != sealer.current_key().id() {
-            write_encrypted(
-                &mut snapshot.section_reader(0, snapshot.length()),
-                &path,
-                sealer,
-            )?;
+            let mut content = snapshot.section_reader(0, snapshot.length());
+            write_encrypted(&mut content, &path, sealer)?;
         }
     }
     File::open(&folder)?.sync_all()

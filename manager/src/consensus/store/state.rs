@@ -59,10 +59,8 @@ impl Store {
             let (key, value) = item.map_err(|error| self.to_io_error("read", error))?;
             let value = self.decrypt_value(STATE, &key, &value)?;
             let record = Record::decode(value.as_slice()).map_err(|error| {
-                malformed_message_error(format!(
-                    "record {}: {error}",
-                    String::from_utf8_lossy(&key)
-                ))
+                let key = String::from_utf8_lossy(&key);
+                malformed_message_error(format!("record {key}: {error}"))
             })?;
             world.load(record);
         }

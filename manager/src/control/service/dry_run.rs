@@ -202,21 +202,17 @@ impl ControlService {
         asked: &CheckRightsRequest,
     ) -> Result<Option<Error>> {
         let world = self.authorized_linearizable_read(call).await?;
+        let why = "is missing: specify the operation to check";
+        let missing = |field: &str| Err(Error::invalid(field, why));
         let allowed = match &asked.deed {
             Some(Deed::Write(write)) => match &write.verb {
                 Some(verb) => call
                     .check_operation_allowed(verb)
                     .and_then(|()| call.rights.check_write(&world, verb)),
-                None => Err(Error::invalid(
-                    "write.verb",
-                    "is missing: specify the operation to check",
-                )),
+                None => missing("write.verb"),
             },
             Some(Deed::Reach(reach)) => call.rights.check_container_access(reach.what.as_ref()),
-            None => Err(Error::invalid(
-                "deed",
-                "is missing: specify the operation to check",
-            )),
+            None => missing("deed"),
         };
         let refused = match allowed {
             Ok(()) => return Ok(None),

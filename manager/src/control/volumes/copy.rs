@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::reach_request::Item;
-use skep_proto::v1::{Node, ReachInputEnd, ReadVolume, WriteVolume};
+use skep_proto::v1::{Node, ReachInputEnd, ReachRequest, ReadVolume, WriteVolume};
 use skep_proto::{Error, Result};
 
 use super::direct::DirectVolumeTransfer;
@@ -85,15 +85,9 @@ impl<'a> VolumeCopier<'a> {
         };
         if !self.carries.load(Ordering::Relaxed) {
             let nodes = [&*self.from, &*self.to];
-            let begun = DirectVolumeTransfer::begin(
-                self.parts,
-                nodes,
-                read.clone(),
-                write.clone(),
-                from_scratch,
-            )
-            .await;
-            if let Some(direct) = begun.map_err(|error| (error, false))? {
+            let (read, write) = (read.clone(), write.clone());
+            let begun = DirectVolumeTransfer::begin(self.parts, nodes, read, write, from_scratch);
+            if let Some(direct) = begun.await.map_err(|error| (error, false))? {
                 let had_earlier = direct.had_earlier;
                 let count = |bytes| {
                     self.sent.fetch_add(bytes, Ordering::Relaxed);
@@ -122,6 +116,7 @@ impl<'a> VolumeCopier<'a> {
         };
         let (into, mark) = first.await.map_err(|error| (error, false))?;
         let VolumeStream { to, mut from } = into;
+        let send = |item: Item| to.send(ReachRequest { item: Some(item) });
         let since = if from_scratch {
             String::new()
         } else {
@@ -139,12 +134,12 @@ impl<'a> VolumeCopier<'a> {
                 }
                 let length = u64::try_from(data.data.len()).unwrap_or(0);
                 self.sent.fetch_add(length, Ordering::Relaxed);
-                if to.send(Item::Data(data.data)).await.is_err() {
+                if send(Item::Data(data.data)).await.is_err() {
                     break;
                 }
             }
             // Its answer tells whether the data arrived.
-            let _ = to.send(Item::End(ReachInputEnd {})).await;
+            let _ = send(Item::End(ReachInputEnd {})).await;
             Ok::<_, Error>(())
         };
         let written = async {

@@ -175,10 +175,8 @@ async fn list_node_volumes(parts: &Parts, node: &Node, ask: ListVolumes) -> Resu
         while let Some(piece) = line.from.next(limit).await? {
             data.extend_from_slice(&piece.data);
             if data.len() > LIST_BYTES_MAX {
-                return Err(Error::new(
-                    Code::Exhausted,
-                    "the node has too many volumes to list",
-                ));
+                let message = "the node has too many volumes to list";
+                return Err(Error::new(Code::Exhausted, message));
             }
         }
         let list = VolumeList::decode(data.as_slice());
@@ -231,12 +229,8 @@ pub(super) async fn connect_to_node(
     reach.node = node.id().to_owned();
     let mut responses = parts.reach.reach(reach, requests, false).await?;
     if let Some(volume) = removed.filter(|_| world.supports_volumes()) {
-        responses = removal::record_removal_on_success(
-            parts.clone(),
-            volume,
-            node.id().to_owned(),
-            responses,
-        );
+        let node_id = node.id().to_owned();
+        responses = removal::record_removal_on_success(parts.clone(), volume, node_id, responses);
     }
     Ok(annotate_with_node_names(responses, node))
 }

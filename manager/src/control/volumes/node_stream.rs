@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::reach_response::Item;
-use skep_proto::v1::{Reach, ReachData, ReachRequest, reach_request};
+use skep_proto::v1::{Reach, ReachData, ReachRequest};
 use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -18,11 +18,9 @@ const WAITING_MAX: usize = 4;
 
 /// An open stream. Dropping both halves closes it.
 pub struct VolumeStream {
-    pub to: VolumeSender,
+    pub to: mpsc::Sender<ReachRequest>,
     pub from: VolumeReceiver,
 }
-
-pub struct VolumeSender(mpsc::Sender<ReachRequest>);
 
 pub struct VolumeReceiver(Responses);
 
@@ -36,20 +34,8 @@ impl VolumeStream {
             ..Reach::default()
         };
         let requests = ReceiverStream::new(requests).map(Ok).boxed();
-        let from = parts.reach.reach(reach, requests, false).await?;
-        Ok(Self {
-            to: VolumeSender(to),
-            from: VolumeReceiver(from),
-        })
-    }
-}
-
-impl VolumeSender {
-    /// Sends data or marks its end; waits while the node is slow.
-    pub async fn send(&self, item: reach_request::Item) -> Result<()> {
-        let request = ReachRequest { item: Some(item) };
-        let gone = |_| Error::unavailable("the connection to the node was lost");
-        self.0.send(request).await.map_err(gone)
+        let from = VolumeReceiver(parts.reach.reach(reach, requests, false).await?);
+        Ok(Self { to, from })
     }
 }
 

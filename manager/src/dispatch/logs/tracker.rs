@@ -297,15 +297,12 @@ impl LogRequestTracker {
         session_of: &impl Fn(&str) -> Option<u64>,
         now_ns: u64,
     ) -> BTreeMap<String, Vec<String>> {
-        let mut covered = BTreeSet::new();
-        for part in self.parts.values() {
-            if part.covers_tasks(session_of, now_ns) {
-                covered.extend(part.tasks.iter().map(String::as_str));
-            }
-        }
+        let parts = self.parts.values();
+        let covering = parts.filter(|part| part.covers_tasks(session_of, now_ns));
+        let covered: BTreeSet<&String> = covering.flat_map(|part| &part.tasks).collect();
         let mut by_node: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for wanted in wanted {
-            if !covered.contains(wanted.task_id.as_str()) {
+            if !covered.contains(&wanted.task_id) {
                 let on_node = by_node.entry(wanted.node_id.clone()).or_default();
                 on_node.push(wanted.task_id.clone());
             }
