@@ -32,7 +32,8 @@ pub type HttpHandler =
 pub(crate) struct HttpApi {
     node_id: String,
     follow: Arc<dyn Follow>,
-    handler: OnceLock<HttpHandler>,
+    /// The first handler that is set stays.
+    pub handler: OnceLock<HttpHandler>,
     issued: Mutex<Option<IssuedCertificate>>,
     shutdown: CancellationToken,
 }
@@ -54,11 +55,6 @@ impl HttpApi {
             issued: Mutex::default(),
             shutdown,
         }
-    }
-
-    /// Sets the handler; the first one stays.
-    pub fn set_handler(&self, handler: HttpHandler) {
-        self.handler.get_or_init(|| handler);
     }
 }
 
@@ -83,7 +79,9 @@ impl HttpServer for HttpApi {
         let not_after_ns = now_ns.saturating_add(VALID_FOR_NS);
         let key = RootAuthority::from_root_ca(root)
             .and_then(|root| root.issue_server_certificate(&names, now_ns, not_after_ns))
-            .inspect_err(|error| tracing::warn!(%error, "cannot issue the certificate for HTTP"));
+            .inspect_err(
+                |error| tracing::warn!(%error, "cannot issue the HTTPS server certificate"),
+            );
         let key = Arc::new(key.ok()?);
         *issued = Some(IssuedCertificate {
             key: key.clone(),
