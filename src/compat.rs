@@ -77,15 +77,15 @@ mod backup {
 
     use skep_proto::{Result, backup};
 
-    use crate::backup::{Content, Input, Subject};
+    use crate::backup::{BackupInput, BackupKind, DecryptedContent};
 
-    impl Input {
+    impl BackupInput {
         skep_proto::renamed! {
-            fn open_of(path: &Path, subject: Subject) -> Result<Self> = Self::open_as;
+            fn open_of(path: &Path, subject: BackupKind) -> Result<Self> = Self::open_with_kind;
         }
     }
 
-    impl Content {
+    impl DecryptedContent {
         skep_proto::renamed! {
             fn items(self, each: impl FnMut(backup::Item)) -> Result<()> = for_each_item;
         }

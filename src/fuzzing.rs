@@ -14,15 +14,15 @@ use serde_json::json;
 use skep_compose as stack;
 use skep_compose::parse;
 use skep_compose::text;
-use skep_compose::{Files, Options};
-use skep_core::state::service::cron::Timetable;
+use skep_compose::{FileSource, Options};
+use skep_core::state::service::cron::CronSchedule;
 use skep_core::testing;
 use skep_docker as docker;
 use skep_kube::api as kube;
-use skep_kube::socket::Reader;
+use skep_kube::socket::MessageReader;
 use skep_kube::spdy::{Connection, Event};
-use skep_proto::seal::{Key, sealed_with};
-use skep_proto::template::{self, Contents, TemplateContext};
+use skep_proto::seal::{Key, sealing_key_id};
+use skep_proto::template::{self, ContentSource, TemplateContext};
 use skep_proto::token::JoinToken;
 use skep_proto::unlock::UnlockKey;
 use skep_worker::fuzzing::{checksummed, dns, image, unpack};
@@ -72,7 +72,7 @@ fn archive(data: &[u8]) {
     let folder = outer.path().join("folder");
     let _ = std::fs::create_dir(&folder);
     for to in [folder, outer.path().join("name")] {
-        if let Ok(target) = UnpackTarget::for_path(&to) {
+        if let Ok(target) = UnpackTarget::from_path(&to) {
             let _ = target.extract(data.as_slice());
         }
     }
@@ -89,17 +89,17 @@ fn backup(mut data: &[u8]) {
     if let Ok(recipient) = text.parse::<Recipient>() {
         assert_eq!(recipient.to_string(), text.trim().to_ascii_lowercase());
     }
-    for identity in Identity::all_in(text).into_iter().flatten() {
-        assert!(Identity::all_in(&identity.secret()).is_ok());
+    for identity in Identity::parse_key_file(text).into_iter().flatten() {
+        assert!(Identity::parse_key_file(&identity.to_secret_string()).is_ok());
     }
-    let _ = Header::read(&mut data).map(|header| header.wants_passphrase());
+    let _ = Header::read(&mut data).map(|header| header.needs_passphrase());
 }
 
 /// Files of a project whose compose file is the fuzzer's input.
 #[derive(Debug)]
 struct Project<'a>(&'a [u8]);
 
-impl Files for Project<'_> {
+impl FileSource for Project<'_> {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         match path.extension().and_then(|end| end.to_str()) {
             Some("yaml") => Ok(self.0.to_vec()),
@@ -132,9 +132,9 @@ fn compose(data: &[u8]) {
         return;
     };
     let _ = stack::convert("shop", &loaded, &files);
-    if let Ok(printed) = loaded.print() {
+    if let Ok(printed) = loaded.to_yaml() {
         let again = stack::load(&Project(printed.as_bytes()), &options);
-        let again = again.and_then(|loaded| loaded.print());
+        let again = again.and_then(|loaded| loaded.to_yaml());
         assert_eq!(again.as_ref(), Ok(&printed));
     }
 }
@@ -142,7 +142,7 @@ fn compose(data: &[u8]) {
 /// Parses a cron expression and, on the next line, a time zone; asserts that due times only grow.
 fn cron(data: &[u8]) {
     let (cron, zone) = utf8(data).split_once('\n').unwrap_or((utf8(data), ""));
-    let Ok(timetable) = Timetable::parse(cron, zone) else {
+    let Ok(timetable) = CronSchedule::parse(cron, zone) else {
         return;
     };
     for start in [0, 1_700_000_000_000_000_000, i64::MIN, i64::MAX] {
@@ -161,26 +161,46 @@ fn cron(data: &[u8]) {
 fn flags(data: &[u8]) {
     let text = utf8(data);
     let _ = (
-        parse::file_reference(text),
-        parse::device(text),
-        parse::mount(text),
+        parse::parse_file_reference(text),
+        parse::parse_device(text),
+        parse::parse_mount(text),
     );
-    let _ = (parse::security_option(text), parse::swappiness(text));
-    let _ = (parse::swap(text), parse::size(text), parse::cpus(text));
+    let _ = (
+        parse::parse_security_option(text),
+        parse::parse_swappiness(text),
+    );
+    let _ = (
+        parse::parse_swap_limit(text),
+        parse::parse_byte_size(text),
+        parse::parse_nano_cpus(text),
+    );
     let _ = (
         parse::parse_timestamp_or_duration(text, 0),
         parse::parse_until_filter(text),
     );
-    let _ = (parse::attachment(text), parse::addresses(text));
-    let _ = (parse::duration(text), parse::ratio(text), parse::env(text));
-    let _ = (parse::key_value(text), parse::filter(text));
-    let _ = (parse::host_entry(text), parse::host_removal(text));
     let _ = (
-        parse::ulimit(text),
-        parse::port(text),
+        parse::parse_network_attachment(text),
+        parse::parse_address_range(text),
+    );
+    let _ = (
+        parse::parse_duration_ns(text),
+        parse::parse_ratio(text),
+        parse::parse_env_var(text),
+    );
+    let _ = (parse::parse_key_value(text), parse::parse_filter_term(text));
+    let _ = (
+        parse::parse_host_entry(text),
+        parse::parse_host_entry_removal(text),
+    );
+    let _ = (
+        parse::parse_ulimit(text),
+        parse::parse_port_spec(text),
         parse::split_shell_words(text),
     );
-    let _ = (parse::percent(text), parse::parse_scheduled_minimum(text));
+    let _ = (
+        parse::parse_percentage(text),
+        parse::parse_scheduled_minimum(text),
+    );
     let _ = (
         parse::parse_prometheus_query(text),
         parse::parse_placement_strategy(text),
@@ -189,9 +209,9 @@ fn flags(data: &[u8]) {
 
 /// Columns of the rows that [`format()`] renders.
 const COLUMNS: &[Column] = &[
-    Column::shown("ID", "ID"),
-    Column::shown("Name", "NAME"),
-    Column::extra("Labels", "LABELS"),
+    Column::visible("ID", "ID"),
+    Column::visible("Name", "NAME"),
+    Column::hidden("Labels", "LABELS"),
 ];
 
 /// Renders the input as a `--format` template, for a list and for a single object.
@@ -216,7 +236,7 @@ fn manifests(data: &[u8]) {
         ..Options::default()
     };
     for system in [System::Kube, System::Nomad, System::Marathon] {
-        let file = import(system, &text).and_then(|imported| imported.file.print());
+        let file = import(system, &text).and_then(|imported| imported.file.to_yaml());
         if let Ok(file) = file {
             let loaded = stack::load(&Project(file.as_bytes()), &options);
             assert!(loaded.is_ok(), "{:?}\n{file}", loaded.err());
@@ -229,11 +249,11 @@ fn seal(data: &[u8]) {
     let Ok(key) = Key::from_secret([7; 32]) else {
         return;
     };
-    let _ = (sealed_with(data), key.open(b"here", data));
+    let _ = (sealing_key_id(data), key.open(b"here", data));
     let Ok(mut sealed) = key.seal(b"here", data) else {
         return;
     };
-    assert_eq!(sealed_with(&sealed), Some(key.id()));
+    assert_eq!(sealing_key_id(&sealed), Some(key.id()));
     assert_eq!(key.open(b"here", &sealed).as_deref(), Some(data));
     assert_eq!(key.open(b"there", &sealed), None);
     let at = data.len().wrapping_mul(31) % sealed.len();
@@ -252,7 +272,7 @@ fn spdy(data: &[u8]) {
         for piece in data.chunks(piece) {
             connection.feed(piece);
             loop {
-                match connection.event() {
+                match connection.next_event() {
                     Ok(None) => break,
                     Ok(Some(Event::Data { stream, data, .. })) => {
                         let all: &mut Vec<u8> = streams.entry(stream).or_default();
@@ -273,7 +293,7 @@ struct Values;
 
 const SECRET: &str = "s3cr3t";
 
-impl Contents for Values {
+impl ContentSource for Values {
     fn secret(&self, _: &str) -> Option<Vec<u8>> {
         Some(SECRET.into())
     }
@@ -302,14 +322,14 @@ fn templates(data: &[u8]) {
         slot: "1".to_owned(),
         ..TemplateContext::default()
     };
-    if template::check(text).is_ok() {
+    if template::validate_field(text).is_ok() {
         match template::expand(text, &facts) {
             Ok(expanded) if template::has_placeholder(text) => assert!(expanded.len() <= 256 << 10),
             Ok(expanded) => assert_eq!(expanded, text),
             Err(_) => {}
         }
     }
-    if template::check_file(data).is_err() {
+    if template::validate_file(data).is_err() {
         return;
     }
     match template::expand_file(data, &facts, Rc::new(Values)) {
@@ -370,11 +390,11 @@ fn volume(data: &[u8]) {
 /// arrive.
 fn websocket(data: &[u8]) {
     let read = |piece: usize| {
-        let (mut reader, mut messages) = (Reader::default(), Vec::new());
+        let (mut reader, mut messages) = (MessageReader::default(), Vec::new());
         for piece in data.chunks(piece) {
             reader.feed(piece);
             loop {
-                match reader.message() {
+                match reader.next_message() {
                     Ok(None) => break,
                     Ok(Some(message)) => messages.push(message),
                     Err(malformed) => return (messages, Some(malformed)),

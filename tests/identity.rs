@@ -16,14 +16,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyPair};
 use skep_core::state::World;
 use skep_manager::identity::{
-    FoundOptions, IdentityOptions, IdentityService, begin_rotation, finish_rotations, found,
-    needs_renewal,
+    BootstrapOptions, IdentityOptions, IdentityService, begin_rotation, bootstrap_swarm,
+    needs_renewal, run_root_rotation_finisher,
 };
 use skep_manager::memory::MemorySwarm;
-use skep_manager::seam::Follow;
+use skep_manager::seam::StateReader;
 use skep_proto::objects::Identified;
 use skep_proto::token::{JoinToken, root_digest};
-use skep_proto::transport::{Credentials, DialOptions, Trust, accept, dial};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, accept, dial};
 use skep_proto::v1::identity_client::IdentityClient;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -32,7 +32,7 @@ use skep_proto::v1::{
     WriteRequest, WriteResponse,
 };
 use skep_proto::{Code, Error, Result};
-use skep_worker::identity::{CertificateFiles, Joined, Keeper, Renewer, join};
+use skep_worker::identity::{CertificateFiles, CertificateStore, JoinOutcome, Renewer, join};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -71,14 +71,14 @@ impl Swarm {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
         let cert_expiry_ns = cert_expiry.map(|d| i64::try_from(d.as_nanos()).unwrap());
-        let founding = found(FoundOptions {
+        let founding = bootstrap_swarm(BootstrapOptions {
             manager: ManagerStatus {
                 raft_id: 1,
                 addr: addr.to_string(),
                 ..ManagerStatus::default()
             },
             cert_expiry_ns,
-            ..FoundOptions::default()
+            ..BootstrapOptions::default()
         })
         .unwrap();
         let memory = MemorySwarm::new(World::default(), 64);
@@ -124,7 +124,7 @@ impl Swarm {
         self.cluster().join_tokens.unwrap()
     }
 
-    async fn join(&self, token: &str) -> Result<Joined> {
+    async fn join(&self, token: &str) -> Result<JoinOutcome> {
         let description = NodeDescription {
             hostname: "host".to_owned(),
             ..NodeDescription::default()
@@ -142,7 +142,7 @@ impl Swarm {
     fn renewer(&self, credentials: &Credentials, data_dir: &tempfile::TempDir) -> Renewer {
         Renewer::start(
             credentials.clone(),
-            Keeper::new(data_dir.path().to_owned()),
+            CertificateStore::new(data_dir.path().to_owned()),
             self.managers.subscribe(),
             self.shutdown.clone(),
         )
@@ -150,7 +150,7 @@ impl Swarm {
 
     /// Renews a certificate with `credentials`, over a new connection.
     async fn renew_with(&self, credentials: &Credentials) -> Result<Role> {
-        let trust = Trust::Credentials(credentials.clone());
+        let trust = ClientTlsMode::Credentials(credentials.clone());
         let channel = dial(&self.addr.to_string(), &trust, &DialOptions::default()).await?;
         let request = RenewRequest {
             csr_pem: request_pem(),
@@ -254,7 +254,7 @@ async fn repeated_join_is_idempotent_and_stolen_request_fails() {
     let root = swarm.cluster().root_ca.unwrap();
     let channel = dial(
         &swarm.addr.to_string(),
-        &Trust::Root(root.cert_pem),
+        &ClientTlsMode::Root(root.cert_pem),
         &DialOptions::default(),
     )
     .await
@@ -385,7 +385,7 @@ async fn a_node_trusts_a_new_root_only_once_it_has_saved_it() {
     let is_recorded = || swarm.node(&joined.node_id).cert_trust == both.trust_digest();
 
     renewer.renew_now(None);
-    until("saving fails", || renewer.trouble().borrow().is_some()).await;
+    until("saving fails", || renewer.watch_error().borrow().is_some()).await;
     assert!(!is_recorded());
 
     std::fs::remove_file(&obstacle).unwrap();
@@ -442,7 +442,7 @@ async fn exchange(asked: RotateRootCa) -> RootCa {
         swarm.renewer(&swarm.credentials, &swarm.data_dir),
         swarm.renewer(&worker, &data_dir),
     ];
-    let ending = finish_rotations(
+    let ending = run_root_rotation_finisher(
         swarm.memory.clone(),
         swarm.memory.clone(),
         swarm.shutdown.clone(),
@@ -485,7 +485,9 @@ async fn exchange(asked: RotateRootCa) -> RootCa {
     swarm.shutdown.cancel();
     tokio::time::timeout(LIMIT, ending).await.unwrap().unwrap();
     for renewer in renewers {
-        tokio::time::timeout(LIMIT, renewer.ended()).await.unwrap();
+        tokio::time::timeout(LIMIT, renewer.wait_for_shutdown())
+            .await
+            .unwrap();
     }
     swarm.cluster().root_ca.unwrap()
 }

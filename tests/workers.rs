@@ -13,14 +13,14 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt;
 use skep_core::state::World;
 use skep_manager::dispatch::Dispatcher;
-use skep_manager::identity::{FoundOptions, IdentityOptions, IdentityService, found};
+use skep_manager::identity::{BootstrapOptions, IdentityOptions, IdentityService, bootstrap_swarm};
 use skep_manager::memory::MemorySwarm;
-use skep_manager::seam::Follow;
+use skep_manager::seam::StateReader;
 use skep_proto::transport::{Credentials, accept};
 use skep_proto::v1::*;
 use skep_worker::identity::{CertificateFiles, join};
-use skep_worker::runtime::simulated::{Behaviour, Simulated};
-use skep_worker::{Heartbeats, Worker, WorkerConfig};
+use skep_worker::runtime::simulated::{Behaviour, SimulatedRuntime};
+use skep_worker::{HeartbeatMode, Worker, WorkerConfig};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ struct Swarm {
 
 struct Host {
     node_id: String,
-    engine: Arc<Simulated>,
+    engine: Arc<SimulatedRuntime>,
     credentials: Credentials,
     folder: tempfile::TempDir,
 }
@@ -57,13 +57,13 @@ impl Swarm {
     async fn found() -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
-        let founding = found(FoundOptions {
+        let founding = bootstrap_swarm(BootstrapOptions {
             manager: ManagerStatus {
                 raft_id: 1,
                 addr: addr.clone(),
                 ..ManagerStatus::default()
             },
-            ..FoundOptions::default()
+            ..BootstrapOptions::default()
         })
         .unwrap();
         let memory = MemorySwarm::new(World::default(), 64);
@@ -111,7 +111,7 @@ impl Swarm {
         .unwrap();
         Host {
             node_id: joined.node_id,
-            engine: Arc::new(Simulated::new(Behaviour::default())),
+            engine: Arc::new(SimulatedRuntime::new(Behaviour::default())),
             credentials: joined.files.credentials().unwrap(),
             folder: tempfile::tempdir().unwrap(),
         }
@@ -125,8 +125,10 @@ impl Swarm {
             host.credentials.clone(),
             vec![self.addr.clone()],
         );
-        config.heartbeats = Heartbeats::SharedRuntime;
-        Worker::start_on(config, host.engine.clone()).await.unwrap()
+        config.heartbeats = HeartbeatMode::SharedRuntime;
+        Worker::start_with_runtime(config, host.engine.clone())
+            .await
+            .unwrap()
     }
 
     fn stop(&self, task_id: &str) {
@@ -259,14 +261,18 @@ async fn restarted_worker_is_briefly_suspect_and_keeps_tasks() {
     let worker = swarm.start(&hosts[0]).await;
     until("ready", || state() == NodeState::Ready).await;
     assert_eq!(swarm.running(), 5);
-    assert_eq!(hosts[0].engine.created(), 5, "no container was made again");
+    assert_eq!(
+        hosts[0].engine.created_count(),
+        5,
+        "no container was made again"
+    );
     // A new term starts a new session, without touching the tasks.
     swarm.memory.leadership.send_modify(|now| now.term = 2);
     swarm.stop("t0x0");
     until("it is stopped", || swarm.has_ended("t0x0")).await;
     assert_eq!(state(), NodeState::Ready);
     assert_eq!(swarm.running(), 4);
-    assert_eq!(hosts[0].engine.created(), 5);
+    assert_eq!(hosts[0].engine.created_count(), 5);
     drop(worker);
 }
 
@@ -275,7 +281,7 @@ async fn removed_worker_is_notified() {
     let swarm = Swarm::found().await;
     let host = swarm.join().await;
     let worker = swarm.start(&host).await;
-    let mut notices = worker.notices().unwrap();
+    let mut notices = worker.take_notice_receiver().unwrap();
     until("ready", || {
         swarm.node_state(&host.node_id) == NodeState::Ready
     })

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial};
 use skep_proto::v1::identity_client::IdentityClient;
 use skep_proto::v1::{RenewRequest, RootCertificateRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
@@ -48,8 +48,15 @@ pub async fn flood(
                 let session = async {
                     match n % 3 {
                         0 => say_nothing(manager).await,
-                        1 => call(&relay, &Trust::Nobody, &mut counts).await,
-                        _ => call(&relay, &Trust::Credentials(worker.clone()), &mut counts).await,
+                        1 => call(&relay, &ClientTlsMode::Nobody, &mut counts).await,
+                        _ => {
+                            call(
+                                &relay,
+                                &ClientTlsMode::Credentials(worker.clone()),
+                                &mut counts,
+                            )
+                            .await
+                        }
                     }
                 };
                 let _ = timeout_at(end, session).await;
@@ -96,7 +103,7 @@ async fn say_nothing(manager: SocketAddr) {
     }
 }
 
-async fn call(relay: &str, trust: &Trust, counts: &mut Counts) {
+async fn call(relay: &str, trust: &ClientTlsMode, counts: &mut Counts) {
     let Ok(channel) = dial(relay, trust, &DialOptions::default()).await else {
         return;
     };
@@ -104,7 +111,7 @@ async fn call(relay: &str, trust: &Trust, counts: &mut Counts) {
     for _ in 0..CALLS {
         counts.calls += 1;
         let answered = match trust {
-            Trust::Credentials(_) => client.renew(RenewRequest::default()).await.is_ok(),
+            ClientTlsMode::Credentials(_) => client.renew(RenewRequest::default()).await.is_ok(),
             _ => client
                 .root_certificate(RootCertificateRequest {})
                 .await

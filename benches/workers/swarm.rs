@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures_util::StreamExt;
-use skep_manager::identity::{Csr, FoundOptions, RootAuthority, Subject, found, random_id};
+use skep_manager::identity::{
+    BootstrapOptions, Csr, RootAuthority, Subject, bootstrap_swarm, random_id,
+};
 use skep_manager::keys::{self, ManagerKeys};
 use skep_manager::manager::{Config, Manager};
-use skep_proto::transport::{Credentials, DialOptions, PeerRole, Trust, dial};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, PeerRole, dial};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -20,8 +22,8 @@ use skep_proto::v1::{
     TaskSpec, WriteRequest, service_spec,
 };
 use skep_worker::identity::{CertificateFiles, join};
-use skep_worker::runtime::simulated::{Behaviour, Simulated};
-use skep_worker::{Heartbeats, Worker, WorkerConfig};
+use skep_worker::runtime::simulated::{Behaviour, SimulatedRuntime};
+use skep_worker::{HeartbeatMode, Worker, WorkerConfig};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
@@ -55,13 +57,13 @@ pub struct Swarm {
 impl Swarm {
     /// Prepares a swarm with managers at these addresses. The first one creates it.
     pub fn plan(addrs: &[String]) -> Self {
-        let founding = found(FoundOptions {
+        let founding = bootstrap_swarm(BootstrapOptions {
             manager: ManagerStatus {
                 raft_id: 1,
                 addr: addrs[0].clone(),
                 ..ManagerStatus::default()
             },
-            ..FoundOptions::default()
+            ..BootstrapOptions::default()
         })
         .unwrap();
         let Some(Verb::InitCluster(init)) = &founding.request.verb else {
@@ -175,7 +177,7 @@ impl Swarm {
 
     /// Returns a client of the given manager, with the first manager's credentials.
     pub async fn client(&self, manager: usize) -> ControlClient<Channel> {
-        let trust = Trust::Credentials(self.managers[0].1.files.credentials().unwrap());
+        let trust = ClientTlsMode::Credentials(self.managers[0].1.files.credentials().unwrap());
         let options = DialOptions::default();
         let addr = &self.managers[manager].0;
         ControlClient::new(dial(addr, &trust, &options).await.unwrap())
@@ -239,7 +241,7 @@ pub async fn start_manager(
     let dir = folder.join("raft");
     std::fs::create_dir_all(&dir).unwrap();
     let config = Config {
-        keys: ManagerKeys::create(&keys::path(&dir), false).unwrap(),
+        keys: ManagerKeys::create(&keys::key_file_path(&dir), false).unwrap(),
         dir,
         raft_id,
         node_id: node_id.to_owned(),
@@ -253,7 +255,7 @@ pub async fn start_manager(
     let manager = Manager::start(config).await.unwrap();
     let deadline = Instant::now() + LIMIT;
     match found {
-        Some(request) => manager.found(request, deadline).await.unwrap(),
+        Some(request) => manager.bootstrap(request, deadline).await.unwrap(),
         None => manager.join(others, deadline).await.unwrap(),
     }
     manager
@@ -266,11 +268,11 @@ pub async fn start_worker(
     credentials: Credentials,
     managers: Vec<String>,
 ) -> Worker {
-    let engine = Arc::new(Simulated::new(Behaviour::default()));
+    let engine = Arc::new(SimulatedRuntime::new(Behaviour::default()));
     let name = format!("host{at}");
     let mut config = WorkerConfig::new(folder.join(&name), name, "", credentials, managers);
-    config.heartbeats = Heartbeats::SharedRuntime;
-    Worker::start_on(config, engine).await.unwrap()
+    config.heartbeats = HeartbeatMode::SharedRuntime;
+    Worker::start_with_runtime(config, engine).await.unwrap()
 }
 
 /// Returns free loopback addresses.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_core::state::{Changed, cluster};
+use skep_core::state::{ObjectChange, cluster};
 use skep_proto::objects::Identified;
 use skep_proto::unlock::UnlockKey;
 use skep_proto::{Error, Result, host};
@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::consensus::Consensus;
 use crate::keys::ManagerKeys;
-use crate::seam::{Follow, wait_for_change};
+use crate::seam::{StateReader, wait_for_change};
 
 /// Pause before a failed write is retried.
 const RETRY: Duration = Duration::from_secs(3);
@@ -32,7 +32,7 @@ pub(crate) async fn watch_autolock_setting(
             tracing::error!(%error, hint = error.hint, "failed to apply the swarm's autolock setting to this manager's keys; will retry");
         }
         let changed = wait_for_change(&mut applied, |change| {
-            matches!(change, Changed::Cluster(..))
+            matches!(change, ObjectChange::Cluster(..))
         });
         tokio::select! {
             () = shutdown.cancelled() => return,
@@ -51,11 +51,11 @@ async fn apply_autolock(consensus: &Consensus, keys: &Arc<ManagerKeys>) -> Resul
     let (lock, version) = (lock.transpose()?, cluster.meta().version);
     let changed = {
         let keys = keys.clone();
-        host::spawn_blocking(move || keys.lock_with(lock.as_ref(), version))
+        host::spawn_blocking(move || keys.apply_unlock_key(lock.as_ref(), version))
             .await
             .map_err(|e| Error::internal(e.to_string()))??
     };
-    if changed || !keys.data_keys().is_settled() {
+    if changed || !keys.data_keys().is_rotation_complete() {
         tracing::info!("autolock is on: re-encrypting the Raft store with a new key");
         consensus.reencrypt().await?;
     }

@@ -11,7 +11,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use skep_core::planner::volume_backups as planner;
-use skep_core::state::{Changed, Nanos, World, backup};
+use skep_core::state::{Nanos, ObjectChange, World, backup};
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -23,8 +23,8 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::now_ns;
 use crate::control;
 use crate::identity::random_id;
-use crate::seam::{Follow, Write, wait_for_change};
-use crate::volume_backups::{self, VolumeDestination, Written};
+use crate::seam::{StateReader, StateWriter, wait_for_change};
+use crate::volume_backups::{self, CompletedBackup, VolumeDestination};
 
 /// Time in which a backup has to be complete.
 const TIMEOUT: Duration = Duration::from_secs(20 * 60);
@@ -40,7 +40,7 @@ const LOOK_MAX: Duration = Duration::from_secs(10);
 const TEXT_CHARS_MAX: usize = 500;
 
 /// A backup to write.
-pub struct Backup {
+pub struct SwarmBackupJob {
     /// Destination, and the keys that may open it.
     pub schedule: BackupSchedule,
     /// Name of the file.
@@ -50,23 +50,23 @@ pub struct Backup {
 }
 
 /// Writes backups, encrypted, to where their schedule says.
-pub trait Destination: Send + Sync + 'static {
+pub trait SwarmBackupDestination: Send + Sync + 'static {
     /// Writes a backup as a whole, or nothing. Returns its size. Gives up if the future is dropped.
-    fn write(&self, backup: Backup) -> BoxFuture<'_, Result<u64>>;
+    fn write(&self, backup: SwarmBackupJob) -> BoxFuture<'_, Result<u64>>;
 }
 
 /// Subject of a loop of backups, with its destination.
 pub(crate) enum BackupTarget {
-    Swarm(Arc<dyn Destination>),
+    Swarm(Arc<dyn SwarmBackupDestination>),
     Volumes(Arc<dyn VolumeDestination>),
 }
 
 impl BackupTarget {
     /// Returns when the next backup begins.
-    fn next_start(&self, world: &World) -> Option<Nanos> {
+    fn next_due_time(&self, world: &World) -> Option<Nanos> {
         match self {
-            Self::Swarm(_) => backup::begins_at(world.cluster()?),
-            Self::Volumes(_) => planner::next(world).map(|(at, _)| at),
+            Self::Swarm(_) => backup::next_backup_at(world.cluster()?),
+            Self::Volumes(_) => planner::next_volume_backup(world).map(|(at, _)| at),
         }
     }
 }
@@ -77,14 +77,14 @@ struct RunningBackup<'a> {
     name: String,
     /// Its record, without the outcome.
     record: RecordBackup,
-    written: BoxFuture<'a, Result<Written>>,
+    written: BoxFuture<'a, Result<CompletedBackup>>,
 }
 
 /// Connects the modules of this manager that a backup needs.
 pub(crate) struct BackupScheduler {
     pub node_id: String,
-    pub follow: Arc<dyn Follow>,
-    pub write: Arc<dyn Write>,
+    pub follow: Arc<dyn StateReader>,
+    pub write: Arc<dyn StateWriter>,
     pub subject: BackupTarget,
 }
 
@@ -100,7 +100,7 @@ impl BackupScheduler {
                 led = (now.term, Instant::now());
             }
             let begins_at = if now.is_self {
-                self.subject.next_start(&self.follow.world())
+                self.subject.next_due_time(&self.follow.world())
             } else {
                 None
             };
@@ -150,7 +150,7 @@ impl BackupScheduler {
         drop(world);
         let name = begun.name;
         let outcome = match begun.written.await {
-            Ok(Written { bytes, warning }) => {
+            Ok(CompletedBackup { bytes, warning }) => {
                 tracing::info!(name, bytes, warning, "scheduled backup completed");
                 BackupOutcome {
                     at_ns: now,
@@ -191,7 +191,10 @@ impl BackupScheduler {
         term: u64,
         now: Nanos,
     ) -> Result<Option<RunningBackup<'_>>> {
-        let is_due = self.subject.next_start(world).is_some_and(|at| at <= now);
+        let is_due = self
+            .subject
+            .next_due_time(world)
+            .is_some_and(|at| at <= now);
         let Some(cluster) = world.cluster().filter(|_| is_due) else {
             return Ok(None);
         };
@@ -211,7 +214,7 @@ impl BackupScheduler {
         };
         let schedule = cluster.spec.as_ref().and_then(|spec| spec.backup.clone());
         let name = backup::file_name(cluster.id(), now);
-        let backup = Backup {
+        let backup = SwarmBackupJob {
             schedule: schedule.unwrap_or_default(),
             name: name.clone(),
             content: control::stream_backup(world.clone(), term, now)?.boxed(),
@@ -226,17 +229,17 @@ impl BackupScheduler {
             written: Box::pin(async move {
                 let bytes = written.await.map_err(|_| backup_timeout_error())??;
                 let warning = String::new();
-                Ok(Written { bytes, warning })
+                Ok(CompletedBackup { bytes, warning })
             }),
         }))
     }
 }
 
 /// Whether the swarm's settings changed, or a volume's backup is requested.
-fn affects_schedule(changed: &Changed) -> bool {
+fn affects_schedule(changed: &ObjectChange) -> bool {
     match changed {
-        Changed::Cluster(..) => true,
-        Changed::Service(_, Some(service)) => {
+        ObjectChange::Cluster(..) => true,
+        ObjectChange::Service(_, Some(service)) => {
             let slots = service.volume_backups.iter().flat_map(|of| &of.slots);
             slots
                 .flat_map(|slot| &slot.status)

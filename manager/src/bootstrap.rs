@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{GetRequest, Kind, Node, WriteRequest, object};
 use skep_proto::{Error, Result};
@@ -48,7 +48,7 @@ pub(crate) async fn fetch_node(
     node_id: &str,
     timeout: Duration,
 ) -> Result<Node> {
-    let trust = Trust::Credentials(credentials.clone());
+    let trust = ClientTlsMode::Credentials(credentials.clone());
     let mut last = Error::unavailable("no other manager of the swarm is known");
     for addr in managers {
         let asked = async {
@@ -80,7 +80,7 @@ async fn write_via_manager(
     request: &WriteRequest,
     deadline: Instant,
 ) -> Result<()> {
-    let trust = Trust::Credentials(credentials.clone());
+    let trust = ClientTlsMode::Credentials(credentials.clone());
     let channel = dial(addr, &trust, &DialOptions::default()).await?;
     let mut request = tonic::Request::new(request.clone());
     request.set_timeout(deadline.saturating_duration_since(Instant::now()));

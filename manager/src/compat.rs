@@ -18,7 +18,7 @@ mod audit {
     use skep_proto::Result;
     use skep_proto::v1::AuditRequest;
 
-    use crate::audit::{AuditLog, Records};
+    use crate::audit::{AuditLog, AuditRecordStream};
 
     impl AuditLog {
         #[deprecated = "use `merged_records`"]
@@ -27,7 +27,7 @@ mod audit {
             world: &World,
             own: &str,
             request: &AuditRequest,
-        ) -> Result<Records> {
+        ) -> Result<AuditRecordStream> {
             Self::merged_records(self, world, own, request).await
         }
     }
@@ -58,7 +58,9 @@ pub mod consensus_store {
 
 pub mod control {
     #[deprecated = "use `skep_core::verbs`"]
-    pub use skep_core::verbs::{Execution, execute, object_for_replayed_request as shown_again};
+    pub use skep_core::verbs::{
+        ExecutedWrite, execute, object_for_replayed_request as shown_again,
+    };
     #[deprecated = "use the modules of `skep_core`"]
     pub use skep_core::{dry_run as plan, read, redact, resolve, verbs};
 }
@@ -66,14 +68,14 @@ pub mod control {
 pub mod dispatch_liveness {
     use skep_proto::v1::Cluster;
 
-    use crate::dispatch::liveness::Timing;
+    use crate::dispatch::liveness::HeartbeatTiming;
 
     skep_proto::renamed! {
-        type Rush = crate::dispatch::liveness::MassReconnect;
+        type Rush = crate::dispatch::liveness::MassReconnectDetector;
         type Vital = crate::dispatch::liveness::NodeLiveness;
     }
 
-    impl Timing {
+    impl HeartbeatTiming {
         skep_proto::renamed! {
             fn of(cluster: Option<&Cluster>, nodes: usize) -> Self = Self::for_cluster;
         }

@@ -12,8 +12,8 @@ use skep_proto::{Error, Result};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::control;
-use crate::manager::{Cut, EndMode};
-use crate::seam::Follow;
+use crate::manager::{FailureMode, NetworkPartition};
+use crate::seam::StateReader;
 
 /// Packet filter of a manager's host.
 pub trait HostIsolator: Send + Sync + 'static {
@@ -27,12 +27,12 @@ pub trait HostIsolator: Send + Sync + 'static {
 
 /// Serves the drills of one manager.
 pub(crate) struct DrillService {
-    pub follow: Arc<dyn Follow>,
-    pub end: mpsc::Sender<EndMode>,
+    pub follow: Arc<dyn StateReader>,
+    pub end: mpsc::Sender<FailureMode>,
     pub filter: OnceLock<Arc<dyn HostIsolator>>,
 }
 
-impl control::EndManager for DrillService {
+impl control::ManagerTerminator for DrillService {
     fn end(
         &self,
         request: EndManagerRequest,
@@ -48,9 +48,9 @@ impl control::EndManager for DrillService {
             self.require_leader(request.term)?;
             let (begun, has_begun) = oneshot::channel();
             let mode = match request.mode() {
-                end_manager_request::Mode::Kill => EndMode::Kill,
-                end_manager_request::Mode::Stop => EndMode::Stop,
-                end_manager_request::Mode::Cut => EndMode::Cut(Cut {
+                end_manager_request::Mode::Kill => FailureMode::Kill,
+                end_manager_request::Mode::Stop => FailureMode::Stop,
+                end_manager_request::Mode::Cut => FailureMode::Cut(NetworkPartition {
                     duration,
                     spared: caller,
                     begun,
@@ -150,7 +150,7 @@ fn address_to_isolate(
     let mut tasks = world
         .tasks_on_node(node_id)
         .filter(|task| !task.is_terminal());
-    match tasks.find_map(|task| Some((task, unsafe_to_isolate_reason(world, task)?))) {
+    match tasks.find_map(|task| Some((task, task_isolation_risk(world, task)?))) {
         Some((task, risk)) => refuse(
             format!("task {} on {name} {risk}", task.short_name()),
             "choose a host without such tasks",
@@ -166,7 +166,7 @@ fn node_ip(node: &Node) -> Option<IpAddr> {
 }
 
 /// Returns why a task must not be given up while its container still runs.
-fn unsafe_to_isolate_reason(world: &World, task: &Task) -> Option<&'static str> {
+fn task_isolation_risk(world: &World, task: &Task) -> Option<&'static str> {
     let service = world.service(&task.service_id)?;
     let spec = service
         .template(task.template_version)

@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rustls::sign::CertifiedKey;
-use skep_proto::transport::{HTTP_SERVER_NAME, HttpServer, Peer, TlsConnection, host_of};
+use skep_proto::transport::{HTTP_SERVER_NAME, HttpServer, Peer, TlsConnection, host_without_port};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::now_ns;
 use crate::identity::RootAuthority;
-use crate::seam::Follow;
+use crate::seam::StateReader;
 
 const HOUR_NS: i64 = 3600 * 1_000_000_000;
 /// Lifetime of the server certificate, and age at which it is replaced.
@@ -31,7 +31,7 @@ pub type HttpHandler =
 /// HTTP side of a manager's port. It is off until it has a handler.
 pub(crate) struct HttpApi {
     node_id: String,
-    follow: Arc<dyn Follow>,
+    follow: Arc<dyn StateReader>,
     /// The first handler that is set stays.
     pub handler: OnceLock<HttpHandler>,
     issued: Mutex<Option<IssuedCertificate>>,
@@ -47,7 +47,7 @@ struct IssuedCertificate {
 }
 
 impl HttpApi {
-    pub fn new(node_id: String, follow: Arc<dyn Follow>, shutdown: CancellationToken) -> Self {
+    pub fn new(node_id: String, follow: Arc<dyn StateReader>, shutdown: CancellationToken) -> Self {
         Self {
             node_id,
             follow,
@@ -66,7 +66,11 @@ impl HttpServer for HttpApi {
         let mut names = COMMON_NAMES.map(str::to_owned).to_vec();
         if let Some(node) = world.node(&self.node_id) {
             names.push(node.hostname().to_owned());
-            names.extend(node.manager.iter().map(|m| host_of(&m.addr).to_owned()));
+            names.extend(
+                node.manager
+                    .iter()
+                    .map(|m| host_without_port(&m.addr).to_owned()),
+            );
         }
         let (roots_pem, now_ns) = (root.trusted_pem(), now_ns());
         let mut issued = self.issued.lock();

@@ -27,7 +27,7 @@ use tonic::service::Routes;
 
 use crate::audit::AuditLog;
 use crate::autolock::watch_autolock_setting;
-use crate::backups::{BackupScheduler, BackupTarget, Destination};
+use crate::backups::{BackupScheduler, BackupTarget, SwarmBackupDestination};
 use crate::bootstrap;
 use crate::clock::now_ns;
 use crate::consensus::{self, Consensus};
@@ -36,12 +36,14 @@ use crate::dispatch::Dispatcher;
 use crate::drill::{DrillService, HostIsolator};
 use crate::http_api::HttpApi;
 pub use crate::http_api::HttpHandler;
-use crate::identity::{IdentityOptions, IdentityService, finish_rotations, issue_to_itself};
+use crate::identity::{
+    IdentityOptions, IdentityService, run_root_rotation_finisher, self_issue_certificate,
+};
 use crate::images::ImagesService;
 use crate::keys::ManagerKeys;
 use crate::proposer::Proposer;
 use crate::roles;
-use crate::seam::{Follow, Write, new_write_request};
+use crate::seam::{StateReader, StateWriter, new_write_request};
 use crate::serve::serve;
 use crate::volume_backups::VolumeDestination;
 
@@ -58,18 +60,18 @@ const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Failure that a drill causes in a manager.
 #[derive(Debug)]
-pub enum EndMode {
+pub enum FailureMode {
     /// The manager's process aborts.
     Kill,
     /// The manager's daemon is told to stop.
     Stop,
     /// The manager's network drops all packets for a while.
-    Cut(Cut),
+    Cut(NetworkPartition),
 }
 
 /// Network cut requested by a drill.
 #[derive(Debug)]
-pub struct Cut {
+pub struct NetworkPartition {
     /// Duration of the cut.
     pub duration: Duration,
     /// Address whose connection stays open, to report when all others are cut.
@@ -101,7 +103,7 @@ pub struct Config {
     /// Lifetime of certificates, ns, instead of the cluster's value, to test renewal.
     pub cert_expiry_ns: Option<i64>,
     /// Receives a drill's request to end this manager.
-    pub end: mpsc::Sender<EndMode>,
+    pub end: mpsc::Sender<FailureMode>,
 }
 
 /// A running manager.
@@ -137,14 +139,14 @@ impl Manager {
         raft.force_new_cluster = config.force_new_cluster;
         let consensus = Consensus::start(raft).await?;
         let shutdown = CancellationToken::new();
-        let follow: Arc<dyn Follow> = Arc::new(consensus.clone());
+        let follow: Arc<dyn StateReader> = Arc::new(consensus.clone());
         let proposer = Proposer::start(
             follow.clone(),
             Arc::new(consensus.clone()),
             credentials.clone(),
             shutdown.clone(),
         );
-        let write: Arc<dyn Write> = Arc::new(proposer.clone());
+        let write: Arc<dyn StateWriter> = Arc::new(proposer.clone());
         let dispatcher = Dispatcher::new(
             follow.clone(),
             write.clone(),
@@ -163,7 +165,7 @@ impl Manager {
             end: config.end.clone(),
             filter: Default::default(),
         });
-        let control = ControlService::new(control::Parts {
+        let control = ControlService::new(control::ControlDependencies {
             node_id: config.node_id.clone(),
             follow: follow.clone(),
             write: write.clone(),
@@ -174,7 +176,7 @@ impl Manager {
             reach: Arc::new(dispatcher.clone()),
             ender: drills.clone(),
             explain: skep_core::explain::explain,
-            foresee: planner::foresee,
+            foresee: planner::simulate_changes,
             audit: audit.clone(),
             shutdown: shutdown.clone(),
         });
@@ -186,7 +188,7 @@ impl Manager {
                 .poll_image_tags(write.clone(), shutdown.clone()),
         );
         tokio::spawn(control.run_volume_mover());
-        tokio::spawn(finish_rotations(
+        tokio::spawn(run_root_rotation_finisher(
             follow.clone(),
             write.clone(),
             shutdown.clone(),
@@ -238,7 +240,7 @@ impl Manager {
     }
 
     /// Founds a new swarm with this manager as the only one.
-    pub async fn found(&self, request: WriteRequest, deadline: Instant) -> Result<()> {
+    pub async fn bootstrap(&self, request: WriteRequest, deadline: Instant) -> Result<()> {
         let now = now_ns();
         let execution = execute(&World::default(), &request, now, Seed(rand::random()))?;
         let first = Transaction {
@@ -246,7 +248,7 @@ impl Manager {
             changes: execution.changes,
             outcomes: Vec::new(),
         };
-        self.consensus.found(first, deadline).await.map(|_| ())
+        self.consensus.bootstrap(first, deadline).await.map(|_| ())
     }
 
     /// Joins the Raft group of `managers`: registers this manager's address, and waits until the
@@ -306,12 +308,12 @@ impl Manager {
     }
 
     /// Writes the swarm's scheduled backups to `destination` while this manager leads.
-    pub fn back_up_to(&self, destination: Arc<dyn Destination>) {
+    pub fn start_swarm_backups(&self, destination: Arc<dyn SwarmBackupDestination>) {
         self.spawn_backups(BackupTarget::Swarm(destination));
     }
 
     /// Writes the scheduled backups of services' volumes to `destination` while this manager leads.
-    pub fn back_up_volumes_to(&self, destination: Arc<dyn VolumeDestination>) {
+    pub fn start_volume_backups(&self, destination: Arc<dyn VolumeDestination>) {
         self.spawn_backups(BackupTarget::Volumes(destination));
     }
 
@@ -326,12 +328,12 @@ impl Manager {
     }
 
     /// Returns the control service, for the host's local socket.
-    pub fn control(&self) -> ControlService {
+    pub fn control_service(&self) -> ControlService {
         self.control.clone()
     }
 
     /// Returns the images service, for the host's local socket.
-    pub fn images(&self) -> ImagesService {
+    pub fn images_service(&self) -> ImagesService {
         self.images.clone()
     }
 
@@ -341,23 +343,23 @@ impl Manager {
     }
 
     /// Returns the state of consensus, for monitoring.
-    pub fn figures(&self) -> consensus::Figures {
-        self.consensus.figures()
+    pub fn consensus_metrics(&self) -> consensus::ConsensusMetrics {
+        self.consensus.metrics()
     }
 
     /// Issues a certificate to this manager for a signing request (PEM), when its own has expired and
     /// the other managers were asked in vain for `asked_for`. `None`: they are to be asked for longer.
-    pub fn issue_to_itself(
+    pub fn self_issue_certificate(
         &self,
         csr_pem: &[u8],
         asked_for: Duration,
     ) -> Option<Result<IssueResponse>> {
         let (world, own) = (self.consensus.world(), &self.config.node_id);
-        issue_to_itself(&world, own, csr_pem, asked_for, self.config.cert_expiry_ns)
+        self_issue_certificate(&world, own, csr_pem, asked_for, self.config.cert_expiry_ns)
     }
 
     /// Whether this manager leads.
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.consensus.leadership().borrow().is_self
     }
 
@@ -385,12 +387,12 @@ impl Manager {
     }
 
     /// Returns a state that includes all acknowledged writes (linearizable read).
-    pub async fn fresh_world(&self, deadline: Instant) -> Result<Arc<World>> {
+    pub async fn linearizable_read(&self, deadline: Instant) -> Result<Arc<World>> {
         self.consensus.fresh_world(deadline).await
     }
 
     /// Fills in the manager's fields of the swarm information.
-    pub fn describe(&self, info: &mut InfoResponse) {
+    pub fn fill_info(&self, info: &mut InfoResponse) {
         let world = self.consensus.world();
         let leadership = self.consensus.leadership().borrow().clone();
         let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
@@ -439,7 +441,7 @@ impl Manager {
             &world,
             &self.consensus.members(),
         ));
-        if let Some(error) = self.consensus.fatal().borrow().as_ref() {
+        if let Some(error) = self.consensus.watch_fatal_error().borrow().as_ref() {
             info.warnings
                 .push(format!("this manager cannot write to its disk: {error}"));
         } else if let Some(problem) = self.unhealthy_managers().get(&self.consensus.raft_id()) {
@@ -449,16 +451,16 @@ impl Manager {
     }
 
     /// Transfers the leadership to another manager, if this one leads.
-    pub async fn hand_over(&self, deadline: Instant) {
-        if !self.leads() {
+    pub async fn transfer_leadership(&self, deadline: Instant) {
+        if !self.is_leader() {
             return;
         }
-        if let Err(error) = self.consensus.transfer_away(deadline).await {
+        if let Err(error) = self.consensus.transfer_leadership(deadline).await {
             tracing::info!(%error, "stopping this manager without transferring leadership");
         }
         // Stays a follower for a moment, because its disk counts towards the new leader's first
         // commits, which then need not wait for the slowest one, and callers are told who leads.
-        if !self.leads() {
+        if !self.is_leader() {
             tokio::time::sleep(FAREWELL).await;
         }
     }
@@ -500,7 +502,7 @@ impl Manager {
 
     /// Removes the manager role of all other nodes after [`Config::force_new_cluster`], so that
     /// they cannot return as managers with their old data.
-    pub async fn forget_others(&self, deadline: Instant) -> Result<()> {
+    pub async fn demote_other_managers(&self, deadline: Instant) -> Result<()> {
         let world = self.consensus.fresh_world(deadline).await?;
         for node in world.nodes() {
             if node.id() == self.config.node_id || node.manager.is_none() {

@@ -11,14 +11,14 @@ use std::time::Instant;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use prost::Message;
-use skep_core::state::{Applied, Seed, World};
+use skep_core::state::{AppliedTransaction, Seed, World};
 use skep_core::verbs::execute;
 use skep_proto::v1::{Change, Outcome, Transaction, WriteRequest, WriteResponse};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::{broadcast, watch};
 
 use crate::clock::now_ns;
-use crate::seam::{Follow, Leadership, Write};
+use crate::seam::{Leadership, StateReader, StateWriter};
 
 /// Replicated state of a single manager, which applies writes at once. Tests set the fields to play
 /// the other managers.
@@ -26,7 +26,7 @@ pub struct MemorySwarm {
     /// The state. A change that is made here directly is not announced.
     pub state: Mutex<Arc<World>>,
     /// Announces transactions.
-    pub feed: broadcast::Sender<Arc<Applied>>,
+    pub feed: broadcast::Sender<Arc<AppliedTransaction>>,
     /// At first this manager leads, in term 1.
     pub leadership: watch::Sender<Leadership>,
     /// Newest level of the state that each manager knows.
@@ -52,12 +52,12 @@ impl MemorySwarm {
     }
 
     /// Applies and announces a transaction.
-    pub fn apply(&self, transaction: &Transaction) -> Arc<Applied> {
+    pub fn apply(&self, transaction: &Transaction) -> Arc<AppliedTransaction> {
         self.apply_locked(&mut self.state.lock(), transaction)
     }
 
     /// Applies and announces changes, at the current time.
-    pub fn apply_changes(&self, changes: Vec<Change>) -> Arc<Applied> {
+    pub fn apply_changes(&self, changes: Vec<Change>) -> Arc<AppliedTransaction> {
         self.apply(&Transaction {
             at_ns: now_ns(),
             changes,
@@ -74,7 +74,7 @@ impl MemorySwarm {
             ));
         }
         let mut world = self.state.lock();
-        if let Some(outcome) = world.outcome(&request.request_id) {
+        if let Some(outcome) = world.cached_response(&request.request_id) {
             return Ok(WriteResponse::decode(outcome.response.as_slice()).unwrap());
         }
         let (at_ns, version) = (now_ns(), world.version() + 1);
@@ -97,19 +97,23 @@ impl MemorySwarm {
     }
 
     /// Runs under the state's lock, so that transactions are announced in order.
-    fn apply_locked(&self, world: &mut Arc<World>, transaction: &Transaction) -> Arc<Applied> {
+    fn apply_locked(
+        &self,
+        world: &mut Arc<World>,
+        transaction: &Transaction,
+    ) -> Arc<AppliedTransaction> {
         let applied = Arc::new(Arc::make_mut(world).apply(transaction));
         let _ = self.feed.send(applied.clone());
         applied
     }
 }
 
-impl Follow for MemorySwarm {
+impl StateReader for MemorySwarm {
     fn world(&self) -> Arc<World> {
         self.state.lock().clone()
     }
 
-    fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {
+    fn applied(&self) -> broadcast::Receiver<Arc<AppliedTransaction>> {
         self.feed.subscribe()
     }
 
@@ -137,7 +141,7 @@ impl Follow for MemorySwarm {
     }
 }
 
-impl Write for MemorySwarm {
+impl StateWriter for MemorySwarm {
     fn write(&self, request: WriteRequest, _: Instant) -> BoxFuture<'_, Result<WriteResponse>> {
         Box::pin(async move { self.commit(&request) })
     }

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use skep_core::resolve::node_name;
-use skep_core::state::{Changed, World};
+use skep_core::state::{ObjectChange, World};
 use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{ManagerStatus, Node, Role, SetManager, write_request::Verb};
 use tokio_util::sync::CancellationToken;
 
 use crate::consensus::{Consensus, Member, MemberStatus, RaftId};
-use crate::seam::{Follow, Write, new_write_request, wait_for_change};
+use crate::seam::{StateReader, StateWriter, new_write_request, wait_for_change};
 
 /// Interval between two checks of the Raft group without events.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ enum MembershipRepair {
 /// Repairs the Raft group's membership while this manager leads; ends with `shutdown`.
 pub(crate) async fn reconcile_membership(
     consensus: Consensus,
-    write: Arc<dyn Write>,
+    write: Arc<dyn StateWriter>,
     shutdown: CancellationToken,
 ) {
     let mut applied = consensus.applied();
@@ -48,7 +48,7 @@ pub(crate) async fn reconcile_membership(
     loop {
         if leadership.borrow_and_update().is_self {
             let group = consensus.members();
-            let repairs = plan_repairs(&consensus.world(), &group, consensus.raft_id());
+            let repairs = plan_membership_repairs(&consensus.world(), &group, consensus.raft_id());
             failed.retain(|repair| repairs.contains(repair));
             for repair in repairs {
                 let Err(error) = apply_repair(&consensus, &*write, &repair).await else {
@@ -67,7 +67,7 @@ pub(crate) async fn reconcile_membership(
             }
         }
         // Only changes of nodes matter. A check is cheap, so any of them triggers one.
-        let is_node = |changed: &Changed| matches!(changed, Changed::Node(..));
+        let is_node = |changed: &ObjectChange| matches!(changed, ObjectChange::Node(..));
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(LOOK_INTERVAL) => {}
@@ -78,7 +78,7 @@ pub(crate) async fn reconcile_membership(
 }
 
 /// Compares the desired members, the actual members and the displayed status.
-fn plan_repairs(
+fn plan_membership_repairs(
     world: &World,
     group: &[MemberStatus],
     own_raft_id: RaftId,
@@ -174,12 +174,12 @@ pub(crate) fn should_be_raft_member(node: &Node) -> bool {
 
 async fn apply_repair(
     consensus: &Consensus,
-    write: &dyn Write,
+    write: &dyn StateWriter,
     repair: &MembershipRepair,
 ) -> Result<()> {
     let deadline = Instant::now() + REPAIR_TIMEOUT;
     match repair {
-        MembershipRepair::HandOver => consensus.transfer_away(deadline).await,
+        MembershipRepair::HandOver => consensus.transfer_leadership(deadline).await,
         MembershipRepair::Add(raft_id, member) => {
             consensus
                 .add_member(*raft_id, member.clone(), deadline)
@@ -264,7 +264,7 @@ mod tests {
             node("a", Role::Manager, Some(1)),
             node("b", Role::Worker, None),
         ]);
-        assert_eq!(plan_repairs(&world, &[member("a", 1)], 1), []);
+        assert_eq!(plan_membership_repairs(&world, &[member("a", 1)], 1), []);
     }
 
     #[test]
@@ -275,12 +275,15 @@ mod tests {
         ]);
         let both = [member("a", 1), member("b", 2)];
         assert_eq!(
-            plan_repairs(&world, &both, 1),
+            plan_membership_repairs(&world, &both, 1),
             [MembershipRepair::Remove(2)]
         );
-        assert_eq!(plan_repairs(&world, &both, 2), [MembershipRepair::HandOver]);
         assert_eq!(
-            plan_repairs(&world, &[member("a", 1)], 1),
+            plan_membership_repairs(&world, &both, 2),
+            [MembershipRepair::HandOver]
+        );
+        assert_eq!(
+            plan_membership_repairs(&world, &[member("a", 1)], 1),
             [MembershipRepair::Show("b".into(), None)]
         );
     }
@@ -290,7 +293,7 @@ mod tests {
         let world = world(vec![node("a", Role::Manager, Some(1))]);
         let both = [member("a", 1), member("gone", 2)];
         assert_eq!(
-            plan_repairs(&world, &both, 1),
+            plan_membership_repairs(&world, &both, 1),
             [MembershipRepair::Remove(2)]
         );
     }
@@ -307,7 +310,7 @@ mod tests {
             addr: "b:1".into(),
         };
         assert_eq!(
-            plan_repairs(&world, &[member("a", 1)], 1),
+            plan_membership_repairs(&world, &[member("a", 1)], 1),
             [MembershipRepair::Add(2, there)]
         );
     }
@@ -323,7 +326,7 @@ mod tests {
         };
         let both = [member("a", 1), member("b", 2)];
         assert_eq!(
-            plan_repairs(&world, &both, 1),
+            plan_membership_repairs(&world, &both, 1),
             [MembershipRepair::Add(2, there)]
         );
     }
@@ -364,7 +367,7 @@ mod tests {
             node("a", Role::Manager, Some(1)),
             node("b", Role::Manager, Some(3)),
         ]);
-        let repairs = plan_repairs(&world, &[member("a", 1), member("b", 2)], 1);
+        let repairs = plan_membership_repairs(&world, &[member("a", 1), member("b", 2)], 1);
         assert_eq!(repairs.first(), Some(&MembershipRepair::Remove(2)));
         assert!(matches!(repairs.get(1), Some(MembershipRepair::Add(3, _))));
     }

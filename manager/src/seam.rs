@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
-use skep_core::state::{Applied, Changed, World};
+use skep_core::state::{AppliedTransaction, ObjectChange, World};
 use skep_proto::Result;
 use skep_proto::transport::FORWARDED_METADATA;
 use skep_proto::v1::write_request::Verb;
@@ -43,13 +43,13 @@ pub struct Leader {
 }
 
 /// Read access to the replicated state, on any manager.
-pub trait Follow: Send + Sync + 'static {
+pub trait StateReader: Send + Sync + 'static {
     /// Returns the newest applied state. Cheap; may lag behind the leader's.
     fn world(&self) -> Arc<World>;
 
     /// Subscribes to all transactions from now on. A receiver that lags misses some and must start
-    /// again from [`Follow::world`].
-    fn applied(&self) -> broadcast::Receiver<Arc<Applied>>;
+    /// again from [`StateReader::world`].
+    fn applied(&self) -> broadcast::Receiver<Arc<AppliedTransaction>>;
 
     /// Subscribes to the leadership: its current value and changes.
     fn leadership(&self) -> watch::Receiver<Leadership>;
@@ -68,7 +68,7 @@ pub trait Follow: Send + Sync + 'static {
 /// Requests a change, on any manager: commits it here or through the leader, waits for the end of
 /// an election until `deadline`, and answers once it is applied. Idempotent through the request's
 /// id, so a retry is harmless.
-pub trait Write: Send + Sync + 'static {
+pub trait StateWriter: Send + Sync + 'static {
     /// Commits one write operation.
     fn write(
         &self,
@@ -95,8 +95,8 @@ pub(crate) fn forwarded_request<T>(message: T) -> Request<T> {
 
 /// Waits until a change that `matters` may have been applied. Returns false if the state is closed.
 pub(crate) async fn wait_for_change(
-    applied: &mut broadcast::Receiver<Arc<Applied>>,
-    matters: fn(&Changed) -> bool,
+    applied: &mut broadcast::Receiver<Arc<AppliedTransaction>>,
+    matters: fn(&ObjectChange) -> bool,
 ) -> bool {
     loop {
         match applied.recv().await {

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::identity;
-use crate::seam::Follow;
+use crate::seam::StateReader;
 
 /// Limits on one HTTP/2 connection.
 #[derive(Debug, Clone, Copy)]
@@ -42,11 +42,11 @@ const STRANGERS: ConnectionLimits = ConnectionLimits {
 pub fn serve(
     accepted: IncomingByRole,
     routes: &Routes,
-    follow: Arc<dyn Follow>,
+    follow: Arc<dyn StateReader>,
     consensus: &Handle,
     shutdown: &CancellationToken,
 ) -> Vec<JoinHandle<()>> {
-    let access = AccessLayer::new(move |peer| identity::refuse(&follow.world(), peer));
+    let access = AccessLayer::new(move |peer| identity::check_not_revoked(&follow.world(), peer));
     let ours = Handle::current();
     [
         (consensus, MANAGERS, accepted.managers),

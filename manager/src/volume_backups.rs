@@ -11,7 +11,7 @@ use skep_proto::v1::{BackupSchedule, RecordBackup, VolumeBackup};
 
 /// A volume to back up.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct VolumeCopy {
+pub struct VolumeBackupJob {
     /// Destination, number of files to keep there, and the keys that may open them.
     pub schedule: BackupSchedule,
     /// Name of the file.
@@ -28,7 +28,7 @@ pub struct VolumeCopy {
 
 /// A backup that is complete.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Written {
+pub struct CompletedBackup {
     /// Its size.
     pub bytes: u64,
     /// Warning about it, such as of a command afterwards that failed; empty: none.
@@ -39,15 +39,15 @@ pub struct Written {
 pub trait VolumeDestination: Send + Sync + 'static {
     /// Writes a backup as a whole, or nothing. Gives up if the future is dropped, and lets the tasks
     /// run again.
-    fn write(&self, copy: VolumeCopy) -> BoxFuture<'_, Result<Written>>;
+    fn write(&self, copy: VolumeBackupJob) -> BoxFuture<'_, Result<CompletedBackup>>;
 
     /// Writes a backup whose predecessors may be named otherwise, and count towards those to keep.
     /// `aliases` are the names that it would have had then.
     fn write_with_aliases(
         &self,
-        copy: VolumeCopy,
+        copy: VolumeBackupJob,
         _aliases: Vec<String>,
-    ) -> BoxFuture<'_, Result<Written>> {
+    ) -> BoxFuture<'_, Result<CompletedBackup>> {
         self.write(copy)
     }
 }
@@ -56,8 +56,8 @@ pub trait VolumeDestination: Send + Sync + 'static {
 pub(crate) fn next_due_backup(
     world: &World,
     now: Nanos,
-) -> Option<(VolumeCopy, Vec<String>, RecordBackup)> {
-    let (_, of) = volume_backups::next(world).filter(|(at, _)| *at <= now)?;
+) -> Option<(VolumeBackupJob, Vec<String>, RecordBackup)> {
+    let (_, of) = volume_backups::next_volume_backup(world).filter(|(at, _)| *at <= now)?;
     let cluster = world.cluster()?;
     let mut schedule = cluster.spec.as_ref()?.backup.clone()?;
     if !schedule.directory.is_empty() {
@@ -75,7 +75,7 @@ pub(crate) fn next_due_backup(
     }
     let name = |owner: &String| volume_file_name(cluster.id(), owner, &of.volume, now);
     let (owner, earlier) = of.backup_file_prefixes(world);
-    let copy = VolumeCopy {
+    let copy = VolumeBackupJob {
         schedule,
         name: name(&owner),
         node_id: of.node.id().to_owned(),

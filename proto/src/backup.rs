@@ -9,7 +9,7 @@
 use prost::Message;
 
 pub use crate::compat::backup::*;
-use crate::names::Words;
+use crate::names::NamedEnum;
 use crate::v1::backup_entry::Entry;
 use crate::v1::{BackupEnd, BackupEntry, BackupHead, BackupStatus, Kind, Object};
 use crate::{Error, Result};
@@ -27,7 +27,7 @@ const LINE_BYTES_MAX: usize = 128;
 const ENTRY_BYTES_MAX: u64 = 16 << 20;
 
 /// Returns the first line of a backup in the newest format.
-pub fn first_line() -> String {
+pub fn format_line() -> String {
     format_line_for_level(FORMAT)
 }
 
@@ -59,7 +59,7 @@ fn encode_entry(kind: String, entry: Entry) -> Vec<u8> {
 
 impl BackupStatus {
     /// Makes a backup due now, at an operator's request.
-    pub fn request(&mut self, now_ns: i64) {
+    pub fn mark_requested(&mut self, now_ns: i64) {
         (self.due_at_ns, self.retry_at_ns) = (now_ns, now_ns);
     }
 
@@ -241,7 +241,7 @@ mod tests {
 
     fn content() -> Vec<u8> {
         [
-            first_line().into_bytes(),
+            format_line().into_bytes(),
             encode_head(BackupHead {
                 version: 12,
                 ..BackupHead::default()
@@ -287,7 +287,7 @@ mod tests {
             assert!(read(&content[..length], 7).is_err(), "{length} bytes");
         }
         let one_less = [
-            first_line().into_bytes(),
+            format_line().into_bytes(),
             encode_head(BackupHead::default()),
             encode_object(service("a")),
             encode_end(2),
@@ -308,7 +308,7 @@ mod tests {
             entry: None,
         };
         let unknown = [
-            first_line().into_bytes(),
+            format_line().into_bytes(),
             encode_head(BackupHead::default()),
             role.encode_length_delimited_to_vec(),
         ];
@@ -333,7 +333,7 @@ mod tests {
                 .message
                 .contains("not a swarm backup")
         );
-        let huge = [first_line().as_bytes(), &[0xff; 9]].concat();
+        let huge = [format_line().as_bytes(), &[0xff; 9]].concat();
         assert!(read(&huge, 50).unwrap_err().message.contains("length"));
     }
 }

@@ -4,7 +4,7 @@ use crate::v1::{CompanionKind, ResourceRequirements, TaskSpec};
 
 /// Returns the CPU time that 100% stand for, in billionths of one CPU: the
 /// reservation, else the limit, else one CPU; and what is said of the task's sidecars.
-pub fn cpu_base(task: Option<&TaskSpec>) -> i64 {
+pub fn cpu_utilization_baseline(task: Option<&TaskSpec>) -> i64 {
     let main = task.and_then(|task| container_cpus(task.resources.as_ref()));
     let main = main.unwrap_or(1_000_000_000);
     sidecar_resource_amounts(task, container_cpus).fold(main, i64::saturating_add)
@@ -12,7 +12,7 @@ pub fn cpu_base(task: Option<&TaskSpec>) -> i64 {
 
 /// Returns the memory that 100% stand for: the reservation, else the limit, of the task's main
 /// container and of its sidecars.
-pub fn memory_base(task: Option<&TaskSpec>) -> Option<i64> {
+pub fn memory_utilization_baseline(task: Option<&TaskSpec>) -> Option<i64> {
     let main = container_memory(task?.resources.as_ref())?;
     Some(sidecar_resource_amounts(task, container_memory).fold(main, i64::saturating_add))
 }
@@ -28,15 +28,15 @@ fn sidecar_resource_amounts(
 
 fn container_cpus(resources: Option<&ResourceRequirements>) -> Option<i64> {
     let reserved = resources?.reservations.map(|r| r.nano_cpus);
-    first_configured_amount([reserved, resources?.limits.map(|l| l.nano_cpus)])
+    first_positive_amount([reserved, resources?.limits.map(|l| l.nano_cpus)])
 }
 
 fn container_memory(resources: Option<&ResourceRequirements>) -> Option<i64> {
     let reserved = resources?.reservations.map(|r| r.memory_bytes);
-    first_configured_amount([reserved, resources?.limits.map(|l| l.memory_bytes)])
+    first_positive_amount([reserved, resources?.limits.map(|l| l.memory_bytes)])
 }
 
-fn first_configured_amount(amounts: [Option<i64>; 2]) -> Option<i64> {
+fn first_positive_amount(amounts: [Option<i64>; 2]) -> Option<i64> {
     amounts.into_iter().flatten().find(|amount| *amount > 0)
 }
 
@@ -74,7 +74,12 @@ mod tests {
             ],
             ..TaskSpec::default()
         };
-        let bases = |task: &TaskSpec| (cpu_base(Some(task)), memory_base(Some(task)));
+        let bases = |task: &TaskSpec| {
+            (
+                cpu_utilization_baseline(Some(task)),
+                memory_utilization_baseline(Some(task)),
+            )
+        };
         assert_eq!(bases(&task), (15, Some(15)));
         task.resources = None;
         assert_eq!(bases(&task), (1_000_000_005, None));

@@ -129,9 +129,9 @@ mod shares {
 
     use tokio::sync::Semaphore;
 
-    use crate::shares::Shares;
+    use crate::shares::KeyedSemaphores;
 
-    impl<K: Eq + Hash> Shares<K> {
+    impl<K: Eq + Hash> KeyedSemaphores<K> {
         crate::renamed! { fn of(&self, key: K) -> Arc<Semaphore> = semaphore_for; }
     }
 }
@@ -149,13 +149,13 @@ pub mod template {
 pub mod transport {
     use tonic::Request;
 
-    use crate::transport::{Origin, PeerRole};
+    use crate::transport::{PeerRole, RequestOrigin};
     use crate::v1::ContextRole;
 
     crate::renamed! {
         type Expired = crate::transport::ExpiredCertificate;
-        type Behalf = crate::transport::OnBehalfOf;
-        use Inside = crate::transport::InProcess;
+        type Behalf = crate::transport::DelegatedCaller;
+        use Inside = crate::transport::InProcessRequestMarker;
         type Accepted = crate::transport::IncomingByRole;
     }
 
@@ -165,7 +165,7 @@ pub mod transport {
         }
     }
 
-    impl Origin {
+    impl RequestOrigin {
         #[deprecated = "use `from_request`"]
         pub fn of<T>(request: &Request<T>) -> Self {
             Self::from_request(request)
@@ -174,7 +174,7 @@ pub mod transport {
 }
 
 pub mod turns {
-    crate::renamed! { type Turns = crate::turns::MergeOrder; }
+    crate::renamed! { type Turns = crate::turns::TimestampMerger; }
 }
 
 mod v1 {
@@ -197,7 +197,7 @@ mod v1 {
     impl Task {
         crate::renamed! {
             fn goal(&self) -> TaskState = target_state;
-            fn held(&self) -> &[NetworkAddress] = held_addresses;
+            fn held(&self) -> &[NetworkAddress] = allocated_addresses;
         }
     }
 

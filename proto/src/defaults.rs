@@ -38,7 +38,7 @@ impl HealthCheck {
 impl ServiceSpec {
     /// Returns the monitor period of an update or rollback with `config`. Unless that sets one, it
     /// outlasts the time in which the health check finds a container unhealthy.
-    pub fn monitor_ns(&self, config: Option<&UpdateConfig>) -> i64 {
+    pub fn update_monitor_period_ns(&self, config: Option<&UpdateConfig>) -> i64 {
         let set = config.and_then(|config| config.monitor_ns);
         set.filter(|ns| *ns > 0).unwrap_or_else(|| {
             let probes = self
@@ -85,7 +85,7 @@ mod tests {
                 ..UpdateConfig::default()
             };
             assert_eq!(
-                spec.monitor_ns(Some(&config)),
+                spec.update_monitor_period_ns(Some(&config)),
                 expected * SECOND,
                 "{spec:?}"
             );

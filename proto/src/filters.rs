@@ -9,7 +9,7 @@ pub const TERMS_MAX: usize = 5_000;
 pub const BYTES_MAX: usize = 256 << 10;
 
 /// Fails if these are more filters than a request may have, or longer ones.
-pub fn check(terms: &[FilterTerm]) -> Result<()> {
+pub fn check_limits(terms: &[FilterTerm]) -> Result<()> {
     let count = terms.len();
     if count > TERMS_MAX {
         let why = format!("has {count} filters; at most {TERMS_MAX} are allowed");
@@ -35,7 +35,7 @@ mod tests {
                 key: "id".to_owned(),
                 value: "x".repeat(bytes),
             };
-            check(&vec![term; count])
+            check_limits(&vec![term; count])
         };
         assert_eq!(terms(TERMS_MAX, 40), Ok(()));
         assert_eq!(terms(1, BYTES_MAX - 2), Ok(()));

@@ -19,18 +19,18 @@ const FILE: &str = "format";
 
 /// Migration of a folder to the next format. The process may die at any moment, and the step then
 /// runs again, so it has to accept its own unfinished work.
-pub type Step = fn(&Path) -> io::Result<()>;
+pub type MigrationStep = fn(&Path) -> io::Result<()>;
 
 /// A kind of folder, and how it came to its newest format.
 #[derive(Debug, Clone, Copy)]
-pub struct Format {
+pub struct DataDirFormat {
     /// One word for what is stored there.
     pub name: &'static str,
     /// Migrations, the first one from format 1 to 2.
-    pub steps: &'static [Step],
+    pub steps: &'static [MigrationStep],
 }
 
-impl Format {
+impl DataDirFormat {
     /// Brings the data in `folder` to the newest format, and names it there. Fails if the data is
     /// newer than this version.
     pub fn open(&self, folder: &Path) -> Result<()> {
@@ -162,11 +162,11 @@ mod tests {
         live()
     }
 
-    const FIRST: Format = Format {
+    const FIRST: DataDirFormat = DataDirFormat {
         name: "test",
         steps: &[],
     };
-    const THIRD: Format = Format {
+    const THIRD: DataDirFormat = DataDirFormat {
         name: "test",
         steps: &[renamed, tenfold],
     };

@@ -78,7 +78,7 @@ pub fn grant_name(owner: &str) -> &str {
 
 impl Cluster {
     /// Returns the grant of an owner; the defaults if it has none.
-    pub fn grant(&self, owner: &str) -> StackGrant {
+    pub fn stack_grant(&self, owner: &str) -> StackGrant {
         let stack = grant_name(owner);
         let found = self.grants.iter().find(|grant| grant.stack == stack);
         found.cloned().unwrap_or_else(|| StackGrant {
@@ -195,7 +195,7 @@ impl Quota {
 
     /// Returns how much a service can come to use without another write, in a swarm of `nodes`
     /// nodes: at its largest scale, and after an update in progress was rolled back.
-    pub fn used_by(self, service: &Service, nodes: usize) -> i64 {
+    pub fn max_usage(self, service: &Service, nodes: usize) -> i64 {
         use crate::v1::update_status::State;
         let state = service.update_status.as_ref().map(|status| status.state());
         let may_roll_back = matches!(state, Some(State::Updating | State::Paused | State::Canary));
@@ -211,8 +211,12 @@ impl Quota {
     }
 
     /// Returns the total of [`Self::used_by`].
-    pub fn total<'a>(self, services: impl IntoIterator<Item = &'a Service>, nodes: usize) -> i64 {
-        let used = services.into_iter().map(|s| self.used_by(s, nodes));
+    pub fn total_usage<'a>(
+        self,
+        services: impl IntoIterator<Item = &'a Service>,
+        nodes: usize,
+    ) -> i64 {
+        let used = services.into_iter().map(|s| self.max_usage(s, nodes));
         used.fold(0, i64::saturating_add)
     }
 }

@@ -35,7 +35,7 @@ pub fn ago(now_ns: i64, then_ns: i64) -> String {
 }
 
 /// Formats an exact duration as Go does: `1m30s`, `1.5s`, `250ms`, `0s`.
-pub fn exact(ns: i64) -> String {
+pub fn exact_duration(ns: i64) -> String {
     let sign = if ns < 0 { "-" } else { "" };
     let ns = ns.unsigned_abs();
     let fraction = |whole: u64, rest: u64, digits: usize, unit: &str| {
@@ -117,7 +117,7 @@ fn timestamp(ns: i64) -> Timestamp {
 }
 
 /// Formats generic resources by number or by name: `SSD=3, GPU=a+b`.
-pub fn generic(resources: &[GenericResource]) -> String {
+pub fn format_generic_resources(resources: &[GenericResource]) -> String {
     let one = |r: &GenericResource| {
         let count = (r.names.is_empty() || r.count != 0).then(|| r.count.to_string());
         let amounts: Vec<&str> = r.names.iter().chain(&count).map(String::as_str).collect();
@@ -167,7 +167,7 @@ mod tests {
             (-5 * SECOND_NS, "-5s"),
         ];
         for (ns, text) in cases {
-            assert_eq!(exact(ns), text);
+            assert_eq!(exact_duration(ns), text);
         }
     }
 

@@ -34,7 +34,7 @@ fn with_default_tag(name: &str) -> String {
 
 /// Returns the image with its tag, whose digest in the registry may change. `None` if there is no
 /// tag beside the digest, or if the image came from a manager's engine instead of a registry.
-pub fn followed_tag(container: &ContainerSpec) -> Option<String> {
+pub fn tracked_tag(container: &ContainerSpec) -> Option<String> {
     match container.image.split_once('@') {
         Some((name, _)) => Some(with_default_tag(name)).filter(|tagged| tagged == name),
         None if container.image_id.is_empty() => Some(with_default_tag(&container.image)),
@@ -57,7 +57,7 @@ pub fn make_tag_explicit(spec: &mut ServiceSpec) {
 
 impl ResolvedImage {
     /// Whether the image was found in a registry or in the engine.
-    pub fn is_known(&self) -> bool {
+    pub fn was_found(&self) -> bool {
         !self.pinned.is_empty() || !self.image_id.is_empty()
     }
 
@@ -79,7 +79,7 @@ impl ResolvedImage {
     /// same image `before`, its old pin is kept, because managers with different
     /// engines have different ids for one image, and that must not replace tasks.
     pub fn pin_task(self, task: &mut TaskSpec, before: Option<&TaskSpec>) {
-        if !self.is_known() {
+        if !self.was_found() {
             return;
         }
         let container = task.container.get_or_insert_default();
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn a_followed_image_has_a_tag() {
         let followed = |image: &str, image_id: &str| {
-            followed_tag(&ContainerSpec {
+            tracked_tag(&ContainerSpec {
                 image: image.to_owned(),
                 image_id: image_id.to_owned(),
                 ..ContainerSpec::default()

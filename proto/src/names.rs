@@ -60,7 +60,7 @@ pub const OUT_OF_DISK: &str = "out of disk space for images and containers";
 pub const NOT_STARTED: &str = "not started: its engine cannot be used";
 
 /// Enum whose values have a text form.
-pub trait Words: Sized + Copy + 'static {
+pub trait NamedEnum: Sized + Copy + 'static {
     /// All values with their words.
     const ALL: &'static [(Self, &'static str)];
 
@@ -84,7 +84,7 @@ pub trait Words: Sized + Copy + 'static {
 
 macro_rules! words {
     ($($type:ty { $($value:ident => $word:literal),+ $(,)? })+) => {$(
-        impl Words for $type {
+        impl NamedEnum for $type {
             const ALL: &'static [(Self, &'static str)] = &[$((<$type>::$value, $word)),+];
 
             fn word(self) -> &'static str {

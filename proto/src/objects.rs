@@ -84,13 +84,13 @@ impl Task {
     }
 
     /// Whether the task should run or be prepared to run; a job's task runs to completion.
-    pub fn wants_to_run(&self) -> bool {
+    pub fn should_run(&self) -> bool {
         self.desired() <= TaskState::Complete
     }
 
     /// Whether the task should run and has not ended.
     pub fn is_live(&self) -> bool {
-        self.wants_to_run() && !self.is_terminal()
+        self.should_run() && !self.is_terminal()
     }
 
     /// Returns the desired state once the task may start: COMPLETE for a job's task, else RUNNING.
@@ -109,7 +109,7 @@ impl Task {
     }
 
     /// Returns the addresses that are reserved for the task; none once it has ended.
-    pub fn held_addresses(&self) -> &[NetworkAddress] {
+    pub fn allocated_addresses(&self) -> &[NetworkAddress] {
         if self.addresses.is_empty() || self.is_terminal() {
             &[]
         } else {
@@ -124,7 +124,7 @@ impl Task {
     }
 
     /// Returns the resources that are reserved for the task.
-    pub fn reserved(&self) -> &Resources {
+    pub fn reserved_resources(&self) -> &Resources {
         self.reservations.as_ref().unwrap_or(&NO_RESOURCES)
     }
 
@@ -199,7 +199,7 @@ impl Service {
     }
 
     /// Returns the published ports; until the managers have assigned them, those of the spec.
-    pub fn published(&self) -> &[PortConfig] {
+    pub fn published_ports(&self) -> &[PortConfig] {
         let endpoint = self.spec.as_ref().and_then(|s| s.endpoint.as_ref());
         match (self.ports.as_slice(), endpoint) {
             ([], Some(endpoint)) => &endpoint.ports,
@@ -288,7 +288,7 @@ impl ServiceSpec {
     }
 
     /// Returns the mode's name in filters and flags, such as `replicated-job`.
-    pub fn mode_word(&self) -> &'static str {
+    pub fn mode_name(&self) -> &'static str {
         match &self.mode {
             Some(Mode::Replicated(_)) | None => "replicated",
             Some(Mode::Global(_)) => "global",
@@ -313,7 +313,7 @@ impl ServiceSpec {
 
 impl TaskSpec {
     /// Returns the resources that a node must have free for a task.
-    pub fn reserved(&self) -> &Resources {
+    pub fn reserved_resources(&self) -> &Resources {
         self.resources
             .as_ref()
             .and_then(|r| r.reservations.as_ref())
@@ -335,7 +335,7 @@ impl Node {
     }
 
     /// Whether the node has not been heard from since the swarm was restored from a backup.
-    pub fn is_awaited(&self) -> bool {
+    pub fn is_awaiting_reconnect(&self) -> bool {
         self.status.as_ref().is_some_and(|s| s.awaited)
     }
 
@@ -371,12 +371,12 @@ impl Node {
 impl Object {
     /// Returns the kind of the object; `None` for an empty message.
     pub fn kind(&self) -> Option<Kind> {
-        self.identified().map(|o| o.kind())
+        self.as_identified().map(|o| o.kind())
     }
 
     /// Returns the object's id; empty for an empty message.
     pub fn id(&self) -> &str {
-        self.identified().map_or("", Identified::id)
+        self.as_identified().map_or("", Identified::id)
     }
 
     /// Returns the object's mutable metadata; `None` if there is none.
@@ -395,7 +395,7 @@ impl Object {
     }
 
     /// Returns the object as [`Identified`], which all kinds implement.
-    pub fn identified(&self) -> Option<&dyn Identified> {
+    pub fn as_identified(&self) -> Option<&dyn Identified> {
         self.object.as_ref().map(|o| match o {
             object::Object::Cluster(c) => c as &dyn Identified,
             object::Object::Node(n) => n,

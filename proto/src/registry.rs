@@ -50,12 +50,12 @@ struct HelperResponse {
 
 /// Returns the credentials for the registry of `image` from the configuration at `path`, as the
 /// value of an `X-Registry-Auth` header. `None` if there are none.
-pub async fn credentials_for(path: &Path, image: &str) -> Result<Option<String>> {
-    registry_credentials(&read_config(path)?, &registry(image)).await
+pub async fn credentials_for_image(path: &Path, image: &str) -> Result<Option<String>> {
+    registry_credentials(&read_config(path)?, &registry_key(image)).await
 }
 
 /// Returns the key of the image's registry in the Docker client's configuration.
-pub fn registry(image: &str) -> String {
+pub fn registry_key(image: &str) -> String {
     match image.split_once('/') {
         Some((host, _)) if host.contains(['.', ':']) || host == "localhost" => match host {
             "docker.io" | "index.docker.io" => DOCKER_HUB.to_owned(),
@@ -190,7 +190,7 @@ mod tests {
             ("localhost/a", "localhost"),
             ("reg:5000/a@sha256:0", "reg:5000"),
         ] {
-            assert_eq!(registry(image), of, "{image}");
+            assert_eq!(registry_key(image), of, "{image}");
         }
     }
 

@@ -14,7 +14,10 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio_stream::Stream;
 
 /// Creates a queue of at most `waiting_max` items, whose reader may pause for up to `pause_max`.
-pub fn queue<T>(waiting_max: usize, pause_max: Duration) -> (Writer<T>, ResponseStream<T>) {
+pub fn response_channel<T>(
+    waiting_max: usize,
+    pause_max: Duration,
+) -> (Writer<T>, ResponseStream<T>) {
     let (items, waiting) = channel(waiting_max);
     let answer = ResponseStream(Arc::new(Mutex::new(waiting)));
     let writer = Writer {
@@ -81,7 +84,7 @@ mod tests {
 
     #[tokio::test]
     async fn response_ends_and_is_freed_when_reader_stops() {
-        let (writer, mut answer) = queue(1, Duration::from_millis(10));
+        let (writer, mut answer) = response_channel(1, Duration::from_millis(10));
         let chunk = Arc::new(());
         assert!(writer.send(chunk.clone()).await);
         assert!(!writer.send(chunk.clone()).await);
@@ -93,7 +96,7 @@ mod tests {
 
     #[tokio::test]
     async fn reader_gets_everything_until_it_disconnects() {
-        let (writer, mut answer) = queue(1, Duration::from_secs(60));
+        let (writer, mut answer) = response_channel(1, Duration::from_secs(60));
         let writing = async {
             for number in 0..4 {
                 assert!(writer.send(number).await);

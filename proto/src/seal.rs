@@ -45,7 +45,7 @@ impl KeyType for KeyLength {
 }
 
 /// Returns random bytes from the operating system.
-pub fn random<const N: usize>() -> Result<[u8; N]> {
+pub fn random_bytes<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
     SystemRandom::new()
         .fill(&mut bytes)
@@ -54,7 +54,7 @@ pub fn random<const N: usize>() -> Result<[u8; N]> {
 }
 
 /// Returns the id of the key that sealed `bytes`; `None` if they are not sealed.
-pub fn sealed_with(bytes: &[u8]) -> Option<KeyId> {
+pub fn sealing_key_id(bytes: &[u8]) -> Option<KeyId> {
     let (head, _) = bytes.split_at_checked(OVERHEAD_BYTES)?;
     match head.split_first()? {
         (&MARK, rest) => rest.first_chunk().copied(),
@@ -65,7 +65,7 @@ pub fn sealed_with(bytes: &[u8]) -> Option<KeyId> {
 impl Key {
     /// Generates a random key.
     pub fn generate() -> Result<Self> {
-        Self::from_secret(random()?)
+        Self::from_secret(random_bytes()?)
     }
 
     /// Creates a key from its secret.
@@ -91,7 +91,7 @@ impl Key {
 
     /// Encrypts `content`. It can be decrypted only with the same `place`, which is authenticated.
     pub fn seal(&self, place: &[u8], content: &[u8]) -> Result<Vec<u8>> {
-        let salt: [u8; SALT_BYTES] = random()?;
+        let salt: [u8; SALT_BYTES] = random_bytes()?;
         let key = self
             .derive_message_key(&salt)
             .ok_or_else(invalid_key_error)?;
@@ -110,7 +110,7 @@ impl Key {
 
     /// Decrypts sealed data; `None` if the key or the place differs, or the data was modified.
     pub fn open(&self, place: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
-        if sealed_with(sealed)? != self.id {
+        if sealing_key_id(sealed)? != self.id {
             return None;
         }
         let (head, inside) = sealed.split_at_checked(HEAD_BYTES)?;
@@ -177,7 +177,7 @@ mod tests {
             let key = Key::generate().unwrap();
             let sealed = key.seal(&place, &content).unwrap();
             prop_assert_eq!(sealed.len(), content.len() + OVERHEAD_BYTES);
-            prop_assert_eq!(sealed_with(&sealed), Some(key.id()));
+            prop_assert_eq!(sealing_key_id(&sealed), Some(key.id()));
             prop_assert_eq!(key.open(&place, &sealed), Some(content.clone()));
             if place != other {
                 prop_assert_eq!(key.open(&other, &sealed), None);
@@ -226,7 +226,7 @@ mod tests {
             ..Default::default()
         };
         let long = [message.encode_to_vec(), vec![0; 60]].concat();
-        assert_eq!(sealed_with(&long), None);
-        assert_eq!(sealed_with(&[0; OVERHEAD_BYTES - 1]), None);
+        assert_eq!(sealing_key_id(&long), None);
+        assert_eq!(sealing_key_id(&[0; OVERHEAD_BYTES - 1]), None);
     }
 }

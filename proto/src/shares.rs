@@ -9,13 +9,13 @@ use tokio::sync::Semaphore;
 
 /// One semaphore per key, which exists for as long as it is in use.
 #[derive(Debug)]
-pub struct Shares<K> {
+pub struct KeyedSemaphores<K> {
     /// Number of permits per key.
     each: usize,
     all: Mutex<HashMap<K, Weak<Semaphore>>>,
 }
 
-impl<K: Eq + Hash> Shares<K> {
+impl<K: Eq + Hash> KeyedSemaphores<K> {
     /// Creates shares of `each` permits per key, but at least one.
     pub fn new(each: usize) -> Self {
         Self {
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn each_key_has_its_own_share_and_unused_ones_are_forgotten() {
-        let shares = Shares::new(1);
+        let shares = KeyedSemaphores::new(1);
         let taken = shares.semaphore_for(1).try_acquire_owned().unwrap();
         assert!(shares.semaphore_for(1).try_acquire_owned().is_err());
         for key in 2..10_000 {

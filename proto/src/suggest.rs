@@ -72,8 +72,8 @@ fn is_typo(mut typed: &[u8], mut name: &[u8]) -> bool {
 }
 
 /// Returns a message such as `unknown field "colr"; did you mean color? there are …`.
-pub fn unknown(what: &str, word: &str, known: &[&str]) -> String {
-    let meant = nearest(word, known)
+pub fn unknown_name_message(what: &str, word: &str, known: &[&str]) -> String {
+    let meant = closest_match(word, known)
         .map(|near| format!(" did you mean {near}?"))
         .unwrap_or_default();
     format!(
@@ -83,7 +83,7 @@ pub fn unknown(what: &str, word: &str, known: &[&str]) -> String {
 }
 
 /// Returns the known word most similar to `word`, if one is similar enough.
-pub fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
+pub fn closest_match<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
     known
         .iter()
         .map(|candidate| (strsim::jaro_winkler(word, candidate), *candidate))
@@ -94,11 +94,11 @@ pub fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
 
 /// Returns a suggestion such as `did you mean hostname?` for serde's error about an unknown field,
 /// which lists the known ones.
-pub fn key(error: &str) -> Option<String> {
+pub fn suggest_field(error: &str) -> Option<String> {
     let (_, rest) = error.split_once("unknown field `")?;
     let (word, rest) = rest.split_once('`')?;
     let known: Vec<&str> = rest.split('`').skip(1).step_by(2).collect();
-    nearest(word, &known).map(|near| format!("did you mean {near}?"))
+    closest_match(word, &known).map(|near| format!("did you mean {near}?"))
 }
 
 #[cfg(test)]
@@ -129,11 +129,11 @@ mod tests {
     #[test]
     fn only_close_matches_are_suggested() {
         let known = ["source", "target", "readonly"];
-        assert_eq!(nearest("sorce", &known), Some("source"));
-        assert_eq!(nearest("traget", &known), Some("target"));
-        assert_eq!(nearest("xyz", &known), None);
+        assert_eq!(closest_match("sorce", &known), Some("source"));
+        assert_eq!(closest_match("traget", &known), Some("target"));
+        assert_eq!(closest_match("xyz", &known), None);
         assert_eq!(
-            unknown("field", "xyz", &known),
+            unknown_name_message("field", "xyz", &known),
             "unknown field \"xyz\"; valid values: source, target, readonly"
         );
     }
@@ -141,9 +141,15 @@ mod tests {
     #[test]
     fn a_parsers_error_names_its_keys() {
         let error = "unknown field `hostnam`, expected one of `data-dir`, `hostname`";
-        assert_eq!(key(error), Some("did you mean hostname?".to_owned()));
+        assert_eq!(
+            suggest_field(error),
+            Some("did you mean hostname?".to_owned())
+        );
         let error = "unknown field `manager`, expected `managers`";
-        assert_eq!(key(error), Some("did you mean managers?".to_owned()));
-        assert_eq!(key("missing field `name`"), None);
+        assert_eq!(
+            suggest_field(error),
+            Some("did you mean managers?".to_owned())
+        );
+        assert_eq!(suggest_field("missing field `name`"), None);
     }
 }

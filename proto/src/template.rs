@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use gtmpl_ng::{Context, Func, FuncError, Limits, ParseError, Template, Value};
 
 pub use crate::compat::template::*;
-pub use source::prepare;
+pub use source::preprocess;
 
 /// Maximum size of an expanded secret or config, bytes.
 pub const EXPANDED_BYTES_MAX: usize = 4 << 20;
@@ -70,7 +70,7 @@ pub struct TemplateContext {
 }
 
 /// Source for the template functions `secret`, `config` and `env`.
-pub trait Contents {
+pub trait ContentSource {
     /// Returns the content of the secret with this target in the task.
     fn secret(&self, target: &str) -> Option<Vec<u8>>;
     /// Returns the content of the config with this target in the task.
@@ -136,7 +136,7 @@ pub fn expand_name(text: &str, facts: &TemplateContext) -> Result<String, Templa
 pub fn expand_file(
     data: &[u8],
     facts: &TemplateContext,
-    contents: Rc<dyn Contents>,
+    contents: Rc<dyn ContentSource>,
 ) -> Result<Vec<u8>, TemplateError> {
     let text = std::str::from_utf8(data).map_err(|error| utf8_error(data, &error))?;
     let reading = LookupGuard::begin(contents);
@@ -156,7 +156,7 @@ pub fn expand_file(
 
 /// Validates the template of a field. Labels are not checked, since they are unknown until the task
 /// runs.
-pub fn check(text: &str) -> Result<(), TemplateError> {
+pub fn validate_field(text: &str) -> Result<(), TemplateError> {
     if !has_placeholder(text) {
         return Ok(());
     }
@@ -165,7 +165,7 @@ pub fn check(text: &str) -> Result<(), TemplateError> {
 
 /// Validates the template of a secret's or a config's content. Labels, targets and variables are
 /// not checked, since they are unknown until the task runs.
-pub fn check_file(data: &[u8]) -> Result<(), TemplateError> {
+pub fn validate_file(data: &[u8]) -> Result<(), TemplateError> {
     let text = std::str::from_utf8(data).map_err(|error| utf8_error(data, &error))?;
     let _reading = LookupGuard::begin(Rc::new(EmptyContents));
     validate(text, FILE_FUNCTIONS, EXPANDED_BYTES_MAX)
@@ -286,7 +286,7 @@ fn render(
     functions: &[(&str, Func)],
     limits: Limits,
 ) -> Result<String, TemplateError> {
-    let text = prepare(text)?;
+    let text = preprocess(text)?;
     let mut template = Template::with_limits(limits);
     template.add_func("index", index_func);
     for (name, function) in functions {
@@ -345,7 +345,7 @@ thread_local! {
 }
 
 struct LookupState {
-    contents: Rc<dyn Contents>,
+    contents: Rc<dyn ContentSource>,
     saw_secret: bool,
 }
 
@@ -353,7 +353,7 @@ struct LookupState {
 struct LookupGuard;
 
 impl LookupGuard {
-    fn begin(contents: Rc<dyn Contents>) -> Self {
+    fn begin(contents: Rc<dyn ContentSource>) -> Self {
         READING.set(Some(LookupState {
             contents,
             saw_secret: false,
@@ -415,7 +415,7 @@ fn env_func(arguments: &[Value]) -> Result<Value, FuncError> {
 /// Source for validation: every lookup succeeds with an empty value.
 struct EmptyContents;
 
-impl Contents for EmptyContents {
+impl ContentSource for EmptyContents {
     fn secret(&self, _: &str) -> Option<Vec<u8>> {
         Some(Vec::new())
     }

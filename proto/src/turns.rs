@@ -1,7 +1,7 @@
 //! Merges sources, each ordered by time, into one order. Used for log
 //! lines of many containers, first on their host and then on the leader.
 //!
-//! A source calls [`MergeOrder::wait`] before it emits an item, and [`MergeOrder::done`] afterwards. It waits
+//! A source calls [`TimestampMerger::wait`] before it emits an item, and [`TimestampMerger::done`] afterwards. It waits
 //! while another source has an older item, or may still get one.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// Order in which concurrent sources emit their items, by time.
 #[derive(Debug)]
-pub struct MergeOrder {
+pub struct TimestampMerger {
     /// Maximum time that other sources wait for an empty one; `None` means until it leaves.
     patience: Option<Duration>,
     sources: Mutex<Sources>,
@@ -40,7 +40,7 @@ enum SourceState {
     Empty(Instant),
 }
 
-impl MergeOrder {
+impl TimestampMerger {
     /// Creates an order without sources.
     #[must_use]
     pub fn new(patience: Option<Duration>) -> Self {
@@ -51,7 +51,7 @@ impl MergeOrder {
     }
 
     /// Adds a source, for which the others wait from then on.
-    pub fn join(&self, id: &str) {
+    pub fn add_source(&self, id: &str) {
         let mut sources = self.sources.lock();
         if !sources.states.contains_key(id) {
             let (id, state) = (Arc::<str>::from(id), SourceState::Empty(Instant::now()));
@@ -61,7 +61,7 @@ impl MergeOrder {
     }
 
     /// Removes a source that has ended.
-    pub fn leave(&self, id: &str) {
+    pub fn remove_source(&self, id: &str) {
         let mut sources = self.sources.lock();
         sources.remove(id);
         sources.wake_next();
@@ -81,17 +81,17 @@ impl MergeOrder {
     /// Waits until no other source has an item older than `at_ns`. Returns the timestamp up to
     /// which this source may emit items before it calls [`Self::done`]. A source that has not
     /// joined, or has left, never waits.
-    pub async fn wait(&self, id: &str, at_ns: i64) -> i64 {
+    pub async fn wait_for_turn(&self, id: &str, at_ns: i64) -> i64 {
         let Some(woken) = self.set_state(id, SourceState::Full(at_ns)) else {
             return i64::MAX;
         };
         loop {
             // Created before the check, so that it also reports a change right after it.
             let changed = woken.notified();
-            match self.check_turn(id, at_ns) {
-                TurnStatus::Now(until_ns) => return until_ns,
-                TurnStatus::Later(None) => changed.await,
-                TurnStatus::Later(Some(at)) => {
+            match self.check_ready_to_emit(id, at_ns) {
+                EmitReadiness::Now(until_ns) => return until_ns,
+                EmitReadiness::Later(None) => changed.await,
+                EmitReadiness::Later(Some(at)) => {
                     let _ = tokio::time::timeout_at(at, changed).await;
                 }
             }
@@ -99,7 +99,7 @@ impl MergeOrder {
     }
 
     /// Marks the source's items as emitted, so that the other sources can continue.
-    pub fn done(&self, id: &str) {
+    pub fn end_turn(&self, id: &str) {
         self.set_state(id, SourceState::Empty(Instant::now()));
     }
 
@@ -115,27 +115,27 @@ impl MergeOrder {
         Some(woken)
     }
 
-    fn check_turn(&self, id: &str, at_ns: i64) -> TurnStatus {
+    fn check_ready_to_emit(&self, id: &str, at_ns: i64) -> EmitReadiness {
         let sources = self.sources.lock();
         if sources.states.get(id) != Some(&SourceState::Full(at_ns)) {
-            return TurnStatus::Now(i64::MAX);
+            return EmitReadiness::Now(i64::MAX);
         }
         let mut order = sources.order.keys();
         if order.next().is_some_and(|(_, first)| **first != *id) {
-            return TurnStatus::Later(None);
+            return EmitReadiness::Later(None);
         }
         let until_ns = match order.next() {
             Some((SourceState::Full(next_ns), _)) => *next_ns,
             _ => i64::MAX,
         };
         let Some(((SourceState::Empty(since), _), _)) = sources.order.last_key_value() else {
-            return TurnStatus::Now(until_ns);
+            return EmitReadiness::Now(until_ns);
         };
         match self.patience.map(|patience| *since + patience) {
-            None => TurnStatus::Later(None),
-            Some(end) if Instant::now() < end => TurnStatus::Later(Some(end)),
+            None => EmitReadiness::Later(None),
+            Some(end) if Instant::now() < end => EmitReadiness::Later(Some(end)),
             // Allows nothing newer, because an empty source may get an older item at any moment.
-            Some(_) => TurnStatus::Now(at_ns),
+            Some(_) => EmitReadiness::Now(at_ns),
         }
     }
 }
@@ -158,7 +158,7 @@ impl Sources {
     }
 }
 
-enum TurnStatus {
+enum EmitReadiness {
     Now(i64),
     /// Try again at this time at the latest; with `None`, only after a change.
     Later(Option<Instant>),
@@ -177,11 +177,11 @@ mod tests {
     use super::*;
 
     /// Merges sources; each emits its timestamps after a pause of the given milliseconds.
-    async fn merged(turns: MergeOrder, sources: &[(u64, &[i64])]) -> Vec<i64> {
+    async fn merged(turns: TimestampMerger, sources: &[(u64, &[i64])]) -> Vec<i64> {
         let turns = Arc::new(turns);
         let (out, mut all) = mpsc::channel(1);
         for n in 0..sources.len() {
-            turns.join(&n.to_string());
+            turns.add_source(&n.to_string());
         }
         for (n, (pause, times)) in sources.iter().enumerate() {
             let (turns, out, id) = (turns.clone(), out.clone(), n.to_string());
@@ -189,11 +189,11 @@ mod tests {
             tokio::spawn(async move {
                 for at in times {
                     tokio::time::sleep(pause).await;
-                    turns.wait(&id, at).await;
+                    turns.wait_for_turn(&id, at).await;
                     out.send(at).await.unwrap();
-                    turns.done(&id);
+                    turns.end_turn(&id);
                 }
-                turns.leave(&id);
+                turns.remove_source(&id);
             });
         }
         drop(out);
@@ -209,57 +209,68 @@ mod tests {
         let sources: &[(u64, &[i64])] =
             &[(0, &[1, 4, 7, 7]), (20, &[2, 3, 9]), (5, &[]), (1, &[5])];
         assert_eq!(
-            merged(MergeOrder::new(None), sources).await,
+            merged(TimestampMerger::new(None), sources).await,
             [1, 2, 3, 4, 5, 7, 7, 9]
         );
     }
 
     #[tokio::test]
     async fn silent_source_blocks_others_only_briefly() {
-        let turns = MergeOrder::new(Some(Duration::from_millis(30)));
-        turns.join("a");
-        turns.join("silent");
+        let turns = TimestampMerger::new(Some(Duration::from_millis(30)));
+        turns.add_source("a");
+        turns.add_source("silent");
         let begun = Instant::now();
         assert_eq!(
-            turns.wait("a", 5).await,
+            turns.wait_for_turn("a", 5).await,
             5,
             "something may come of the other one"
         );
         assert!(begun.elapsed() >= Duration::from_millis(30));
-        turns.done("a");
-        assert_eq!(turns.wait("a", 6).await, 6);
+        turns.end_turn("a");
+        assert_eq!(turns.wait_for_turn("a", 6).await, 6);
     }
 
     #[tokio::test]
     async fn wait_returns_how_far_the_source_may_proceed() {
-        let turns = MergeOrder::new(None);
-        assert_eq!(turns.wait("a", 1).await, i64::MAX, "it has not joined");
-        turns.join("a");
-        turns.join("b");
-        let (first, ()) = tokio::join!(turns.wait("a", 1), async {
-            let waits = tokio::time::timeout(Duration::from_millis(20), turns.wait("b", 5));
+        let turns = TimestampMerger::new(None);
+        assert_eq!(
+            turns.wait_for_turn("a", 1).await,
+            i64::MAX,
+            "it has not joined"
+        );
+        turns.add_source("a");
+        turns.add_source("b");
+        let (first, ()) = tokio::join!(turns.wait_for_turn("a", 1), async {
+            let waits =
+                tokio::time::timeout(Duration::from_millis(20), turns.wait_for_turn("b", 5));
             assert!(waits.await.is_err());
         });
         assert_eq!(first, 5);
-        turns.leave("a");
-        assert_eq!(turns.wait("b", 5).await, i64::MAX);
+        turns.remove_source("a");
+        assert_eq!(turns.wait_for_turn("b", 5).await, i64::MAX);
     }
 
     #[tokio::test]
     async fn removed_source_stops_waiting() {
-        let turns = MergeOrder::new(None);
+        let turns = TimestampMerger::new(None);
         for id in ["a", "b", "c"] {
-            turns.join(id);
+            turns.add_source(id);
         }
         let ended = async { turns.retain(|id| id == "a") };
-        let all = async { tokio::join!(turns.wait("b", 1), turns.wait("c", 2), ended) };
+        let all = async {
+            tokio::join!(
+                turns.wait_for_turn("b", 1),
+                turns.wait_for_turn("c", 2),
+                ended
+            )
+        };
         let (b, c, ()) = tokio::time::timeout(Duration::from_secs(10), all)
             .await
             .unwrap();
         assert_eq!((b, c), (i64::MAX, i64::MAX));
     }
 
-    /// Call of [`MergeOrder::wait`] that goes on only when it was woken, as in a runtime.
+    /// Call of [`TimestampMerger::wait`] that goes on only when it was woken, as in a runtime.
     struct Waiting<'a> {
         call: Pin<Box<dyn Future<Output = i64> + 'a>>,
         woken: Arc<Woken>,
@@ -322,9 +333,9 @@ mod tests {
             steps in vec((0..5_usize, 0..9_i64), 0..80),
         ) {
             let ids = ["a", "b", "c", "d", "e"];
-            let turns = MergeOrder::new((!is_patient).then_some(Duration::ZERO));
+            let turns = TimestampMerger::new((!is_patient).then_some(Duration::ZERO));
             for id in ids {
-                turns.join(id);
+                turns.add_source(id);
             }
             let mut items = [None; 5];
             let mut calls: [Option<Waiting<'_>>; 5] = [const { None }; 5];
@@ -332,13 +343,13 @@ mod tests {
                 calls[n] = None;
                 items[n] = (step < 7).then_some(step);
                 match step {
-                    7 => turns.done(ids[n]),
+                    7 => turns.end_turn(ids[n]),
                     8 => {
-                        turns.leave(ids[n]);
-                        turns.join(ids[n]);
+                        turns.remove_source(ids[n]);
+                        turns.add_source(ids[n]);
                     }
                     at_ns => {
-                        let mut call = Waiting::new(turns.wait(ids[n], at_ns));
+                        let mut call = Waiting::new(turns.wait_for_turn(ids[n], at_ns));
                         let until_ns = call.go_on();
                         prop_assert_eq!(until_ns, expected(&items, n, is_patient));
                         calls[n] = until_ns.is_none().then_some(call);

@@ -24,7 +24,7 @@ pub const NAME_BYTES_MAX: usize = 255;
 /// Whether a volume with this driver and these options has its data elsewhere than on its node: one
 /// of another driver, or a `local` one that mounts anything but a block device or memory. A bound
 /// directory counts, because that is how a host's mount of a cluster file system is used.
-pub fn is_shared(driver: &str, options: &BTreeMap<String, String>) -> bool {
+pub fn is_shared_storage(driver: &str, options: &BTreeMap<String, String>) -> bool {
     if !driver.is_empty() && driver != "local" {
         return true;
     }

@@ -8,23 +8,23 @@ use skep_proto::kube::label_form;
 use skep_proto::{Error, Result, backup};
 use tempfile::NamedTempFile;
 
-use super::header::{Header, MARK, Opener};
+use super::header::{DecryptionKey, Header, MARK};
 
 /// Size of the read buffer, bytes.
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// Destination of a backup.
 #[derive(Debug)]
-pub enum Output {
+pub enum BackupOutput {
     /// The standard output of this process.
     Stdout(io::Stdout),
     /// Temporary file, and the path that it is renamed to.
     File(NamedTempFile, PathBuf),
 }
 
-impl Output {
+impl BackupOutput {
     /// Opens `path` for writing a backup; `-` is stdout. An existing file stays until
-    /// [`Output::finish`] replaces it.
+    /// [`BackupOutput::finish`] replaces it.
     pub fn create(path: &Path) -> Result<Self> {
         if path == Path::new("-") {
             return Ok(Self::Stdout(io::stdout()));
@@ -67,7 +67,7 @@ impl Output {
     }
 
     /// Returns the error for a failed write.
-    pub fn failed(path: &Path, error: &io::Error) -> Error {
+    pub fn write_error(path: &Path, error: &io::Error) -> Error {
         write_error(path, error)
     }
 }
@@ -82,7 +82,7 @@ fn write_error(path: &Path, error: &io::Error) -> Error {
         .hint("no file was created or changed; free up disk space, or choose another file")
 }
 
-impl Write for Output {
+impl Write for BackupOutput {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Stdout(out) => out.write(bytes),
@@ -100,7 +100,7 @@ impl Write for Output {
 
 /// Kind of content that a backup has.
 #[derive(Debug, Clone, Copy)]
-pub struct Subject {
+pub struct BackupKind {
     /// First bytes of the content.
     mark: &'static [u8],
     name: &'static str,
@@ -109,9 +109,9 @@ pub struct Subject {
     restore: &'static str,
 }
 
-impl Subject {
+impl BackupKind {
     /// Fails unless content that begins with `first` is of this kind. `name` is that of its file.
-    fn require_match(self, name: &str, first: &[u8]) -> Result<()> {
+    fn check_magic_bytes(self, name: &str, first: &[u8]) -> Result<()> {
         match [SWARM, VOLUME]
             .iter()
             .find(|kind| first.starts_with(kind.mark))
@@ -144,7 +144,7 @@ fn read_magic(reader: &mut impl Read) -> io::Result<Vec<u8>> {
 }
 
 /// State of a swarm.
-pub const SWARM: Subject = Subject {
+pub const SWARM: BackupKind = BackupKind {
     mark: backup::MARK,
     name: "a swarm",
     hint: "create one with skep swarm backup FILE",
@@ -152,7 +152,7 @@ pub const SWARM: Subject = Subject {
 };
 
 /// Content of a volume: a tar archive, compressed with zstd.
-pub const VOLUME: Subject = Subject {
+pub const VOLUME: BackupKind = BackupKind {
     mark: b"\x28\xb5\x2f\xfd",
     name: "a volume",
     hint: "create one with skep volume backup VOLUME FILE",
@@ -160,21 +160,21 @@ pub const VOLUME: Subject = Subject {
 };
 
 /// Backup that is being read: encrypted, or already decrypted by another program.
-pub struct Input {
+pub struct BackupInput {
     reader: Box<dyn BufRead + Send>,
     name: String,
     header: Option<Header>,
-    subject: Subject,
+    subject: BackupKind,
 }
 
-impl Input {
+impl BackupInput {
     /// Opens the backup of a swarm and reads its header; `-` is the standard input.
     pub fn open(path: &Path) -> Result<Self> {
-        Self::open_as(path, SWARM)
+        Self::open_with_kind(path, SWARM)
     }
 
     /// Opens `path` and reads its header; `-` is the standard input.
-    pub fn open_as(path: &Path, subject: Subject) -> Result<Self> {
+    pub fn open_with_kind(path: &Path, subject: BackupKind) -> Result<Self> {
         if path == Path::new("-") {
             return Self::from_reader(Box::new(io::stdin()), "standard input".to_owned(), subject);
         }
@@ -187,14 +187,14 @@ impl Input {
     pub(crate) fn from_reader(
         reader: Box<dyn Read + Send>,
         name: String,
-        subject: Subject,
+        subject: BackupKind,
     ) -> Result<Self> {
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
         let first = read_magic(&mut reader)
             .map_err(|error| Error::invalid("FILE", format!("{name}: {error}")))?;
         let is_sealed = !first.is_empty() && MARK.starts_with(&first);
         if !is_sealed {
-            subject.require_match(&name, &first)?;
+            subject.check_magic_bytes(&name, &first)?;
         }
         let mut reader = io::Cursor::new(first).chain(reader);
         let header = is_sealed.then(|| Header::read(&mut reader)).transpose();
@@ -207,18 +207,18 @@ impl Input {
     }
 
     /// Whether a passphrase decrypts the backup, not a key; `None` if it is not encrypted.
-    pub fn wants_passphrase(&self) -> Option<bool> {
-        self.header.as_ref().map(Header::wants_passphrase)
+    pub fn needs_passphrase(&self) -> Option<bool> {
+        self.header.as_ref().map(Header::needs_passphrase)
     }
 
     /// Returns the decrypted content, if the key fits and it is of the expected kind. Reading it fails
     /// if the file was modified or truncated.
-    pub fn content(self, opener: Option<&Opener>) -> Result<Content> {
+    pub fn decrypt(self, opener: Option<&DecryptionKey>) -> Result<DecryptedContent> {
         let name = self.name;
         let mut reader: Box<dyn Read + Send> = match (self.header, opener) {
             (None, _) => Box::new(self.reader),
             (Some(header), Some(opener)) => {
-                let opened = header.open(self.reader, opener);
+                let opened = header.decrypt_content(self.reader, opener);
                 Box::new(opened.map_err(|error| add_file_name_to_error(&name, error))?)
             }
             (Some(_), None) => {
@@ -228,27 +228,27 @@ impl Input {
         let first = read_magic(&mut reader).map_err(|error| {
             add_file_name_to_error(&name, Error::precondition(error.to_string()))
         })?;
-        self.subject.require_match(&name, &first)?;
+        self.subject.check_magic_bytes(&name, &first)?;
         let reader = Box::new(io::Cursor::new(first).chain(reader));
-        Ok(Content { reader, name })
+        Ok(DecryptedContent { reader, name })
     }
 }
 
 /// Decrypted content of a backup.
-pub struct Content {
+pub struct DecryptedContent {
     reader: Box<dyn Read + Send>,
     name: String,
 }
 
-impl Content {
+impl DecryptedContent {
     /// Returns the next chunk; `None` at the end.
-    pub fn piece(&mut self) -> Result<Option<Vec<u8>>> {
+    pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>> {
         let mut piece = Vec::new();
         let mut reader = self.reader.by_ref().take(BUFFER_BYTES as u64 * 4);
         match reader.read_to_end(&mut piece) {
             Ok(0) => Ok(None),
             Ok(_) => Ok(Some(piece)),
-            Err(error) => Err(self.named(Error::precondition(error.to_string()))),
+            Err(error) => Err(self.annotate_error(Error::precondition(error.to_string()))),
         }
     }
 
@@ -266,25 +266,25 @@ impl Content {
     /// Passes each item of the backup to `each`. Fails unless the backup is complete.
     pub fn for_each_item(mut self, mut each: impl FnMut(backup::Item)) -> Result<()> {
         let mut decoder = backup::Decoder::default();
-        while let Some(piece) = self.piece()? {
+        while let Some(piece) = self.next_chunk()? {
             decoder.push(&piece);
-            while let Some(mut item) = decoder.next_item().map_err(|e| self.named(e))? {
+            while let Some(mut item) = decoder.next_item().map_err(|e| self.annotate_error(e))? {
                 if let backup::Item::Object(object) = &mut item {
                     label_form::to_label_form(object);
                 }
                 each(item);
             }
         }
-        decoder.finish().map_err(|e| self.named(e))
+        decoder.finish().map_err(|e| self.annotate_error(e))
     }
 
     /// Returns the file's name, as errors have it.
-    pub fn name(&self) -> &str {
+    pub fn file_name(&self) -> &str {
         &self.name
     }
 
     /// Adds the file's name to an error about its content.
-    pub fn named(&self, error: Error) -> Error {
+    pub fn annotate_error(&self, error: Error) -> Error {
         add_file_name_to_error(&self.name, error)
     }
 }
@@ -315,12 +315,12 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::backup::{Identity, Lock};
+    use crate::backup::{EncryptionKey, Identity};
 
     fn content() -> Vec<u8> {
         let head = skep_proto::v1::BackupHead::default();
         [
-            backup::first_line().into_bytes(),
+            backup::format_line().into_bytes(),
             backup::encode_head(head),
             backup::encode_end(0),
         ]
@@ -332,14 +332,14 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.backup");
         let names = || std::fs::read_dir(folder.path()).unwrap().count();
-        let mut output = Output::create(&path).unwrap();
+        let mut output = BackupOutput::create(&path).unwrap();
         output.write_all(b"half").unwrap();
         assert!(!path.exists());
         drop(output);
         assert_eq!(names(), 0);
 
         std::fs::write(&path, "before").unwrap();
-        let mut output = Output::create(&path).unwrap();
+        let mut output = BackupOutput::create(&path).unwrap();
         output.write_all(b"whole").unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), b"before");
         output.finish().unwrap();
@@ -347,8 +347,8 @@ mod tests {
         let mode = std::fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         assert_eq!(names(), 1);
-        assert!(Output::create(folder.path()).is_err());
-        let nowhere = Output::create(&folder.path().join("no/such")).unwrap_err();
+        assert!(BackupOutput::create(folder.path()).is_err());
+        let nowhere = BackupOutput::create(&folder.path().join("no/such")).unwrap_err();
         assert!(nowhere.message.contains("no/such"));
     }
 
@@ -357,45 +357,47 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.backup");
         let key = Identity::generate().unwrap();
-        let lock = Lock::Recipients(vec![key.recipient()]);
-        let mut sealing = lock.seal(Output::create(&path).unwrap()).unwrap();
+        let lock = EncryptionKey::Recipients(vec![key.recipient()]);
+        let mut sealing = lock
+            .encrypt_to(BackupOutput::create(&path).unwrap())
+            .unwrap();
         sealing.write_all(&content()).unwrap();
         sealing.finish().unwrap().finish().unwrap();
 
-        let opener = Opener::Identities(vec![key]);
-        let input = Input::open(&path).unwrap();
-        assert_eq!(input.wants_passphrase(), Some(false));
+        let opener = DecryptionKey::Identities(vec![key]);
+        let input = BackupInput::open(&path).unwrap();
+        assert_eq!(input.needs_passphrase(), Some(false));
         let mut items = 0;
         let read = input
-            .content(Some(&opener))
+            .decrypt(Some(&opener))
             .unwrap()
             .for_each_item(|_| items += 1);
         read.unwrap();
         assert_eq!(items, 1);
 
         std::fs::write(&path, content()).unwrap();
-        let input = Input::open(&path).unwrap();
-        assert_eq!(input.wants_passphrase(), None);
-        input.content(None).unwrap().for_each_item(|_| {}).unwrap();
+        let input = BackupInput::open(&path).unwrap();
+        assert_eq!(input.needs_passphrase(), None);
+        input.decrypt(None).unwrap().for_each_item(|_| {}).unwrap();
     }
 
     #[test]
     fn wrong_backup_kind_error_suggests_the_right_command() {
         let key = Identity::generate().unwrap();
         let (lock, opener) = (
-            Lock::Recipients(vec![key.recipient()]),
-            Opener::Identities(vec![key]),
+            EncryptionKey::Recipients(vec![key.recipient()]),
+            DecryptionKey::Identities(vec![key]),
         );
         for (plain, subject, command) in [
             (content(), VOLUME, "skep swarm restore"),
             (VOLUME.mark.to_vec(), SWARM, "skep volume restore"),
         ] {
-            let mut sealing = lock.seal(Vec::new()).unwrap();
+            let mut sealing = lock.encrypt_to(Vec::new()).unwrap();
             sealing.write_all(&plain).unwrap();
             for bytes in [sealing.finish().unwrap(), plain] {
                 let input =
-                    Input::from_reader(Box::new(io::Cursor::new(bytes)), "x".into(), subject);
-                let error = input.and_then(|i| i.content(Some(&opener))).err().unwrap();
+                    BackupInput::from_reader(Box::new(io::Cursor::new(bytes)), "x".into(), subject);
+                let error = input.and_then(|i| i.decrypt(Some(&opener))).err().unwrap();
                 assert!(error.hint.contains(command), "{error:?}");
             }
         }
@@ -407,8 +409,8 @@ mod tests {
         let path = folder.path().join("x.backup");
         let refused = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
-            let input = Input::open(&path);
-            let read = input.and_then(|i| i.content(None)?.for_each_item(|_| {}));
+            let input = BackupInput::open(&path);
+            let read = input.and_then(|i| i.decrypt(None)?.for_each_item(|_| {}));
             read.unwrap_err().message
         };
         let mut torn = content();

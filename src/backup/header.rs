@@ -5,8 +5,8 @@ use std::io::{BufRead, Cursor, Read, Write};
 use age::{DecryptError, Decryptor, Encryptor};
 use skep_proto::{Error, Result};
 
-use super::key::{Identity, Lock};
-use super::{Opening, Sealing};
+use super::key::{EncryptionKey, Identity};
+use super::{DecryptingReader, EncryptingWriter};
 
 /// First line of every age file.
 pub(super) const MARK: &[u8] = b"age-encryption.org/v1\n";
@@ -26,20 +26,24 @@ pub struct Header {
 }
 
 /// Secret that decrypts a file.
-pub enum Opener {
+pub enum DecryptionKey {
     /// Passphrase of the file.
     Passphrase(String),
     /// Private keys, one of which must match a recipient of the file.
     Identities(Vec<Identity>),
 }
 
-impl Lock {
+impl EncryptionKey {
     /// Writes the header of a new file to `inner`. Returns a writer that encrypts the content.
-    pub fn seal<W: Write>(&self, inner: W) -> Result<Sealing<W>> {
+    pub fn encrypt_to<W: Write>(&self, inner: W) -> Result<EncryptingWriter<W>> {
         self.encrypt_with_work_factor(inner, WORK)
     }
 
-    fn encrypt_with_work_factor<W: Write>(&self, inner: W, work: u8) -> Result<Sealing<W>> {
+    fn encrypt_with_work_factor<W: Write>(
+        &self,
+        inner: W,
+        work: u8,
+    ) -> Result<EncryptingWriter<W>> {
         let encryptor = match self {
             Self::Passphrase(passphrase) => {
                 let mut recipient = age::scrypt::Recipient::new(passphrase.as_str().into());
@@ -56,7 +60,7 @@ impl Lock {
             .map_err(|error| Error::invalid("recipient", error.to_string()))?
             .wrap_output(inner)
             .map_err(|error| Error::precondition(format!("cannot write the backup: {error}")))?;
-        Ok(Sealing(writer))
+        Ok(EncryptingWriter(writer))
     }
 }
 
@@ -89,42 +93,46 @@ impl Header {
     }
 
     /// Whether a passphrase opens the file, and not a key.
-    pub fn wants_passphrase(&self) -> bool {
+    pub fn needs_passphrase(&self) -> bool {
         self.wants_passphrase
     }
 
     /// Returns a reader that decrypts the content, which follows the header in `reader`.
-    pub fn open<R: BufRead>(&self, reader: R, opener: &Opener) -> Result<Opening<R>> {
+    pub fn decrypt_content<R: BufRead>(
+        &self,
+        reader: R,
+        opener: &DecryptionKey,
+    ) -> Result<DecryptingReader<R>> {
         let file = Cursor::new(self.text.clone()).chain(reader);
         let decryptor = Decryptor::new_buffered(file).map_err(|_| damaged_header_error())?;
         let opened = match (opener, self.wants_passphrase) {
-            (Opener::Passphrase(passphrase), true) => {
+            (DecryptionKey::Passphrase(passphrase), true) => {
                 let mut identity = age::scrypt::Identity::new(passphrase.as_str().into());
                 identity.set_max_work_factor(WORK_MAX);
                 decryptor.decrypt([&identity as _].into_iter())
             }
-            (Opener::Identities(keys), false) => {
+            (DecryptionKey::Identities(keys), false) => {
                 let keys: Vec<_> = keys.iter().map(Identity::to_age).collect::<Result<_>>()?;
                 decryptor.decrypt(keys.iter().map(|key| key as _))
             }
-            (Opener::Passphrase(_), false) => {
+            (DecryptionKey::Passphrase(_), false) => {
                 return Err(Error::permission(
                     "the backup is encrypted with a public key, not a passphrase",
                 )
                 .hint("pass the private key with --identity FILE"));
             }
-            (Opener::Identities(_), true) => {
+            (DecryptionKey::Identities(_), true) => {
                 return Err(Error::permission(
                     "the backup is encrypted with a passphrase, not a public key",
                 )
                 .hint("omit --identity"));
             }
         };
-        opened.map(Opening).map_err(|error| match (error, opener) {
-            (DecryptError::DecryptionFailed, Opener::Passphrase(_)) => {
+        opened.map(DecryptingReader).map_err(|error| match (error, opener) {
+            (DecryptError::DecryptionFailed, DecryptionKey::Passphrase(_)) => {
                 Error::permission("incorrect passphrase").hint("nothing was changed")
             }
-            (DecryptError::NoMatchingKeys, Opener::Identities(keys)) => {
+            (DecryptError::NoMatchingKeys, DecryptionKey::Identities(keys)) => {
                 let keys: Vec<_> = keys.iter().map(|key| key.recipient().to_string()).collect();
                 Error::permission(format!(
                     "the backup is not encrypted for recipient {}",
@@ -152,27 +160,29 @@ mod tests {
     /// Low scrypt work factor, which keeps tests fast.
     const LITTLE: u8 = 4;
 
-    fn sealed(lock: &Lock, content: &[u8]) -> Vec<u8> {
+    fn sealed(lock: &EncryptionKey, content: &[u8]) -> Vec<u8> {
         let mut sealing = lock.encrypt_with_work_factor(Vec::new(), LITTLE).unwrap();
         sealing.write_all(content).unwrap();
         sealing.finish().unwrap()
     }
 
-    fn opened(mut sealed: &[u8], opener: &Opener) -> Result<Vec<u8>> {
+    fn opened(mut sealed: &[u8], opener: &DecryptionKey) -> Result<Vec<u8>> {
         let header = Header::read(&mut sealed)?;
         let mut content = Vec::new();
-        let read = header.open(sealed, opener)?.read_to_end(&mut content);
+        let read = header
+            .decrypt_content(sealed, opener)?
+            .read_to_end(&mut content);
         read.map_err(|error| Error::precondition(error.to_string()))?;
         Ok(content)
     }
 
-    fn passphrase(text: &str) -> Opener {
-        Opener::Passphrase(text.to_owned())
+    fn passphrase(text: &str) -> DecryptionKey {
+        DecryptionKey::Passphrase(text.to_owned())
     }
 
     #[test]
     fn passphrase_encryption_round_trips() {
-        let lock = Lock::Passphrase("correct horse".to_owned());
+        let lock = EncryptionKey::Passphrase("correct horse".to_owned());
         let sealed = sealed(&lock, b"content");
         assert!(sealed.starts_with(MARK));
         assert_eq!(
@@ -181,7 +191,7 @@ mod tests {
         );
         let wrong = opened(&sealed, &passphrase("battery staple")).unwrap_err();
         assert!(wrong.message.contains("incorrect passphrase"), "{wrong}");
-        let key = Opener::Identities(vec![Identity::generate().unwrap()]);
+        let key = DecryptionKey::Identities(vec![Identity::generate().unwrap()]);
         assert!(
             opened(&sealed, &key)
                 .unwrap_err()
@@ -193,14 +203,15 @@ mod tests {
     #[test]
     fn only_recipients_can_decrypt() {
         let keys: Vec<Identity> = (0..3).map(|_| Identity::generate().unwrap()).collect();
-        let lock = Lock::Recipients(vec![keys[0].recipient(), keys[1].recipient()]);
+        let lock = EncryptionKey::Recipients(vec![keys[0].recipient(), keys[1].recipient()]);
         let sealed = sealed(&lock, b"content");
         for key in &keys[..2] {
             let other = Identity::generate().unwrap();
-            let opener = Opener::Identities(vec![other, key.clone()]);
+            let opener = DecryptionKey::Identities(vec![other, key.clone()]);
             assert_eq!(opened(&sealed, &opener).unwrap(), b"content");
         }
-        let refused = opened(&sealed, &Opener::Identities(vec![keys[2].clone()])).unwrap_err();
+        let refused =
+            opened(&sealed, &DecryptionKey::Identities(vec![keys[2].clone()])).unwrap_err();
         assert!(refused.message.contains(&keys[2].recipient().to_string()));
         assert!(
             opened(&sealed, &passphrase("x"))
@@ -213,8 +224,8 @@ mod tests {
     #[test]
     fn modified_or_truncated_header_is_rejected() {
         let key = Identity::generate().unwrap();
-        let sealed = sealed(&Lock::Recipients(vec![key.recipient()]), b"");
-        let opener = Opener::Identities(vec![key]);
+        let sealed = sealed(&EncryptionKey::Recipients(vec![key.recipient()]), b"");
+        let opener = DecryptionKey::Identities(vec![key]);
         assert_eq!(opened(&sealed, &opener).unwrap(), b"");
         for at in 0..sealed.len() {
             assert!(opened(&sealed[..at], &opener).is_err(), "{at} bytes");
@@ -229,8 +240,8 @@ mod tests {
         const CHUNK: usize = (64 << 10) + 16;
         let key = Identity::generate().unwrap();
         let content = vec![5; 3 * (64 << 10) + 9];
-        let whole = sealed(&Lock::Recipients(vec![key.recipient()]), &content);
-        let opener = Opener::Identities(vec![key]);
+        let whole = sealed(&EncryptionKey::Recipients(vec![key.recipient()]), &content);
+        let opener = DecryptionKey::Identities(vec![key]);
         assert_eq!(opened(&whole, &opener).unwrap(), content);
         let (head, chunks) = whole.split_at(whole.len() - 3 * CHUNK - 25);
         let mut changed = chunks.to_vec();
@@ -252,7 +263,7 @@ mod tests {
 
     #[test]
     fn passphrase_kdf_memory_is_limited() {
-        let text = sealed(&Lock::Passphrase("p".to_owned()), b"");
+        let text = sealed(&EncryptionKey::Passphrase("p".to_owned()), b"");
         let end = text
             .iter()
             .enumerate()

@@ -59,11 +59,11 @@ pub struct Identity([u8; KEY_BYTES]);
 impl Identity {
     /// Generates a random private key.
     pub fn generate() -> Result<Self> {
-        Ok(Self(seal::random()?))
+        Ok(Self(seal::random_bytes()?))
     }
 
     /// Parses a key file of `age-keygen`: one private key a line, and comments.
-    pub fn all_in(text: &str) -> Result<Vec<Self>> {
+    pub fn parse_key_file(text: &str) -> Result<Vec<Self>> {
         let lines = text.lines().map(str::trim);
         let keys = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
         let keys: Vec<Self> = keys
@@ -95,11 +95,11 @@ impl Identity {
     }
 
     pub(super) fn to_age(&self) -> Result<age::x25519::Identity> {
-        self.secret().parse().map_err(Error::internal)
+        self.to_secret_string().parse().map_err(Error::internal)
     }
 
     /// Returns the private key as text, to keep in a file.
-    pub fn secret(&self) -> String {
+    pub fn to_secret_string(&self) -> String {
         bech32::encode(PRIVATE, &self.0).to_uppercase()
     }
 }
@@ -113,14 +113,14 @@ impl fmt::Debug for Identity {
 
 /// Encryption of a new backup: by passphrase or for public keys.
 #[derive(Clone)]
-pub enum Lock {
+pub enum EncryptionKey {
     /// Passphrase that opens the backup.
     Passphrase(String),
     /// Public keys; each of their owners can open it.
     Recipients(Vec<Recipient>),
 }
 
-impl fmt::Debug for Lock {
+impl fmt::Debug for EncryptionKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Passphrase(_) => f.write_str("Passphrase"),
@@ -136,19 +136,19 @@ mod tests {
     #[test]
     fn key_round_trips_as_text() {
         let key = Identity::generate().unwrap();
-        let file = format!("# created: today\n\n{}\n", key.secret());
-        let read = Identity::all_in(&file).unwrap();
+        let file = format!("# created: today\n\n{}\n", key.to_secret_string());
+        let read = Identity::parse_key_file(&file).unwrap();
         assert_eq!(read[0].recipient(), key.recipient());
         let public = key.recipient().to_string();
         assert_eq!((public.len(), &public[..4]), (62, "age1"));
         assert_eq!(public.parse::<Recipient>().unwrap(), key.recipient());
-        assert!(!format!("{key:?}").contains(&key.secret()));
+        assert!(!format!("{key:?}").contains(&key.to_secret_string()));
     }
 
     #[test]
     fn a_key_of_low_order_is_refused() {
-        let lock = Lock::Recipients(vec![Recipient([0; KEY_BYTES])]);
-        let error = lock.seal(Vec::new()).err().unwrap();
+        let lock = EncryptionKey::Recipients(vec![Recipient([0; KEY_BYTES])]);
+        let error = lock.encrypt_to(Vec::new()).err().unwrap();
         assert!(error.message.contains("weak key"), "{error}");
     }
 
@@ -157,20 +157,20 @@ mod tests {
         // Key pair from age's specification.
         let private = "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX";
         let public = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
-        let key = &Identity::all_in(private).unwrap()[0];
-        assert_eq!(key.secret(), private);
+        let key = &Identity::parse_key_file(private).unwrap()[0];
+        assert_eq!(key.to_secret_string(), private);
         assert_eq!(key.recipient().to_string(), public);
     }
 
     #[test]
     fn invalid_key_text_is_rejected() {
-        let private = Identity::generate().unwrap().secret();
+        let private = Identity::generate().unwrap().to_secret_string();
         let error = private.parse::<Recipient>().unwrap_err();
         assert!(error.message.contains("private key"), "{error}");
         assert!(error.message.len() < 100, "and is not repeated");
         assert!("age1x".parse::<Recipient>().is_err());
         for text in ["", "# nothing", "ssh-ed25519 AAAA", "AGE-SECRET-KEY-1X"] {
-            assert!(Identity::all_in(text).is_err(), "{text}");
+            assert!(Identity::parse_key_file(text).is_err(), "{text}");
         }
     }
 }

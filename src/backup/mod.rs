@@ -10,8 +10,8 @@ mod key;
 mod origin;
 mod stream;
 
-pub use file::{Content, Input, Output, SWARM, Subject, VOLUME};
-pub use header::{Header, Opener};
-pub use key::{Identity, Lock, Recipient};
+pub use file::{BackupInput, BackupKind, BackupOutput, DecryptedContent, SWARM, VOLUME};
+pub use header::{DecryptionKey, Header};
+pub use key::{EncryptionKey, Identity, Recipient};
 pub(crate) use origin::VolumeBackupMetadata;
-pub use stream::{Opening, Sealing};
+pub use stream::{DecryptingReader, EncryptingWriter};

@@ -3,10 +3,10 @@
 use std::io::{self, Read};
 
 use serde::Deserialize;
-use skep_archive::Bounded;
+use skep_archive::BoundedTarReader;
 use skep_proto::{Error, Result};
 
-use super::{Content, VOLUME};
+use super::{DecryptedContent, VOLUME};
 
 /// Newest version of archives that this version's nodes read.
 const VERSION: u32 = 1;
@@ -27,22 +27,22 @@ pub(crate) struct VolumeBackupMetadata {
 
 impl VolumeBackupMetadata {
     /// Reads the origin without consuming the content. Fails unless a node could begin to restore it.
-    pub fn from_content(content: &mut Content) -> Result<Self> {
+    pub fn from_content(content: &mut DecryptedContent) -> Result<Self> {
         let refused = match content.peek(HEAD_BYTES_MAX, read_backup_metadata) {
             Ok(Some(origin)) if origin.version <= VERSION => return Ok(origin),
             Ok(Some(_)) => {
                 "the backup was created by a newer version of Skep; upgrade Skep to restore it"
                     .into()
             }
-            Ok(None) => return Err(VOLUME.mismatch_error(content.name())),
+            Ok(None) => return Err(VOLUME.mismatch_error(content.file_name())),
             Err(error) => format!("the backup is damaged or incomplete: {error}"),
         };
-        Err(content.named(Error::precondition(refused)))
+        Err(content.annotate_error(Error::precondition(refused)))
     }
 }
 
 fn read_backup_metadata(archive: &mut dyn Read) -> io::Result<Option<VolumeBackupMetadata>> {
-    let mut archive = tar::Archive::new(Bounded::new(zstd::Decoder::new(archive)?));
+    let mut archive = tar::Archive::new(BoundedTarReader::new(zstd::Decoder::new(archive)?));
     let first = archive.entries()?.next().transpose()?;
     let first = first.filter(|entry| entry.header().entry_type().is_pax_global_extensions());
     let Some(mut first) = first else {
@@ -58,7 +58,7 @@ mod tests {
     use tar::EntryType;
 
     use super::*;
-    use crate::backup::Input;
+    use crate::backup::BackupInput;
 
     fn archive(kind: EntryType, version: u32) -> Vec<u8> {
         let record = format!("43 comment={{\"skep.volume\":{version},\"name\":\"data\"}}\n");
@@ -72,13 +72,13 @@ mod tests {
         zstd::encode_all(archive.into_inner().unwrap().as_slice(), 1).unwrap()
     }
 
-    fn content(bytes: &[u8]) -> Content {
-        let input = Input::from_reader(
+    fn content(bytes: &[u8]) -> DecryptedContent {
+        let input = BackupInput::from_reader(
             Box::new(io::Cursor::new(bytes.to_vec())),
             "x".into(),
             VOLUME,
         );
-        input.unwrap().content(None).unwrap()
+        input.unwrap().decrypt(None).unwrap()
     }
 
     #[test]
@@ -89,7 +89,7 @@ mod tests {
             VolumeBackupMetadata::from_content(&mut read).unwrap().name,
             "data"
         );
-        assert_eq!(read.piece().unwrap().unwrap(), whole);
+        assert_eq!(read.next_chunk().unwrap().unwrap(), whole);
         for (bytes, reason) in [
             (archive(EntryType::Regular, 1), "not a backup of a volume"),
             (archive(EntryType::XGlobalHeader, 2), "newer version"),

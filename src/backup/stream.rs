@@ -4,17 +4,17 @@ use std::io::{self, BufRead, Chain, Cursor, Read, Write};
 
 use age::stream::{StreamReader, StreamWriter};
 
-/// Writer that encrypts a backup. Its output is incomplete without [`Sealing::finish`].
-pub struct Sealing<W>(pub(super) StreamWriter<W>);
+/// Writer that encrypts a backup. Its output is incomplete without [`EncryptingWriter::finish`].
+pub struct EncryptingWriter<W>(pub(super) StreamWriter<W>);
 
-impl<W: Write> Sealing<W> {
+impl<W: Write> EncryptingWriter<W> {
     /// Writes the last chunk. Returns the inner writer, not flushed.
     pub fn finish(self) -> io::Result<W> {
         self.0.finish()
     }
 }
 
-impl<W: Write> Write for Sealing<W> {
+impl<W: Write> Write for EncryptingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.write(bytes)
     }
@@ -25,9 +25,9 @@ impl<W: Write> Write for Sealing<W> {
 }
 
 /// Reader that decrypts a backup's content.
-pub struct Opening<R>(pub(super) StreamReader<Chain<Cursor<Vec<u8>>, R>>);
+pub struct DecryptingReader<R>(pub(super) StreamReader<Chain<Cursor<Vec<u8>>, R>>);
 
-impl<R: BufRead> Read for Opening<R> {
+impl<R: BufRead> Read for DecryptingReader<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         self.0.read(into).map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => io::Error::new(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::{AuditFilter, AuditRecord, AuditRequest, FilterTerm};
 use skep_proto::{Code, Error, Result};
@@ -31,7 +31,7 @@ pub struct Args {
     user: Vec<String>,
     /// Filter by user, role, via, action, object, result or manager, such as result=refused or
     /// action=service (can be repeated)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::filter)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_filter_term)]
     filter: Vec<FilterTerm>,
     /// Continue with new records
     #[arg(long, short)]
@@ -58,7 +58,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         filters: users.chain(filters).collect(),
     };
     let client = session.client().await?;
-    let mut records = client.audit(request.clone()).await?;
+    let mut records = client.stream_audit_log(request.clone()).await?;
     loop {
         ui.flush()?;
         let message = tokio::select! {
@@ -71,7 +71,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                     Some(Item::Batch(batch)) => {
                         for record in &batch.records {
                             request.since_ns = record.at_ns.saturating_add(1);
-                            ui.line(&render_record(&format, record)?)?;
+                            ui.write_line(&render_record(&format, record)?)?;
                         }
                     }
                     Some(Item::Gap(gap)) => ui.warning(&format!(
@@ -91,7 +91,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
         ui.warning(&format!("{error}; some audit records may be missing"));
         tokio::time::sleep(PAUSE).await;
-        records = client.audit(request.clone()).await?;
+        records = client.stream_audit_log(request.clone()).await?;
     }
 }
 

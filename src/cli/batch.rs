@@ -57,7 +57,7 @@ mod tests {
         let refused: Result<u8> = Err(Error::not_found("node", "beta"));
         assert_eq!(each.record(&mut ui, refused), None);
         assert_eq!(each.record(&mut ui, Ok(7)), Some(7));
-        assert!(seen.err().contains("node beta not found"));
+        assert!(seen.stderr().contains("node beta not found"));
         assert_eq!(each.finish().unwrap_err().exit, Exit::Failed);
         assert!(BatchOutcome::default().finish().is_ok());
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap_complete::engine::CompletionCandidate;
 use clap_complete::env::Shells;
-use skep_client::{Client, Contexts, term};
+use skep_client::{Client, Contexts, filter_term};
 use skep_compose::NAMESPACE;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Kind, VolumesRequest};
@@ -38,7 +38,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     })?;
     let mut script = Vec::new();
     shell.write_registration("COMPLETE", "skep", "skep", "skep", &mut script)?;
-    ui.bytes(&script)?;
+    ui.write_bytes(&script)?;
     Ok(())
 }
 
@@ -74,7 +74,7 @@ pub fn complete_volume_names() -> Vec<CompletionCandidate> {
         Ok(client
             .volumes(VolumesRequest::default())
             .await?
-            .references())
+            .unambiguous_names())
     })
 }
 
@@ -86,8 +86,8 @@ pub fn complete_task_ids() -> Vec<CompletionCandidate> {
 /// Returns the names of stacks, for shell completion.
 pub fn complete_stack_names() -> Vec<CompletionCandidate> {
     collect_candidates(async {
-        let labelled = vec![term("label", NAMESPACE)];
-        let services = connect_client().await?.services_in_brief(labelled).await?;
+        let labelled = vec![filter_term("label", NAMESPACE)];
+        let services = connect_client().await?.service_summaries(labelled).await?;
         let stacks = count_services_by_stack(&services);
         Ok(stacks.iter().map(|(name, _)| (*name).to_owned()).collect())
     })
@@ -135,7 +135,7 @@ async fn fetch_object_names(kind: Kind) -> Result<Vec<String>> {
             nodes.iter().map(|n| n.hostname().to_owned()).collect()
         }
         Kind::Service => {
-            let services = client.services_in_brief(Vec::new()).await?;
+            let services = client.service_summaries(Vec::new()).await?;
             services.iter().map(|s| s.name().to_owned()).collect()
         }
         Kind::Network => {

@@ -7,7 +7,7 @@ use skep_proto::Error;
 use tokio::process::Command;
 
 use super::{CommandError, CommandResult, Session};
-use crate::dashboard::{Dashboard, Mode};
+use crate::dashboard::{AccessMode, Dashboard};
 use crate::ui::Ui;
 
 /// Show the swarm live in a browser
@@ -26,21 +26,21 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let client = session.client().await?.with_interface_name("dashboard");
+    let client = session.client().await?.with_audit_source("dashboard");
     // Reports a missing swarm or permission here instead of in the browser.
     client.cluster().await?;
     let here = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
     // Other machines may open the dashboard by this hostname.
     let names = Vec::from_iter(super::hostname::local_hostname());
     let (addr, mode) = match args.listen {
-        Some(addr) => (addr, Mode::Wall { names }),
-        None => (here, Mode::Operator),
+        Some(addr) => (addr, AccessMode::Wall { names }),
+        None => (here, AccessMode::Operator),
     };
-    let is_wall = mode != Mode::Operator;
+    let is_wall = mode != AccessMode::Operator;
     let dashboard = Dashboard::bind(client, addr, mode).await?;
-    ui.line(&dashboard.url())?;
+    ui.write_line(&dashboard.url())?;
     ui.flush()?;
-    if !is_wall && !args.no_open && !open_in_browser(&dashboard.url_once()) {
+    if !is_wall && !args.no_open && !open_in_browser(&dashboard.one_time_url()) {
         ui.hint("open this address in a browser on this machine");
         ui.flush()?;
     }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use skep_client::Target;
+use skep_client::ConnectTarget;
 use skep_proto::{Error, Result};
 use tokio::net::UnixStream;
 
@@ -29,7 +29,7 @@ pub enum Command {
 }
 
 pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandResult {
-    let Target::Socket(local) = session.target()? else {
+    let ConnectTarget::Socket(local) = session.connection_target()? else {
         return Err(Error::precondition(
             "this command acts on the local host and cannot be used with a context",
         )
@@ -67,9 +67,9 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
             wait_for_socket_link(&link, false, session.timeout()).await?;
             ui.status(&format!("{path} no longer serves the swarm"));
         }
-        Command::Status if !link.is_enabled() => ui.line("unlinked")?,
-        Command::Status if link.exists() && daemon_runs => ui.line("linked")?,
-        Command::Status => ui.line("pending")?,
+        Command::Status if !link.is_enabled() => ui.write_line("unlinked")?,
+        Command::Status if link.exists() && daemon_runs => ui.write_line("linked")?,
+        Command::Status => ui.write_line("pending")?,
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use skep_docker::json;
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{Event, FilterTerm, WatchRequest};
 use skep_proto::{Code, Error, Result};
 
@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Filter by type, event, node, service or label (can be repeated)
-    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::parse_filter_term)]
     filter: Vec<FilterTerm>,
     /// Include task events
     #[arg(long)]
@@ -52,7 +52,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         past,
     };
     let end = left.map(|left| Instant::now() + Duration::from_nanos(left.max(0).unsigned_abs()));
-    let mut events = client.watch(watch.clone()).await?;
+    let mut events = client.watch_events(watch.clone()).await?;
     loop {
         ui.flush()?;
         let message = tokio::select! {
@@ -73,7 +73,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             }
             Ok(Some(event)) => {
                 watch.since_ns = event.at_ns.saturating_add(1);
-                ui.line(&render_event(&format, &event)?)?;
+                ui.write_line(&render_event(&format, &event)?)?;
                 continue;
             }
             Ok(None) if past => return Ok(()),
@@ -85,7 +85,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
         ui.warning(&format!("{error}; some events may be missing"));
         tokio::time::sleep(PAUSE).await;
-        events = client.watch(watch.clone()).await?;
+        events = client.watch_events(watch.clone()).await?;
     }
 }
 
@@ -100,7 +100,7 @@ async fn sleep_until_deadline(moment: Option<Instant>) {
 fn render_event(format: &Format, event: &Event) -> Result<String> {
     match format {
         Format::Default => Ok(format_event(event)),
-        Format::Json => Ok(json::value(&json::Event::from(event))?.to_string()),
+        Format::Json => Ok(json::to_json_value(&json::Event::from(event))?.to_string()),
         Format::Template(template) => template.render(&json::Event::from(event)),
     }
 }
@@ -111,7 +111,7 @@ fn format_event(event: &Event) -> String {
         "{} {} {} {} ({})",
         human::rfc3339_fixed(event.at_ns),
         event.kind().word(),
-        json::action_word(event.action()),
+        json::action_name(event.action()),
         event.id,
         join_pairs(&event.attributes, ", ")
     )

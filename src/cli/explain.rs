@@ -5,7 +5,7 @@ use skep_client::group_unplaced_tasks;
 use skep_docker::json;
 use skep_proto::Error;
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Explanation, Problem, Refusal, Task, TaskState};
 
@@ -13,7 +13,7 @@ use super::rows::status_reason;
 use super::values::or_if_empty;
 use super::{CommandError, CommandResult, Session, completion, exit_if_failed, inspect};
 use crate::ui::Ui;
-use crate::ui::table::{columns_with, natural};
+use crate::ui::table::{align_columns_with, natural_cmp};
 
 /// Explain why tasks are, or are not, where they should be
 ///
@@ -106,7 +106,7 @@ fn format_explanation(explanation: &Explanation, now_ns: i64) -> String {
         }
     }
     let mut tasks: Vec<&Task> = explanation.tasks.iter().collect();
-    tasks.sort_by(|a, b| natural(&a.short_name(), &b.short_name()));
+    tasks.sort_by(|a, b| natural_cmp(&a.short_name(), &b.short_name()));
     write_placed_tasks(&mut text, explanation, &tasks, now_ns);
     for (verdict, names) in group_unplaced_tasks(&tasks) {
         let waits = if names.len() == 1 { "waits" } else { "wait" };
@@ -151,7 +151,7 @@ fn write_placed_tasks(text: &mut String, explanation: &Explanation, tasks: &[&Ta
         .collect();
     if !rows.is_empty() {
         text.push('\n');
-        text.push_str(&columns_with(&rows, 0, 3));
+        text.push_str(&align_columns_with(&rows, 0, 3));
     }
 }
 
@@ -163,14 +163,14 @@ fn write_node_rejections(text: &mut String, refusals: &[Refusal]) {
     let mut rows = vec![header.iter().map(|h| (*h).to_owned()).collect::<Vec<_>>()];
     rows.extend(refusals.iter().map(|r| {
         vec![
-            format!("  {}", json::filter_word(r.filter())),
+            format!("  {}", json::filter_name(r.filter())),
             r.nodes.to_string(),
             r.reason.clone(),
             or_if_empty(&r.nearest, "-").to_owned(),
             or_if_empty(&r.missing, "-").to_owned(),
         ]
     }));
-    text.push_str(&columns_with(&rows, 0, 3));
+    text.push_str(&align_columns_with(&rows, 0, 3));
     let mut remedies: Vec<&str> = refusals
         .iter()
         .map(|r| r.remedy.as_str())

@@ -260,7 +260,7 @@ async fn print_remote_info(client: &Client, args: Args, ui: &mut Ui) -> CommandR
     let (cluster, nodes, services, tasks) = tokio::try_join!(
         client.cluster(),
         client.nodes(Vec::new()),
-        client.services_in_brief(Vec::new()),
+        client.service_summaries(Vec::new()),
         client.tasks(Vec::new()),
     )?;
     let remote = RemoteSwarmInfo::from_cluster(&cluster, &nodes, services.len(), tasks.len());

@@ -23,7 +23,7 @@ impl FormatFlag {
         ui: &mut Ui,
         objects: impl IntoIterator<Item = T>,
     ) -> CommandResult {
-        print(ui, self.format.as_deref(), &Vec::from_iter(objects))
+        print_objects(ui, self.format.as_deref(), &Vec::from_iter(objects))
     }
 
     /// Prints `object` in the requested format, or `text` if there is none.
@@ -34,8 +34,8 @@ impl FormatFlag {
         text: &str,
     ) -> CommandResult {
         match self.format.as_deref().map(str::trim) {
-            None | Some("") => Ok(ui.data(text)?),
-            format => print(ui, format, &[object]),
+            None | Some("") => Ok(ui.write_text(text)?),
+            format => print_objects(ui, format, &[object]),
         }
     }
 }
@@ -58,17 +58,21 @@ impl Format {
 }
 
 /// Prints objects as JSON, or in `format` if given.
-pub fn print<T: Serialize>(ui: &mut Ui, format: Option<&str>, objects: &[T]) -> CommandResult {
+pub fn print_objects<T: Serialize>(
+    ui: &mut Ui,
+    format: Option<&str>,
+    objects: &[T],
+) -> CommandResult {
     match Format::parse(format)? {
-        Format::Default => ui.line(&json::pretty(&objects)?)?,
+        Format::Default => ui.write_line(&json::to_pretty_json(&objects)?)?,
         Format::Json => {
             for object in objects {
-                ui.line(&json::value(object)?.to_string())?;
+                ui.write_line(&json::to_json_value(object)?.to_string())?;
             }
         }
         Format::Template(template) => {
             for object in objects {
-                ui.line(&template.render(object)?)?;
+                ui.write_line(&template.render(object)?)?;
             }
         }
     }

@@ -124,10 +124,10 @@ enum Command {
     Volume(volume::Command),
     /// Manage secrets: passwords, keys and certificates for services
     #[command(subcommand)]
-    Secret(file::Command<file::Secrets>),
+    Secret(file::Command<file::SecretKind>),
     /// Manage configs: configuration files for services
     #[command(subcommand)]
-    Config(file::Command<file::Configs>),
+    Config(file::Command<file::ConfigKind>),
     /// Distribute images to nodes, without a registry
     #[command(subcommand)]
     Image(image::Command),
@@ -167,7 +167,7 @@ pub fn main() -> ExitCode {
             // If clap cannot print its error, there is nowhere to report that.
             let _ = error.print();
             if let Some(hint) = suggestions::suggest_command(&Cli::command(), &error) {
-                Ui::standard(Color::Auto).hint(&hint);
+                Ui::from_stdio(Color::Auto).hint(&hint);
             }
             return if error.use_stderr() {
                 ExitCode::from(Exit::Usage.status())
@@ -176,7 +176,7 @@ pub fn main() -> ExitCode {
             };
         }
     };
-    let mut ui = Ui::standard(cli.color);
+    let mut ui = Ui::from_stdio(cli.color);
     let mut threads = match cli.command {
         Command::Daemon(_) | Command::Drill(_) | Command::Dashboard(_) | Command::Top(_) => {
             Builder::new_multi_thread()

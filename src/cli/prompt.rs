@@ -43,7 +43,7 @@ pub async fn confirm(ui: &mut Ui, refusal: String) -> Result<()> {
 
 /// Fails if `what`, which is about to be written to stdout, would go to a terminal.
 pub fn ensure_stdout_not_terminal(ui: &Ui, what: &str) -> Result<()> {
-    if !ui.is_out_terminal() {
+    if !ui.is_stdout_terminal() {
         return Ok(());
     }
     let error = Error::invalid("FILE", format!("refusing to write {what} to a terminal"));

@@ -6,7 +6,7 @@ use skep_client::Client;
 use skep_compose::NAMESPACE;
 use skep_proto::Result;
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, PortConfig, PortMode, Service, Task, TaskState};
 
@@ -14,7 +14,7 @@ use super::values::or_if_empty;
 use super::{CommandResult, restart_delay};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
-use crate::ui::table::{ellipsis, natural, width};
+use crate::ui::table::{display_width, natural_cmp, truncate_with_ellipsis};
 
 /// Length of a truncated id, characters.
 const ID_SHOWN: usize = 12;
@@ -90,14 +90,14 @@ pub struct TaskListFormat {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::shown("ID", "ID"),
-    Column::shown("Name", "NAME"),
-    Column::shown("Image", "IMAGE"),
-    Column::shown("Node", "NODE"),
-    Column::shown("DesiredState", "DESIRED STATE"),
-    Column::shown("CurrentState", "CURRENT STATE"),
-    Column::shown("Error", "ERROR"),
-    Column::shown("Ports", "PORTS"),
+    Column::visible("ID", "ID"),
+    Column::visible("Name", "NAME"),
+    Column::visible("Image", "IMAGE"),
+    Column::visible("Node", "NODE"),
+    Column::visible("DesiredState", "DESIRED STATE"),
+    Column::visible("CurrentState", "CURRENT STATE"),
+    Column::visible("Error", "ERROR"),
+    Column::visible("Ports", "PORTS"),
 ];
 /// Index of the error in `COLUMNS`.
 const ERROR_COLUMN: usize = 6;
@@ -105,8 +105,8 @@ const ERROR_COLUMN: usize = 6;
 impl TaskListFormat {
     /// Prints tasks sorted by name, the newest of a slot first.
     pub fn print(&self, ui: &mut Ui, tasks: Vec<Task>, names: &NameResolver) -> CommandResult {
-        let text = self.render(tasks, names, ui.now_ns(), ui.out_columns())?;
-        ui.data(&text)?;
+        let text = self.render(tasks, names, ui.now_ns(), ui.stdout_width())?;
+        ui.write_text(&text)?;
         Ok(())
     }
 
@@ -118,7 +118,7 @@ impl TaskListFormat {
         columns: Option<usize>,
     ) -> Result<String> {
         tasks.sort_by(|a, b| {
-            natural(&a.short_name(), &b.short_name())
+            natural_cmp(&a.short_name(), &b.short_name())
                 .then_with(|| b.meta().created_at_ns.cmp(&a.meta().created_at_ns))
                 .then_with(|| a.id().cmp(b.id()))
         });
@@ -154,7 +154,7 @@ impl TaskListFormat {
                 if self.no_trunc {
                     image
                 } else {
-                    without_digest(&image)
+                    strip_digest(&image)
                 },
                 if self.no_resolve {
                     task.node_id.clone()
@@ -191,17 +191,17 @@ fn truncate_errors(rows: &mut [Vec<String>], columns: usize) {
         .map(|(index, column)| {
             let cells = rows.iter().filter_map(|row| row.get(index));
             cells
-                .map(|c| width(c))
+                .map(|c| display_width(c))
                 .max()
                 .unwrap_or(0)
-                .max(width(column.header))
+                .max(display_width(column.header))
                 + 3
         })
         .sum();
     let room = columns.saturating_sub(others + 3).max(ERROR_SHOWN_MIN);
     for cell in rows.iter_mut().filter_map(|row| row.get_mut(ERROR_COLUMN)) {
-        if width(cell) > room {
-            *cell = format!("{}\"", ellipsis(cell, room.saturating_sub(1)));
+        if display_width(cell) > room {
+            *cell = format!("{}\"", truncate_with_ellipsis(cell, room.saturating_sub(1)));
         }
     }
 }
@@ -271,13 +271,13 @@ pub fn capitalize(word: &str) -> String {
 }
 
 /// Removes the digest: `nginx:1.27@sha256:…` becomes `nginx:1.27`.
-pub fn without_digest(image: &str) -> String {
+pub fn strip_digest(image: &str) -> String {
     image.split('@').next().unwrap_or(image).to_owned()
 }
 
 /// Whether `image` is `name`, with or without a digest.
 pub fn image_has_name(image: &str, name: &str) -> bool {
-    image == name || without_digest(image) == name
+    image == name || strip_digest(image) == name
 }
 
 /// Formats the ports published in `mode`: `*:80->80/tcp, *:8000-8002->8000-8002/tcp`.
@@ -322,7 +322,7 @@ pub fn count_services_by_stack(services: &[Service]) -> Vec<(&str, usize)> {
         }
     }
     let mut stacks = Vec::from_iter(counts);
-    stacks.sort_by(|a, b| natural(a.0, b.0));
+    stacks.sort_by(|a, b| natural_cmp(a.0, b.0));
     stacks
 }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use skep_client::{Client, Contexts, DEFAULT_CONTEXT, DEFAULT_SOCKET, Target};
+use skep_client::{Client, ConnectTarget, Contexts, DEFAULT_CONTEXT, DEFAULT_SOCKET};
 use skep_proto::{Error, Result};
 
 use super::parse;
@@ -24,7 +24,7 @@ pub struct Connection {
     pub context: Option<String>,
     /// Timeout of a request, including a leader election
     #[arg(long, value_name = "DURATION", default_value = "20s", env = "SKEP_TIMEOUT",
-          hide_env = true, value_parser = parse::duration)]
+          hide_env = true, value_parser = parse::parse_duration_ns)]
     pub timeout: i64,
 }
 
@@ -52,20 +52,20 @@ impl Session {
 
     /// Connects to a manager or to this host's daemon.
     pub async fn client(&self) -> Result<Client> {
-        Client::connect(&self.target()?, self.timeout()).await
+        Client::connect(&self.connection_target()?, self.timeout()).await
     }
 
     /// Connects to this host's daemon, if that is what the command line would use; `None` after
     /// `timeout`. For additions to what a command shows without it.
     pub async fn local_client(&self, timeout: Duration) -> Option<Client> {
-        let target = self.target().ok()?;
-        let is_local = matches!(target, Target::Socket(_));
+        let target = self.connection_target().ok()?;
+        let is_local = matches!(target, ConnectTarget::Socket(_));
         let client = Client::connect(&target, timeout.min(self.timeout()));
         if is_local { client.await.ok() } else { None }
     }
 
     /// Returns the daemon or the managers that the command line names.
-    pub(super) fn target(&self) -> Result<Target> {
+    pub(super) fn connection_target(&self) -> Result<ConnectTarget> {
         let env = |name: &str| std::env::var(name).ok().filter(|v| !v.is_empty());
         resolve_target(&self.connection, env, Contexts::for_user)
     }
@@ -75,13 +75,13 @@ fn resolve_target(
     flags: &Connection,
     env: impl Fn(&str) -> Option<String>,
     contexts: impl FnOnce() -> Result<Contexts>,
-) -> Result<Target> {
+) -> Result<ConnectTarget> {
     if let Some(path) = &flags.socket {
-        return Ok(Target::Socket(path.clone()));
+        return Ok(ConnectTarget::Socket(path.clone()));
     }
     let by_flag = !flags.host.is_empty() || flags.context.is_some();
     if !by_flag && let Some(path) = env("SKEP_SOCKET") {
-        return Ok(Target::Socket(path.into()));
+        return Ok(ConnectTarget::Socket(path.into()));
     }
     let mut hosts = flags.host.clone();
     if !by_flag && let Some(list) = env("SKEP_HOST") {
@@ -90,10 +90,10 @@ fn resolve_target(
     if let [only] = hosts.as_slice()
         && let Some(path) = only.strip_prefix("unix://")
     {
-        return Ok(Target::Socket(path.into()));
+        return Ok(ConnectTarget::Socket(path.into()));
     }
     let named = flags.context.clone().or_else(|| env("SKEP_CONTEXT"));
-    let local = || Ok(Target::Socket(DEFAULT_SOCKET.into()));
+    let local = || Ok(ConnectTarget::Socket(DEFAULT_SOCKET.into()));
     let (name, contexts) = match named {
         Some(name) => (name, contexts()),
         // Contexts need a home directory; the local daemon works without one.
@@ -123,7 +123,7 @@ fn resolve_target(
     } else {
         hosts
     };
-    Ok(Target::Managers {
+    Ok(ConnectTarget::Managers {
         addrs,
         bundle: Box::new(bundle),
     })
@@ -159,8 +159,8 @@ mod tests {
                 .map(|(_, v)| (*v).to_owned())
         };
         match resolve_target(flags, env, || Ok(contexts.clone())) {
-            Ok(Target::Socket(path)) => path.display().to_string(),
-            Ok(Target::Managers { addrs, bundle }) => {
+            Ok(ConnectTarget::Socket(path)) => path.display().to_string(),
+            Ok(ConnectTarget::Managers { addrs, bundle }) => {
                 format!("{}: {}", bundle.name, addrs.join(","))
             }
             Err(error) => format!("error {}", error.field),
@@ -181,7 +181,7 @@ mod tests {
         assert_eq!(found(&flags, &env, &contexts), "prod: m1:2377");
         let env = [("SKEP_CONTEXT", "prod"), ("SKEP_HOST", "m2,m3")];
         assert_eq!(found(&none, &env, &contexts), "prod: m2,m3");
-        contexts.choose("prod").unwrap();
+        contexts.set_current("prod").unwrap();
         assert_eq!(found(&none, &[], &contexts), "prod: m1:2377");
         let env = [("SKEP_HOST", "unix:///h.sock")];
         assert_eq!(found(&none, &env, &contexts), "/h.sock");

@@ -11,7 +11,7 @@ use skep_proto::v1::{Load, LoadPoint, LoadRequest};
 use super::{CommandResult, Session, completion};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
-use crate::ui::table::natural;
+use crate::ui::table::natural_cmp;
 
 /// Interval between two queries. Workers measure about as often.
 const REFRESH: Duration = Duration::from_secs(5);
@@ -49,16 +49,16 @@ enum GroupBy {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::shown("Name", "NAME"),
-    Column::shown("Running", "TASKS"),
-    Column::shown("CPUPerc", "CPU %"),
-    Column::shown("MemUsage", "MEM USAGE / LIMIT"),
-    Column::shown("MemPerc", "MEM %"),
-    Column::shown("NetIO", "NET I/O"),
-    Column::shown("BlockIO", "BLOCK I/O"),
-    Column::shown("PIDs", "PIDS"),
-    Column::shown("Connections", "CONNECTIONS"),
-    Column::extra("ID", "ID"),
+    Column::visible("Name", "NAME"),
+    Column::visible("Running", "TASKS"),
+    Column::visible("CPUPerc", "CPU %"),
+    Column::visible("MemUsage", "MEM USAGE / LIMIT"),
+    Column::visible("MemPerc", "MEM %"),
+    Column::visible("NetIO", "NET I/O"),
+    Column::visible("BlockIO", "BLOCK I/O"),
+    Column::visible("PIDs", "PIDS"),
+    Column::visible("Connections", "CONNECTIONS"),
+    Column::hidden("ID", "ID"),
 ];
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -75,17 +75,17 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ..LoadRequest::default()
     };
     loop {
-        let load = client.load(request.clone()).await?;
+        let load = client.resource_usage(request.clone()).await?;
         let rows = match args.by {
             GroupBy::Service => load.services,
             GroupBy::Task => load.tasks,
             GroupBy::Node => load.nodes,
         };
         let text = render_stats_table(rows, args.by, args.format.as_deref())?;
-        if !args.no_stream && ui.is_out_terminal() {
-            ui.bytes(AGAIN.as_bytes())?;
+        if !args.no_stream && ui.is_stdout_terminal() {
+            ui.write_bytes(AGAIN.as_bytes())?;
         }
-        ui.data(&text)?;
+        ui.write_text(&text)?;
         ui.flush()?;
         if args.no_stream {
             return Ok(());
@@ -98,7 +98,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 fn render_stats_table(mut rows: Vec<Load>, by: GroupBy, format: Option<&str>) -> Result<String> {
-    rows.sort_by(|a, b| natural(&a.name, &b.name));
+    rows.sort_by(|a, b| natural_cmp(&a.name, &b.name));
     let mut listing = Listing::new(COLUMNS);
     for load in &rows {
         listing.push(format_load_row(load, by));

@@ -20,7 +20,7 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    if !ui.is_out_terminal() {
+    if !ui.is_stdout_terminal() {
         return Err(Error::precondition("skep top requires a terminal")
             .hint("use skep stats --no-stream to print resource usage once")
             .into());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write};
 use std::time::Duration;
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::{Error, human};
 
 use super::{CommandError, parse};
@@ -12,11 +12,13 @@ use super::{CommandError, parse};
 /// Parses a duration such as `1m30s`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     // The parser refuses negative values.
-    Ok(Duration::from_nanos(parse::duration(text)?.unsigned_abs()))
+    Ok(Duration::from_nanos(
+        parse::parse_duration_ns(text)?.unsigned_abs(),
+    ))
 }
 
 /// Parses one of the words of an enum, such as `drain`.
-pub fn parse_enum_value<T: Words>(word: &str) -> Result<T, String> {
+pub fn parse_enum_value<T: NamedEnum>(word: &str) -> Result<T, String> {
     T::from_word(word).ok_or_else(|| format!("expected one of {}", T::all_words()))
 }
 

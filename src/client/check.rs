@@ -9,7 +9,7 @@ use super::{Client, new_write_request};
 impl Client {
     /// Validates a sequence of writes without making them. Returns the index and error of each that
     /// would be refused; empty if the managers' version does not support the check.
-    pub async fn check(&self, verbs: Vec<Verb>) -> Result<Vec<(usize, Error)>> {
+    pub async fn validate_writes(&self, verbs: Vec<Verb>) -> Result<Vec<(usize, Error)>> {
         let check = CheckRequest {
             writes: verbs.into_iter().map(new_write_request).collect(),
         };

@@ -6,7 +6,7 @@ pub mod root {
     use std::time::Duration;
 
     use skep_proto::Result;
-    use skep_proto::transport::OnBehalfOf;
+    use skep_proto::transport::DelegatedCaller;
     use tonic::service::Routes;
     use tonic::{Response, Status};
 
@@ -27,9 +27,9 @@ pub mod root {
 
         skep_proto::renamed! {
             fn inside(daemon: Routes, timeout: Duration) -> Self = Self::in_process;
-            fn inside_for(behalf: Option<OnBehalfOf>, daemon: Routes, timeout: Duration) -> Self
-                = Self::in_process_for;
-            fn through(self, via: &'static str) -> Self = with_interface_name;
+            fn inside_for(behalf: Option<DelegatedCaller>, daemon: Routes, timeout: Duration) -> Self
+                = Self::in_process_on_behalf_of;
+            fn through(self, via: &'static str) -> Self = with_audit_source;
         }
 
         #[deprecated = "use `call_with_timeout`"]

@@ -39,7 +39,7 @@ pub struct Bundle {
 
 impl Bundle {
     /// Returns the name, role and expiry in the certificate; `None` if it is damaged.
-    pub fn peer(&self) -> Option<Peer> {
+    pub fn certificate_identity(&self) -> Option<Peer> {
         let certificate = CertificateDer::from_pem_slice(self.cert_pem.as_bytes()).ok()?;
         Peer::from_certificate(&certificate)
     }
@@ -106,7 +106,7 @@ impl Contexts {
     }
 
     /// Makes `name` the current context.
-    pub fn choose(&self, name: &str) -> Result<()> {
+    pub fn set_current(&self, name: &str) -> Result<()> {
         if name != DEFAULT_CONTEXT {
             self.load(name)?;
         }
@@ -137,7 +137,7 @@ impl Contexts {
     }
 
     /// Checks that a new context may have this name: valid, and not taken.
-    pub fn check_free(&self, name: &str) -> Result<()> {
+    pub fn check_name_available(&self, name: &str) -> Result<()> {
         check_context_name(name)?;
         if name == DEFAULT_CONTEXT {
             return Err(Error::invalid(
@@ -156,22 +156,22 @@ impl Contexts {
 
     /// Saves a new context.
     pub fn save(&self, bundle: &Bundle) -> Result<()> {
-        self.check_free(&bundle.name)?;
+        self.check_name_available(&bundle.name)?;
         let dir = self.context_dir(&bundle.name);
         create_dir(&dir)?;
-        write_private(&dir.join("context.json"), bundle)
+        write_context_file(&dir.join("context.json"), bundle)
     }
 
     /// Replaces a saved context by one of the same name.
     pub fn replace(&self, bundle: &Bundle) -> Result<()> {
         check_context_name(&bundle.name)?;
         let path = self.context_dir(&bundle.name).join("context.json");
-        replace_secret(&path, to_json(bundle)?.as_bytes())
+        replace_private_file(&path, to_json(bundle)?.as_bytes())
     }
 
     /// Writes a context's certificates as Docker's clients read them. Returns their directory, which
     /// is removed with the context.
-    pub fn write_docker_files(&self, bundle: &Bundle) -> Result<PathBuf> {
+    pub fn write_docker_tls_files(&self, bundle: &Bundle) -> Result<PathBuf> {
         check_context_name(&bundle.name)?;
         let dir = self.context_dir(&bundle.name).join("docker");
         for (name, pem) in [
@@ -179,7 +179,7 @@ impl Contexts {
             ("cert.pem", &bundle.cert_pem),
             ("key.pem", &bundle.key_pem),
         ] {
-            replace_secret(&dir.join(name), pem.as_bytes())?;
+            replace_private_file(&dir.join(name), pem.as_bytes())?;
         }
         Ok(dir)
     }
@@ -192,7 +192,7 @@ impl Contexts {
                 return Err(Error::precondition(format!("context {name} is in use"))
                     .hint("switch with skep context use default, or remove it with --force"));
             }
-            self.choose(DEFAULT_CONTEXT)?;
+            self.set_current(DEFAULT_CONTEXT)?;
         }
         let dir = self.context_dir(name);
         fs::remove_dir_all(&dir).map_err(|e| io_error("remove", &dir, &e))
@@ -203,7 +203,7 @@ impl Contexts {
 pub fn parse(text: &str, from: &str) -> Result<Bundle> {
     let bundle: Bundle = serde_json::from_str(text).map_err(|e| {
         let written = "create one with skep context export NAME";
-        let hint = match suggest::key(&e.to_string()) {
+        let hint = match suggest::suggest_field(&e.to_string()) {
             Some(meant) => format!("{meant} {written}"),
             None => written.to_owned(),
         };
@@ -222,7 +222,7 @@ pub fn parse(text: &str, from: &str) -> Result<Bundle> {
 }
 
 /// Writes a context to a new file that only its owner may read.
-pub fn write_private(path: &Path, bundle: &Bundle) -> Result<()> {
+pub fn write_context_file(path: &Path, bundle: &Bundle) -> Result<()> {
     write_new_private_file(path, to_json(bundle)?.as_bytes())
 }
 
@@ -235,7 +235,7 @@ fn to_json(bundle: &Bundle) -> Result<String> {
 
 /// Creates or atomically replaces a file that only its owner may read. A symbolic link is followed, and
 /// the file keeps its owner.
-pub fn replace_secret(path: &Path, data: &[u8]) -> Result<()> {
+pub fn replace_private_file(path: &Path, data: &[u8]) -> Result<()> {
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let old = fs::metadata(&path).ok();
     if old.as_ref().is_some_and(|old| !old.is_file()) {
@@ -260,7 +260,7 @@ pub fn replace_secret(path: &Path, data: &[u8]) -> Result<()> {
 }
 
 /// Writes a new file that only its owner may read to `dir`, which is made if it is absent.
-pub fn write_secret(dir: &Path, name: &str, data: &[u8]) -> Result<()> {
+pub fn write_private_file_in(dir: &Path, name: &str, data: &[u8]) -> Result<()> {
     create_dir(dir)?;
     write_new_private_file(&dir.join(name), data)
 }
@@ -363,12 +363,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let contexts = Contexts::in_dir(dir.path());
         contexts.save(&bundle("prod")).unwrap();
-        contexts.choose("prod").unwrap();
+        contexts.set_current("prod").unwrap();
         assert_eq!(contexts.current(), "prod");
         assert!(contexts.remove("prod", false).is_err());
         contexts.remove("prod", true).unwrap();
         assert_eq!(contexts.current(), "default");
-        assert!(contexts.choose("prod").is_err());
+        assert!(contexts.set_current("prod").is_err());
     }
 
     #[test]

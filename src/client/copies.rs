@@ -4,11 +4,11 @@ use skep_proto::v1::VolumeKind;
 use skep_proto::volumes::COPY_LABEL;
 use skep_proto::{Error, Result};
 
-use super::HeldVolume;
+use super::NodeVolume;
 
-impl HeldVolume {
+impl NodeVolume {
     /// Fails if the volume has a single copy with its data, and this is another one.
-    pub fn require_current(&self) -> Result<()> {
+    pub fn require_current_copy(&self) -> Result<()> {
         let record = self.volume.record.as_ref();
         let Some(record) = record.filter(|record| record.kind() == VolumeKind::Single) else {
             return Ok(());
@@ -55,12 +55,12 @@ mod tests {
                 ..Volume::default()
             };
             let (node_id, node) = ("n1".into(), "alpha".into());
-            HeldVolume {
+            NodeVolume {
                 node_id,
                 node,
                 volume,
             }
-            .require_current()
+            .require_current_copy()
             .is_ok()
         };
         assert!(counts(VolumeKind::Single, |_| {}));

@@ -7,7 +7,7 @@ use skep_proto::v1::{RestartHistory, Task, TaskState, Verdict};
 
 /// Current task of a slot, as opposed to a record of an earlier one.
 #[derive(Debug, Clone, Copy)]
-pub struct Current<'a> {
+pub struct CurrentTask<'a> {
     pub task: &'a Task,
     /// The task's own error, or that of the task that it replaces after a failure.
     pub error: &'a str,
@@ -17,7 +17,7 @@ pub struct Current<'a> {
 
 /// Returns the current tasks among `all` of one service: those that have not ended, and for a slot
 /// without any its newest task, if that failed.
-pub fn current(all: &[Task]) -> Vec<Current<'_>> {
+pub fn current_tasks(all: &[Task]) -> Vec<CurrentTask<'_>> {
     let mut slots: BTreeMap<(u64, &str), Vec<&Task>> = BTreeMap::new();
     for task in all {
         // Tasks of a global service have no slot number, but there is one slot on each node.
@@ -58,13 +58,13 @@ fn task_error(task: &Task) -> &str {
     status.map_or("", |s| s.error.as_str())
 }
 
-fn to_current_task<'a>(task: &'a Task, last_error: &'a str) -> Current<'a> {
+fn to_current_task<'a>(task: &'a Task, last_error: &'a str) -> CurrentTask<'a> {
     let failures = task
         .restarts
         .as_ref()
         .map_or(0, RestartHistory::consecutive_failures);
     let is_up = task.state() == TaskState::Running;
-    Current {
+    CurrentTask {
         task,
         error: match task_error(task) {
             "" if failures > 0 && !is_up => last_error,
@@ -130,7 +130,7 @@ mod tests {
             task("e", 3, 1, TaskState::Complete, ""),
             task("f", 4, 1, TaskState::Rejected, "no such image"),
         ];
-        let told: Vec<_> = current(&all)
+        let told: Vec<_> = current_tasks(&all)
             .iter()
             .map(|t| (t.task.id(), t.failures, t.error))
             .collect();

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use skep_proto::platform::UnixStream;
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial, dial_lazy, with_port};
+use skep_proto::transport::{
+    ClientTlsMode, Credentials, DialOptions, dial, dial_lazy, with_default_port,
+};
 use skep_proto::{Error, Result};
 use tonic::transport::Uri;
 use tower::service_fn;
@@ -20,7 +22,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Server to connect to.
 #[derive(Debug, Clone)]
-pub enum Target {
+pub enum ConnectTarget {
     /// Unix socket of a daemon, by default this host's.
     Socket(PathBuf),
     /// Managers, tried in this order with an operator's certificate.
@@ -32,7 +34,7 @@ pub enum Target {
     },
 }
 
-impl Target {
+impl ConnectTarget {
     /// Returns the operator's credentials; `None` for a local socket, which needs none.
     pub(super) fn credentials(&self) -> Result<Option<Credentials>> {
         let Self::Managers { bundle, .. } = self else {
@@ -55,10 +57,10 @@ impl Target {
         match (self, credentials) {
             (Self::Socket(path), _) => vec![Endpoint::local(path)],
             (Self::Managers { addrs, .. }, Some(credentials)) => {
-                let trust = Trust::Credentials(credentials.clone());
+                let trust = ClientTlsMode::Credentials(credentials.clone());
                 addrs
                     .iter()
-                    .map(|addr| Endpoint::remote(&with_port(addr), &trust))
+                    .map(|addr| Endpoint::remote(&with_default_port(addr), &trust))
                     .collect()
             }
             (Self::Managers { .. }, None) => Vec::new(),
@@ -69,14 +71,14 @@ impl Target {
 /// A server and its connection, which is opened on first use.
 #[derive(Debug)]
 pub(super) struct Endpoint {
-    server: Server,
+    server: EndpointKind,
     pub transport: Transport,
 }
 
 #[derive(Debug)]
-enum Server {
+enum EndpointKind {
     Local(PathBuf),
-    Remote(String, Trust),
+    Remote(String, ClientTlsMode),
     InProcess,
 }
 
@@ -93,7 +95,7 @@ impl Endpoint {
         let channel = tonic::transport::Endpoint::from_static("http://skep")
             .connect_with_connector_lazy(connector);
         Self {
-            server: Server::Local(path.to_owned()),
+            server: EndpointKind::Local(path.to_owned()),
             transport: super::foreign_socket::with_wrong_server_detection(
                 from_channel(channel),
                 path,
@@ -101,31 +103,33 @@ impl Endpoint {
         }
     }
 
-    fn remote(addr: &str, trust: &Trust) -> Self {
+    fn remote(addr: &str, trust: &ClientTlsMode) -> Self {
         Self {
-            server: Server::Remote(addr.to_owned(), trust.clone()),
+            server: EndpointKind::Remote(addr.to_owned(), trust.clone()),
             transport: from_channel(dial_lazy(addr, trust, &dial_options())),
         }
     }
 
     pub(super) fn is_local(&self) -> bool {
-        !matches!(self.server, Server::Remote(..))
+        !matches!(self.server, EndpointKind::Remote(..))
     }
 
     pub(super) fn in_process(transport: Transport) -> Self {
-        let server = Server::InProcess;
+        let server = EndpointKind::InProcess;
         Self { server, transport }
     }
 
     /// Checks that the server accepts connections; the error says why not and what to do.
     pub(super) async fn probe(&self) -> Result<()> {
         match &self.server {
-            Server::Local(path) => match UnixStream::connect(path).await {
+            EndpointKind::Local(path) => match UnixStream::connect(path).await {
                 Ok(_) => Ok(()),
                 Err(error) => Err(connect_error(path, &error)),
             },
-            Server::Remote(addr, trust) => dial(addr, trust, &dial_options()).await.map(|_| ()),
-            Server::InProcess => Ok(()),
+            EndpointKind::Remote(addr, trust) => {
+                dial(addr, trust, &dial_options()).await.map(|_| ())
+            }
+            EndpointKind::InProcess => Ok(()),
         }
     }
 }
@@ -133,9 +137,9 @@ impl Endpoint {
 impl std::fmt::Display for Endpoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.server {
-            Server::Local(path) => write!(f, "the daemon at {}", path.display()),
-            Server::Remote(addr, _) => write!(f, "the manager at {addr}"),
-            Server::InProcess => f.write_str("this daemon"),
+            EndpointKind::Local(path) => write!(f, "the daemon at {}", path.display()),
+            EndpointKind::Remote(addr, _) => write!(f, "the manager at {addr}"),
+            EndpointKind::InProcess => f.write_str("this daemon"),
         }
     }
 }
@@ -177,7 +181,7 @@ mod tests {
     #[tokio::test]
     async fn missing_daemon_is_reported_with_a_hint() {
         let dir = tempfile::tempdir().unwrap();
-        let target = Target::Socket(dir.path().join("none.sock"));
+        let target = ConnectTarget::Socket(dir.path().join("none.sock"));
         let error = super::super::Client::connect(&target, Duration::from_secs(5))
             .await
             .unwrap_err();

@@ -8,7 +8,7 @@ use skep_proto::{Code, Error, Result};
 use tokio::time::{Instant, sleep_until};
 use tonic::Streaming;
 
-use super::{Client, term};
+use super::{Client, filter_term};
 
 /// Minimum time between two reads of changed objects.
 const READ_PAUSE: Duration = Duration::from_millis(200);
@@ -24,21 +24,21 @@ const EVENTS_MAX: usize = 200;
 
 /// Objects that a read asked for. Those that it did not return no longer exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Scope {
+pub enum FetchScope {
     All,
     Ids(Vec<String>),
 }
 
 /// Objects of one kind that a read returned, and those that it asked for.
 #[derive(Debug, Clone)]
-pub struct Part<T> {
-    pub scope: Scope,
+pub struct FetchedObjects<T> {
+    pub scope: FetchScope,
     pub found: Vec<T>,
 }
 
 /// All tasks of some services.
 #[derive(Debug, Clone)]
-pub struct Tasks {
+pub struct FetchedTasks {
     pub by_service: BTreeMap<String, Vec<Task>>,
     /// Whether the tasks of all services were read, so that a service without an entry has none.
     pub all: bool,
@@ -46,17 +46,17 @@ pub struct Tasks {
 
 /// Result of a read; `None` for kinds of objects that have not changed.
 #[derive(Debug, Clone, Default)]
-pub struct Changes {
-    pub nodes: Option<Part<Node>>,
-    pub services: Option<Part<Service>>,
-    pub networks: Option<Part<Network>>,
-    pub tasks: Option<Tasks>,
+pub struct ChangedObjects {
+    pub nodes: Option<FetchedObjects<Node>>,
+    pub services: Option<FetchedObjects<Service>>,
+    pub networks: Option<FetchedObjects<Network>>,
+    pub tasks: Option<FetchedTasks>,
     /// Events since the last read, oldest first.
     pub events: Vec<Event>,
 }
 
 /// Event subscription, and the changes that it has reported since the last read.
-pub struct Follower<'a> {
+pub struct ChangeWatcher<'a> {
     events: Streaming<Event>,
     /// Time up to which events have been seen, Unix nanoseconds; kept by the caller for the next
     /// subscription.
@@ -65,13 +65,13 @@ pub struct Follower<'a> {
     next_read: Instant,
 }
 
-impl std::fmt::Debug for Follower<'_> {
+impl std::fmt::Debug for ChangeWatcher<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Follower").finish_non_exhaustive()
     }
 }
 
-impl<'a> Follower<'a> {
+impl<'a> ChangeWatcher<'a> {
     /// Subscribes to events from `seen_ns` on. The first read comes after that and returns all
     /// objects, so that no change is missed.
     pub async fn start(client: &Client, seen_ns: &'a mut i64) -> Result<Self> {
@@ -81,7 +81,7 @@ impl<'a> Follower<'a> {
             ..WatchRequest::default()
         };
         Ok(Self {
-            events: client.watch(watch).await?,
+            events: client.watch_events(watch).await?,
             seen_ns,
             news: PendingChanges {
                 everything: true,
@@ -92,7 +92,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Waits until objects have changed and the next read is due. Cancel-safe: no change is lost.
-    pub async fn changed(&mut self) -> Result<()> {
+    pub async fn wait_for_changes(&mut self) -> Result<()> {
         loop {
             tokio::select! {
                 message = self.events.message() => match message? {
@@ -110,7 +110,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Reads the changed objects. After an error, subscribe again, because changes may be lost.
-    pub async fn read(&mut self, client: &Client) -> Result<Changes> {
+    pub async fn fetch_changes(&mut self, client: &Client) -> Result<ChangedObjects> {
         let began = Instant::now();
         let changes = std::mem::take(&mut self.news)
             .fetch_changed_objects(client)
@@ -121,12 +121,12 @@ impl<'a> Follower<'a> {
 }
 
 /// Reads the managers, because no event reports a change of their reachability.
-pub async fn managers(client: &Client) -> Result<Changes> {
-    let found = client.nodes(vec![term("role", "manager")]).await?;
-    let scope = Scope::Ids(Vec::new());
-    Ok(Changes {
-        nodes: Some(Part { scope, found }),
-        ..Changes::default()
+pub async fn fetch_managers(client: &Client) -> Result<ChangedObjects> {
+    let found = client.nodes(vec![filter_term("role", "manager")]).await?;
+    let scope = FetchScope::Ids(Vec::new());
+    Ok(ChangedObjects {
+        nodes: Some(FetchedObjects { scope, found }),
+        ..ChangedObjects::default()
     })
 }
 
@@ -150,12 +150,12 @@ impl PendingChanges {
     }
 
     /// Returns the objects of a kind to read, given the ids of those that changed.
-    fn read_scope(&self, changed: &BTreeSet<String>) -> Option<Scope> {
+    fn scope_to_fetch(&self, changed: &BTreeSet<String>) -> Option<FetchScope> {
         match changed.len() {
-            _ if self.everything => Some(Scope::All),
+            _ if self.everything => Some(FetchScope::All),
             0 => None,
-            1..=IDS_MAX => Some(Scope::Ids(changed.iter().cloned().collect())),
-            _ => Some(Scope::All),
+            1..=IDS_MAX => Some(FetchScope::Ids(changed.iter().cloned().collect())),
+            _ => Some(FetchScope::All),
         }
     }
 
@@ -180,27 +180,27 @@ impl PendingChanges {
         self.events.push(event);
     }
 
-    async fn fetch_changed_objects(self, client: &Client) -> Result<Changes> {
-        let mut changes = Changes::default();
-        if let Some(scope) = self.read_scope(&self.nodes) {
+    async fn fetch_changed_objects(self, client: &Client) -> Result<ChangedObjects> {
+        let mut changes = ChangedObjects::default();
+        if let Some(scope) = self.scope_to_fetch(&self.nodes) {
             let found = client.nodes(scope.filter_terms()).await?;
-            changes.nodes = Some(Part { scope, found });
+            changes.nodes = Some(FetchedObjects { scope, found });
         }
-        if let Some(scope) = self.read_scope(&self.services) {
+        if let Some(scope) = self.scope_to_fetch(&self.services) {
             let found = client.services(scope.filter_terms()).await?;
-            changes.services = Some(Part { scope, found });
+            changes.services = Some(FetchedObjects { scope, found });
         }
         if self.everything || self.networks {
-            let (scope, found) = (Scope::All, client.networks(Vec::new()).await?);
-            changes.networks = Some(Part { scope, found });
+            let (scope, found) = (FetchScope::All, client.networks(Vec::new()).await?);
+            changes.networks = Some(FetchedObjects { scope, found });
         }
-        changes.tasks = self.read_tasks(client).await?;
+        changes.tasks = self.fetch_changed_tasks(client).await?;
         changes.events = self.events;
         Ok(changes)
     }
 
     /// Reads the tasks of services with changed tasks.
-    async fn read_tasks(&self, client: &Client) -> Result<Option<Tasks>> {
+    async fn fetch_changed_tasks(&self, client: &Client) -> Result<Option<FetchedTasks>> {
         let mut all = self.everything || self.tasks_of.len() > SERVICES_MAX;
         if !all && self.tasks_of.is_empty() {
             return Ok(None);
@@ -208,7 +208,10 @@ impl PendingChanges {
         let terms = if all {
             Vec::new()
         } else {
-            self.tasks_of.iter().map(|s| term("service", s)).collect()
+            self.tasks_of
+                .iter()
+                .map(|s| filter_term("service", s))
+                .collect()
         };
         let tasks = match client.tasks(terms).await {
             // A service was removed together with its last task.
@@ -224,14 +227,14 @@ impl PendingChanges {
             let of_service = by_service.entry(task.service_id.clone()).or_default();
             of_service.push(task);
         }
-        Ok(Some(Tasks { by_service, all }))
+        Ok(Some(FetchedTasks { by_service, all }))
     }
 }
 
-impl Scope {
+impl FetchScope {
     fn filter_terms(&self) -> Vec<FilterTerm> {
         match self {
-            Self::Ids(ids) => ids.iter().map(|id| term("id", id)).collect(),
+            Self::Ids(ids) => ids.iter().map(|id| filter_term("id", id)).collect(),
             Self::All => Vec::new(),
         }
     }
@@ -260,15 +263,15 @@ mod tests {
         news.record_event(event(Kind::Task, "t1", Some("s1")));
         news.record_event(event(Kind::Node, "n1", None));
         assert_eq!(
-            news.read_scope(&news.nodes),
-            Some(Scope::Ids(vec!["n1".to_owned()]))
+            news.scope_to_fetch(&news.nodes),
+            Some(FetchScope::Ids(vec!["n1".to_owned()]))
         );
-        assert_eq!(news.read_scope(&news.services), None);
+        assert_eq!(news.scope_to_fetch(&news.services), None);
         assert!(news.tasks_of.contains("s1") && !news.is_empty());
         for at in 0..=IDS_MAX {
             news.record_event(event(Kind::Service, &at.to_string(), None));
         }
-        assert_eq!(news.read_scope(&news.services), Some(Scope::All));
+        assert_eq!(news.scope_to_fetch(&news.services), Some(FetchScope::All));
     }
 
     #[test]
@@ -279,7 +282,7 @@ mod tests {
             ..Event::default()
         });
         assert!(!news.is_empty());
-        assert_eq!(news.read_scope(&news.nodes), Some(Scope::All));
+        assert_eq!(news.scope_to_fetch(&news.nodes), Some(FetchScope::All));
     }
 
     #[test]

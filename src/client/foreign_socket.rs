@@ -71,7 +71,7 @@ mod tests {
     use tokio::net::UnixListener;
 
     use super::*;
-    use crate::{Client, Target};
+    use crate::{Client, ConnectTarget};
 
     #[tokio::test]
     async fn docker_socket_is_reported_instead_of_retried() {
@@ -87,7 +87,7 @@ mod tests {
                     .await;
             }
         });
-        let target = Target::Socket(docker);
+        let target = ConnectTarget::Socket(docker);
         let client = Client::connect(&target, Duration::from_secs(60))
             .await
             .unwrap();

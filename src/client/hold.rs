@@ -8,7 +8,7 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{HoldSlot, VolumeUse};
 use skep_proto::{Error, Result};
 
-use super::{Client, new_request_id, term};
+use super::{Client, filter_term, new_request_id};
 
 pub use copy_guard::{CopyHooks, VolumeCopyGuard};
 
@@ -19,13 +19,13 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Held slots. They have to be [released](Self::release); otherwise the holds end by themselves.
 #[derive(Debug)]
-pub struct Holds<'a> {
+pub struct SlotHolds<'a> {
     client: &'a Client,
     holder: String,
     slots: Vec<HoldSlot>,
 }
 
-impl<'a> Holds<'a> {
+impl<'a> SlotHolds<'a> {
     /// Creates an empty set.
     pub fn new(client: &'a Client) -> Self {
         Self {
@@ -41,7 +41,7 @@ impl<'a> Holds<'a> {
     }
 
     /// Holds the slot whose task uses a volume on this node.
-    pub async fn add(&mut self, used: &VolumeUse, node_id: &str) -> Result<()> {
+    pub async fn acquire_hold(&mut self, used: &VolumeUse, node_id: &str) -> Result<()> {
         let slot = HoldSlot {
             service: used.service_id.clone(),
             slot: used.slot,
@@ -53,12 +53,12 @@ impl<'a> Holds<'a> {
             holder: self.holder.clone(),
             ..HoldSlot::default()
         };
-        self.write_hold(&slot, HOLD, false).await?;
+        self.send_hold_request(&slot, HOLD, false).await?;
         self.slots.push(slot);
         Ok(())
     }
 
-    async fn write_hold(&self, slot: &HoldSlot, hold: Duration, renew: bool) -> Result<()> {
+    async fn send_hold_request(&self, slot: &HoldSlot, hold: Duration, renew: bool) -> Result<()> {
         let hold = HoldSlot {
             for_ns: i64::try_from(hold.as_nanos()).unwrap_or(i64::MAX),
             renew,
@@ -71,7 +71,10 @@ impl<'a> Holds<'a> {
     /// that does not run may be one that the engine is starting.
     async fn tasks_have_ended(&self, node_id: &str) -> Result<bool> {
         for slot in &self.slots {
-            let here = vec![term("service", &slot.service), term("node", node_id)];
+            let here = vec![
+                filter_term("service", &slot.service),
+                filter_term("node", node_id),
+            ];
             let tasks = match self.client.tasks(here).await {
                 Ok(tasks) => tasks,
                 // The manager or its leader is being replaced.
@@ -89,7 +92,7 @@ impl<'a> Holds<'a> {
     }
 
     /// Renews the holds; returns when one is lost, and never if there is none.
-    pub async fn keep(&self) -> Error {
+    pub async fn keep_alive(&self) -> Error {
         if self.is_empty() {
             return std::future::pending().await;
         }
@@ -99,7 +102,7 @@ impl<'a> Holds<'a> {
             let now = Instant::now();
             let mut failed = None;
             for slot in &self.slots {
-                failed = failed.or(self.write_hold(slot, HOLD, true).await.err());
+                failed = failed.or(self.send_hold_request(slot, HOLD, true).await.err());
             }
             match failed {
                 None => renewed = now,
@@ -113,7 +116,10 @@ impl<'a> Holds<'a> {
     pub async fn release(&mut self) -> Result<()> {
         let mut failed = None;
         for slot in std::mem::take(&mut self.slots) {
-            failed = failed.or(self.write_hold(&slot, Duration::ZERO, false).await.err());
+            failed = failed.or(self
+                .send_hold_request(&slot, Duration::ZERO, false)
+                .await
+                .err());
         }
         failed.map_or(Ok(()), Err)
     }

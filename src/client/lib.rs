@@ -53,7 +53,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use skep_proto::access::ANSWER_BYTES_MAX;
-use skep_proto::transport::{Credentials, OnBehalfOf};
+use skep_proto::transport::{Credentials, DelegatedCaller};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::images_client::ImagesClient;
 use skep_proto::v1::local_client::LocalClient;
@@ -70,18 +70,20 @@ use tonic::{Response, Status, Streaming};
 
 pub use crate::compat::root::*;
 pub use config::{
-    Bundle, Contexts, DEFAULT_CONTEXT, parse as parse_bundle, replace_secret, write_private,
-    write_secret,
+    Bundle, Contexts, DEFAULT_CONTEXT, parse as parse_bundle, replace_private_file,
+    write_context_file, write_private_file_in,
 };
-pub use current::{Current, current, group_unplaced_tasks};
+pub use current::{CurrentTask, current_tasks, group_unplaced_tasks};
 use endpoint::Endpoint;
-pub use endpoint::{DEFAULT_SOCKET, Target};
-pub use follow::{Changes, Follower, Part, Scope, Tasks, managers};
-pub use hold::{CopyHooks, Holds, VolumeCopyGuard};
+pub use endpoint::{ConnectTarget, DEFAULT_SOCKET};
+pub use follow::{
+    ChangeWatcher, ChangedObjects, FetchScope, FetchedObjects, FetchedTasks, fetch_managers,
+};
+pub use hold::{CopyHooks, SlotHolds, VolumeCopyGuard};
 pub use reach::{ContainerMessage, ContainerReceiver, ContainerSender, ContainerStream};
 pub use transport::Transport;
 pub use volumes::VolumeInventory;
-pub use volumes::{HeldVolume, Volumes, split as split_volume};
+pub use volumes::{NodeVolume, Volumes, split as split_volume};
 
 /// Initial retry delay; doubles with each attempt.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(25);
@@ -106,7 +108,7 @@ pub struct Client {
 
 impl Client {
     /// Connects to the first server that answers. `timeout` is the deadline of each call.
-    pub async fn connect(target: &Target, timeout: Duration) -> Result<Self> {
+    pub async fn connect(target: &ConnectTarget, timeout: Duration) -> Result<Self> {
         let credentials = target.credentials()?;
         let endpoints = target.endpoints(credentials.as_ref());
         let started = Instant::now();
@@ -134,13 +136,19 @@ impl Client {
 
     /// Creates a client of the daemon in this process, from the gRPC services on its socket.
     pub fn in_process(daemon: Routes, timeout: Duration) -> Self {
-        Self::in_process_for(None, daemon, timeout)
+        Self::in_process_on_behalf_of(None, daemon, timeout)
     }
 
     /// Creates such a client for a caller that the daemon has authenticated, with that one's rights.
-    pub fn in_process_for(behalf: Option<OnBehalfOf>, daemon: Routes, timeout: Duration) -> Self {
+    pub fn in_process_on_behalf_of(
+        behalf: Option<DelegatedCaller>,
+        daemon: Routes,
+        timeout: Duration,
+    ) -> Self {
         Self {
-            endpoints: vec![Endpoint::in_process(transport::in_process(daemon, behalf))],
+            endpoints: vec![Endpoint::in_process(transport::in_process_transport(
+                daemon, behalf,
+            ))],
             current: AtomicUsize::new(0),
             timeout,
             credentials: None,
@@ -149,9 +157,10 @@ impl Client {
 
     /// Names the interface that the user works with, for the audit log.
     #[must_use]
-    pub fn with_interface_name(mut self, via: &'static str) -> Self {
+    pub fn with_audit_source(mut self, via: &'static str) -> Self {
         for endpoint in &mut self.endpoints {
-            endpoint.transport = transport::with_audit_interface(endpoint.transport.clone(), via);
+            endpoint.transport =
+                transport::with_audit_source_header(endpoint.transport.clone(), via);
         }
         self
     }
@@ -168,7 +177,11 @@ impl Client {
 
     /// Returns operator credentials for direct connections to all managers: the context's, or new
     /// ones from this host's manager, valid for `valid_for`.
-    pub async fn credentials(&self, name: &str, valid_for: Duration) -> Result<Credentials> {
+    pub async fn operator_credentials(
+        &self,
+        name: &str,
+        valid_for: Duration,
+    ) -> Result<Credentials> {
         if let Some(credentials) = &self.credentials {
             return Ok(credentials.clone());
         }
@@ -178,7 +191,7 @@ impl Client {
             ..IssueOperatorRequest::default()
         });
         request.set_timeout(self.timeout);
-        let mut local = self.local("an operator certificate")?;
+        let mut local = self.daemon_client("an operator certificate")?;
         let issued = local.issue_operator(request).await?.into_inner();
         Credentials::from_pem(&issued.cert_pem, &issued.key_pem, &issued.root_pem)
             .map_err(|e| Error::internal(format!("invalid certificate: {e}")))
@@ -196,17 +209,17 @@ impl Client {
     }
 
     /// Returns the gRPC client of the control service, for calls without a method here.
-    pub fn control(&self) -> Result<ControlClient<Transport>> {
+    pub fn control_client(&self) -> Result<ControlClient<Transport>> {
         Ok(ControlClient::new(self.transport()?).max_decoding_message_size(ANSWER_BYTES_MAX))
     }
 
     /// Returns the gRPC client of the manager's images service.
-    pub fn images(&self) -> Result<ImagesClient<Transport>> {
+    pub fn images_client(&self) -> Result<ImagesClient<Transport>> {
         Ok(ImagesClient::new(self.transport()?).max_decoding_message_size(ANSWER_BYTES_MAX))
     }
 
     /// Returns the gRPC client of this host's daemon; refuses remote connections, naming `what`.
-    pub fn local(&self, what: &str) -> Result<LocalClient<Transport>> {
+    pub fn daemon_client(&self, what: &str) -> Result<LocalClient<Transport>> {
         if !self.is_local() {
             return Err(Error::precondition(format!(
                 "{what} is only available through a host's local daemon"
@@ -228,7 +241,7 @@ impl Client {
         let mut delay = RETRY_DELAY_MIN;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let attempt = call(self.control()?, left);
+            let attempt = call(self.control_client()?, left);
             let error = match tokio::time::timeout(left, attempt).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => Error::from(status),
@@ -265,7 +278,7 @@ impl Client {
     }
 
     /// Applies one write, and gives the updated object a new version even if nothing in it changes.
-    pub async fn renew(&self, verb: Verb) -> Result<WriteResponse> {
+    pub async fn write_and_bump_version(&self, verb: Verb) -> Result<WriteResponse> {
         let mut request = new_write_request(verb);
         request.renew = true;
         call!(self, write, request.clone()).await
@@ -288,7 +301,7 @@ impl Client {
     }
 
     /// Returns a marker that changes whenever the swarm's state does.
-    pub async fn mark(&self) -> Result<StateMark> {
+    pub async fn state_version(&self) -> Result<StateMark> {
         call!(self, mark, MarkRequest {}).await
     }
 
@@ -301,7 +314,7 @@ impl Client {
     }
 
     /// Returns the effects of a write without applying it (dry run).
-    pub async fn plan(&self, verb: Verb) -> Result<PlanResponse> {
+    pub async fn dry_run_write(&self, verb: Verb) -> Result<PlanResponse> {
         let plan = PlanRequest {
             write: Some(new_write_request(verb)),
         };
@@ -309,7 +322,7 @@ impl Client {
     }
 
     /// Streams events from now on, until the connection ends.
-    pub async fn watch(&self, watch: WatchRequest) -> Result<Streaming<Event>> {
+    pub async fn watch_events(&self, watch: WatchRequest) -> Result<Streaming<Event>> {
         self.call_with_retry(|mut control, _| {
             let watch = watch.clone();
             async move { control.watch(watch).await }
@@ -327,7 +340,7 @@ impl Client {
     }
 
     /// Streams the audit records of all managers.
-    pub async fn audit(&self, audit: AuditRequest) -> Result<Streaming<AuditResponse>> {
+    pub async fn stream_audit_log(&self, audit: AuditRequest) -> Result<Streaming<AuditResponse>> {
         self.call_with_retry(|mut control, _| {
             let audit = audit.clone();
             async move { control.audit(audit).await }
@@ -336,7 +349,7 @@ impl Client {
     }
 
     /// Returns the resource use of the selected services, nodes and tasks, or of the whole swarm.
-    pub async fn load(&self, load: LoadRequest) -> Result<LoadResponse> {
+    pub async fn resource_usage(&self, load: LoadRequest) -> Result<LoadResponse> {
         call!(self, load, load.clone()).await
     }
 
@@ -348,7 +361,7 @@ impl Client {
 
     /// Returns the status of this host's daemon.
     pub async fn info(&self) -> Result<InfoResponse> {
-        let mut local = self.local("info")?;
+        let mut local = self.daemon_client("info")?;
         self.call_with_timeout(local.info(InfoRequest {})).await
     }
 
@@ -372,11 +385,11 @@ impl Client {
 
     /// Returns a service by id, name or unique prefix.
     pub async fn service(&self, reference: &str) -> Result<Service> {
-        self.service_at(reference, 0).await
+        self.service_for_update(reference, 0).await
     }
 
     /// Returns a service in order to update it from `version`.
-    pub async fn service_at(&self, reference: &str, version: u64) -> Result<Service> {
+    pub async fn service_for_update(&self, reference: &str, version: u64) -> Result<Service> {
         match self
             .get_for_update(Kind::Service, reference, version)
             .await?
@@ -421,7 +434,7 @@ impl Client {
 }
 
 /// Builds a filter for objects whose `key` is `value`.
-pub fn term(key: &str, value: &str) -> FilterTerm {
+pub fn filter_term(key: &str, value: &str) -> FilterTerm {
     FilterTerm {
         key: key.to_owned(),
         value: value.to_owned(),

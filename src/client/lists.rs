@@ -28,7 +28,7 @@ impl Client {
     }
 
     /// Lists them with only what a row of a table shows. An older manager sends them whole.
-    pub async fn services_in_brief(&self, filters: Vec<FilterTerm>) -> Result<Vec<Service>> {
+    pub async fn service_summaries(&self, filters: Vec<FilterTerm>) -> Result<Vec<Service>> {
         let list = ListRequest {
             kind: Kind::Service.into(),
             filters,
@@ -57,7 +57,7 @@ impl Client {
     }
 
     /// Lists all tasks for counting running ones; those on nodes that are down are marked orphaned.
-    pub async fn tasks_to_count(&self) -> Result<Vec<Task>> {
+    pub async fn tasks_with_orphans_marked(&self) -> Result<Vec<Task>> {
         let asked = tokio::try_join!(self.tasks(Vec::new()), self.nodes(Vec::new()));
         let (mut tasks, nodes) = asked?;
         mark_orphaned(&mut tasks, &nodes);

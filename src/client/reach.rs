@@ -49,7 +49,11 @@ pub enum ContainerMessage {
 
 impl Client {
     /// Opens a stream to a task, or to the first running task of a service.
-    pub async fn reach(&self, reference: &str, what: What) -> Result<ContainerStream> {
+    pub async fn open_container_stream(
+        &self,
+        reference: &str,
+        what: What,
+    ) -> Result<ContainerStream> {
         self.open_stream(Reach {
             reference: reference.to_owned(),
             what: Some(what),
@@ -59,7 +63,7 @@ impl Client {
     }
 
     /// Opens a stream into a standalone container of a node, for network checks.
-    pub async fn open_standalone_stream(
+    pub async fn open_standalone_container_stream(
         &self,
         node: &str,
         container: &str,
@@ -74,7 +78,7 @@ impl Client {
     }
 
     /// Opens a stream to the volumes or the engine of a node.
-    pub async fn reach_volumes(&self, node: &str, what: What) -> Result<ContainerStream> {
+    pub async fn open_node_stream(&self, node: &str, what: What) -> Result<ContainerStream> {
         self.open_stream(Reach {
             node: node.to_owned(),
             what: Some(what),
@@ -87,7 +91,7 @@ impl Client {
         let (to, requests) = mpsc::channel(WAITING_MAX);
         let speaker = ContainerSender(to);
         speaker.send_item(reach_request::Item::Open(open)).await?;
-        let mut control = self.control()?;
+        let mut control = self.control_client()?;
         // The call is not retried, because the command could run twice.
         let call = control.reach(ReceiverStream::new(requests));
         let mut responses = self.call_with_timeout(call).await?;
@@ -128,18 +132,18 @@ impl ContainerSender {
             }
         }
         // An error means that the other side is gone.
-        let _ = self.end().await;
+        let _ = self.close_input().await;
         true
     }
 
     /// Closes the input; output still arrives.
-    pub async fn end(&self) -> Result<()> {
+    pub async fn close_input(&self) -> Result<()> {
         self.send_item(reach_request::Item::End(ReachInputEnd {}))
             .await
     }
 
     /// Sends the size of the client's terminal.
-    pub async fn size(&self, size: TerminalSize) -> Result<()> {
+    pub async fn resize_terminal(&self, size: TerminalSize) -> Result<()> {
         self.send_item(reach_request::Item::Size(size)).await
     }
 }

@@ -8,11 +8,11 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CheckRightsRequest, Reach, WriteRequest};
 use skep_proto::{Error, Result};
 
-use super::{Client, term};
+use super::{Client, filter_term};
 
 impl Client {
     /// Returns why the caller's role or scope does not allow a write; `None` if they do.
-    pub async fn refused_write(&self, verb: Verb) -> Result<Option<Error>> {
+    pub async fn write_permission_error(&self, verb: Verb) -> Result<Option<Error>> {
         let write = WriteRequest {
             verb: Some(verb),
             ..WriteRequest::default()
@@ -21,7 +21,7 @@ impl Client {
     }
 
     /// Returns why the caller's role does not allow a way into containers; `None` if it does.
-    pub async fn refused_reach(&self, what: What) -> Result<Option<Error>> {
+    pub async fn container_access_error(&self, what: What) -> Result<Option<Error>> {
         let reach = Reach {
             what: Some(what),
             ..Reach::default()
@@ -31,7 +31,7 @@ impl Client {
 
     /// Refuses a way into a container that the caller is about to take, as [`Self::reach`] would. The
     /// audit log shows the refusal.
-    pub async fn check_reach(&self, reference: &str, what: What) -> Result<()> {
+    pub async fn check_container_access(&self, reference: &str, what: What) -> Result<()> {
         let reach = Reach {
             reference: reference.to_owned(),
             what: Some(what),
@@ -43,8 +43,8 @@ impl Client {
 
     /// Returns how much a stack uses of each quota, in the order of [`Quota::ALL`].
     pub async fn quota_usage(&self, stack: &str) -> Result<Vec<i64>> {
-        let filter =
-            (stack != KUBE_DEFAULT_SPACE).then(|| term("label", &format!("{STACK_LABEL}={stack}")));
+        let filter = (stack != KUBE_DEFAULT_SPACE)
+            .then(|| filter_term("label", &format!("{STACK_LABEL}={stack}")));
         let mut services = self.services(filter.into_iter().collect()).await?;
         services.retain(|service| grant_name(service.owner_stack()) == stack);
         let nodes = if services.iter().any(|service| service.is_global()) {
@@ -52,7 +52,9 @@ impl Client {
         } else {
             0
         };
-        Ok(Quota::ALL.map(|quota| quota.total(&services, nodes)).into())
+        Ok(Quota::ALL
+            .map(|quota| quota.total_usage(&services, nodes))
+            .into())
     }
 
     async fn check_permission(&self, deed: Deed, begins: bool) -> Result<Option<Error>> {

@@ -3,7 +3,9 @@
 use hyper::header::HeaderValue;
 use hyper::{Request, Response};
 use skep_proto::access::{self, AllowedCallers};
-use skep_proto::transport::{Caller, InProcess, OnBehalfOf, PeerRole, VIA_METADATA};
+use skep_proto::transport::{
+    Caller, DelegatedCaller, InProcessRequestMarker, PeerRole, VIA_METADATA,
+};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 use tonic::body::Body;
@@ -21,7 +23,7 @@ pub(super) fn from_channel(channel: Channel) -> Transport {
 }
 
 /// Adds the name of the interface that the user works with to every request, for the audit log.
-pub(super) fn with_audit_interface(transport: Transport, via: &'static str) -> Transport {
+pub(super) fn with_audit_source_header(transport: Transport, via: &'static str) -> Transport {
     Transport::new(transport.map_request(move |mut request: Request<Body>| {
         let via = HeaderValue::from_static(via);
         request.headers_mut().insert(VIA_METADATA, via);
@@ -31,15 +33,15 @@ pub(super) fn with_audit_interface(transport: Transport, via: &'static str) -> T
 
 /// Creates a transport to the daemon in this process: requests are not framed, encrypted or sent.
 /// They are made for `behalf`; without it, for the daemon itself.
-pub(super) fn in_process(daemon: Routes, behalf: Option<OnBehalfOf>) -> Transport {
+pub(super) fn in_process_transport(daemon: Routes, behalf: Option<DelegatedCaller>) -> Transport {
     Transport::new(service_fn(move |mut request: Request<Body>| {
-        request.extensions_mut().insert(InProcess);
+        request.extensions_mut().insert(InProcessRequestMarker);
         if let Some(behalf) = &behalf {
             request.extensions_mut().insert(behalf.clone());
         }
         let refused = behalf
             .as_ref()
-            .and_then(|behalf| deny_host_admin(&behalf.caller, request.uri().path()));
+            .and_then(|behalf| host_admin_permission_error(&behalf.caller, request.uri().path()));
         // Runs as a Tokio task of its own, because the combined stack of client and server can
         // overflow. Aborted when the caller stops waiting.
         let answer = match refused {
@@ -60,14 +62,14 @@ pub(super) fn in_process(daemon: Routes, behalf: Option<OnBehalfOf>) -> Transpor
 
 /// Refuses to let a context administer this host, which is for users of its sockets. The control
 /// service checks all other calls.
-fn deny_host_admin(caller: &Caller, path: &str) -> Option<Status> {
+fn host_admin_permission_error(caller: &Caller, path: &str) -> Option<Status> {
     let Caller::Certified(peer, _) = caller else {
         return None;
     };
-    let method = access::method(path)?;
+    let method = access::find_method(path)?;
     let is_read = path.ends_with("/Info");
     if method.who != AllowedCallers::Socket || is_read || peer.role == PeerRole::Operator {
         return None;
     }
-    method.who.admit(caller).err().map(Status::from)
+    method.who.check_caller(caller).err().map(Status::from)
 }

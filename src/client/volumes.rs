@@ -22,7 +22,7 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// A volume and the node that has it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct HeldVolume {
+pub struct NodeVolume {
     /// Id of the node.
     pub node_id: String,
     /// Name of the node.
@@ -31,7 +31,7 @@ pub struct HeldVolume {
     pub volume: Volume,
 }
 
-impl HeldVolume {
+impl NodeVolume {
     /// Returns the swarm's record of this copy, if it has one.
     pub fn copy_record(&self) -> Option<&VolumeCopy> {
         self.volume.record.as_ref()?.copy_on_node(&self.node_id)
@@ -42,19 +42,19 @@ impl HeldVolume {
 #[derive(Debug, Clone, Default)]
 pub struct Volumes {
     /// All volumes, by name and node.
-    pub held: Vec<HeldVolume>,
+    pub held: Vec<NodeVolume>,
     /// Nodes whose volumes are unknown, each with the reason.
     pub silent: Vec<(String, String)>,
 }
 
 impl Volumes {
     /// Returns the reference of each volume: its name, with the node where several have one.
-    pub fn references(&self) -> Vec<String> {
+    pub fn unambiguous_names(&self) -> Vec<String> {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for held in &self.held {
             *counts.entry(&held.volume.name).or_default() += 1;
         }
-        let reference = |held: &HeldVolume| match counts.get(held.volume.name.as_str()) {
+        let reference = |held: &NodeVolume| match counts.get(held.volume.name.as_str()) {
             Some(2..) => format!("{}/{}", held.node, held.volume.name),
             _ => held.volume.name.clone(),
         };
@@ -62,10 +62,10 @@ impl Volumes {
     }
 
     /// Returns the only volume; otherwise says why there is not exactly one.
-    pub fn into_single(mut self, name: &str) -> Result<HeldVolume> {
+    pub fn into_single(mut self, name: &str) -> Result<NodeVolume> {
         let silent: Vec<String> = self.silent.iter().map(|(node, _)| node.clone()).collect();
         if self.held.len() > 1 {
-            let nodes: Vec<String> = self.references();
+            let nodes: Vec<String> = self.unambiguous_names();
             return Err(Error::new(
                 Code::Ambiguous,
                 format!("{} nodes have a volume named {name}", nodes.len()),
@@ -94,12 +94,12 @@ pub struct VolumeInventory {
 
 impl VolumeInventory {
     /// Returns why the node of a copy did not answer; `None` if it did.
-    pub fn unreachable_reason(&self, held: &HeldVolume) -> Option<&str> {
+    pub fn unreachable_reason(&self, held: &NodeVolume) -> Option<&str> {
         self.errors.get(&held.node_id).map(String::as_str)
     }
 
     /// Returns the copy that `reference` means: for a bare name the current one, if there is one.
-    pub fn select_copy(&self, reference: &str) -> Result<HeldVolume> {
+    pub fn select_copy(&self, reference: &str) -> Result<NodeVolume> {
         let held = &self.volumes.held;
         let record = held.iter().find_map(|held| held.volume.record.as_ref());
         let current = record
@@ -146,7 +146,7 @@ impl Client {
         } else {
             self.timeout().max(NODE_TIMEOUT)
         };
-        let mut control = self.control()?;
+        let mut control = self.control_client()?;
         let mut answers = self.call_with_timeout(control.volumes(request)).await?;
         let (mut all, mut errors) = (Volumes::default(), BTreeMap::new());
         loop {
@@ -161,7 +161,7 @@ impl Client {
                 all.silent.push((node.hostname.clone(), node.error));
             }
             for volume in node.volumes {
-                all.held.push(HeldVolume {
+                all.held.push(NodeVolume {
                     node_id: node.node_id.clone(),
                     node: node.hostname.clone(),
                     volume,
@@ -169,7 +169,7 @@ impl Client {
             }
         }
         all.silent.sort();
-        let key = |held: &HeldVolume| (held.volume.name.clone(), held.node.clone());
+        let key = |held: &NodeVolume| (held.volume.name.clone(), held.node.clone());
         all.held.sort_by_cached_key(key);
         Ok(VolumeInventory {
             volumes: all,
@@ -179,7 +179,7 @@ impl Client {
 
     /// Returns the volume that `NAME` or `NODE/NAME` refers to, if its node answers. A bare name
     /// means the current copy.
-    pub async fn volume(&self, reference: &str, sizes: bool) -> Result<HeldVolume> {
+    pub async fn volume(&self, reference: &str, sizes: bool) -> Result<NodeVolume> {
         let copies = self.volume_copies(reference, sizes).await?;
         let held = match copies.select_copy(reference) {
             Err(error) if copies.volumes.held.is_empty() => {
@@ -261,7 +261,7 @@ impl Client {
     }
 
     /// Changes the swarm's record of a volume.
-    pub async fn change_volume(
+    pub async fn update_volume_record(
         &self,
         name: &str,
         action: change_volume::Action,
@@ -274,13 +274,13 @@ impl Client {
     }
 
     /// Removes a volume that nothing uses.
-    pub async fn remove_volume(&self, held: &HeldVolume) -> Result<()> {
+    pub async fn remove_volume(&self, held: &NodeVolume) -> Result<()> {
         let remove = RemoveVolume {
             name: held.volume.name.clone(),
             force: false,
         };
         let what = What::RemoveVolume(remove);
-        let mut line = self.reach_volumes(&held.node_id, what).await?;
+        let mut line = self.open_node_stream(&held.node_id, what).await?;
         let removed = async {
             while let ContainerMessage::Data(_) = line.from.next().await? {}
             Ok(())
@@ -292,7 +292,7 @@ impl Client {
 
     /// Moves a volume to another node. The same request continues a move whose stream broke.
     pub async fn move_volume(&self, request: MoveVolumeRequest) -> Result<Streaming<VolumeMoved>> {
-        let mut control = self.control()?;
+        let mut control = self.control_client()?;
         self.call_with_timeout(control.move_volume(request)).await
     }
 }
@@ -302,7 +302,7 @@ mod tests {
     use super::*;
 
     fn volumes(held: &[(&str, &str)]) -> Volumes {
-        let held = held.iter().map(|(node, name)| HeldVolume {
+        let held = held.iter().map(|(node, name)| NodeVolume {
             node_id: format!("{node}-id"),
             node: (*node).to_owned(),
             volume: Volume {
@@ -319,7 +319,7 @@ mod tests {
     #[test]
     fn ambiguous_volume_name_includes_its_node() {
         let all = volumes(&[("alpha", "data"), ("beta", "data"), ("beta", "logs")]);
-        assert_eq!(all.references(), ["alpha/data", "beta/data", "logs"]);
+        assert_eq!(all.unambiguous_names(), ["alpha/data", "beta/data", "logs"]);
         let error = all.into_single("data").unwrap_err();
         assert!(error.hint.contains("beta/data"), "{error:?}");
         let one = volumes(&[("beta", "logs")]).into_single("logs").unwrap();

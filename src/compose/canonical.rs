@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 use skep_proto::Result;
 use skep_proto::suggest;
 
-use super::schema::Shape;
+use super::schema::ValueSchema;
 use super::tree::{Map, MergeMode, Node, SourceLocation, Value, error_at, join_path};
 use crate::parse::split_shell_words;
 
@@ -71,45 +71,47 @@ impl ValuePosition<'_> {
 }
 
 /// Returns the long form of a value that must match `shape`.
-pub fn canonicalize(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node> {
+pub fn canonicalize(node: &Node, shape: &ValueSchema, place: &ValuePosition<'_>) -> Result<Node> {
     // A value under `!reset` is removed, so its form does not matter.
     if node.over == MergeMode::Remove {
         return Ok(node.clone());
     }
     let mut long = match shape {
-        Shape::Any => node.clone(),
-        Shape::Short(rewrite, shape) if !node.is_null() => {
+        ValueSchema::Any => node.clone(),
+        ValueSchema::Short(rewrite, shape) if !node.is_null() => {
             canonicalize(&rewrite(node, place)?, shape, place)?
         }
-        Shape::Whole(shape) => canonicalize(node, shape, place)?,
-        Shape::Either(a, b) => {
-            let shape = if shape_accepts(a, node) { a } else { b };
+        ValueSchema::Whole(shape) => canonicalize(node, shape, place)?,
+        ValueSchema::Either(a, b) => {
+            let shape = if matches_schema(a, node) { a } else { b };
             canonicalize(node, shape, place)?
         }
         _ if node.is_null() => node.clone(),
-        Shape::Keys(_) => Node::new(Value::Map(normalize_keys(node, shape, place)?), &node.at),
-        Shape::Names(shape) => normalize_named_entries(node, shape, place)?,
-        Shape::NamesOrList(shape) => match node.as_seq() {
+        ValueSchema::Keys(_) => {
+            Node::new(Value::Map(normalize_keys(node, shape, place)?), &node.at)
+        }
+        ValueSchema::Names(shape) => normalize_named_entries(node, shape, place)?,
+        ValueSchema::NamesOrList(shape) => match node.as_seq() {
             None => normalize_named_entries(node, shape, place)?,
             Some(items) => {
-                let entries = items.iter().map(|item| match item.scalar() {
+                let entries = items.iter().map(|item| match item.as_scalar() {
                     Some(name) => Ok((name.to_owned(), Node::new(Value::Null, &item.at))),
-                    None => Err(type_mismatch(item, "a name", place)),
+                    None => Err(type_mismatch_error(item, "a name", place)),
                 });
                 Node::new(Value::Map(entries.collect::<Result<_>>()?), &node.at)
             }
         },
-        Shape::List(shape, identity) => normalize_list(node, shape, *identity, place)?,
-        Shape::OneOrList(shape, identity) => match &node.value {
+        ValueSchema::List(shape, identity) => normalize_list(node, shape, *identity, place)?,
+        ValueSchema::OneOrList(shape, identity) => match &node.value {
             Value::Seq(_) => normalize_list(node, shape, *identity, place)?,
             _ => {
                 let item = canonicalize(node, shape, place)?;
                 Node::new(Value::Seq(vec![item]), &node.at)
             }
         },
-        Shape::Pairs | Shape::Options => normalize_pairs(node, place)?,
-        Shape::Command => normalize_command(node, place)?,
-        Shape::Short(..) => node.clone(),
+        ValueSchema::Pairs | ValueSchema::Options => normalize_pairs(node, place)?,
+        ValueSchema::Command => normalize_command(node, place)?,
+        ValueSchema::Short(..) => node.clone(),
         scalar => self::normalize_scalar(node, scalar, place)?,
     };
     long.over = node.over;
@@ -117,35 +119,48 @@ pub fn canonicalize(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Re
     Ok(long)
 }
 
-fn shape_accepts(shape: &Shape, node: &Node) -> bool {
+fn matches_schema(shape: &ValueSchema, node: &Node) -> bool {
     match (&node.value, shape) {
         (Value::Map(_), shape) => matches!(
             shape,
-            Shape::Keys(_) | Shape::Names(_) | Shape::Pairs | Shape::Options
+            ValueSchema::Keys(_)
+                | ValueSchema::Names(_)
+                | ValueSchema::Pairs
+                | ValueSchema::Options
         ),
-        (Value::Seq(_), shape) => matches!(shape, Shape::List(..)),
-        (_, shape) => !matches!(shape, Shape::Keys(_) | Shape::Names(_) | Shape::List(..)),
+        (Value::Seq(_), shape) => matches!(shape, ValueSchema::List(..)),
+        (_, shape) => !matches!(
+            shape,
+            ValueSchema::Keys(_) | ValueSchema::Names(_) | ValueSchema::List(..)
+        ),
     }
 }
 
 /// Returns the error for a value of another kind than `wanted`.
-pub fn type_mismatch(node: &Node, wanted: &str, place: &ValuePosition<'_>) -> skep_proto::Error {
-    place.error(&node.at, format!("expected {wanted}, got {}", node.kind()))
+pub fn type_mismatch_error(
+    node: &Node,
+    wanted: &str,
+    place: &ValuePosition<'_>,
+) -> skep_proto::Error {
+    place.error(
+        &node.at,
+        format!("expected {wanted}, got {}", node.type_description()),
+    )
 }
 
-fn normalize_keys(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Map> {
+fn normalize_keys(node: &Node, shape: &ValueSchema, place: &ValuePosition<'_>) -> Result<Map> {
     let entries = node
         .as_map()
-        .ok_or_else(|| type_mismatch(node, "a mapping", place))?;
+        .ok_or_else(|| type_mismatch_error(node, "a mapping", place))?;
     let mut long = Map::new();
     for (key, entry) in entries {
         let inner = place.at_key(key);
-        let value = match shape.value_shape(key) {
+        let value = match shape.schema_for_key(key) {
             Some(shape) => canonicalize(entry, shape, &inner)?,
             None if key.starts_with("x-") => entry.clone(),
             None => {
                 let known: Vec<&str> = shape.keys().iter().map(|k| k.name).collect();
-                let meant = suggest::nearest(key, &known).map_or_else(
+                let meant = suggest::closest_match(key, &known).map_or_else(
                     || "custom keys must start with x-".to_owned(),
                     |near| format!("did you mean {near}?"),
                 );
@@ -157,10 +172,14 @@ fn normalize_keys(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Resu
     Ok(long)
 }
 
-fn normalize_named_entries(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node> {
+fn normalize_named_entries(
+    node: &Node,
+    shape: &ValueSchema,
+    place: &ValuePosition<'_>,
+) -> Result<Node> {
     let entries = node
         .as_map()
-        .ok_or_else(|| type_mismatch(node, "a mapping of names", place))?;
+        .ok_or_else(|| type_mismatch_error(node, "a mapping of names", place))?;
     let entries = entries.iter().map(|(name, entry)| {
         let entry = canonicalize(entry, shape, &place.at_key(name))?;
         Ok((name.clone(), entry))
@@ -171,13 +190,13 @@ fn normalize_named_entries(node: &Node, shape: &Shape, place: &ValuePosition<'_>
 
 fn normalize_list(
     node: &Node,
-    shape: &Shape,
+    shape: &ValueSchema,
     identity: Option<super::schema::MergeKeyFn>,
     place: &ValuePosition<'_>,
 ) -> Result<Node> {
     let items = node
         .as_seq()
-        .ok_or_else(|| type_mismatch(node, "a list", place))?;
+        .ok_or_else(|| type_mismatch_error(node, "a list", place))?;
     let items = items.iter().enumerate().map(|(i, item)| {
         let place = place.at_index(i);
         if item.is_null() {
@@ -195,12 +214,12 @@ fn normalize_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     match &node.value {
         Value::Map(entries) => {
             for (key, entry) in entries {
-                let value = match (&entry.value, entry.scalar()) {
+                let value = match (&entry.value, entry.as_scalar()) {
                     (Value::Null, _) => Value::Null,
                     (_, Some(text)) => Value::Text(text.to_owned()),
                     _ => {
                         let place = place.at_key(key);
-                        return Err(type_mismatch(entry, "a string or number", &place));
+                        return Err(type_mismatch_error(entry, "a string or number", &place));
                     }
                 };
                 let value = Node {
@@ -213,8 +232,8 @@ fn normalize_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         Value::Seq(items) => {
             for (i, item) in items.iter().enumerate() {
                 let text = item
-                    .scalar()
-                    .ok_or_else(|| type_mismatch(item, "KEY=value", &place.at_index(i)))?;
+                    .as_scalar()
+                    .ok_or_else(|| type_mismatch_error(item, "KEY=value", &place.at_index(i)))?;
                 // An item such as `${TLS:+secure=true}` may interpolate to nothing.
                 if text.is_empty() {
                     continue;
@@ -231,42 +250,46 @@ fn normalize_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         }
         _ => {
             let wanted = "a mapping, or a list of KEY=value";
-            return Err(type_mismatch(node, wanted, place));
+            return Err(type_mismatch_error(node, wanted, place));
         }
     }
     Ok(Node::new(Value::Map(long), &node.at))
 }
 
 fn normalize_command(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
-    if let Some(line) = node.scalar() {
+    if let Some(line) = node.as_scalar() {
         let words = split_shell_words(line).map_err(|e| place.error(&node.at, e))?;
-        let words = words.into_iter().map(|word| Node::text(word, &node.at));
+        let words = words
+            .into_iter()
+            .map(|word| Node::new_string(word, &node.at));
         return Ok(Node::new(Value::Seq(words.collect()), &node.at));
     }
-    normalize_list(node, &Shape::Text, None, place)
+    normalize_list(node, &ValueSchema::Text, None, place)
 }
 
-fn normalize_scalar(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node> {
+fn normalize_scalar(node: &Node, shape: &ValueSchema, place: &ValuePosition<'_>) -> Result<Node> {
     let wanted = match shape {
-        Shape::Bool => "true or false",
-        Shape::Integer => "a whole number",
-        Shape::Number => "a number",
+        ValueSchema::Bool => "true or false",
+        ValueSchema::Integer => "a whole number",
+        ValueSchema::Number => "a number",
         _ => "a string",
     };
-    let Some(text) = node.scalar() else {
-        return Err(type_mismatch(node, wanted, place));
+    let Some(text) = node.as_scalar() else {
+        return Err(type_mismatch_error(node, wanted, place));
     };
     let wrong = || place.error(&node.at, format!("expected {wanted}, got {text:?}"));
     let value = match shape {
         _ if place.unfilled && text.contains('$') => Value::Text(text.to_owned()),
-        Shape::Path => Value::Text(place.absolute_path(text)),
-        Shape::Bool => match text.to_ascii_lowercase().as_str() {
+        ValueSchema::Path => Value::Text(place.absolute_path(text)),
+        ValueSchema::Bool => match text.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" | "y" | "1" => Value::Plain("true".into()),
             "false" | "no" | "off" | "n" | "0" => Value::Plain("false".into()),
             _ => return Err(wrong()),
         },
-        Shape::Integer => Value::Plain(parse_integer(text.trim()).ok_or_else(wrong)?.to_string()),
-        Shape::Number => match text.trim().parse::<f64>() {
+        ValueSchema::Integer => {
+            Value::Plain(parse_integer(text.trim()).ok_or_else(wrong)?.to_string())
+        }
+        ValueSchema::Number => match text.trim().parse::<f64>() {
             Ok(number) if number.is_finite() => Value::Plain(number.to_string()),
             _ => return Err(wrong()),
         },

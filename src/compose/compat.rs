@@ -5,10 +5,10 @@ mod import_file {
 
     use std::collections::BTreeMap;
 
-    use crate::import::file::{Content, File, Port, Restart, Service, Text};
+    use crate::import::file::{Content, EscapedString, File, Port, Restart, Service};
     use crate::import::units;
 
-    impl Text {
+    impl EscapedString {
         #[deprecated = "use `units::escape_template`"]
         pub fn of_environment(text: &str) -> Self {
             units::escape_template(text).into()
@@ -62,7 +62,7 @@ mod import_file {
                 },
                 host_ip: address.into(),
                 protocol: match protocol.as_str() {
-                    "" | "tcp" => Text::default(),
+                    "" | "tcp" => EscapedString::default(),
                     other => other.into(),
                 },
                 mode: mode.to_owned(),
@@ -75,9 +75,9 @@ mod import_file {
 }
 
 mod import_remarks {
-    use crate::import::remarks::Remarks;
+    use crate::import::remarks::ImportWarnings;
 
-    impl Remarks {
+    impl ImportWarnings {
         skep_proto::renamed! {
             fn on(&self, who: &str) -> Vec<String> = for_object;
             fn say(&mut self, who: &str, text: impl Into<String>) = add;

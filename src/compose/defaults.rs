@@ -8,8 +8,12 @@ use super::tree::{Map, Node, Value};
 pub fn fill_defaults(tree: &mut Node, root: &ValuePosition<'_>) {
     for service in tree.values_mut("services") {
         let at = service.at.clone();
-        if let Some(build) = service.map_mut("build") {
-            set_default(build, "context", Node::text(root.absolute_path("."), &at));
+        if let Some(build) = service.get_map_mut("build") {
+            set_default(
+                build,
+                "context",
+                Node::new_string(root.absolute_path("."), &at),
+            );
         }
         for dependency in service.values_mut("depends_on") {
             let at = dependency.at.clone();
@@ -17,18 +21,18 @@ pub fn fill_defaults(tree: &mut Node, root: &ValuePosition<'_>) {
                 dependency.value = Value::Map(Map::new());
             }
             if let Some(keys) = dependency.as_map_mut() {
-                set_default(keys, "condition", Node::text("service_started", &at));
-                set_default(keys, "required", Node::plain(true, &at));
+                set_default(keys, "condition", Node::new_string("service_started", &at));
+                set_default(keys, "required", Node::from_plain_scalar(true, &at));
             }
         }
     }
     // The device of a volume that binds a folder is a path like any other.
     for volume in tree.values_mut("volumes") {
         if volume.get_text("driver") == Some("local")
-            && let Some(options) = volume.map_mut("driver_opts")
-            && options.get("o").and_then(Node::scalar) == Some("bind")
+            && let Some(options) = volume.get_map_mut("driver_opts")
+            && options.get("o").and_then(Node::as_scalar) == Some("bind")
             && let Some(device) = options.get_mut("device")
-            && let Some(path) = device.scalar()
+            && let Some(path) = device.as_scalar()
         {
             device.value = Value::Text(root.absolute_path(path));
         }

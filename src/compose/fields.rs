@@ -6,8 +6,8 @@ use serde_json::Value;
 use skep_proto::v1::ContainerSpec;
 use skep_proto::{Result, human};
 
-use crate::parse::{self, Parsed};
-use crate::view::{View, parse_number};
+use crate::parse::{self, ParseResult};
+use crate::view::{NodeView, parse_number};
 use Kind::{Bool, Duration, Integer, Size, Text};
 
 /// Declares [`FIELDS`]. An entry's doc comment is the help of its flag.
@@ -33,7 +33,7 @@ macro_rules! fields {
             origin: FieldOrigin::$origin,
             label: concat!($($label)?),
             kube: concat!($($kube)?),
-            get: |spec| value_if_set(&spec.$name),
+            get: |spec| to_json_if_non_default(&spec.$name),
             set: |spec, value| spec.$name = serde_json::from_value(value).unwrap_or_default(),
         }),*];
     };
@@ -147,7 +147,7 @@ pub struct Field {
 pub enum Kind {
     Bool,
     /// String, with its parser.
-    Text(fn(&str) -> Parsed<String>),
+    Text(fn(&str) -> ParseResult<String>),
     /// Integer, with the lowest and the highest value that its flag accepts.
     Integer(i64, i64),
     /// Bytes.
@@ -174,13 +174,13 @@ pub enum FieldOrigin {
 
 impl Field {
     /// Parses the value of the field's flag or compose key.
-    pub fn parse(&self, text: &str) -> Parsed<Value> {
+    pub fn parse(&self, text: &str) -> ParseResult<Value> {
         Ok(match self.kind {
             Bool => (text == "true").into(),
             Text(parser) => parser(text)?.into(),
             Integer(..) => parse_number::<i64>(text)?.into(),
-            Size => parse::size(text)?.into(),
-            Duration => parse::duration(text)?.into(),
+            Size => parse::parse_byte_size(text)?.into(),
+            Duration => parse::parse_duration_ns(text)?.into(),
         })
     }
 
@@ -189,14 +189,14 @@ impl Field {
         Some(match (self.kind, (self.get)(spec)?) {
             (_, Value::String(text)) => text,
             (Size, value) => human::bytes(value.as_i64()?),
-            (Duration, value) => human::exact(value.as_i64()?),
+            (Duration, value) => human::exact_duration(value.as_i64()?),
             (_, value) => value.to_string(),
         })
     }
 }
 
 /// Returns the fields whose keys are directly under `prefix`, with the rest of each key.
-pub(crate) fn fields_under_prefix(
+pub(crate) fn fields_with_key_prefix(
     prefix: &str,
 ) -> impl Iterator<Item = (&'static str, &'static Field)> {
     let keys = FIELDS.iter();
@@ -207,10 +207,10 @@ pub(crate) fn fields_under_prefix(
 /// Sets the fields that `view`, the mapping at `prefix` of a service, has keys for.
 pub(crate) fn read_fields_into_spec(
     spec: &mut ContainerSpec,
-    view: &View<'_>,
+    view: &NodeView<'_>,
     prefix: &str,
 ) -> Result<()> {
-    for (key, field) in fields_under_prefix(prefix) {
+    for (key, field) in fields_with_key_prefix(prefix) {
         if let Some(value) = view.get(key).parse_with(|text| field.parse(text))? {
             (field.set)(spec, value);
         }
@@ -218,17 +218,19 @@ pub(crate) fn read_fields_into_spec(
     Ok(())
 }
 
-fn value_if_set<T: Clone + Default + PartialEq + Into<Value>>(value: &T) -> Option<Value> {
+fn to_json_if_non_default<T: Clone + Default + PartialEq + Into<Value>>(
+    value: &T,
+) -> Option<Value> {
     (*value != T::default()).then(|| value.clone().into())
 }
 
 /// Accepts any text; the managers validate it.
-fn parse_any_string(text: &str) -> Parsed<String> {
+fn parse_any_string(text: &str) -> ParseResult<String> {
     Ok(text.to_owned())
 }
 
 /// Accepts a domain name within the kernel's limit of 64 bytes, or nothing.
-fn parse_domain_name(text: &str) -> Parsed<String> {
+fn parse_domain_name(text: &str) -> ParseResult<String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if text.len() > 64 || !text.chars().all(is_allowed) {
         return Err("expected a domain name of at most 64 characters, such as example.com".into());

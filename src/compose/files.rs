@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 const BYTES_MAX: u64 = 16 << 20;
 
 /// Source of files and variables.
-pub trait Files: Debug {
+pub trait FileSource: Debug {
     /// Reads a file; `-` is the standard input.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
     /// Whether the file exists.
@@ -23,9 +23,9 @@ pub trait Files: Debug {
 
 /// This host's files and environment.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Disk;
+pub struct LocalFileSystem;
 
-impl Files for Disk {
+impl FileSource for LocalFileSystem {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let source: Box<dyn Read> = if path.as_os_str() == "-" {
             Box::new(io::stdin().lock())
@@ -66,7 +66,7 @@ pub struct MemoryFiles {
 }
 
 #[cfg(test)]
-impl Files for MemoryFiles {
+impl FileSource for MemoryFiles {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let found = self.files.get(path).map(|text| text.clone().into_bytes());
         found.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))

@@ -1,11 +1,11 @@
 //! Expands short forms of values to long ones, one function for each.
 
 use skep_proto::Result;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::suggest;
 use skep_proto::v1::PortConfig;
 
-use super::canonical::{ValuePosition, type_mismatch};
+use super::canonical::{ValuePosition, type_mismatch_error};
 use super::tree::{Map, MergeMode, Node, Value};
 use crate::parse;
 
@@ -25,14 +25,14 @@ const PROPAGATIONS: &[&str] = &[
 ];
 
 fn expect_scalar<'a>(node: &'a Node, wanted: &str, place: &ValuePosition<'_>) -> Result<&'a str> {
-    node.scalar()
-        .ok_or_else(|| type_mismatch(node, wanted, place))
+    node.as_scalar()
+        .ok_or_else(|| type_mismatch_error(node, wanted, place))
 }
 
 /// Expands a scalar to a mapping with this one key, such as `./web` to `context: ./web`.
 pub fn wrap_in_mapping(node: &Node, key: &str) -> Result<Node> {
-    Ok(match node.scalar() {
-        Some(text) => Node::map([(key, Some(Node::text(text, &node.at)))], &node.at),
+    Ok(match node.as_scalar() {
+        Some(text) => Node::new_mapping([(key, Some(Node::new_string(text, &node.at)))], &node.at),
         None => node.clone(),
     })
 }
@@ -40,7 +40,7 @@ pub fn wrap_in_mapping(node: &Node, key: &str) -> Result<Node> {
 /// Drops empty strings, which unset variables leave behind.
 pub fn drop_empty_strings(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
     let mut items = node.as_seq().map_or_else(|| vec![node.clone()], Vec::from);
-    items.retain(|item| item.scalar() != Some(""));
+    items.retain(|item| item.as_scalar() != Some(""));
     Ok(Node::new(Value::Seq(items), &node.at))
 }
 
@@ -58,7 +58,7 @@ pub fn normalize_file_mode(node: &Node, place: &ValuePosition<'_>) -> Result<Nod
         u32::from_str_radix(digits, 8).ok()
     };
     match bits.filter(|bits| *bits <= 0o7777) {
-        Some(bits) => Ok(Node::text(format!("{bits:04o}"), &node.at)),
+        Some(bits) => Ok(Node::new_string(format!("{bits:04o}"), &node.at)),
         None => Err(place.error(
             &node.at,
             format!("expected an octal mode such as 0440, got {text}"),
@@ -74,15 +74,24 @@ pub fn expand_depends_on(node: &Node, place: &ValuePosition<'_>) -> Result<Node>
             for item in items {
                 let name = expect_scalar(item, "a service name", place)?;
                 let entry = [
-                    ("condition", Some(Node::text("service_started", &item.at))),
-                    ("required", Some(Node::plain(true, &item.at))),
+                    (
+                        "condition",
+                        Some(Node::new_string("service_started", &item.at)),
+                    ),
+                    ("required", Some(Node::from_plain_scalar(true, &item.at))),
                 ];
-                long.insert(name.to_owned(), Node::map(entry, &item.at));
+                long.insert(name.to_owned(), Node::new_mapping(entry, &item.at));
             }
         }
         // Its defaults are filled in after merging, so that they override nothing.
         Value::Map(_) => return Ok(node.clone()),
-        _ => return Err(type_mismatch(node, "a list or mapping of services", place)),
+        _ => {
+            return Err(type_mismatch_error(
+                node,
+                "a list or mapping of services",
+                place,
+            ));
+        }
     }
     Ok(Node::new(Value::Map(long), &node.at))
 }
@@ -95,7 +104,7 @@ pub fn normalize_extra_hosts(node: &Node, place: &ValuePosition<'_>) -> Result<N
             for (host, entry) in entries {
                 if entry.over != MergeMode::Merge {
                     // Removes the host's addresses from the overridden list.
-                    let mut reset = Node::text(host.as_str(), &entry.at);
+                    let mut reset = Node::new_string(host.as_str(), &entry.at);
                     reset.over = MergeMode::Remove;
                     long.push(reset);
                 }
@@ -125,15 +134,18 @@ pub fn normalize_extra_hosts(node: &Node, place: &ValuePosition<'_>) -> Result<N
 
 fn extra_host_node(host: &str, ip: &str, written: &Node) -> Node {
     let ip = ip.trim_start_matches('[').trim_end_matches(']');
-    Node::text(format!("{host}={ip}"), &written.at)
+    Node::new_string(format!("{host}={ip}"), &written.at)
 }
 
 /// Expands `all` to a reservation of all GPUs of the node.
 pub fn expand_gpus(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    let Some(count) = node.scalar() else {
+    let Some(count) = node.as_scalar() else {
         return Ok(node.clone());
     };
-    let gpu = Node::map([("count", Some(Node::text(count, &node.at)))], &node.at);
+    let gpu = Node::new_mapping(
+        [("count", Some(Node::new_string(count, &node.at)))],
+        &node.at,
+    );
     Ok(Node::new(Value::Seq(vec![gpu]), &node.at))
 }
 
@@ -146,7 +158,7 @@ pub fn normalize_security_opt(node: &Node, place: &ValuePosition<'_>) -> Result<
         }
         _ => text.to_owned(),
     };
-    Ok(Node::text(text, &node.at))
+    Ok(Node::new_string(text, &node.at))
 }
 
 /// Expands a range such as `8080-8081:80-81/udp` to one entry per port.
@@ -157,21 +169,22 @@ pub fn expand_ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let mut long = Vec::new();
     for (i, item) in items.iter().enumerate() {
         let place = place.at_index(i);
-        let text = match (&item.value, item.scalar()) {
+        let text = match (&item.value, item.as_scalar()) {
             (Value::Map(entries), _) => {
                 let mut entries = entries.clone();
                 for (key, default) in [("protocol", "tcp"), ("mode", "ingress")] {
-                    let text = || Node::text(default, &item.at);
+                    let text = || Node::new_string(default, &item.at);
                     entries.entry(key.into()).or_insert_with(text);
                 }
                 if !entries.contains_key("target") {
                     return Err(place.error(&item.at, "target is missing"));
                 }
                 let published = item.get_text("published").unwrap_or_default();
-                match parse::port(published) {
+                match parse::parse_port_spec(published) {
                     Ok(range) if published.contains('-') => {
                         for port in range {
-                            let published = Node::text(port.target_port.to_string(), &item.at);
+                            let published =
+                                Node::new_string(port.target_port.to_string(), &item.at);
                             entries.insert("published".into(), published);
                             long.push(Node::new(Value::Map(entries.clone()), &item.at));
                         }
@@ -189,20 +202,23 @@ pub fn expand_ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                 "the short port syntax cannot contain uninterpolated variables",
             ));
         }
-        let written = parse::host_address(text);
+        let written = parse::host_address_prefix(text);
         for port in parse_short_port(text).map_err(|e| place.error(&item.at, e))? {
             let address = [written, &port.bind].into_iter().find(|ip| !ip.is_empty());
             let published = (port.published_port > 0)
-                .then(|| Node::text(port.published_port.to_string(), &item.at));
-            let word = |word: &str| Some(Node::text(word, &item.at));
+                .then(|| Node::new_string(port.published_port.to_string(), &item.at));
+            let word = |word: &str| Some(Node::new_string(word, &item.at));
             let entries = [
-                ("target", Some(Node::plain(port.target_port, &item.at))),
+                (
+                    "target",
+                    Some(Node::from_plain_scalar(port.target_port, &item.at)),
+                ),
                 ("published", published),
                 ("host_ip", address.and_then(word)),
                 ("protocol", word(port.protocol().word())),
                 ("mode", word(port.mode().word())),
             ];
-            long.push(Node::map(entries, &item.at));
+            long.push(Node::new_mapping(entries, &item.at));
         }
     }
     Ok(Node::new(Value::Seq(long), &node.at))
@@ -210,22 +226,24 @@ pub fn expand_ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
 
 /// Parses a port as `--publish` does, and also `0:80`, `80:80/` and `8000-8002:80`, which publishes
 /// every port of the range, as Docker Swarm does.
-fn parse_short_port(text: &str) -> parse::Parsed<Vec<PortConfig>> {
+fn parse_short_port(text: &str) -> parse::ParseResult<Vec<PortConfig>> {
     let text = text.strip_suffix('/').unwrap_or(text);
     let Some((front, target)) = text.rsplit_once(':').filter(|_| !text.contains('=')) else {
-        return parse::port(text);
+        return parse::parse_port_spec(text);
     };
     let (address, published) = front.rsplit_once(':').unwrap_or(("", front));
     if published == "0" {
-        return parse::port(&format!("{address}::{target}"));
+        return parse::parse_port_spec(&format!("{address}::{target}"));
     }
     if !published.contains('-') || target.contains('-') {
-        return parse::port(text);
+        return parse::parse_port_spec(text);
     }
     let mut ports = Vec::new();
-    for one in parse::port(published)? {
+    for one in parse::parse_port_spec(published)? {
         let number = one.target_port;
-        ports.extend(parse::port(&format!("{address}:{number}:{target}"))?);
+        ports.extend(parse::parse_port_spec(&format!(
+            "{address}:{number}:{target}"
+        ))?);
     }
     Ok(ports)
 }
@@ -233,17 +251,17 @@ fn parse_short_port(text: &str) -> parse::Parsed<Vec<PortConfig>> {
 /// Parses a mount such as `data:/data:ro`, `./conf:/etc/app` or `/cache`.
 pub fn expand_mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let at = &node.at;
-    let Some(text) = node.scalar() else {
+    let Some(text) = node.as_scalar() else {
         let mut node = node.clone();
         let Value::Map(entries) = &mut node.value else {
             return Err(place.error(at, "expected a mount such as data:/data"));
         };
-        let kind = entries.get("type").and_then(Node::scalar);
+        let kind = entries.get("type").and_then(Node::as_scalar);
         let kind = kind.unwrap_or("volume").to_owned();
-        entries.insert("type".into(), Node::text(kind.as_str(), at));
+        entries.insert("type".into(), Node::new_string(kind.as_str(), at));
         if kind == "bind"
             && let Some(source) = entries.get_mut("source")
-            && let Some(text) = source.scalar()
+            && let Some(text) = source.as_scalar()
         {
             source.value = Value::Text(place.absolute_path(text));
         }
@@ -271,15 +289,15 @@ pub fn expand_mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let (mut read_only, mut consistency) = (None, None);
     let (mut bind, mut volume) = (Map::new(), Map::new());
     for word in words.split(',').filter(|w| !w.is_empty()) {
-        let text = || Node::text(word, at);
+        let text = || Node::new_string(word, at);
         match word {
-            "ro" => read_only = Some(Node::plain(true, at)),
+            "ro" => read_only = Some(Node::from_plain_scalar(true, at)),
             "rw" => read_only = None,
             "z" | "Z" => {
                 bind.insert("selinux".into(), text());
             }
             "nocopy" => {
-                volume.insert("nocopy".into(), Node::plain(true, at));
+                volume.insert("nocopy".into(), Node::from_plain_scalar(true, at));
             }
             "consistent" | "cached" | "delegated" => consistency = Some(text()),
             word if PROPAGATIONS.contains(&word) => {
@@ -287,35 +305,35 @@ pub fn expand_mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
             }
             word => {
                 let known = [MOUNT_WORDS, PROPAGATIONS].concat();
-                return Err(place.error(at, suggest::unknown("option", word, &known)));
+                return Err(place.error(at, suggest::unknown_name_message("option", word, &known)));
             }
         }
     }
     let some = |map: Map| (!map.is_empty()).then(|| Node::new(Value::Map(map), at));
     let kind = if is_bind { "bind" } else { "volume" };
     let entries = [
-        ("type", Some(Node::text(kind, at))),
-        ("source", source.map(|s| Node::text(s, at))),
-        ("target", Some(Node::text(target, at))),
+        ("type", Some(Node::new_string(kind, at))),
+        ("source", source.map(|s| Node::new_string(s, at))),
+        ("target", Some(Node::new_string(target, at))),
         ("read_only", read_only),
         ("consistency", consistency),
         ("bind", some(bind)),
         ("volume", some(volume)),
     ];
-    Ok(Node::map(entries, at))
+    Ok(Node::new_mapping(entries, at))
 }
 
 /// Parses a device such as `/dev/a:/dev/b:rw`, or a CDI name.
 pub fn expand_device(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
-    let Some(text) = node.scalar() else {
+    let Some(text) = node.as_scalar() else {
         return Ok(node.clone());
     };
-    let device = parse::device(text).map_err(|e| place.error(&node.at, e))?;
-    let some = |s: String| (!s.is_empty()).then(|| Node::text(s, &node.at));
+    let device = parse::parse_device(text).map_err(|e| place.error(&node.at, e))?;
+    let some = |s: String| (!s.is_empty()).then(|| Node::new_string(s, &node.at));
     let entries = [
         ("source", some(device.source)),
         ("target", some(device.target)),
         ("permissions", some(device.permissions)),
     ];
-    Ok(Node::map(entries, &node.at))
+    Ok(Node::new_mapping(entries, &node.at))
 }

@@ -7,7 +7,7 @@ use super::tree::Node;
 
 /// Identifies a scalar by its text.
 pub fn scalar_merge_key(item: &Node) -> Option<String> {
-    item.scalar().map(str::to_owned)
+    item.as_scalar().map(str::to_owned)
 }
 
 /// Identifies a mount or device by its path in the container.
@@ -17,7 +17,7 @@ pub fn mount_merge_key(item: &Node) -> Option<String> {
 
 /// Identifies a tmpfs mount such as `/run:size=1m` by its path.
 pub fn tmpfs_merge_key(item: &Node) -> Option<String> {
-    item.scalar()?.split(':').next().map(clean_path)
+    item.as_scalar()?.split(':').next().map(clean_path)
 }
 
 /// Identifies a secret by its path in the container.

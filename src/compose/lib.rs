@@ -6,7 +6,7 @@
 //! the extensions to compose. Files are read as `docker compose config` reads them, except where
 //! `docs/reference/stacks.md` says otherwise.
 //!
-//! Invariant: pure except for [`Files`], through which every file and variable is read, so that
+//! Invariant: pure except for [`FileSource`], through which every file and variable is read, so that
 //! tests need no disk. Validates the file's form, but not the specs, which the managers validate.
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
@@ -38,7 +38,7 @@ pub use crate::compat::root::*;
 pub use convert::{
     Build, DesiredFile, DesiredService, IMAGE, NAMESPACE, OF_THE_ENGINE, Stack, convert,
 };
-pub use files::{Disk, Files};
+pub use files::{FileSource, LocalFileSystem};
 pub use load::{ComposeProject, Options, load};
 
 #[cfg(test)]

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use super::schema::{FILE, Shape};
+use super::schema::{FILE, ValueSchema};
 use super::skep;
 use super::tree::{Map, Node, Value, join_path};
 
 const EXTENSION: &str = "x-skep";
 /// Shapes of `x-skep`, each with the place where it is read.
-static PLACES: LazyLock<[(&Shape, &str); 4]> = LazyLock::new(|| {
+static PLACES: LazyLock<[(&ValueSchema, &str); 4]> = LazyLock::new(|| {
     [
         (&*skep::SHAPE, "directly under a service"),
         (
@@ -41,14 +41,19 @@ struct Linter {
 }
 
 impl Linter {
-    fn walk(&mut self, node: &mut Node, shape: &Shape, path: &str) {
+    fn walk(&mut self, node: &mut Node, shape: &ValueSchema, path: &str) {
         match (shape, &mut node.value) {
-            (Shape::Short(_, inner) | Shape::Whole(inner) | Shape::Either(_, inner), _) => {
+            (
+                ValueSchema::Short(_, inner)
+                | ValueSchema::Whole(inner)
+                | ValueSchema::Either(_, inner),
+                _,
+            ) => {
                 self.walk(node, inner, path);
             }
-            (Shape::Keys(_), Value::Map(entries)) => {
+            (ValueSchema::Keys(_), Value::Map(entries)) => {
                 for (key, entry) in entries.iter_mut() {
-                    let Some(shape) = shape.value_shape(key) else {
+                    let Some(shape) = shape.schema_for_key(key) else {
                         continue;
                     };
                     if key == EXTENSION {
@@ -58,22 +63,22 @@ impl Linter {
                 }
                 for (key, entry) in entries
                     .iter()
-                    .filter(|(key, _)| shape.value_shape(key).is_none())
+                    .filter(|(key, _)| shape.schema_for_key(key).is_none())
                 {
                     self.check_extension(key, entry, shape, path);
                 }
             }
-            (Shape::Names(inner) | Shape::NamesOrList(inner), Value::Map(entries)) => {
+            (ValueSchema::Names(inner) | ValueSchema::NamesOrList(inner), Value::Map(entries)) => {
                 for (name, entry) in entries {
                     self.walk(entry, inner, &join_path(path, name));
                 }
             }
-            (Shape::List(inner, _) | Shape::OneOrList(inner, _), Value::Seq(items)) => {
+            (ValueSchema::List(inner, _) | ValueSchema::OneOrList(inner, _), Value::Seq(items)) => {
                 for (i, item) in items.iter_mut().enumerate() {
                     self.walk(item, inner, &format!("{path}[{i}]"));
                 }
             }
-            (Shape::Pairs | Shape::Options, Value::Map(entries)) => {
+            (ValueSchema::Pairs | ValueSchema::Options, Value::Map(entries)) => {
                 self.check_entry_names(entries, path)
             }
             _ => {}
@@ -81,9 +86,10 @@ impl Linter {
     }
 
     /// Warns if an `x-` key of the mapping at `path` is meant to be `x-skep`.
-    fn check_extension(&mut self, key: &str, value: &Node, parent: &Shape, path: &str) {
-        let is_read_in =
-            |shape: &Shape| mapping_keys(value).any(|key| shape.value_shape(key).is_some());
+    fn check_extension(&mut self, key: &str, value: &Node, parent: &ValueSchema, path: &str) {
+        let is_read_in = |shape: &ValueSchema| {
+            mapping_keys(value).any(|key| shape.schema_for_key(key).is_some())
+        };
         let place = PLACES.iter().find(|(shape, _)| is_read_in(shape));
         let name = key.to_ascii_lowercase();
         let is_top_level = path.is_empty();
@@ -99,7 +105,7 @@ impl Linter {
         if !is_meant || is_anchor {
             return;
         }
-        let advice = match parent.value_shape(EXTENSION) {
+        let advice = match parent.schema_for_key(EXTENSION) {
             Some(here) if place.is_none() || is_read_in(here) => "did you mean x-skep?".to_owned(),
             _ => {
                 let (_, place) = place.copied().unwrap_or((*PLACES)[0]);

@@ -11,11 +11,11 @@ use skep_proto::suggest;
 use skep_proto::{Error, Result};
 
 use super::canonical::{ValuePosition, canonicalize};
-use super::files::Files;
+use super::files::FileSource;
 use super::interpolate::{self, Variables};
 use super::merge::{merge, strip_merge_tags};
 use super::tree::{Map, MergeMode, Node, SourceLocation, Value, error_at, join_path};
-use super::variables::{Rules, Source};
+use super::variables::{EnvFileDialect, EnvFileParser};
 use super::{defaults, lint, profiles, schema, yaml};
 use crate::text;
 
@@ -66,7 +66,7 @@ impl ComposeProject {
 
     /// Prints the tree as YAML. Literal dollar signs are escaped, so that the output loads to the
     /// same tree.
-    pub fn print(&self) -> Result<String> {
+    pub fn to_yaml(&self) -> Result<String> {
         if self.unfilled {
             yaml::print(&self.tree)
         } else {
@@ -76,7 +76,7 @@ impl ComposeProject {
 }
 
 /// Loads and merges the compose files of `options`.
-pub fn load(files: &dyn Files, options: &Options) -> Result<ComposeProject> {
+pub fn load(files: &dyn FileSource, options: &Options) -> Result<ComposeProject> {
     let first = options.files.first().ok_or_else(|| {
         Error::invalid("--compose-file", "no compose file was given").hint("-c compose.yaml")
     })?;
@@ -105,7 +105,7 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<ComposeProject> {
     }
     let mistakes = lint::lint_tree(&mut tree, options.unfilled);
     let mut active: BTreeSet<String> = options.profiles.iter().cloned().collect();
-    let more = loader.variable(&scope, "COMPOSE_PROFILES");
+    let more = loader.lookup_variable(&scope, "COMPOSE_PROFILES");
     let more = more.unwrap_or_default();
     active.extend(more.split(',').map(|p| p.trim().to_owned()));
     profiles::select_services(&mut tree, &active)?;
@@ -144,7 +144,7 @@ fn resolve_path(here: &Path, file: &Path) -> PathBuf {
 }
 
 struct Loader<'a> {
-    files: &'a dyn Files,
+    files: &'a dyn FileSource,
     unfilled: bool,
     home: Option<String>,
     unset: RefCell<BTreeSet<String>>,
@@ -157,7 +157,7 @@ struct Loader<'a> {
 }
 
 impl Loader<'_> {
-    fn variable(&self, scope: &BTreeMap<String, String>, name: &str) -> Option<String> {
+    fn lookup_variable(&self, scope: &BTreeMap<String, String>, name: &str) -> Option<String> {
         let outside = self.files.variable(name);
         outside.or_else(|| scope.get(name).cloned())
     }
@@ -182,11 +182,14 @@ impl Loader<'_> {
                 Err(error) if is_optional && error.kind() == ErrorKind::IsADirectory => continue,
                 data => decode_file(data, path, "--env-file")?,
             };
-            let outside = |n: &str| self.variable(outer, n).or_else(|| scope.get(n).cloned());
+            let outside = |n: &str| {
+                self.lookup_variable(outer, n)
+                    .or_else(|| scope.get(n).cloned())
+            };
             let mut warnings = Vec::new();
-            let source = Source {
+            let source = EnvFileParser {
                 file: &display_path(path, &self.files.folder()),
-                rules: Rules::Compose,
+                rules: EnvFileDialect::Compose,
                 outside: &outside,
                 warnings: &mut warnings,
             };
@@ -236,7 +239,7 @@ impl Loader<'_> {
             return Ok(None);
         };
         self.interpolate(name, "name", scope)?;
-        let text = name.scalar().map(str::to_owned);
+        let text = name.as_scalar().map(str::to_owned);
         *name = escape_dollars(name);
         Ok(text)
     }
@@ -249,7 +252,7 @@ impl Loader<'_> {
         scope: &BTreeMap<String, String>,
         chain: &mut Vec<PathBuf>,
     ) -> Result<Node> {
-        let mut whole = Node::map([], &SourceLocation::default());
+        let mut whole = Node::new_mapping([], &SourceLocation::default());
         for (path, node) in documents {
             push_include(&path, chain)?;
             let mut next = self.normalize(node, folder, scope)?;
@@ -304,7 +307,7 @@ impl Loader<'_> {
     /// Loads a file that services extend, without what it includes.
     fn load_base_file(&self, path: &Path, scope: &BTreeMap<String, String>) -> Result<Node> {
         let folder = path.parent().unwrap_or(path);
-        let mut whole = Node::map([], &SourceLocation::default());
+        let mut whole = Node::new_mapping([], &SourceLocation::default());
         for (_, node) in self.read_documents(&[path.to_owned()])? {
             whole = merge(whole, self.normalize(node, folder, scope)?, &schema::FILE);
         }
@@ -326,7 +329,7 @@ impl Loader<'_> {
         path: &str,
         scope: &BTreeMap<String, String>,
     ) -> Result<()> {
-        let get = |name: &str| self.variable(scope, name);
+        let get = |name: &str| self.lookup_variable(scope, name);
         let mut unset = self.unset.borrow_mut();
         let mut left = interpolate::FILLED_BYTES_MAX;
         let variables = &mut Variables {
@@ -350,9 +353,9 @@ impl Loader<'_> {
         self.interpolate(&mut node, "", scope)?;
         let mut node = canonicalize(&node, &schema::FILE, &self.root_position(folder))?;
         for service in node.values_mut("services") {
-            self.inherit_variables(service.map_mut("environment"), scope);
+            self.inherit_variables(service.get_map_mut("environment"), scope);
             let build = service.as_map_mut().and_then(|keys| keys.get_mut("build"));
-            self.inherit_variables(build.and_then(|build| build.map_mut("args")), scope);
+            self.inherit_variables(build.and_then(|build| build.get_map_mut("args")), scope);
         }
         Ok(node)
     }
@@ -362,7 +365,7 @@ impl Loader<'_> {
         for (name, value) in variables.into_iter().flatten() {
             if value.is_null()
                 && value.over == MergeMode::Merge
-                && let Some(found) = self.variable(scope, name)
+                && let Some(found) = self.lookup_variable(scope, name)
             {
                 value.value = Value::Text(found);
             }
@@ -381,7 +384,7 @@ impl Loader<'_> {
             .unwrap_or_default();
         for name in names {
             let service = self.resolve_extends(tree, &name, path, scope, &mut Vec::new())?;
-            if let Some(services) = tree.map_mut("services") {
+            if let Some(services) = tree.get_map_mut("services") {
                 services.insert(name, service);
             }
         }
@@ -431,7 +434,7 @@ impl Loader<'_> {
         let there = tree.get("services").and_then(Node::as_map);
         if !there.is_some_and(|s| s.contains_key(&base)) {
             let known: Vec<&str> = there.into_iter().flatten().map(|(n, _)| &**n).collect();
-            let message = suggest::unknown("service", &base, &known);
+            let message = suggest::unknown_name_message("service", &base, &known);
             return Err(error_at(&extends.at, &place, message));
         }
         let base = self.resolve_extends(tree, &base, path, scope, seen)?;

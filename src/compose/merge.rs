@@ -3,32 +3,32 @@
 
 use std::collections::BTreeMap;
 
-use super::schema::{MergeKeyFn, Shape};
+use super::schema::{MergeKeyFn, ValueSchema};
 use super::tree::{Map, MergeMode, Node, Value};
 
 /// Shape of a value in `KEY=value` pairs, which an override replaces even if its own is null.
-const VALUE: Shape = Shape::Whole(&Shape::Text);
+const VALUE: ValueSchema = ValueSchema::Whole(&ValueSchema::Text);
 
 /// Merges the override `over` into `base`. The result keeps the override's `!reset` and `!override`
 /// tags, because they also apply to whatever lies below `base`; [`strip_merge_tags`] removes them.
-pub fn merge(base: Node, over: Node, shape: &Shape) -> Node {
+pub fn merge(base: Node, over: Node, shape: &ValueSchema) -> Node {
     merge_values(strip_merge_tags(base), over, shape)
 }
 
-fn merge_values(base: Node, over: Node, shape: &Shape) -> Node {
+fn merge_values(base: Node, over: Node, shape: &ValueSchema) -> Node {
     match (over.over, shape) {
         (MergeMode::Remove | MergeMode::Replace, _) => return over,
-        (MergeMode::Merge, Shape::Whole(Shape::List(item, Some(identity)))) => {
+        (MergeMode::Merge, ValueSchema::Whole(ValueSchema::List(item, Some(identity)))) => {
             return replace_list(base, over, item, *identity);
         }
         // A null command in the override restores the image's command.
-        (MergeMode::Merge, Shape::Whole(_) | Shape::Command) => return over,
+        (MergeMode::Merge, ValueSchema::Whole(_) | ValueSchema::Command) => return over,
         (MergeMode::Merge, _) if over.is_null() => return base,
         (MergeMode::Merge, _) => {}
     }
     let inner = match shape {
-        Shape::Short(_, inner) => return merge_values(base, over, inner),
-        Shape::Either(a, b) => {
+        ValueSchema::Short(_, inner) => return merge_values(base, over, inner),
+        ValueSchema::Either(a, b) => {
             // Only nodes of the same kind are merged, so the override's kind selects the shape for
             // both.
             let is_scalar = over.as_map().is_none() && over.as_seq().is_none();
@@ -48,10 +48,10 @@ fn merge_values(base: Node, over: Node, shape: &Shape) -> Node {
             }
             for (key, entry) in new {
                 let of_key = match inner {
-                    Shape::Keys(_) => inner.value_shape(&key).unwrap_or(&Shape::Any),
-                    Shape::Names(shape) | Shape::NamesOrList(shape) => shape,
-                    Shape::Pairs => &VALUE,
-                    _ => &Shape::Any,
+                    ValueSchema::Keys(_) => inner.schema_for_key(&key).unwrap_or(&ValueSchema::Any),
+                    ValueSchema::Names(shape) | ValueSchema::NamesOrList(shape) => shape,
+                    ValueSchema::Pairs => &VALUE,
+                    _ => &ValueSchema::Any,
                 };
                 let merged = match entries.remove(&key) {
                     Some(old) => merge_values(old, entry, of_key),
@@ -63,12 +63,12 @@ fn merge_values(base: Node, over: Node, shape: &Shape) -> Node {
         }
         (Value::Seq(mut items), Value::Seq(new)) => {
             let identity = match inner {
-                Shape::List(_, identity) | Shape::OneOrList(_, identity) => *identity,
+                ValueSchema::List(_, identity) | ValueSchema::OneOrList(_, identity) => *identity,
                 _ => None,
             };
             // Only `KEY=value` items that were written as a mapping have tags.
             for tagged in new.iter().filter(|item| item.over != MergeMode::Merge) {
-                items.retain(|item| key_before_equals(item) != key_before_equals(tagged));
+                items.retain(|item| assignment_key(item) != assignment_key(tagged));
             }
             for item in new {
                 if identity.is_some() || !items.contains(&item) {
@@ -81,12 +81,12 @@ fn merge_values(base: Node, over: Node, shape: &Shape) -> Node {
     }
 }
 
-fn key_before_equals(item: &Node) -> Option<&str> {
-    item.scalar()?.split('=').next()
+fn assignment_key(item: &Node) -> Option<&str> {
+    item.as_scalar()?.split('=').next()
 }
 
 /// Returns the override's list, with each item merged into the base's item of the same identity.
-fn replace_list(base: Node, over: Node, shape: &Shape, identity: MergeKeyFn) -> Node {
+fn replace_list(base: Node, over: Node, shape: &ValueSchema, identity: MergeKeyFn) -> Node {
     let Value::Seq(new) = over.value else {
         return base;
     };

@@ -16,7 +16,7 @@ pub struct Key {
     /// Name of the key in the file.
     pub name: &'static str,
     /// Shape of the key's value.
-    pub shape: &'static Shape,
+    pub shape: &'static ValueSchema,
     /// Reason why the key is ignored; `None` if it is used.
     pub ignored: Option<&'static str>,
 }
@@ -28,7 +28,7 @@ pub type ShortFormExpander = fn(&Node, &ValuePosition<'_>) -> Result<Node>;
 
 /// Shape of a value in a compose file.
 #[derive(Debug)]
-pub enum Shape {
+pub enum ValueSchema {
     /// Any value.
     Any,
     /// String; a number is accepted too.
@@ -44,13 +44,13 @@ pub enum Shape {
     /// Mapping with these keys, and any that begin with `x-`.
     Keys(&'static [Key]),
     /// Mapping with user-defined keys.
-    Names(&'static Shape),
+    Names(&'static ValueSchema),
     /// Mapping with user-defined keys, or a list of keys alone.
-    NamesOrList(&'static Shape),
+    NamesOrList(&'static ValueSchema),
     /// List; merging replaces items of the same identity, or else appends those that are new.
-    List(&'static Shape, Option<MergeKeyFn>),
+    List(&'static ValueSchema, Option<MergeKeyFn>),
     /// Single item, or a list.
-    OneOrList(&'static Shape, Option<MergeKeyFn>),
+    OneOrList(&'static ValueSchema, Option<MergeKeyFn>),
     /// `KEY=value` items, or a mapping. When merging, a key without a value overrides one with a
     /// value.
     Pairs,
@@ -60,14 +60,14 @@ pub enum Shape {
     Command,
     /// Value of this shape that is replaced as a whole when merging. An item of a list still inherits
     /// from the replaced item of the same identity.
-    Whole(&'static Shape),
+    Whole(&'static ValueSchema),
     /// Scalar of the first shape, or a list or mapping of the second.
-    Either(&'static Shape, &'static Shape),
+    Either(&'static ValueSchema, &'static ValueSchema),
     /// Long form of this shape, or a short form that is expanded to it first.
-    Short(ShortFormExpander, &'static Shape),
+    Short(ShortFormExpander, &'static ValueSchema),
 }
 
-pub const fn supported_key(name: &'static str, shape: &'static Shape) -> Key {
+pub const fn supported_key(name: &'static str, shape: &'static ValueSchema) -> Key {
     Key {
         name,
         shape,
@@ -78,38 +78,38 @@ pub const fn supported_key(name: &'static str, shape: &'static Shape) -> Key {
 const fn ignored_key(name: &'static str, why: &'static str) -> Key {
     Key {
         name,
-        shape: &Shape::Any,
+        shape: &ValueSchema::Any,
         ignored: Some(why),
     }
 }
 
-use Shape::{
+use ValueSchema::{
     Bool, Command, Integer, Keys, List, Number, OneOrList, Options, Pairs, Path, Short, Text,
 };
 
-const WORDS: Shape = OneOrList(&Text, Some(identity::scalar_merge_key));
-const LIST: Shape = List(&Text, Some(identity::scalar_merge_key));
+const WORDS: ValueSchema = OneOrList(&Text, Some(identity::scalar_merge_key));
+const LIST: ValueSchema = List(&Text, Some(identity::scalar_merge_key));
 
 const NO_MODELS: &str = "Docker's model runner is not available in a swarm";
 
-static SERVICES: LazyLock<Shape> = LazyLock::new(|| Shape::Names(&SERVICE));
+static SERVICES: LazyLock<ValueSchema> = LazyLock::new(|| ValueSchema::Names(&SERVICE));
 
 /// Top-level keys of a compose file.
-pub static FILE: LazyLock<Shape> = LazyLock::new(|| {
+pub static FILE: LazyLock<ValueSchema> = LazyLock::new(|| {
     Keys(Vec::leak(vec![
         supported_key("version", &Text),
         supported_key("name", &Text),
         supported_key("include", &List(&INCLUDE, None)),
         supported_key("services", &SERVICES),
-        supported_key("networks", &Shape::Names(&NETWORK)),
-        supported_key("volumes", &Shape::Names(&VOLUME)),
-        supported_key("secrets", &Shape::Names(&SECRET)),
-        supported_key("configs", &Shape::Names(&CONFIG)),
+        supported_key("networks", &ValueSchema::Names(&NETWORK)),
+        supported_key("volumes", &ValueSchema::Names(&VOLUME)),
+        supported_key("secrets", &ValueSchema::Names(&SECRET)),
+        supported_key("configs", &ValueSchema::Names(&CONFIG)),
         ignored_key("models", NO_MODELS),
     ]))
 });
 
-const INCLUDE: Shape = Short(
+const INCLUDE: ValueSchema = Short(
     |node, _| forms::wrap_in_mapping(node, "path"),
     &Keys(&[
         supported_key("path", &OneOrList(&Path, None)),
@@ -118,9 +118,9 @@ const INCLUDE: Shape = Short(
     ]),
 );
 
-const EXTERNAL: Shape = Shape::Either(&Bool, &Keys(&[supported_key("name", &Text)]));
+const EXTERNAL: ValueSchema = ValueSchema::Either(&Bool, &Keys(&[supported_key("name", &Text)]));
 
-const VOLUME: Shape = Keys(&[
+const VOLUME: ValueSchema = Keys(&[
     supported_key("name", &Text),
     supported_key("driver", &Text),
     supported_key("driver_opts", &Options),
@@ -129,7 +129,7 @@ const VOLUME: Shape = Keys(&[
     supported_key("x-skep", &super::skep::VOLUME),
 ]);
 
-const SUBNETS: Shape = List(
+const SUBNETS: ValueSchema = List(
     &Keys(&[
         supported_key("subnet", &Text),
         supported_key("ip_range", &Text),
@@ -139,7 +139,7 @@ const SUBNETS: Shape = List(
     Some(identity::subnet_merge_key),
 );
 
-const NETWORK: Shape = Keys(&[
+const NETWORK: ValueSchema = Keys(&[
     supported_key("name", &Text),
     supported_key("driver", &Text),
     supported_key("driver_opts", &Options),
@@ -157,7 +157,7 @@ const NETWORK: Shape = Keys(&[
                 "options",
                 "managers assign addresses without an IPAM driver",
             ),
-            supported_key("config", &Shape::Whole(&SUBNETS)),
+            supported_key("config", &ValueSchema::Whole(&SUBNETS)),
         ]),
     ),
 ]);
@@ -166,7 +166,7 @@ const ONE_OF_MANY: &str = "a service can have many tasks, each with its own addr
 const ROUTES: &str = "the node chooses a task's default route";
 
 /// Keys of a service's attachment to a network.
-const ATTACHMENT: Shape = Keys(&[
+const ATTACHMENT: ValueSchema = Keys(&[
     supported_key("aliases", &LIST),
     supported_key("driver_opts", &Options),
     ignored_key("gw_priority", ROUTES),
@@ -184,7 +184,7 @@ const ATTACHMENT: Shape = Keys(&[
 
 const NO_DRIVERS: &str = "managers store secrets and configs without a driver";
 
-const SECRET: Shape = Keys(&[
+const SECRET: ValueSchema = Keys(&[
     supported_key("name", &Text),
     supported_key("file", &Path),
     supported_key("environment", &Text),
@@ -196,7 +196,7 @@ const SECRET: Shape = Keys(&[
     ignored_key("driver_opts", NO_DRIVERS),
 ]);
 
-const CONFIG: Shape = Keys(&[
+const CONFIG: ValueSchema = Keys(&[
     supported_key("name", &Text),
     supported_key("file", &Path),
     supported_key("environment", &Text),
@@ -206,7 +206,7 @@ const CONFIG: Shape = Keys(&[
     supported_key("template_driver", &Text),
 ]);
 
-const FILE_REFERENCE: Shape = Short(
+const FILE_REFERENCE: ValueSchema = Short(
     |node, _| forms::wrap_in_mapping(node, "source"),
     &Keys(&[
         supported_key("source", &Text),
@@ -217,7 +217,7 @@ const FILE_REFERENCE: Shape = Short(
     ]),
 );
 
-const PORT: Shape = Keys(&[
+const PORT: ValueSchema = Keys(&[
     supported_key("name", &Text),
     supported_key("target", &Integer),
     supported_key("published", &Text),
@@ -228,7 +228,7 @@ const PORT: Shape = Keys(&[
     supported_key("x-skep", &super::skep::PORT),
 ]);
 
-const MOUNT: Shape = Short(
+const MOUNT: ValueSchema = Short(
     forms::expand_mount,
     &Keys(&[
         supported_key("type", &Text),
@@ -265,7 +265,7 @@ const MOUNT: Shape = Short(
     ]),
 );
 
-const DEVICE: Shape = Short(
+const DEVICE: ValueSchema = Short(
     forms::expand_device,
     &Keys(&[
         supported_key("source", &Text),
@@ -274,7 +274,7 @@ const DEVICE: Shape = Short(
     ]),
 );
 
-const ENV_FILE: Shape = Short(
+const ENV_FILE: ValueSchema = Short(
     |node, _| forms::wrap_in_mapping(node, "path"),
     &Keys(&[
         supported_key("path", &Path),
@@ -283,7 +283,7 @@ const ENV_FILE: Shape = Short(
     ]),
 );
 
-const DEPENDENCY: Shape = Keys(&[
+const DEPENDENCY: ValueSchema = Keys(&[
     supported_key("condition", &Text),
     supported_key("required", &Bool),
     ignored_key(
@@ -292,7 +292,7 @@ const DEPENDENCY: Shape = Keys(&[
     ),
 ]);
 
-const ULIMIT: Shape = Shape::Either(
+const ULIMIT: ValueSchema = ValueSchema::Either(
     &Integer,
     &Keys(&[
         supported_key("soft", &Integer),
@@ -300,7 +300,7 @@ const ULIMIT: Shape = Shape::Either(
     ]),
 );
 
-const GPU: Shape = Keys(&[
+const GPU: ValueSchema = Keys(&[
     supported_key("capabilities", &LIST),
     supported_key("count", &Text),
     supported_key("device_ids", &LIST),
@@ -308,10 +308,10 @@ const GPU: Shape = Keys(&[
     ignored_key("options", "only the device ids are passed to GPU drivers"),
 ]);
 
-const HEALTHCHECK: Shape = Keys(&[
+const HEALTHCHECK: ValueSchema = Keys(&[
     supported_key(
         "test",
-        &Shape::Whole(&Shape::Either(&Text, &List(&Text, None))),
+        &ValueSchema::Whole(&ValueSchema::Either(&Text, &List(&Text, None))),
     ),
     supported_key("interval", &Text),
     supported_key("timeout", &Text),
@@ -321,7 +321,7 @@ const HEALTHCHECK: Shape = Keys(&[
     supported_key("disable", &Bool),
 ]);
 
-const ROLLOUT: Shape = Keys(&[
+const ROLLOUT: ValueSchema = Keys(&[
     supported_key("parallelism", &Integer),
     supported_key("delay", &Text),
     supported_key("failure_action", &Text),
@@ -330,7 +330,7 @@ const ROLLOUT: Shape = Keys(&[
     supported_key("order", &Text),
 ]);
 
-const GENERIC: Shape = Keys(&[supported_key(
+const GENERIC: ValueSchema = Keys(&[supported_key(
     "discrete_resource_spec",
     &Keys(&[
         supported_key("kind", &Text),
@@ -339,7 +339,7 @@ const GENERIC: Shape = Keys(&[supported_key(
 )]);
 
 /// Keys of a service's `deploy` section.
-pub const DEPLOY: Shape = Keys(&[
+pub const DEPLOY: ValueSchema = Keys(&[
     supported_key("mode", &Text),
     supported_key("replicas", &Integer),
     supported_key("labels", &Pairs),
@@ -390,12 +390,12 @@ pub const DEPLOY: Shape = Keys(&[
     ),
 ]);
 
-const LOGGING: Shape = Keys(&[
+const LOGGING: ValueSchema = Keys(&[
     supported_key("driver", &Text),
     supported_key("options", &Options),
 ]);
 
-const EXTENDS: Shape = Shape::Whole(&Short(
+const EXTENDS: ValueSchema = ValueSchema::Whole(&Short(
     |node, _| forms::wrap_in_mapping(node, "service"),
     &Keys(&[
         supported_key("service", &Text),
@@ -405,7 +405,7 @@ const EXTENDS: Shape = Shape::Whole(&Short(
 
 const BY_HAND: &str = "build the image with docker build, which supports it, and set image";
 
-const BUILD: Shape = Short(
+const BUILD: ValueSchema = Short(
     |node, _| forms::wrap_in_mapping(node, "context"),
     &Keys(&[
         ignored_key("additional_contexts", BY_HAND),
@@ -441,10 +441,10 @@ const NO_HOOKS: &str = "services have no hooks";
 const PULLING: &str = "the engine pulls images that are missing";
 
 /// Keys of a service, with those of the plain fields in their alphabetical places.
-pub static SERVICE: LazyLock<Shape> = LazyLock::new(|| {
+pub static SERVICE: LazyLock<ValueSchema> = LazyLock::new(|| {
     let mut keys = SERVICE_KEYS.to_vec();
     let ignored = fields::IGNORED_KEYS.iter();
-    for key in plain_field_keys("").chain(ignored.map(|(name, why)| ignored_key(name, why))) {
+    for key in container_field_keys("").chain(ignored.map(|(name, why)| ignored_key(name, why))) {
         let position = keys.iter().take_while(|k| k.name < key.name).count();
         keys.insert(position, key);
     }
@@ -453,8 +453,8 @@ pub static SERVICE: LazyLock<Shape> = LazyLock::new(|| {
 });
 
 /// Returns the keys of the plain fields under `prefix`.
-pub fn plain_field_keys(prefix: &str) -> impl Iterator<Item = Key> {
-    fields::fields_under_prefix(prefix).map(|(name, field)| match field.kind {
+pub fn container_field_keys(prefix: &str) -> impl Iterator<Item = Key> {
+    fields::fields_with_key_prefix(prefix).map(|(name, field)| match field.kind {
         Kind::Bool => supported_key(name, &Bool),
         Kind::Integer(..) => supported_key(name, &Integer),
         Kind::Text(_) | Kind::Size | Kind::Duration => supported_key(name, &Text),
@@ -484,7 +484,7 @@ const SERVICE_KEYS: &[Key] = &[
     ),
     supported_key(
         "depends_on",
-        &Short(forms::expand_depends_on, &Shape::Names(&DEPENDENCY)),
+        &Short(forms::expand_depends_on, &ValueSchema::Names(&DEPENDENCY)),
     ),
     supported_key("deploy", &DEPLOY),
     ignored_key("develop", "this setting only applies to local development"),
@@ -527,7 +527,7 @@ const SERVICE_KEYS: &[Key] = &[
     supported_key("memswap_limit", &Text),
     ignored_key("models", NO_MODELS),
     supported_key("network_mode", &Text),
-    supported_key("networks", &Shape::NamesOrList(&ATTACHMENT)),
+    supported_key("networks", &ValueSchema::NamesOrList(&ATTACHMENT)),
     supported_key("pids_limit", &Integer),
     supported_key("platform", &Text),
     supported_key(
@@ -563,7 +563,7 @@ const SERVICE_KEYS: &[Key] = &[
     ignored_key("storage_opt", "each engine chooses its storage options"),
     supported_key("sysctls", &Pairs),
     supported_key("tmpfs", &OneOrList(&Text, Some(identity::tmpfs_merge_key))),
-    supported_key("ulimits", &Shape::Names(&ULIMIT)),
+    supported_key("ulimits", &ValueSchema::Names(&ULIMIT)),
     ignored_key(
         "use_api_socket",
         "mount the engine's socket explicitly if a task needs it",
@@ -575,7 +575,7 @@ const SERVICE_KEYS: &[Key] = &[
     ),
 ];
 
-impl Shape {
+impl ValueSchema {
     /// Returns the keys of a mapping; empty if keys are user-defined.
     pub fn keys(&self) -> &'static [Key] {
         match self {
@@ -586,7 +586,7 @@ impl Shape {
     }
 
     /// Returns the shape of the value of `key`.
-    pub fn value_shape(&self, key: &str) -> Option<&'static Shape> {
+    pub fn schema_for_key(&self, key: &str) -> Option<&'static ValueSchema> {
         let found = self.keys().iter().find(|k| k.name == key);
         found.map(|key| key.shape)
     }

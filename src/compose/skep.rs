@@ -10,15 +10,15 @@ use skep_proto::v1::{
     Affinity, Scaling, Schedule, ServiceSpec, TaskSpec, UpdateConfig, VolumeBackup,
 };
 
-use super::schema::{Shape, plain_field_keys, supported_key};
-use super::view::View;
+use super::schema::{ValueSchema, container_field_keys, supported_key};
+use super::view::NodeView;
 use super::{fields, forms};
 use crate::parse::{self, parse_affinity};
-use Shape::{Bool, Integer, Text};
+use ValueSchema::{Bool, Integer, Text};
 
-const SCHEDULE: Shape = Shape::Short(
+const SCHEDULE: ValueSchema = ValueSchema::Short(
     |node, _| forms::wrap_in_mapping(node, "cron"),
-    &Shape::Keys(&[
+    &ValueSchema::Keys(&[
         supported_key("cron", &Text),
         supported_key("timezone", &Text),
         supported_key("concurrency", &Text),
@@ -28,9 +28,9 @@ const SCHEDULE: Shape = Shape::Short(
     ]),
 );
 
-const RULES: Shape = Shape::OneOrList(&Text, None);
+const RULES: ValueSchema = ValueSchema::OneOrList(&Text, None);
 
-const SCALE: Shape = Shape::Keys(&[
+const SCALE: ValueSchema = ValueSchema::Keys(&[
     supported_key("min", &Integer),
     supported_key("max", &Integer),
     supported_key("cpu", &Text),
@@ -44,18 +44,18 @@ const SCALE: Shape = Shape::Keys(&[
 ]);
 
 /// Static addresses of a network attachment.
-pub const ADDRESSES: Shape =
-    Shape::Keys(&[supported_key("vip", &Text), supported_key("ip", &RULES)]);
+pub const ADDRESSES: ValueSchema =
+    ValueSchema::Keys(&[supported_key("vip", &Text), supported_key("ip", &RULES)]);
 
 /// Settings of a volume.
-pub const VOLUME: Shape = Shape::Keys(&[
+pub const VOLUME: ValueSchema = ValueSchema::Keys(&[
     supported_key("kind", &Text),
     supported_key("backup", &BACKUP),
 ]);
 
-const BACKUP: Shape = Shape::Short(
+const BACKUP: ValueSchema = ValueSchema::Short(
     |node, _| forms::wrap_in_mapping(node, "schedule"),
-    &Shape::Keys(&[
+    &ValueSchema::Keys(&[
         supported_key("schedule", &Text),
         supported_key("timezone", &Text),
         supported_key("keep", &Integer),
@@ -66,10 +66,10 @@ const BACKUP: Shape = Shape::Short(
 );
 
 /// Settings of a port.
-pub const PORT: Shape = Shape::Keys(&[supported_key("proxy_protocol", &Text)]);
+pub const PORT: ValueSchema = ValueSchema::Keys(&[supported_key("proxy_protocol", &Text)]);
 
 /// Settings of a service, named like the flags of `service create`.
-pub static SHAPE: LazyLock<Shape> = LazyLock::new(|| {
+pub static SHAPE: LazyLock<ValueSchema> = LazyLock::new(|| {
     let mut keys = vec![
         supported_key("schedule", &SCHEDULE),
         supported_key("max_concurrent", &Integer),
@@ -78,7 +78,7 @@ pub static SHAPE: LazyLock<Shape> = LazyLock::new(|| {
         supported_key("replace_after", &Text),
         supported_key("when_back", &Text),
     ];
-    keys.extend(plain_field_keys("x-skep."));
+    keys.extend(container_field_keys("x-skep."));
     keys.extend([
         supported_key("progress_deadline", &Text),
         supported_key("canary", &Integer),
@@ -95,13 +95,13 @@ pub static SHAPE: LazyLock<Shape> = LazyLock::new(|| {
         supported_key("role", &Text),
         supported_key("container", &Text),
     ]);
-    Shape::Keys(keys.leak())
+    ValueSchema::Keys(keys.leak())
 });
 
 /// Applies the `x-skep` settings to `spec`; `full_name` returns a service's name in the swarm.
 pub fn apply_skep_extension(
     spec: &mut ServiceSpec,
-    view: &View<'_>,
+    view: &NodeView<'_>,
     full_name: &dyn Fn(&str) -> String,
 ) -> Result<()> {
     if let Some(most) = view.get("max_concurrent").parse_number()? {
@@ -121,13 +121,15 @@ pub fn apply_skep_extension(
     endpoint.sticky = view.get("sticky").is_true();
     endpoint.local_first = view.get("local_first").is_true();
     for port in view.get("virtual_ports").items() {
-        let ports = port.parse_or_default(parse::port)?;
+        let ports = port.parse_or_default(parse::parse_port_spec)?;
         endpoint.virtual_ports.extend(ports);
     }
     spec.schedule = read_schedule(&view.get("schedule"))?;
     spec.max_unavailable = view.get("max_unavailable").parse_number()?;
     spec.scaling = read_scaling(&view.get("scale"))?;
-    spec.follow_image_ns = view.get("follow_image").parse_or_default(parse::duration)?;
+    spec.follow_image_ns = view
+        .get("follow_image")
+        .parse_or_default(parse::parse_duration_ns)?;
     make_tag_explicit(spec);
     apply_disconnect_policy(spec, view)?;
     apply_rollout(spec, view)?;
@@ -138,7 +140,7 @@ pub fn apply_skep_extension(
     apply_placement(task, view, full_name)
 }
 
-fn read_schedule(view: &View<'_>) -> Result<Option<Schedule>> {
+fn read_schedule(view: &NodeView<'_>) -> Result<Option<Schedule>> {
     if !view.is_present() {
         return Ok(None);
     }
@@ -159,7 +161,7 @@ fn read_schedule(view: &View<'_>) -> Result<Option<Schedule>> {
 }
 
 /// Reads the scheduled backups of a volume, without its name.
-pub fn read_backup(view: &View<'_>) -> Result<Option<VolumeBackup>> {
+pub fn read_backup(view: &NodeView<'_>) -> Result<Option<VolumeBackup>> {
     if !view.is_present() {
         return Ok(None);
     }
@@ -179,7 +181,7 @@ pub fn read_backup(view: &View<'_>) -> Result<Option<VolumeBackup>> {
 }
 
 /// Reads the settings of scaling by load, named like the flags `--scale-…`.
-fn read_scaling(view: &View<'_>) -> Result<Option<Scaling>> {
+fn read_scaling(view: &NodeView<'_>) -> Result<Option<Scaling>> {
     if !view.is_present() {
         return Ok(None);
     }
@@ -189,26 +191,32 @@ fn read_scaling(view: &View<'_>) -> Result<Option<Scaling>> {
     Ok(Some(Scaling {
         min: view.get("min").parse_number()?.unwrap_or(1),
         max: view.get("max").parse_number()?.unwrap_or_default(),
-        cpu_percent: view.get("cpu").parse_or_default(parse::percent)?,
-        memory_percent: view.get("memory").parse_or_default(parse::percent)?,
+        cpu_percent: view.get("cpu").parse_or_default(parse::parse_percentage)?,
+        memory_percent: view
+            .get("memory")
+            .parse_or_default(parse::parse_percentage)?,
         connections: view.get("connections").parse_number()?.unwrap_or_default(),
         prometheus: view
             .get("prometheus")
             .parse_with(parse::parse_prometheus_query)?,
         peaks: peaks.collect::<Result<_>>()?,
-        window_ns: view.get("window").parse_with(parse::duration)?,
-        idle_ns: view.get("idle").parse_with(parse::duration)?,
-        wake_timeout_ns: view.get("wake_timeout").parse_with(parse::duration)?,
+        window_ns: view.get("window").parse_with(parse::parse_duration_ns)?,
+        idle_ns: view.get("idle").parse_with(parse::parse_duration_ns)?,
+        wake_timeout_ns: view
+            .get("wake_timeout")
+            .parse_with(parse::parse_duration_ns)?,
     }))
 }
 
-fn apply_disconnect_policy(spec: &mut ServiceSpec, view: &View<'_>) -> Result<()> {
+fn apply_disconnect_policy(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Result<()> {
     let never = view.get("on_disconnect").parse_with(|word| match word {
         "replace" => Ok(false),
         "keep" => Ok(true),
         _ => Err(format!("expected replace or keep, got {word:?}")),
     })?;
-    let after = view.get("replace_after").parse_with(parse::duration)?;
+    let after = view
+        .get("replace_after")
+        .parse_with(parse::parse_duration_ns)?;
     let when_back = view.get("when_back").parse_enum()?;
     if never.is_none() && after.is_none() && when_back.is_none() {
         return Ok(());
@@ -222,8 +230,10 @@ fn apply_disconnect_policy(spec: &mut ServiceSpec, view: &View<'_>) -> Result<()
     Ok(())
 }
 
-fn apply_rollout(spec: &mut ServiceSpec, view: &View<'_>) -> Result<()> {
-    let deadline = view.get("progress_deadline").parse_with(parse::duration)?;
+fn apply_rollout(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Result<()> {
+    let deadline = view
+        .get("progress_deadline")
+        .parse_with(parse::parse_duration_ns)?;
     let canary = view.get("canary").parse_number()?;
     let auto_promote = view.get("auto_promote").is_true();
     if deadline.is_none() && canary.is_none() && !auto_promote {
@@ -241,7 +251,7 @@ fn apply_rollout(spec: &mut ServiceSpec, view: &View<'_>) -> Result<()> {
 
 fn apply_placement(
     task: &mut TaskSpec,
-    view: &View<'_>,
+    view: &NodeView<'_>,
     full_name: &dyn Fn(&str) -> String,
 ) -> Result<()> {
     let priority = view.get("priority").parse_number()?;

@@ -84,24 +84,27 @@ impl Node {
     }
 
     /// Creates a string node.
-    pub fn text(text: impl Into<String>, at: &SourceLocation) -> Self {
+    pub fn new_string(text: impl Into<String>, at: &SourceLocation) -> Self {
         Self::new(Value::Text(text.into()), at)
     }
 
     /// Creates a node for a number or a boolean.
-    pub fn plain(value: impl fmt::Display, at: &SourceLocation) -> Self {
+    pub fn from_plain_scalar(value: impl fmt::Display, at: &SourceLocation) -> Self {
         Self::new(Value::Plain(value.to_string()), at)
     }
 
     /// Creates a mapping node, without the entries that are `None`.
-    pub fn map<const N: usize>(entries: [(&str, Option<Self>); N], at: &SourceLocation) -> Self {
+    pub fn new_mapping<const N: usize>(
+        entries: [(&str, Option<Self>); N],
+        at: &SourceLocation,
+    ) -> Self {
         let entries = entries.into_iter();
         let there = entries.filter_map(|(key, node)| Some((key.to_owned(), node?)));
         Self::new(Value::Map(there.collect()), at)
     }
 
     /// Returns the text of a string, number or boolean.
-    pub fn scalar(&self) -> Option<&str> {
+    pub fn as_scalar(&self) -> Option<&str> {
         match &self.value {
             Value::Text(text) | Value::Plain(text) => Some(text),
             _ => None,
@@ -138,24 +141,24 @@ impl Node {
     }
 
     /// Returns the entries of a key's mapping, to change them.
-    pub fn map_mut(&mut self, key: &str) -> Option<&mut Map> {
+    pub fn get_map_mut(&mut self, key: &str) -> Option<&mut Map> {
         self.as_map_mut()?.get_mut(key)?.as_map_mut()
     }
 
     /// Returns the values of a key's mapping, to change them; none if there is no such mapping.
     pub fn values_mut<'a>(&'a mut self, key: &str) -> impl Iterator<Item = &'a mut Self> + use<'a> {
-        self.map_mut(key).into_iter().flat_map(Map::values_mut)
+        self.get_map_mut(key).into_iter().flat_map(Map::values_mut)
     }
 
     /// Returns the scalars of a key's list.
     pub fn get_string_list(&self, key: &str) -> impl Iterator<Item = &str> {
         let items = self.get(key).and_then(Self::as_seq).unwrap_or_default();
-        items.iter().filter_map(Self::scalar)
+        items.iter().filter_map(Self::as_scalar)
     }
 
     /// Returns the text of a key's scalar.
     pub fn get_text(&self, key: &str) -> Option<&str> {
-        self.get(key)?.scalar()
+        self.get(key)?.as_scalar()
     }
 
     /// Whether the value is null or empty.
@@ -164,7 +167,7 @@ impl Node {
     }
 
     /// Returns the kind of the value, for error messages.
-    pub fn kind(&self) -> &'static str {
+    pub fn type_description(&self) -> &'static str {
         match self.value {
             Value::Null => "nothing",
             Value::Text(_) => "a string",

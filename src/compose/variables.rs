@@ -8,7 +8,7 @@ use super::interpolate;
 
 /// Dialect of an environment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rules {
+pub enum EnvFileDialect {
     /// Docker Compose's dialect, for `.env`, `env_file` and `label_file`: quotes, comments, and
     /// variables in values.
     Compose,
@@ -20,18 +20,18 @@ pub enum Rules {
 }
 
 /// Environment file to parse.
-pub struct Source<'a> {
+pub struct EnvFileParser<'a> {
     /// File name for errors and warnings.
     pub file: &'a str,
     /// Dialect of the file.
-    pub rules: Rules,
+    pub rules: EnvFileDialect,
     /// Variables of the caller; they take precedence over those of the file.
     pub outside: &'a dyn Fn(&str) -> Option<String>,
     /// Collects warnings.
     pub warnings: &'a mut Vec<String>,
 }
 
-impl Source<'_> {
+impl EnvFileParser<'_> {
     /// Returns names and values in their order. A name without a value takes the caller's, and is
     /// left out if there is none.
     pub fn read(mut self, text: &str) -> Result<Vec<(String, String)>> {
@@ -56,11 +56,11 @@ impl Source<'_> {
             }
             let value = match (self.rules, value) {
                 (_, None) => (self.outside)(name),
-                (Rules::Plain, Some(value)) => Some(value.to_owned()),
-                (Rules::Nomad, Some(value)) => {
+                (EnvFileDialect::Plain, Some(value)) => Some(value.to_owned()),
+                (EnvFileDialect::Nomad, Some(value)) => {
                     Some(parse_nomad_value(value).map_err(|why| self.error_at(at, why))?)
                 }
-                (Rules::Compose, Some(value)) => {
+                (EnvFileDialect::Compose, Some(value)) => {
                     let quote = value.chars().next().filter(|c| ['"', '\''].contains(c));
                     Some(match quote {
                         None => {
@@ -108,7 +108,7 @@ impl Source<'_> {
         if line.is_empty() || line.starts_with('#') {
             return ("", None);
         }
-        if self.rules == Rules::Plain {
+        if self.rules == EnvFileDialect::Plain {
             return match line.split_once('=') {
                 Some((name, value)) => (name, Some(value)),
                 None => (line, None),
@@ -118,7 +118,7 @@ impl Source<'_> {
         let own = own.filter(|rest| rest.starts_with([' ', '\t']));
         let line = own.unwrap_or(line).trim_start();
         let between: &[char] = match self.rules {
-            Rules::Compose => &['=', ':'],
+            EnvFileDialect::Compose => &['=', ':'],
             _ => &['='],
         };
         match line.split_once(between) {
@@ -232,7 +232,7 @@ fn parse_nomad_value(text: &str) -> Result<String, &'static str> {
     let mut rest = text.trim();
     while let Some(c) = rest.chars().next() {
         let after = rest.get(c.len_utf8()..).unwrap_or_default();
-        if let Some(length) = template_len(rest) {
+        if let Some(length) = template_expression_len(rest) {
             let (part, after) = rest.split_at(length);
             made.push_str(part);
             rest = after;
@@ -277,7 +277,7 @@ fn parse_nomad_value(text: &str) -> Result<String, &'static str> {
 }
 
 /// Returns the length of the template expression `{{ … }}` at the start.
-fn template_len(text: &str) -> Option<usize> {
+fn template_expression_len(text: &str) -> Option<usize> {
     text.strip_prefix("{{")?.find("}}").map(|end| end + 4)
 }
 
@@ -288,7 +288,7 @@ fn find_closing_quote(text: &str) -> Option<usize> {
         at += match c {
             '"' => return Some(at),
             '\\' => 1 + text.get(at + 1..)?.chars().next()?.len_utf8(),
-            c => template_len(text.get(at..)?).unwrap_or(c.len_utf8()),
+            c => template_expression_len(text.get(at..)?).unwrap_or(c.len_utf8()),
         };
     }
     None
@@ -302,9 +302,9 @@ mod tests {
         (name == "HOST").then(|| "h".to_owned())
     }
 
-    fn read(rules: Rules, text: &str) -> Result<(Vec<String>, Vec<String>)> {
+    fn read(rules: EnvFileDialect, text: &str) -> Result<(Vec<String>, Vec<String>)> {
         let mut warnings = Vec::new();
-        let source = Source {
+        let source = EnvFileParser {
             file: "e",
             rules,
             outside: &outside,
@@ -335,11 +335,12 @@ mod tests {
             ("A=${HOST}-${NO:-d}-$$5", "A=h-d-$5"),
             ("HOST\nNOWHERE", "HOST=h"),
         ] {
-            let (found, warnings) = read(Rules::Compose, text).unwrap();
+            let (found, warnings) = read(EnvFileDialect::Compose, text).unwrap();
             assert_eq!(found, [meant], "{text}");
             assert_eq!(warnings, [""; 0], "{text}");
         }
-        let (found, warnings) = read(Rules::Compose, "A=1\nB=$A$A\n\nC=pass$word").unwrap();
+        let (found, warnings) =
+            read(EnvFileDialect::Compose, "A=1\nB=$A$A\n\nC=pass$word").unwrap();
         assert_eq!(found, ["A=1", "B=11", "C=pass"]);
         assert!(warnings[0].starts_with("e:4: the variable word is not set"));
     }
@@ -347,7 +348,7 @@ mod tests {
     #[test]
     fn plain_line_is_taken_literally() {
         let text = "\u{feff}A=\"1\" # x \r\n\n # comment\n B=$A:\nHOST\nNOWHERE\nC:d=e";
-        let (found, warnings) = read(Rules::Plain, text).unwrap();
+        let (found, warnings) = read(EnvFileDialect::Plain, text).unwrap();
         assert_eq!(found, ["A=\"1\" # x ", "B=$A:", "HOST=h", "C:d=e"]);
         assert_eq!(warnings, [""; 0]);
     }
@@ -363,21 +364,25 @@ mod tests {
             ("A=\"{{ key \"a#\" }}\"", "A={{ key \"a#\" }}"),
             ("A={{ key \"a#\" }}x", "A={{ key \"a#\" }}x"),
         ] {
-            assert_eq!(read(Rules::Nomad, text).unwrap().0, [meant], "{text}");
+            assert_eq!(
+                read(EnvFileDialect::Nomad, text).unwrap().0,
+                [meant],
+                "{text}"
+            );
         }
     }
 
     #[test]
     fn error_reports_its_line() {
         for (rules, text, at) in [
-            (Rules::Compose, "A=1\n=2", "e:2"),
-            (Rules::Compose, "A=\"1\n2\"\nB=\"x", "e:3"),
-            (Rules::Compose, "A='x' y", "e:1"),
-            (Rules::Compose, "A B=1", "e:1"),
-            (Rules::Compose, "A=${B", "e:1"),
-            (Rules::Plain, "\nA =1", "e:2"),
-            (Rules::Nomad, "\n\nA='x", "e:3"),
-            (Rules::Nomad, "A=\"\\x\"", "e:1"),
+            (EnvFileDialect::Compose, "A=1\n=2", "e:2"),
+            (EnvFileDialect::Compose, "A=\"1\n2\"\nB=\"x", "e:3"),
+            (EnvFileDialect::Compose, "A='x' y", "e:1"),
+            (EnvFileDialect::Compose, "A B=1", "e:1"),
+            (EnvFileDialect::Compose, "A=${B", "e:1"),
+            (EnvFileDialect::Plain, "\nA =1", "e:2"),
+            (EnvFileDialect::Nomad, "\n\nA='x", "e:3"),
+            (EnvFileDialect::Nomad, "A=\"\\x\"", "e:1"),
         ] {
             assert_eq!(read(rules, text).unwrap_err().field, at, "{text}");
         }
@@ -387,14 +392,22 @@ mod tests {
     fn exponential_variable_expansion_is_rejected() {
         let double = |n: usize| format!("A{}=$A{n}${{A{n}}}\n", n + 1);
         let text: String = (0..40).map(double).collect();
-        let error = read(Rules::Compose, &format!("A0=0123456789abcdef\n{text}")).unwrap_err();
+        let error = read(
+            EnvFileDialect::Compose,
+            &format!("A0=0123456789abcdef\n{text}"),
+        )
+        .unwrap_err();
         assert!(error.message.starts_with("expanding variable A"), "{error}");
     }
 
     #[test]
     fn parse_time_is_linear_in_file_length() {
         let text: String = (0..50_000).map(|n| format!("A{n}=$A0 {n}\n")).collect();
-        let (found, _) = read(Rules::Compose, &format!("A0=x\n{text}B=\"{text}\"")).unwrap();
+        let (found, _) = read(
+            EnvFileDialect::Compose,
+            &format!("A0=x\n{text}B=\"{text}\""),
+        )
+        .unwrap();
         assert_eq!(found.len(), 50_002);
     }
 }

@@ -1,19 +1,19 @@
 //! Typed access to a normalized tree; errors carry the source position.
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::{Error, Result};
 
-use super::parse::Parsed;
+use super::parse::ParseResult;
 use super::tree::{Node, error_at, join_path};
 
 /// Tree node that may be absent, with the keys that lead to it.
 #[derive(Debug, Clone)]
-pub struct View<'a> {
+pub struct NodeView<'a> {
     node: Option<&'a Node>,
     path: String,
 }
 
-impl<'a> View<'a> {
+impl<'a> NodeView<'a> {
     /// Creates a view; a null node counts as absent.
     pub fn new(node: Option<&'a Node>, path: impl Into<String>) -> Self {
         Self {
@@ -33,9 +33,9 @@ impl<'a> View<'a> {
     }
 
     /// Returns the view of a key's value.
-    pub fn get(&self, key: &str) -> View<'a> {
+    pub fn get(&self, key: &str) -> NodeView<'a> {
         let node = self.node.and_then(|n| n.get(key));
-        View::new(node, join_path(&self.path, key))
+        NodeView::new(node, join_path(&self.path, key))
     }
 
     /// Returns an error with the node's position.
@@ -51,7 +51,7 @@ impl<'a> View<'a> {
 
     /// Returns the scalar's text.
     pub fn as_str(&self) -> Option<&'a str> {
-        self.node.and_then(Node::scalar)
+        self.node.and_then(Node::as_scalar)
     }
 
     /// Parses the scalar.
@@ -61,12 +61,15 @@ impl<'a> View<'a> {
     }
 
     /// Parses the scalar; an absent one gives the type's default.
-    pub fn parse_or_default<T: Default>(&self, parse: impl Fn(&str) -> Parsed<T>) -> Result<T> {
+    pub fn parse_or_default<T: Default>(
+        &self,
+        parse: impl Fn(&str) -> ParseResult<T>,
+    ) -> Result<T> {
         Ok(self.parse_with(parse)?.unwrap_or_default())
     }
 
     /// Parses the scalar as a word of an enum.
-    pub fn parse_enum<T: Words>(&self) -> Result<Option<T>> {
+    pub fn parse_enum<T: NamedEnum>(&self) -> Result<Option<T>> {
         self.parse_with(|word| {
             T::from_word(word).ok_or_else(|| format!("{word:?} is not one of {}", T::all_words()))
         })
@@ -83,28 +86,31 @@ impl<'a> View<'a> {
     }
 
     /// Returns the items of a list.
-    pub fn items(&self) -> impl Iterator<Item = View<'a>> + use<'a> {
+    pub fn items(&self) -> impl Iterator<Item = NodeView<'a>> + use<'a> {
         let items = self.node.and_then(Node::as_seq).unwrap_or_default();
         let path = self.path.clone();
         items
             .iter()
             .enumerate()
-            .map(move |(i, item)| View::new(Some(item), format!("{path}[{i}]")))
+            .map(move |(i, item)| NodeView::new(Some(item), format!("{path}[{i}]")))
     }
 
     /// Returns the entries of a mapping.
-    pub fn entries(&self) -> impl Iterator<Item = (&'a str, View<'a>)> + use<'a> {
+    pub fn entries(&self) -> impl Iterator<Item = (&'a str, NodeView<'a>)> + use<'a> {
         let entries = self.node.and_then(Node::as_map);
         let path = self.path.clone();
         entries
             .into_iter()
             .flatten()
-            .map(move |(key, node)| (&**key, View::new(Some(node), join_path(&path, key))))
+            .map(move |(key, node)| (&**key, NodeView::new(Some(node), join_path(&path, key))))
     }
 
     /// Refuses the first of these keys that is present.
     pub fn reject_keys(&self, keys: &[&str], message: &str) -> Result<()> {
-        let given = keys.iter().map(|key| self.get(key)).find(View::is_present);
+        let given = keys
+            .iter()
+            .map(|key| self.get(key))
+            .find(NodeView::is_present);
         given.map_or(Ok(()), |view| Err(view.error(message)))
     }
 
@@ -114,8 +120,8 @@ impl<'a> View<'a> {
     }
 
     /// Returns the entries of a mapping as text; a missing value is empty.
-    pub fn pairs<C: FromIterator<(String, String)>>(&self) -> C {
-        let pair = |(key, value): (&str, View<'_>)| (key.to_owned(), value.text());
+    pub fn string_pairs<C: FromIterator<(String, String)>>(&self) -> C {
+        let pair = |(key, value): (&str, NodeView<'_>)| (key.to_owned(), value.text());
         self.entries().map(pair).collect()
     }
 }

@@ -11,13 +11,13 @@ use parking_lot::Mutex;
 use skep_manager::keys::ManagerKeys;
 use skep_manager::manager::Manager;
 use skep_proto::seal::Key;
-use skep_proto::transport::{Credentials, PeerRole, host_of};
+use skep_proto::transport::{Credentials, PeerRole, host_without_port};
 use skep_proto::v1::{
     InfoResponse, JoinTokens, ManagerPeer, NodeDescription, Notice, Role, WriteRequest, notice,
 };
 use skep_proto::{Error, Result};
-use skep_worker::identity::{Managers, Renewer};
-use skep_worker::{Loads, Worker, WorkerConfig};
+use skep_worker::identity::{ManagerAddresses, Renewer};
+use skep_worker::{RecentLoads, Worker, WorkerConfig};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -85,7 +85,7 @@ impl ActiveNode {
             let raft_id = *node.raft_id.get_or_insert_with(new_raft_id);
             // Only a node that is saved as a member can wait for space; others are being set up.
             let resumes = !force_new_cluster
-                && matches!(host.data.read_node(), Ok(Some(saved)) if saved.raft_member);
+                && matches!(host.data.read_node_file(), Ok(Some(saved)) if saved.raft_member);
             match open_manager(&host, &node, raft_id, &credentials, force_new_cluster).await {
                 Ok(started) => manager = Some(started),
                 Err(error) if resumes && Manager::is_disk_unwritable(&host.data.raft_path()) => {
@@ -101,8 +101,8 @@ impl ActiveNode {
         if let Some(started) = &manager {
             let deadline = Instant::now() + JOIN_TIMEOUT;
             let entered = match &found {
-                Some(request) => started.found(request.clone(), deadline).await,
-                None if force_new_cluster => started.forget_others(deadline).await,
+                Some(request) => started.bootstrap(request.clone(), deadline).await,
+                None if force_new_cluster => started.demote_other_managers(deadline).await,
                 None if node.raft_member => Ok(()),
                 None => started.join(&node.managers, deadline).await,
             };
@@ -112,7 +112,7 @@ impl ActiveNode {
             }
             if found.is_none() && !node.raft_member {
                 node.raft_member = true;
-                host.data.write_node(&node)?;
+                host.data.write_node_file(&node)?;
             }
         }
         let is_manager = manager.is_some() || failure.is_some();
@@ -127,7 +127,7 @@ impl ActiveNode {
             credentials.clone(),
             managers,
         );
-        config.files_dir = host.settings.files_dir();
+        config.files_dir = host.settings.task_files_dir();
         config.registry_config = Some(registry_config_path());
         config.remove_images_after = host.settings.remove_images_after;
         config.peer_addr = host.settings.peer_port.map(|port| {
@@ -153,14 +153,14 @@ impl ActiveNode {
         let renewal = Renewer::start_with(
             credentials.clone(),
             host.keeper.clone(),
-            Managers {
+            ManagerAddresses {
                 listed: worker.managers(),
                 given,
             },
             renewal::local_certificate_issuer(&manager),
             token.clone(),
         );
-        let notices = worker.notices();
+        let notices = worker.take_notice_receiver();
         let active = Arc::new(Self {
             host,
             node: Mutex::new(node),
@@ -174,7 +174,7 @@ impl ActiveNode {
             restarting: tokio::sync::Mutex::new(()),
             token,
         });
-        active.watch_node_key()?;
+        active.spawn_key_encryption_sync()?;
         tokio::spawn(reconcile_role(active.clone()));
         if let Some(notices) = notices {
             tokio::spawn(handle_leader_notices(active.clone(), notices));
@@ -217,9 +217,9 @@ impl ActiveNode {
     }
 
     /// Returns the load of this host and its tasks; `None` unless the worker runs.
-    pub fn resource_usage(&self) -> Option<Arc<Loads>> {
+    pub fn resource_usage(&self) -> Option<Arc<RecentLoads>> {
         let worker = self.worker.lock();
-        worker.as_ref().map(Worker::loads)
+        worker.as_ref().map(Worker::resource_usage)
     }
 
     /// Returns the node's persisted settings.
@@ -247,7 +247,7 @@ impl ActiveNode {
     }
 
     /// Fills in the status of this node and its swarm.
-    pub fn fill_info(&self, info: &mut InfoResponse) {
+    pub fn populate_info_response(&self, info: &mut InfoResponse) {
         let node = self.node_file();
         let status = self
             .worker
@@ -257,7 +257,7 @@ impl ActiveNode {
             .unwrap_or_default();
         info.node_id = node.node_id;
         info.cluster_id = node.cluster_id;
-        info.node_addr = host_of(&node.advertise_addr).to_owned();
+        info.node_addr = host_without_port(&node.advertise_addr).to_owned();
         info.managers = self.managers.borrow().clone();
         info.tasks_here = u64::try_from(status.tasks_running).unwrap_or(0);
         info.term = status.term;
@@ -278,10 +278,12 @@ impl ActiveNode {
             ));
         }
         info.warnings.extend(clock::skew_warning(&self.credentials));
-        info.warnings
-            .extend(renewal::expiry_warning(&self.credentials, &self.renewal));
+        info.warnings.extend(renewal::certificate_expiry_warning(
+            &self.credentials,
+            &self.renewal,
+        ));
         if let Some(manager) = self.manager() {
-            manager.describe(info);
+            manager.fill_info(info);
         } else if let Some(error) = self.manager_failure() {
             info.warnings.push(format!("{error} ({})", error.hint));
         }
@@ -291,7 +293,7 @@ impl ActiveNode {
     pub fn session_error(&self) -> Option<String> {
         let worker = self.worker.lock();
         let status = worker.as_ref().map(Worker::status).unwrap_or_default();
-        let why = || renewal::expiry_warning(&self.credentials, &self.renewal);
+        let why = || renewal::certificate_expiry_warning(&self.credentials, &self.renewal);
         let is_without = status.connected_to.is_none();
         is_without.then(|| why().unwrap_or(status.session_error))
     }
@@ -300,8 +302,10 @@ impl ActiveNode {
     pub async fn stop(&self) {
         self.token.cancel();
         let manager = async {
-            if let Some(manager) = self.take_manager_permanently().await {
-                manager.hand_over(Instant::now() + HAND_OVER_TIMEOUT).await;
+            if let Some(manager) = self.take_manager_for_shutdown().await {
+                manager
+                    .transfer_leadership(Instant::now() + HAND_OVER_TIMEOUT)
+                    .await;
                 manager.stop().await;
             }
         };
@@ -330,7 +334,7 @@ impl ActiveNode {
         self.token.cancel();
         // Ends the tasks first, because the session that reports their end needs a manager.
         self.remove_all_tasks().await;
-        if let Some(manager) = self.take_manager_permanently().await {
+        if let Some(manager) = self.take_manager_for_shutdown().await {
             manager.stop().await;
         }
         Ok(())
@@ -350,7 +354,7 @@ impl ActiveNode {
     }
 
     /// Takes the manager for good; a failed one is not started again.
-    async fn take_manager_permanently(&self) -> Option<Arc<Manager>> {
+    async fn take_manager_for_shutdown(&self) -> Option<Arc<Manager>> {
         self.token.cancel();
         let _restarting = self.restarting.lock().await;
         self.take_manager()
@@ -363,7 +367,7 @@ impl ActiveNode {
     fn update_node_file(&self, change: impl FnOnce(&mut NodeFile)) -> Result<()> {
         let mut node = self.node_file();
         change(&mut node);
-        self.host.data.write_node(&node)?;
+        self.host.data.write_node_file(&node)?;
         *self.node.lock() = node;
         Ok(())
     }
@@ -382,13 +386,13 @@ impl ActiveNode {
     }
 
     /// Keeps this node's private key encrypted on disk while autolock is enabled.
-    fn watch_node_key(self: &Arc<Self>) -> Result<()> {
+    fn spawn_key_encryption_sync(self: &Arc<Self>) -> Result<()> {
         if self.is_manager() {
             let keys = self.host.keys.load_or_create(&self.host.data)?;
             tokio::spawn(sync_node_key_encryption(
                 self.clone(),
                 Arc::downgrade(&keys),
-                keys.node_key(),
+                keys.watch_wrapping_key(),
             ));
         }
         Ok(())
@@ -409,7 +413,7 @@ async fn sync_node_key_encryption(
             let (Some(keys), true) = (keys.upgrade(), host.is_manager()) else {
                 return Ok(false);
             };
-            let lay_open = host.host.keeper.wrap_with(wrap.as_ref())?;
+            let lay_open = host.host.keeper.set_wrapping_key(wrap.as_ref())?;
             keys.record_wrapping_key(wrap.as_ref())?;
             Ok(lay_open)
         });
@@ -437,13 +441,13 @@ async fn sync_node_key_encryption(
 
 /// Handles the leader's notices to this node.
 async fn handle_leader_notices(active: Arc<ActiveNode>, mut notices: mpsc::Receiver<Notice>) {
-    let mut trouble = active.renewal.trouble();
+    let mut trouble = active.renewal.watch_error();
     let node_id = active.node_file().node_id;
     loop {
         let notice = tokio::select! {
             () = active.token.cancelled() => return,
             // Without a valid certificate there is no session that could bring the notice.
-            notice = renewal::wait_for_removal(&mut trouble, &node_id) => notice,
+            notice = renewal::wait_for_node_removal(&mut trouble, &node_id) => notice,
             notice = notices.recv() => match notice {
                 Some(notice) => notice,
                 None => return,
@@ -460,7 +464,7 @@ async fn handle_leader_notices(active: Arc<ActiveNode>, mut notices: mpsc::Recei
                 let why = format!("{what}; run skep swarm leave --force before joining again");
                 active.host.set_state(MembershipState::Error(why));
                 active.remove_all_tasks().await;
-                if let Some(manager) = active.take_manager_permanently().await {
+                if let Some(manager) = active.take_manager_for_shutdown().await {
                     manager.stop().await;
                 }
                 return;

@@ -6,10 +6,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use nix::ifaddrs::getifaddrs;
 use skep_core::state::World;
-use skep_proto::transport::{DEFAULT_PORT, with_port};
+use skep_proto::transport::{DEFAULT_PORT, with_default_port};
 use skep_proto::v1::ManagerPeer;
 use skep_proto::{Error, Result};
-use skep_worker::network::is_of_engine;
+use skep_worker::network::is_engine_device;
 
 use super::data_dir::NodeFile;
 pub use crate::compat::daemon_addr::*;
@@ -24,7 +24,7 @@ pub struct Interface {
 }
 
 /// Lists all addresses of this host's interfaces, in the kernel's order.
-pub fn interfaces() -> Result<Vec<Interface>> {
+pub fn list_interfaces() -> Result<Vec<Interface>> {
     let all = getifaddrs()
         .map_err(|e| Error::internal(format!("cannot list this host's interfaces: {e}")))?;
     Ok(all
@@ -44,7 +44,7 @@ pub fn interfaces() -> Result<Vec<Interface>> {
 }
 
 /// Resolves the listen address: `text` is an address, an interface or a name; the port is optional.
-pub fn listen(text: &str, interfaces: &[Interface]) -> Result<SocketAddr> {
+pub fn resolve_listen_addr(text: &str, interfaces: &[Interface]) -> Result<SocketAddr> {
     let (host, port) = split_host_port(text, "listen-addr")?;
     let ip = resolve_host(host, "listen-addr", interfaces)?;
     Ok(SocketAddr::new(ip, port.unwrap_or(DEFAULT_PORT)))
@@ -52,7 +52,7 @@ pub fn listen(text: &str, interfaces: &[Interface]) -> Result<SocketAddr> {
 
 /// Returns the advertised address, `host:port`. A name is kept as a name, because its address may
 /// change.
-pub fn advertise(
+pub fn resolve_advertise_addr(
     text: Option<&str>,
     listen: SocketAddr,
     interfaces: &[Interface],
@@ -61,7 +61,7 @@ pub fn advertise(
         if !listen.ip().is_unspecified() {
             return Ok(listen.to_string());
         }
-        return Ok(SocketAddr::new(detect_sole_address(interfaces)?, listen.port()).to_string());
+        return Ok(SocketAddr::new(detect_advertise_ip(interfaces)?, listen.port()).to_string());
     };
     let (host, port) = split_host_port(text, "advertise-addr")?;
     let port = port.unwrap_or(listen.port());
@@ -94,13 +94,13 @@ pub fn current_listen_addr(
         || ip.is_loopback()
         || interfaces.iter().any(|interface| interface.ip == ip);
     match setting {
-        Some(setting) if !is_here => listen(setting, interfaces),
+        Some(setting) if !is_here => resolve_listen_addr(setting, interfaces),
         _ => Ok(stored),
     }
 }
 
 /// Resolves the address for overlay traffic from an address or an interface; empty if `text` is.
-pub fn data_path(text: &str, interfaces: &[Interface]) -> Result<String> {
+pub fn resolve_data_path_addr(text: &str, interfaces: &[Interface]) -> Result<String> {
     const FIELD: &str = "data-path-addr";
     if text.is_empty() {
         return Ok(String::new());
@@ -181,10 +181,10 @@ fn resolve_host(host: &str, field: &str, interfaces: &[Interface]) -> Result<IpA
         })
 }
 
-fn detect_sole_address(interfaces: &[Interface]) -> Result<IpAddr> {
+fn detect_advertise_ip(interfaces: &[Interface]) -> Result<IpAddr> {
     let candidates: Vec<&Interface> = interfaces
         .iter()
-        .filter(|i| !i.ip.is_loopback() && !is_link_local(&i.ip) && !is_of_engine(&i.name))
+        .filter(|i| !i.ip.is_loopback() && !is_link_local(&i.ip) && !is_engine_device(&i.name))
         .collect();
     let mut pick: Vec<&&Interface> = candidates.iter().filter(|i| i.ip.is_ipv4()).collect();
     if pick.is_empty() {
@@ -220,7 +220,7 @@ fn is_link_local(ip: &IpAddr) -> bool {
 /// have moved.
 pub(super) fn manager_addrs(managers: &[ManagerPeer], given: &[String]) -> Vec<String> {
     let mut ways: Vec<String> = managers.iter().map(|m| m.addr.clone()).collect();
-    for addr in given.iter().map(|addr| with_port(addr)) {
+    for addr in given.iter().map(|addr| with_default_port(addr)) {
         if !ways.contains(&addr) {
             ways.push(addr);
         }
@@ -255,7 +255,7 @@ mod tests {
     #[test]
     fn data_path_uses_a_host_address() {
         let host = host(&[("eth0", "192.168.0.1"), ("eth1", "10.1.0.1")]);
-        let path = |text| data_path(text, &host);
+        let path = |text| resolve_data_path_addr(text, &host);
         assert_eq!(path("").unwrap(), "");
         assert_eq!(path("eth1").unwrap(), "10.1.0.1");
         assert_eq!(path("192.168.0.1").unwrap(), "192.168.0.1");
@@ -283,13 +283,16 @@ mod tests {
             ("eth0", "10.0.0.5"),
             ("eth0", "fe80::1"),
         ]);
-        assert_eq!(advertise(None, any(), &host).unwrap(), "10.0.0.5:2377");
+        assert_eq!(
+            resolve_advertise_addr(None, any(), &host).unwrap(),
+            "10.0.0.5:2377"
+        );
     }
 
     #[test]
     fn a_host_with_two_addresses_has_to_choose() {
         let host = host(&[("eth0", "10.0.0.5"), ("eth1", "10.1.0.5")]);
-        let error = advertise(None, any(), &host).unwrap_err();
+        let error = resolve_advertise_addr(None, any(), &host).unwrap_err();
         assert!(error.message.contains("multiple addresses"));
         assert!(error.hint.contains("--advertise-addr"));
     }
@@ -297,7 +300,7 @@ mod tests {
     #[test]
     fn explicit_advertise_address_wins() {
         let host = host(&[("eth0", "10.0.0.5"), ("eth1", "10.1.0.5")]);
-        let to = |text| advertise(Some(text), any(), &host);
+        let to = |text| resolve_advertise_addr(Some(text), any(), &host);
         assert_eq!(to("eth1").unwrap(), "10.1.0.5:2377");
         assert_eq!(to("192.0.2.1").unwrap(), "192.0.2.1:2377");
         assert_eq!(to("192.0.2.1:99").unwrap(), "192.0.2.1:99");
@@ -307,7 +310,7 @@ mod tests {
         assert!(to("0.0.0.0").is_err());
         assert!(to("no-such-name.invalid").is_err());
         for bad in ["", "10.0.0.1:0", "10.0.0.1:x", "[::1", ":2377", " 10.0.0.1"] {
-            assert!(listen(bad, &host).is_err(), "{bad:?}");
+            assert!(resolve_listen_addr(bad, &host).is_err(), "{bad:?}");
         }
     }
 
@@ -331,6 +334,9 @@ mod tests {
     #[test]
     fn specific_listen_address_is_advertised() {
         let listen: SocketAddr = "10.1.0.5:2400".parse().unwrap();
-        assert_eq!(advertise(None, listen, &[]).unwrap(), "10.1.0.5:2400");
+        assert_eq!(
+            resolve_advertise_addr(None, listen, &[]).unwrap(),
+            "10.1.0.5:2400"
+        );
     }
 }

@@ -10,7 +10,7 @@ use skep_client::Client;
 use skep_client::engine::Engine;
 use skep_docker::{Router, SecondaryApi, Stream};
 use skep_kube::api as kube;
-use skep_proto::transport::OnBehalfOf;
+use skep_proto::transport::DelegatedCaller;
 use tonic::service::Routes;
 
 /// Timeout for the calls to the swarm behind a request of Kubernetes' API.
@@ -39,7 +39,7 @@ impl SecondaryApi for KubeApi {
     fn serve(
         &self,
         stream: Box<dyn Stream>,
-        caller: Option<OnBehalfOf>,
+        caller: Option<DelegatedCaller>,
         engine: Engine,
     ) -> BoxFuture<'static, io::Result<()>> {
         let router = self.router.for_caller(caller, self.daemon.clone(), engine);

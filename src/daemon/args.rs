@@ -12,7 +12,7 @@ use skep_proto::v1::GenericResource;
 use skep_proto::{Error, Result};
 
 use super::log_level;
-use super::tls::DockerTcp;
+use super::tls::DockerTcpConfig;
 
 /// Default path of the configuration file; the file may be absent.
 const DEFAULT_FILE: &str = "/etc/skep/skep.toml";
@@ -129,7 +129,7 @@ pub struct Settings {
     /// Socket for the Docker API; `None` if it is off.
     pub docker_socket: Option<PathBuf>,
     /// Docker API over TCP, if enabled.
-    pub docker_tcp: Option<DockerTcp>,
+    pub docker_tcp: Option<DockerTcpConfig>,
     /// Unix group that owns the local sockets; `None`: the daemon's own group.
     pub group: Option<String>,
     /// Path of the Docker Engine's socket.
@@ -161,7 +161,7 @@ pub struct Settings {
 impl Settings {
     /// Directory for the secrets and configs of tasks, which are never written to the data
     /// directory. It is beside the socket, on most hosts in a tmpfs.
-    pub fn files_dir(&self) -> PathBuf {
+    pub fn task_files_dir(&self) -> PathBuf {
         self.socket.with_extension("files")
     }
 
@@ -220,7 +220,7 @@ impl Settings {
                 .unwrap_or_else(|| "/var/lib/skep".into()),
             socket,
             docker_socket,
-            docker_tcp: DockerTcp::new(
+            docker_tcp: DockerTcpConfig::new(
                 args.docker_tcp.or(file.docker_tcp),
                 [
                     args.tlscacert.or(file.tlscacert),
@@ -247,7 +247,7 @@ impl Settings {
                 args.generic_resource
             })?,
             metrics_addr: parse_metrics_addr(args.metrics_addr.or(file.metrics_addr))?,
-            log_level: log_level::to_filter(args.log_level.or(file.log_level).as_deref())?,
+            log_level: log_level::build_log_filter(args.log_level.or(file.log_level).as_deref())?,
             log_json,
             cert_expiry_ns: args
                 .cert_expiry_seconds
@@ -267,7 +267,8 @@ fn parse_metrics_addr(text: Option<String>) -> Result<Option<SocketAddr>> {
 }
 
 fn parse_image_retention(text: &str) -> Result<Duration> {
-    let ns = parse::duration(text).map_err(|e| Error::invalid("remove-images-after", e))?;
+    let ns =
+        parse::parse_duration_ns(text).map_err(|e| Error::invalid("remove-images-after", e))?;
     match u64::try_from(ns) {
         Ok(ns) if ns > 0 => Ok(Duration::from_nanos(ns)),
         _ => Err(Error::invalid(
@@ -302,7 +303,7 @@ fn read_config_file(named: Option<&Path>) -> Result<Args> {
     toml::from_str(&text).map_err(|error| {
         let error = error.to_string();
         let keys = "the file's keys must match the daemon's flag names: see skep daemon --help";
-        let hint = match suggest::key(&error) {
+        let hint = match suggest::suggest_field(&error) {
             Some(meant) => format!("{meant} {keys}"),
             None => keys.to_owned(),
         };

@@ -16,15 +16,15 @@ use skep_proto::transport::Peer;
 /// Returns the root certificates of this host's swarm, PEM; `None` while it is in none.
 pub type SwarmRootCaProvider = Arc<dyn Fn() -> Option<Vec<u8>> + Send + Sync>;
 
-type Verifier = Arc<dyn ClientCertVerifier>;
+type SharedCertVerifier = Arc<dyn ClientCertVerifier>;
 
 /// Verifier of clients' certificates.
 pub(super) struct ClientVerifier {
-    own: Verifier,
+    own: SharedCertVerifier,
     provider: Arc<CryptoProvider>,
     roots: SwarmRootCaProvider,
     /// Verifier for the swarm's roots, and these roots: they change with another swarm or a rotation.
-    swarm: Mutex<Option<(Vec<u8>, Verifier)>>,
+    swarm: Mutex<Option<(Vec<u8>, SharedCertVerifier)>>,
 }
 
 impl std::fmt::Debug for ClientVerifier {
@@ -37,7 +37,11 @@ impl std::fmt::Debug for ClientVerifier {
 
 impl ClientVerifier {
     /// Accepts what `own` accepts, and the contexts of the swarm with these `roots`.
-    pub fn new(own: Verifier, provider: Arc<CryptoProvider>, roots: SwarmRootCaProvider) -> Self {
+    pub fn new(
+        own: SharedCertVerifier,
+        provider: Arc<CryptoProvider>,
+        roots: SwarmRootCaProvider,
+    ) -> Self {
         Self {
             own,
             provider,
@@ -46,7 +50,7 @@ impl ClientVerifier {
         }
     }
 
-    fn swarm_verifier(&self) -> Option<Verifier> {
+    fn swarm_verifier(&self) -> Option<SharedCertVerifier> {
         let pem = (self.roots)()?;
         let mut swarm = self.swarm.lock();
         if let Some((of, verifier)) = &*swarm

@@ -12,7 +12,7 @@ pub(super) fn skew_warning(credentials: &Credentials) -> Option<String> {
 }
 
 /// Whether the certificate has expired, by this host's clock.
-pub(super) fn has_expired(credentials: &Credentials) -> bool {
+pub(super) fn is_certificate_expired(credentials: &Credentials) -> bool {
     i128::from(credentials.peer().not_after_ns) <= jiff::Timestamp::now().as_nanosecond()
 }
 

@@ -92,7 +92,9 @@ impl DataDir {
 
     /// Returns the path of the manager's key file, which is beside its certificate.
     pub fn manager_keys_path(&self) -> PathBuf {
-        skep_manager::keys::path(&skep_worker::identity::files::directory(&self.path))
+        skep_manager::keys::key_file_path(&skep_worker::identity::files::certificate_dir(
+            &self.path,
+        ))
     }
 
     /// Returns the path of the worker's assignments.
@@ -101,7 +103,7 @@ impl DataDir {
     }
 
     /// Reads the node's identity; `None` while it is in no swarm.
-    pub fn read_node(&self) -> Result<Option<NodeFile>> {
+    pub fn read_node_file(&self) -> Result<Option<NodeFile>> {
         let path = self.path.join("node.json");
         let text = match std::fs::read(&path) {
             Ok(text) => text,
@@ -114,7 +116,7 @@ impl DataDir {
     }
 
     /// Writes the node's identity; durable on return.
-    pub fn write_node(&self, node: &NodeFile) -> Result<()> {
+    pub fn write_node_file(&self, node: &NodeFile) -> Result<()> {
         let path = self.path.join("node.json");
         let text = serde_json::to_vec_pretty(node)
             .map_err(|e| Error::internal(format!("cannot write node.json: {e}")))?;
@@ -182,7 +184,7 @@ mod tests {
     fn node_state_is_saved_and_cleared() {
         let dir = tempfile::tempdir().unwrap();
         let data = DataDir::open(dir.path()).unwrap();
-        assert_eq!(data.read_node().unwrap(), None);
+        assert_eq!(data.read_node_file().unwrap(), None);
         let node = NodeFile {
             node_id: "n".into(),
             cluster_id: "c".into(),
@@ -193,10 +195,10 @@ mod tests {
             managers: Vec::new(),
             data_addr: "10.1.0.1".into(),
         };
-        data.write_node(&node).unwrap();
-        assert_eq!(data.read_node().unwrap(), Some(node));
+        data.write_node_file(&node).unwrap();
+        assert_eq!(data.read_node_file().unwrap(), Some(node));
         data.remove_swarm_data().unwrap();
-        assert_eq!(data.read_node().unwrap(), None);
+        assert_eq!(data.read_node_file().unwrap(), None);
     }
 
     #[test]
@@ -204,7 +206,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let data = DataDir::open(dir.path()).unwrap();
         std::fs::write(dir.path().join("node.json"), b"{\"node").unwrap();
-        let error = data.read_node().unwrap_err();
+        let error = data.read_node_file().unwrap_err();
         assert!(error.message.contains("node.json"));
         assert!(dir.path().join("node.json").exists());
     }

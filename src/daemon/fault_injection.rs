@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use skep_manager::drill::HostIsolator;
-use skep_manager::manager::{EndMode, Manager};
+use skep_manager::manager::{FailureMode, Manager};
 use skep_proto::{Error, Result};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
@@ -30,19 +30,19 @@ const HOST_TABLE: &str = "skep_drill_host";
 /// Carries out the drills of a manager that listens on `port`.
 pub fn register_drill_handlers(
     manager: &Manager,
-    ends: mpsc::Receiver<EndMode>,
+    ends: mpsc::Receiver<FailureMode>,
     stop: mpsc::Sender<()>,
     port: u16,
 ) {
-    manager.set_host_isolator(Arc::new(PacketFilter { port }));
+    manager.set_host_isolator(Arc::new(NftablesHostIsolator { port }));
     tokio::spawn(serve_drill_requests(ends, stop, port));
 }
 
-struct PacketFilter {
+struct NftablesHostIsolator {
     port: u16,
 }
 
-impl HostIsolator for PacketFilter {
+impl HostIsolator for NftablesHostIsolator {
     fn isolate(&self, host: IpAddr, duration: Duration) -> BoxFuture<'_, Result<()>> {
         tracing::warn!(%host, ?duration, "failure drill: isolating a host from this manager");
         Box::pin(async move { run_nft(&host_isolation_script(self.port, host, duration)).await })
@@ -86,25 +86,25 @@ fn delete_table_script(name: &str) -> String {
 
 /// Stops this process or cuts its network when a failure drill requests it.
 async fn serve_drill_requests(
-    mut ends: mpsc::Receiver<EndMode>,
+    mut ends: mpsc::Receiver<FailureMode>,
     stop: mpsc::Sender<()>,
     port: u16,
 ) {
     while let Some(mode) = ends.recv().await {
         match mode {
-            EndMode::Kill => {
+            FailureMode::Kill => {
                 tracing::warn!("a failure drill is killing this process");
                 std::process::abort();
             }
-            EndMode::Stop => {
+            FailureMode::Stop => {
                 let _ = stop.send(()).await;
             }
-            EndMode::Cut(cut) if cut.begun.is_closed() => {
+            FailureMode::Cut(cut) if cut.begun.is_closed() => {
                 tracing::info!(
                     "skipped a network partition drill because the requesting client disconnected"
                 );
             }
-            EndMode::Cut(cut) => {
+            FailureMode::Cut(cut) => {
                 tracing::warn!(
                     duration = ?cut.duration,
                     "failure drill: partitioning this manager from the network"

@@ -4,27 +4,30 @@ use std::time::Duration;
 
 use skep_proto::v1::NodeDescription;
 use skep_worker::docker::DockerRuntime;
-use skep_worker::runtime::{Owner, Runtime};
+use skep_worker::runtime::{ContainerOwner, Runtime};
 
 /// Timeout for the engine's description; short because a client is waiting.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the host's description from its Docker Engine, and the engine's error, if any.
 pub async fn describe_host(hostname: &str, engine: &str) -> (NodeDescription, String) {
-    let runtime = DockerRuntime::new(engine, Owner::default(), 1);
+    let runtime = DockerRuntime::new(engine, ContainerOwner::default(), 1);
     let error = match tokio::time::timeout(ASK_TIMEOUT, runtime.describe()).await {
         Ok(Ok(facts)) => {
             let description = NodeDescription {
                 engine: Some(facts.engine),
                 resources: Some(facts.resources),
-                ..skep_worker::without_engine(hostname, "")
+                ..skep_worker::describe_without_engine(hostname, "")
             };
             return (description, String::new());
         }
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("{engine} is not responding"),
     };
-    (skep_worker::without_engine(hostname, &error), error)
+    (
+        skep_worker::describe_without_engine(hostname, &error),
+        error,
+    )
 }
 
 #[cfg(test)]

@@ -47,7 +47,7 @@ impl KeyCache {
     /// Decrypts the keys with the unlock key and keeps them in memory.
     pub fn unlock(&self, data: &DataDir, key: &UnlockKey) -> Result<()> {
         if let Some(locked) = self.locked_keys(data)? {
-            *self.0.lock() = Some(locked.open(key)?);
+            *self.0.lock() = Some(locked.unlock(key)?);
         }
         Ok(())
     }
@@ -57,7 +57,7 @@ impl KeyCache {
         if !data.manager_keys_path().exists() {
             return Ok(Vec::new());
         }
-        Ok(self.load_or_create(data)?.node_keys_on_disk())
+        Ok(self.load_or_create(data)?.wrapping_keys_in_use())
     }
 
     /// Drops the keys from memory.
@@ -82,7 +82,7 @@ pub(super) fn locked_error(keys: &LockedKeys) -> Error {
     )
     .hint(format!(
         "locked on {} with key {}; this node's containers keep running",
-        keys.since(),
-        keys.key_name()
+        keys.locked_since(),
+        keys.unlock_key_id()
     ))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
 use skep_proto::access::ANSWER_BYTES_MAX;
-use skep_proto::transport::Origin;
+use skep_proto::transport::RequestOrigin;
 use skep_proto::v1::control_server::{Control, ControlServer};
 use skep_proto::v1::images_server::Images;
 use skep_proto::v1::local_server::Local as LocalApi;
@@ -78,7 +78,7 @@ impl LocalApi for LocalService {
         &self,
         request: Request<IssueOperatorRequest>,
     ) -> RpcResult<IssueOperatorResponse> {
-        let origin = Origin::from_request(&request);
+        let origin = RequestOrigin::from_request(&request);
         let issued = self
             .0
             .issue_operator_certificate(request.get_ref(), &origin);

@@ -29,7 +29,7 @@ const PARTS: &[&str] = &[
 ///
 /// Refuses unknown levels, because `EnvFilter` would take a misspelled level for a target and
 /// silence all others.
-pub fn to_filter(said: Option<&str>) -> Result<String> {
+pub fn build_log_filter(said: Option<&str>) -> Result<String> {
     let said = said.unwrap_or_default().trim();
     if said.contains('{') {
         return Ok(said.to_owned());
@@ -67,7 +67,7 @@ fn parse_level(word: &str) -> Result<String> {
         "" | "0" | "1" | "2" | "3" | "4" | "5" => word.as_str(),
         known if LEVELS.contains(&known) => known,
         unknown => {
-            let what = suggest::unknown("level", unknown, LEVELS);
+            let what = suggest::unknown_name_message("level", unknown, LEVELS);
             return Err(Error::invalid("log-level", what)
                 .hint("or use a per-module filter, such as info,skep_manager=debug"));
         }
@@ -94,17 +94,17 @@ mod tests {
             ),
             (Some("[call{a,b}]=debug"), "[call{a,b}]=debug"),
         ] {
-            assert_eq!(to_filter(said).unwrap(), meant, "{said:?}");
+            assert_eq!(build_log_filter(said).unwrap(), meant, "{said:?}");
         }
         for said in ["debg", "info,skep=loud", "verbose"] {
-            let error = to_filter(Some(said)).unwrap_err();
+            let error = build_log_filter(Some(said)).unwrap_err();
             assert_eq!(error.field, "log-level");
             assert!(
                 error.message.contains("valid values: error, warn"),
                 "{error}"
             );
         }
-        let error = to_filter(Some("debg")).unwrap_err();
+        let error = build_log_filter(Some("debg")).unwrap_err();
         assert!(error.message.contains("did you mean debug?"), "{error}");
     }
 }

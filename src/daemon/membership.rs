@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use skep_manager::identity::{FoundOptions, found};
+use skep_manager::identity::{BootstrapOptions, bootstrap_swarm};
 use skep_proto::v1::{InitRequest, InitResponse, JoinRequest, JoinResponse, ManagerStatus, Role};
 use skep_proto::{Error, Result};
 use skep_worker::identity::{CertificateFiles, join};
@@ -28,10 +28,10 @@ impl Host {
             &request.data_path_addr,
         )?;
         let raft_id = new_raft_id();
-        let founding = found(FoundOptions {
+        let founding = bootstrap_swarm(BootstrapOptions {
             spec: request.spec.clone().unwrap_or_default(),
             availability: request.availability(),
-            description: self.describe(),
+            description: self.node_description(),
             manager: addresses.manager_status(raft_id),
             cert_expiry_ns: self.settings.cert_expiry_ns,
         })?;
@@ -41,7 +41,7 @@ impl Host {
             root_pem: founding.root_pem,
         };
         let node =
-            addresses.into_first_manager_file(founding.node_id, founding.cluster_id, raft_id);
+            addresses.into_bootstrap_node_file(founding.node_id, founding.cluster_id, raft_id);
         self.set_state(MembershipState::Pending);
         let started = async {
             let mut start = self.start_params(node.clone(), files.credentials()?);
@@ -50,7 +50,7 @@ impl Host {
             // The node is saved only after a complete start, so that a crash in between leaves a
             // host that is in no swarm and says so.
             self.keeper.save(&files)?;
-            self.data.write_node(&node)?;
+            self.data.write_node_file(&node)?;
             Ok(active)
         };
         let active = self.finish_membership_change(started.await)?;
@@ -61,7 +61,7 @@ impl Host {
         self.require_unlocked()?;
         let node = self
             .data
-            .read_node()?
+            .read_node_file()?
             .filter(|node| node.raft_member)
             .ok_or_else(|| not_a_manager_error(true))?;
         if let Some(active) = self.active_node() {
@@ -75,7 +75,7 @@ impl Host {
             start.force_new_cluster = true;
             ActiveNode::start(start).await
         };
-        let active = self.finish_start(started.await)?;
+        let active = self.record_start_result(started.await)?;
         Ok(init_response(node, &active))
     }
 
@@ -111,7 +111,7 @@ impl Host {
             &request.remote_addrs,
             &request.token,
             request.availability(),
-            self.describe(),
+            self.node_description(),
             deadline,
         )
         .await?;
@@ -127,7 +127,7 @@ impl Host {
             data_addr: addresses.data,
         };
         self.keeper.save(&joined.files)?;
-        self.data.write_node(&node)?;
+        self.data.write_node_file(&node)?;
         let start = self.start_params(node, joined.files.credentials()?);
         ActiveNode::start(start).await
     }
@@ -137,7 +137,7 @@ impl Host {
         let _changing = self.changing.lock().await;
         if let Some(active) = self.active_node() {
             active.leave(force).await?;
-        } else if self.data.read_node()?.is_none() {
+        } else if self.data.read_node_file()?.is_none() {
             return Err(Error::precondition("This node is not part of a swarm"));
         } else if !force && matches!(self.current_state(), MembershipState::Locked(_)) {
             return Err(Error::precondition(
@@ -171,13 +171,13 @@ impl Host {
         let said = (!advertise.is_empty())
             .then_some(advertise)
             .or(self.settings.advertise_addr.as_deref());
-        let interfaces = addr::interfaces()?;
-        let listen = addr::listen(listen, &interfaces)?;
-        let advertise = addr::advertise(said, listen, &interfaces)?;
+        let interfaces = addr::list_interfaces()?;
+        let listen = addr::resolve_listen_addr(listen, &interfaces)?;
+        let advertise = addr::resolve_advertise_addr(said, listen, &interfaces)?;
         Ok(NodeAddresses {
             listen: listen.to_string(),
             advertise,
-            data: addr::data_path(data, &interfaces)?,
+            data: addr::resolve_data_path_addr(data, &interfaces)?,
         })
     }
 }
@@ -201,7 +201,7 @@ impl NodeAddresses {
     }
 
     /// Returns the node file of a swarm's first manager.
-    pub fn into_first_manager_file(
+    pub fn into_bootstrap_node_file(
         self,
         node_id: String,
         cluster_id: String,

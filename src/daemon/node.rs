@@ -8,13 +8,13 @@ use skep_manager::control::ControlService;
 use skep_manager::images::ImagesService;
 use skep_manager::keys::LockedKeys;
 use skep_manager::manager::Manager;
-use skep_proto::transport::{Credentials, Origin};
+use skep_proto::transport::{Credentials, RequestOrigin};
 use skep_proto::unlock::UnlockKey;
 use skep_proto::v1::{
     InfoResponse, IssueOperatorRequest, IssueOperatorResponse, NodeDescription, SwarmState,
 };
 use skep_proto::{Error, Result};
-use skep_worker::identity::{CertificateFiles, Keeper};
+use skep_worker::identity::{CertificateFiles, CertificateStore};
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -49,7 +49,7 @@ pub struct Host {
     pub(super) settings: Settings,
     pub(super) data: DataDir,
     pub(super) keys: KeyCache,
-    pub(super) keeper: Arc<Keeper>,
+    pub(super) keeper: Arc<CertificateStore>,
     state: RwLock<MembershipState>,
     /// Serializes changes of the state (init, join, leave).
     pub(super) changing: Mutex<()>,
@@ -70,7 +70,7 @@ impl Host {
     ) -> Arc<Self> {
         Arc::new(Self {
             settings,
-            keeper: Keeper::new(data.path().to_owned()),
+            keeper: CertificateStore::new(data.path().to_owned()),
             data,
             keys: KeyCache::default(),
             state: RwLock::default(),
@@ -83,8 +83,8 @@ impl Host {
 
     /// Restarts the node that the data directory describes. If that fails, retries in the
     /// background, because a port may be in use or a disk read-only.
-    pub async fn resume(self: &Arc<Self>) {
-        let node = match self.data.read_node() {
+    pub async fn resume_saved_node(self: &Arc<Self>) {
+        let node = match self.data.read_node_file() {
             Ok(None) => return,
             Ok(Some(node)) => node,
             Err(error) => return self.record_start_failure(&error),
@@ -99,7 +99,7 @@ impl Host {
             Err(error) => return self.record_start_failure(&error),
         }
         self.set_state(MembershipState::Pending);
-        if self.try_resume(&node).await.is_ok() {
+        if self.try_start_saved_node(&node).await.is_ok() {
             return;
         }
         let host = self.clone();
@@ -111,7 +111,7 @@ impl Host {
                     () = tokio::time::sleep(pause) => {}
                 }
                 pause = (pause * 2).min(RESUME_PAUSE_MAX);
-                if host.try_resume(&node).await.is_ok() {
+                if host.try_start_saved_node(&node).await.is_ok() {
                     return;
                 }
             }
@@ -121,7 +121,8 @@ impl Host {
     /// Returns the saved node with the address to listen on now, because the host may have moved.
     pub(super) fn refresh_listen_addr(&self, node: &NodeFile) -> Result<NodeFile> {
         let setting = self.settings.listen_setting.as_deref();
-        let listen = addr::current_listen_addr(&node.listen_addr, setting, &addr::interfaces()?)?;
+        let listen =
+            addr::current_listen_addr(&node.listen_addr, setting, &addr::list_interfaces()?)?;
         Ok(NodeFile {
             listen_addr: listen.to_string(),
             ..node.clone()
@@ -137,11 +138,11 @@ impl Host {
         }));
     }
 
-    async fn try_resume(self: &Arc<Self>, node: &NodeFile) -> Result<()> {
+    async fn try_start_saved_node(self: &Arc<Self>, node: &NodeFile) -> Result<()> {
         let _changing = self.changing.lock().await;
         // In the meantime the host may have left, joined another swarm or forced a new cluster.
         if self.active_node().is_some()
-            || !matches!(self.data.read_node(), Ok(Some(now)) if now == *node)
+            || !matches!(self.data.read_node_file(), Ok(Some(now)) if now == *node)
         {
             return Ok(());
         }
@@ -150,11 +151,14 @@ impl Host {
             let node = self.refresh_listen_addr(node)?;
             ActiveNode::start(self.start_params(node, files.credentials()?)).await
         };
-        self.finish_start(started.await).map(drop)
+        self.record_start_result(started.await).map(drop)
     }
 
     /// Completes the start of a saved node: sets the new state, or keeps the reason for the failure.
-    pub(super) fn finish_start(&self, started: Result<Arc<ActiveNode>>) -> Result<Arc<ActiveNode>> {
+    pub(super) fn record_start_result(
+        &self,
+        started: Result<Arc<ActiveNode>>,
+    ) -> Result<Arc<ActiveNode>> {
         match &started {
             Ok(active) => self.set_state(MembershipState::Active(active.clone())),
             Err(error) => self.record_start_failure(error),
@@ -181,7 +185,7 @@ impl Host {
             self.keys.unlock(&self.data, &UnlockKey::parse(key)?)?;
             self.set_state(MembershipState::Pending);
         }
-        self.resume().await;
+        self.resume_saved_node().await;
         match self.current_state() {
             MembershipState::Error(why) => Err(Error::unavailable(format!(
                 "this node was unlocked but cannot start: {why}"
@@ -200,12 +204,14 @@ impl Host {
 
     /// Returns the gRPC control service of this host's manager.
     pub fn control_service(&self) -> Result<ControlService> {
-        self.require_manager().map(|manager| manager.control())
+        self.require_manager()
+            .map(|manager| manager.control_service())
     }
 
     /// Returns the gRPC images service of this host's manager.
     pub fn images_service(&self) -> Result<ImagesService> {
-        self.require_manager().map(|manager| manager.images())
+        self.require_manager()
+            .map(|manager| manager.images_service())
     }
 
     /// Returns this host's manager, or an error with the reason why there is none.
@@ -228,11 +234,13 @@ impl Host {
     pub async fn issue_operator_certificate(
         &self,
         request: &IssueOperatorRequest,
-        origin: &Origin,
+        origin: &RequestOrigin,
     ) -> Result<IssueOperatorResponse> {
         let control = self.control_service()?;
         let deadline = Instant::now() + JOIN_TIMEOUT;
-        control.issue_context(request, origin, deadline).await
+        control
+            .issue_client_certificate(request, origin, deadline)
+            .await
     }
 
     /// Returns the root certificates of this host's swarm, PEM; `None` while it is in none.
@@ -260,14 +268,14 @@ impl Host {
                 let error = keys::locked_error(&keys);
                 info.set_state(SwarmState::Locked);
                 info.error = format!("{} ({})", error.message, error.hint);
-                if let Ok(Some(node)) = self.data.read_node() {
+                if let Ok(Some(node)) = self.data.read_node_file() {
                     info.node_id = node.node_id;
                     info.cluster_id = node.cluster_id;
                 }
             }
             MembershipState::Active(active) => {
                 info.set_state(SwarmState::Active);
-                active.fill_info(&mut info);
+                active.populate_info_response(&mut info);
             }
         }
         if info.description.is_none() {
@@ -312,7 +320,7 @@ impl Host {
     /// Removes all data of the swarm from this host.
     pub(super) fn remove_swarm_data(&self) -> Result<()> {
         self.keys.clear();
-        self.keeper.forget();
+        self.keeper.clear_wrapping_keys();
         self.data.remove_swarm_data()
     }
 
@@ -337,7 +345,7 @@ impl Host {
     pub(super) fn require_not_in_swarm(&self) -> Result<()> {
         self.require_unlocked()?;
         if matches!(self.current_state(), MembershipState::Inactive)
-            && self.data.read_node()?.is_none()
+            && self.data.read_node_file()?.is_none()
         {
             return Ok(());
         }
@@ -347,8 +355,8 @@ impl Host {
 
     /// Describes this host without its engine's details, which the worker reports in its first
     /// session.
-    pub(super) fn describe(&self) -> NodeDescription {
-        skep_worker::without_engine(&skep_worker::hostname(&self.settings.hostname), "")
+    pub(super) fn node_description(&self) -> NodeDescription {
+        skep_worker::describe_without_engine(&skep_worker::hostname(&self.settings.hostname), "")
     }
 
     pub(super) fn active_node(&self) -> Option<Arc<ActiveNode>> {

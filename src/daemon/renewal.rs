@@ -4,32 +4,39 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use skep_manager::identity::is_removal;
+use skep_manager::identity::is_node_removed_error;
 use skep_manager::manager::Manager;
 use skep_proto::Error;
 use skep_proto::transport::Credentials;
 use skep_proto::v1::{Notice, notice};
-use skep_worker::identity::{Own, Renewer};
+use skep_worker::identity::{LocalIssuer, Renewer};
 use tokio::sync::watch;
 
 use super::clock;
 
 /// Warns if the certificate has expired, and says why there is no new one yet.
-pub(super) fn expiry_warning(credentials: &Credentials, renewer: &Renewer) -> Option<String> {
-    let trouble = renewer.trouble();
+pub(super) fn certificate_expiry_warning(
+    credentials: &Credentials,
+    renewer: &Renewer,
+) -> Option<String> {
+    let trouble = renewer.watch_error();
     let trouble = trouble.borrow();
     let error = trouble.as_ref()?;
-    clock::has_expired(credentials).then(|| {
+    clock::is_certificate_expired(credentials).then(|| {
         format!("this node's certificate has expired and has not been renewed yet: {error}")
     })
 }
 
 /// Waits until a renewal is refused because this node was removed.
-pub(super) async fn wait_for_removal(
+pub(super) async fn wait_for_node_removal(
     trouble: &mut watch::Receiver<Option<Error>>,
     node_id: &str,
 ) -> Notice {
-    let refused = trouble.wait_for(|error| error.as_ref().is_some_and(|e| is_removal(e, node_id)));
+    let refused = trouble.wait_for(|error| {
+        error
+            .as_ref()
+            .is_some_and(|e| is_node_removed_error(e, node_id))
+    });
     let why = refused
         .await
         .map(|error| error.as_ref().map(|e| e.message.clone()));
@@ -44,10 +51,10 @@ pub(super) async fn wait_for_removal(
 }
 
 /// Returns the function with which this host's manager, if there is one, renews its own certificate.
-pub(super) fn local_certificate_issuer(manager: &Arc<Mutex<Option<Arc<Manager>>>>) -> Own {
+pub(super) fn local_certificate_issuer(manager: &Arc<Mutex<Option<Arc<Manager>>>>) -> LocalIssuer {
     let manager = manager.clone();
     Arc::new(move |csr_pem, asked_for| {
         let manager = manager.lock();
-        manager.as_ref()?.issue_to_itself(csr_pem, asked_for)
+        manager.as_ref()?.self_issue_certificate(csr_pem, asked_for)
     })
 }

@@ -7,7 +7,7 @@ use skep_core::state::World;
 use skep_manager::consensus::{Config, Consensus};
 use skep_manager::identity::{self, restore};
 use skep_proto::backup::{Decoder, Item};
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial};
 use skep_proto::v1::identity_client::IdentityClient;
 use skep_proto::v1::{
     BackupHead, Record, RestoreOptions, RestoreRequest, RestoreResponse, RootCertificateRequest,
@@ -94,14 +94,14 @@ impl Host {
         let restored = restore(
             &head,
             world,
-            identity::HostOptions {
+            identity::FirstManagerOptions {
                 availability: options.availability(),
-                description: self.describe(),
+                description: self.node_description(),
                 manager: addresses.manager_status(raft_id),
                 cert_expiry_ns: self.settings.cert_expiry_ns,
             },
         )?;
-        let node = addresses.into_first_manager_file(
+        let node = addresses.into_bootstrap_node_file(
             restored.node_id.clone(),
             head.cluster_id.clone(),
             raft_id,
@@ -116,7 +116,7 @@ impl Host {
             awaited: restored.awaited.clone(),
         };
         self.set_state(MembershipState::Pending);
-        let started = self.start_restored(&node, restored).await;
+        let started = self.start_restored_node(&node, restored).await;
         self.finish_membership_change(started)?;
         tracing::warn!(
             version = head.version,
@@ -125,10 +125,10 @@ impl Host {
         Ok(response)
     }
 
-    async fn start_restored(
+    async fn start_restored_node(
         self: &Arc<Self>,
         node: &NodeFile,
-        restored: identity::Restored,
+        restored: identity::RestoredSwarm,
     ) -> Result<Arc<ActiveNode>> {
         // A restore that was killed may have left files.
         self.remove_swarm_data()?;
@@ -153,11 +153,13 @@ impl Host {
         let active = ActiveNode::start(self.start_params(node.clone(), credentials)).await?;
         let settled = async {
             if let Some(manager) = active.manager() {
-                manager.fresh_world(Instant::now() + LEAD_TIMEOUT).await?;
+                manager
+                    .linearizable_read(Instant::now() + LEAD_TIMEOUT)
+                    .await?;
             }
             // Saves the node last, so that a crash before this leaves a host that is in no swarm.
             self.keeper.save(&files)?;
-            self.data.write_node(node)
+            self.data.write_node_file(node)
         };
         if let Err(error) = settled.await {
             active.stop().await;
@@ -171,7 +173,7 @@ impl Host {
         {
             let _changing = self.changing.lock().await;
             self.require_unlocked()?;
-            let node = self.data.read_node()?.ok_or_else(|| {
+            let node = self.data.read_node_file()?.ok_or_else(|| {
                 Error::precondition("This node is not part of a swarm")
                     .hint("join one with skep swarm join")
             })?;
@@ -189,9 +191,9 @@ impl Host {
             if let Some(active) = self.active_node() {
                 active.stop().await;
             }
-            self.data.write_node(&NodeFile { managers, ..node })?;
+            self.data.write_node_file(&NodeFile { managers, ..node })?;
         }
-        self.resume().await;
+        self.resume_saved_node().await;
         self.wait_for_session().await
     }
 
@@ -224,10 +226,10 @@ impl Host {
 async fn probe_managers(managers: &[String], credentials: &Credentials) -> Result<()> {
     let mut failures = Vec::new();
     // An expired certificate opens no connection. It is renewed once this node has the address.
-    let trust = if clock::has_expired(credentials) {
-        Trust::Root(credentials.root_pem())
+    let trust = if clock::is_certificate_expired(credentials) {
+        ClientTlsMode::Root(credentials.root_pem())
     } else {
-        Trust::Credentials(credentials.clone())
+        ClientTlsMode::Credentials(credentials.clone())
     };
     for addr in managers {
         let asked = async {

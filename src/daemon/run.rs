@@ -86,7 +86,7 @@ pub async fn run(args: Args) -> Result<()> {
         settings.engine_socket.to_string_lossy().into_owned(),
     ));
     tokio::spawn(trim::release_unused_code_pages(shutdown.clone()));
-    host.resume().await;
+    host.resume_saved_node().await;
 
     let mut terminate = register_signal(SignalKind::terminate())?;
     let mut interrupt = register_signal(SignalKind::interrupt())?;

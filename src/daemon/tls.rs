@@ -15,7 +15,7 @@ use super::client_verifier::{ClientVerifier, SwarmRootCaProvider};
 
 /// Address and certificate files of the listener for Docker's API.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DockerTcp {
+pub struct DockerTcpConfig {
     /// Listen address.
     pub addr: SocketAddr,
     /// CA that signs the clients' certificates, PEM.
@@ -26,7 +26,7 @@ pub struct DockerTcp {
     pub key: PathBuf,
 }
 
-impl DockerTcp {
+impl DockerTcpConfig {
     /// Validates the four settings, which are required together. Clients need certificates, because
     /// access to this API gives root rights on this host.
     pub fn new(
@@ -110,8 +110,8 @@ mod tests {
     fn tcp_requires_certificates() {
         let path = |name: &str| Some(PathBuf::from(name));
         let all = [path("ca"), path("cert"), path("key")];
-        assert_eq!(DockerTcp::new(None, [None, None, None]), Ok(None));
-        let tcp = DockerTcp::new(Some("tcp://0.0.0.0:2376".into()), all.clone());
+        assert_eq!(DockerTcpConfig::new(None, [None, None, None]), Ok(None));
+        let tcp = DockerTcpConfig::new(Some("tcp://0.0.0.0:2376".into()), all.clone());
         assert_eq!(tcp.unwrap().unwrap().addr.port(), 2376);
         for (addr, files) in [
             (Some("0.0.0.0:2376"), [None, None, None]),
@@ -119,7 +119,7 @@ mod tests {
             (None, all.clone()),
             (Some("example:http"), all),
         ] {
-            let error = DockerTcp::new(addr.map(Into::into), files).unwrap_err();
+            let error = DockerTcpConfig::new(addr.map(Into::into), files).unwrap_err();
             assert_eq!(error.field, "docker-tcp", "{addr:?}");
         }
     }
@@ -129,7 +129,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("ca.pem");
         std::fs::write(&file, "hello").unwrap();
-        let tcp = DockerTcp {
+        let tcp = DockerTcpConfig {
             addr: ([127, 0, 0, 1], 0).into(),
             ca: file.clone(),
             cert: file.clone(),

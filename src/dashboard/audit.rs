@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use skep_client::Client;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::{AuditFilter, AuditRecord, AuditRequest};
 use skep_proto::{Error, Result};
@@ -39,7 +39,7 @@ pub(super) async fn fetch_records(client: &Client, query: &AuditQuery) -> Result
     };
     let (mut records, mut gaps, mut total) = (VecDeque::new(), Vec::new(), 0);
     let read = async {
-        let mut responses = client.audit(request).await?;
+        let mut responses = client.stream_audit_log(request).await?;
         while let Some(response) = responses.message().await? {
             match response.item {
                 Some(Item::Batch(batch)) => {

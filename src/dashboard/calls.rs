@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use skep_client::{Client, group_unplaced_tasks};
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -12,7 +12,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use crate::ui::table::natural;
+use crate::ui::table::natural_cmp;
 
 /// A change that the page offers.
 #[derive(Debug, Deserialize)]
@@ -108,7 +108,7 @@ pub(super) async fn build_write_request(client: &Client, change: RequestedChange
 }
 
 /// Names the fields in warnings by their flags.
-fn translate_warnings(warnings: &[String]) -> Vec<String> {
+fn rewrite_field_names_as_flags(warnings: &[String]) -> Vec<String> {
     let terms = skep_client::terms::Terminology::from_args([]);
     warnings
         .iter()
@@ -120,13 +120,13 @@ fn translate_warnings(warnings: &[String]) -> Vec<String> {
 pub(super) async fn apply_change(client: &Client, change: RequestedChange) -> Result<Value> {
     let verb = build_write_request(client, change).await?;
     let response = client.write(verb).await?;
-    Ok(json!({ "warnings": translate_warnings(&response.warnings) }))
+    Ok(json!({ "warnings": rewrite_field_names_as_flags(&response.warnings) }))
 }
 
 /// Returns the dry run of a change.
 pub(super) async fn plan_change(client: &Client, change: RequestedChange) -> Result<Value> {
     let verb = build_write_request(client, change).await?;
-    Ok(plan_json(&client.plan(verb).await?))
+    Ok(plan_json(&client.dry_run_write(verb).await?))
 }
 
 fn plan_json(plan: &PlanResponse) -> Value {
@@ -160,7 +160,7 @@ fn plan_json(plan: &PlanResponse) -> Value {
         "volumes": volumes.collect::<Vec<_>>(),
         "verdicts": verdicts.collect::<Vec<_>>(),
         "unplaced": plan.unplaced,
-        "warnings": translate_warnings(&plan.warnings),
+        "warnings": rewrite_field_names_as_flags(&plan.warnings),
         "rolling": plan.rolling,
     })
 }
@@ -188,7 +188,7 @@ struct PendingTasks<'a> {
 }
 
 /// Explains why a service's tasks are, or are not, where they should be.
-pub(super) async fn explain(client: &Client, of: &ObjectRef) -> Result<Value> {
+pub(super) async fn explain_service(client: &Client, of: &ObjectRef) -> Result<Value> {
     if of.of.is_empty() {
         return Err(Error::invalid("of", "must not be empty"));
     }
@@ -198,7 +198,7 @@ pub(super) async fn explain(client: &Client, of: &ObjectRef) -> Result<Value> {
 
 fn explanation_view(explanation: &Explanation) -> ExplanationView<'_> {
     let mut tasks: Vec<&Task> = explanation.tasks.iter().collect();
-    tasks.sort_by(|a, b| natural(&a.short_name(), &b.short_name()));
+    tasks.sort_by(|a, b| natural_cmp(&a.short_name(), &b.short_name()));
     let groups = group_unplaced_tasks(&tasks).into_iter();
     let verdicts = groups.map(|(verdict, tasks)| PendingTasks {
         tasks,
@@ -228,7 +228,7 @@ fn node_rejections_json(verdict: &Verdict) -> Vec<Value> {
 /// Returns the hosts' reports on the state of their networks.
 pub(super) async fn check_networks(client: &Client) -> Result<Value> {
     let mut hosts = client.check_networks().await?;
-    hosts.sort_by(|a, b| natural(&a.hostname, &b.hostname));
+    hosts.sort_by(|a, b| natural_cmp(&a.hostname, &b.hostname));
     Ok(json!({ "hosts": hosts.iter().map(host_check_json).collect::<Vec<_>>() }))
 }
 

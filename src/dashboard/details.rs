@@ -4,10 +4,10 @@
 use std::cmp::Reverse;
 
 use serde_json::{Value, json};
-use skep_client::{Client, term};
+use skep_client::{Client, filter_term};
 use skep_docker::json::ServiceSpec as SpecJson;
 use skep_proto::Result;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{JobRun, Service, ServiceSpec, Task};
 
@@ -49,7 +49,9 @@ fn list_revisions(service: &Service) -> Vec<(&'static str, ServiceSpec)> {
 /// Returns a service's tasks that have ended and a job's runs, both newest first.
 pub(super) async fn fetch_history(client: &Client, of: &ObjectRef) -> Result<Value> {
     let service = client.service(&of.of).await?;
-    let mut tasks = client.tasks(vec![term("service", service.id())]).await?;
+    let mut tasks = client
+        .tasks(vec![filter_term("service", service.id())])
+        .await?;
     tasks.retain(Task::is_terminal);
     tasks.sort_by_key(|task| Reverse(task.status.as_ref().map(|status| status.at_ns)));
     let shown = tasks.iter().take(PAST_TASKS_MAX);
@@ -58,7 +60,7 @@ pub(super) async fn fetch_history(client: &Client, of: &ObjectRef) -> Result<Val
     Ok(json!({
         "tasks": shown.map(|task| past_task_json(&service, task)).collect::<Vec<_>>(),
         "ended": tasks.len(),
-        "runs": runs.map(run_json).collect::<Vec<_>>(),
+        "runs": runs.map(job_run_json).collect::<Vec<_>>(),
         "next": schedule.map_or(0, |status| status.next_at_ns / MS),
         "missed": schedule.map_or(0, |status| status.missed),
         "skipped": schedule.map_or(0, |status| status.skipped),
@@ -82,7 +84,7 @@ fn past_task_json(service: &Service, task: &Task) -> Value {
     })
 }
 
-fn run_json(run: &JobRun) -> Value {
+fn job_run_json(run: &JobRun) -> Value {
     json!({
         "number": run.iteration,
         "scheduled": run.planned_at_ns != 0,

@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
 use super::response::{self, error_json};
-use crate::drill::{self, Manager, Mode, Options, Progress, Report, Sample};
+use crate::drill::{self, CallSample, LeaderFailureMode, Manager, Options, Progress, Report};
 
 /// Validity period of the drill's certificate.
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(3600);
@@ -48,15 +48,17 @@ impl DrillRunner {
     ) -> Result<impl Stream<Item = Bytes> + Send + use<>> {
         let turn = self.0.clone().try_lock_owned();
         let turn = turn.map_err(|_| Error::precondition("another drill is running"))?;
-        let credentials = client.credentials("drill", CERTIFICATE_LIFE).await?;
+        let credentials = client
+            .operator_credentials("drill", CERTIFICATE_LIFE)
+            .await?;
         let nodes = client.nodes(Vec::new()).await?;
-        drill::plan(&nodes)?;
-        let managers = Manager::all(&nodes, credentials);
+        drill::plan_failover(&nodes)?;
+        let managers = Manager::connect_all(&nodes, credentials);
         let options = Options {
             mode: match wanted.mode {
-                FailureMode::Kill => Mode::Kill,
-                FailureMode::Stop => Mode::Stop,
-                FailureMode::Cut => Mode::Cut,
+                FailureMode::Kill => LeaderFailureMode::Kill,
+                FailureMode::Stop => LeaderFailureMode::Stop,
+                FailureMode::Cut => LeaderFailureMode::Cut,
             },
             ..Options::default()
         };
@@ -64,7 +66,7 @@ impl DrillRunner {
         let watched = progress.clone();
         let round = tokio::spawn(async move {
             let _turn = turn;
-            drill::run_watched(&managers, &options, 1, &watched).await
+            drill::run_with_progress(&managers, &options, 1, &watched).await
         });
         let teller = Some(ProgressReporter {
             round,
@@ -93,7 +95,7 @@ fn drill_result_message(
 ) -> (&'static str, Value) {
     match round {
         Ok(Ok(report)) => {
-            let all = drill::json(&[report]);
+            let all = drill::format_json(&[report]);
             let first = all.get("rounds").and_then(|rounds| rounds.get(0));
             ("report", first.cloned().unwrap_or_default())
         }
@@ -130,11 +132,11 @@ impl ProgressReporter {
         if !self.is_begun && !clients.is_empty() {
             self.is_begun = true;
             let clients = clients.iter();
-            let clients = clients.map(|c| json!({"at": c.at, "call": drill::label(c.call)}));
+            let clients = clients.map(|c| json!({"at": c.at, "call": drill::call_label(c.call)}));
             tell("clients", clients.collect());
             tell("step", json!("Test clients are sending reads and writes"));
         }
-        if let Some(at) = self.progress.ended_at() {
+        if let Some(at) = self.progress.leader_failed_at() {
             tell("ended", json!(self.elapsed_ms(at)));
             tell(
                 "step",
@@ -143,7 +145,7 @@ impl ProgressReporter {
         }
         let samples = self.progress.samples(self.seen);
         self.seen += samples.len();
-        let call = |s: &Sample| {
+        let call = |s: &CallSample| {
             let (started, ended) = (self.elapsed_ms(s.started), self.elapsed_ms(s.ended));
             json!([s.client, started, ended, s.result.is_ok()])
         };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_client::{Changes, Client, Follower, Tasks, managers};
+use skep_client::{ChangeWatcher, ChangedObjects, Client, FetchedTasks, fetch_managers};
 use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::Kind;
@@ -40,9 +40,9 @@ pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
 
 /// Follows the swarm until an error, or until there are no viewers.
 async fn watch_swarm(client: &Client, board: &ViewerHub, seen_ns: &mut i64) -> Result<()> {
-    let mut follower = Follower::start(client, seen_ns).await?;
+    let mut follower = ChangeWatcher::start(client, seen_ns).await?;
     let cluster = client.cluster().await?;
-    publish_changes(board, &follower.read(client).await?);
+    publish_changes(board, &follower.fetch_changes(client).await?);
     publish_problems(client, board).await?;
     board.publish_snapshot(cluster.spec.as_ref().map_or("", |s| s.name.as_str()));
     board.set_feed_error(None);
@@ -54,11 +54,11 @@ async fn watch_swarm(client: &Client, board: &ViewerHub, seen_ns: &mut i64) -> R
     let mut is_watched = true;
     loop {
         tokio::select! {
-            changed = follower.changed() => {
+            changed = follower.wait_for_changes() => {
                 changed?;
-                publish_changes(board, &follower.read(client).await?);
+                publish_changes(board, &follower.fetch_changes(client).await?);
             }
-            _ = reach.tick() => publish_changes(board, &managers(client).await?),
+            _ = reach.tick() => publish_changes(board, &fetch_managers(client).await?),
             _ = look.tick() => {
                 // Stops only at the second check without viewers, because a page may be reloading.
                 if !is_watched && !board.has_viewers() {
@@ -71,41 +71,41 @@ async fn watch_swarm(client: &Client, board: &ViewerHub, seen_ns: &mut i64) -> R
     }
 }
 
-fn publish_changes(board: &ViewerHub, changes: &Changes) {
+fn publish_changes(board: &ViewerHub, changes: &ChangedObjects) {
     board.update(|snapshot, delta| {
         if let Some(nodes) = &changes.nodes {
             let each = nodes.found.iter().map(|n| (n.id(), view::Node::from(n)));
-            snapshot.put(delta, snapshot::Kind::Node, &nodes.scope, each);
+            snapshot.update_objects(delta, snapshot::Kind::Node, &nodes.scope, each);
         }
         if let Some(services) = &changes.services {
             let each = services.found.iter();
             let each = each.map(|s| (s.id(), view::Service::from(s)));
-            snapshot.put(delta, snapshot::Kind::Service, &services.scope, each);
+            snapshot.update_objects(delta, snapshot::Kind::Service, &services.scope, each);
         }
         if let Some(networks) = &changes.networks {
             let each = networks.found.iter();
             let each = each.map(|n| (n.id(), view::Network::from(n)));
-            snapshot.put(delta, snapshot::Kind::Network, &networks.scope, each);
+            snapshot.update_objects(delta, snapshot::Kind::Network, &networks.scope, each);
         }
         if let Some(tasks) = &changes.tasks {
             update_snapshot_tasks(snapshot, delta, tasks);
         }
         for event in &changes.events {
-            snapshot.put_event(delta, &view::Event::from(event), event.kind() == Kind::Task);
+            snapshot.add_event(delta, &view::Event::from(event), event.kind() == Kind::Task);
         }
     });
 }
 
-fn update_snapshot_tasks(snapshot: &mut Snapshot, delta: &mut Delta, tasks: &Tasks) {
+fn update_snapshot_tasks(snapshot: &mut Snapshot, delta: &mut Delta, tasks: &FetchedTasks) {
     if tasks.all {
         let gone = snapshot.services_with_tasks();
         for service in gone.iter().filter(|s| !tasks.by_service.contains_key(*s)) {
-            snapshot.put_tasks::<view::Task<'_>>(delta, service, []);
+            snapshot.update_tasks::<view::Task<'_>>(delta, service, []);
         }
     }
     for (service, tasks) in &tasks.by_service {
         let shown = view::current_tasks(tasks);
-        snapshot.put_tasks(delta, service, shown.iter().map(|t| (t.id(), t)));
+        snapshot.update_tasks(delta, service, shown.iter().map(|t| (t.id(), t)));
     }
 }
 
@@ -113,6 +113,6 @@ fn update_snapshot_tasks(snapshot: &mut Snapshot, delta: &mut Delta, tasks: &Tas
 async fn publish_problems(client: &Client, board: &ViewerHub) -> Result<()> {
     let problems = client.explain("").await?.problems;
     let problems: Vec<view::Problem<'_>> = problems.iter().map(Into::into).collect();
-    board.update(|snapshot, delta| snapshot.put_problems(delta, &problems));
+    board.update(|snapshot, delta| snapshot.update_problems(delta, &problems));
     Ok(())
 }

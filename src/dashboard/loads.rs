@@ -54,7 +54,7 @@ async fn publish_load(client: &Client, board: &ViewerHub, past: bool) -> Result<
         without_tasks: true,
         ..LoadRequest::default()
     };
-    let load = client.load(request).await?;
+    let load = client.resource_usage(request).await?;
     let now_ns = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or(0);
     let at = now_ns / 1_000_000;
     if past {
@@ -90,13 +90,13 @@ fn round_for_display(value: f64) -> f64 {
     (value * 1000.0).round() / 1000.0
 }
 
-fn all_object_loads(load: &LoadResponse) -> impl Iterator<Item = &Load> {
+fn iter_load_metrics(load: &LoadResponse) -> impl Iterator<Item = &Load> {
     load.services.iter().chain(&load.nodes)
 }
 
 fn current_loads(load: &LoadResponse) -> BTreeMap<&str, CurrentLoad> {
     let newest =
-        all_object_loads(load).filter_map(|l| Some((l.id.as_str(), l.points.last()?.into())));
+        iter_load_metrics(load).filter_map(|l| Some((l.id.as_str(), l.points.last()?.into())));
     newest.collect()
 }
 
@@ -110,9 +110,9 @@ struct LoadHistory {
 
 fn load_histories(load: &LoadResponse) -> BTreeMap<&str, LoadHistory> {
     // Intervals end at the same times for all objects.
-    let ends = all_object_loads(load).filter_map(|l| Some(l.points.last()?.at_ns));
+    let ends = iter_load_metrics(load).filter_map(|l| Some(l.points.last()?.at_ns));
     let end_ns = ends.max().unwrap_or_default();
-    let hours = all_object_loads(load).filter(|l| !l.points.is_empty());
+    let hours = iter_load_metrics(load).filter(|l| !l.points.is_empty());
     hours
         .map(|l| (l.id.as_str(), load_history(&l.points, end_ns)))
         .collect()
@@ -149,7 +149,7 @@ pub(super) async fn fetch_task_loads(client: &Client, of: TaskLoadRequest) -> Re
         services: vec![of.of],
         ..LoadRequest::default()
     };
-    let load = client.load(request).await?;
+    let load = client.resource_usage(request).await?;
     let tasks = load.tasks.iter();
     let tasks = tasks.filter_map(|l| Some((l.id.as_str(), CurrentLoad::from(l.points.last()?))));
     Ok(json!(tasks.collect::<BTreeMap<_, _>>()))
@@ -175,7 +175,7 @@ pub(super) async fn fetch_series(client: &Client, of: SeriesRequest) -> Result<V
         without_tasks: true,
         ..LoadRequest::default()
     };
-    let load = client.load(request).await?;
+    let load = client.resource_usage(request).await?;
     let point_json = |point: &LoadPoint| {
         let load = CurrentLoad::from(point);
         json!({
@@ -185,7 +185,7 @@ pub(super) async fn fetch_series(client: &Client, of: SeriesRequest) -> Result<V
             "connections": load.connections,
         })
     };
-    let series = all_object_loads(&load);
+    let series = iter_load_metrics(&load);
     let series = series.map(|l| (l.id.clone(), l.points.iter().map(point_json).collect()));
     Ok(Value::Object(series.collect()))
 }

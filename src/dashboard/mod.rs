@@ -23,4 +23,4 @@ mod storage;
 mod view;
 mod viewer;
 
-pub use serve::{Dashboard, Mode};
+pub use serve::{AccessMode, Dashboard};

@@ -20,7 +20,7 @@ pub(super) struct OfferRequest {
 }
 
 /// Returns for each change whether it would be accepted if it were the only one.
-pub(super) async fn check_changes(client: &Client, request: OfferRequest) -> Result<Value> {
+pub(super) async fn check_changes_allowed(client: &Client, request: OfferRequest) -> Result<Value> {
     if request.changes.len() > CHANGES_MAX {
         let message = format!("must have at most {CHANGES_MAX} items");
         return Err(Error::invalid("changes", message));
@@ -28,17 +28,17 @@ pub(super) async fn check_changes(client: &Client, request: OfferRequest) -> Res
     let checks = request.changes.into_iter().map(|change| async move {
         let verb = build_write_request(client, change).await?;
         // Rights come first, because a viewer's dry run would be a refusal in the audit log.
-        let is_allowed = client.refused_write(verb.clone()).await?.is_none();
-        Ok::<_, Error>(is_allowed && client.check(vec![verb]).await?.is_empty())
+        let is_allowed = client.write_permission_error(verb.clone()).await?.is_none();
+        Ok::<_, Error>(is_allowed && client.validate_writes(vec![verb]).await?.is_empty())
     });
     Ok(json!(futures_util::future::try_join_all(checks).await?))
 }
 
 /// Returns whether the caller may open shells, and whether it is an administrator, as the audit log
 /// and drills require.
-pub(super) async fn fetch_rights(client: &Client) -> Result<Value> {
-    let shell = client.refused_reach(What::Exec(ExecCommand::default()));
+pub(super) async fn fetch_permissions(client: &Client) -> Result<Value> {
+    let shell = client.container_access_error(What::Exec(ExecCommand::default()));
     let shell = shell.await?.is_none();
-    let administer = client.refused_write(Verb::RevokeContext(RevokeContext::default()));
+    let administer = client.write_permission_error(Verb::RevokeContext(RevokeContext::default()));
     Ok(json!({ "shell": shell, "administer": administer.await?.is_none() }))
 }

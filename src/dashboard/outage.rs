@@ -53,7 +53,7 @@ pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
     loop {
         board.wait_for_viewer().await;
         // Stays pending during the outage, because its retries move the client to the next manager.
-        let mut probe = pin!(client.mark());
+        let mut probe = pin!(client.state_version());
         let answer = loop {
             match timeout(PROBE_TIMEOUT, &mut probe).await {
                 Ok(answer) => break answer,
@@ -84,7 +84,7 @@ async fn diagnose_outage(client: &Client) -> Outage {
         past: true,
         ..WatchRequest::default()
     };
-    let call = async { Ok::<_, Error>(client.control()?.watch(request).await?) };
+    let call = async { Ok::<_, Error>(client.control_client()?.watch(request).await?) };
     let (cause, message) = match timeout(DIAGNOSIS_TIMEOUT, call).await {
         Ok(Ok(_)) => (Cause::Quorum, String::new()),
         Ok(Err(error)) => (Cause::Connection, error.to_string()),

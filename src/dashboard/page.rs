@@ -60,7 +60,7 @@ const FILES: &[(&str, &str, &[u8])] = files![
 /// Returns the page's file at a path.
 pub(super) fn static_file_response(path: &str) -> Option<HttpResponse> {
     let (_, kind, content) = FILES.iter().find(|(name, _, _)| *name == path)?;
-    Some(response::from_bytes(kind, *content))
+    Some(response::bytes_response(kind, *content))
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ fn build_response(status: StatusCode, kind: &'static str, body: Body) -> HttpRes
 }
 
 /// Returns a complete response.
-pub(super) fn from_bytes(kind: &'static str, body: impl Into<Bytes>) -> HttpResponse {
+pub(super) fn bytes_response(kind: &'static str, body: impl Into<Bytes>) -> HttpResponse {
     build_response(StatusCode::OK, kind, full_body(body))
 }
 
@@ -66,11 +66,11 @@ pub(super) fn encode_json_line(value: &impl Serialize) -> Bytes {
 }
 
 pub(super) fn json_response(value: &impl Serialize) -> HttpResponse {
-    from_bytes("application/json", snapshot::to_json(value))
+    bytes_response("application/json", snapshot::to_json(value))
 }
 
 /// Returns the response for an error, with what to do next.
-pub(super) fn from_error(error: &Error) -> HttpResponse {
+pub(super) fn error_response(error: &Error) -> HttpResponse {
     let status = match error.code() {
         Code::Permission => StatusCode::FORBIDDEN,
         Code::NotFound => StatusCode::NOT_FOUND,

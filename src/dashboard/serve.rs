@@ -21,7 +21,7 @@ use tokio::sync::Semaphore;
 
 use super::authentication::{Authenticator, require_json_content_type};
 use super::drills::DrillRunner;
-use super::response::{self, HttpResponse, from_error};
+use super::response::{self, HttpResponse, error_response};
 use super::shells::ShellRegistry;
 use super::viewer::ViewerHub;
 use super::{audit, calls, details, feed, loads, logs, offers, outage, page, storage};
@@ -39,7 +39,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Permissions of viewers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Mode {
+pub enum AccessMode {
     /// May do all that the command line may.
     Operator,
     /// Read-only, without logs. The names are those by which other hosts reach this one.
@@ -71,17 +71,17 @@ struct ServerState {
 
 impl Dashboard {
     /// Listens at `addr`.
-    pub async fn bind(client: Client, addr: SocketAddr, mode: Mode) -> Result<Self> {
+    pub async fn bind(client: Client, addr: SocketAddr, mode: AccessMode) -> Result<Self> {
         let failed = |error: io::Error| {
             Error::unavailable(format!("cannot listen on {addr}: {error}"))
                 .hint("try another address or port")
         };
         let listener = TcpListener::bind(addr).await.map_err(failed)?;
         let addr = listener.local_addr().map_err(failed)?;
-        let writable = mode == Mode::Operator;
+        let writable = mode == AccessMode::Operator;
         let names = match mode {
-            Mode::Operator => None,
-            Mode::Wall { names } => Some(names),
+            AccessMode::Operator => None,
+            AccessMode::Wall { names } => Some(names),
         };
         // The hostname leads to one of this machine's addresses, and the server listens on all.
         let name = names.iter().flatten().next();
@@ -109,7 +109,7 @@ impl Dashboard {
     }
 
     /// Returns a URL that admits one browser, once.
-    pub fn url_once(&self) -> String {
+    pub fn one_time_url(&self) -> String {
         self.url_with_token(&self.room.door.one_time_token())
     }
 
@@ -149,7 +149,7 @@ async fn serve_connection(stream: TcpStream, room: Arc<ServerState>) -> io::Resu
     let stream = WriteTimeoutStream::new(stream, WriteTimeoutExemption::default(), STALL_TIMEOUT);
     let respond = |request| async {
         let response = room.handle_request(request).await;
-        response.unwrap_or_else(|error| from_error(&error))
+        response.unwrap_or_else(|error| error_response(&error))
     };
     server::serve(&server::http1_builder(REQUEST_TIMEOUT), stream, respond).await
 }
@@ -192,14 +192,14 @@ impl ServerState {
             return Ok(answer);
         }
         self.door.check_session(&head.headers)?;
-        self.handle_call(call, body).await
+        self.handle_api_call(call, body).await
     }
 
     /// Handles a call of a browser that has signed in.
-    async fn handle_call(&self, call: &str, body: Incoming) -> Result<HttpResponse> {
+    async fn handle_api_call(&self, call: &str, body: Incoming) -> Result<HttpResponse> {
         let client = &self.client;
         let value = match call {
-            "explain" => calls::explain(client, &read_json(body).await?).await?,
+            "explain" => calls::explain_service(client, &read_json(body).await?).await?,
             "history" => details::fetch_history(client, &read_json(body).await?).await?,
             "load" => loads::fetch_task_loads(client, read_json(body).await?).await?,
             "networks" => calls::check_networks(client).await?,
@@ -211,11 +211,11 @@ impl ServerState {
             }
             "audit" => audit::fetch_records(client, &read_json(body).await?).await?,
             "do" => calls::apply_change(client, read_json(body).await?).await?,
-            "files" => storage::list_files(client).await?,
-            "offers" => offers::check_changes(client, read_json(body).await?).await?,
+            "files" => storage::list_secrets_and_configs(client).await?,
+            "offers" => offers::check_changes_allowed(client, read_json(body).await?).await?,
             "plan" => calls::plan_change(client, read_json(body).await?).await?,
             "revisions" => details::fetch_revisions(client, &read_json(body).await?).await?,
-            "rights" => offers::fetch_rights(client).await?,
+            "rights" => offers::fetch_permissions(client).await?,
             "type" => self.shells.send_input(read_json(body).await?).await?,
             _ => return self.open_stream(call, body).await,
         };

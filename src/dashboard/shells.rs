@@ -95,7 +95,9 @@ impl ShellRegistry {
             size: Some(wanted.size.into()),
             ..ExecCommand::default()
         };
-        let line = client.reach(&wanted.task, What::Exec(exec)).await?;
+        let line = client
+            .open_container_stream(&wanted.task, What::Exec(exec))
+            .await?;
         let id = format!("{:032x}", rand::random::<u128>());
         self.0.lock().insert(id.clone(), line.to);
         let first = json!({ "id": id });
@@ -121,7 +123,7 @@ impl ShellRegistry {
         let speaker = self.0.lock().get(&typed.id).cloned();
         let speaker = speaker.ok_or_else(|| Error::precondition("this shell has exited"))?;
         if let Some(size) = typed.size {
-            speaker.size(size.into()).await?;
+            speaker.resize_terminal(size.into()).await?;
         }
         if !typed.input.is_empty() {
             speaker.send_data(typed.input.into_bytes()).await?;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::Serialize;
-use skep_client::Scope;
+use skep_client::FetchScope;
 
 /// Maximum events kept for new viewers, of tasks and of other objects each.
 const EVENTS_MAX: usize = 256;
@@ -105,17 +105,17 @@ impl Delta {
 
 impl Snapshot {
     /// Stores the objects that a read of `scope` returned, and adds the changes to `delta`.
-    pub fn put<'a, T: Serialize>(
+    pub fn update_objects<'a, T: Serialize>(
         &mut self,
         delta: &mut Delta,
         kind: Kind,
-        scope: &Scope,
+        scope: &FetchScope,
         objects: impl IntoIterator<Item = (&'a str, T)>,
     ) {
         let table = self.tables.entry(kind).or_default();
         let mut absent: BTreeSet<String> = match scope {
-            Scope::All => table.keys().cloned().collect(),
-            Scope::Ids(ids) => ids.iter().cloned().collect(),
+            FetchScope::All => table.keys().cloned().collect(),
+            FetchScope::Ids(ids) => ids.iter().cloned().collect(),
         };
         for (id, object) in objects {
             absent.remove(id);
@@ -127,7 +127,7 @@ impl Snapshot {
     }
 
     /// Stores all tasks of one service, and adds the changes to `delta`.
-    pub fn put_tasks<'a, T: Serialize>(
+    pub fn update_tasks<'a, T: Serialize>(
         &mut self,
         delta: &mut Delta,
         service: &str,
@@ -156,7 +156,7 @@ impl Snapshot {
     }
 
     /// Stores the list of problems, and adds it to `delta` if it has changed.
-    pub fn put_problems(&mut self, delta: &mut Delta, problems: &impl Serialize) {
+    pub fn update_problems(&mut self, delta: &mut Delta, problems: &impl Serialize) {
         let problems = to_json(problems);
         if self.problems != problems {
             self.problems.clone_from(&problems);
@@ -165,7 +165,7 @@ impl Snapshot {
     }
 
     /// Stores an event, and adds it to `delta`.
-    pub fn put_event(&mut self, delta: &mut Delta, event: &impl Serialize, is_of_task: bool) {
+    pub fn add_event(&mut self, delta: &mut Delta, event: &impl Serialize, is_of_task: bool) {
         let event = to_json(event);
         let kept = if is_of_task {
             &mut self.task_events
@@ -216,17 +216,17 @@ mod tests {
         let mut snapshot = Snapshot::default();
         let mut first = Delta::default();
         let all = [object("a", 1), object("b", 1)];
-        snapshot.put(&mut first, Kind::Node, &Scope::All, all.clone());
+        snapshot.update_objects(&mut first, Kind::Node, &FetchScope::All, all.clone());
         assert_eq!(
             first.to_json(&[("name", to_json(&"x"))]),
             r#"{"name":"x","nodes":[{"id":"a","size":1},{"id":"b","size":1}]}"#
         );
         let mut same = Delta::default();
-        snapshot.put(&mut same, Kind::Node, &Scope::All, all);
+        snapshot.update_objects(&mut same, Kind::Node, &FetchScope::All, all);
         assert!(same.is_empty());
         let mut next = Delta::default();
-        let asked = Scope::Ids(vec!["a".to_owned(), "b".to_owned()]);
-        snapshot.put(&mut next, Kind::Node, &asked, [object("b", 2)]);
+        let asked = FetchScope::Ids(vec!["a".to_owned(), "b".to_owned()]);
+        snapshot.update_objects(&mut next, Kind::Node, &asked, [object("b", 2)]);
         assert_eq!(
             next.to_json(&[]),
             r#"{"nodes":[{"id":"b","size":2}],"gone":{"nodes":["a"]}}"#
@@ -236,9 +236,9 @@ mod tests {
     #[test]
     fn task_events_do_not_displace_others() {
         let (mut snapshot, mut delta) = (Snapshot::default(), Delta::default());
-        snapshot.put_event(&mut delta, &"deployed", false);
+        snapshot.add_event(&mut delta, &"deployed", false);
         for at in 0..EVENTS_MAX * 2 {
-            snapshot.put_event(&mut delta, &at, true);
+            snapshot.add_event(&mut delta, &at, true);
         }
         let events = snapshot.to_full_delta().events;
         assert_eq!(events.len(), EVENTS_MAX + 1);
@@ -273,7 +273,7 @@ mod tests {
                     .map(|(slot, size)| (format!("{service}.{slot}"), size))
                     .collect();
                 let each = tasks.iter().map(|(id, size)| object(id, *size));
-                snapshot.put_tasks(&mut delta, &service.to_string(), each);
+                snapshot.update_tasks(&mut delta, &service.to_string(), each);
                 apply(&mut page, &delta.to_json(&[]));
             }
             let mut fresh = BTreeMap::new();

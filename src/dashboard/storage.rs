@@ -4,10 +4,10 @@
 
 use serde_json::{Value, json};
 use skep_client::Client;
-use skep_docker::json::volume::{copy_state_name, stage_name};
+use skep_docker::json::volume::{copy_state_name, move_stage_name};
 use skep_proto::Result;
 use skep_proto::grants::StackOwned;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::object::Object;
 use skep_proto::v1::{ContainerSpec, FileReference, Kind, Service, SwarmVolume};
@@ -26,7 +26,7 @@ fn volume_json(volume: &SwarmVolume, services: &[Service]) -> Value {
         |copy| json!({ "node": copy.node_id, "host": copy.hostname, "state": copy_state_name(copy) }),
     );
     let moving = volume.r#move.as_ref().map(|moving| {
-        json!({ "stage": stage_name(moving.stage()), "to": moving.to_node_id, "error": moving.error })
+        json!({ "stage": move_stage_name(moving.stage()), "to": moving.to_node_id, "error": moving.error })
     });
     let backup = volume.backup.as_ref().map(|file| {
         json!({ "at": file.at_ns / MS, "host": file.host, "path": file.path, "size": file.bytes })
@@ -50,7 +50,7 @@ fn volume_json(volume: &SwarmVolume, services: &[Service]) -> Value {
 fn backup_schedule_json(service: &Service, volume: &SwarmVolume) -> Option<Value> {
     service.volume_backups.iter().find_map(|backups| {
         let settings = backups.settings.as_ref()?;
-        if !is_named_by(&volume.name, &settings.volume) {
+        if !matches_name_template(&volume.name, &settings.volume) {
             return None;
         }
         let slots = backups.slots.iter();
@@ -67,7 +67,7 @@ fn backup_schedule_json(service: &Service, volume: &SwarmVolume) -> Option<Value
 }
 
 /// Whether a volume's name fits a name in a spec, which may be a template: `db-{{.Task.Slot}}`.
-fn is_named_by(name: &str, pattern: &str) -> bool {
+fn matches_name_template(name: &str, pattern: &str) -> bool {
     match (pattern.split_once("{{"), pattern.rsplit_once("}}")) {
         (Some((start, _)), Some((_, end))) => name.starts_with(start) && name.ends_with(end),
         _ => name == pattern,
@@ -75,20 +75,24 @@ fn is_named_by(name: &str, pattern: &str) -> bool {
 }
 
 /// Returns the names of secrets and configs, and the services that use each.
-pub(super) async fn list_files(client: &Client) -> Result<Value> {
+pub(super) async fn list_secrets_and_configs(client: &Client) -> Result<Value> {
     let mut objects = client.list(Kind::Secret, Vec::new()).await?;
     objects.extend(client.list(Kind::Config, Vec::new()).await?);
     let services = client.services(Vec::new()).await?;
     let files = objects.iter().filter_map(|object| match &object.object {
-        Some(Object::Secret(file)) => file_json(file, file.revision, &services, |c| &c.secrets),
-        Some(Object::Config(file)) => file_json(file, file.revision, &services, |c| &c.configs),
+        Some(Object::Secret(file)) => {
+            secret_or_config_json(file, file.revision, &services, |c| &c.secrets)
+        }
+        Some(Object::Config(file)) => {
+            secret_or_config_json(file, file.revision, &services, |c| &c.configs)
+        }
         _ => None,
     });
     Ok(files.collect())
 }
 
 /// Describes a secret or config; `None` for a revision that has been superseded.
-fn file_json(
+fn secret_or_config_json(
     file: &(impl SecretOrConfig + StackOwned),
     revision: u64,
     services: &[Service],
@@ -120,10 +124,10 @@ mod tests {
 
     #[test]
     fn templates_match_the_volumes_of_their_slots() {
-        assert!(is_named_by("db", "db"));
-        assert!(!is_named_by("db-2", "db"));
-        assert!(is_named_by("db-2-wal", "db-{{.Task.Slot}}-wal"));
-        assert!(!is_named_by("db-2-data", "db-{{.Task.Slot}}-wal"));
+        assert!(matches_name_template("db", "db"));
+        assert!(!matches_name_template("db-2", "db"));
+        assert!(matches_name_template("db-2-wal", "db-{{.Task.Slot}}-wal"));
+        assert!(!matches_name_template("db-2-data", "db-{{.Task.Slot}}-wal"));
     }
 
     #[test]
@@ -136,13 +140,13 @@ mod tests {
             }),
             ..Config::default()
         };
-        let listed = file_json(&config, 2, &[], |c| &c.configs);
+        let listed = secret_or_config_json(&config, 2, &[], |c| &c.configs);
         let expected = json!({
             "id": "", "kind": "config", "name": "site", "stack": "", "revision": 2, "updated": 0,
             "users": [],
         });
         assert_eq!(listed, Some(expected));
         config.superseded_by = "next".into();
-        assert_eq!(file_json(&config, 2, &[], |c| &c.configs), None);
+        assert_eq!(secret_or_config_json(&config, 2, &[], |c| &c.configs), None);
     }
 }

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use skep_client::{Current, current};
-use skep_docker::json::action_word;
+use skep_client::{CurrentTask, current_tasks};
+use skep_docker::json::action_name;
 use skep_proto::grants::StackOwned;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{self, MountType, TaskState};
 
@@ -150,11 +150,11 @@ impl<'a> From<&'a v1::Service> for Service<'a> {
             image: spec
                 .and_then(|s| s.container())
                 .map_or("", |c| c.image.as_str()),
-            mode: spec.map_or("", |s| s.mode_word()),
+            mode: spec.map_or("", |s| s.mode_name()),
             replicas: service.replicas(),
             stopped: service.is_stopped(),
             ports: service
-                .published()
+                .published_ports()
                 .iter()
                 .map(|port| Port {
                     published: port.published_port,
@@ -239,10 +239,10 @@ fn is_zero(count: &u64) -> bool {
 
 /// Returns the current tasks of one service.
 pub(super) fn current_tasks(all: &[v1::Task]) -> Vec<Task<'_>> {
-    current(all).iter().map(task_view).collect()
+    current_tasks(all).iter().map(task_view).collect()
 }
 
-fn task_view<'a>(shown: &Current<'a>) -> Task<'a> {
+fn task_view<'a>(shown: &CurrentTask<'a>) -> Task<'a> {
     let task = shown.task;
     let status = task.status.as_ref();
     Task {
@@ -252,7 +252,7 @@ fn task_view<'a>(shown: &Current<'a>) -> Task<'a> {
         node: &task.node_id,
         state: task.state().into(),
         // For the page, a job's task that should complete counts as one that should run.
-        desired: if task.wants_to_run() {
+        desired: if task.should_run() {
             TaskState::Running.into()
         } else {
             task.desired().into()
@@ -264,8 +264,8 @@ fn task_view<'a>(shown: &Current<'a>) -> Task<'a> {
             .and_then(|s| s.container.as_ref())
             .map_or("", |c| c.health.as_str()),
         failures: shown.failures,
-        cpus: nano_to_cpus(task.reserved().nano_cpus),
-        memory: task.reserved().memory_bytes,
+        cpus: nano_to_cpus(task.reserved_resources().nano_cpus),
+        memory: task.reserved_resources().memory_bytes,
     }
 }
 
@@ -318,7 +318,7 @@ impl<'a> From<&'a v1::Event> for Event<'a> {
     fn from(event: &'a v1::Event) -> Self {
         Self {
             at: event.at_ns / MS,
-            action: action_word(event.action()),
+            action: action_name(event.action()),
             kind: event.kind().word(),
             id: &event.id,
             version: event.version,

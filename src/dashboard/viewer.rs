@@ -251,7 +251,7 @@ impl Viewer {
 #[cfg(test)]
 mod tests {
     use futures_util::StreamExt;
-    use skep_client::Scope;
+    use skep_client::FetchScope;
 
     use super::super::snapshot::Kind;
     use super::*;
@@ -259,7 +259,7 @@ mod tests {
     fn size(board: &ViewerHub, size: usize) {
         board.update(|snapshot, delta| {
             let node = serde_json::json!({"id": "a", "size": size});
-            snapshot.put(delta, Kind::Node, &Scope::All, [("a", node)]);
+            snapshot.update_objects(delta, Kind::Node, &FetchScope::All, [("a", node)]);
         });
     }
 

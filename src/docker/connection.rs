@@ -14,7 +14,7 @@ use skep_client::engine::Engine;
 use skep_client::server;
 use skep_client::stall::{WriteTimeoutExemption, WriteTimeoutStream};
 use skep_proto::Error;
-use skep_proto::transport::{OnBehalfOf, Peer};
+use skep_proto::transport::{DelegatedCaller, Peer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, join, split};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -57,7 +57,7 @@ pub trait SecondaryApi: Send + Sync {
     fn serve(
         &self,
         stream: Box<dyn Stream>,
-        caller: Option<OnBehalfOf>,
+        caller: Option<DelegatedCaller>,
         engine: Engine,
     ) -> BoxFuture<'static, io::Result<()>>;
 }
@@ -97,7 +97,7 @@ pub async fn serve(listener: Listener, router: Arc<Router>, shutdown: Cancellati
 }
 
 /// Serves a connection on which another listener has verified the certificate of `context`.
-pub async fn serve_context(
+pub async fn serve_authenticated_connection(
     stream: impl Stream + 'static,
     context: Peer,
     remote: SocketAddr,
@@ -129,7 +129,7 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
         let Some(matched) = MatchedRoute::find(head.method(), head.path()) else {
             break head;
         };
-        match head.simple_body_length() {
+        match head.fixed_body_length() {
             Some(length)
                 if length <= PLAIN_BYTES_MAX && matched.reply_mode() != ReplyMode::Streamed =>
             {

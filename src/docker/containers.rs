@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use hyper::body::Bytes;
 use hyper::{Method, Response, StatusCode};
-use skep_client::term;
+use skep_client::filter_term;
 use skep_proto::objects::Identified;
 use skep_proto::v1::FilterTerm;
 
 use super::error::ApiError;
 use super::local_network::LocalNetwork;
-use super::networks::parse_list;
+use super::networks::parse_json_array;
 use super::query::encode_filters;
 use super::response::ApiResult;
 use super::router::ApiCall;
@@ -31,13 +31,13 @@ pub(super) async fn list(call: &ApiCall<'_>) -> ApiResult {
     };
     let is_task = take_is_task_filter(&mut filters);
     if is_task == Some(true) {
-        filters.push(term("label", TASK_LABEL));
+        filters.push(filter_term("label", TASK_LABEL));
     }
     let on = networks.iter().filter(|local| {
         let mut terms = filters.iter();
         terms.any(|term| term.key == "network" && local.matches_reference(&term.value))
     });
-    let on: Vec<_> = on.map(|local| term("network", &local.id)).collect();
+    let on: Vec<_> = on.map(|local| filter_term("network", &local.id)).collect();
     filters.extend(on);
     // The engine cannot exclude a label, so Skep drops the tasks and applies the limit afterwards.
     let mut query = call.query.clone();
@@ -50,14 +50,14 @@ pub(super) async fn list(call: &ApiCall<'_>) -> ApiResult {
     let query = query.encode_with_param("filters", &encode_filters(&filters));
     let mut response = get_from_engine(call, &format!("{}?{query}", call.path())).await?;
     if is_task == Some(false) && response.status() == StatusCode::OK {
-        let mut all = parse_list(response.body())?;
+        let mut all = parse_json_array(response.body())?;
         let label = format!("/Labels/{TASK_LABEL}");
         all.retain(|container| container.pointer(&label).is_none());
         all.truncate(limit.unwrap_or(usize::MAX));
         *response.body_mut() = format!("{}\n", serde_json::Value::Array(all)).into();
     }
     Ok(forward_response(
-        response.map(|body| translate_networks(body, &networks)),
+        response.map(|body| rewrite_network_references(body, &networks)),
     ))
 }
 
@@ -66,7 +66,7 @@ pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
     let response = get_from_engine(call, &call.target).await?;
     let networks = LocalNetwork::list(call.router.engine()).await?;
     Ok(forward_response(
-        response.map(|body| translate_networks(body, &networks)),
+        response.map(|body| rewrite_network_references(body, &networks)),
     ))
 }
 
@@ -96,7 +96,7 @@ fn take_is_task_filter(filters: &mut Vec<FilterTerm>) -> Option<bool> {
 /// Replaces the engine's ids and names of networks by the swarm's in the JSON of containers. Works
 /// on the text, so that all else stays as the engine wrote it; quotes in strings are escaped, so
 /// none of these can match.
-fn translate_networks(body: Bytes, networks: &[LocalNetwork]) -> Bytes {
+fn rewrite_network_references(body: Bytes, networks: &[LocalNetwork]) -> Bytes {
     let Ok(text) = std::str::from_utf8(&body) else {
         return body;
     };
@@ -138,14 +138,17 @@ mod tests {
             });
             Bytes::from(text.to_string())
         };
-        let translated = translate_networks(container("0.ingress", "e1"), &networks);
+        let translated = rewrite_network_references(container("0.ingress", "e1"), &networks);
         assert_eq!(translated, container("ingress", "n1"));
     }
 
     #[test]
     fn an_invalid_is_task_filter_is_left_to_the_engine() {
         let take = |values: &[&str]| {
-            let mut filters: Vec<_> = values.iter().map(|value| term("is-task", value)).collect();
+            let mut filters: Vec<_> = values
+                .iter()
+                .map(|value| filter_term("is-task", value))
+                .collect();
             (take_is_task_filter(&mut filters), filters.len())
         };
         assert_eq!(take(&["1"]), (Some(true), 0));

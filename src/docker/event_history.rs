@@ -92,7 +92,7 @@ async fn fetch_past_swarm_events(
         ..filters.to_watch_request()
     };
     let mut past = Vec::new();
-    if let Ok(mut events) = call.router.client().watch(request).await {
+    if let Ok(mut events) = call.router.client().watch_events(request).await {
         while let Ok(Some(event)) = events.message().await {
             past.push(event);
         }

@@ -9,9 +9,9 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
-use skep_client::{Client, term};
+use skep_client::{Client, filter_term};
 use skep_proto::filters;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{Event, FilterTerm, Kind, WatchRequest};
 use tokio::sync::mpsc;
 use tonic::Streaming;
@@ -61,7 +61,7 @@ pub(super) async fn stream_events(call: &ApiCall<'_>) -> ApiResult {
             return Ok(forward_response(Response::from_parts(parts, body)));
         }
         // Without an engine, a manager still streams the swarm's events.
-        Err(error) => match call.router.info().await {
+        Err(error) => match call.router.daemon_info().await {
             Ok(info) if info.manager => None,
             _ => return Err(error.into()),
         },
@@ -139,7 +139,7 @@ async fn forward_swarm_events(
 }
 
 async fn watch_swarm(client: &Client, filters: &EventFilters) -> Option<Streaming<Event>> {
-    let watched = client.watch(filters.to_watch_request());
+    let watched = client.watch_events(filters.to_watch_request());
     tokio::time::timeout(ASK_TIMEOUT, watched).await.ok()?.ok()
 }
 
@@ -150,7 +150,7 @@ pub(super) struct EventFilters(BTreeMap<String, Vec<String>>);
 impl EventFilters {
     /// Groups filters by key. Fails on more of them than the managers accept.
     fn new(terms: Vec<FilterTerm>) -> Result<Self, ApiError> {
-        filters::check(&terms)?;
+        filters::check_limits(&terms)?;
         let mut by_key: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for term in terms {
             by_key.entry(term.key).or_default().push(term.value);
@@ -162,7 +162,7 @@ impl EventFilters {
     pub fn to_watch_request(&self) -> WatchRequest {
         let labels = self.0.get("label").into_iter().flatten();
         WatchRequest {
-            filters: labels.map(|label| term("label", label)).collect(),
+            filters: labels.map(|label| filter_term("label", label)).collect(),
             ..WatchRequest::default()
         }
     }
@@ -195,7 +195,7 @@ fn event_matches_filter(event: &Event, key: &str, value: &str) -> bool {
         "label" => true,
         "scope" => value == "swarm",
         "type" => value == kind,
-        "event" => value == json::action_word(event.action()),
+        "event" => value == json::action_name(event.action()),
         // A key that is a kind's name matches an object of that kind by the prefix of its id or
         // name.
         key => {
@@ -218,7 +218,7 @@ impl LineReader {
     /// Returns all complete lines that have arrived, at least one. Cancel-safe: no data is lost.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
-            if let Some(lines) = take_lines(&mut self.read, &mut self.skips) {
+            if let Some(lines) = take_complete_lines(&mut self.read, &mut self.skips) {
                 return Some(lines);
             }
             let frame = self.body.frame().await?.ok()?;
@@ -230,7 +230,7 @@ impl LineReader {
 }
 
 /// Takes the complete lines out of `read`.
-fn take_lines(read: &mut Vec<u8>, skips: &mut bool) -> Option<Bytes> {
+fn take_complete_lines(read: &mut Vec<u8>, skips: &mut bool) -> Option<Bytes> {
     let Some(end) = read.iter().rposition(|byte| *byte == b'\n') else {
         if read.len() > EVENT_BYTES_MAX {
             read.clear();
@@ -254,7 +254,7 @@ mod tests {
     use super::*;
 
     fn filters(terms: &[(&str, &str)]) -> EventFilters {
-        let terms = terms.iter().map(|(key, value)| term(key, value));
+        let terms = terms.iter().map(|(key, value)| filter_term(key, value));
         EventFilters::new(terms.collect()).unwrap()
     }
 
@@ -316,9 +316,9 @@ mod tests {
         let filters = filters(&[("label", "a"), ("type", "node"), ("label", "b=c")]);
         let keys: Vec<&str> = filters.0.keys().map(String::as_str).collect();
         assert_eq!(keys, ["label", "type"]);
-        let labels = [term("label", "a"), term("label", "b=c")];
+        let labels = [filter_term("label", "a"), filter_term("label", "b=c")];
         assert_eq!(filters.to_watch_request().filters, labels);
-        let many = vec![term("type", "node"); filters::TERMS_MAX + 1];
+        let many = vec![filter_term("type", "node"); filters::TERMS_MAX + 1];
         let refused = EventFilters::new(many).unwrap_err();
         assert_eq!(refused.status, StatusCode::BAD_REQUEST);
     }
@@ -326,7 +326,7 @@ mod tests {
     #[test]
     fn engine_events_are_complete_and_bounded_in_size() {
         let (mut read, mut skips) = (b"{\"a\":1}\n{\"b\":2}\n{\"c".to_vec(), false);
-        let mut take = |read: &mut Vec<u8>| take_lines(read, &mut skips);
+        let mut take = |read: &mut Vec<u8>| take_complete_lines(read, &mut skips);
         assert_eq!(take(&mut read).unwrap(), &b"{\"a\":1}\n{\"b\":2}\n"[..]);
         assert_eq!(take(&mut read), None);
         assert_eq!(read, b"{\"c");

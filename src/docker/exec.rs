@@ -148,7 +148,7 @@ pub(super) async fn resize(call: &ApiCall<'_>) -> ApiResult {
         }
     };
     let size = TerminalSize { rows, columns };
-    speaker.size(size).await?;
+    speaker.resize_terminal(size).await?;
     Ok(empty_response(StatusCode::OK))
 }
 
@@ -232,7 +232,12 @@ async fn open_task_stream(
     task_id: &str,
     what: What,
 ) -> Result<ContainerStream, ApiError> {
-    match call.router.client().reach(task_id, what).await {
+    match call
+        .router
+        .client()
+        .open_container_stream(task_id, what)
+        .await
+    {
         Ok(line) => Ok(line),
         // Docker's status for a container that does not run.
         Err(error) if error.code() == Code::Precondition => {

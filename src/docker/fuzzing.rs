@@ -25,7 +25,7 @@ pub fn fuzz_request(data: &[u8]) {
     let mut sent = data;
     if let Ok(Some(head)) = RequestHead::parse(data) {
         let _ = (
-            head.simple_body_length(),
+            head.fixed_body_length(),
             MatchedRoute::find(head.method(), head.path()),
         );
         // The engine takes more fields than clients may send, and gets one more than they sent.

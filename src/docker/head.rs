@@ -156,7 +156,7 @@ impl RequestHead {
 
     /// Returns the body's length for a plain request: one with a known length, without an upgrade,
     /// that keeps the connection alive.
-    pub fn simple_body_length(&self) -> Option<usize> {
+    pub fn fixed_body_length(&self) -> Option<usize> {
         let mut length = None;
         for (name, value) in &self.fields {
             let is = |other: &str| name.eq_ignore_ascii_case(other);
@@ -272,8 +272,7 @@ mod tests {
 
     #[test]
     fn connection_is_reused_only_after_a_plain_request() {
-        let plain =
-            |fields: &str| head(&format!("GET /info {fields}\r\n\r\n")).simple_body_length();
+        let plain = |fields: &str| head(&format!("GET /info {fields}\r\n\r\n")).fixed_body_length();
         assert_eq!(plain("HTTP/1.1"), Some(0));
         assert_eq!(plain("HTTP/1.1\r\nContent-Length: 12"), Some(12));
         assert_eq!(plain("HTTP/1.1\r\nconnection: Keep-Alive"), Some(0));

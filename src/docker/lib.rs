@@ -46,6 +46,6 @@ mod version;
 mod wire;
 mod writes;
 
-pub use connection::{SecondaryApi, Stream, serve, serve_context};
+pub use connection::{SecondaryApi, Stream, serve, serve_authenticated_connection};
 pub use listener::Listener;
 pub use router::Router;

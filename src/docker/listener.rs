@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use skep_proto::platform::{UnixListener, UnixStream};
-use skep_proto::transport::{Caller, OnBehalfOf, Origin, Peer, tune};
+use skep_proto::transport::{Caller, DelegatedCaller, Peer, RequestOrigin, configure_tcp_socket};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -70,16 +70,16 @@ impl std::fmt::Debug for Listener {
 impl PendingConnection {
     /// Completes the TLS handshake of a TCP client; a local client needs none. Returns the client's
     /// identity, too.
-    pub async fn handshake(self) -> io::Result<(ClientStream, OnBehalfOf)> {
+    pub async fn handshake(self) -> io::Result<(ClientStream, DelegatedCaller)> {
         let (stream, remote, acceptor) = match self {
             Self::Local(stream) => {
                 #[cfg(unix)]
                 let uid = stream.peer_cred().ok().map(|peer| peer.uid());
                 #[cfg(windows)]
                 let uid = None;
-                let behalf = OnBehalfOf {
+                let behalf = DelegatedCaller {
                     caller: Caller::Local,
-                    origin: Origin::local(uid, VIA_SOCKET),
+                    origin: RequestOrigin::local(uid, VIA_SOCKET),
                 };
                 let client: ClientStream = Box::pin(stream);
                 return Ok((client, behalf));
@@ -87,7 +87,7 @@ impl PendingConnection {
             Self::Remote(stream, remote, acceptor) => (stream, remote, acceptor),
         };
         // Notices clients that are gone while nothing is sent, as in `docker events`.
-        tune(&stream, Duration::ZERO)?;
+        configure_tcp_socket(&stream, Duration::ZERO)?;
         let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream));
         match handshake.await {
             Ok(Ok(stream)) => {
@@ -107,29 +107,32 @@ impl PendingConnection {
 
 /// Returns the identity in a client's certificate. One of the swarm's has the rights of its context;
 /// one of the CA that the daemon was started with has all rights.
-fn client_identity(certificate: Option<&CertificateDer<'_>>, remote: SocketAddr) -> OnBehalfOf {
+fn client_identity(
+    certificate: Option<&CertificateDer<'_>>,
+    remote: SocketAddr,
+) -> DelegatedCaller {
     if let Some(peer) = certificate.and_then(Peer::from_certificate) {
         return peer_identity(peer, remote);
     }
-    let origin = Origin {
+    let origin = RequestOrigin {
         user: certificate.and_then(common_name).unwrap_or_default(),
         from: Some(remote),
-        ..Origin::local(None, VIA_TCP)
+        ..RequestOrigin::local(None, VIA_TCP)
     };
     let caller = Caller::Local;
-    OnBehalfOf { caller, origin }
+    DelegatedCaller { caller, origin }
 }
 
 /// Returns the identity of a client with one of the swarm's certificates.
-pub(super) fn peer_identity(peer: Peer, remote: SocketAddr) -> OnBehalfOf {
-    let origin = Origin {
+pub(super) fn peer_identity(peer: Peer, remote: SocketAddr) -> DelegatedCaller {
+    let origin = RequestOrigin {
         user: peer.node_id.clone(),
-        role: peer.role.context().unwrap_or_default(),
+        role: peer.role.context_role().unwrap_or_default(),
         via: VIA_TCP.to_owned(),
         from: Some(remote),
     };
     let caller = Caller::Certified(peer, remote);
-    OnBehalfOf { caller, origin }
+    DelegatedCaller { caller, origin }
 }
 
 fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {

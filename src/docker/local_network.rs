@@ -13,7 +13,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Meta, Network, NetworkSpec, Subnet};
 
 use super::error::ApiError;
-use super::networks::{parse_list, percent_encode};
+use super::networks::{parse_json_array, percent_encode};
 use crate::json::network::OVERLAY;
 
 /// Label of an engine's local network, with the id of the swarm network that it belongs to.
@@ -34,7 +34,7 @@ impl LocalNetwork {
         let filters = json!({ "label": [LABEL] }).to_string();
         let target = format!("/networks?filters={}", percent_encode(&filters));
         let response = engine.send_without_body(Method::GET, &target).await?;
-        let all = parse_list(response.body())?;
+        let all = parse_json_array(response.body())?;
         Ok(all.iter().filter_map(Self::from_json).collect())
     }
 
@@ -188,7 +188,7 @@ impl NetworkEventTranslator {
 
 #[cfg(test)]
 mod tests {
-    use skep_client::term;
+    use skep_client::filter_term;
 
     use super::*;
 
@@ -227,9 +227,12 @@ mod tests {
     #[test]
     fn filters_see_the_swarms_network() {
         let back = local("back", &json!({LABEL: "n1"}), "").unwrap();
-        assert!(back.matches_filters(&[term("driver", "bridge"), term("driver", "overlay")]));
-        assert!(back.matches_filters(&[term("name", "ac"), term("id", "n1")]));
-        assert!(!back.matches_filters(&[term("name", "ac"), term("scope", "local")]));
-        assert!(!back.matches_filters(&[term("id", "e1")]));
+        assert!(back.matches_filters(&[
+            filter_term("driver", "bridge"),
+            filter_term("driver", "overlay")
+        ]));
+        assert!(back.matches_filters(&[filter_term("name", "ac"), filter_term("id", "n1")]));
+        assert!(!back.matches_filters(&[filter_term("name", "ac"), filter_term("scope", "local")]));
+        assert!(!back.matches_filters(&[filter_term("id", "e1")]));
     }
 }

@@ -27,7 +27,7 @@ pub(super) async fn service_logs(call: &ApiCall<'_>) -> ApiResult {
     let options = LogOptions::from_query(&call.query)?;
     let service = call.client().service(call.path_param()).await?;
     let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
-    stream_logs(call, options, service.id(), has_terminal(task)).await
+    stream_logs(call, options, service.id(), task_has_tty(task)).await
 }
 
 /// Answers `GET /tasks/{task}/logs`.
@@ -39,10 +39,10 @@ pub(super) async fn task_logs(call: &ApiCall<'_>) -> ApiResult {
     let template = service.as_ref().ok();
     let template = template.and_then(|s| s.template(task.template_version));
     let spec = template.and_then(|template| template.task.as_ref());
-    stream_logs(call, options, task.id(), has_terminal(spec)).await
+    stream_logs(call, options, task.id(), task_has_tty(spec)).await
 }
 
-fn has_terminal(task: Option<&TaskSpec>) -> bool {
+fn task_has_tty(task: Option<&TaskSpec>) -> bool {
     let container = task.and_then(|task| task.container.as_ref());
     container.is_some_and(|container| container.tty)
 }
@@ -62,8 +62,10 @@ async fn stream_logs(
         loop {
             let piece = match lines.message().await {
                 Ok(Some(response)) => printer.format_response(response),
-                Ok(None) => return Some((printer.final_frame(None), None)),
-                Err(status) => return Some((printer.final_frame(Some(&status.into())), None)),
+                Ok(None) => return Some((printer.final_error_frame(None), None)),
+                Err(status) => {
+                    return Some((printer.final_error_frame(Some(&status.into())), None));
+                }
             };
             if !piece.is_empty() {
                 return Some((piece, Some((lines, printer))));
@@ -166,7 +168,7 @@ impl LogFormatter {
     }
 
     /// Returns the final error frame: missing nodes, and why the stream ended early.
-    fn final_frame(&self, error: Option<&Error>) -> Bytes {
+    fn final_error_frame(&self, error: Option<&Error>) -> Bytes {
         let mut why = Vec::new();
         if !self.gaps.is_empty() {
             why.push(format!(
@@ -306,7 +308,7 @@ mod tests {
     #[test]
     fn missing_logs_are_reported_last() {
         let mut printer = LogFormatter::new(&options("stdout=1").unwrap(), true);
-        assert!(printer.final_frame(None).is_empty());
+        assert!(printer.final_error_frame(None).is_empty());
         let gap = LogGap {
             hostname: "beta".into(),
             reason: "it has no connection".into(),
@@ -314,7 +316,7 @@ mod tests {
         };
         let item = Some(Item::Gap(gap));
         assert!(printer.format_response(LogsResponse { item }).is_empty());
-        let last = printer.final_frame(Some(&Error::unavailable("it ended")));
+        let last = printer.final_error_frame(Some(&Error::unavailable("it ended")));
         assert_eq!(last[0], SYSTEM_ERROR);
         let text = String::from_utf8_lossy(&last[8..]).into_owned();
         assert!(text.starts_with("Error grabbing logs: warning: incomplete log stream."));

@@ -6,7 +6,7 @@ use hyper::body::Bytes;
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 use skep_client::engine::Engine;
-use skep_client::term;
+use skep_client::filter_term;
 use skep_compose::OF_THE_ENGINE;
 use skep_compose::parse;
 use skep_proto::Code;
@@ -34,7 +34,7 @@ async fn list_swarm_networks(
     call: &ApiCall<'_>,
     filters: Vec<FilterTerm>,
 ) -> Result<Vec<Network>, ApiError> {
-    let info = call.router.info().await?;
+    let info = call.router.daemon_info().await?;
     if info.manager && info.state() == SwarmState::Active {
         return Ok(call.client().networks(filters).await?);
     }
@@ -50,18 +50,20 @@ pub(super) async fn list(call: &ApiCall<'_>) -> ApiResult {
         return Ok(forward_response(response));
     }
     let networks = list_swarm_networks(call, call.query.parse_filters()?).await?;
-    let mut shown: Vec<Value> = parse_list(response.body())?;
+    let mut shown: Vec<Value> = parse_json_array(response.body())?;
     shown.retain(|network| {
         let labels = network.get("Labels");
         labels.and_then(|labels| labels.get(LABEL)).is_none()
     });
     for network in &networks {
-        shown.push(crate::json::value(&network::Network::from(network))?);
+        shown.push(crate::json::to_json_value(&network::Network::from(
+            network,
+        ))?);
     }
     json_response(StatusCode::OK, &shown)
 }
 
-pub(super) fn parse_list(body: &[u8]) -> Result<Vec<Value>, ApiError> {
+pub(super) fn parse_json_array(body: &[u8]) -> Result<Vec<Value>, ApiError> {
     serde_json::from_slice(body).map_err(|e| {
         let message = format!("this host's Docker Engine returned an invalid JSON list: {e}");
         ApiError::new(StatusCode::BAD_GATEWAY, message)
@@ -74,7 +76,7 @@ async fn resolve_swarm_network(
     call: &ApiCall<'_>,
     reference: &str,
 ) -> Result<Option<Network>, ApiError> {
-    let info = call.router.info().await?;
+    let info = call.router.daemon_info().await?;
     if !info.manager || call.query.get("scope") == "local" {
         return Ok(None);
     }
@@ -106,13 +108,13 @@ pub(super) async fn resolve_predefined_network_names(
     spec: &mut ServiceSpec,
 ) -> Result<(), ApiError> {
     let attachments = spec.task.as_ref().map_or(&[][..], |task| &task.networks);
-    if !attachments.iter().any(|a| is_engine_id(&a.network)) {
+    if !attachments.iter().any(|a| is_engine_network_id(&a.network)) {
         return Ok(());
     }
     let filters = json!({ "type": ["builtin"] }).to_string();
     let target = format!("/networks?filters={}", percent_encode(&filters));
     let response = engine.send_without_body(Method::GET, &target).await?;
-    let known = parse_list(response.body()).unwrap_or_default();
+    let known = parse_json_array(response.body()).unwrap_or_default();
     let names = known.iter().filter_map(|network| {
         let name = network.get("Name")?.as_str()?;
         let is_own = OF_THE_ENGINE.contains(&name);
@@ -127,7 +129,7 @@ pub(super) async fn resolve_predefined_network_names(
     Ok(())
 }
 
-fn is_engine_id(id: &str) -> bool {
+fn is_engine_network_id(id: &str) -> bool {
     id.len() == ENGINE_ID_LEN && id.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
@@ -139,7 +141,7 @@ pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
         let own = network::Network::predefined(reference);
         return json_response(StatusCode::OK, &own);
     }
-    let is_manager = call.router.info().await?.manager;
+    let is_manager = call.router.daemon_info().await?.manager;
     let mut found = resolve_swarm_network(call, reference).await?;
     if found.is_none()
         && call.query.get("scope") != "local"
@@ -162,7 +164,7 @@ pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
         let nodes = call.client().nodes(Vec::new()).await?;
         shown = shown.with_services_and_peers(&services, &tasks, &nodes);
     }
-    let mut shown = crate::json::value(&shown)?;
+    let mut shown = crate::json::to_json_value(&shown)?;
     if let Some(containers) = local_containers(call, network.id()).await?
         && let Value::Object(fields) = &mut shown
     {
@@ -181,7 +183,7 @@ async fn local_containers(call: &ApiCall<'_>, id: &str) -> Result<Option<Value>,
     let filters = json!({ "label": [format!("{LABEL}={id}")] }).to_string();
     let target = format!("/networks?filters={}", percent_encode(&filters));
     let response = engine.send_without_body(Method::GET, &target).await?;
-    let found = parse_list(response.body()).unwrap_or_default();
+    let found = parse_json_array(response.body()).unwrap_or_default();
     let Some(here) = found
         .first()
         .and_then(|network| network.get("Id")?.as_str())
@@ -230,7 +232,7 @@ pub(super) async fn remove(call: &ApiCall<'_>) -> ApiResult {
 pub(super) async fn prune(call: &ApiCall<'_>) -> ApiResult {
     let filters = call.query.parse_filters()?;
     // Excludes the local networks behind the swarm's networks, so that no client prunes them.
-    let engines = [filters.clone(), vec![term("label!", LABEL)]].concat();
+    let engines = [filters.clone(), vec![filter_term("label!", LABEL)]].concat();
     let engines = percent_encode(&encode_filters(&engines));
     let target = format!("/networks/prune?filters={engines}");
     let response = call.send_to_engine(Method::POST, &target).await?;
@@ -243,7 +245,7 @@ pub(super) async fn prune(call: &ApiCall<'_>) -> ApiResult {
         .and_then(Value::as_array)
         .cloned()
         .unwrap_or_default();
-    let info = call.router.info().await?;
+    let info = call.router.daemon_info().await?;
     if info.manager && info.state() == SwarmState::Active {
         let verb = PruneNetworks {
             filters: convert_until_filters(filters)?,

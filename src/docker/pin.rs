@@ -31,11 +31,11 @@ pub(super) async fn pin_digest(
     };
     let client = call.client();
     let found = async {
-        let mut images = client.images()?;
+        let mut images = client.images_client()?;
         client.call_with_timeout(images.resolve(request)).await
     };
     let found = found.await.unwrap_or_default();
-    if !found.is_known() {
+    if !found.was_found() {
         return Some(format!(
             "image {} could not be accessed on a registry to record its digest, and this \
              manager's engine does not have it: nodes may run different versions of it",

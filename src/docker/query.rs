@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use skep_client::term;
+use skep_client::filter_term;
 use skep_proto::v1::FilterTerm;
 
 use super::error::ApiError;
@@ -114,11 +114,11 @@ impl Query {
                         let value = value
                             .as_str()
                             .ok_or_else(|| bad(&format!("the values of {key} must be strings")))?;
-                        terms.push(term(key, value));
+                        terms.push(filter_term(key, value));
                     }
                 }
                 Value::Object(values) => {
-                    terms.extend(values.keys().map(|value| term(key, value)));
+                    terms.extend(values.keys().map(|value| filter_term(key, value)));
                 }
                 _ => return Err(bad(&format!("the values of {key} must be a list"))),
             }

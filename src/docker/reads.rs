@@ -20,7 +20,7 @@ const NETWORKS_OF_TASKS_SINCE: Version = Version(1, 25);
 /// Answers `GET /swarm`.
 pub(super) async fn inspect_swarm(call: &ApiCall<'_>) -> ApiResult {
     let cluster = call.client().cluster().await?;
-    let shown = json::Cluster::new(&cluster, View::Api).with_tokens(&cluster);
+    let shown = json::Cluster::new(&cluster, View::Api).with_join_tokens(&cluster);
     json_response(StatusCode::OK, &shown)
 }
 
@@ -66,7 +66,7 @@ pub(super) async fn list_services(call: &ApiCall<'_>) -> ApiResult {
     let services = call.client().services(filters).await?;
     let mut tasks: BTreeMap<String, Vec<Task>> = BTreeMap::new();
     if with_status && !services.is_empty() {
-        for task in call.client().tasks_to_count().await? {
+        for task in call.client().tasks_with_orphans_marked().await? {
             tasks.entry(task.service_id.clone()).or_default().push(task);
         }
     }
@@ -109,7 +109,7 @@ fn service_for_api_version(
 ) -> json::Service {
     let shown = json::Service::for_api(service, networks);
     if version < NETWORKS_OF_TASKS_SINCE {
-        shown.for_old_clients()
+        shown.with_legacy_networks()
     } else {
         shown
     }

@@ -161,7 +161,7 @@ async fn run_quorum_checks<F, M>(
             }
         }
         // Clients settle into two alternating batches: one is served while the other's check runs.
-        fill_batch(&mut received, &mut round, (sizes.0 + sizes.1) / 2).await;
+        wait_for_full_batch(&mut received, &mut round, (sizes.0 + sizes.1) / 2).await;
         sizes = (sizes.1, round.len());
         let mark = newest().await;
         if let Ok(mark) = &mark {
@@ -176,7 +176,7 @@ async fn run_quorum_checks<F, M>(
 /// Waits briefly until the batch has the `expected` size. Clients that are answered together ask
 /// again together; without the wait, the first of them would get a quorum check alone, and the
 /// others would wait for it to end.
-async fn fill_batch(
+async fn wait_for_full_batch(
     received: &mut mpsc::Receiver<StateVersionSender>,
     round: &mut Vec<StateVersionSender>,
     expected: usize,
@@ -263,12 +263,12 @@ mod tests {
         for _ in 0..3 {
             requests.send(oneshot::channel().0).await.unwrap();
         }
-        fill_batch(&mut received, &mut round, 1).await;
+        wait_for_full_batch(&mut received, &mut round, 1).await;
         assert_eq!(round.len(), 1, "nobody else is expected");
-        fill_batch(&mut received, &mut round, 3).await;
+        wait_for_full_batch(&mut received, &mut round, 3).await;
         assert_eq!(round.len(), 4);
         let limit = Duration::from_secs(30);
-        let alone = fill_batch(&mut received, &mut round, 9);
+        let alone = wait_for_full_batch(&mut received, &mut round, 9);
         tokio::time::timeout(limit, alone).await.unwrap();
         assert_eq!(round.len(), 4, "it goes on without them");
     }

@@ -11,8 +11,8 @@ use hyper::upgrade::OnUpgrade;
 use hyper::{Method, Request, Response};
 use skep_client::Client;
 use skep_client::engine::{Engine, split_api_version};
-use skep_proto::shares::Shares;
-use skep_proto::transport::{Caller, OnBehalfOf, PeerRole};
+use skep_proto::shares::KeyedSemaphores;
+use skep_proto::transport::{Caller, DelegatedCaller, PeerRole};
 use skep_proto::v1::InfoResponse;
 use skep_proto::{Code, Error};
 use tokio::sync::OwnedSemaphorePermit;
@@ -46,7 +46,7 @@ pub struct Router {
     /// Daemon client with the rights of the API's client.
     client: Arc<Client>,
     /// The API's client; `None` for the daemon itself.
-    behalf: Option<OnBehalfOf>,
+    behalf: Option<DelegatedCaller>,
     /// Whether the API's client has a context, which may be revoked.
     is_context: bool,
     shared: Arc<RouterState>,
@@ -59,7 +59,7 @@ struct RouterState {
     own: Arc<Client>,
     commands: ExecRegistry,
     cache: ResponseCache,
-    reads: Shares<String>,
+    reads: KeyedSemaphores<String>,
     other_api: Option<Box<dyn SecondaryApi>>,
 }
 
@@ -148,7 +148,7 @@ impl Router {
         let marks = client.clone();
         let newest_mark = move || {
             let client = marks.clone();
-            async move { client.mark().await }
+            async move { client.state_version().await }
         };
         let engine = Engine::from_socket(engine_socket);
         Arc::new(Self {
@@ -161,7 +161,7 @@ impl Router {
                 own: client,
                 commands: ExecRegistry::default(),
                 cache: ResponseCache::new(newest_mark),
-                reads: Shares::new(READS_MAX),
+                reads: KeyedSemaphores::new(READS_MAX),
                 other_api,
             }),
         })
@@ -169,7 +169,7 @@ impl Router {
 
     /// Returns the API as an authenticated client sees it. The host's engine has no roles, so that
     /// only administrators may use it beyond reading what `docker info` shows.
-    pub(super) fn for_caller(&self, behalf: OnBehalfOf) -> Arc<Self> {
+    pub(super) fn for_caller(&self, behalf: DelegatedCaller) -> Arc<Self> {
         let context = match &behalf.caller {
             Caller::Certified(peer, _) => Some(peer.role),
             Caller::Local | Caller::Unknown(_) => None,
@@ -179,7 +179,7 @@ impl Router {
             engine = engine.restrict_access();
         }
         let daemon = self.shared.daemon.clone();
-        let client = Client::in_process_for(Some(behalf.clone()), daemon, CALL_TIMEOUT);
+        let client = Client::in_process_on_behalf_of(Some(behalf.clone()), daemon, CALL_TIMEOUT);
         Arc::new(Self {
             engine,
             client: Arc::new(client),
@@ -193,7 +193,7 @@ impl Router {
     /// because some of them do not reach the managers.
     pub(super) async fn check_access(&self) -> Result<(), Error> {
         if self.is_context {
-            self.client.mark().await?;
+            self.client.state_version().await?;
         }
         Ok(())
     }
@@ -266,12 +266,12 @@ impl Router {
     }
 
     /// Returns the API's client; `None` for the daemon itself.
-    pub(super) fn caller_identity(&self) -> Option<OnBehalfOf> {
+    pub(super) fn caller_identity(&self) -> Option<DelegatedCaller> {
         self.behalf.clone()
     }
 
     /// Returns this host's state in the swarm.
-    pub(super) async fn info(&self) -> Result<InfoResponse, Error> {
+    pub(super) async fn daemon_info(&self) -> Result<InfoResponse, Error> {
         self.shared.own.info().await
     }
 
@@ -348,7 +348,7 @@ impl Router {
     /// Completes a response. The error of a host that is not a manager says what the host is instead.
     async fn finalise_response(&self, result: ApiResult) -> ApiResponse {
         if result.as_ref().is_err_and(|error| error.needs_manager)
-            && let Ok(info) = self.info().await
+            && let Ok(info) = self.daemon_info().await
         {
             return finalise_response(Err(ApiError::not_a_manager(info.state())));
         }
@@ -403,7 +403,7 @@ impl ApiCall<'_> {
 
 #[cfg(test)]
 mod tests {
-    use skep_proto::transport::{Origin, Peer};
+    use skep_proto::transport::{Peer, RequestOrigin};
 
     use super::*;
 
@@ -417,9 +417,9 @@ mod tests {
                 cluster_id: "c".to_owned(),
                 not_after_ns: i64::MAX,
             };
-            api.for_caller(OnBehalfOf {
+            api.for_caller(DelegatedCaller {
                 caller: Caller::Certified(peer, ([10, 0, 0, 1], 1).into()),
-                origin: Origin::local(None, "docker-tcp"),
+                origin: RequestOrigin::local(None, "docker-tcp"),
             })
         };
         let (ann, bob) = (seen_by("ann"), seen_by("bob"));

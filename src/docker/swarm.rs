@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     Availability, ClusterSpec, InitRequest, JoinRequest, LeaveRequest, SwarmState, UnlockRequest,
@@ -40,7 +40,7 @@ struct UnlockBody {
 pub(super) async fn unlock(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted: UnlockBody = body::read_json(sent).await?;
     let (client, key) = (call.client(), wanted.unlock_key);
-    let mut local = client.local("unlock")?;
+    let mut local = client.daemon_client("unlock")?;
     let unlocked = local.unlock(UnlockRequest { key });
     client.call_with_timeout(unlocked).await?;
     Ok(empty_response(StatusCode::OK))
@@ -105,7 +105,7 @@ pub(super) async fn init(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
         check_not_in_swarm(call).await?;
     }
     let request = wanted.into_request(call.version)?;
-    let mut local = call.client().local("init")?;
+    let mut local = call.client().daemon_client("init")?;
     let done = call.client().call_with_timeout(local.init(request)).await?;
     json_response(StatusCode::OK, &done.node_id)
 }
@@ -122,7 +122,7 @@ pub(super) async fn join(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
         availability: parse_availability(&wanted.availability)?.into(),
         data_path_addr: wanted.data_path_addr,
     };
-    let mut local = call.client().local("join")?;
+    let mut local = call.client().daemon_client("join")?;
     call.client().call_with_timeout(local.join(request)).await?;
     Ok(empty_response(StatusCode::OK))
 }
@@ -131,7 +131,7 @@ pub(super) async fn join(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
 pub(super) async fn leave(call: &ApiCall<'_>) -> ApiResult {
     let force = call.query.is_flag_set("force");
     let client = call.client();
-    let mut local = client.local("leave")?;
+    let mut local = client.daemon_client("leave")?;
     let left = client.call_without_timeout(local.leave(LeaveRequest { force }));
     match left.await.map_err(ApiError::from) {
         Ok(_) => Ok(empty_response(StatusCode::OK)),
@@ -164,7 +164,9 @@ pub(super) async fn update(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
         ..UpdateCluster::default()
     };
     // Updates the spec before the rotation, so that the new certificates follow it.
-    call.client().renew(Verb::UpdateCluster(verb)).await?;
+    call.client()
+        .write_and_bump_version(Verb::UpdateCluster(verb))
+        .await?;
     if let Some(rotation) = rotation {
         call.client().write(Verb::RotateRootCa(rotation)).await?;
     }
@@ -173,7 +175,7 @@ pub(super) async fn update(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
 
 /// Fails if this host is in a swarm.
 async fn check_not_in_swarm(call: &ApiCall<'_>) -> Result<(), ApiError> {
-    match call.router.info().await?.state() {
+    match call.router.daemon_info().await?.state() {
         SwarmState::Inactive => Ok(()),
         _ => Err(ApiError::new(
             StatusCode::SERVICE_UNAVAILABLE,

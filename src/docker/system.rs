@@ -20,7 +20,7 @@ const API_VERSION: &str = "api-version";
 /// Answers a ping with the engine's response and this host's state in the swarm. Without an engine
 /// the ping fails, but its headers still have that state.
 pub(super) async fn ping(call: &ApiCall<'_>) -> ApiResult {
-    let info = call.router.info().await;
+    let info = call.router.daemon_info().await;
     let swarm = info.map_or("error", |info| swarm_header_value(&info));
     let mut response = match call.send_to_engine(call.method.clone(), call.path()).await {
         Ok(response) => forward_response(response),
@@ -67,7 +67,7 @@ pub(super) async fn info(call: &ApiCall<'_>) -> ApiResult {
         return Ok(forward_response(response));
     }
     let mut fields = parse_object(response.body())?;
-    let mut info = call.router.info().await?;
+    let mut info = call.router.daemon_info().await?;
     let mut cluster = None;
     if info.manager {
         match call.router.client().cluster().await {
@@ -76,7 +76,7 @@ pub(super) async fn info(call: &ApiCall<'_>) -> ApiResult {
         }
     }
     let swarm = json::Info::new(&info, cluster.as_ref());
-    fields.set("Swarm", json::value(&swarm)?);
+    fields.set("Swarm", json::to_json_value(&swarm)?);
     json_response(StatusCode::OK, &fields)
 }
 

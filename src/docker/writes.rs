@@ -4,7 +4,7 @@
 use hyper::StatusCode;
 use hyper::header::HeaderMap;
 use serde_json::json;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -25,7 +25,7 @@ const REGISTRY_AUTH: &str = "x-registry-auth";
 
 /// Writes with a new object version, even if nothing changes.
 async fn submit_write(call: &ApiCall<'_>, verb: Verb) -> Result<WriteResponse, ApiError> {
-    Ok(call.client().renew(verb).await?)
+    Ok(call.client().write_and_bump_version(verb).await?)
 }
 
 /// Converts a client's spec, so that the client reads it back as it wrote it. `base` supplies the
@@ -58,7 +58,10 @@ pub(super) async fn create_service(call: &ApiCall<'_>, sent: RequestBody) -> Api
 pub(super) async fn update_service(call: &ApiCall<'_>, sent: RequestBody) -> ApiResult {
     let wanted = body::read_service_spec(sent, call.version).await?;
     let version = call.query.parse_object_version("service")?;
-    let service = call.client().service_at(call.path_param(), version).await?;
+    let service = call
+        .client()
+        .service_for_update(call.path_param(), version)
+        .await?;
     let rollback = match call.query.get("rollback") {
         "" | "none" => false,
         "previous" => true,
@@ -128,7 +131,7 @@ fn set_registry_auth(spec: &mut ServiceSpec, headers: &HeaderMap) -> Result<(), 
         .to_str()
         .map_err(|_| ApiError::bad_request("X-Registry-Auth is not valid base64-encoded text"))?;
     // The credentials are for the main image, and so for every container from its registry.
-    let registry = |container: &ContainerSpec| skep_proto::registry::registry(&container.image);
+    let registry = |container: &ContainerSpec| skep_proto::registry::registry_key(&container.image);
     let main = spec.container().map(registry).filter(|_| !auth.is_empty());
     for container in spec.task.iter_mut().flat_map(|task| task.containers_mut()) {
         if Some(registry(container)) == main {

@@ -6,7 +6,7 @@ use skep_proto::{Error, Result};
 
 /// The leader to end, and the managers that remain.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Survivors {
+pub struct FailoverPlan {
     /// The leader's node id.
     pub leader: String,
     /// The leader's term.
@@ -16,7 +16,7 @@ pub struct Survivors {
 }
 
 /// Finds the leader and the surviving managers; fails if those would be fewer than a quorum.
-pub fn plan(nodes: &[Node]) -> Result<Survivors> {
+pub fn plan_failover(nodes: &[Node]) -> Result<FailoverPlan> {
     let managers: Vec<&Node> = nodes.iter().filter(|n| n.manager.is_some()).collect();
     let status = |node: &Node| node.manager.clone().unwrap_or_default();
     let leader = managers
@@ -44,7 +44,7 @@ pub fn plan(nodes: &[Node]) -> Result<Survivors> {
             _ => "bring the other managers back first; skep node ls shows which are unhealthy",
         }));
     }
-    Ok(Survivors {
+    Ok(FailoverPlan {
         leader: leader.id().to_owned(),
         term: status(leader).term,
         others,
@@ -89,7 +89,7 @@ mod tests {
             manager("c", false, true),
             Node::default(),
         ];
-        let plan = plan(&nodes).unwrap();
+        let plan = plan_failover(&nodes).unwrap();
         assert_eq!((plan.leader.as_str(), plan.term), ("b", 7));
         assert_eq!(plan.others, ["a", "c"]);
     }
@@ -105,7 +105,7 @@ mod tests {
                 manager("c", false, false),
             ],
         ] {
-            let error = plan(&nodes).unwrap_err();
+            let error = plan_failover(&nodes).unwrap_err();
             assert!(error.message.contains("quorum"), "{}", error.message);
             assert!(!error.hint.is_empty());
         }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use skep_client::term;
+use skep_client::filter_term;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{EndManagerRequest, Node, NodeState, Reachability, Task, end_manager_request};
 use skep_proto::{Error, Result};
@@ -55,7 +55,9 @@ impl HostDrill {
     /// drill runs.
     pub async fn prepare(managers: &[Manager], all: &[Node], node: Node) -> Result<Self> {
         let leader = find_manager(managers, check_safe_to_isolate(all, &node)?)?.clone();
-        let mut tasks = leader.list_tasks(vec![term("node", node.id())]).await?;
+        let mut tasks = leader
+            .list_tasks(vec![filter_term("node", node.id())])
+            .await?;
         // The tasks of global services have no slot, and stay.
         tasks.retain(|task| is_running(task) && task.slot != 0);
         tasks.sort_by_key(Task::short_name);
@@ -90,7 +92,7 @@ impl HostDrill {
             tokio::time::sleep(POLL_INTERVAL).await;
             let (nodes, tasks) = self.fetch_nodes_and_tasks().await?;
             let is_left_over = |task: &Task| {
-                task.node_id == self.node.id() && !task.is_terminal() && !task.wants_to_run()
+                task.node_id == self.node.id() && !task.is_terminal() && !task.should_run()
             };
             if self.node_has_state(&nodes, NodeState::Ready) && !tasks.iter().any(is_left_over) {
                 report.back_after = Some(healed_at.elapsed());
@@ -142,7 +144,7 @@ impl HostDrill {
     async fn fetch_nodes_and_tasks(&self) -> Result<(Vec<Node>, Vec<Task>)> {
         let services = self.tasks.iter().map(|task| task.service_id.as_str());
         let services = BTreeSet::from_iter(services).into_iter();
-        let filters = services.map(|id| term("service", id)).collect();
+        let filters = services.map(|id| filter_term("service", id)).collect();
         let tasks = self.leader.list_tasks(filters).await?;
         Ok((self.leader.list_nodes().await?, tasks))
     }

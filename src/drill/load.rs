@@ -22,7 +22,7 @@ const SAMPLES_MAX: usize = 500_000;
 
 /// Kind of a client's calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Call {
+pub enum CallKind {
     /// Creates a service without replicas.
     Write,
     /// Lists the nodes.
@@ -31,11 +31,11 @@ pub enum Call {
 
 /// Record of one call.
 #[derive(Debug, Clone)]
-pub struct Sample {
+pub struct CallSample {
     /// Number of the client.
     pub client: usize,
     /// Kind of the call.
-    pub call: Call,
+    pub call: CallKind,
     /// When the request was sent.
     pub started: Instant,
     /// When the call ended.
@@ -50,14 +50,14 @@ pub struct Client {
     /// Hostname of the client's manager.
     pub at: String,
     /// Kind of the client's calls.
-    pub call: Call,
+    pub call: CallKind,
 }
 
 /// A running load.
 pub struct LoadGenerator {
     /// Clients, indexed by client number.
     pub clients: Vec<Client>,
-    samples: Arc<Mutex<Vec<Sample>>>,
+    samples: Arc<Mutex<Vec<CallSample>>>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -72,7 +72,7 @@ impl LoadGenerator {
             tasks: TaskTracker::new(),
         };
         for manager in managers {
-            for call in [Call::Write, Call::Read] {
+            for call in [CallKind::Write, CallKind::Read] {
                 for _ in 0..options.clients {
                     let number = load.clients.len();
                     load.clients.push(Client {
@@ -96,17 +96,17 @@ impl LoadGenerator {
     }
 
     /// Returns the shared log, to which the clients append their calls.
-    pub fn sample_log(&self) -> Arc<Mutex<Vec<Sample>>> {
+    pub fn sample_log(&self) -> Arc<Mutex<Vec<CallSample>>> {
         self.samples.clone()
     }
 
     /// Returns a copy of the calls made so far.
-    pub fn samples(&self) -> Vec<Sample> {
+    pub fn samples(&self) -> Vec<CallSample> {
         self.samples.lock().clone()
     }
 
     /// Stops each client after its current call; returns all calls.
-    pub async fn stop(self) -> Vec<Sample> {
+    pub async fn stop(self) -> Vec<CallSample> {
         self.stop.cancel();
         let _ = tokio::time::timeout(CALL_TIMEOUT, self.tasks.wait()).await;
         self.samples()
@@ -115,20 +115,20 @@ impl LoadGenerator {
 
 async fn run_client(
     number: usize,
-    call: Call,
+    call: CallKind,
     manager: Manager,
     prefix: String,
     pause: Duration,
-    samples: Arc<Mutex<Vec<Sample>>>,
+    samples: Arc<Mutex<Vec<CallSample>>>,
     stop: CancellationToken,
 ) {
     for round in 0_u64.. {
         let started = Instant::now();
         let result = match call {
-            Call::Write => create_service(&manager, format!("{prefix}-{round}")).await,
-            Call::Read => read_leader(&manager).await,
+            CallKind::Write => create_service(&manager, format!("{prefix}-{round}")).await,
+            CallKind::Read => fetch_leader_id(&manager).await,
         };
-        let sample = Sample {
+        let sample = CallSample {
             client: number,
             call,
             started,
@@ -177,7 +177,7 @@ async fn create_service(manager: &Manager, name: String) -> Result<String> {
 }
 
 /// Returns the node id of the leader, as `manager` reads it.
-pub async fn read_leader(manager: &Manager) -> Result<String> {
+pub async fn fetch_leader_id(manager: &Manager) -> Result<String> {
     let mut request = tonic::Request::new(ListRequest {
         kind: Kind::Node.into(),
         ..ListRequest::default()

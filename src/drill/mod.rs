@@ -18,18 +18,18 @@ use std::time::Duration;
 use skep_proto::Result;
 use skep_proto::access::ANSWER_BYTES_MAX;
 use skep_proto::objects::Identified;
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial_lazy};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::object::Object;
 use skep_proto::v1::{FilterTerm, Kind, ListRequest, Node, Task};
 use tonic::transport::Channel;
 
-pub use check::{Survivors, plan};
-pub use load::{Call, Client, Sample};
+pub use check::{FailoverPlan, plan_failover};
+pub use load::{CallKind, CallSample, Client};
 pub use progress::Progress;
-pub use report::{Report, json, summary, text};
-pub use round::{run, run_watched};
-pub use timeline::label;
+pub use report::{Report, format_json, format_round, format_summary};
+pub use round::{run, run_with_progress};
+pub use timeline::call_label;
 
 pub(crate) use host::{HostDrill, HostReport};
 pub(crate) use partition::{CallOutcome, IsolatedLeaderReport};
@@ -41,7 +41,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Way in which the leader fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
+pub enum LeaderFailureMode {
     /// The leader's process aborts.
     Kill,
     /// A graceful stop, with a leadership transfer if possible.
@@ -50,9 +50,9 @@ pub enum Mode {
     Cut,
 }
 
-impl Mode {
+impl LeaderFailureMode {
     /// Returns the past participle for reports: `killed`, `stopped`, `cut off`.
-    pub fn done(self) -> &'static str {
+    pub fn past_participle(self) -> &'static str {
         match self {
             Self::Kill => "killed",
             Self::Stop => "stopped",
@@ -65,7 +65,7 @@ impl Mode {
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Way in which the leader fails.
-    pub mode: Mode,
+    pub mode: LeaderFailureMode,
     /// Number of rounds, each against the current leader.
     pub rounds: u32,
     /// Duration of a simulated network partition: longer than an election, shorter than the time
@@ -84,7 +84,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            mode: Mode::Kill,
+            mode: LeaderFailureMode::Kill,
             rounds: 1,
             cut_for: Duration::from_millis(2500),
             clients: 2,
@@ -110,8 +110,8 @@ pub struct Manager {
 
 impl Manager {
     /// Connects to every manager among `nodes`, separately.
-    pub fn all(nodes: &[Node], credentials: Credentials) -> Vec<Self> {
-        let trust = Trust::Credentials(credentials);
+    pub fn connect_all(nodes: &[Node], credentials: Credentials) -> Vec<Self> {
+        let trust = ClientTlsMode::Credentials(credentials);
         let managers = nodes.iter().filter_map(|node| {
             let addr = node.manager.as_ref()?.addr.clone();
             Some(Self {
@@ -125,7 +125,7 @@ impl Manager {
     }
 
     /// Lists the objects of a kind that match `filters`, and keeps what `select` returns for them.
-    async fn list<T>(
+    async fn list_objects<T>(
         &self,
         kind: Kind,
         filters: Vec<FilterTerm>,
@@ -149,7 +149,7 @@ impl Manager {
             Object::Node(node) => Some(node),
             _ => None,
         };
-        self.list(Kind::Node, Vec::new(), select).await
+        self.list_objects(Kind::Node, Vec::new(), select).await
     }
 
     async fn list_tasks(&self, filters: Vec<FilterTerm>) -> Result<Vec<Task>> {
@@ -157,7 +157,7 @@ impl Manager {
             Object::Task(task) => Some(task),
             _ => None,
         };
-        self.list(Kind::Task, filters, select).await
+        self.list_objects(Kind::Task, filters, select).await
     }
 
     fn control_client(&self) -> ControlClient<Channel> {

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use super::load::{Client, Sample};
+use super::load::{CallSample, Client};
 
 /// Progress of one round of a drill; clones share its state.
 #[derive(Debug, Clone, Default)]
@@ -14,13 +14,13 @@ pub struct Progress(Arc<Mutex<ProgressState>>);
 #[derive(Debug, Default)]
 struct ProgressState {
     clients: Vec<Client>,
-    samples: Arc<Mutex<Vec<Sample>>>,
+    samples: Arc<Mutex<Vec<CallSample>>>,
     ended_at: Option<Instant>,
 }
 
 impl Progress {
     /// Sets the clients, and the log to which they append their calls.
-    pub(super) fn start_round(&self, clients: Vec<Client>, samples: Arc<Mutex<Vec<Sample>>>) {
+    pub(super) fn start_round(&self, clients: Vec<Client>, samples: Arc<Mutex<Vec<CallSample>>>) {
         let mut state = self.0.lock();
         state.clients = clients;
         state.samples = samples;
@@ -37,12 +37,12 @@ impl Progress {
     }
 
     /// Returns when the leader failed.
-    pub fn ended_at(&self) -> Option<Instant> {
+    pub fn leader_failed_at(&self) -> Option<Instant> {
         self.0.lock().ended_at
     }
 
     /// Returns the calls that ended after the first `seen` ones.
-    pub fn samples(&self, seen: usize) -> Vec<Sample> {
+    pub fn samples(&self, seen: usize) -> Vec<CallSample> {
         let samples = self.0.lock().samples.clone();
         let samples = samples.lock();
         samples.get(seen..).unwrap_or_default().to_vec()

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json as value};
 
-use super::Mode;
-use super::load::{Call, Client, Sample};
-use super::timeline::{TimeWindow, label};
+use super::LeaderFailureMode;
+use super::load::{CallKind, CallSample, Client};
+use super::timeline::{TimeWindow, call_label};
 
 /// Result of one round of a drill.
 #[derive(Debug, Clone)]
@@ -15,7 +15,7 @@ pub struct Report {
     /// Number of the round, from 1.
     pub round: u32,
     /// Way in which the leader failed.
-    pub mode: Mode,
+    pub mode: LeaderFailureMode,
     /// Hostname of the old leader.
     pub old_leader: String,
     /// Hostname of the new leader.
@@ -41,7 +41,7 @@ pub struct Report {
     /// When the leader was told to end, or when its packets were first dropped.
     pub ended_at: Instant,
     /// All calls of all clients.
-    pub samples: Vec<Sample>,
+    pub samples: Vec<CallSample>,
 }
 
 /// Result of one client in one round.
@@ -50,7 +50,7 @@ pub struct ClientReport {
     /// Hostname of the client's manager.
     pub at: String,
     /// Kind of the client's calls.
-    pub call: Call,
+    pub call: CallKind,
     /// Number of successful calls.
     pub served: usize,
     /// Number of failed calls.
@@ -63,10 +63,10 @@ impl ClientReport {
     pub(super) fn from_samples(
         number: usize,
         client: &Client,
-        samples: &[Sample],
+        samples: &[CallSample],
         ended_at: Instant,
     ) -> Self {
-        let mine: Vec<&Sample> = samples.iter().filter(|s| s.client == number).collect();
+        let mine: Vec<&CallSample> = samples.iter().filter(|s| s.client == number).collect();
         let mut answers: Vec<Instant> = mine
             .iter()
             .filter(|s| s.result.is_ok())
@@ -92,14 +92,14 @@ impl ClientReport {
 }
 
 /// Builds the JSON report of all rounds. Times are in milliseconds.
-pub fn json(reports: &[Report]) -> Value {
+pub fn format_json(reports: &[Report]) -> Value {
     let ms = |d: Option<Duration>| d.map(|d| d.as_secs_f64() * 1000.0);
     let rounds: Vec<Value> = reports
         .iter()
         .map(|r| {
             value!({
                 "round": r.round,
-                "mode": r.mode.done(),
+                "mode": r.mode.past_participle(),
                 "old_leader": r.old_leader,
                 "new_leader": r.new_leader,
                 "new_leader_after_ms": ms(r.new_leader_after),
@@ -112,7 +112,7 @@ pub fn json(reports: &[Report]) -> Value {
                 "manager_back_after_ms": ms(r.back_after),
                 "clients": r.clients.iter().map(|c| value!({
                     "manager": c.at,
-                    "call": label(c.call),
+                    "call": call_label(c.call),
                     "served": c.served,
                     "failed": c.failed,
                     "longest_gap_ms": ms(Some(c.longest_gap)),
@@ -155,7 +155,7 @@ fn median(sorted: &[f64]) -> Option<f64> {
 }
 
 /// Formats one round as text: the measured times, then the timeline.
-pub fn text(report: &Report, columns: usize) -> String {
+pub fn format_round(report: &Report, columns: usize) -> String {
     let mut out = String::new();
     let time = |d: Option<Duration>| d.map_or_else(|| "never".to_owned(), format_duration);
     let _ = writeln!(
@@ -163,7 +163,7 @@ pub fn text(report: &Report, columns: usize) -> String {
         "Round {}: leader {} {}",
         report.round,
         report.old_leader,
-        report.mode.done()
+        report.mode.past_participle()
     );
     let rows = [
         (
@@ -216,7 +216,7 @@ pub fn text(report: &Report, columns: usize) -> String {
             out,
             "  {:<wide$} {:<6} {} gap {}{}",
             client.at,
-            label(client.call),
+            call_label(client.call),
             window.draw_row(&report.samples, number),
             format_duration(client.longest_gap),
             if client.failed > 0 {
@@ -228,12 +228,17 @@ pub fn text(report: &Report, columns: usize) -> String {
     }
     let indent = " ".repeat(wide + 10);
     let mark = window.column_at(report.ended_at);
-    let _ = writeln!(out, "{indent}{}▲ {}", " ".repeat(mark), report.mode.done());
+    let _ = writeln!(
+        out,
+        "{indent}{}▲ {}",
+        " ".repeat(mark),
+        report.mode.past_participle()
+    );
     out
 }
 
 /// Summarizes several rounds: minimum, median and maximum of each measured time.
-pub fn summary(reports: &[Report]) -> String {
+pub fn format_summary(reports: &[Report]) -> String {
     let mut out = format!("{} rounds (median, least to most)\n", reports.len());
     type ReportMetric = fn(&Report) -> Option<Duration>;
     let figures: [(&str, ReportMetric); 4] = [
@@ -296,11 +301,11 @@ mod tests {
     fn only_gaps_around_the_failure_count() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let samples: Vec<Sample> = [(0, 1), (500, 501), (520, 570)]
+        let samples: Vec<CallSample> = [(0, 1), (500, 501), (520, 570)]
             .into_iter()
-            .map(|(from, to)| Sample {
+            .map(|(from, to)| CallSample {
                 client: 0,
-                call: Call::Read,
+                call: CallKind::Read,
                 started: at(from),
                 ended: at(to),
                 result: Ok(String::new()),
@@ -308,7 +313,7 @@ mod tests {
             .collect();
         let client = Client {
             at: "n".into(),
-            call: Call::Read,
+            call: CallKind::Read,
         };
         let report = ClientReport::from_samples(0, &client, &samples, at(510));
         assert_eq!(report.longest_gap, Duration::from_millis(69));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{ToSocketAddrs, UdpSocket};
 use std::time::{Duration, Instant};
 
-use skep_client::term;
+use skep_client::filter_term;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     EndManagerRequest, Kind, Reachability, RemoveService, Task, TaskState, WriteRequest,
@@ -12,12 +12,12 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::check::{Survivors, plan};
-use super::load::{Call, LoadGenerator, Sample};
+use super::check::{FailoverPlan, plan_failover};
+use super::load::{CallKind, CallSample, LoadGenerator};
 use super::partition::{IsolatedLeaderReport, probe_isolated_leader};
 use super::progress::Progress;
 use super::report::{ClientReport, Report};
-use super::{CHECK_TIMEOUT, Manager, Mode, Options};
+use super::{CHECK_TIMEOUT, LeaderFailureMode, Manager, Options};
 
 /// Timeout for ending the leader or cutting its network.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,11 +26,11 @@ const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 /// Runs one round. `managers` are all managers of the swarm, including the leader.
 pub async fn run(managers: &[Manager], options: &Options, round: u32) -> Result<Report> {
-    run_watched(managers, options, round, &Progress::default()).await
+    run_with_progress(managers, options, round, &Progress::default()).await
 }
 
 /// Runs one round and publishes its progress.
-pub async fn run_watched(
+pub async fn run_with_progress(
     managers: &[Manager],
     options: &Options,
     round: u32,
@@ -49,7 +49,7 @@ pub(crate) async fn run_round(
 ) -> Result<Report> {
     let plan = fetch_failover_plan(managers).await?;
     let leader = find_manager(managers, &plan.leader)?;
-    if options.mode == Mode::Cut && is_local_addr(&leader.addr) {
+    if options.mode == LeaderFailureMode::Cut && is_local_addr(&leader.addr) {
         return Err(Error::precondition(format!(
             "the leader {} is on this host: partitioning its network would also cut off the drill",
             leader.hostname
@@ -83,7 +83,7 @@ pub(crate) async fn run_round(
         minority.reactions = probe_isolated_leader(leader, &prefix).await;
     }
     let served =
-        wait_until_clients_served(&load, end.gone_at, &leader.node_id, options.patience).await;
+        wait_for_client_recovery(&load, end.gone_at, &leader.node_id, options.patience).await;
     tokio::time::sleep(options.settle).await;
     let clients = load.clients.clone();
     let samples = load.stop().await;
@@ -91,7 +91,7 @@ pub(crate) async fn run_round(
 
     let acknowledged: BTreeSet<&String> = samples
         .iter()
-        .filter(|s| s.call == Call::Write)
+        .filter(|s| s.call == CallKind::Write)
         .filter_map(|s| s.result.as_ref().ok())
         .collect();
     let kept: BTreeSet<String> = list_services(witness, &prefix).await?.into_iter().collect();
@@ -106,7 +106,7 @@ pub(crate) async fn run_round(
     let tasks_after = running_tasks(witness).await?;
     remove_drill_services(witness, &prefix).await;
 
-    let new_leader_id = first_successful_call_after(&samples, Call::Read, end.gone_at, |s| {
+    let new_leader_id = first_successful_call_after(&samples, CallKind::Read, end.gone_at, |s| {
         s.result.as_ref().is_ok_and(|l| *l != leader.node_id)
     });
     let new_leader = new_leader_id
@@ -119,8 +119,8 @@ pub(crate) async fn run_round(
         old_leader: leader.hostname.clone(),
         new_leader,
         new_leader_after: new_leader_id.map(|s| s.ended - end.at),
-        first_write_after: recovery_time(&samples, Call::Write, end),
-        first_read_after: recovery_time(&samples, Call::Read, end),
+        first_write_after: recovery_time(&samples, CallKind::Write, end),
+        first_read_after: recovery_time(&samples, CallKind::Read, end),
         clients: clients
             .iter()
             .enumerate()
@@ -147,11 +147,11 @@ struct FailureTimes {
 
 /// Returns the first successful call sent after the leader had gone that `good` accepts.
 fn first_successful_call_after(
-    samples: &[Sample],
-    call: Call,
+    samples: &[CallSample],
+    call: CallKind,
     gone_at: Instant,
-    good: impl Fn(&Sample) -> bool,
-) -> Option<&Sample> {
+    good: impl Fn(&CallSample) -> bool,
+) -> Option<&CallSample> {
     samples
         .iter()
         .filter(|s| s.call == call && s.started >= gone_at && s.result.is_ok() && good(s))
@@ -160,7 +160,7 @@ fn first_successful_call_after(
 
 /// Returns how long after the leader's failure the new leader first served a call. Counts only
 /// calls sent after the old leader had gone, which it cannot have served.
-fn recovery_time(samples: &[Sample], call: Call, end: FailureTimes) -> Option<Duration> {
+fn recovery_time(samples: &[CallSample], call: CallKind, end: FailureTimes) -> Option<Duration> {
     first_successful_call_after(samples, call, end.gone_at, |_| true).map(|s| s.ended - end.at)
 }
 
@@ -169,9 +169,9 @@ fn recovery_time(samples: &[Sample], call: Call, end: FailureTimes) -> Option<Du
 /// while.
 async fn take_down_leader(leader: &Manager, term: u64, options: &Options) -> Result<FailureTimes> {
     let mode = match options.mode {
-        Mode::Kill => end_manager_request::Mode::Kill,
-        Mode::Stop => end_manager_request::Mode::Stop,
-        Mode::Cut => end_manager_request::Mode::Cut,
+        LeaderFailureMode::Kill => end_manager_request::Mode::Kill,
+        LeaderFailureMode::Stop => end_manager_request::Mode::Stop,
+        LeaderFailureMode::Cut => end_manager_request::Mode::Cut,
     };
     let mut request = tonic::Request::new(EndManagerRequest {
         mode: mode.into(),
@@ -183,7 +183,7 @@ async fn take_down_leader(leader: &Manager, term: u64, options: &Options) -> Res
     let told_at = Instant::now();
     let answer = leader.control_client().end_manager(request).await;
     let gone_at = Instant::now();
-    let is_cut = options.mode == Mode::Cut;
+    let is_cut = options.mode == LeaderFailureMode::Cut;
     // A process that aborts does not answer.
     if let Err(status) = answer
         && (is_cut || !is_connection_lost(&status))
@@ -202,7 +202,7 @@ fn is_connection_lost(status: &tonic::Status) -> bool {
 }
 
 /// Waits until the new leader has served every client.
-async fn wait_until_clients_served(
+async fn wait_for_client_recovery(
     load: &LoadGenerator,
     gone_at: Instant,
     old_leader: &str,
@@ -286,12 +286,12 @@ pub(super) fn is_running(task: &Task) -> bool {
 
 /// Finds the leader and the survivors by the first manager that knows of enough survivors. Others may be
 /// down, or may not have reached all managers yet since they were started.
-async fn fetch_failover_plan(managers: &[Manager]) -> Result<Survivors> {
+async fn fetch_failover_plan(managers: &[Manager]) -> Result<FailoverPlan> {
     let mut refused = None;
     let mut why = Error::precondition("the swarm has no managers");
     for manager in managers {
         match manager.list_nodes().await {
-            Ok(nodes) => match plan(&nodes) {
+            Ok(nodes) => match plan_failover(&nodes) {
                 Ok(plan) => return Ok(plan),
                 Err(error) => refused = Some(error),
             },
@@ -306,8 +306,8 @@ async fn list_services(manager: &Manager, prefix: &str) -> Result<Vec<String>> {
         object::Object::Service(service) => Some(service.name().to_owned()),
         _ => None,
     };
-    let filters = vec![term("name", prefix)];
-    manager.list(Kind::Service, filters, select).await
+    let filters = vec![filter_term("name", prefix)];
+    manager.list_objects(Kind::Service, filters, select).await
 }
 
 /// Removes the services that the load created.
@@ -357,9 +357,9 @@ mod tests {
     fn a_call_that_the_old_leader_may_have_served_does_not_count() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let call = |from, to, ok: bool| Sample {
+        let call = |from, to, ok: bool| CallSample {
             client: 0,
-            call: Call::Write,
+            call: CallKind::Write,
             started: at(from),
             ended: at(to),
             result: if ok { Ok("s".into()) } else { Err("no".into()) },
@@ -375,8 +375,8 @@ mod tests {
             at: at(10),
             gone_at: at(20),
         };
-        let first = recovery_time(&samples, Call::Write, end);
+        let first = recovery_time(&samples, CallKind::Write, end);
         assert_eq!(first, Some(Duration::from_millis(80)));
-        assert_eq!(recovery_time(&samples, Call::Read, end), None);
+        assert_eq!(recovery_time(&samples, CallKind::Read, end), None);
     }
 }

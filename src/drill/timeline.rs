@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::load::{Call, Sample};
+use super::load::{CallKind, CallSample};
 
 /// State of a client in one column of its row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl TimeWindow {
     }
 
     /// Draws the row of one client.
-    pub fn draw_row(&self, samples: &[Sample], client: usize) -> String {
+    pub fn draw_row(&self, samples: &[CallSample], client: usize) -> String {
         let mut cells = vec![Cell::Idle; self.columns];
         let mine = samples
             .iter()
@@ -87,10 +87,10 @@ impl TimeWindow {
 }
 
 /// Returns the row label of a kind of call.
-pub fn label(call: Call) -> &'static str {
+pub fn call_label(call: CallKind) -> &'static str {
     match call {
-        Call::Write => "writes",
-        Call::Read => "reads",
+        CallKind::Write => "writes",
+        CallKind::Read => "reads",
     }
 }
 
@@ -102,9 +102,9 @@ mod tests {
     fn wait_shows_as_a_gap_between_responses() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let call = |from, to, result| Sample {
+        let call = |from, to, result| CallSample {
             client: 0,
-            call: Call::Write,
+            call: CallKind::Write,
             started: at(from),
             ended: at(to),
             result,

@@ -44,7 +44,7 @@ fn string_arg(name: &str, args: &[Value], at: usize) -> Result<String, FuncError
     }
 }
 
-fn count_arg(name: &str, args: &[Value], at: usize) -> Result<usize, FuncError> {
+fn usize_arg(name: &str, args: &[Value], at: usize) -> Result<usize, FuncError> {
     match args.get(at) {
         Some(Value::Number(n)) => n
             .as_u64()
@@ -105,7 +105,7 @@ fn split_string(args: &[Value]) -> Result<Value, FuncError> {
 
 fn pad_string(args: &[Value]) -> Result<Value, FuncError> {
     let middle = string_arg("pad", args, 0)?;
-    let (before, after) = (count_arg("pad", args, 1)?, count_arg("pad", args, 2)?);
+    let (before, after) = (usize_arg("pad", args, 1)?, usize_arg("pad", args, 2)?);
     if middle.is_empty() {
         return Ok(Value::String(middle));
     }
@@ -115,6 +115,6 @@ fn pad_string(args: &[Value]) -> Result<Value, FuncError> {
 
 fn truncate_string(args: &[Value]) -> Result<Value, FuncError> {
     let whole = string_arg("truncate", args, 0)?;
-    let length = count_arg("truncate", args, 1)?;
+    let length = usize_arg("truncate", args, 1)?;
     Ok(Value::String(whole.chars().take(length).collect()))
 }

@@ -19,7 +19,7 @@ pub struct Column {
 
 impl Column {
     /// Creates a column of the default table.
-    pub const fn shown(field: &'static str, header: &'static str) -> Self {
+    pub const fn visible(field: &'static str, header: &'static str) -> Self {
         Self {
             field,
             header,
@@ -28,7 +28,7 @@ impl Column {
     }
 
     /// Creates a column for templates and JSON only.
-    pub const fn extra(field: &'static str, header: &'static str) -> Self {
+    pub const fn hidden(field: &'static str, header: &'static str) -> Self {
         Self {
             field,
             header,
@@ -94,7 +94,7 @@ impl Listing {
                 .collect()
         });
         let table: Vec<Vec<String>> = std::iter::once(headers).chain(rows).collect();
-        table::columns(&table)
+        table::align_columns(&table)
     }
 
     fn render_custom_table(&self, template: &str) -> Result<String> {
@@ -109,7 +109,7 @@ impl Listing {
         for line in self.render_lines(|row| template.render(row))? {
             table.push(split_cells(line.trim_end_matches('\n')));
         }
-        Ok(table::columns(&table))
+        Ok(table::align_columns(&table))
     }
 
     /// Refuses an unknown field even if there are no rows.
@@ -172,9 +172,9 @@ mod tests {
     use super::*;
 
     const COLUMNS: &[Column] = &[
-        Column::shown("ID", "ID"),
-        Column::shown("Name", "NAME"),
-        Column::extra("Extra", "EXTRA"),
+        Column::visible("ID", "ID"),
+        Column::visible("Name", "NAME"),
+        Column::hidden("Extra", "EXTRA"),
     ];
 
     fn listing() -> Listing {

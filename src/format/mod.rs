@@ -42,7 +42,7 @@ impl Template {
             template.add_func(name, *function);
         }
         let text = text.replace("\\t", "\t").replace("\\n", "\n");
-        let prepared = skep_proto::template::prepare(&text).map_err(|fault| fault.to_string());
+        let prepared = skep_proto::template::preprocess(&text).map_err(|fault| fault.to_string());
         let parsed = prepared.and_then(|text| template.parse(text).map_err(|e| e.to_string()));
         parsed.map_err(|error| {
             Error::invalid("--format", format!("template parsing error: {error}"))
@@ -79,7 +79,7 @@ fn describe_unknown_field(error: &str, seen: &Go) -> Option<String> {
     let mut known = BTreeSet::new();
     collect_field_names(seen, &mut known);
     let known: Vec<&str> = known.into_iter().collect();
-    let meant = suggest::nearest(field, &known);
+    let meant = suggest::closest_match(field, &known);
     let meant = meant.map_or_else(String::new, |near| format!("; did you mean {near}?"));
     Some(format!("unknown field {field:?}{meant}"))
 }

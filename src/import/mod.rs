@@ -1,6 +1,6 @@
 //! Converts a manifest of another orchestrator to a stack file, by that system's importer.
 
-pub use skep_compose::import::Imported;
+pub use skep_compose::import::ImportOutput;
 use skep_compose::import::{marathon, nomad};
 use skep_kube::import as kube;
 use skep_proto::{Error, Result};
@@ -19,7 +19,7 @@ pub enum System {
 }
 
 /// Converts a manifest to a stack.
-pub fn import(system: System, text: &str) -> Result<Imported> {
+pub fn import(system: System, text: &str) -> Result<ImportOutput> {
     let imported = match system {
         System::Kube => kube::import(text),
         System::Nomad => nomad::import(text),

@@ -6,18 +6,18 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::selector::Labels;
+use crate::selector::LabelSelector;
 
 /// Things in the order in which they were added, and where those with each label are.
 #[derive(Debug, Clone)]
-pub struct ByLabel<T> {
+pub struct LabelIndex<T> {
     things: Vec<T>,
     all: Vec<usize>,
     /// By the key of a label, and then by its value.
     places: BTreeMap<String, BTreeMap<String, Vec<usize>>>,
 }
 
-impl<T> Default for ByLabel<T> {
+impl<T> Default for LabelIndex<T> {
     fn default() -> Self {
         Self {
             things: Vec::new(),
@@ -27,7 +27,7 @@ impl<T> Default for ByLabel<T> {
     }
 }
 
-impl<T> ByLabel<T> {
+impl<T> LabelIndex<T> {
     /// Adds a thing with these labels.
     pub fn add<'a>(&mut self, labels: impl IntoIterator<Item = (&'a str, &'a str)>, thing: T) {
         let place = self.things.len();
@@ -41,7 +41,10 @@ impl<T> ByLabel<T> {
 
     /// Returns everything that a selector may select, in order: what has the rarest of the labels that
     /// it asks for. The other conditions are not checked.
-    pub fn candidates<'a>(&'a self, selector: &Labels) -> impl Iterator<Item = &'a T> + use<'a, T> {
+    pub fn candidates<'a>(
+        &'a self,
+        selector: &LabelSelector,
+    ) -> impl Iterator<Item = &'a T> + use<'a, T> {
         let asked = selector
             .required_labels()
             .map(|(key, values)| self.positions_for_label(key, values));
@@ -75,7 +78,7 @@ impl<T> ByLabel<T> {
 }
 
 /// Returns the labels of an object, which are texts.
-pub fn pairs(labels: Option<&Value>) -> impl Iterator<Item = (&str, &str)> {
+pub fn label_pairs(labels: Option<&Value>) -> impl Iterator<Item = (&str, &str)> {
     let labels = labels.and_then(Value::as_object).into_iter().flatten();
     labels.filter_map(|(key, value)| Some((key.as_str(), value.as_str()?)))
 }
@@ -87,11 +90,11 @@ mod tests {
     use super::*;
 
     /// Returns an index of six things, of which each has two labels: all have one in common.
-    fn six() -> ByLabel<usize> {
-        let mut index = ByLabel::default();
+    fn six() -> LabelIndex<usize> {
+        let mut index = LabelIndex::default();
         for number in 0..6 {
             let labels = json!({"app": "shop", "tier": (number % 3).to_string(), "not": 1});
-            index.add(pairs(Some(&labels)), number);
+            index.add(label_pairs(Some(&labels)), number);
         }
         index
     }
@@ -110,7 +113,7 @@ mod tests {
             ("not=1", &[]),
             ("other", &[]),
         ] {
-            let labels = Labels::parse(selector).unwrap();
+            let labels = LabelSelector::parse(selector).unwrap();
             let found: Vec<usize> = index.candidates(&labels).copied().collect();
             assert_eq!(found, near, "{selector}");
         }

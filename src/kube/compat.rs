@@ -1,21 +1,24 @@
 //! Deprecated public names of earlier releases. Nothing in this workspace uses them.
 
 mod by_label {
-    use crate::by_label::ByLabel;
-    use crate::selector::Labels;
+    use crate::by_label::LabelIndex;
+    use crate::selector::LabelSelector;
 
-    impl<T> ByLabel<T> {
+    impl<T> LabelIndex<T> {
         #[deprecated = "use `candidates`"]
-        pub fn near<'a>(&'a self, selector: &Labels) -> impl Iterator<Item = &'a T> + use<'a, T> {
+        pub fn near<'a>(
+            &'a self,
+            selector: &LabelSelector,
+        ) -> impl Iterator<Item = &'a T> + use<'a, T> {
             Self::candidates(self, selector)
         }
     }
 }
 
 mod failure {
-    use crate::failure::Failure;
+    use crate::failure::StatusError;
 
-    impl Failure {
+    impl StatusError {
         skep_proto::renamed! { fn bad(message: impl Into<String>) -> Self = Self::bad_request; }
     }
 }
@@ -30,13 +33,13 @@ pub mod kinds {
 
 mod list {
     use crate::kinds::Kind;
-    use crate::list::List;
-    use crate::table::Include;
+    use crate::list::ListEncoder;
+    use crate::table::IncludeObject;
 
-    impl List {
+    impl ListEncoder {
         skep_proto::renamed! {
             fn of_objects(kind: &Kind, version: u64) -> Self = Self::for_objects;
-            fn of_rows(kind: &Kind, version: u64, include: Include, now: i64) -> Self
+            fn of_rows(kind: &Kind, version: u64, include: IncludeObject, now: i64) -> Self
                 = Self::for_table;
         }
     }
@@ -45,9 +48,9 @@ mod list {
 mod selector {
     use serde_json::Value;
 
-    use crate::selector::{Fields, Labels};
+    use crate::selector::{FieldSelector, LabelSelector};
 
-    impl Fields {
+    impl FieldSelector {
         skep_proto::renamed! {
             fn wanted(&self, path: &str) -> Option<&str> = required_value;
             fn unknown(&self, message: &str) -> Option<&str> = first_unknown_field;
@@ -55,7 +58,7 @@ mod selector {
         }
     }
 
-    impl Labels {
+    impl LabelSelector {
         skep_proto::renamed! {
             fn of(selector: &Value) -> Self = Self::from_label_selector;
             fn of_service(selector: Option<&Value>) -> Self = Self::from_service_selector;
@@ -75,9 +78,9 @@ pub mod spdy {
 }
 
 mod table {
-    use crate::table::Include;
+    use crate::table::IncludeObject;
 
-    impl Include {
+    impl IncludeObject {
         skep_proto::renamed! { fn of(word: &str) -> Self = Self::parse; }
     }
 }

@@ -7,13 +7,13 @@ use crate::json::set_field;
 use crate::kinds::{self, KINDS, Kind};
 
 /// Returns the document at `/api`.
-pub fn versions() -> Value {
+pub fn api_versions() -> Value {
     json!({"kind": "APIVersions", "versions": ["v1"]})
 }
 
 /// Returns the document at `/apis`.
-pub fn groups() -> Value {
-    let all = kinds::groups().into_iter();
+pub fn api_group_list() -> Value {
+    let all = kinds::served_group_versions().into_iter();
     let named = all.filter(|(group, _)| !group.is_empty());
     let groups = named.map(|(name, version)| api_group_entry(name, version));
     let groups: Vec<Value> = groups.collect();
@@ -26,8 +26,8 @@ fn api_group_entry(name: &str, version: &str) -> Value {
 }
 
 /// Returns the document at `/apis/GROUP`; `None` if the group is not served.
-pub fn one_group(name: &str) -> Option<Value> {
-    let (name, version) = kinds::groups()
+pub fn api_group(name: &str) -> Option<Value> {
+    let (name, version) = kinds::served_group_versions()
         .into_iter()
         .find(|(group, _)| *group == name)?;
     let mut document = api_group_entry(name, version);
@@ -37,7 +37,7 @@ pub fn one_group(name: &str) -> Option<Value> {
 }
 
 /// Returns the resources of a group version; `None` if it is not served.
-pub fn resources(group: &str, version: &str) -> Option<Value> {
+pub fn api_resource_list(group: &str, version: &str) -> Option<Value> {
     let of_group = KINDS
         .iter()
         .filter(|k| (k.group, k.version) == (group, version));
@@ -84,19 +84,22 @@ mod tests {
 
     #[test]
     fn every_group_that_is_listed_has_resources() {
-        assert!(resources("", "v1").is_some());
-        for group in groups()["groups"].as_array().unwrap() {
+        assert!(api_resource_list("", "v1").is_some());
+        for group in api_group_list()["groups"].as_array().unwrap() {
             let version = group["versions"][0]["version"].as_str().unwrap();
             let name = group["name"].as_str().unwrap();
-            assert!(resources(name, version).is_some(), "{group}");
-            assert_eq!(one_group(name).unwrap()["kind"], "APIGroup");
+            assert!(api_resource_list(name, version).is_some(), "{group}");
+            assert_eq!(api_group(name).unwrap()["kind"], "APIGroup");
         }
-        assert_eq!((resources("apps", "v2"), one_group("x")), (None, None));
+        assert_eq!(
+            (api_resource_list("apps", "v2"), api_group("x")),
+            (None, None)
+        );
     }
 
     #[test]
     fn subresources_follow_their_resource() {
-        let apps = resources("apps", "v1").unwrap();
+        let apps = api_resource_list("apps", "v1").unwrap();
         let names: Vec<&str> = apps["resources"]
             .as_array()
             .unwrap()

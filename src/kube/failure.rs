@@ -9,7 +9,7 @@ use crate::kinds::Kind;
 /// Error response.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[error("{message}")]
-pub struct Failure {
+pub struct StatusError {
     /// HTTP status.
     pub code: u16,
     /// One of Kubernetes' reasons, such as `NotFound`.
@@ -19,7 +19,7 @@ pub struct Failure {
     pub details: Value,
 }
 
-impl Failure {
+impl StatusError {
     /// Creates an error without details.
     pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Self {
         Self {
@@ -36,13 +36,13 @@ impl Failure {
     }
 
     /// Path that nothing is served at.
-    pub fn no_page() -> Self {
+    pub fn path_not_found() -> Self {
         let message = "the server could not find the requested resource";
         Self::new(404, "NotFound", message)
     }
 
     /// Method that the resource does not support.
-    pub fn no_method(what: &str) -> Self {
+    pub fn method_not_allowed(what: &str) -> Self {
         Self::new(405, "MethodNotAllowed", what)
     }
 
@@ -53,13 +53,13 @@ impl Failure {
 
     /// Object that does not exist.
     pub fn not_found(kind: &Kind, name: &str) -> Self {
-        let message = format!("{} {name:?} not found", kind.resource());
+        let message = format!("{} {name:?} not found", kind.group_resource());
         Self::new(404, "NotFound", message).with_object(kind, name)
     }
 
     /// Name that is taken.
-    pub fn exists(kind: &Kind, name: &str) -> Self {
-        let message = format!("{} {name:?} already exists", kind.resource());
+    pub fn already_exists(kind: &Kind, name: &str) -> Self {
+        let message = format!("{} {name:?} already exists", kind.group_resource());
         Self::new(409, "AlreadyExists", message).with_object(kind, name)
     }
 
@@ -68,22 +68,22 @@ impl Failure {
         let message = format!(
             "Operation cannot be fulfilled on {} {name:?}: the object has been modified; please \
              apply your changes to the latest version and try again",
-            kind.resource()
+            kind.group_resource()
         );
         Self::new(409, "Conflict", message).with_object(kind, name)
     }
 
     /// Object that is not the one that a client means to delete or change.
-    pub fn precondition(kind: &Kind, name: &str, why: &str) -> Self {
+    pub fn precondition_failed(kind: &Kind, name: &str, why: &str) -> Self {
         let message = format!(
             "Operation cannot be fulfilled on {} {name:?}: Precondition failed: {why}",
-            kind.resource()
+            kind.group_resource()
         );
         Self::new(409, "Conflict", message).with_object(kind, name)
     }
 
     /// Version that a watch cannot go on from.
-    pub fn expired(version: u64) -> Self {
+    pub fn resource_version_expired(version: u64) -> Self {
         let message = format!("too old resource version: {version}");
         Self::new(410, "Expired", message)
     }
@@ -96,7 +96,7 @@ impl Failure {
 
     /// Object with an invalid field.
     pub fn invalid(kind: &Kind, name: &str, field: &str, why: &str) -> Self {
-        let object = format!("{} {name:?}", kind.qualified());
+        let object = format!("{} {name:?}", kind.qualified_name());
         if field.is_empty() {
             // With details but no cause, kubectl would not print the message.
             return Self::new(422, "Invalid", format!("{object} is invalid: {why}"));
@@ -114,7 +114,7 @@ impl Failure {
     }
 
     /// Returns the body of the response.
-    pub fn status(&self) -> Value {
+    pub fn to_status_object(&self) -> Value {
         let mut status = json!({
             "kind": "Status",
             "apiVersion": "v1",
@@ -138,23 +138,28 @@ mod tests {
 
     #[test]
     fn errors_use_the_wording_that_scripts_match() {
-        let deployments = kinds::find("apps", "v1", "deployments").unwrap();
-        let status = Failure::not_found(deployments, "web").status();
+        let deployments = kinds::find_by_resource("apps", "v1", "deployments").unwrap();
+        let status = StatusError::not_found(deployments, "web").to_status_object();
         assert_eq!(status["message"], "deployments.apps \"web\" not found");
         assert_eq!(
             (&status["code"], &status["reason"]),
             (&json!(404), &json!("NotFound"))
         );
         assert_eq!(status["details"]["kind"], "deployments");
-        let invalid = Failure::invalid(deployments, "web", "spec.replicas", "must be positive");
+        let invalid = StatusError::invalid(deployments, "web", "spec.replicas", "must be positive");
         let said = "Deployment.apps \"web\" is invalid: spec.replicas: must be positive";
         assert_eq!(invalid.message, said);
         assert_eq!(
-            invalid.status()["details"]["causes"][0]["field"],
+            invalid.to_status_object()["details"]["causes"][0]["field"],
             "spec.replicas"
         );
-        let general = Failure::invalid(deployments, "web", "", "no");
-        assert!(general.status().get("details").is_none());
-        assert!(Failure::bad_request("x").status().get("details").is_none());
+        let general = StatusError::invalid(deployments, "web", "", "no");
+        assert!(general.to_status_object().get("details").is_none());
+        assert!(
+            StatusError::bad_request("x")
+                .to_status_object()
+                .get("details")
+                .is_none()
+        );
     }
 }

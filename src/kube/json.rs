@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::{at, text};
+use crate::{lookup_pointer, str_at};
 
 /// Builds an object from some fields, without those that are null.
 pub fn object_without_nulls<const N: usize>(fields: [(&str, Value); N]) -> Value {
@@ -14,7 +14,7 @@ pub fn object_without_nulls<const N: usize>(fields: [(&str, Value); N]) -> Value
 /// Returns the value at a JSON pointer; null if there is none.
 pub fn value_at<'a>(value: &'a Value, pointer: &str) -> &'a Value {
     static NONE: Value = Value::Null;
-    at(value, pointer).unwrap_or(&NONE)
+    lookup_pointer(value, pointer).unwrap_or(&NONE)
 }
 
 /// Iterates over the list at a JSON pointer, if there is one.
@@ -39,7 +39,7 @@ pub fn set_field(object: &mut Value, name: &str, value: impl Into<Value>) {
 }
 
 /// Returns null in place of an empty text, list or object.
-pub fn non_empty(value: impl Into<Value>) -> Value {
+pub fn null_if_empty(value: impl Into<Value>) -> Value {
     match value.into() {
         Value::String(text) if text.is_empty() => Value::Null,
         Value::Array(items) if items.is_empty() => Value::Null,
@@ -49,17 +49,17 @@ pub fn non_empty(value: impl Into<Value>) -> Value {
 }
 
 /// Returns `value`, or `fallback` if it is empty.
-pub fn or_if_empty<'a>(value: &'a str, fallback: &'a str) -> &'a str {
+pub fn non_empty_or<'a>(value: &'a str, fallback: &'a str) -> &'a str {
     if value.is_empty() { fallback } else { value }
 }
 
 /// Returns the namespace and the name of an object.
 pub fn object_key(object: &Value) -> (String, String) {
-    let field = |pointer| text(object, pointer).to_owned();
+    let field = |pointer| str_at(object, pointer).to_owned();
     (field("/metadata/namespace"), field("/metadata/name"))
 }
 
 /// Returns `KIND NAME`, by which remarks and errors name an object.
 pub fn display_name(object: &Value) -> String {
-    [text(object, "/kind"), text(object, "/metadata/name")].join(" ")
+    [str_at(object, "/kind"), str_at(object, "/metadata/name")].join(" ")
 }

@@ -18,12 +18,12 @@ pub struct Kind {
     pub short: &'static [&'static str],
     /// Whether `kubectl get all` includes it.
     pub is_in_all: bool,
-    pub parts: &'static [Part],
+    pub parts: &'static [Subresource],
 }
 
 /// A subresource, such as `deployments/scale`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Part {
+pub struct Subresource {
     pub name: &'static str,
     pub group: &'static str,
     pub version: &'static str,
@@ -36,7 +36,7 @@ const ALL: &[&str] = &[
     "create", "delete", "get", "list", "patch", "update", "watch",
 ];
 
-const SCALE: &[Part] = &[Part {
+const SCALE: &[Subresource] = &[Subresource {
     name: "scale",
     group: "autoscaling",
     version: "v1",
@@ -44,12 +44,12 @@ const SCALE: &[Part] = &[Part {
     verbs: &["get", "patch", "update"],
 }];
 
-const OF_PODS: &[Part] = &[
+const OF_PODS: &[Subresource] = &[
     subresource("log", "Pod", &["get"]),
     subresource("exec", "PodExecOptions", &["create", "get"]),
     subresource("attach", "PodAttachOptions", &["create", "get"]),
     subresource("portforward", "PodPortForwardOptions", &["create", "get"]),
-    Part {
+    Subresource {
         group: "policy",
         ..subresource("eviction", "Eviction", &["create"])
     },
@@ -59,8 +59,8 @@ const fn subresource(
     name: &'static str,
     kind: &'static str,
     verbs: &'static [&'static str],
-) -> Part {
-    Part {
+) -> Subresource {
+    Subresource {
         name,
         group: "",
         version: "v1",
@@ -276,12 +276,12 @@ pub const KINDS: &[Kind] = &[
 
 impl Kind {
     /// Returns the name with its group, such as `deployments.apps`.
-    pub fn resource(&self) -> String {
+    pub fn group_resource(&self) -> String {
         qualify_with_group(self.plural, self.group)
     }
 
     /// Returns the kind with its group, such as `Deployment.apps`.
-    pub fn qualified(&self) -> String {
+    pub fn qualified_name(&self) -> String {
         qualify_with_group(self.kind, self.group)
     }
 
@@ -307,7 +307,7 @@ pub fn group_version(group: &str, version: &str) -> String {
 }
 
 /// Returns the resource with this name in paths.
-pub fn find(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
+pub fn find_by_resource(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
     KINDS
         .iter()
         .find(|k| (k.group, k.version, k.plural) == (group, version, plural))
@@ -319,7 +319,7 @@ pub fn find_by_kind(kind: &str) -> Option<&'static Kind> {
 }
 
 /// Returns the served groups and versions in the order of their first resource.
-pub fn groups() -> Vec<(&'static str, &'static str)> {
+pub fn served_group_versions() -> Vec<(&'static str, &'static str)> {
     let mut groups = Vec::new();
     for kind in KINDS {
         if !groups.contains(&(kind.group, kind.version)) {
@@ -338,21 +338,25 @@ mod tests {
     fn every_kind_that_can_be_watched_is_in_the_schema() {
         // Clients write some of them, and `kubectl explain` prints the fields of all.
         for kind in KINDS.iter().filter(|k| k.verbs.contains(&"watch")) {
-            assert!(!schema::fields(kind.kind).is_empty(), "{}", kind.kind);
+            assert!(
+                !schema::message_fields(kind.kind).is_empty(),
+                "{}",
+                kind.kind
+            );
         }
     }
 
     #[test]
     fn names_carry_their_group() {
-        let deployments = find("apps", "v1", "deployments").unwrap();
-        assert_eq!(deployments.resource(), "deployments.apps");
+        let deployments = find_by_resource("apps", "v1", "deployments").unwrap();
+        assert_eq!(deployments.group_resource(), "deployments.apps");
         assert_eq!(deployments.api_version(), "apps/v1");
         let pods = find_by_kind("Pod").unwrap();
         assert_eq!(
-            (pods.qualified().as_str(), pods.api_version().as_str()),
+            (pods.qualified_name().as_str(), pods.api_version().as_str()),
             ("Pod", "v1")
         );
-        assert_eq!(find("apps", "v1", "pods"), None);
-        assert_eq!(groups()[..2], [("", "v1"), ("apps", "v1")]);
+        assert_eq!(find_by_resource("apps", "v1", "pods"), None);
+        assert_eq!(served_group_versions()[..2], [("", "v1"), ("apps", "v1")]);
     }
 }

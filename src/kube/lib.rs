@@ -42,7 +42,7 @@ pub const DEPTH_MAX: usize = 100;
 
 /// Whether a value has at most this many levels of lists and objects. Looks no deeper, so that any
 /// value can be checked.
-pub fn is_within(value: &Value, levels: usize) -> bool {
+pub fn is_within_depth(value: &Value, levels: usize) -> bool {
     let below = levels.checked_sub(1);
     match value {
         Value::Array(items) => {
@@ -57,7 +57,7 @@ pub fn is_within(value: &Value, levels: usize) -> bool {
 
 /// Returns the value at a JSON pointer. Tables need thousands of them, and serde's own function copies
 /// each name.
-pub fn at<'a>(value: &'a Value, pointer: &str) -> Option<&'a Value> {
+pub fn lookup_pointer<'a>(value: &'a Value, pointer: &str) -> Option<&'a Value> {
     if pointer.contains('~') || !pointer.starts_with('/') {
         return value.pointer(pointer);
     }
@@ -70,8 +70,8 @@ pub fn at<'a>(value: &'a Value, pointer: &str) -> Option<&'a Value> {
 }
 
 /// Returns the text at a JSON pointer; empty if there is none.
-pub fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
-    at(value, pointer)
+pub fn str_at<'a>(value: &'a Value, pointer: &str) -> &'a str {
+    lookup_pointer(value, pointer)
         .and_then(Value::as_str)
         .unwrap_or_default()
 }
@@ -92,8 +92,11 @@ mod tests {
             (json!({"a": [1], "b": 2}), 2),
             (json!([{}, [[], {"a": {}}]]), 4),
         ] {
-            assert!(is_within(&value, levels), "{value}");
-            assert!(levels == 0 || !is_within(&value, levels - 1), "{value}");
+            assert!(is_within_depth(&value, levels), "{value}");
+            assert!(
+                levels == 0 || !is_within_depth(&value, levels - 1),
+                "{value}"
+            );
         }
     }
 
@@ -102,7 +105,7 @@ mod tests {
         fn a_value_is_found_where_serde_finds_it(
             value in document(), pointer in "(/[ab~01]{0,2}){0,4}|[ab/]{0,3}",
         ) {
-            prop_assert_eq!(at(&value, &pointer), value.pointer(&pointer));
+            prop_assert_eq!(lookup_pointer(&value, &pointer), value.pointer(&pointer));
         }
     }
 }

@@ -4,27 +4,27 @@
 use serde_json::{Value, json};
 
 use crate::kinds::Kind;
-use crate::table::{self, Include};
+use crate::table::{self, IncludeObject};
 
 /// Rows of a table: their kind, the part of each object that they contain, and the present time in
 /// Unix seconds.
 #[derive(Debug, Clone, Copy)]
 struct RowOptions {
     kind: &'static str,
-    include: Include,
+    include: IncludeObject,
     now: i64,
 }
 
 /// A list that is being written.
 #[derive(Debug)]
-pub struct List {
+pub struct ListEncoder {
     body: Vec<u8>,
     rows: Option<RowOptions>,
     is_empty: bool,
     version: u64,
 }
 
-impl List {
+impl ListEncoder {
     /// Begins a list of objects. `version` is the state's, from which a watch continues.
     pub fn for_objects(kind: &Kind, version: u64) -> Self {
         let head = json!({
@@ -35,7 +35,7 @@ impl List {
     }
 
     /// Begins a table of objects.
-    pub fn for_table(kind: &Kind, version: u64, include: Include, now: i64) -> Self {
+    pub fn for_table(kind: &Kind, version: u64, include: IncludeObject, now: i64) -> Self {
         let head = json!({
             "kind": "Table",
             "apiVersion": "meta.k8s.io/v1",
@@ -102,17 +102,17 @@ mod tests {
         })
     }
 
-    fn read(list: List) -> Value {
+    fn read(list: ListEncoder) -> Value {
         serde_json::from_slice(&list.finish(None)).unwrap()
     }
 
     #[test]
     fn list_serialises_as_json_of_its_objects() {
         let kind = kinds::find_by_kind("Pod").unwrap();
-        let mut list = List::for_objects(kind, 7);
-        let empty = read(List::for_objects(kind, 7));
+        let mut list = ListEncoder::for_objects(kind, 7);
+        let empty = read(ListEncoder::for_objects(kind, 7));
         assert_eq!(empty["items"], json!([]));
-        let mut page = List::for_objects(kind, 7);
+        let mut page = ListEncoder::for_objects(kind, 7);
         page.push(pod("a"));
         let page: Value = serde_json::from_slice(&page.finish(Some("x"))).unwrap();
         let metadata = json!({"resourceVersion": "7", "continue": "x"});
@@ -134,10 +134,14 @@ mod tests {
     fn table_matches_the_initial_watch_table() {
         let kind = kinds::find_by_kind("Pod").unwrap();
         let items = [pod("a"), pod("b")];
-        for include in [Include::None, Include::Metadata, Include::Object] {
-            let mut list = List::for_table(kind, 7, include, 5);
+        for include in [
+            IncludeObject::None,
+            IncludeObject::Metadata,
+            IncludeObject::Object,
+        ] {
+            let mut list = ListEncoder::for_table(kind, 7, include, 5);
             items.iter().cloned().for_each(|item| list.push(item));
-            let mut wanted = table::table("Pod", &items, include, 5, true);
+            let mut wanted = table::build_table("Pod", &items, include, 5, true);
             wanted["metadata"] = json!({"resourceVersion": "7"});
             assert_eq!(read(list), wanted);
         }

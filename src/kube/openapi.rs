@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::json::set_field;
 use crate::kinds::{self, KINDS};
-use crate::schema::{self, Field, Shape, Type};
+use crate::schema::{self, Cardinality, Field, Type};
 
 /// Version 2 in protobuf, the form that old clients ask for: an empty document with a title.
 pub const V2: &[u8] = b"\x0a\x032.0\x12\x09\x0a\x04Skep\x12\x011";
@@ -15,12 +15,14 @@ pub const V2: &[u8] = b"\x0a\x032.0\x12\x09\x0a\x04Skep\x12\x011";
 pub const V2_TYPE: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 
 /// Returns the index of version 3. `hash` identifies the documents' content to caches.
-pub fn index(hash: &str) -> Value {
-    let paths = kinds::groups().into_iter().map(|(group, version)| {
-        let path = group_version_path(group, version);
-        let url = format!("/openapi/v3/{path}?hash={hash}");
-        (path, json!({ "serverRelativeURL": url }))
-    });
+pub fn openapi_v3_index(hash: &str) -> Value {
+    let paths = kinds::served_group_versions()
+        .into_iter()
+        .map(|(group, version)| {
+            let path = group_version_path(group, version);
+            let url = format!("/openapi/v3/{path}?hash={hash}");
+            (path, json!({ "serverRelativeURL": url }))
+        });
     json!({ "paths": paths.collect::<Map<_, _>>() })
 }
 
@@ -33,8 +35,8 @@ fn group_version_path(group: &str, version: &str) -> String {
 
 /// Returns the document of a group version, whose path is such as `apis/apps/v1`; `None` if it is
 /// not served.
-pub fn document(wanted: &str) -> Option<Value> {
-    let (group, version) = kinds::groups()
+pub fn group_version_document(wanted: &str) -> Option<Value> {
+    let (group, version) = kinds::served_group_versions()
         .into_iter()
         .find(|(group, version)| group_version_path(group, version) == wanted)?;
     let kinds = KINDS
@@ -103,7 +105,7 @@ fn add_properties(
     properties: &mut Map<String, Value>,
     needed: &mut BTreeSet<&'static str>,
 ) {
-    for field in schema::fields(name) {
+    for field in schema::message_fields(name) {
         match field.of {
             Type::Message(inner) if field.name == "^" => add_properties(inner, properties, needed),
             _ => drop(properties.insert(field.name.to_owned(), property_schema(field, needed))),
@@ -125,9 +127,9 @@ fn property_schema(field: &Field, needed: &mut BTreeSet<&'static str>) -> Value 
         }
     };
     match field.shape {
-        Shape::One => one,
-        Shape::List => json!({"type": "array", "items": one}),
-        Shape::Map => json!({"type": "object", "additionalProperties": one}),
+        Cardinality::One => one,
+        Cardinality::List => json!({"type": "array", "items": one}),
+        Cardinality::Map => json!({"type": "object", "additionalProperties": one}),
     }
 }
 
@@ -137,10 +139,10 @@ mod tests {
 
     #[test]
     fn listed_documents_exist_and_are_self_contained() {
-        for (path, entry) in index("1")["paths"].as_object().unwrap() {
+        for (path, entry) in openapi_v3_index("1")["paths"].as_object().unwrap() {
             let url = entry["serverRelativeURL"].as_str().unwrap();
             assert_eq!(url, format!("/openapi/v3/{path}?hash=1"));
-            let document = document(path).unwrap();
+            let document = group_version_document(path).unwrap();
             let schemas = document["components"]["schemas"].as_object().unwrap();
             let text = document.to_string();
             for part in text.split("#/components/schemas/").skip(1) {
@@ -148,6 +150,6 @@ mod tests {
                 assert!(schemas.contains_key(name), "{path}: {name}");
             }
         }
-        assert_eq!(document("apis/apps/v2"), None);
+        assert_eq!(group_version_document("apis/apps/v2"), None);
     }
 }

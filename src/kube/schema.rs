@@ -31,7 +31,7 @@ pub enum Type {
 
 /// Number of values that a field has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shape {
+pub enum Cardinality {
     One,
     List,
     Map,
@@ -45,7 +45,7 @@ pub struct Field {
     /// Name in JSON; `^` for an embedded message.
     pub name: &'static str,
     pub of: Type,
-    pub shape: Shape,
+    pub shape: Cardinality,
     /// Whether the zero value differs from an absent field.
     pub is_optional: bool,
     /// Key by which patches match the items of a list; empty if the items themselves are matched.
@@ -58,18 +58,18 @@ static MESSAGES: LazyLock<BTreeMap<&'static str, Vec<Field>>> = LazyLock::new(||
 });
 
 /// Returns the fields of a message; none if it is unknown.
-pub fn fields(message: &str) -> &'static [Field] {
+pub fn message_fields(message: &str) -> &'static [Field] {
     MESSAGES.get(message).map_or(&[], Vec::as_slice)
 }
 
 /// Iterates over all messages, ordered by name.
-pub fn messages() -> impl Iterator<Item = (&'static str, &'static [Field])> {
+pub fn all_messages() -> impl Iterator<Item = (&'static str, &'static [Field])> {
     MESSAGES.iter().map(|(name, f)| (*name, f.as_slice()))
 }
 
 /// Returns the field with this JSON name, also if it is in an embedded message.
-pub fn field(message: &str, name: &str) -> Option<&'static Field> {
-    fields(message).iter().find_map(|f| match f.of {
+pub fn find_field(message: &str, name: &str) -> Option<&'static Field> {
+    message_fields(message).iter().find_map(|f| match f.of {
         Type::Message(inner) if f.name == "^" => field(inner, name),
         _ => (f.name == name).then_some(f),
     })
@@ -92,9 +92,9 @@ fn parse_field(text: &'static str) -> Option<Field> {
     };
     let bare = kind.trim_end_matches('?');
     let (shape, item) = match bare.as_bytes().first()? {
-        b'[' => (Shape::List, bare.trim_matches(['[', ']'])),
-        b'{' => (Shape::Map, bare.trim_matches(['{', '}'])),
-        _ => (Shape::One, bare),
+        b'[' => (Cardinality::List, bare.trim_matches(['[', ']'])),
+        b'{' => (Cardinality::Map, bare.trim_matches(['{', '}'])),
+        _ => (Cardinality::One, bare),
     };
     Some(Field {
         number: number.parse().ok()?,
@@ -123,8 +123,8 @@ mod tests {
     #[test]
     fn schema_parses_and_all_referenced_messages_exist() {
         let lines = include_str!("schema/fields.txt").lines();
-        assert_eq!(lines.count(), messages().count());
-        for (name, fields) in messages() {
+        assert_eq!(lines.count(), all_messages().count());
+        for (name, fields) in all_messages() {
             for field in fields {
                 if let Type::Message(inner) = field.of {
                     assert!(
@@ -139,18 +139,22 @@ mod tests {
 
     #[test]
     fn embedded_fields_are_found_in_their_parent() {
-        let host_path = field("Volume", "hostPath").unwrap();
+        let host_path = find_field("Volume", "hostPath").unwrap();
         assert_eq!(host_path.of, Type::Message("HostPathVolumeSource"));
-        let containers = field("PodSpec", "containers").unwrap();
+        let containers = find_field("PodSpec", "containers").unwrap();
         assert_eq!(
             (containers.shape, containers.merge_key),
-            (Shape::List, Some("name"))
+            (Cardinality::List, Some("name"))
         );
         assert_eq!(
-            field("ObjectMeta", "finalizers").unwrap().merge_key,
+            find_field("ObjectMeta", "finalizers").unwrap().merge_key,
             Some("")
         );
-        assert!(field("DeploymentSpec", "replicas").unwrap().is_optional);
-        assert_eq!(field("PodSpec", "bogus"), None);
+        assert!(
+            find_field("DeploymentSpec", "replicas")
+                .unwrap()
+                .is_optional
+        );
+        assert_eq!(find_field("PodSpec", "bogus"), None);
     }
 }

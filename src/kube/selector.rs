@@ -5,8 +5,8 @@ use std::fmt::{self, Write};
 use serde_json::Value;
 
 use crate::json::items_at;
-use crate::schema::{self, Shape, Type};
-use crate::{at, text};
+use crate::schema::{self, Cardinality, Type};
+use crate::{lookup_pointer, str_at};
 
 /// Maximum conditions of a selector, with the values of their sets: each object is compared with all of
 /// them. Clients send few, and scripts some hundred names at once.
@@ -70,9 +70,9 @@ struct LabelRequirement {
 
 /// Conditions on labels, all of which have to hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Labels(Vec<LabelRequirement>);
+pub struct LabelSelector(Vec<LabelRequirement>);
 
-impl<'a> FromIterator<(&'a str, &'a str)> for Labels {
+impl<'a> FromIterator<(&'a str, &'a str)> for LabelSelector {
     /// Asks for each of these labels, with its value.
     fn from_iter<I: IntoIterator<Item = (&'a str, &'a str)>>(labels: I) -> Self {
         let terms = labels.into_iter().map(|(key, value)| LabelRequirement {
@@ -84,7 +84,7 @@ impl<'a> FromIterator<(&'a str, &'a str)> for Labels {
     }
 }
 
-impl Labels {
+impl LabelSelector {
     /// Parses a selector such as `app=web,tier in (a,b),!old`. An error tells what is wrong.
     pub fn parse(selector: &str) -> Result<Self, String> {
         check_term_limit(selector)?;
@@ -108,10 +108,10 @@ impl Labels {
     pub fn from_label_selector(selector: &Value) -> Self {
         let Self(equal) = Self::from_service_selector(selector.get("matchLabels"));
         let sets = items_at(selector, "/matchExpressions").map(|set| {
-            let operator = text(set, "/operator");
+            let operator = str_at(set, "/operator");
             let values = items_at(set, "/values").filter_map(Value::as_str);
             LabelRequirement {
-                key: text(set, "/key").to_owned(),
+                key: str_at(set, "/key").to_owned(),
                 values: matches!(operator, "In" | "NotIn")
                     .then(|| values.map(str::to_owned).collect()),
                 is_not: matches!(operator, "NotIn" | "DoesNotExist"),
@@ -206,9 +206,9 @@ struct FieldRequirement {
 
 /// Conditions on fields, all of which have to hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Fields(Vec<FieldRequirement>);
+pub struct FieldSelector(Vec<FieldRequirement>);
 
-impl Fields {
+impl FieldSelector {
     /// Parses a selector such as `metadata.name=web,status.phase!=Failed`.
     pub fn parse(selector: &str) -> Result<Self, String> {
         check_term_limit(selector)?;
@@ -244,13 +244,15 @@ impl Fields {
     /// would silently select nothing.
     pub fn first_unknown_field(&self, message: &str) -> Option<&str> {
         let mut paths = self.0.iter().map(|one| one.path.as_str());
-        paths.find(|path| !schema::fields(message).is_empty() && !is_known_field(message, path))
+        paths.find(|path| {
+            !schema::message_fields(message).is_empty() && !is_known_field(message, path)
+        })
     }
 
     /// Whether the object fulfils the conditions; an absent field is an empty text.
     pub fn matches(&self, object: &Value) -> bool {
         self.0.iter().all(|one| {
-            let is_equal = match at(object, &one.pointer) {
+            let is_equal = match lookup_pointer(object, &one.pointer) {
                 Some(Value::String(text)) => *text == one.value,
                 Some(Value::Null) | None => one.value.is_empty(),
                 Some(other) => value_equals_text(other, &one.value),
@@ -279,12 +281,12 @@ fn value_equals_text(value: &Value, text: &str) -> bool {
 fn is_known_field(message: &str, path: &str) -> bool {
     let mut parts = path.splitn(2, '.');
     let (name, rest) = (parts.next().unwrap_or(path), parts.next());
-    let field = schema::field(message, name);
+    let field = schema::find_field(message, name);
     match (field.map(|field| (field.of, field.shape)), rest) {
         (None, None) => ["apiVersion", "kind"].contains(&name),
-        (Some((Type::Message(inner), Shape::One)), Some(rest)) => is_known_field(inner, rest),
+        (Some((Type::Message(inner), Cardinality::One)), Some(rest)) => is_known_field(inner, rest),
         // The schema does not tell what is in a status, and a map may have any key.
-        (Some((Type::Any, _) | (_, Shape::Map)), _) | (Some(_), None) => true,
+        (Some((Type::Any, _) | (_, Cardinality::Map)), _) | (Some(_), None) => true,
         (_, Some(_)) => false,
     }
 }
@@ -310,7 +312,7 @@ mod tests {
             ("!app", false),
             ("x.io/y=", true),
         ] {
-            let parsed = Labels::parse(selector).unwrap();
+            let parsed = LabelSelector::parse(selector).unwrap();
             assert_eq!(parsed.matches(Some(&labels)), fits, "{selector}");
         }
         for bad in [
@@ -323,13 +325,13 @@ mod tests {
             "a=b)",
             "a in ((b)",
         ] {
-            assert!(Labels::parse(bad).is_err(), "{bad}");
+            assert!(LabelSelector::parse(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
     fn object_selector_is_parsed() {
-        let selector = Labels::from_label_selector(&json!({
+        let selector = LabelSelector::from_label_selector(&json!({
             "matchLabels": {"app": "web"},
             "matchExpressions": [
                 {"key": "tier", "operator": "In", "values": ["a"]},
@@ -344,17 +346,17 @@ mod tests {
     #[test]
     fn fields_are_selected_by_their_path() {
         let pod = json!({"metadata": {"name": "a"}, "spec": {"nodeName": "n", "on": true}});
-        let fits = |selector: &str| Fields::parse(selector).unwrap().matches(&pod);
+        let fits = |selector: &str| FieldSelector::parse(selector).unwrap().matches(&pod);
         assert!(fits(
             "metadata.name=a,spec.nodeName==n,status.phase!=Failed,spec.on=true"
         ));
         assert!(!fits("spec.nodeName!=n") && !fits("metadata.name=b"));
-        assert!(Fields::parse("metadata.name").is_err());
-        let selector = Fields::parse("metadata.name=a").unwrap();
+        assert!(FieldSelector::parse("metadata.name").is_err());
+        let selector = FieldSelector::parse("metadata.name=a").unwrap();
         assert_eq!(selector.required_value("metadata.name"), Some("a"));
 
         let unknown = |selector: &str| {
-            let fields = Fields::parse(selector).unwrap();
+            let fields = FieldSelector::parse(selector).unwrap();
             fields.first_unknown_field("Pod").map(str::to_owned)
         };
         let known = "metadata.name=a,metadata.labels.app=b,spec.nodeName=n,status.phase!=Failed";
@@ -379,7 +381,7 @@ mod tests {
             ("none=,other=", true),
             ("none=null", false),
         ] {
-            let parsed = Fields::parse(selector).unwrap();
+            let parsed = FieldSelector::parse(selector).unwrap();
             assert_eq!(parsed.matches(&object), fits, "{selector}");
         }
     }
@@ -387,11 +389,11 @@ mod tests {
     #[test]
     fn selector_conditions_and_values_are_limited() {
         let set = |values| format!("app in ({})", vec!["a"; values].join(","));
-        assert!(Labels::parse(&set(PARTS_MAX)).is_ok());
-        assert!(Labels::parse(&set(PARTS_MAX + 1)).is_err());
-        let refused = Labels::parse(&vec!["app"; PARTS_MAX + 1].join(",")).unwrap_err();
+        assert!(LabelSelector::parse(&set(PARTS_MAX)).is_ok());
+        assert!(LabelSelector::parse(&set(PARTS_MAX + 1)).is_err());
+        let refused = LabelSelector::parse(&vec!["app"; PARTS_MAX + 1].join(",")).unwrap_err();
         assert!(refused.contains("1001 conditions"), "{refused}");
-        let fields = |conditions| Fields::parse(&vec!["a=b"; conditions].join(","));
+        let fields = |conditions| FieldSelector::parse(&vec!["a=b"; conditions].join(","));
         assert!(fields(PARTS_MAX).is_ok() && fields(PARTS_MAX + 1).is_err());
     }
 
@@ -411,8 +413,8 @@ mod tests {
     proptest! {
         #[test]
         fn any_selector_is_read_or_refused(text in "[a(),!=in ü]{0,24}") {
-            let _ = Labels::parse(&text).map(|s| s.matches(None));
-            let _ = Fields::parse(&text).map(|s| s.matches(&json!({})));
+            let _ = LabelSelector::parse(&text).map(|s| s.matches(None));
+            let _ = FieldSelector::parse(&text).map(|s| s.matches(&json!({})));
         }
     }
 }

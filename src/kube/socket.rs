@@ -30,10 +30,10 @@ pub enum Message {
 /// Why the bytes of a client are not WebSocket frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Malformed(&'static str);
+pub struct FrameError(&'static str);
 
 /// Received bytes as a non-blocking stream. Discards tungstenite's own replies, because the
-/// callers of [`Reader`] send theirs.
+/// callers of [`MessageReader`] send theirs.
 #[derive(Debug, Default)]
 struct ReceiveBuffer(VecDeque<u8>);
 
@@ -58,9 +58,9 @@ impl io::Write for ReceiveBuffer {
 
 /// Puts messages together from the bytes of a connection.
 #[derive(Debug)]
-pub struct Reader(WebSocket<ReceiveBuffer>);
+pub struct MessageReader(WebSocket<ReceiveBuffer>);
 
-impl Default for Reader {
+impl Default for MessageReader {
     fn default() -> Self {
         let config = WebSocketConfig::default()
             .read_buffer_size(BUFFER_BYTES)
@@ -74,7 +74,7 @@ impl Default for Reader {
     }
 }
 
-impl Reader {
+impl MessageReader {
     /// Adds bytes in the order of their arrival. Ignores those after [`Message::Close`].
     pub fn feed(&mut self, bytes: &[u8]) {
         if self.0.can_read() {
@@ -83,7 +83,7 @@ impl Reader {
     }
 
     /// Returns the next message; `None` while it is incomplete.
-    pub fn message(&mut self) -> Result<Option<Message>, Malformed> {
+    pub fn next_message(&mut self) -> Result<Option<Message>, FrameError> {
         use ProtocolError::{ExpectedFragment, UnexpectedContinueFrame};
         let reason = loop {
             break match self.0.read() {
@@ -106,7 +106,7 @@ impl Reader {
                 Err(_) => "the WebSocket text message is not valid UTF-8",
             };
         };
-        Err(Malformed(reason))
+        Err(FrameError(reason))
     }
 }
 
@@ -118,12 +118,12 @@ fn encode_frame(frame: Frame) -> Vec<u8> {
 }
 
 /// Returns the frame of a message on a channel.
-pub fn data(channel: u8, payload: &[u8]) -> Vec<u8> {
-    binary(&[&[channel], payload].concat())
+pub fn channel_frame(channel: u8, payload: &[u8]) -> Vec<u8> {
+    binary_frame(&[&[channel], payload].concat())
 }
 
 /// Returns the frame of a message without a channel, as tunnels use them.
-pub fn binary(payload: &[u8]) -> Vec<u8> {
+pub fn binary_frame(payload: &[u8]) -> Vec<u8> {
     encode_frame(Frame::message(
         payload.to_vec(),
         OpCode::Data(Data::Binary),
@@ -132,12 +132,12 @@ pub fn binary(payload: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the answer to a ping.
-pub fn pong(payload: &[u8]) -> Vec<u8> {
+pub fn pong_frame(payload: &[u8]) -> Vec<u8> {
     encode_frame(Frame::pong(payload.to_vec()))
 }
 
 /// Returns the frame that ends the connection in order.
-pub fn close() -> Vec<u8> {
+pub fn close_frame() -> Vec<u8> {
     let (code, reason) = (CloseCode::Normal, "".into());
     encode_frame(Frame::close(Some(CloseFrame { code, reason })))
 }
@@ -150,7 +150,7 @@ mod tests {
 
     /// Encodes a frame as clients do, with a mask.
     fn masked(head: u8, payload: &[u8]) -> Vec<u8> {
-        let mut out = binary(payload);
+        let mut out = binary_frame(payload);
         out[0] = head;
         let start = out.len() - payload.len();
         out[1] |= 0x80;
@@ -175,11 +175,11 @@ mod tests {
         ]
         .concat();
         for piece in [1, 3, bytes.len()] {
-            let mut reader = Reader::default();
+            let mut reader = MessageReader::default();
             let mut got = Vec::new();
             for chunk in bytes.chunks(piece) {
                 reader.feed(chunk);
-                while let Some(message) = reader.message().unwrap() {
+                while let Some(message) = reader.next_message().unwrap() {
                     got.push(message);
                 }
             }
@@ -192,20 +192,20 @@ mod tests {
 
     #[test]
     fn responses_use_minimal_length_and_no_mask() {
-        assert_eq!(data(1, b"hi"), [0x82, 3, 1, b'h', b'i']);
-        assert_eq!(data(1, &[0; 200])[..4], [0x82, 126, 0, 201]);
-        assert_eq!(data(1, &[0; 70_000])[..2], [0x82, 127]);
-        assert_eq!(binary(b"hi"), [0x82, 2, b'h', b'i']);
-        assert_eq!(close(), [0x88, 2, 3, 0xe8]);
-        assert_eq!(pong(b"x"), [0x8a, 1, b'x']);
+        assert_eq!(channel_frame(1, b"hi"), [0x82, 3, 1, b'h', b'i']);
+        assert_eq!(channel_frame(1, &[0; 200])[..4], [0x82, 126, 0, 201]);
+        assert_eq!(channel_frame(1, &[0; 70_000])[..2], [0x82, 127]);
+        assert_eq!(binary_frame(b"hi"), [0x82, 2, b'h', b'i']);
+        assert_eq!(close_frame(), [0x88, 2, 3, 0xe8]);
+        assert_eq!(pong_frame(b"x"), [0x8a, 1, b'x']);
     }
 
     #[test]
     fn protocol_violations_are_rejected() {
         let refused = |bytes: &[u8]| {
-            let mut reader = Reader::default();
+            let mut reader = MessageReader::default();
             reader.feed(bytes);
-            reader.message().unwrap_err().0
+            reader.next_message().unwrap_err().0
         };
         assert!(refused(&[0x82, 1, 0]).contains("masked"));
         assert!(refused(&masked(0x80, b"x")).contains("continuation frame"));
@@ -219,12 +219,12 @@ mod tests {
 
     #[test]
     fn nothing_is_read_or_kept_after_the_close() {
-        let mut reader = Reader::default();
+        let mut reader = MessageReader::default();
         reader.feed(&[masked(0x88, b""), masked(0x82, b"late")].concat());
-        assert_eq!(reader.message(), Ok(Some(Message::Close)));
+        assert_eq!(reader.next_message(), Ok(Some(Message::Close)));
         for _ in 0..3 {
             reader.feed(&masked(0x82, b"later"));
-            assert_eq!(reader.message(), Ok(None));
+            assert_eq!(reader.next_message(), Ok(None));
         }
         assert!(reader.0.get_ref().0.is_empty());
     }
@@ -246,10 +246,10 @@ mod tests {
                     masked(end | kind, part)
                 })
             });
-            let (mut reader, mut got) = (Reader::default(), Vec::new());
+            let (mut reader, mut got) = (MessageReader::default(), Vec::new());
             for bytes in frames.collect::<Vec<u8>>().chunks(piece) {
                 reader.feed(bytes);
-                while let Some(message) = reader.message().unwrap() {
+                while let Some(message) = reader.next_message().unwrap() {
                     got.push(message);
                 }
             }
@@ -259,9 +259,9 @@ mod tests {
 
         #[test]
         fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
-            let mut reader = Reader::default();
+            let mut reader = MessageReader::default();
             reader.feed(&bytes);
-            while let Ok(Some(_)) = reader.message() {}
+            while let Ok(Some(_)) = reader.next_message() {}
         }
     }
 }

@@ -3,13 +3,13 @@
 use serde_json::Value;
 
 use crate::kinds;
-use crate::schema::{self, Field, Shape, Type};
+use crate::schema::{self, Cardinality, Field, Type};
 
 /// Maximum unknown fields that are reported.
 const REPORTED_MAX: usize = 20;
 
 /// Returns the paths of the unknown fields. An error names a field whose value has another type.
-pub fn check(message: &str, object: &Value) -> Result<Vec<String>, String> {
+pub fn find_unknown_fields(message: &str, object: &Value) -> Result<Vec<String>, String> {
     let mut unknown = Vec::new();
     let Value::Object(fields) = object else {
         let found = json_type_name(object);
@@ -24,25 +24,26 @@ pub fn check(message: &str, object: &Value) -> Result<Vec<String>, String> {
 }
 
 /// Removes the fields that Kubernetes does not know, as its own server does.
-pub fn prune(message: &str, object: &mut Value) {
+pub fn prune_unknown_fields(message: &str, object: &mut Value) {
     let Value::Object(fields) = object else {
         return;
     };
     fields.retain(|name, _| {
-        ["apiVersion", "kind"].contains(&name.as_str()) || schema::field(message, name).is_some()
+        ["apiVersion", "kind"].contains(&name.as_str())
+            || schema::find_field(message, name).is_some()
     });
     for (name, value) in fields {
         let Some((Type::Message(inner), shape)) =
-            schema::field(message, name).map(|field| (field.of, field.shape))
+            schema::find_field(message, name).map(|field| (field.of, field.shape))
         else {
             continue;
         };
         match (shape, value) {
-            (Shape::One, value) => prune(inner, value),
-            (Shape::List, Value::Array(items)) => {
+            (Cardinality::One, value) => prune(inner, value),
+            (Cardinality::List, Value::Array(items)) => {
                 items.iter_mut().for_each(|item| prune(inner, item));
             }
-            (Shape::Map, Value::Object(entries)) => {
+            (Cardinality::Map, Value::Object(entries)) => {
                 entries.values_mut().for_each(|entry| prune(inner, entry));
             }
             _ => {}
@@ -64,25 +65,29 @@ fn check_field(
     // An object within another one, such as a volume claim template, may say what it is.
     let says_type =
         ["apiVersion", "kind"].contains(&name) && kinds::find_by_kind(message).is_some();
-    match schema::field(message, name) {
+    match schema::find_field(message, name) {
         None if says_type => {}
         None if unknown.len() < REPORTED_MAX => unknown.push(path),
         None => {}
         Some(_) if value.is_null() => {}
         Some(field) => match (field.shape, value) {
-            (Shape::One, value) => check_value(field, &path, value, unknown)?,
-            (Shape::List, Value::Array(items)) => {
+            (Cardinality::One, value) => check_value(field, &path, value, unknown)?,
+            (Cardinality::List, Value::Array(items)) => {
                 for (index, item) in items.iter().enumerate() {
                     check_value(field, &format!("{path}[{index}]"), item, unknown)?;
                 }
             }
-            (Shape::Map, Value::Object(entries)) => {
+            (Cardinality::Map, Value::Object(entries)) => {
                 for (key, entry) in entries {
                     check_value(field, &format!("{path}[{key}]"), entry, unknown)?;
                 }
             }
-            (Shape::List, value) => return Err(type_mismatch(&path, "a list", value)),
-            (Shape::Map, value) => return Err(type_mismatch(&path, "an object", value)),
+            (Cardinality::List, value) => {
+                return Err(type_mismatch_message(&path, "a list", value));
+            }
+            (Cardinality::Map, value) => {
+                return Err(type_mismatch_message(&path, "an object", value));
+            }
         },
     }
     Ok(())
@@ -114,10 +119,10 @@ fn check_value(
         (Type::Quantity, _) => "a quantity",
         (Type::Text | Type::Bytes | Type::Time, _) => "a string",
     };
-    Err(type_mismatch(path, wanted, value))
+    Err(type_mismatch_message(path, wanted, value))
 }
 
-fn type_mismatch(path: &str, wanted: &str, value: &Value) -> String {
+fn type_mismatch_message(path: &str, wanted: &str, value: &Value) -> String {
     format!("{path}: expected {wanted}, got {}", json_type_name(value))
 }
 
@@ -147,13 +152,13 @@ mod tests {
             ]}}},
         });
         let mut object = object;
-        let unknown = check("Deployment", &object).unwrap();
+        let unknown = find_unknown_fields("Deployment", &object).unwrap();
         assert_eq!(
             unknown,
             ["spec.bogus", "spec.template.spec.containers[0].img"]
         );
-        prune("Deployment", &mut object);
-        assert_eq!(check("Deployment", &object), Ok(Vec::new()));
+        prune_unknown_fields("Deployment", &mut object);
+        assert_eq!(find_unknown_fields("Deployment", &object), Ok(Vec::new()));
         assert_eq!(object["spec"]["replicas"], 2);
     }
 
@@ -161,12 +166,15 @@ mod tests {
     fn nested_object_may_declare_its_kind() {
         let claim = |kind: &str| json!({"apiVersion": "v1", kind: "PersistentVolumeClaim"});
         let set = |claim: Value| json!({"spec": {"volumeClaimTemplates": [claim]}});
-        assert_eq!(check("StatefulSet", &set(claim("kind"))), Ok(Vec::new()));
-        let unknown = check("StatefulSet", &set(claim("sort"))).unwrap();
+        assert_eq!(
+            find_unknown_fields("StatefulSet", &set(claim("kind"))),
+            Ok(Vec::new())
+        );
+        let unknown = find_unknown_fields("StatefulSet", &set(claim("sort"))).unwrap();
         assert_eq!(unknown, ["spec.volumeClaimTemplates[0].sort"]);
         let container = json!({"spec": {"containers": [{"kind": "x"}]}});
         assert_eq!(
-            check("Pod", &container).unwrap(),
+            find_unknown_fields("Pod", &container).unwrap(),
             ["spec.containers[0].kind"]
         );
     }
@@ -192,10 +200,10 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                check("Deployment", &json!({ "spec": spec })),
+                find_unknown_fields("Deployment", &json!({ "spec": spec })),
                 Err(said.to_owned())
             );
         }
-        assert!(check("Deployment", &json!([])).is_err());
+        assert!(find_unknown_fields("Deployment", &json!([])).is_err());
     }
 }

@@ -5,8 +5,8 @@ mod columns;
 
 use serde_json::{Map, Value, json};
 
-use crate::json::or_if_empty;
-use crate::text;
+use crate::json::non_empty_or;
+use crate::str_at;
 
 /// One column of a table.
 pub(crate) struct Column {
@@ -38,12 +38,12 @@ enum CellSource {
 impl CellSource {
     fn read(self, object: &Value, now: i64) -> Value {
         match self {
-            Self::Text(pointer) => text(object, pointer).into(),
+            Self::Text(pointer) => str_at(object, pointer).into(),
             Self::TextOrNone(pointer) => text_or_none(object, pointer).into(),
             Self::Count(pointer) => cells::number_at(object, pointer).into(),
             Self::Pairs(pointer) => cells::format_pairs(object, pointer).into(),
             Self::Amount(pointer) => cells::format_amount(object, pointer).into(),
-            Self::Age(pointer) => format_age(text(object, pointer), now).into(),
+            Self::Age(pointer) => format_age(str_at(object, pointer), now).into(),
             Self::Format(format) => format(object).into(),
             Self::Custom(read) => read(object, now),
         }
@@ -52,14 +52,14 @@ impl CellSource {
 
 /// Part of an object that a row contains besides its cells.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Include {
+pub enum IncludeObject {
     None,
     #[default]
     Metadata,
     Object,
 }
 
-impl Include {
+impl IncludeObject {
     /// Parses the parameter `includeObject`.
     pub fn parse(word: &str) -> Self {
         match word {
@@ -85,14 +85,14 @@ pub(crate) fn column_definitions(kind: &str) -> Value {
 }
 
 /// Returns an object's row.
-pub(crate) fn build_row(kind: &str, mut item: Value, include: Include, now: i64) -> Value {
+pub(crate) fn build_row(kind: &str, mut item: Value, include: IncludeObject, now: i64) -> Value {
     let columns = columns::columns_for_kind(kind).iter();
     let cells = columns.map(|column| column.cell.read(&item, now)).collect();
     let mut row = Map::from_iter([("cells".to_owned(), Value::Array(cells))]);
     let object = match include {
-        Include::None => return Value::Object(row),
-        Include::Object => item,
-        Include::Metadata => {
+        IncludeObject::None => return Value::Object(row),
+        IncludeObject::Object => item,
+        IncludeObject::Metadata => {
             let metadata = item.get_mut("metadata").map(Value::take);
             // Moved, because the macro would copy it.
             Value::Object(Map::from_iter([
@@ -108,7 +108,13 @@ pub(crate) fn build_row(kind: &str, mut item: Value, include: Include, now: i64)
 
 /// Returns the table of some objects of one kind. The columns' definitions may be left out, as in
 /// all events of a watch but the first. [`crate::list`] writes long tables.
-pub fn table(kind: &str, items: &[Value], include: Include, now: i64, has_columns: bool) -> Value {
+pub fn build_table(
+    kind: &str,
+    items: &[Value],
+    include: IncludeObject,
+    now: i64,
+    has_columns: bool,
+) -> Value {
     let definitions = if has_columns {
         column_definitions(kind)
     } else {
@@ -158,7 +164,7 @@ fn format_duration(seconds: i64) -> String {
 
 /// Returns the text at a pointer, or `<none>`.
 fn text_or_none(value: &Value, pointer: &str) -> String {
-    or_if_empty(text(value, pointer), "<none>").to_owned()
+    non_empty_or(str_at(value, pointer), "<none>").to_owned()
 }
 
 #[cfg(test)]
@@ -167,7 +173,7 @@ mod tests {
 
     fn cells(kind: &str, object: Value) -> Vec<String> {
         let now = "2026-01-01T00:05:12Z".parse::<jiff::Timestamp>().unwrap();
-        let table = table(kind, &[object], Include::None, now.as_second(), true);
+        let table = build_table(kind, &[object], IncludeObject::None, now.as_second(), true);
         let cells = table["rows"][0]["cells"].as_array().unwrap().clone();
         assert_eq!(
             cells.len(),

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Map, Value, json};
 
-use crate::schema::{self, Field, Shape, Type};
+use crate::schema::{self, Cardinality, Field, Type};
 
 /// First bytes of every body.
 pub const MAGIC: &[u8] = b"k8s\0";
@@ -16,7 +16,7 @@ const DEPTH_MAX: usize = 32;
 
 /// Why bytes are not the expected protobuf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Malformed {
+pub enum WireError {
     /// The magic number is missing.
     #[error("the request body does not begin with the protobuf prefix \"k8s\\0\"")]
     NoMagic,
@@ -35,8 +35,8 @@ pub enum Malformed {
 }
 
 /// Decodes a body to JSON, `apiVersion` and `kind` included.
-pub fn decode(body: &[u8]) -> Result<Value, Malformed> {
-    let rest = body.strip_prefix(MAGIC).ok_or(Malformed::NoMagic)?;
+pub fn decode(body: &[u8]) -> Result<Value, WireError> {
+    let rest = body.strip_prefix(MAGIC).ok_or(WireError::NoMagic)?;
     let (mut api_version, mut kind, mut raw) = ("", "", &[][..]);
     for part in RawFields(rest) {
         match part? {
@@ -72,26 +72,26 @@ enum RawValue<'a> {
 struct RawFields<'a>(&'a [u8]);
 
 impl<'a> RawFields<'a> {
-    fn read_varint(&mut self) -> Result<u64, Malformed> {
+    fn read_varint(&mut self) -> Result<u64, WireError> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
-            let byte = self.0.split_off_first().ok_or(Malformed::Truncated)?;
+            let byte = self.0.split_off_first().ok_or(WireError::Truncated)?;
             number |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
                 return Ok(number);
             }
         }
-        Err(Malformed::Truncated)
+        Err(WireError::Truncated)
     }
 
-    fn read_bytes(&mut self, length: u64) -> Result<&'a [u8], Malformed> {
-        let length = usize::try_from(length).map_err(|_| Malformed::Truncated)?;
-        self.0.split_off(..length).ok_or(Malformed::Truncated)
+    fn read_bytes(&mut self, length: u64) -> Result<&'a [u8], WireError> {
+        let length = usize::try_from(length).map_err(|_| WireError::Truncated)?;
+        self.0.split_off(..length).ok_or(WireError::Truncated)
     }
 
-    fn read_field(&mut self) -> Result<(u32, RawValue<'a>), Malformed> {
+    fn read_field(&mut self) -> Result<(u32, RawValue<'a>), WireError> {
         let tag = self.read_varint()?;
-        let number = u32::try_from(tag >> 3).map_err(|_| Malformed::Truncated)?;
+        let number = u32::try_from(tag >> 3).map_err(|_| WireError::Truncated)?;
         let part = match tag & 7 {
             0 => RawValue::Number(self.read_varint()?),
             1 => RawValue::Bytes(self.read_bytes(8)?),
@@ -100,14 +100,14 @@ impl<'a> RawFields<'a> {
                 RawValue::Bytes(self.read_bytes(length)?)
             }
             5 => RawValue::Bytes(self.read_bytes(4)?),
-            _ => return Err(Malformed::Truncated),
+            _ => return Err(WireError::Truncated),
         };
         Ok((number, part))
     }
 }
 
 impl<'a> Iterator for RawFields<'a> {
-    type Item = Result<(u32, RawValue<'a>), Malformed>;
+    type Item = Result<(u32, RawValue<'a>), WireError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.0.is_empty() {
@@ -121,15 +121,15 @@ impl<'a> Iterator for RawFields<'a> {
     }
 }
 
-fn decode_text<'a>(field: &'static str, bytes: &'a [u8]) -> Result<&'a str, Malformed> {
-    std::str::from_utf8(bytes).map_err(|_| Malformed::NoText(field))
+fn decode_text<'a>(field: &'static str, bytes: &'a [u8]) -> Result<&'a str, WireError> {
+    std::str::from_utf8(bytes).map_err(|_| WireError::NoText(field))
 }
 
-fn decode_message(name: &str, bytes: &[u8], depth: usize) -> Result<Map<String, Value>, Malformed> {
+fn decode_message(name: &str, bytes: &[u8], depth: usize) -> Result<Map<String, Value>, WireError> {
     if depth > DEPTH_MAX {
-        return Err(Malformed::TooDeep);
+        return Err(WireError::TooDeep);
     }
-    let fields = schema::fields(name);
+    let fields = schema::message_fields(name);
     let mut object = Map::new();
     for part in RawFields(bytes) {
         let (number, part) = part?;
@@ -146,26 +146,26 @@ fn insert_field(
     field: &'static Field,
     part: RawValue<'_>,
     depth: usize,
-) -> Result<(), Malformed> {
+) -> Result<(), WireError> {
     match (field.shape, field.of, part) {
         (_, Type::Any, _) => {}
-        (Shape::One, Type::Message(inner), RawValue::Bytes(bytes)) if field.name == "^" => {
+        (Cardinality::One, Type::Message(inner), RawValue::Bytes(bytes)) if field.name == "^" => {
             object.extend(decode_message(inner, bytes, depth + 1)?);
         }
-        (Shape::One, ..) => {
+        (Cardinality::One, ..) => {
             let value = decode_value(field, part, depth)?;
             if field.is_optional || !is_zero(&value) {
                 object.insert(field.name.to_owned(), value);
             }
         }
-        (Shape::List, ..) => {
+        (Cardinality::List, ..) => {
             let value = decode_value(field, part, depth)?;
             let list = object.entry(field.name).or_insert_with(|| json!([]));
             if let Value::Array(items) = list {
                 items.push(value);
             }
         }
-        (Shape::Map, _, RawValue::Bytes(bytes)) => {
+        (Cardinality::Map, _, RawValue::Bytes(bytes)) => {
             let (mut key, mut entry) = ("", None);
             for part in RawFields(bytes) {
                 match part? {
@@ -180,7 +180,7 @@ fn insert_field(
                 entries.insert(key.to_owned(), entry);
             }
         }
-        (Shape::Map, ..) => return Err(Malformed::WrongType(field.name)),
+        (Cardinality::Map, ..) => return Err(WireError::WrongType(field.name)),
     }
     Ok(())
 }
@@ -190,7 +190,7 @@ fn decode_value(
     field: &'static Field,
     part: RawValue<'_>,
     depth: usize,
-) -> Result<Value, Malformed> {
+) -> Result<Value, WireError> {
     Ok(match (field.of, part) {
         (Type::Bool, RawValue::Number(number)) => json!(number != 0),
         // Negative numbers are sign-extended to 64 bits, whatever the field's size.
@@ -211,11 +211,11 @@ fn decode_value(
         }
         (Type::IntOrText, RawValue::Bytes(bytes)) => decode_int_or_string(field, bytes)?,
         (Type::Time, RawValue::Bytes(bytes)) => decode_time(bytes)?,
-        _ => return Err(Malformed::WrongType(field.name)),
+        _ => return Err(WireError::WrongType(field.name)),
     })
 }
 
-fn decode_int_or_string(field: &'static Field, bytes: &[u8]) -> Result<Value, Malformed> {
+fn decode_int_or_string(field: &'static Field, bytes: &[u8]) -> Result<Value, WireError> {
     let (mut is_text, mut number, mut word) = (false, 0, "");
     for part in RawFields(bytes) {
         match part? {
@@ -229,7 +229,7 @@ fn decode_int_or_string(field: &'static Field, bytes: &[u8]) -> Result<Value, Ma
 }
 
 /// Decodes a time; null if it is unset or out of range.
-fn decode_time(bytes: &[u8]) -> Result<Value, Malformed> {
+fn decode_time(bytes: &[u8]) -> Result<Value, WireError> {
     let mut seconds = 0;
     for part in RawFields(bytes) {
         if let (1, RawValue::Number(number)) = part? {
@@ -321,14 +321,14 @@ mod tests {
 
     #[test]
     fn malformed_input_is_reported() {
-        assert_eq!(decode(b"{}"), Err(Malformed::NoMagic));
+        assert_eq!(decode(b"{}"), Err(WireError::NoMagic));
         let whole = body("ConfigMap", &field(1, &field(1, b"a")));
         assert!(decode(&whole).is_ok());
-        assert_eq!(decode(&whole[..whole.len() - 1]), Err(Malformed::Truncated));
+        assert_eq!(decode(&whole[..whole.len() - 1]), Err(WireError::Truncated));
         let wrong = body("ConfigMap", &[1 << 3, 5]);
-        assert_eq!(decode(&wrong), Err(Malformed::WrongType("metadata")));
+        assert_eq!(decode(&wrong), Err(WireError::WrongType("metadata")));
         let no_text = body("ConfigMap", &field(1, &field(1, &[0xff])));
-        assert_eq!(decode(&no_text), Err(Malformed::NoText("name")));
+        assert_eq!(decode(&no_text), Err(WireError::NoText("name")));
     }
 
     proptest! {

@@ -8,7 +8,7 @@ use ratatui::style::Style;
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{self, Table};
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{Availability, NodeState, TaskState};
 
 use super::gauges::{STEPS, nano_to_cpus};
@@ -73,7 +73,7 @@ pub(super) struct Column {
     rank: u8,
 }
 
-const fn column(field: Field, title: &'static str, width: (usize, usize), rank: u8) -> Column {
+const fn new_column(field: Field, title: &'static str, width: (usize, usize), rank: u8) -> Column {
     Column {
         field,
         title,
@@ -85,38 +85,38 @@ const fn column(field: Field, title: &'static str, width: (usize, usize), rank: 
 const MAX: usize = usize::MAX;
 
 pub(super) const SERVICES: &[Column] = &[
-    column(Field::Name, "SERVICE", (14, MAX), 0),
-    column(Field::Tasks, "TASKS", (9, 9), 1),
-    column(Field::Cpu, "CPU %", (7, 7), 2),
-    column(Field::Curve, "CPU CURVE", (10, STEPS), 4),
-    column(Field::Memory, "MEMORY", (9, 9), 3),
-    column(Field::Connections, "CONN", (6, 6), 6),
-    column(Field::Traffic, "NETWORK/S", (9, 9), 7),
-    column(Field::Note, "", (14, MAX), 5),
+    new_column(Field::Name, "SERVICE", (14, MAX), 0),
+    new_column(Field::Tasks, "TASKS", (9, 9), 1),
+    new_column(Field::Cpu, "CPU %", (7, 7), 2),
+    new_column(Field::Curve, "CPU CURVE", (10, STEPS), 4),
+    new_column(Field::Memory, "MEMORY", (9, 9), 3),
+    new_column(Field::Connections, "CONN", (6, 6), 6),
+    new_column(Field::Traffic, "NETWORK/S", (9, 9), 7),
+    new_column(Field::Note, "", (14, MAX), 5),
 ];
 
 pub(super) const HOSTS: &[Column] = &[
-    column(Field::Name, "HOST", (14, MAX), 0),
-    column(Field::State, "STATE", (12, 12), 1),
-    column(Field::Role, "ROLE", (7, 7), 6),
-    column(Field::Tasks, "TASKS", (5, 5), 4),
-    column(Field::Cpu, "CPU %", (7, 7), 2),
-    column(Field::Curve, "CPU CURVE", (10, STEPS), 5),
-    column(Field::Memory, "MEM %", (6, 6), 3),
-    column(Field::Traffic, "NETWORK/S", (9, 9), 8),
-    column(Field::Note, "", (14, MAX), 7),
+    new_column(Field::Name, "HOST", (14, MAX), 0),
+    new_column(Field::State, "STATE", (12, 12), 1),
+    new_column(Field::Role, "ROLE", (7, 7), 6),
+    new_column(Field::Tasks, "TASKS", (5, 5), 4),
+    new_column(Field::Cpu, "CPU %", (7, 7), 2),
+    new_column(Field::Curve, "CPU CURVE", (10, STEPS), 5),
+    new_column(Field::Memory, "MEM %", (6, 6), 3),
+    new_column(Field::Traffic, "NETWORK/S", (9, 9), 8),
+    new_column(Field::Note, "", (14, MAX), 7),
 ];
 
 pub(super) const TASKS: &[Column] = &[
-    column(Field::Name, "TASK", (14, MAX), 0),
-    column(Field::State, "STATE", (9, 9), 1),
-    column(Field::Age, "FOR", (4, 4), 7),
-    column(Field::Node, "HOST", (10, 16), 3),
-    column(Field::Cpu, "CPU %", (7, 7), 2),
-    column(Field::Curve, "CPU CURVE", (10, STEPS), 6),
-    column(Field::Memory, "MEMORY", (9, 9), 4),
-    column(Field::Traffic, "NETWORK/S", (9, 9), 8),
-    column(Field::Note, "", (14, MAX), 5),
+    new_column(Field::Name, "TASK", (14, MAX), 0),
+    new_column(Field::State, "STATE", (9, 9), 1),
+    new_column(Field::Age, "FOR", (4, 4), 7),
+    new_column(Field::Node, "HOST", (10, 16), 3),
+    new_column(Field::Cpu, "CPU %", (7, 7), 2),
+    new_column(Field::Curve, "CPU CURVE", (10, STEPS), 6),
+    new_column(Field::Memory, "MEMORY", (9, 9), 4),
+    new_column(Field::Traffic, "NETWORK/S", (9, 9), 8),
+    new_column(Field::Note, "", (14, MAX), 5),
 ];
 
 impl Field {
@@ -448,7 +448,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::ui::table::natural;
+    use crate::ui::table::natural_cmp;
 
     #[test]
     fn narrow_screens_have_the_most_important_columns() {
@@ -479,7 +479,7 @@ mod tests {
         fn keys_sort_as_names_do(a in "[ab0-2-]{0,6}", b in "[ab0-2-]{0,6}") {
             let by_key = natural_sort_key(&a).cmp(&natural_sort_key(&b));
             if by_key.is_ne() {
-                prop_assert_eq!(by_key, natural(&a, &b), "{} {}", a, b);
+                prop_assert_eq!(by_key, natural_cmp(&a, &b), "{} {}", a, b);
             }
         }
     }

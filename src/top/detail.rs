@@ -12,10 +12,10 @@ use skep_proto::human;
 use skep_proto::v1::LoadRequest;
 
 use super::columns::{Row, cpu_sparkline, cpu_usage, format_age, format_bytes, task_state_cell};
-use super::gauges::with_history;
-use super::render::{BAD, BOLD, CURVE, DIM, PLAIN, WARNING, draw_lines, wrap};
+use super::gauges::request_with_history;
+use super::render::{BAD, BOLD, CURVE, DIM, PLAIN, WARNING, draw_lines, wrap_text};
 use super::swarm::{SwarmSnapshot, Task};
-use crate::ui::plain::one_line;
+use crate::ui::plain::escape_single_line;
 
 /// Maximum log lines kept.
 const LOG_MAX: usize = 2000;
@@ -65,7 +65,7 @@ impl DetailView {
     pub fn load_request(&self) -> Option<LoadRequest> {
         match &self.subject {
             DetailTarget::Service(_) => None,
-            DetailTarget::Task(id) => Some(with_history(LoadRequest {
+            DetailTarget::Task(id) => Some(request_with_history(LoadRequest {
                 tasks: vec![id.clone()],
                 ..LoadRequest::default()
             })),
@@ -138,7 +138,10 @@ impl DetailView {
 
 fn wrap_lines(style: Style, text: &str, width: usize) -> Vec<Line<'static>> {
     let line = |piece: &str| Span::styled(piece.to_owned(), style).into();
-    wrap(&one_line(text), width).into_iter().map(line).collect()
+    wrap_text(&escape_single_line(text), width)
+        .into_iter()
+        .map(line)
+        .collect()
 }
 
 /// Formats the properties of a task.

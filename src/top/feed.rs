@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_client::{Client, Follower, managers};
+use skep_client::{ChangeWatcher, Client, fetch_managers};
 use skep_proto::v1::LoadRequest;
 use skep_proto::{Code, Result};
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::gauges::with_history;
+use super::gauges::request_with_history;
 use super::screen::ScreenUpdate;
 
 /// Polling interval for the managers' reachability, which has no events.
@@ -37,21 +37,21 @@ async fn stream_changes(
     updates: &Sender<ScreenUpdate>,
     seen_ns: &mut i64,
 ) -> Result<()> {
-    let mut follower = Follower::start(client, seen_ns).await?;
+    let mut follower = ChangeWatcher::start(client, seen_ns).await?;
     let cluster = client.cluster().await?;
     let name = cluster.spec.map(|s| s.name).unwrap_or_default();
     let _ = updates.send(ScreenUpdate::Name(name)).await;
-    let changes = follower.read(client).await?;
+    let changes = follower.fetch_changes(client).await?;
     let _ = updates.send(ScreenUpdate::Changes(changes)).await;
     let mut poll = interval(POLL_INTERVAL);
     poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !updates.is_closed() {
         let changes = tokio::select! {
-            changed = follower.changed() => {
+            changed = follower.wait_for_changes() => {
                 changed?;
-                follower.read(client).await?
+                follower.fetch_changes(client).await?
             }
-            _ = poll.tick() => managers(client).await?,
+            _ = poll.tick() => fetch_managers(client).await?,
         };
         let _ = updates.send(ScreenUpdate::Changes(changes)).await;
     }
@@ -71,7 +71,7 @@ pub(super) async fn poll_load(
         tokio::select! {
             _ = poll.tick() => {
                 let request = LoadRequest { without_tasks: true, ..LoadRequest::default() };
-                let request = if has_history { request } else { with_history(request) };
+                let request = if has_history { request } else { request_with_history(request) };
                 has_history |= send_load(&client, request, &updates, ScreenUpdate::Load).await;
             }
             changed = task_request.changed() => {
@@ -98,7 +98,7 @@ async fn send_load(
     updates: &Sender<ScreenUpdate>,
     kind: fn(skep_proto::v1::LoadResponse) -> ScreenUpdate,
 ) -> bool {
-    match client.load(request).await {
+    match client.resource_usage(request).await {
         Ok(load) => updates.send(kind(load)).await.is_ok(),
         // An object that was just removed has no load, and managers of old versions report none.
         Err(error) if matches!(error.code(), Code::NotFound | Code::Unsupported) => false,

@@ -25,7 +25,7 @@ pub(super) struct UsageGauge {
 }
 
 /// Extends a request to the load of the last minutes.
-pub(super) fn with_history(request: LoadRequest) -> LoadRequest {
+pub(super) fn request_with_history(request: LoadRequest) -> LoadRequest {
     LoadRequest {
         past_ns: STEP_NS * STEPS as i64,
         step_ns: STEP_NS,
@@ -125,19 +125,19 @@ impl UsageGauges {
         self.total.nano_cpus = load.nodes.iter().map(|n| n.nano_cpus).sum();
         self.total.memory_bytes = load.nodes.iter().map(|n| n.memory_bytes).sum();
         let loads = load.services.into_iter().chain(load.nodes).collect();
-        self.newest_step = self.newest_step.max(replace_loads(&mut self.swarm, loads));
+        self.newest_step = self.newest_step.max(update_gauges(&mut self.swarm, loads));
     }
 
     /// Stores the load of all visible tasks.
     pub fn update_tasks(&mut self, load: LoadResponse) {
-        let step = replace_loads(&mut self.tasks, load.tasks);
+        let step = update_gauges(&mut self.tasks, load.tasks);
         self.newest_step = self.newest_step.max(step);
     }
 }
 
 /// Replaces the load in a table; objects without any are dropped. Returns the number of the newest
 /// interval.
-fn replace_loads(table: &mut BTreeMap<String, UsageGauge>, loads: Vec<Load>) -> i64 {
+fn update_gauges(table: &mut BTreeMap<String, UsageGauge>, loads: Vec<Load>) -> i64 {
     let mut before = std::mem::take(table);
     let mut end = 0;
     for load in loads {

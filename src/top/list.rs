@@ -8,10 +8,10 @@ use skep_proto::v1::LoadRequest;
 use unicode_width::UnicodeWidthStr;
 
 use super::columns::{self, Column, Field, Row, sort_key};
-use super::gauges::with_history;
+use super::gauges::request_with_history;
 use super::render::{DIM, SELECTED, draw_lines};
 use super::swarm::{SwarmSnapshot, Task};
-use crate::ui::plain::one_line;
+use crate::ui::plain::escape_single_line;
 
 /// Kind of objects that a list shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl List {
 
     /// Returns the request for the load of the listed tasks; `None` for services and hosts.
     pub fn load_request(&self) -> Option<LoadRequest> {
-        let request = with_history(LoadRequest::default());
+        let request = request_with_history(LoadRequest::default());
         match &self.kind {
             ListKind::Services | ListKind::Hosts => None,
             // Requests no past load, because there may be many thousand tasks.
@@ -134,7 +134,10 @@ impl List {
         });
         self.rows = keyed.into_iter().map(|(_, _, row)| row).collect();
         let names = self.rows.iter().map(|row| row.name(swarm));
-        self.name_width = names.map(|name| one_line(&name).width()).max().unwrap_or(0);
+        self.name_width = names
+            .map(|name| escape_single_line(&name).width())
+            .max()
+            .unwrap_or(0);
         if let Some(id) = &self.selected_id {
             let found = self.rows.iter().position(|row| row.id() == id);
             self.selected = found.unwrap_or(self.selected);
@@ -221,7 +224,7 @@ fn row_matches_filter(swarm: &SwarmSnapshot, row: &Row, needle: &str) -> bool {
         || match row {
             Row::Service(service) => has(&service.image),
             Row::Host(host) => {
-                use skep_proto::names::Words;
+                use skep_proto::names::NamedEnum;
                 has(host.role) || has(host.state.word()) || has(host.availability.word())
             }
             Row::Task(task) => {

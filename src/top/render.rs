@@ -8,7 +8,7 @@ use ratatui::text::Line;
 use ratatui::widgets::Widget;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-use crate::ui::plain::one_line;
+use crate::ui::plain::escape_single_line;
 
 pub(super) const PLAIN: Style = Style::new();
 pub(super) const BOLD: Style = PLAIN.add_modifier(Modifier::BOLD);
@@ -33,7 +33,7 @@ fn truncate(text: &str, columns: usize) -> String {
 }
 
 /// Splits text into lines of at most `columns`.
-pub(super) fn wrap(text: &str, columns: usize) -> Vec<&str> {
+pub(super) fn wrap_text(text: &str, columns: usize) -> Vec<&str> {
     let (mut lines, mut start, mut used) = (Vec::new(), 0, 0);
     for (index, c) in text.char_indices() {
         let width = c.width().unwrap_or(0);
@@ -51,7 +51,7 @@ pub(super) fn wrap(text: &str, columns: usize) -> Vec<&str> {
 /// here, because ratatui would hide control characters and keep those that change the direction.
 pub(super) fn clip_line(mut line: Line<'_>, mut columns: usize) -> Line<'_> {
     for span in &mut line.spans {
-        span.content = truncate(&one_line(&span.content), columns).into();
+        span.content = truncate(&escape_single_line(&span.content), columns).into();
         columns = columns.saturating_sub(span.width());
     }
     line
@@ -160,10 +160,10 @@ mod tests {
         assert_eq!(truncate("größer", 4), "grö…");
         assert_eq!(truncate("日本語", 4), "日…");
         assert_eq!(truncate("日本語", 6), "日本語");
-        assert_eq!(wrap("日本語", 4), ["日本", "語"]);
-        assert_eq!(wrap("abcde", 2), ["ab", "cd", "e"]);
-        assert_eq!(wrap("", 2), [""]);
-        assert_eq!(wrap("日", 1), ["日"]);
+        assert_eq!(wrap_text("日本語", 4), ["日本", "語"]);
+        assert_eq!(wrap_text("abcde", 2), ["ab", "cd", "e"]);
+        assert_eq!(wrap_text("", 2), [""]);
+        assert_eq!(wrap_text("日", 1), ["日"]);
         assert_eq!(encode(&[("日本x", PLAIN)], 9, true, true), "日本x");
         assert_eq!(encode(&[("日本x", PLAIN)], 9, true, false), "? ? x");
     }

@@ -16,7 +16,7 @@ use super::render::TerminalCapabilities;
 use super::screen::{Action, Screen, ScreenUpdate};
 use super::{feed, logs};
 use crate::ui::Ui;
-use crate::ui::full::Full;
+use crate::ui::full::FullScreen;
 use crate::ui::signals::Interrupts;
 
 /// Minimum time between two redraws for new data. Keys redraw at once.
@@ -58,8 +58,8 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
         log: None,
     };
     let terminal = |error: std::io::Error| Error::internal(format!("terminal error: {error}"));
-    let mut full = Full::enter(ui).map_err(terminal)?;
-    let mut events = full.events();
+    let mut full = FullScreen::enter(ui).map_err(terminal)?;
+    let mut events = full.input_events();
     let mut signals = Interrupts::install().map_err(terminal)?;
     let mut tick = interval(TICK);
     let mut draw_at = Some(Instant::now());
@@ -70,7 +70,7 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
                     match session.screen.handle_key(key) {
                         Some(Action::Quit) => break,
                         Some(Action::Suspend) => full.suspend().map_err(terminal)?,
-                        Some(Action::Redraw) => full.forget(),
+                        Some(Action::Redraw) => full.invalidate(),
                         Some(Action::Scale { service, replicas }) => session.scale(service, replicas),
                         None => {}
                     }
@@ -78,7 +78,7 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
                     draw_at = Some(Instant::now());
                 }
                 Some(Event::Resize(..)) => {
-                    full.forget();
+                    full.invalidate();
                     draw_at = Some(Instant::now());
                 }
                 Some(_) => {}
@@ -92,7 +92,7 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
             }
             () = sleep_until(draw_at.unwrap_or_else(Instant::now)), if draw_at.is_some() => {
                 draw_at = None;
-                let (columns, rows) = Full::size();
+                let (columns, rows) = FullScreen::size();
                 let buffer = session.screen.draw(columns, rows, ui.now_ns());
                 full.draw(ui, capabilities.encode_buffer(&buffer)).map_err(terminal)?;
             }

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use skep_client::{Changes, Current, Part, Scope, Tasks, current};
-use skep_proto::names::Words;
+use skep_client::{
+    ChangedObjects, CurrentTask, FetchScope, FetchedObjects, FetchedTasks, current_tasks,
+};
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::update_status::State as UpdateState;
 use skep_proto::v1::{self, Availability, NodeState, TaskState, Verdict};
@@ -79,7 +81,7 @@ pub(super) struct SwarmSnapshot {
 
 impl SwarmSnapshot {
     /// Applies the result of a read of changed objects.
-    pub fn apply(&mut self, changes: Changes) {
+    pub fn apply(&mut self, changes: ChangedObjects) {
         if let Some(part) = changes.nodes {
             let down_before = self.down_hosts();
             apply_partial_update(&mut self.hosts, part, convert_host);
@@ -96,13 +98,13 @@ impl SwarmSnapshot {
         }
     }
 
-    fn update_tasks(&mut self, tasks: &Tasks) {
+    fn update_tasks(&mut self, tasks: &FetchedTasks) {
         if tasks.all {
             self.tasks.clear();
         }
         for (service, all) in &tasks.by_service {
             self.remove_task_counts(service);
-            let shown: Vec<Arc<Task>> = current(all)
+            let shown: Vec<Arc<Task>> = current_tasks(all)
                 .iter()
                 .map(|t| Arc::new(convert_task(t)))
                 .collect();
@@ -208,12 +210,12 @@ impl SwarmSnapshot {
 
 fn apply_partial_update<T: Identified, U>(
     table: &mut BTreeMap<String, Arc<U>>,
-    part: Part<T>,
+    part: FetchedObjects<T>,
     convert: fn(&T) -> U,
 ) {
     match &part.scope {
-        Scope::All => table.clear(),
-        Scope::Ids(ids) => ids.iter().for_each(|id| {
+        FetchScope::All => table.clear(),
+        FetchScope::Ids(ids) => ids.iter().for_each(|id| {
             table.remove(id);
         }),
     }
@@ -259,7 +261,7 @@ fn convert_service(service: &v1::Service) -> Service {
     Service {
         id: service.id().to_owned(),
         name: service.name().to_owned(),
-        mode: spec.map_or("", |s| s.mode_word()),
+        mode: spec.map_or("", |s| s.mode_name()),
         image: spec
             .and_then(|s| s.container())
             .map_or("", |c| c.image.as_str())
@@ -280,7 +282,7 @@ fn convert_service(service: &v1::Service) -> Service {
     }
 }
 
-fn convert_task(shown: &Current<'_>) -> Task {
+fn convert_task(shown: &CurrentTask<'_>) -> Task {
     let task = shown.task;
     let status = task.status.as_ref();
     let container = status.and_then(|s| s.container.as_ref());
@@ -292,7 +294,7 @@ fn convert_task(shown: &Current<'_>) -> Task {
         slot: task.slot,
         node: task.node_id.clone(),
         state: task.state(),
-        should_run: task.wants_to_run(),
+        should_run: task.should_run(),
         since_ns: status.map_or(0, |s| s.at_ns),
         health: container.map_or_else(String::new, |c| c.health.clone()),
         failures: shown.failures,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
-use skep_client::{Changes, Part, Scope, Tasks};
+use skep_client::{ChangedObjects, FetchScope, FetchedObjects, FetchedTasks};
 use skep_proto::v1::{
     ContainerSpec, Load, LoadPoint, LoadResponse, ManagerStatus, Meta, Node, NodeDescription,
     NodeState, NodeStatus, Refusal, Replicated, Service, ServiceSpec, Task, TaskSpec, TaskState,
@@ -116,9 +116,9 @@ fn load(id: &str, percent: &[i64], memory: i64) -> Load {
     }
 }
 
-fn all<T>(found: Vec<T>) -> Option<Part<T>> {
-    let scope = Scope::All;
-    Some(Part { scope, found })
+fn all<T>(found: Vec<T>) -> Option<FetchedObjects<T>> {
+    let scope = FetchScope::All;
+    Some(FetchedObjects { scope, found })
 }
 
 /// Returns a screen of a swarm with a pending task, and one on a host that is down.
@@ -127,18 +127,18 @@ fn screen() -> Screen {
     screen.apply_update(ScreenUpdate::Name("production".into()));
     let web = (1..=10).map(|slot| task("s1", "web", slot, if slot < 10 { "n1" } else { "" }));
     let db = vec![task("s2", "db", 1, "n3")];
-    screen.apply_update(ScreenUpdate::Changes(Changes {
+    screen.apply_update(ScreenUpdate::Changes(ChangedObjects {
         nodes: all(vec![
             node("n1", "alpha", NodeState::Ready),
             node("n2", "beta", NodeState::Ready),
             node("n3", "gamma", NodeState::Down),
         ]),
         services: all(vec![service("s1", "web", 10), service("s2", "db", 1)]),
-        tasks: Some(Tasks {
+        tasks: Some(FetchedTasks {
             by_service: BTreeMap::from([("s1".into(), web.collect()), ("s2".into(), db)]),
             all: true,
         }),
-        ..Changes::default()
+        ..ChangedObjects::default()
     }));
     screen.apply_update(ScreenUpdate::Load(LoadResponse {
         services: vec![
@@ -274,12 +274,12 @@ fn the_selection_stays_on_its_row() {
     press(&mut screen, KeyCode::Down);
     press(&mut screen, KeyCode::Down);
     assert_eq!(selected(&mut screen), "web");
-    screen.apply_update(ScreenUpdate::Changes(Changes {
-        services: Some(Part {
-            scope: Scope::Ids(vec!["s2".into()]),
+    screen.apply_update(ScreenUpdate::Changes(ChangedObjects {
+        services: Some(FetchedObjects {
+            scope: FetchScope::Ids(vec!["s2".into()]),
             found: vec![service("s2", "zoo", 1)],
         }),
-        ..Changes::default()
+        ..ChangedObjects::default()
     }));
     assert_eq!(selected(&mut screen), "web");
     press(&mut screen, KeyCode::Down);
@@ -328,7 +328,7 @@ fn keys_never_fail_on_an_empty_swarm_or_a_tiny_screen() {
                 rows
             );
         }
-        screen.apply_update(ScreenUpdate::Changes(Changes::default()));
+        screen.apply_update(ScreenUpdate::Changes(ChangedObjects::default()));
     }
     press(&mut screen, KeyCode::Esc);
     let control = KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL);
@@ -340,9 +340,9 @@ fn names_stay_text_on_every_screen_of_every_size() {
     let name = "a\x1b[2J\u{202e}\n日本";
     let mut screen = screen();
     screen.apply_update(ScreenUpdate::Name(name.into()));
-    screen.apply_update(ScreenUpdate::Changes(Changes {
+    screen.apply_update(ScreenUpdate::Changes(ChangedObjects {
         services: all(vec![service("s1", name, 10)]),
-        ..Changes::default()
+        ..ChangedObjects::default()
     }));
     assert_eq!(
         render(&mut screen, 120, 24)
@@ -370,6 +370,6 @@ fn a_lost_connection_is_shown_until_data_arrives() {
     let mut screen = screen();
     screen.apply_update(ScreenUpdate::Stale("no manager answers".into()));
     assert!(render(&mut screen, 80, 24).contains("Not up to date: no manager answers"));
-    screen.apply_update(ScreenUpdate::Changes(Changes::default()));
+    screen.apply_update(ScreenUpdate::Changes(ChangedObjects::default()));
     assert!(!render(&mut screen, 80, 24).contains("Not up to date"));
 }

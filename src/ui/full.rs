@@ -26,7 +26,7 @@ const KEYS_MAX: usize = 64;
 
 /// The terminal in raw mode, on its alternate screen. Restored when dropped.
 #[derive(Debug)]
-pub struct Full {
+pub struct FullScreen {
     /// Lines on the screen.
     shown: Vec<String>,
 }
@@ -58,7 +58,7 @@ fn restore_terminal() {
     }
 }
 
-impl Full {
+impl FullScreen {
     /// Switches the terminal to full-screen mode.
     pub fn enter(ui: &mut Ui) -> io::Result<Self> {
         ui.flush()?;
@@ -85,7 +85,7 @@ impl Full {
     }
 
     /// Returns the queue of keys and changes of size. It closes when the terminal is gone.
-    pub fn events(&self) -> mpsc::Receiver<Event> {
+    pub fn input_events(&self) -> mpsc::Receiver<Event> {
         let (sender, events) = mpsc::channel(KEYS_MAX);
         // A thread of its own, because reading a terminal blocks until the process ends.
         std::thread::spawn(move || {
@@ -120,12 +120,12 @@ impl Full {
             }
         }
         self.shown = lines;
-        ui.bytes(&bytes)?;
+        ui.write_bytes(&bytes)?;
         ui.flush()
     }
 
-    /// Makes the next [`Full::draw`] draw all lines.
-    pub fn forget(&mut self) {
+    /// Makes the next [`FullScreen::draw`] draw all lines.
+    pub fn invalidate(&mut self) {
         self.shown.clear();
     }
 
@@ -136,12 +136,12 @@ impl Full {
         // Stop the whole process group, like Ctrl-Z, so that a calling script stops too.
         #[cfg(unix)]
         kill(Pid::from_raw(0), Signal::SIGTSTP)?;
-        self.forget();
+        self.invalidate();
         enter_full_screen()
     }
 }
 
-impl Drop for Full {
+impl Drop for FullScreen {
     fn drop(&mut self) {
         restore_terminal();
     }
@@ -160,8 +160,8 @@ mod tests {
     #[test]
     fn terminal_is_restored_after_a_panic() {
         if std::env::var_os(FAILS).is_some() {
-            let mut ui = Ui::standard(Color::Never);
-            let mut full = Full::enter(&mut ui).unwrap();
+            let mut ui = Ui::from_stdio(Color::Never);
+            let mut full = FullScreen::enter(&mut ui).unwrap();
             full.draw(&mut ui, vec!["drawn".to_owned()]).unwrap();
             panic!("on purpose");
         }

@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use skep_client::terms::Terminology;
 use skep_proto::Error;
 
-use plain::plain;
+use plain::escape_control_chars;
 pub use progress::Progress;
 
 pub use crate::compat::ui::*;
@@ -63,7 +63,7 @@ impl std::fmt::Debug for Ui {
 
 impl Ui {
     /// Returns a `Ui` for the stdout and stderr of this process.
-    pub fn standard(color: Color) -> Self {
+    pub fn from_stdio(color: Color) -> Self {
         let (out, err) = (io::stdout(), io::stderr());
         let (out_tty, err_tty) = (out.is_terminal(), err.is_terminal());
         let plain = std::env::var_os("NO_COLOR").is_some_and(|v| !v.is_empty())
@@ -88,8 +88,8 @@ impl Ui {
 
     /// Returns a `Ui` with a fixed clock that captures its output in memory. If `columns` is given,
     /// stdout acts as a terminal of that width.
-    pub fn captured(columns: Option<usize>, now_ns: i64) -> (Self, Captured) {
-        let captured = Captured::default();
+    pub fn captured(columns: Option<usize>, now_ns: i64) -> (Self, CapturedOutput) {
+        let captured = CapturedOutput::default();
         let ui = Self {
             out: Box::new(captured.out.clone()),
             err: Box::new(captured.err.clone()),
@@ -114,12 +114,12 @@ impl Ui {
     }
 
     /// Returns the terminal width in columns; `None` if stdout is not a terminal.
-    pub fn out_columns(&self) -> Option<usize> {
+    pub fn stdout_width(&self) -> Option<usize> {
         self.columns.filter(|_| self.out_tty)
     }
 
     /// Returns whether stdout is a terminal.
-    pub fn is_out_terminal(&self) -> bool {
+    pub fn is_stdout_terminal(&self) -> bool {
         self.out_tty
     }
 
@@ -129,18 +129,18 @@ impl Ui {
     }
 
     /// Writes data to stdout, unchanged except that control characters are escaped on a terminal.
-    pub fn data(&mut self, text: &str) -> io::Result<()> {
+    pub fn write_text(&mut self, text: &str) -> io::Result<()> {
         if self.out_tty {
-            self.bytes(plain(text).as_bytes())
+            self.write_bytes(escape_control_chars(text).as_bytes())
         } else {
-            self.bytes(text.as_bytes())
+            self.write_bytes(text.as_bytes())
         }
     }
 
     /// Writes a line of data to stdout.
-    pub fn line(&mut self, text: &str) -> io::Result<()> {
-        self.data(text)?;
-        self.bytes(b"\n")
+    pub fn write_line(&mut self, text: &str) -> io::Result<()> {
+        self.write_text(text)?;
+        self.write_bytes(b"\n")
     }
 
     /// Writes lines of data to stdout.
@@ -150,16 +150,16 @@ impl Ui {
     ) -> io::Result<()> {
         lines
             .into_iter()
-            .try_for_each(|line| self.line(line.as_ref()))
+            .try_for_each(|line| self.write_line(line.as_ref()))
     }
 
     /// Writes raw bytes to stdout, such as container output, which need not be text.
-    pub fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub fn write_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.out.write_all(bytes)
     }
 
     /// Writes a container's stderr output to stderr.
-    pub fn error_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub fn write_stderr_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.out.flush()?;
         self.err.write_all(bytes)
     }
@@ -172,13 +172,13 @@ impl Ui {
 
     /// Prints a status message.
     pub fn status(&mut self, text: &str) {
-        self.write_stderr(&format!("{}\n", plain(text)));
+        self.write_stderr(&format!("{}\n", escape_control_chars(text)));
     }
 
     /// Prints a warning: the operation succeeded, but not entirely as intended.
     pub fn warning(&mut self, text: &str) {
         let label = self.apply_style(Style::Warning, "Warning:");
-        self.write_stderr(&format!("{label} {}\n", plain(text)));
+        self.write_stderr(&format!("{label} {}\n", escape_control_chars(text)));
     }
 
     /// Prints each of the warnings.
@@ -194,14 +194,14 @@ impl Ui {
     }
 
     /// Sets the terms in which fields are named; at first they are flags.
-    pub(crate) fn set_field_naming(&mut self, terms: Terminology) {
+    pub(crate) fn set_field_terminology(&mut self, terms: Terminology) {
         self.terms = terms;
     }
 
     /// Prints a hint about what to do next.
     pub fn hint(&mut self, text: &str) {
         let label = self.apply_style(Style::Hint, "Hint:");
-        self.write_stderr(&format!("{label} {}\n", plain(text)));
+        self.write_stderr(&format!("{label} {}\n", escape_control_chars(text)));
     }
 
     /// Prints an error with its object, its field and its hint.
@@ -219,7 +219,7 @@ impl Ui {
         if !text.contains(mention) {
             text = format!("{}: {text}", error.object);
         }
-        self.write_stderr(&format!("{label} {}\n", plain(&text)));
+        self.write_stderr(&format!("{label} {}\n", escape_control_chars(&text)));
         if !error.hint.is_empty() {
             self.hint(&error.hint);
         }
@@ -253,19 +253,19 @@ fn strip_kind_prefix(object: &str) -> &str {
 
 /// Output of a captured [`Ui`].
 #[derive(Debug, Clone, Default)]
-pub struct Captured {
+pub struct CapturedOutput {
     out: CaptureBuffer,
     err: CaptureBuffer,
 }
 
-impl Captured {
+impl CapturedOutput {
     /// Returns the output to stdout.
-    pub fn out(&self) -> String {
+    pub fn stdout(&self) -> String {
         self.out.text()
     }
 
     /// Returns the output to stderr.
-    pub fn err(&self) -> String {
+    pub fn stderr(&self) -> String {
         self.err.text()
     }
 }
@@ -300,12 +300,12 @@ mod tests {
     #[test]
     fn data_goes_to_stdout_and_all_else_to_stderr() {
         let (mut ui, seen) = Ui::captured(None, 0);
-        ui.line("id").unwrap();
+        ui.write_line("id").unwrap();
         ui.warning("slow");
         ui.error(&Error::invalid("name", "is empty").hint("give one"));
-        assert_eq!(seen.out(), "id\n");
+        assert_eq!(seen.stdout(), "id\n");
         assert_eq!(
-            seen.err(),
+            seen.stderr(),
             "Warning: slow\nError: name: is empty\nHint: give one\n"
         );
     }
@@ -316,7 +316,7 @@ mod tests {
         ui.error(&Error::not_found("service", "web"));
         ui.error(&Error::new(Code::OutOfSequence, "changed meanwhile").on("service web"));
         assert_eq!(
-            seen.err(),
+            seen.stderr(),
             "Error: service web not found\nHint: run skep service ls to list them\n\
              Error: service web: changed meanwhile\n"
         );

@@ -4,13 +4,13 @@
 use std::borrow::Cow;
 
 /// Escapes control characters except newlines and tabs.
-pub fn plain(text: &str) -> Cow<'_, str> {
+pub fn escape_control_chars(text: &str) -> Cow<'_, str> {
     escape_matching(text, |c| is_control(c) && !matches!(c, '\n' | '\t'))
 }
 
 /// Escapes control characters and replaces line breaks and tabs by spaces, for table cells and
 /// redrawn rows.
-pub fn one_line(text: &str) -> Cow<'_, str> {
+pub fn escape_single_line(text: &str) -> Cow<'_, str> {
     if !text.contains(is_control) {
         return Cow::Borrowed(text);
     }
@@ -45,12 +45,15 @@ mod tests {
 
     #[test]
     fn untrusted_text_is_escaped() {
-        assert_eq!(plain("web\t1\nüber"), "web\t1\nüber");
-        assert_eq!(plain("a\u{1b}[2Jb\u{9b}c"), "a\\u{1b}[2Jb\\u{9b}c");
-        assert_eq!(plain("exe\u{202e}gpj"), "exe\\u{202e}gpj");
-        assert_eq!(one_line("a\r\nb\tc\u{7}"), "a b c\\u{7}");
+        assert_eq!(escape_control_chars("web\t1\nüber"), "web\t1\nüber");
+        assert_eq!(
+            escape_control_chars("a\u{1b}[2Jb\u{9b}c"),
+            "a\\u{1b}[2Jb\\u{9b}c"
+        );
+        assert_eq!(escape_control_chars("exe\u{202e}gpj"), "exe\\u{202e}gpj");
+        assert_eq!(escape_single_line("a\r\nb\tc\u{7}"), "a b c\\u{7}");
         let rows = [vec!["a\nb".to_owned(), "c\u{1b}c".to_owned()]];
-        assert_eq!(table::columns(&rows), "a b       c\\u{1b}c\n");
+        assert_eq!(table::align_columns(&rows), "a b       c\\u{1b}c\n");
     }
 
     #[test]
@@ -58,12 +61,12 @@ mod tests {
         let name = "x\u{1b}]0;y\u{7}";
         let spelled = "x\\u{1b}]0;y\\u{7}\n";
         let (mut terminal, seen) = Ui::captured(Some(80), 0);
-        terminal.line(name).unwrap();
+        terminal.write_line(name).unwrap();
         terminal.warning(name);
-        assert_eq!(seen.out(), spelled);
-        assert_eq!(seen.err(), format!("Warning: {spelled}"));
+        assert_eq!(seen.stdout(), spelled);
+        assert_eq!(seen.stderr(), format!("Warning: {spelled}"));
         let (mut pipe, seen) = Ui::captured(None, 0);
-        pipe.line(name).unwrap();
-        assert_eq!(seen.out(), format!("{name}\n"));
+        pipe.write_line(name).unwrap();
+        assert_eq!(seen.stdout(), format!("{name}\n"));
     }
 }

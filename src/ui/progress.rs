@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::Ui;
-use super::plain::one_line;
+use super::plain::escape_single_line;
 
 /// Redraws per second on a terminal.
 const REDRAWS_PER_SECOND: u8 = 20;
@@ -61,15 +61,17 @@ impl<'a> Progress<'a> {
     }
 
     /// Sets the text of the first row.
-    pub fn overall(&mut self, text: &str) {
+    pub fn set_header(&mut self, text: &str) {
         match &self.display {
-            DisplayMode::Rows { overall, .. } => overall.set_message(one_line(text).into_owned()),
+            DisplayMode::Rows { overall, .. } => {
+                overall.set_message(escape_single_line(text).into_owned())
+            }
             _ => self.print_if_changed("", text),
         }
     }
 
     /// Replaces the rows between the first and the last, ordered by key; removes absent ones.
-    pub fn rows(&mut self, texts: &BTreeMap<String, String>) {
+    pub fn set_rows(&mut self, texts: &BTreeMap<String, String>) {
         match &mut self.display {
             DisplayMode::Quiet => {}
             DisplayMode::Lines(last) => {
@@ -94,7 +96,7 @@ impl<'a> Progress<'a> {
                     let bar = rows
                         .entry(key.clone())
                         .or_insert_with(|| screen.insert_after(&above, new_row_bar()));
-                    bar.set_message(one_line(text).into_owned());
+                    bar.set_message(escape_single_line(text).into_owned());
                     above = bar.clone();
                 }
                 return;
@@ -106,20 +108,22 @@ impl<'a> Progress<'a> {
     }
 
     /// Sets the text of the last row.
-    pub fn footer(&mut self, text: &str) {
+    pub fn set_footer(&mut self, text: &str) {
         match &self.display {
-            DisplayMode::Rows { footer, .. } => footer.set_message(one_line(text).into_owned()),
+            DisplayMode::Rows { footer, .. } => {
+                footer.set_message(escape_single_line(text).into_owned())
+            }
             _ => self.print_if_changed("footer", text),
         }
     }
 
     /// Whether rows are redrawn in place, so that bars make sense.
-    pub fn is_live(&self) -> bool {
+    pub fn is_interactive(&self) -> bool {
         matches!(self.display, DisplayMode::Rows { .. })
     }
 
     /// Ends the display and leaves its last state on the screen.
-    pub fn end(self) {
+    pub fn finish(self) {
         if let DisplayMode::Rows {
             rows,
             overall,
@@ -154,7 +158,7 @@ fn new_row_bar() -> ProgressBar {
 }
 
 /// Draws a bar for `step` of `steps`: `[=====>    ]`.
-pub fn bar(step: usize, steps: usize) -> String {
+pub fn format_bar(step: usize, steps: usize) -> String {
     let filled = (BAR * step.min(steps)).checked_div(steps).unwrap_or(0);
     format!("[{}>{}]", "=".repeat(filled), " ".repeat(BAR - filled))
 }
@@ -175,13 +179,13 @@ mod tests {
         let (mut ui, seen) = Ui::captured(None, 0);
         let mut progress = ui.progress(false);
         for _ in 0..2 {
-            progress.overall("overall progress: 1 out of 2 tasks");
-            progress.rows(&texts(&[("1", "1/2: running"), ("2", "2/2: pending")]));
+            progress.set_header("overall progress: 1 out of 2 tasks");
+            progress.set_rows(&texts(&[("1", "1/2: running"), ("2", "2/2: pending")]));
         }
-        progress.rows(&texts(&[("2", "2/2: running")]));
-        progress.end();
+        progress.set_rows(&texts(&[("2", "2/2: running")]));
+        progress.finish();
         assert_eq!(
-            seen.err(),
+            seen.stderr(),
             "overall progress: 1 out of 2 tasks\n1/2: running\n2/2: pending\n2/2: running\n"
         );
     }
@@ -190,16 +194,16 @@ mod tests {
     fn quiet_progress_prints_nothing() {
         let (mut ui, seen) = Ui::captured(None, 0);
         let mut progress = ui.progress(true);
-        progress.overall("x");
-        progress.footer("y");
-        progress.end();
-        assert_eq!(seen.err(), "");
+        progress.set_header("x");
+        progress.set_footer("y");
+        progress.finish();
+        assert_eq!(seen.stderr(), "");
     }
 
     #[test]
     fn a_bar_fills_up() {
-        assert_eq!(bar(0, 9).matches('=').count(), 0);
-        assert_eq!(bar(9, 9).matches('=').count(), BAR);
-        assert_eq!(bar(20, 9).len(), BAR + 3);
+        assert_eq!(format_bar(0, 9).matches('=').count(), 0);
+        assert_eq!(format_bar(9, 9).matches('=').count(), BAR);
+        assert_eq!(format_bar(20, 9).len(), BAR + 3);
     }
 }

@@ -6,7 +6,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 
 /// Reads a secret: the first line without its line break, and at most `bytes_max` bytes.
-pub fn read(prompt: &str, bytes_max: u64) -> io::Result<String> {
+pub fn read_secret(prompt: &str, bytes_max: u64) -> io::Result<String> {
     if !io::stdin().is_terminal() {
         return read_bounded_line(io::stdin().lock(), bytes_max);
     }

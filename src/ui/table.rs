@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::plain::one_line;
+use super::plain::escape_single_line;
 
 /// Minimum width of a column, including the gap.
 const COLUMN_MIN: usize = 10;
@@ -11,15 +11,15 @@ const GAP: usize = 3;
 
 /// Aligns rows in columns as wide as their widest cell; a row's last cell is not padded. Rows may
 /// have different lengths.
-pub fn columns(rows: &[Vec<String>]) -> String {
-    columns_with(rows, COLUMN_MIN, GAP)
+pub fn align_columns(rows: &[Vec<String>]) -> String {
+    align_columns_with(rows, COLUMN_MIN, GAP)
 }
 
 /// Aligns rows in columns with a custom minimum width and gap.
-pub fn columns_with(rows: &[Vec<String>], column_min: usize, gap: usize) -> String {
+pub fn align_columns_with(rows: &[Vec<String>], column_min: usize, gap: usize) -> String {
     let rows: Vec<Vec<Cow<'_, str>>> = rows
         .iter()
-        .map(|row| row.iter().map(|cell| one_line(cell)).collect())
+        .map(|row| row.iter().map(|cell| escape_single_line(cell)).collect())
         .collect();
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
     let widths: Vec<usize> = (0..count)
@@ -28,7 +28,7 @@ pub fn columns_with(rows: &[Vec<String>], column_min: usize, gap: usize) -> Stri
                 // The last cell of a row does not widen its column, because nothing follows it.
                 .filter(|row| row.len() > column + 1)
                 .filter_map(|row| row.get(column))
-                .map(|cell| width(cell) + gap)
+                .map(|cell| display_width(cell) + gap)
                 .max()
                 .unwrap_or(0)
                 .max(column_min)
@@ -40,7 +40,10 @@ pub fn columns_with(rows: &[Vec<String>], column_min: usize, gap: usize) -> Stri
             text.push_str(cell);
             if column + 1 < row.len() {
                 let room = widths.get(column).copied().unwrap_or(0);
-                text.extend(std::iter::repeat_n(' ', room.saturating_sub(width(cell))));
+                text.extend(std::iter::repeat_n(
+                    ' ',
+                    room.saturating_sub(display_width(cell)),
+                ));
             }
         }
         text.push('\n');
@@ -49,13 +52,13 @@ pub fn columns_with(rows: &[Vec<String>], column_min: usize, gap: usize) -> Stri
 }
 
 /// Returns the width of `text` on a terminal, counting each character as one column.
-pub fn width(text: &str) -> usize {
+pub fn display_width(text: &str) -> usize {
     text.chars().count()
 }
 
 /// Truncates to at most `max` characters, the last one an ellipsis.
-pub fn ellipsis(text: &str, max: usize) -> String {
-    if width(text) <= max {
+pub fn truncate_with_ellipsis(text: &str, max: usize) -> String {
+    if display_width(text) <= max {
         return text.to_owned();
     }
     let mut cut: String = text.chars().take(max.saturating_sub(1)).collect();
@@ -64,7 +67,7 @@ pub fn ellipsis(text: &str, max: usize) -> String {
 }
 
 /// Natural sort order: runs of digits compare as numbers, `web2` before `web10`.
-pub fn natural(a: &str, b: &str) -> std::cmp::Ordering {
+pub fn natural_cmp(a: &str, b: &str) -> std::cmp::Ordering {
     let (left, right) = (split_digit_runs(a), split_digit_runs(b));
     let is_number = |run: &str| run.starts_with(|c: char| c.is_ascii_digit());
     let mut orders = left.iter().zip(&right).map(|(&x, &y)| {
@@ -106,7 +109,7 @@ mod tests {
             row(&["abcdefghijkl", "web", ""]),
         ];
         assert_eq!(
-            columns(&rows),
+            align_columns(&rows),
             "ID             NAME      PORTS\nabcdefghijkl   web       \n"
         );
     }
@@ -114,13 +117,13 @@ mod tests {
     #[test]
     fn numbers_sort_by_value() {
         let mut names = ["web10", "web2", "api", "web", "web02"];
-        names.sort_by(|a, b| natural(a, b));
+        names.sort_by(|a, b| natural_cmp(a, b));
         assert_eq!(names, ["api", "web", "web02", "web2", "web10"]);
     }
 
     #[test]
     fn truncation_counts_characters() {
-        assert_eq!(ellipsis("größer", 4), "grö…");
-        assert_eq!(ellipsis("ok", 4), "ok");
+        assert_eq!(truncate_with_ellipsis("größer", 4), "grö…");
+        assert_eq!(truncate_with_ellipsis("ok", 4), "ok");
     }
 }

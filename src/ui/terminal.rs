@@ -10,7 +10,7 @@ use super::windows_console::InputModeGuard;
 
 /// Raw mode: passes each key on as it is pressed. Restores the terminal when dropped.
 #[derive(Debug)]
-pub struct Raw(
+pub struct RawModeGuard(
     #[cfg(unix)] Termios,
     #[cfg(windows)]
     #[allow(dead_code, reason = "held until dropped")]
@@ -18,7 +18,7 @@ pub struct Raw(
 );
 
 /// Whether stdin is a terminal.
-pub fn is_stdin() -> bool {
+pub fn is_stdin_terminal() -> bool {
     io::stdin().is_terminal()
 }
 
@@ -28,10 +28,10 @@ pub fn size() -> Option<(u32, u32)> {
     Some((height.0.into(), width.0.into()))
 }
 
-impl Raw {
+impl RawModeGuard {
     /// Sets the terminal at stdin to raw mode; `None` if stdin is no terminal.
-    pub fn stdin() -> io::Result<Option<Self>> {
-        if !is_stdin() {
+    pub fn enable() -> io::Result<Option<Self>> {
+        if !is_stdin_terminal() {
             return Ok(None);
         }
         Self::enter().map(Some)
@@ -53,7 +53,7 @@ impl Raw {
 }
 
 #[cfg(unix)]
-impl Drop for Raw {
+impl Drop for RawModeGuard {
     fn drop(&mut self) {
         // An error means that the terminal is gone, so there is nothing to restore.
         let _ = tcsetattr(io::stdin(), SetArg::TCSADRAIN, &self.0);

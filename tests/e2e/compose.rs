@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use skep_compose::{self as stack, Disk, Files, Options};
+use skep_compose::{self as stack, FileSource, LocalFileSystem, Options};
 use skep_proto::v1::ContainerSpec;
 
 use crate::clients::bounded;
@@ -26,9 +26,9 @@ struct Shell {
     variables: BTreeMap<&'static str, String>,
 }
 
-impl Files for Shell {
+impl FileSource for Shell {
     fn read(&self, path: &Path) -> std::io::Result<Vec<u8>> {
-        Disk.read(path)
+        LocalFileSystem.read(path)
     }
 
     fn exists(&self, path: &Path) -> bool {

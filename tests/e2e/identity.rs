@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyPair};
 use skep::backup::Identity;
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial, validity_ns};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial, validity_ns};
 use skep_proto::v1::ReadPartRequest;
 use skep_proto::v1::image_peer_client::ImagePeerClient;
 
@@ -52,7 +52,7 @@ fn ask_for_a_part(lab: &Lab, host: usize, image_id: &str, credentials: &Credenti
         offset: 0,
     };
     let addr = format!("{}:7946", lab.ip(host));
-    let trust = Trust::Credentials(credentials.clone());
+    let trust = ClientTlsMode::Credentials(credentials.clone());
     let options = DialOptions {
         node_id: Some(self::credentials(lab, host).peer().node_id.clone()),
         ..DialOptions::default()
@@ -263,7 +263,7 @@ fn a_swarm_that_was_off_for_longer_than_its_certificates_live_comes_back(lab: &L
     let key = Identity::generate().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let [file, identity] = ["backup", "key"].map(|name| folder.path().join(name));
-    std::fs::write(&identity, key.secret().as_bytes()).unwrap();
+    std::fs::write(&identity, key.to_secret_string().as_bytes()).unwrap();
     let [file, identity] = [file, identity].map(|path| path.display().to_string());
     let public = key.recipient().to_string();
     lab.ok(1, &["swarm", "backup", &file, "--recipient", &public]);

@@ -3,7 +3,7 @@
 use skep_manager::identity::{Csr, RootAuthority, Subject};
 use skep_proto::transport::{PeerRole, validity_ns};
 use skep_proto::v1::{Change, IssueResponse, NodePatch, RenewExpiredRequest, change};
-use skep_worker::identity::Managers;
+use skep_worker::identity::ManagerAddresses;
 
 use super::*;
 
@@ -61,7 +61,7 @@ async fn only_the_newest_expired_certificate_can_be_renewed() {
     let renew = |credentials: &Credentials| {
         let dir = tempfile::tempdir().unwrap();
         let renewer = swarm.renewer(credentials, &dir);
-        (dir, renewer.trouble(), renewer)
+        (dir, renewer.watch_error(), renewer)
     };
 
     let newest = expired(&joined.node_id, now_ns);
@@ -107,7 +107,7 @@ async fn node_renews_at_given_address_if_all_managers_are_gone() {
         addr: gone.local_addr().unwrap().to_string(),
         ..ManagerPeer::default()
     }]);
-    let managers = Managers {
+    let managers = ManagerAddresses {
         listed,
         given: vec![format!("localhost:{}", swarm.addr.port())],
     };
@@ -123,7 +123,7 @@ async fn node_renews_at_given_address_if_all_managers_are_gone() {
         let data_dir = tempfile::tempdir().unwrap();
         let renewer = Renewer::start(
             credentials.clone(),
-            Keeper::new(data_dir.path().to_owned()),
+            CertificateStore::new(data_dir.path().to_owned()),
             managers.clone(),
             swarm.shutdown.clone(),
         );
@@ -164,7 +164,7 @@ async fn expired_node_retries_renewal_after_a_lost_response() {
             credentials.peer().not_after_ns > now_ns + 48 * 60 * MINUTE_NS
         })
         .await;
-        assert_eq!(*renewer.trouble().borrow(), None);
+        assert_eq!(*renewer.watch_error().borrow(), None);
         let again = swarm.expired(id, issued_ns, until_ns);
         let refused = swarm.renew_expired(&again).await.unwrap_err();
         assert!(refused.message.contains("newer certificate"), "{refused}");

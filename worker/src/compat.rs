@@ -3,12 +3,12 @@
 mod network {
     use skep_proto::v1::{Assignment, Encryption, NetworkTables};
 
-    use crate::network::{Bridges, Joined, Keys, Networks};
+    use crate::network::{BridgeNetworks, Keys, NetworkEndpoint, Networks};
     use crate::runtime::Result;
 
-    impl Bridges {
+    impl BridgeNetworks {
         #[deprecated = "use `prepare_for_task`"]
-        pub async fn of(&self, assignment: &Assignment) -> Result<Vec<Joined>> {
+        pub async fn of(&self, assignment: &Assignment) -> Result<Vec<NetworkEndpoint>> {
             Self::prepare_for_task(self, assignment).await
         }
     }
@@ -28,9 +28,9 @@ mod network {
 mod network_tables {
     use skep_proto::v1::NetworkTables;
 
-    use crate::network::tables::{Group, Held, Key, Tables};
+    use crate::network::tables::{Key, ServiceTasks, SharedTables, Tables};
 
-    impl Held {
+    impl SharedTables {
         skep_proto::renamed! {
             fn tell(&self, change: NetworkTables) -> Result<(), String> = apply_change;
         }
@@ -39,7 +39,7 @@ mod network_tables {
     impl Tables {
         skep_proto::renamed! {
             fn tell(&mut self, change: NetworkTables) -> Result<(), String> = apply_change;
-            fn of(&self, network_id: &str) -> impl Iterator<Item = (&Key, &Group)> = services_on;
+            fn of(&self, network_id: &str) -> impl Iterator<Item = (&Key, &ServiceTasks)> = services_on_network;
         }
     }
 }
@@ -53,20 +53,20 @@ mod runtime_reached {
     use futures_util::stream::Stream;
 
     use crate::runtime::Result;
-    use crate::runtime::reached::{Contact, Piece};
+    use crate::runtime::reached::{ContainerStreams, OutputChunk};
 
-    impl Contact {
+    impl ContainerStreams {
         skep_proto::renamed! {
-            fn of_output(output: impl Stream<Item = Result<Piece>> + Send + 'static) -> Self
+            fn of_output(output: impl Stream<Item = Result<OutputChunk>> + Send + 'static) -> Self
                 = Self::from_output;
         }
     }
 }
 
 mod runtime_simulated {
-    use crate::runtime::simulated::{Behaviour, Simulated};
+    use crate::runtime::simulated::{Behaviour, SimulatedRuntime};
 
-    impl Simulated {
+    impl SimulatedRuntime {
         skep_proto::renamed! {
             fn behave(&self, change: impl FnOnce(&mut Behaviour)) = set_behaviour;
         }

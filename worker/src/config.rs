@@ -7,11 +7,11 @@ use std::time::Duration;
 use skep_proto::transport::Credentials;
 use skep_proto::v1::GenericResource;
 
-use crate::runtime::Owner;
+use crate::runtime::ContainerOwner;
 
 /// Thread and connection from which a worker sends heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Heartbeats {
+pub enum HeartbeatMode {
     /// A dedicated thread and connection, so that load does not delay heartbeats until the node
     /// seems dead. For real hosts.
     #[default]
@@ -54,7 +54,7 @@ pub struct WorkerConfig {
     /// Generic resources of the host, as declared by the operator.
     pub generic: Vec<GenericResource>,
     /// Thread and connection from which heartbeats are sent.
-    pub heartbeats: Heartbeats,
+    pub heartbeats: HeartbeatMode,
     /// Maximum concurrent engine operations (create, start, remove).
     pub operations_max: usize,
     /// Interval of queries for the engine's version and resources.
@@ -86,7 +86,7 @@ impl WorkerConfig {
             peer_addr: None,
             remove_images_after: None,
             generic: Vec::new(),
-            heartbeats: Heartbeats::default(),
+            heartbeats: HeartbeatMode::default(),
             operations_max: 16,
             describe_interval: Duration::from_secs(20),
             reconcile_interval: Duration::from_secs(15),
@@ -94,8 +94,8 @@ impl WorkerConfig {
     }
 
     /// Returns the cluster and node that this worker's containers belong to.
-    pub(crate) fn owner(&self) -> Owner {
-        Owner {
+    pub(crate) fn container_owner(&self) -> ContainerOwner {
+        ContainerOwner {
             cluster_id: self.credentials.peer().cluster_id,
             node_id: self.node_id.clone(),
             hostname: self.hostname.clone(),

@@ -19,7 +19,7 @@ const RETRY: Duration = Duration::from_secs(1);
 const FULL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Describes a node whose engine has not answered yet: no resources.
-pub fn without_engine(hostname: &str, error: &str) -> NodeDescription {
+pub fn describe_without_engine(hostname: &str, error: &str) -> NodeDescription {
     NodeDescription {
         hostname: hostname.to_owned(),
         platform: Some(Platform {
@@ -51,7 +51,7 @@ pub async fn publish_encryption_state(
 /// refresh, as does one of `no_space`, the time at which a task last failed to start for lack of disk
 /// space. `name` is the configured host name, if any; `declared` are the generic resources that the
 /// operator declares. While the engine is unavailable, its last description stays, with the error.
-pub async fn run<R: Runtime>(
+pub async fn refresh_description<R: Runtime>(
     runtime: Arc<R>,
     description: watch::Sender<NodeDescription>,
     mut engine_error: watch::Receiver<String>,

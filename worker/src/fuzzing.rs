@@ -88,7 +88,7 @@ pub fn image(data: &[u8]) {
         let listed = manifest::build_index(&digest, document);
         assert!(serde_json::from_str::<serde_json::Value>(&listed).is_ok());
         let document = Bytes::copy_from_slice(document);
-        match image.add_document(digest, document, "x86_64") {
+        match image.add_manifest_or_config(digest, document, "x86_64") {
             Ok(Some(_)) => {}
             Ok(None) => {
                 let _ = image.supports_architecture("x86_64");

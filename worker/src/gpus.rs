@@ -9,7 +9,7 @@ use serde::Deserialize;
 use skep_proto::names::GPU_KIND;
 use skep_proto::v1::GenericResource;
 
-use crate::runtime::EngineFacts;
+use crate::runtime::EngineInfo;
 
 /// Maximum size of a CDI spec; one with thousands of devices is far smaller.
 const SPEC_BYTES_MAX: u64 = 4 << 20;
@@ -36,7 +36,7 @@ impl Default for SearchPaths {
 /// the detected ones.
 pub fn with_detected_gpus(
     declared: &[GenericResource],
-    facts: &EngineFacts,
+    facts: &EngineInfo,
     places: &SearchPaths,
 ) -> Vec<GenericResource> {
     let mut all = declared.to_vec();
@@ -54,7 +54,7 @@ pub fn with_detected_gpus(
     all
 }
 
-fn detect_gpus(facts: &EngineFacts, places: &SearchPaths) -> Vec<String> {
+fn detect_gpus(facts: &EngineInfo, places: &SearchPaths) -> Vec<String> {
     let listed = dedup_devices(facts.engine.cdi_devices.iter().cloned().collect());
     if !listed.is_empty() {
         return listed;
@@ -172,8 +172,8 @@ mod tests {
     use super::*;
     use skep_proto::v1::{EngineDescription, Resources};
 
-    fn facts(cdi: &[&str], nvidia: bool) -> EngineFacts {
-        EngineFacts {
+    fn facts(cdi: &[&str], nvidia: bool) -> EngineInfo {
+        EngineInfo {
             engine: EngineDescription {
                 cdi_devices: cdi.iter().map(|d| (*d).to_owned()).collect(),
                 ..EngineDescription::default()
@@ -277,7 +277,7 @@ kind: nvidia.com/gpu
         std::fs::write(dir.path().join("etc/nvidia.yaml"), NVIDIA).unwrap();
         std::fs::create_dir_all(&places.dev).unwrap();
         std::fs::write(places.dev.join("nvidia0"), "").unwrap();
-        let old = |nvidia| EngineFacts {
+        let old = |nvidia| EngineInfo {
             cdi: false,
             ..facts(&[], nvidia)
         };

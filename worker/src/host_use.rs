@@ -11,7 +11,7 @@ use nix::sys::socket::SockProtocol;
 use skep_proto::v1::{HostUse, NodeDescription};
 use tokio::sync::watch;
 
-use crate::network::{is_of_engine, netlink_dump};
+use crate::network::{is_engine_device, netlink_dump};
 
 /// Interval between two readings.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -56,9 +56,11 @@ fn read_ports_and_routes() -> HostUse {
     let v4 = lines("route").filter_map(|line| parse_ipv4_route(&line));
     let v6 = lines("ipv6_route").filter_map(|line| parse_ipv6_route(&line));
     HostUse {
-        tcp_ports: collect_bounded(tcp.into_iter().flatten()),
-        udp_ports: collect_bounded(udp.filter_map(|line| parse_local_port(&line, UNCONNECTED))),
-        routes: collect_bounded(v4.chain(v6).flatten().map(|route| route.to_string())),
+        tcp_ports: collect_sorted_with_limit(tcp.into_iter().flatten()),
+        udp_ports: collect_sorted_with_limit(
+            udp.filter_map(|line| parse_local_port(&line, UNCONNECTED)),
+        ),
+        routes: collect_sorted_with_limit(v4.chain(v6).flatten().map(|route| route.to_string())),
     }
 }
 
@@ -86,7 +88,7 @@ fn listening_tcp_ports(family: u8) -> io::Result<Vec<u32>> {
     Ok(ports)
 }
 
-fn collect_bounded<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+fn collect_sorted_with_limit<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
     let sorted: BTreeSet<T> = items.collect();
     sorted.into_iter().take(ENTRIES_MAX).collect()
 }
@@ -108,7 +110,7 @@ fn parse_ipv4_route(line: &str) -> Option<Vec<IpNet>> {
     let addr = |hex: &str| Some(IpAddr::V4(Ipv4Addr::from(number(hex)?.to_ne_bytes())));
     let bits = u8::try_from(number(mask)?.count_ones()).ok()?;
     let destination = IpNet::new(addr(destination)?, bits).ok()?;
-    route_networks(device, destination, addr(router)?)
+    route_destination_and_gateway(device, destination, addr(router)?)
 }
 
 fn parse_ipv6_route(line: &str) -> Option<Vec<IpNet>> {
@@ -119,12 +121,17 @@ fn parse_ipv6_route(line: &str) -> Option<Vec<IpNet>> {
     let addr = |hex: &str| Some(Ipv6Addr::from(u128::from_str_radix(hex, 16).ok()?));
     let destination = addr(destination).filter(Ipv6Addr::is_unique_local);
     let destination = IpNet::new(destination?.into(), u8::from_str_radix(bits, 16).ok()?).ok()?;
-    route_networks(device, destination, addr(router)?.into())
+    route_destination_and_gateway(device, destination, addr(router)?.into())
 }
 
 /// Returns the destination and the router of a route, unless it belongs to a container network.
-fn route_networks(device: &str, destination: IpNet, router: IpAddr) -> Option<Vec<IpNet>> {
-    let is_own = device == "docker0" || !(["lo", "*"].contains(&device) || is_of_engine(device));
+fn route_destination_and_gateway(
+    device: &str,
+    destination: IpNet,
+    router: IpAddr,
+) -> Option<Vec<IpNet>> {
+    let is_own =
+        device == "docker0" || !(["lo", "*"].contains(&device) || is_engine_device(device));
     let both = [destination, router.into()].into_iter();
     is_own.then(|| both.filter(|net| !net.addr().is_unspecified()).collect())
 }

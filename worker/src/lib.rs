@@ -56,10 +56,10 @@ mod task;
 mod volumes;
 mod worker;
 
-pub use config::{Heartbeats, WorkerConfig, WorkerStatus};
-pub use describe::without_engine;
+pub use config::{HeartbeatMode, WorkerConfig, WorkerStatus};
+pub use describe::describe_without_engine;
 pub use generic::declared_resources;
-pub use measure::{Loads, Named};
+pub use measure::{RecentLoads, TaskMetadata};
 pub use network::requirements::check_host;
 pub use platform::hostname;
 pub use worker::Worker;

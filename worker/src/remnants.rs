@@ -10,7 +10,7 @@ use bollard::query_parameters::PruneContainersOptionsBuilder;
 
 use crate::docker::ephemeral;
 use crate::engine::{Client, LABEL_CLUSTER, LABEL_NODE};
-use crate::runtime::{Owner, Result};
+use crate::runtime::{ContainerOwner, Result};
 
 /// Interval between two removals of left-over containers.
 const INTERVAL: Duration = Duration::from_secs(3600);
@@ -22,7 +22,7 @@ const KEPT_FOR: &str = "1h";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Removes this host's left-over containers periodically, until the Tokio task is aborted.
-pub async fn run_cleanup(client: Arc<Client>, owner: Owner) {
+pub async fn run_cleanup(client: Arc<Client>, owner: ContainerOwner) {
     loop {
         let wait = match remove_leftovers(&client, &owner).await {
             Ok(0) => INTERVAL,
@@ -48,7 +48,7 @@ pub async fn run_cleanup(client: Arc<Client>, owner: Owner) {
 }
 
 /// Engine filters that select the containers to remove.
-fn leftover_container_filters(owner: &Owner) -> HashMap<&'static str, Vec<String>> {
+fn leftover_container_filters(owner: &ContainerOwner) -> HashMap<&'static str, Vec<String>> {
     HashMap::from([
         ("label", vec![LABEL_CLUSTER.to_owned()]),
         ("label!", vec![format!("{LABEL_NODE}={}", owner.node_id)]),
@@ -56,13 +56,13 @@ fn leftover_container_filters(owner: &Owner) -> HashMap<&'static str, Vec<String
     ])
 }
 
-async fn remove_leftovers(client: &Client, owner: &Owner) -> Result<usize> {
+async fn remove_leftovers(client: &Client, owner: &ContainerOwner) -> Result<usize> {
     let options = PruneContainersOptionsBuilder::default()
         .filters(&leftover_container_filters(owner))
         .build();
     let prune =
         |docker: bollard::Docker| async move { docker.prune_containers(Some(options)).await };
-    let pruned = client.call(TIMEOUT, prune).await?;
+    let pruned = client.call_with_timeout(TIMEOUT, prune).await?;
     ephemeral::remove_unused_volumes(client).await?;
     Ok(pruned.containers_deleted.map_or(0, |ids| ids.len()))
 }
@@ -73,9 +73,9 @@ mod tests {
 
     #[test]
     fn filter_matches_only_containers_of_other_nodes() {
-        let owner = Owner {
+        let owner = ContainerOwner {
             node_id: "n1".into(),
-            ..Owner::default()
+            ..ContainerOwner::default()
         };
         let filters = leftover_container_filters(&owner);
         assert_eq!(filters["label"], ["io.skep.cluster"]);

@@ -19,13 +19,13 @@ use crate::engine::Client;
 use crate::files::SecretsAndConfigs;
 use crate::images::{self, ClusterView, ImageDistributor};
 use crate::logs::LogPublishers;
-use crate::measure::{self, Loads};
-use crate::network::{self, Bridges, Keys, Networks, names};
+use crate::measure::{self, RecentLoads};
+use crate::network::{self, BridgeNetworks, Keys, Networks, names};
 use crate::reach::ContainerAccess;
 use crate::runtime::Runtime;
 use crate::session::{IdentityClaim, Session, SessionState};
 use crate::store::{Journal, Store};
-use crate::task::{Lease, StatusBoard, TaskLoop, TasksHandle};
+use crate::task::{Lease, TaskLoop, TaskStatusTracker, TasksHandle};
 use crate::volumes::{VolumeTransfers, report};
 use crate::{describe, platform, remnants};
 
@@ -38,14 +38,14 @@ const NOTICES_MAX: usize = 16;
 
 /// A running worker. Dropping it aborts its background tasks; containers keep running.
 pub struct Worker {
-    board: Arc<StatusBoard>,
+    board: Arc<TaskStatusTracker>,
     files: Arc<SecretsAndConfigs>,
     store: Arc<Store>,
-    loads: Arc<Loads>,
+    loads: Arc<RecentLoads>,
     tasks: TasksHandle,
     folder: PathBuf,
     /// Networks in the Docker Engine; `None` with a simulated runtime.
-    bridges: Option<Arc<Bridges>>,
+    bridges: Option<Arc<BridgeNetworks>>,
     managers: watch::Receiver<Vec<ManagerPeer>>,
     removed: watch::Receiver<Vec<String>>,
     session: watch::Receiver<SessionState>,
@@ -75,7 +75,7 @@ impl Worker {
         config: WorkerConfig,
         task_socket: Option<PathBuf>,
     ) -> Result<Self> {
-        let owner = config.owner();
+        let owner = config.container_owner();
         let mut runtime =
             DockerRuntime::new(&config.engine_socket, owner.clone(), config.operations_max);
         runtime.task_socket = task_socket;
@@ -90,7 +90,7 @@ impl Worker {
             runtime.peers = Some(peers.clone());
             port = listener.local_addr().map_or(0, |addr| addr.port());
         }
-        let board = Arc::new(StatusBoard::default());
+        let board = Arc::new(TaskStatusTracker::default());
         runtime.board = Some(board.clone());
         let client = runtime.client();
         let description = watch::Sender::new(NodeDescription {
@@ -98,19 +98,19 @@ impl Worker {
             volumes: report::initial_report(&client).await,
             ..NodeDescription::default()
         });
-        let volumes = report::run(client, description.clone());
+        let volumes = report::report_volumes(client, description.clone());
         let keys = Keys::open(&config.data_dir, config.credentials.clone());
         let networks = Networks::new(&config.node_id, Some(keys));
         let (runtime, bridges) = runtime.with_networks(networks.clone());
         let names = names::run(
             networks.tables(),
-            networks.report(),
+            networks.subscribe_to_report(),
             networks.nameservers.clone(),
             networks.unanswered.clone(),
             networks.containers.clone(),
         );
         let runtime = Arc::new(runtime);
-        let follow = network::follow(networks.clone(), bridges.clone());
+        let follow = network::run_reconciler(networks.clone(), bridges.clone());
         let mut worker =
             Self::start_components(config, runtime, networks, board, description).await?;
         worker.others.spawn(follow);
@@ -130,7 +130,10 @@ impl Worker {
     }
 
     /// Starts a worker on any runtime. It receives network tables but creates no networks.
-    pub async fn start_on<R: Runtime>(config: WorkerConfig, runtime: Arc<R>) -> Result<Self> {
+    pub async fn start_with_runtime<R: Runtime>(
+        config: WorkerConfig,
+        runtime: Arc<R>,
+    ) -> Result<Self> {
         Self::start_with_description(config, runtime, watch::Sender::default()).await
     }
 
@@ -150,7 +153,7 @@ impl Worker {
         config: WorkerConfig,
         runtime: Arc<R>,
         networks: Arc<Networks>,
-        board: Arc<StatusBoard>,
+        board: Arc<TaskStatusTracker>,
         describe_sender: watch::Sender<NodeDescription>,
     ) -> Result<Self> {
         let folder = config.data_dir.clone();
@@ -170,13 +173,13 @@ impl Worker {
         })?;
         let store = Arc::new(store);
         let journal = Arc::new(journal);
-        networks.remember(journal.clone(), said);
+        networks.restore_from_journal(journal.clone(), said);
         let lease = Arc::new(lease);
-        let owner = config.owner();
+        let owner = config.container_owner();
         let assignments = || restored.iter().filter_map(|s| s.assignment.as_ref());
         let task_ids = assignments().map(|a| a.task_id.clone()).collect();
         networks.nameservers.add_restored_tasks(assignments());
-        let loads = Arc::new(Loads::default());
+        let loads = Arc::new(RecentLoads::default());
         loads.labels.add_restored_tasks(assignments());
         let files = Arc::new(SecretsAndConfigs::new(
             config.files_dir.clone(),
@@ -198,7 +201,7 @@ impl Worker {
             volumes: given.volumes,
             data_addr: config.data_addr.clone(),
             encryption: networks.encryption.borrow().clone(),
-            ..describe::without_engine(&platform::hostname(&config.hostname), "")
+            ..describe::describe_without_engine(&platform::hostname(&config.hostname), "")
         });
         let description = describe_sender.subscribe();
         let (managers_sender, managers) = watch::channel(known.managers);
@@ -216,9 +219,12 @@ impl Worker {
         others.spawn(tasks.run());
         others.spawn(store.clone().run());
         let tables = networks.tables();
-        others.spawn(journal.run(move || tables.borrow().clone().whole()));
-        others.spawn(network::describe(networks.clone(), describe_sender.clone()));
-        others.spawn(measure::run(
+        others.spawn(journal.run(move || tables.borrow().clone().to_snapshot()));
+        others.spawn(network::publish_attached_containers(
+            networks.clone(),
+            describe_sender.clone(),
+        ));
+        others.spawn(measure::run_sampler(
             loads.clone(),
             runtime.clone(),
             board.clone(),
@@ -234,7 +240,7 @@ impl Worker {
             networks.encryption.subscribe(),
             describe_sender.clone(),
         ));
-        others.spawn(describe::run(
+        others.spawn(describe::refresh_description(
             runtime.clone(),
             describe_sender,
             engine_error.clone(),
@@ -298,7 +304,7 @@ impl Worker {
 
     /// Returns the leader's notices to this node, such as to renew its certificate or that it was
     /// removed. There is one receiver: `None` after the first call.
-    pub fn notices(&self) -> Option<mpsc::Receiver<Notice>> {
+    pub fn take_notice_receiver(&self) -> Option<mpsc::Receiver<Notice>> {
         self.notices.lock().take()
     }
 
@@ -308,7 +314,7 @@ impl Worker {
     }
 
     /// Returns the resource use of this host and its tasks.
-    pub fn loads(&self) -> Arc<Loads> {
+    pub fn resource_usage(&self) -> Arc<RecentLoads> {
         self.loads.clone()
     }
 
@@ -354,7 +360,7 @@ impl Worker {
     pub async fn leave(mut self, deadline: Duration) -> Result<()> {
         let grace = tokio::time::timeout(deadline, self.tasks.longest_grace_period()).await;
         let deadline = deadline.max(grace.unwrap_or_default() + KILL_TIMEOUT);
-        let left = tokio::time::timeout(deadline, self.tasks.leave()).await;
+        let left = tokio::time::timeout(deadline, self.tasks.remove_all_tasks()).await;
         let (tasks, _) = self.board.task_counts();
         let engine_error = self.engine_error.borrow().clone();
         if left == Ok(true) {
@@ -373,7 +379,7 @@ impl Worker {
                 .hint("list them with docker ps --all --filter label=io.skep.cluster"));
         }
         if let Some(bridges) = &self.bridges {
-            network::leave(bridges, &self.folder).await;
+            network::tear_down_networks(bridges, &self.folder).await;
         }
         self.files.remove_all();
         self.store.destroy().map_err(|error| {

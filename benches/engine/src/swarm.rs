@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use skep_core::planner::{CHANGES_MAX, Planner};
-use skep_core::state::{Applied, Seed, invariants};
+use skep_core::state::{AppliedTransaction, Seed, invariants};
 use skep_core::testing::{self, SECOND, cluster, host, put, remove, task, template};
 use skep_proto::objects::Identified;
 use skep_proto::v1::service_spec::Mode;
@@ -104,7 +104,7 @@ impl Swarm {
         let services: Vec<_> = self.swarm.world.services().cloned().collect();
         for service in services {
             for slot in 1..=service.replicas() {
-                let id = IDS.id_of_task(self.swarm.world.version() + 1, slot);
+                let id = IDS.generate_task_id(self.swarm.world.version() + 1, slot);
                 self.put(task(&id, &service, slot, TaskState::Pending));
             }
         }
@@ -246,7 +246,7 @@ impl Swarm {
         self.cost.deciding += timed(|| self.swarm.planner.observe(&applied)).1;
     }
 
-    fn apply(&mut self, changes: Vec<Change>) -> Applied {
+    fn apply(&mut self, changes: Vec<Change>) -> AppliedTransaction {
         let transaction = Transaction {
             at_ns: self.swarm.now,
             changes,

@@ -54,7 +54,7 @@ pub mod planner {
 pub mod planner_follow_image {
     use skep_proto::v1::{FollowImage, Service};
 
-    use crate::planner::follow_image::{LookupResult, LookupSchedule, Tag};
+    use crate::planner::follow_image::{LookupResult, LookupSchedule, TrackedTag};
     use crate::state::{Nanos, World};
 
     skep_proto::renamed! {
@@ -70,7 +70,7 @@ pub mod planner_follow_image {
         pub fn answered(
             &mut self,
             world: &World,
-            tag: &Tag,
+            tag: &TrackedTag,
             answer: &LookupResult,
             now: Nanos,
         ) -> Vec<FollowImage> {
@@ -99,7 +99,7 @@ pub mod planner_volume_backups {
 
     #[deprecated = "writes return this warning in their response"]
     pub fn surplus(world: &World, spec: &ServiceSpec) -> Option<String> {
-        crate::explain::volume_backups::over_limit_warning(world, spec)
+        crate::explain::volume_backups::backup_limit_warning(world, spec)
     }
 
     #[deprecated = "writes return this warning in their response"]
@@ -115,16 +115,16 @@ pub mod planner_volume_backups {
 pub mod read {
     use skep_proto::v1::{GetRequest, Object};
 
-    use crate::read::View;
+    use crate::read::LiveManagerStatus;
     use crate::state::World;
 
     skep_proto::renamed! {
         type Happened = crate::read::FilterableEvent;
-        fn held(world: &World, view: &View, request: &GetRequest) -> Option<Object>
+        fn held(world: &World, view: &LiveManagerStatus, request: &GetRequest) -> Option<Object>
             = crate::read::get_at_version;
     }
 
-    impl View {
+    impl LiveManagerStatus {
         skep_proto::renamed! {
             fn object(&self, object: impl Into<Object>) -> Object = to_response_object;
         }
@@ -140,7 +140,7 @@ pub mod read_volumes {
 
     skep_proto::renamed! {
         fn own(world: &World, node: &Node) -> BTreeMap<String, VolumeUse>
-            = crate::read::volumes::slot_volumes_on;
+            = crate::read::volumes::slot_volumes_on_node;
         fn of_slot(service: &Service, slot: u64, node: &Node) -> BTreeMap<String, VolumeUse>
             = crate::read::volumes::slot_volumes;
     }
@@ -257,7 +257,7 @@ pub mod state_file {
     skep_proto::renamed! {
         fn kind(value: i32) -> Result<Kind> = crate::state::file::parse_kind;
         fn fallen_back_on(world: &World, id: &str) -> BTreeSet<String>
-            = crate::state::file::services_needing_for_rollback;
+            = crate::state::file::services_with_rollback_reference;
     }
 
     #[deprecated = "use `first_missing_reference`"]
@@ -268,7 +268,7 @@ pub mod state_file {
 
 pub mod state_network {
     use crate::state::World;
-    use crate::state::network::{AddressRange, Addresses, NetworkUsers};
+    use crate::state::network::{AddressBitmap, AddressRange, NetworkUsers};
     skep_proto::renamed! {
         use chosen = crate::state::network::static_addresses;
         fn pair(network: &Network, addr: u32) -> Vec<String>
@@ -287,7 +287,7 @@ pub mod state_network {
         crate::state::network::first_missing_network(world, spec)
     }
 
-    impl Addresses {
+    impl AddressBitmap {
         skep_proto::renamed! {
             fn is_given(&self, addr: u32) -> bool = is_allocated;
             fn any(&self, room: &AddressRange) -> bool = any_allocated;

@@ -6,9 +6,9 @@ use skep_proto::v1::{Cluster, FileSpec, Object, Service, TaskSpec, object};
 
 /// Removes the secrets that no caller may see: registry credentials, contents of secrets, the
 /// root certificate's key and the unlock key.
-pub fn object(mut object: Object) -> Object {
+pub fn redact_object_secrets(mut object: Object) -> Object {
     match &mut object.object {
-        Some(object::Object::Service(service)) => self::service(service),
+        Some(object::Object::Service(service)) => self::redact_service_credentials(service),
         Some(object::Object::Cluster(cluster)) => self::redact_cluster(cluster),
         Some(object::Object::Secret(secret)) => {
             if let Some(spec) = &mut secret.spec {
@@ -37,11 +37,11 @@ pub fn redact_for_listing(mut object: Object) -> Object {
     {
         spec.data = Vec::new();
     }
-    self::object(object)
+    self::redact_object_secrets(object)
 }
 
 /// Copies the spec of a secret or config without its data, for lists of many.
-pub fn without_data(spec: &FileSpec) -> FileSpec {
+pub fn spec_without_data(spec: &FileSpec) -> FileSpec {
     FileSpec {
         name: spec.name.clone(),
         labels: spec.labels.clone(),
@@ -51,7 +51,7 @@ pub fn without_data(spec: &FileSpec) -> FileSpec {
 }
 
 /// Removes registry credentials from all specs of a service, and converts them to the form of responses.
-pub fn service(service: &mut Service) {
+pub fn redact_service_credentials(service: &mut Service) {
     label_form::service_to_label_form(service);
     let specs = service.spec.iter_mut().chain(&mut service.previous_spec);
     let templates = service.templates.iter_mut().flat_map(|t| &mut t.task);

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{Config, Network, Node, NodeState, Secret, Service, SwarmVolume, Task};
 use skep_proto::{Code, Error, Result, suggest};
@@ -192,7 +192,7 @@ fn with_suggestions<'a>(
 
 /// Returns the objects that `references` refer to: each once, in the order in which they are first named.
 /// `one` resolves a reference.
-pub fn each<'a, T: Identified>(
+pub fn resolve_all<'a, T: Identified>(
     references: &[String],
     one: impl Fn(&str) -> Result<&'a Arc<T>>,
 ) -> Result<Vec<&'a Arc<T>>> {

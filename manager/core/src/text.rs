@@ -1,6 +1,6 @@
 //! Formats amounts, durations, names and hints for the messages of the planner, verbs and `explain`.
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Task};
 

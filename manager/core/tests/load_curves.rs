@@ -9,7 +9,7 @@ use std::f64::consts::TAU;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
-use skep_core::planner::scaling::{Figures, Scaler, TaskFigures};
+use skep_core::planner::scaling::{Scaler, ServiceLoadMetrics, TaskLoadMetrics};
 use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{Replicated, Scaling, Service, ServiceSpec};
 
@@ -91,15 +91,15 @@ fn played(seconds: i64, mut noise: Noise, curve: impl Fn(i64) -> f64) -> Vec<Mom
             let is_ready = at - *start >= START;
             // No two tasks have the same share, and none uses more than its CPU.
             let used = (each * (0.9 + 0.2 * noise.part())).min(1.0);
-            TaskFigures {
+            TaskLoadMetrics {
                 is_ready,
                 nano_cpus: is_ready.then_some((used * 1e9) as i64),
-                ..TaskFigures::default()
+                ..TaskLoadMetrics::default()
             }
         });
-        let figures = Figures {
+        let figures = ServiceLoadMetrics {
             tasks: figures.collect(),
-            ..Figures::default()
+            ..ServiceLoadMetrics::default()
         };
         let service = service(tasks.len() as u64);
         if let Some(change) = scaler.decide(&service, &figures, at * SECOND, at * SECOND) {

@@ -63,7 +63,7 @@ use skep_core::explain::explain;
 use skep_core::planner::Planner;
 use skep_core::state::Nanos;
 use skep_core::testing::{SECOND, Swarm, cluster, create, host, joiner, spec};
-use skep_proto::names::{NOT_STARTED, OUT_OF_DISK, Words};
+use skep_proto::names::{NOT_STARTED, NamedEnum, OUT_OF_DISK};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Affinity, Availability, Change, Concurrency, Condition, CreateFile, Dependency, FailureAction,

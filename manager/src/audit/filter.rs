@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{AuditFilter, AuditRecord};
 use skep_proto::{Error, Result};
 
@@ -12,9 +12,9 @@ const KEYS: &[&str] = &[
 
 /// Selects records. Values of one key are alternatives.
 #[derive(Debug, Clone, Default)]
-pub struct Filter(BTreeMap<String, Vec<String>>);
+pub struct AuditRecordFilter(BTreeMap<String, Vec<String>>);
 
-impl Filter {
+impl AuditRecordFilter {
     /// Validates the filters of a request.
     pub fn new(asked: &[AuditFilter]) -> Result<Self> {
         let mut values: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -29,7 +29,7 @@ impl Filter {
     }
 
     /// Whether the record matches all keys.
-    pub fn wants(&self, record: &AuditRecord) -> bool {
+    pub fn matches(&self, record: &AuditRecord) -> bool {
         self.0.iter().all(|(key, values)| {
             let is = |value: &String| match key.as_str() {
                 "user" => record.user == *value,

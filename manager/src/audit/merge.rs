@@ -7,12 +7,12 @@ use futures_util::stream::{self, StreamExt};
 use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::{AuditGap, AuditRecord, AuditResponse};
 
-use super::{BATCH_MAX, Records, to_batch_response};
+use super::{AuditRecordStream, BATCH_MAX, to_batch_response};
 
 /// Log of one manager.
 struct ManagerLog {
     manager: String,
-    records: Records,
+    records: AuditRecordStream,
     ready: VecDeque<AuditRecord>,
     state: ManagerLogState,
 }
@@ -51,7 +51,7 @@ impl ManagerLog {
 
 /// Merges logs, each with the name of its manager. A log that breaks off is reported, and the others
 /// continue.
-pub fn merge(logs: Vec<(String, Records)>) -> Records {
+pub fn merge(logs: Vec<(String, AuditRecordStream)>) -> AuditRecordStream {
     let sources = logs.into_iter().map(|(manager, records)| ManagerLog {
         manager,
         records,

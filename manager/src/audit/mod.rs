@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::stream::{BoxStream, StreamExt};
 use skep_core::state::World;
-use skep_proto::transport::{Credentials, Origin};
+use skep_proto::transport::{Credentials, RequestOrigin};
 use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::{AuditBatch, AuditLive, AuditRecord, AuditResponse};
 use skep_proto::{Error, Result, host};
@@ -28,7 +28,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
-pub use filter::Filter;
+pub use filter::AuditRecordFilter;
 pub use merge::merge;
 
 /// Maximum records that wait to be written. Beyond it they are counted instead.
@@ -41,7 +41,7 @@ const BATCH_MAX: usize = 256;
 const TEXT_LEN_MAX: usize = 256;
 
 /// Stream of records, as one manager or all of them answer.
-pub type Records = BoxStream<'static, Result<AuditResponse>>;
+pub type AuditRecordStream = BoxStream<'static, Result<AuditResponse>>;
 
 /// Message to the thread that writes the log.
 enum WriterMessage {
@@ -104,12 +104,12 @@ impl AuditLog {
 
     /// Records a change or a refused call, without waiting.
     pub fn write(&self, record: AuditRecord) {
-        self.send_to_writer(WriterMessage::Write(truncate_fields(record)));
+        self.send_to_writer(WriterMessage::Write(truncate_record_fields(record)));
     }
 
     /// Records a read, without waiting.
-    pub fn read(&self, record: AuditRecord) {
-        self.send_to_writer(WriterMessage::Read(truncate_fields(record)));
+    pub fn record_read(&self, record: AuditRecord) {
+        self.send_to_writer(WriterMessage::Read(truncate_record_fields(record)));
     }
 
     fn send_to_writer(&self, message: WriterMessage) {
@@ -119,7 +119,12 @@ impl AuditLog {
     }
 
     /// Streams this manager's records since `since_ns`, and with `follow` then new ones.
-    pub fn records(&self, since_ns: i64, follow: bool, filter: Filter) -> Records {
+    pub fn records(
+        &self,
+        since_ns: i64,
+        follow: bool,
+        filter: AuditRecordFilter,
+    ) -> AuditRecordStream {
         let (out, records) = mpsc::channel(2);
         let log = self.clone();
         tokio::spawn(async move {
@@ -134,7 +139,7 @@ impl AuditLog {
         &self,
         mut since_ns: i64,
         follow: bool,
-        filter: &Filter,
+        filter: &AuditRecordFilter,
         out: &mpsc::Sender<Result<AuditResponse>>,
     ) -> Result<()> {
         // Subscribes first, so that nothing is missed between the disk and the new records.
@@ -152,7 +157,7 @@ impl AuditLog {
                 })??;
                 records.retain(|record| record.at_ns >= since_ns);
                 since_ns = records.last().map_or(since_ns, |last| last.at_ns + 1);
-                records.retain(|record| filter.wants(record));
+                records.retain(|record| filter.matches(record));
                 for batch in records.chunks(BATCH_MAX) {
                     if !send_response_item(out, to_batch_response(batch.to_vec())).await {
                         return Ok(());
@@ -173,7 +178,7 @@ impl AuditLog {
                     Ok(record) => {
                         since_ns = record.at_ns + 1;
                         let batch = || to_batch_response(vec![AuditRecord::clone(&record)]);
-                        if filter.wants(&record) && !send_response_item(out, batch()).await {
+                        if filter.matches(&record) && !send_response_item(out, batch()).await {
                             return Ok(());
                         }
                     }
@@ -197,7 +202,7 @@ async fn send_response_item(out: &mpsc::Sender<Result<AuditResponse>>, item: Ite
 }
 
 /// Shortens the texts that callers have chosen.
-fn truncate_fields(mut record: AuditRecord) -> AuditRecord {
+fn truncate_record_fields(mut record: AuditRecord) -> AuditRecord {
     for text in [
         &mut record.user,
         &mut record.object,
@@ -214,7 +219,7 @@ fn truncate_fields(mut record: AuditRecord) -> AuditRecord {
 
 /// Creates the record of a call that the manager on node `node_id` received.
 pub(crate) fn new_audit_record(
-    origin: &Origin,
+    origin: &RequestOrigin,
     action: &str,
     object: String,
     world: &World,

@@ -7,12 +7,12 @@ use futures_util::stream::{self, StreamExt};
 use skep_core::resolve::node_name;
 use skep_core::state::World;
 use skep_proto::objects::Identified;
-use skep_proto::transport::{DialOptions, Trust, dial};
+use skep_proto::transport::{ClientTlsMode, DialOptions, dial};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{AuditRequest, Node};
 use skep_proto::{Error, Result};
 
-use super::{AuditLog, Filter, Records, merge};
+use super::{AuditLog, AuditRecordFilter, AuditRecordStream, merge};
 use crate::seam::forwarded_request;
 
 /// Timeout for a manager to begin its answer.
@@ -26,8 +26,8 @@ impl AuditLog {
         world: &World,
         own: &str,
         request: &AuditRequest,
-    ) -> Result<Records> {
-        let filter = Filter::new(&request.filters)?;
+    ) -> Result<AuditRecordStream> {
+        let filter = AuditRecordFilter::new(&request.filters)?;
         let others = world.managers().filter(|node| node.id() != own);
         let others = others.map(|node| async move {
             let answer =
@@ -47,10 +47,14 @@ impl AuditLog {
         Ok(merge(logs))
     }
 
-    async fn fetch_peer_records(&self, node: &Node, request: &AuditRequest) -> Result<Records> {
+    async fn fetch_peer_records(
+        &self,
+        node: &Node,
+        request: &AuditRequest,
+    ) -> Result<AuditRecordStream> {
         let manager = node.manager.as_ref();
         let addr = manager.map_or("", |manager| manager.addr.as_str());
-        let trust = Trust::Credentials(self.0.credentials.clone());
+        let trust = ClientTlsMode::Credentials(self.0.credentials.clone());
         let channel = dial(addr, &trust, &DialOptions::default()).await?;
         let request = forwarded_request(request.clone());
         let answer = ControlClient::new(channel).audit(request).await?;

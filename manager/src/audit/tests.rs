@@ -7,12 +7,12 @@ use futures_util::stream;
 use skep_proto::v1::{AuditFilter, AuditGap};
 
 use super::*;
-use crate::identity::{FoundOptions, found};
+use crate::identity::{BootstrapOptions, bootstrap_swarm};
 
 const WAIT: Duration = Duration::from_secs(30);
 
 fn credentials() -> Credentials {
-    let made = found(FoundOptions::default()).unwrap();
+    let made = bootstrap_swarm(BootstrapOptions::default()).unwrap();
     Credentials::from_pem(&made.cert_pem, &made.key_pem, &made.root_pem).unwrap()
 }
 
@@ -28,12 +28,12 @@ fn record(user: &str, action: &str) -> AuditRecord {
     }
 }
 
-async fn next(records: &mut Records) -> Option<Item> {
+async fn next(records: &mut AuditRecordStream) -> Option<Item> {
     let next = tokio::time::timeout(WAIT, records.next()).await.unwrap()?;
     next.unwrap().item
 }
 
-async fn actions(mut records: Records) -> Vec<String> {
+async fn actions(mut records: AuditRecordStream) -> Vec<String> {
     let mut all = Vec::new();
     while let Some(Item::Batch(batch)) = next(&mut records).await {
         all.extend(batch.records.into_iter().map(|record| record.action));
@@ -47,7 +47,7 @@ async fn records_survive_restart_and_torn_record_is_skipped() {
     let log = open(dir.path());
     log.write(record("ann", "one"));
     assert_eq!(
-        actions(log.records(0, false, Filter::default())).await,
+        actions(log.records(0, false, AuditRecordFilter::default())).await,
         ["one"]
     );
     drop(log);
@@ -58,19 +58,19 @@ async fn records_survive_restart_and_torn_record_is_skipped() {
 
     let log = open(dir.path());
     log.write(record("bob", "two"));
-    let all = || log.records(0, false, Filter::default());
+    let all = || log.records(0, false, AuditRecordFilter::default());
     assert_eq!(actions(all()).await, ["one", "two"]);
     let user = AuditFilter {
         key: "user".to_owned(),
         value: "bob".to_owned(),
     };
-    let of_bob = Filter::new(&[user]).unwrap();
+    let of_bob = AuditRecordFilter::new(&[user]).unwrap();
     assert_eq!(actions(log.records(0, false, of_bob)).await, ["two"]);
     let Some(Item::Batch(batch)) = next(&mut all()).await else {
         panic!("no batch");
     };
     let since_ns = batch.records[0].at_ns + 1;
-    let later = log.records(since_ns, false, Filter::default());
+    let later = log.records(since_ns, false, AuditRecordFilter::default());
     assert_eq!(actions(later).await, ["two"]);
 }
 
@@ -82,7 +82,10 @@ async fn unreadable_newest_file_does_not_stop_logging() {
     let log = open(dir.path());
     log.write(record("ann", "one"));
     // Answers once the record is written.
-    let told = log.records(0, false, Filter::default()).next().await;
+    let told = log
+        .records(0, false, AuditRecordFilter::default())
+        .next()
+        .await;
     let error = told.unwrap().unwrap_err();
     assert!(error.message.contains("cannot read"), "{error}");
     let [_, begun] = disk::list_segments(Some(dir.path()), 0).try_into().unwrap();
@@ -117,7 +120,7 @@ async fn oldest_records_are_dropped_when_log_is_full() {
         for n in numbers.by_ref().take(100) {
             log.write(record("ann", &n.to_string()));
         }
-        let kept = actions(log.records(0, false, Filter::default())).await;
+        let kept = actions(log.records(0, false, AuditRecordFilter::default())).await;
         let last = numbers.start - 1;
         let first = numbers.start - kept.len();
         let expected: Vec<String> = (first..=last).map(|n| n.to_string()).collect();
@@ -137,7 +140,7 @@ async fn slow_audit_log_does_not_block_calls() {
         log.write(record("ann", &n.to_string()));
     }
     start();
-    let mut records = log.records(0, false, Filter::default());
+    let mut records = log.records(0, false, AuditRecordFilter::default());
     let mut all = Vec::new();
     while let Some(Item::Batch(batch)) = next(&mut records).await {
         all.extend(batch.records);
@@ -153,7 +156,7 @@ async fn follower_gets_each_record_once() {
     let dir = tempfile::tempdir().unwrap();
     let log = open(dir.path());
     log.write(record("ann", "old"));
-    let mut followed = log.records(0, true, Filter::default());
+    let mut followed = log.records(0, true, AuditRecordFilter::default());
     let Some(Item::Batch(old)) = next(&mut followed).await else {
         panic!("no batch");
     };
@@ -220,7 +223,7 @@ fn filters_have_known_keys_and_alternatives() {
                 value: (*value).to_owned(),
             })
             .collect();
-        Filter::new(&terms)
+        AuditRecordFilter::new(&terms)
     };
     let update = record("ann", "service update");
     for (terms, wanted) in [
@@ -232,7 +235,7 @@ fn filters_have_known_keys_and_alternatives() {
         (&[("result", "done")][..], true),
         (&[("result", "refused")][..], false),
     ] {
-        assert_eq!(filter(terms).unwrap().wants(&update), wanted, "{terms:?}");
+        assert_eq!(filter(terms).unwrap().matches(&update), wanted, "{terms:?}");
     }
     let unknown = filter(&[("colour", "red")]).unwrap_err();
     assert_eq!(unknown.message, "invalid filter 'colour'");

@@ -15,8 +15,8 @@ struct Disk {
     written: Mutex<Vec<String>>,
 }
 
-impl Destination for Disk {
-    fn write(&self, backup: Backup) -> BoxFuture<'_, Result<u64>> {
+impl SwarmBackupDestination for Disk {
+    fn write(&self, backup: SwarmBackupJob) -> BoxFuture<'_, Result<u64>> {
         Box::pin(async move {
             let parts: Vec<_> = backup.content.collect().await;
             assert!(parts.iter().all(Result::is_ok) && !parts.is_empty());

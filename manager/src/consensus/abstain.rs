@@ -63,7 +63,7 @@ impl VotingEligibility {
         !self.is_abstaining() && !self.unreachable.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_unreachable(&self, unreachable: bool) {
+    pub(super) fn set_unreachable_by_peers(&self, unreachable: bool) {
         self.unreachable.store(unreachable, Ordering::Relaxed);
     }
 

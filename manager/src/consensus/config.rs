@@ -29,7 +29,7 @@ const CALLS_MAX: u64 = 4096;
 /// `election_max`, and a campaign starts a random `election_min..election_max` after that, so a
 /// silent leader is replaced within twice `election_max` and two or three disk flushes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Timers {
+pub struct RaftTimeouts {
     /// Interval between the leader's heartbeats.
     pub heartbeat: Duration,
     /// Minimum election timeout.
@@ -38,7 +38,7 @@ pub struct Timers {
     pub election_max: Duration,
 }
 
-impl Default for Timers {
+impl Default for RaftTimeouts {
     fn default() -> Self {
         Self {
             // Heartbeats are nearly all the work of an idle manager. Two in a row have to be missed
@@ -67,7 +67,7 @@ pub struct Config {
     /// This manager's certificate and its trusted root.
     pub credentials: Credentials,
     /// Heartbeat interval and election timeouts.
-    pub timers: Timers,
+    pub timers: RaftTimeouts,
     /// Whether to drop all other managers and lead alone from the data on this disk. Data that only
     /// the others had is lost. For a swarm that lost its quorum permanently.
     pub force_new_cluster: bool,
@@ -90,7 +90,7 @@ impl Config {
             node_id,
             addr,
             credentials,
-            timers: Timers::default(),
+            timers: RaftTimeouts::default(),
             force_new_cluster: false,
         }
     }
@@ -120,11 +120,11 @@ impl Config {
             // A follower that lost entries gets them again; it abstains until then.
             allow_log_reversion: Some(true),
             removed_leader_step_down: StepDownPolicy::After(2 * heartbeat),
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(host::simulated_threshold_or(
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(host::threshold_for_simulation(
                 SNAPSHOT_ENTRIES,
             )),
-            max_in_snapshot_log_to_keep: host::simulated_threshold_or(KEPT_ENTRIES),
-            purge_batch_size: host::simulated_threshold_or(64),
+            max_in_snapshot_log_to_keep: host::threshold_for_simulation(KEPT_ENTRIES),
+            purge_batch_size: host::threshold_for_simulation(64),
             replication_lag_threshold: 2 * SNAPSHOT_ENTRIES,
             install_snapshot_timeout: to_millis(SNAPSHOT_TIMEOUT),
             max_payload_entries: MESSAGE_ENTRIES_MAX,

@@ -19,7 +19,7 @@ use super::evidence::PeerFailureDetector;
 use super::health::HealthHistory;
 use super::metrics::CommitLatencyHistogram;
 use super::network::PeerConnections;
-use super::store::{Published, StoreLocation, WeakStore};
+use super::store::{PublishedState, StoreLocation, WeakStore};
 use super::types::{LogId, Member, Raft, RaftGroupMembership, RaftId, TypeConfig, Vote};
 use crate::seam::Leadership;
 
@@ -39,7 +39,7 @@ pub(super) struct ConsensusCore {
     pub place: StoreLocation,
     /// Weak reference, so that the store closes once Raft drops it.
     pub store: WeakStore,
-    pub published: Arc<Published>,
+    pub published: Arc<PublishedState>,
     pub peers: Arc<PeerConnections>,
     pub evidence: Arc<PeerFailureDetector>,
     pub eligibility: Arc<VotingEligibility>,
@@ -67,7 +67,7 @@ impl ConsensusCore {
         self.raft.metrics()
     }
 
-    pub(super) fn build_link_heartbeat(&self) -> RaftLinkBeat {
+    pub(super) fn build_peer_heartbeat(&self) -> RaftLinkBeat {
         RaftLinkBeat {
             raft_id: self.me.raft_id,
             boot: self.me.boot,

@@ -63,7 +63,7 @@ pub(super) async fn watch_disk(core: Arc<ConsensusCore>) {
     loop {
         let dir = core.place.dir().to_owned();
         let mut check = host::spawn_blocking(move || match check_free_space(&dir) {
-            None if with_write => try_test_write(&dir)
+            None if with_write => write_probe_file(&dir)
                 .err()
                 .map(|error| classify_write_error(&error)),
             problem => problem,
@@ -106,7 +106,7 @@ pub(crate) fn check_free_space(dir: &Path) -> Option<HealthProblem> {
     is_full.then_some(HealthProblem::DiskFull)
 }
 
-fn try_test_write(dir: &Path) -> io::Result<()> {
+fn write_probe_file(dir: &Path) -> io::Result<()> {
     let path = dir.join(PROBE);
     let mut file = File::create(&path)?;
     let written = file.write_all(b"skep\n").and_then(|()| file.sync_data());

@@ -51,7 +51,7 @@ impl PeerObservations {
         }
     }
 
-    fn may_ignore_lease(&self, current: &Vote) -> bool {
+    fn may_ignore_leader_lease(&self, current: &Vote) -> bool {
         self.is_confirmed_dead(current.leader_id.node_id)
             || self
                 .handover
@@ -146,8 +146,8 @@ impl PeerFailureDetector {
     /// Whether an election may ignore the lease of the leader that this manager follows
     /// (`current`): its own evidence shows that the leader is gone, or the leader announced a
     /// transfer.
-    pub(super) async fn may_ignore_lease(&self, current: Vote, patience: Duration) -> bool {
-        self.wait_until(patience, |seen| seen.may_ignore_lease(&current))
+    pub(super) async fn may_ignore_leader_lease(&self, current: Vote, patience: Duration) -> bool {
+        self.wait_until(patience, |seen| seen.may_ignore_leader_lease(&current))
             .await
     }
 
@@ -173,9 +173,9 @@ mod tests {
         let (evidence, vote) = (PeerFailureDetector::default(), Vote::new_committed(3, 1));
         evidence.record_connected(1, 7);
         evidence.record_disconnected(1);
-        assert!(!evidence.may_ignore_lease(vote, SOON).await);
+        assert!(!evidence.may_ignore_leader_lease(vote, SOON).await);
         evidence.record_connection_refused(1);
-        assert!(evidence.may_ignore_lease(vote, SOON).await);
+        assert!(evidence.may_ignore_leader_lease(vote, SOON).await);
     }
 
     #[tokio::test]
@@ -184,11 +184,11 @@ mod tests {
         evidence.record_connected(1, 7);
         evidence.record_disconnected(1);
         evidence.record_connected(1, 7);
-        assert!(!evidence.may_ignore_lease(vote, SOON).await);
+        assert!(!evidence.may_ignore_leader_lease(vote, SOON).await);
         evidence.record_connected(1, 8);
-        assert!(evidence.may_ignore_lease(vote, SOON).await);
+        assert!(evidence.may_ignore_leader_lease(vote, SOON).await);
         evidence.record_alive(1);
-        assert!(!evidence.may_ignore_lease(vote, SOON).await);
+        assert!(!evidence.may_ignore_leader_lease(vote, SOON).await);
     }
 
     #[tokio::test]
@@ -197,12 +197,12 @@ mod tests {
         evidence.record_leadership_transfer(Vote::new_committed(3, 1));
         assert!(
             evidence
-                .may_ignore_lease(Vote::new_committed(3, 1), SOON)
+                .may_ignore_leader_lease(Vote::new_committed(3, 1), SOON)
                 .await
         );
         assert!(
             !evidence
-                .may_ignore_lease(Vote::new_committed(4, 2), SOON)
+                .may_ignore_leader_lease(Vote::new_committed(4, 2), SOON)
                 .await
         );
     }

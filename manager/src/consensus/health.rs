@@ -63,12 +63,12 @@ impl fmt::Display for HealthProblem {
 pub(crate) type UnhealthyMembers = BTreeMap<RaftId, String>;
 
 /// Missing connections between running managers, as (from, to), and since when they are missing.
-type MissingLinks = BTreeMap<(RaftId, RaftId), Instant>;
+type MissingPeerConnections = BTreeMap<(RaftId, RaftId), Instant>;
 
 /// Observations that only count once they have lasted.
 #[derive(Debug, Default)]
 pub(super) struct HealthHistory {
-    gaps: MissingLinks,
+    gaps: MissingPeerConnections,
     tenure: Option<LeaderTermStats>,
 }
 
@@ -144,7 +144,7 @@ impl ConsensusCore {
     /// Returns the unhealthy members: as the leader sees them, or else as this manager does.
     pub(super) fn unhealthy_members(&self) -> UnhealthyMembers {
         let mut problems = self
-            .leader_health_assessment()
+            .unhealthy_members_from_leader()
             .unwrap_or_else(|| self.assess_health().problems);
         if let Some(problem) = self.own_health_problem() {
             problems.insert(self.me.raft_id, problem.to_string());
@@ -161,7 +161,7 @@ impl ConsensusCore {
     }
 
     /// Returns the assessment of the leader, if that is another manager and it sends one.
-    fn leader_health_assessment(&self) -> Option<UnhealthyMembers> {
+    fn unhealthy_members_from_leader(&self) -> Option<UnhealthyMembers> {
         let leadership = self.leadership.borrow().clone();
         let leader = leadership.leader?.raft_id;
         let report = self.reports.borrow().get(&leader).cloned()?;
@@ -269,7 +269,7 @@ fn time_since_response(metrics: &RaftMetrics<TypeConfig>, id: RaftId) -> Option<
 /// Returns whether this manager is to blame: a quorum of the others lacks only connections to it.
 fn mark_partitioned_members_unhealthy(
     problems: &mut UnhealthyMembers,
-    gaps: &MissingLinks,
+    gaps: &MissingPeerConnections,
     group: &RaftGroupMembership,
     me: RaftId,
     now: Instant,

@@ -158,7 +158,7 @@ impl ConsensusCore {
             }
             MembershipChange::Remove(raft_id) if *raft_id == self.me.raft_id => {
                 // This manager transfers its leadership first; the successor then removes it.
-                self.check_quorum_without(&self.effective_membership().await?, *raft_id)?;
+                self.check_quorum_after_removal(&self.effective_membership().await?, *raft_id)?;
                 self.transfer_leadership(deadline).await?;
                 return Err(Error::unavailable(
                     "only the leader can change the Raft membership",
@@ -210,7 +210,7 @@ impl ConsensusCore {
         if group.get_node(&raft_id).is_none() {
             return Ok(());
         }
-        self.check_quorum_without(&group, raft_id)?;
+        self.check_quorum_after_removal(&group, raft_id)?;
         let change = if group.voter_ids().any(|id| id == raft_id) {
             ChangeMembers::RemoveVoters([raft_id].into())
         } else {
@@ -304,7 +304,11 @@ impl ConsensusCore {
         })
     }
 
-    fn check_quorum_without(&self, group: &RaftGroupMembership, leaving: RaftId) -> Result<()> {
+    fn check_quorum_after_removal(
+        &self,
+        group: &RaftGroupMembership,
+        leaving: RaftId,
+    ) -> Result<()> {
         let mut stay: BTreeSet<RaftId> = group.voter_ids().collect();
         if !stay.remove(&leaving) {
             return Ok(());

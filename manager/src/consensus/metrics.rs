@@ -61,7 +61,7 @@ pub struct CommitDurations {
 
 /// Metrics of consensus on this manager.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct ConsensusMetrics {
     /// Index of the newest log entry.
     pub last: u64,
     /// Index of the newest entry that is applied.
@@ -74,12 +74,12 @@ pub struct Figures {
 
 impl Consensus {
     /// Returns the current metrics.
-    pub fn figures(&self) -> Figures {
+    pub fn metrics(&self) -> ConsensusMetrics {
         let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
         let last = metrics.last_log_index.unwrap_or(0);
         let purged = metrics.purged.map_or(0, |id| id.index);
-        Figures {
+        ConsensusMetrics {
             last,
             applied: metrics.last_applied.map_or(0, |id| id.index),
             entries: last.saturating_sub(purged),

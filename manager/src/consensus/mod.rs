@@ -51,21 +51,21 @@ use skep_proto::v1::raft_server::RaftServer;
 use skep_proto::{Error, Result, host};
 use tokio::sync::{broadcast, mpsc, watch};
 
-pub use config::{Config, Timers};
+pub use config::{Config, RaftTimeouts};
 pub(crate) use disk::check_free_space;
 pub(crate) use health::{HealthProblem, UnhealthyMembers};
 pub use members::MemberStatus;
-pub use metrics::{CommitDurations, Figures};
+pub use metrics::{CommitDurations, ConsensusMetrics};
 pub use network::RaftService;
 pub use types::{Member, PROPOSAL_BYTES_MAX, RaftId, TypeConfig};
 
-use skep_core::state::{Applied, World};
+use skep_core::state::{AppliedTransaction, World};
 
 use self::core::{ConsensusCore, consensus_stopped_error};
 use self::members::MembershipChange;
 use self::network::MESSAGE_BYTES_MAX;
 use self::types::{LeaderId, Proposal};
-use crate::seam::{Follow, Leadership};
+use crate::seam::{Leadership, StateReader};
 
 /// Time that a failed manager gets to tell the others why.
 const LAST_REPORT: Duration = Duration::from_millis(50);
@@ -82,11 +82,11 @@ pub struct Consensus {
 
 /// A submitted transaction. Dropping it does not cancel the transaction.
 #[must_use = "await the proposal to learn whether it was committed"]
-pub struct Proposed(BoxFuture<'static, Result<Arc<Applied>>>);
+pub struct PendingProposal(BoxFuture<'static, Result<Arc<AppliedTransaction>>>);
 
-impl Proposed {
+impl PendingProposal {
     /// Waits until the transaction is applied here, or its outcome can no longer be determined.
-    pub async fn applied(self) -> Result<Arc<Applied>> {
+    pub async fn wait_until_applied(self) -> Result<Arc<AppliedTransaction>> {
         self.0.await
     }
 }
@@ -103,7 +103,11 @@ impl Consensus {
 
     /// Founds a Raft group with this manager as the only member, and applies the first transaction.
     /// The store must not contain a group yet.
-    pub async fn found(&self, initial: Transaction, deadline: Instant) -> Result<Arc<Applied>> {
+    pub async fn bootstrap(
+        &self,
+        initial: Transaction,
+        deadline: Instant,
+    ) -> Result<Arc<AppliedTransaction>> {
         let proposal = Proposal::new(&initial)?;
         let members = BTreeMap::from([(self.core.me.raft_id, self.core.me.member.clone())]);
         match self.core.raft.initialize(members).await {
@@ -122,7 +126,7 @@ impl Consensus {
         };
         self.enqueue_proposal(proposal, led.term)
             .await?
-            .applied()
+            .wait_until_applied()
             .await
     }
 
@@ -145,17 +149,24 @@ impl Consensus {
     /// Commits and applies a transaction, but only while this manager leads in `term`. After a
     /// retryable error it may have been applied all the same, unless the message says
     /// that it was not proposed.
-    pub async fn propose(&self, transaction: &Transaction, term: u64) -> Result<Arc<Applied>> {
-        self.submit(transaction, term).await?.applied().await
+    pub async fn propose(
+        &self,
+        transaction: &Transaction,
+        term: u64,
+    ) -> Result<Arc<AppliedTransaction>> {
+        self.submit(transaction, term)
+            .await?
+            .wait_until_applied()
+            .await
     }
 
     /// Submits a transaction without waiting for its commit. The log keeps the order of submission.
-    pub async fn submit(&self, transaction: &Transaction, term: u64) -> Result<Proposed> {
+    pub async fn submit(&self, transaction: &Transaction, term: u64) -> Result<PendingProposal> {
         self.enqueue_proposal(Proposal::new(transaction)?, term)
             .await
     }
 
-    async fn enqueue_proposal(&self, proposal: Proposal, term: u64) -> Result<Proposed> {
+    async fn enqueue_proposal(&self, proposal: Proposal, term: u64) -> Result<PendingProposal> {
         let (commits, start) = (self.core.commits.clone(), Instant::now());
         let (responder, completed) = ProgressResponder::complete_only();
         self.core
@@ -165,7 +176,7 @@ impl Consensus {
             .responder(responder)
             .await
             .map_err(consensus_stopped_error)?;
-        Ok(Proposed(Box::pin(async move {
+        Ok(PendingProposal(Box::pin(async move {
             match completed.await {
                 Ok(Ok(done)) => {
                     commits.record(start.elapsed());
@@ -244,7 +255,7 @@ impl Consensus {
 
     /// Transfers the leadership to the most caught-up healthy manager, if this one leads. Returns
     /// once the other one leads. For an orderly shutdown, a demotion or a leave.
-    pub async fn transfer_away(&self, deadline: Instant) -> Result<()> {
+    pub async fn transfer_leadership(&self, deadline: Instant) -> Result<()> {
         let core = self.core.clone();
         let transfer = async move { core.transfer_leadership(deadline).await };
         self.threads.run(transfer).await?
@@ -285,13 +296,13 @@ impl Consensus {
 
     /// Returns an error once this manager can no longer take part in consensus because its disk
     /// failed. The error says what to do. The other managers continue.
-    pub fn fatal(&self) -> watch::Receiver<Option<Error>> {
+    pub fn watch_fatal_error(&self) -> watch::Receiver<Option<Error>> {
         self.core.fatal.subscribe()
     }
 
     /// Waits until [`Consensus::fatal`] has an error, and returns it.
     pub(crate) async fn wait_for_failure(&self) -> Error {
-        let mut fatal = self.fatal();
+        let mut fatal = self.watch_fatal_error();
         drop(fatal.wait_for(Option::is_some).await);
         let error = fatal.borrow().clone();
         let _ = tokio::time::timeout(LAST_REPORT, self.core.disk.probe()).await;
@@ -306,12 +317,12 @@ impl Consensus {
     }
 }
 
-impl Follow for Consensus {
+impl StateReader for Consensus {
     fn world(&self) -> Arc<World> {
         self.core.published.world.load_full()
     }
 
-    fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {
+    fn applied(&self) -> broadcast::Receiver<Arc<AppliedTransaction>> {
         self.core.published.applied.subscribe()
     }
 

@@ -84,7 +84,8 @@ pub(super) async fn transfer_leadership_if_unhealthy(core: Arc<ConsensusCore>) {
 impl ConsensusCore {
     /// Updates the report that the links announce.
     pub(super) fn publish_health_report(&self, assessment: HealthAssessment) {
-        self.eligibility.set_unreachable(assessment.is_unreachable);
+        self.eligibility
+            .set_unreachable_by_peers(assessment.is_unreachable);
         let metrics = self.metrics().borrow_watched().clone();
         let group = metrics.membership_config.membership();
         let members = || group.nodes().map(|(id, _)| *id);

@@ -10,7 +10,7 @@ use openraft::metrics::RaftServerMetrics;
 use openraft::{Instant as _, ServerState};
 use skep_proto::Error;
 
-use super::config::Timers;
+use super::config::RaftTimeouts;
 use super::core::ConsensusCore;
 use super::types::{TypeConfig, Vote};
 use crate::seam::{Leader, Leadership};
@@ -22,7 +22,7 @@ type ServerMetrics = RaftServerMetrics<TypeConfig>;
 /// Raft publishes all its metrics at every step, and takes some tens of steps per second even when
 /// idle. So only the few metrics that change with the leadership are followed here, together with a
 /// timer.
-pub(super) async fn publish_raft_state(core: Arc<ConsensusCore>, timers: Timers) {
+pub(super) async fn publish_raft_state(core: Arc<ConsensusCore>, timers: RaftTimeouts) {
     let mut server = core.raft.server_metrics();
     let mut figures = core.metrics();
     let mut reached = core.published.reached.subscribe();
@@ -38,7 +38,7 @@ pub(super) async fn publish_raft_state(core: Arc<ConsensusCore>, timers: Timers)
         publish_members(&core, &now);
         let heard_for = publish_leadership(&core, &now, unheard_max);
         // The log since the last snapshot may have few entries but many bytes.
-        if core.place.take_large_log() {
+        if core.place.take_snapshot_trigger() {
             let _ = core.raft.trigger().snapshot().await;
         }
         if let Err(fatal) = &figures.borrow_watched().running_state {

@@ -15,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 use super::abstain::VotingEligibility;
 use super::core::{ConsensusCore, LocalMember, consensus_stopped_error};
 use super::evidence::PeerFailureDetector;
-use super::network::{Network, PeerConnections, maintain_peer_links};
-use super::store::{self, OpenedStore, Published};
+use super::network::{PeerClientFactory, PeerConnections, maintain_peer_links};
+use super::store::{self, OpenedStore, PublishedState};
 use super::types::Raft;
 use super::{Config, Consensus, abstain, disk, members, monitor, publish, reads, takeover, ticker};
 
@@ -118,17 +118,17 @@ async fn build_core(
     stop: CancellationToken,
 ) -> Result<Arc<ConsensusCore>> {
     let raft_config = Arc::new(config.to_openraft()?);
-    let published = Arc::new(Published::default());
+    let published = Arc::new(PublishedState::default());
     let outputs = published.clone();
     let opened = host::spawn_blocking(move || open_store(config, outputs)).await;
     let (opened, config) = opened.map_err(consensus_stopped_error)??;
-    let (place, weak) = (opened.store.location().clone(), opened.store.weak());
+    let (place, weak) = (opened.store.location().clone(), opened.store.downgrade());
     let (log, machine) = (opened.log, opened.machine);
     drop(opened.store);
     let peers = Arc::new(peers);
     let evidence = Arc::new(PeerFailureDetector::default());
     let eligibility = Arc::new(VotingEligibility::new(config.raft_id, opened.lost_writes));
-    let network = Network {
+    let network = PeerClientFactory {
         peers: peers.clone(),
         evidence: evidence.clone(),
         eligibility: eligibility.clone(),
@@ -169,7 +169,7 @@ async fn build_core(
     }))
 }
 
-fn open_store(mut config: Config, published: Arc<Published>) -> Result<(OpenedStore, Config)> {
+fn open_store(mut config: Config, published: Arc<PublishedState>) -> Result<(OpenedStore, Config)> {
     let force = config.force_new_cluster;
     let mut opened = store::open(&config.dir, config.keys.clone(), published.clone(), force)?;
     let failed = |what: &str, error: io::Error| {
@@ -202,7 +202,7 @@ pub(super) async fn stop(core: Arc<ConsensusCore>) -> Result<()> {
         .shutdown()
         .await
         .map_err(consensus_stopped_error)?;
-    let closed = tokio::time::timeout(CLOSE_TIMEOUT, core.place.closed());
+    let closed = tokio::time::timeout(CLOSE_TIMEOUT, core.place.wait_until_closed());
     if closed.await.is_err() {
         tracing::warn!("timed out waiting for the Raft store to close during shutdown");
     }

@@ -45,7 +45,7 @@ pub(super) async fn watch_leader(core: Arc<ConsensusCore>) {
                     asked = (vote, 0);
                 }
                 asked.1 += 1;
-                asked.1 <= ASKED_MAX && !replace_leader(&core, vote, &mut recent).await
+                asked.1 <= ASKED_MAX && !replace_dead_leader(&core, vote, &mut recent).await
             }
             Ok(_) => false,
             Err(_) => return,
@@ -68,7 +68,11 @@ type CandidateRank = (Option<LogId>, RaftId);
 
 /// Replaces the dead leader of `vote`, or leaves that to a voter ahead of this one. `false`: not
 /// enough others confirm the failure yet.
-async fn replace_leader(core: &ConsensusCore, vote: Vote, recent: &mut VecDeque<Instant>) -> bool {
+async fn replace_dead_leader(
+    core: &ConsensusCore,
+    vote: Vote,
+    recent: &mut VecDeque<Instant>,
+) -> bool {
     let (Ok(group), Ok((current, last))) = (
         core.effective_membership().await,
         core.vote_and_last_log_id().await,
@@ -86,7 +90,7 @@ async fn replace_leader(core: &ConsensusCore, vote: Vote, recent: &mut VecDeque<
     let mut asked: FuturesUnordered<_> = group
         .nodes()
         .filter(|(id, _)| is_other_voter(**id))
-        .map(|(id, member)| poll_voter(core, *id, member, leader))
+        .map(|(id, member)| ask_voter_if_leader_dead(core, *id, member, leader))
         .collect();
     let is_majority =
         |ranks: &[CandidateRank]| is_quorum(&group, |id| ranks.iter().any(|rank| rank.1 == id));
@@ -145,7 +149,7 @@ async fn replace_leader(core: &ConsensusCore, vote: Vote, recent: &mut VecDeque<
 }
 
 /// Returns a voter's state, if it also sees that `leader` is gone.
-async fn poll_voter(
+async fn ask_voter_if_leader_dead(
     core: &ConsensusCore,
     id: RaftId,
     member: &Member,

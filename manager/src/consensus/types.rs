@@ -7,7 +7,7 @@ use bytes::Bytes;
 use openraft::{Membership, StoredMembership};
 use prost::Message;
 use serde::{Deserialize, Serialize};
-use skep_core::state::Applied;
+use skep_core::state::AppliedTransaction;
 use skep_proto::v1::Transaction;
 use skep_proto::{Code, Error, Result};
 
@@ -21,13 +21,13 @@ openraft::declare_raft_types!(
     /// Skep's type configuration for openraft.
     pub TypeConfig:
         D = Proposal,
-        R = Response,
+        R = ApplyResponse,
         NodeId = RaftId,
         Node = Member,
 );
 
 /// Running Raft instance of one manager.
-pub(super) type Raft = openraft::Raft<TypeConfig, super::store::Machine>;
+pub(super) type Raft = openraft::Raft<TypeConfig, super::store::StateMachine>;
 pub(super) type LeaderId = openraft::type_config::alias::LeaderIdOf<TypeConfig>;
 pub(super) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(super) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
@@ -98,8 +98,8 @@ impl fmt::Display for Proposal {
 
 /// Result of applying an entry; empty for entries without a transaction.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Response {
+pub struct ApplyResponse {
     /// Not serialized, because it never leaves the process.
     #[serde(skip)]
-    pub applied: Option<Arc<Applied>>,
+    pub applied: Option<Arc<AppliedTransaction>>,
 }

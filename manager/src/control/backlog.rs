@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use prost::Message;
 use skep_core::read::EventFilter;
-use skep_core::state::{Applied, Changed};
+use skep_core::state::{AppliedTransaction, ObjectChange};
 use skep_proto::Result;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
@@ -50,7 +50,10 @@ impl WatcherBacklog {
             loop {
                 let news = feed.next().await;
                 if let Ok(ChangeFeedItem::Applied(applied)) = &news
-                    && !applied.changed.iter().any(|c| filter.concerns(c))
+                    && !applied
+                        .changed
+                        .iter()
+                        .any(|c| filter.matches_change_kind(c))
                 {
                     continue;
                 }
@@ -128,20 +131,20 @@ impl UnreadItemQueue {
     }
 }
 
-fn changed_objects_size(applied: &Applied) -> usize {
+fn changed_objects_size(applied: &AppliedTransaction) -> usize {
     fn object_change_size<T: Message>(before: &Option<Arc<T>>, after: &Option<Arc<T>>) -> usize {
         let objects = before.iter().chain(after);
         objects.map(|object| object.encoded_len()).sum()
     }
     let sizes = applied.changed.iter().map(|changed| match changed {
-        Changed::Cluster(before, after) => object_change_size(before, after),
-        Changed::Node(before, after) => object_change_size(before, after),
-        Changed::Service(before, after) => object_change_size(before, after),
-        Changed::Task(..) => TASK_BYTES,
-        Changed::Secret(before, after) => object_change_size(before, after),
-        Changed::Config(before, after) => object_change_size(before, after),
-        Changed::Network(before, after) => object_change_size(before, after),
-        Changed::Volume(before, after) => object_change_size(before, after),
+        ObjectChange::Cluster(before, after) => object_change_size(before, after),
+        ObjectChange::Node(before, after) => object_change_size(before, after),
+        ObjectChange::Service(before, after) => object_change_size(before, after),
+        ObjectChange::Task(..) => TASK_BYTES,
+        ObjectChange::Secret(before, after) => object_change_size(before, after),
+        ObjectChange::Config(before, after) => object_change_size(before, after),
+        ObjectChange::Network(before, after) => object_change_size(before, after),
+        ObjectChange::Volume(before, after) => object_change_size(before, after),
     });
     sizes.sum()
 }
@@ -152,7 +155,7 @@ mod tests {
 
     use super::*;
 
-    fn of_a_config(version: u64, bytes: usize) -> Arc<Applied> {
+    fn of_a_config(version: u64, bytes: usize) -> Arc<AppliedTransaction> {
         let config = Config {
             spec: Some(FileSpec {
                 data: vec![7; bytes],
@@ -160,10 +163,10 @@ mod tests {
             }),
             ..Config::default()
         };
-        Arc::new(Applied {
+        Arc::new(AppliedTransaction {
             version,
-            changed: vec![Changed::Config(None, Some(Arc::new(config)))],
-            ..Applied::default()
+            changed: vec![ObjectChange::Config(None, Some(Arc::new(config)))],
+            ..AppliedTransaction::default()
         })
     }
 

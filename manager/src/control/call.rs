@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use skep_core::rights::Rights;
 use skep_core::state::World;
-use skep_proto::transport::{Caller, FORWARDED_METADATA, Origin, Peer, PeerRole};
+use skep_proto::transport::{Caller, FORWARDED_METADATA, Peer, PeerRole, RequestOrigin};
 use skep_proto::v1::Asker;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::{Code, Error, Result};
 use tonic::metadata::MetadataMap;
 
-use crate::identity::{admit, rights};
+use crate::identity::{authorize_request, caller_rights};
 
 /// Timeout of a call that names none.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
@@ -33,7 +33,7 @@ pub(super) struct AuthorizedCall {
     /// Rights of the caller, or of the one that a manager forwards the call for.
     pub rights: Rights,
     /// Name of the caller for the audit log.
-    pub origin: Origin,
+    pub origin: RequestOrigin,
     /// Command that makes such calls, for errors and the audit log.
     pub action: &'static str,
 }
@@ -47,7 +47,7 @@ impl AuthorizedCall {
         path: &str,
         action: &'static str,
     ) -> Result<Self> {
-        let (caller, rights) = admit(world, request, path, action)?;
+        let (caller, rights) = authorize_request(world, request, path, action)?;
         let from_manager =
             matches!(&caller, Caller::Certified(peer, _) if peer.role == PeerRole::Manager);
         let metadata = request.metadata();
@@ -57,7 +57,7 @@ impl AuthorizedCall {
             from_manager,
             forwarded: from_manager && metadata.contains_key(FORWARDED_METADATA),
             rights,
-            origin: Origin::from_request(request),
+            origin: RequestOrigin::from_request(request),
             action,
         })
     }
@@ -65,7 +65,7 @@ impl AuthorizedCall {
     /// Authorizes the caller again, by a newer state in which its context may be revoked.
     pub fn reauthorize(&self, world: &World) -> Result<()> {
         match self.requester_identity() {
-            Some(_) => rights(world, &self.caller).map(|_| ()),
+            Some(_) => caller_rights(world, &self.caller).map(|_| ()),
             None => Ok(()),
         }
     }
@@ -75,7 +75,7 @@ impl AuthorizedCall {
         let Caller::Certified(peer, _) = &self.caller else {
             return None;
         };
-        peer.role.context().map(|role| Asker {
+        peer.role.context_role().map(|role| Asker {
             name: peer.node_id.clone(),
             role: role.into(),
             cluster_id: peer.cluster_id.clone(),
@@ -96,12 +96,12 @@ impl AuthorizedCall {
             cluster_id: asker.cluster_id.clone(),
             not_after_ns: asker.not_after_ns,
         };
-        self.rights = rights(world, &Caller::Certified(peer, *from))?;
+        self.rights = caller_rights(world, &Caller::Certified(peer, *from))?;
         Ok(())
     }
 
     /// Waits for `work` until the call's deadline; `what` names it in the error.
-    pub async fn await_with_deadline<T>(
+    pub async fn run_with_deadline<T>(
         &self,
         what: &str,
         work: impl Future<Output = Result<T>>,
@@ -125,7 +125,7 @@ pub(super) fn role_denial_error<T>(
     request: &tonic::Request<T>,
     verb: Option<&Verb>,
 ) -> Option<Error> {
-    let rights = rights(world, &skep_proto::transport::caller(request).ok()?).ok()?;
+    let rights = caller_rights(world, &skep_proto::transport::caller(request).ok()?).ok()?;
     rights.check_role(world, verb?).err()
 }
 

@@ -135,7 +135,7 @@ mod tests {
         let writes = [rotate.clone(), rotate];
         let (refused, completed) = check(&operator, &swarm, &writes);
         assert_eq!((refused.len(), completed), (2, 0));
-        let (_, completed) = check(&Rights::full(), &swarm, &writes);
+        let (_, completed) = check(&Rights::unrestricted(), &swarm, &writes);
         assert_eq!(completed, 2);
     }
 
@@ -158,7 +158,7 @@ mod tests {
             service("bad", |spec| spec.task = None),
         ];
         let before = swarm.world.version();
-        let (refused, _) = check(&Rights::full(), &swarm, &writes);
+        let (refused, _) = check(&Rights::unrestricted(), &swarm, &writes);
         let told: Vec<(u32, String)> = refused
             .into_iter()
             .map(|r| (r.write, r.error.unwrap().field))
@@ -177,7 +177,7 @@ mod tests {
             spec.endpoint.as_mut().unwrap().ports[0].mode = 0;
         })];
         writes.push(service("two", publishing));
-        let (refused, _) = check(&Rights::full(), &swarm, &writes);
+        let (refused, _) = check(&Rights::unrestricted(), &swarm, &writes);
         let last = refused.last().unwrap();
         assert_eq!(last.write, 1, "{refused:?}");
         let error = last.error.as_ref().unwrap();

@@ -8,8 +8,8 @@ use skep_proto::v1::{Service, Task, TaskSpec, Template};
 use skep_proto::{Code, Error, Result};
 
 /// Resolves a reference to the id of a service or a task, and the container's name.
-pub(super) fn resolve_reference(world: &World, reference: &str) -> Result<String> {
-    let (reference, container) = companions::split(reference);
+pub(super) fn resolve_container_reference(world: &World, reference: &str) -> Result<String> {
+    let (reference, container) = companions::split_reference(reference);
     let id = resolve::service_or_task(world, reference)?;
     if let Some(task) = world.task(&id) {
         check_task_container(world, task, container)?;
@@ -17,7 +17,7 @@ pub(super) fn resolve_reference(world: &World, reference: &str) -> Result<String
         // Tasks of an earlier template may have had the container.
         require_container(service.templates.iter(), container, service.name())?;
     }
-    Ok(companions::reference(&id, container))
+    Ok(companions::format_reference(&id, container))
 }
 
 /// Checks that the task has a container of this name; an empty one is the main container's.

@@ -3,26 +3,26 @@
 use std::sync::Arc;
 
 use skep_core::read::{FilterableEvent, leader_events};
-use skep_core::state::Applied;
+use skep_core::state::AppliedTransaction;
 use skep_proto::Result;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
 
 use super::stream::shutdown_error;
 use crate::clock::now_ns;
-use crate::seam::{Follow, Leadership};
+use crate::seam::{Leadership, StateReader};
 
 /// One subscription to the feed.
 pub(super) struct ChangeFeed {
-    follow: Arc<dyn Follow>,
-    applied: broadcast::Receiver<Arc<Applied>>,
+    follow: Arc<dyn StateReader>,
+    applied: broadcast::Receiver<Arc<AppliedTransaction>>,
     leadership: watch::Receiver<Leadership>,
     leader: String,
 }
 
 /// An item of the feed.
 pub(super) enum ChangeFeedItem {
-    Applied(Arc<Applied>),
+    Applied(Arc<AppliedTransaction>),
     /// Another manager became the leader.
     Led(Vec<FilterableEvent>),
     /// The subscriber lagged behind and missed this many transactions.
@@ -31,7 +31,7 @@ pub(super) enum ChangeFeedItem {
 
 impl ChangeFeed {
     /// Subscribes at once, so that no transaction committed after the call is missed.
-    pub fn new(follow: Arc<dyn Follow>) -> Self {
+    pub fn new(follow: Arc<dyn StateReader>) -> Self {
         let applied = follow.applied();
         let mut leadership = follow.leadership();
         let leader = leader_node_id(&leadership.borrow_and_update());

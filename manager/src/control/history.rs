@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_core::read::{FilterableEvent, lasting_events};
+use skep_core::read::{FilterableEvent, non_task_events};
 use skep_core::state::Nanos;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::feed::{ChangeFeed, ChangeFeedItem};
-use crate::seam::Follow;
+use crate::seam::StateReader;
 
 /// Maximum events kept, the same number as in Docker.
 const EVENTS_MAX: usize = 256;
@@ -31,7 +31,7 @@ struct EventBuffer {
 
 impl EventHistory {
     /// Starts recording events, until `shutdown`.
-    pub fn start(follow: Arc<dyn Follow>, shutdown: CancellationToken) -> Arc<Self> {
+    pub fn start(follow: Arc<dyn StateReader>, shutdown: CancellationToken) -> Arc<Self> {
         let feed = ChangeFeed::new(follow.clone());
         let past = Arc::new(Self(watch::Sender::new(EventBuffer {
             events: VecDeque::new(),
@@ -49,7 +49,7 @@ impl EventHistory {
         while let Ok(news) = feed.next().await {
             match news {
                 ChangeFeedItem::Applied(applied) => {
-                    self.add_events(lasting_events(&applied), applied.version);
+                    self.add_events(non_task_events(&applied), applied.version);
                 }
                 ChangeFeedItem::Led(happened) => self.add_events(happened, 0),
                 // Ignored, because few events of such a burst would have been kept anyway.

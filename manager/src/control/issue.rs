@@ -3,9 +3,9 @@
 use std::time::Instant;
 
 use skep_core::rights::WriteAction;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
-use skep_proto::transport::Origin;
+use skep_proto::transport::RequestOrigin;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     AuditRecord, ContextRole, IssueOperatorRequest, IssueOperatorResponse, ManagerPeer,
@@ -16,20 +16,20 @@ use skep_proto::{Code, Result};
 use super::service::ControlService;
 use crate::audit::new_audit_record;
 use crate::identity::authorize::require_cluster;
-use crate::identity::{issue_context, random_id};
+use crate::identity::{issue_client_certificate, random_id};
 use crate::seam::new_write_request;
 
 impl ControlService {
     /// Issues a certificate to a user of this host's socket. Its rights are committed first, so that
     /// every manager accepts it, and can refuse it once it is revoked.
-    pub async fn issue_context(
+    pub async fn issue_client_certificate(
         &self,
         request: &IssueOperatorRequest,
-        origin: &Origin,
+        origin: &RequestOrigin,
         deadline: Instant,
     ) -> Result<IssueOperatorResponse> {
         let world = self.linearizable_read(deadline).await?;
-        let (operator, grant) = issue_context(require_cluster(&world)?, request)?;
+        let (operator, grant) = issue_client_certificate(require_cluster(&world)?, request)?;
         let role = grant.role();
         let verb = Verb::RecordContext(RecordContext { grant: Some(grant) });
         let deed = WriteAction::from_verb(&world, &verb);

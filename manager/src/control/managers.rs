@@ -6,13 +6,13 @@ use skep_core::resolve::node_name;
 use skep_core::state::World;
 use skep_proto::v1::{Explanation, Node, Object, Problem, Reachability, object};
 
-use super::parts::Members;
+use super::parts::MemberHealth;
 use crate::consensus::{self, UnhealthyMembers};
 
 /// Adds the reason to each manager among `objects` that is shown as unreachable.
-pub(super) fn annotate_health<'a>(
+pub(super) fn add_health_to_managers<'a>(
     objects: impl IntoIterator<Item = &'a mut Object>,
-    members: &dyn Members,
+    members: &dyn MemberHealth,
 ) {
     for object in objects {
         if let Some(object::Object::Node(node)) = &mut object.object
@@ -88,7 +88,7 @@ pub(super) fn add_health_to_explanation(
 mod tests {
     use super::*;
     use crate::consensus::HealthProblem::{DiskFull, Learner, Unreachable};
-    use crate::control::explanation::set_summary_line;
+    use crate::control::explanation::set_problem_count_headline;
 
     fn explained(voters: u64, unhealthy: &[(u64, consensus::HealthProblem)]) -> Explanation {
         let mut explanation = Explanation {
@@ -98,7 +98,7 @@ mod tests {
         let unhealthy = unhealthy.iter().map(|(id, why)| (*id, why.to_string()));
         let (voters, unhealthy) = ((1..=voters).collect(), unhealthy.collect());
         add_health_to_explanation(&mut explanation, &World::default(), &voters, &unhealthy);
-        set_summary_line(&mut explanation);
+        set_problem_count_headline(&mut explanation);
         explanation
     }
 

@@ -34,6 +34,9 @@ mod watch;
 
 pub use crate::compat::control::*;
 pub(crate) use backup::stream_backup;
-pub use parts::{EndManager, Loads, Logs, Members, Networks, Parts};
-pub use reach::{Reaching, Requests, Responses};
+pub use parts::{
+    ControlDependencies, LoadMetricsProvider, LogProvider, ManagerTerminator, MemberHealth,
+    NetworkStatusProvider,
+};
+pub use reach::{ContainerConnector, ContainerRequests, ContainerResponses};
 pub use service::ControlService;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use skep_core::dry_run::Foresee;
+use skep_core::dry_run::SimulateFn;
 use skep_core::state::{Nanos, World};
 use skep_proto::Result;
 use skep_proto::v1::{
@@ -15,37 +15,37 @@ use skep_proto::v1::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::reach::Reaching;
+use super::reach::ContainerConnector;
 use crate::audit::AuditLog;
 use crate::consensus::{Consensus, HealthProblem};
-use crate::seam::{Follow, Write};
+use crate::seam::{StateReader, StateWriter};
 
 /// Everything that a [`ControlService`](super::ControlService) depends on.
 #[derive(Clone)]
-pub struct Parts {
+pub struct ControlDependencies {
     /// This daemon's node, which `self` refers to for callers on its local socket.
     pub node_id: String,
     /// The world and its leadership.
-    pub follow: Arc<dyn Follow>,
+    pub follow: Arc<dyn StateReader>,
     /// The write path to the world.
-    pub write: Arc<dyn Write>,
+    pub write: Arc<dyn StateWriter>,
     /// Health of the Raft group's members.
-    pub members: Arc<dyn Members>,
+    pub members: Arc<dyn MemberHealth>,
     /// Source of log lines.
-    pub logs: Arc<dyn Logs>,
+    pub logs: Arc<dyn LogProvider>,
     /// State of the hosts' networks.
-    pub networks: Arc<dyn Networks>,
+    pub networks: Arc<dyn NetworkStatusProvider>,
     /// Resource use of services, nodes and tasks.
-    pub loads: Arc<dyn Loads>,
+    pub loads: Arc<dyn LoadMetricsProvider>,
     /// Access to tasks' containers.
-    pub reach: Arc<dyn Reaching>,
+    pub reach: Arc<dyn ContainerConnector>,
     /// Ends this manager in a failure drill.
-    pub ender: Arc<dyn EndManager>,
+    pub ender: Arc<dyn ManagerTerminator>,
     /// The planner's explanation of a service, task, node or stack, or of the whole swarm. The
     /// reference is a full id, a stack's name, or empty.
     pub explain: fn(&World, &str, Nanos) -> Result<Explanation>,
     /// The planner's forecast of a change, for dry runs.
-    pub foresee: Foresee,
+    pub foresee: SimulateFn,
     /// Log of who did what.
     pub audit: AuditLog,
     /// Ends streams that would otherwise outlive the listener.
@@ -53,7 +53,7 @@ pub struct Parts {
 }
 
 /// Health of the Raft group's members. Only a healthy one counts as reachable.
-pub trait Members: Send + Sync + 'static {
+pub trait MemberHealth: Send + Sync + 'static {
     /// Returns every member of the Raft group, by Raft id.
     fn reachability(&self) -> BTreeMap<u64, Reachability>;
 
@@ -79,7 +79,7 @@ pub trait Members: Send + Sync + 'static {
 }
 
 /// Log lines of a service or task, from any manager.
-pub trait Logs: Send + Sync + 'static {
+pub trait LogProvider: Send + Sync + 'static {
     /// Streams the lines. The reference is a full id. `forwarded`: another manager takes this
     /// one for the leader, so the request is not forwarded again.
     fn logs(
@@ -90,21 +90,21 @@ pub trait Logs: Send + Sync + 'static {
 }
 
 /// State of the hosts' networks, from any manager.
-pub trait Networks: Send + Sync + 'static {
+pub trait NetworkStatusProvider: Send + Sync + 'static {
     /// Returns the state of every host. `forwarded`: another manager takes this one for the
     /// leader, so the request is not forwarded again.
     fn check(&self, forwarded: bool) -> BoxFuture<'_, Result<CheckNetworksResponse>>;
 }
 
 /// Reads the resource use of services, nodes and tasks, on any manager.
-pub trait Loads: Send + Sync + 'static {
+pub trait LoadMetricsProvider: Send + Sync + 'static {
     /// Reads the leader's figures. `forwarded`: another manager takes this one for the leader, so
     /// the request is not forwarded again.
     fn load(&self, request: LoadRequest, forwarded: bool) -> BoxFuture<'_, Result<LoadResponse>>;
 }
 
 /// Ends this manager in a failure drill.
-pub trait EndManager: Send + Sync + 'static {
+pub trait ManagerTerminator: Send + Sync + 'static {
     /// Fails unless this manager leads in the request's term. Otherwise, when this returns,
     /// the manager is about to end or its network is cut, except for the connection from
     /// `caller`, which still has to get the response.
@@ -115,7 +115,7 @@ pub trait EndManager: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<()>>;
 }
 
-impl Members for Consensus {
+impl MemberHealth for Consensus {
     fn reachability(&self) -> BTreeMap<u64, Reachability> {
         let problems = self.unhealthy_members();
         let ids = self.members().into_iter().map(|member| member.raft_id);

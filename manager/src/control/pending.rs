@@ -6,7 +6,7 @@ use skep_proto::v1::AuditRecord;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::reach_response::Item;
 
-use super::reach::Responses;
+use super::reach::ContainerResponses;
 use crate::audit::AuditLog;
 
 /// A record whose result is not known yet. It is written exactly once, at the latest when dropped.
@@ -39,7 +39,10 @@ impl PendingAuditRecord {
     }
 
     /// Passes the responses on, and writes the record at the first one that decides the result.
-    pub fn record_on_response(mut self, opened: Result<Responses>) -> Result<Responses> {
+    pub fn record_on_response(
+        mut self,
+        opened: Result<ContainerResponses>,
+    ) -> Result<ContainerResponses> {
         let responses = opened.inspect_err(|error| self.write_record(&error.to_string()))?;
         let followed = responses.inspect(move |response| match response {
             Err(error) => self.write_record(&error.to_string()),

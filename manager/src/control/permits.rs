@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use skep_proto::shares::Shares;
+use skep_proto::shares::KeyedSemaphores;
 use skep_proto::transport::{Caller, PeerRole};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Places for calls of one kind.
 pub(super) struct StreamLimiter {
     all: Arc<Semaphore>,
-    shares: Shares<String>,
+    shares: KeyedSemaphores<String>,
     max: usize,
     /// Name of the calls, for errors.
     what: &'static str,
@@ -28,7 +28,7 @@ impl StreamLimiter {
     pub fn new(max: usize, what: &'static str) -> Self {
         Self {
             all: Arc::new(Semaphore::new(max)),
-            shares: Shares::new(max / 2),
+            shares: KeyedSemaphores::new(max / 2),
             max,
             what,
         }

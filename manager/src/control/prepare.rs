@@ -10,7 +10,7 @@ use skep_proto::{Error, Result, seal};
 
 use super::call::AuthorizedCall;
 use crate::identity::authorize::require_cluster;
-use crate::identity::{begin_rotation, random_id, token_secret};
+use crate::identity::{begin_rotation, generate_token_secret, random_id};
 
 /// Longest request id, in characters; every id is remembered for a while.
 const REQUEST_ID_LEN_MAX: usize = 128;
@@ -71,7 +71,7 @@ pub(super) fn add_generated_secrets(
 ) -> Result<()> {
     match verb {
         Verb::UpdateCluster(verb) if !from_manager => add_token_secrets(verb)?,
-        Verb::CreateJoinToken(verb) if !from_manager => verb.secret = token_secret()?,
+        Verb::CreateJoinToken(verb) if !from_manager => verb.secret = generate_token_secret()?,
         Verb::RotateRootCa(verb) if verb.root_ca.is_none() => {
             *verb = begin_rotation(require_cluster(world)?, verb)?
         }
@@ -87,13 +87,13 @@ fn add_token_secrets(verb: &mut UpdateCluster) -> Result<()> {
     ] {
         secret.clear();
         if rotate {
-            *secret = token_secret()?;
+            *secret = generate_token_secret()?;
         }
     }
     // The key is generated whenever it may be needed; the leader decides whether it is.
     verb.unlock_key_secret.clear();
     if verb.rotate_unlock_key || verb.spec.as_ref().is_some_and(|spec| spec.autolock) {
-        verb.unlock_key_secret = seal::random::<{ seal::KEY_BYTES }>()?.to_vec();
+        verb.unlock_key_secret = seal::random_bytes::<{ seal::KEY_BYTES }>()?.to_vec();
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use skep_core::state::World;
 use skep_proto::v1::{Role, UpdateNode};
 use skep_proto::{Error, Result};
 
-use crate::identity::wanted_role;
+use crate::identity::next_certificate_role;
 
 /// Refuses to demote a manager if the remaining healthy voters would be fewer than a
 /// quorum. `voters`: each one's Raft id, and whether it is healthy.
@@ -26,7 +26,7 @@ pub(super) fn check_demotion(
     let Some(manager) = manager.filter(|m| voters.contains_key(&m.raft_id)) else {
         return Ok(());
     };
-    if !to_worker || wanted_role(node) == Role::Worker || voters.len() < 2 {
+    if !to_worker || next_certificate_role(node) == Role::Worker || voters.len() < 2 {
         return Ok(());
     }
     let others = voters.iter().filter(|(id, _)| **id != manager.raft_id);

@@ -18,20 +18,20 @@ use skep_proto::{Code, Error, Result};
 use tonic::Streaming;
 
 /// Messages sent to a container.
-pub type Requests = BoxStream<'static, Result<ReachRequest>>;
+pub type ContainerRequests = BoxStream<'static, Result<ReachRequest>>;
 /// Messages from a container. Ends with the first error, or when the container ends.
-pub type Responses = BoxStream<'static, Result<ReachResponse>>;
+pub type ContainerResponses = BoxStream<'static, Result<ReachResponse>>;
 
 /// Access to tasks' containers, on any manager.
-pub trait Reaching: Send + Sync + 'static {
+pub trait ContainerConnector: Send + Sync + 'static {
     /// Opens a connection to a task, whose full id is the reference. `forwarded`: another
     /// manager takes this one for the leader, so the request is not forwarded again.
     fn reach(
         &self,
         reach: Reach,
-        requests: Requests,
+        requests: ContainerRequests,
         forwarded: bool,
-    ) -> BoxFuture<'_, Result<Responses>>;
+    ) -> BoxFuture<'_, Result<ContainerResponses>>;
 }
 
 /// Timeout for the first message, which names the task and the operation.
@@ -40,7 +40,7 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Splits a call into its first message and the rest.
 pub(super) async fn split_first_message(
     mut requests: Streaming<ReachRequest>,
-) -> Result<(Reach, Requests)> {
+) -> Result<(Reach, ContainerRequests)> {
     let first = tokio::time::timeout(FIRST_TIMEOUT, requests.message()).await;
     let first = first.map_err(|_| Error::new(Code::Timeout, "the request stream is empty"))??;
     let Some(reach_request::Item::Open(reach)) = first.and_then(|first| first.item) else {
@@ -89,11 +89,11 @@ pub(super) fn find_running_task<'a>(world: &'a World, reference: &str) -> Result
 
 /// Adds the names of `task` to its responses, and turns the container's refusal into an
 /// error.
-pub(super) fn annotate_with_task_names(
-    responses: Responses,
+pub(super) fn add_task_info_to_responses(
+    responses: ContainerResponses,
     world: &World,
     task: &Task,
-) -> Responses {
+) -> ContainerResponses {
     let object = format!("task {}", task.short_name());
     let hostname = world.node(&task.node_id).map_or("", |n| n.hostname());
     let names = Reached {
@@ -103,11 +103,15 @@ pub(super) fn annotate_with_task_names(
         hostname: hostname.to_owned(),
         tty: false,
     };
-    annotate_with_target_names(responses, names, object)
+    add_target_info_to_responses(responses, names, object)
 }
 
 /// Adds `names` to the first response, and turns a refusal into an error about `object`.
-fn annotate_with_target_names(responses: Responses, names: Reached, object: String) -> Responses {
+fn add_target_info_to_responses(
+    responses: ContainerResponses,
+    names: Reached,
+    object: String,
+) -> ContainerResponses {
     let named = responses.map(move |response| {
         let mut item = response?.item;
         match &mut item {
@@ -129,14 +133,17 @@ fn annotate_with_target_names(responses: Responses, names: Reached, object: Stri
 }
 
 /// Adds a node's names to its first response, and turns a refusal into an error about the node.
-pub(super) fn annotate_with_node_names(responses: Responses, node: &Node) -> Responses {
+pub(super) fn add_node_info_to_responses(
+    responses: ContainerResponses,
+    node: &Node,
+) -> ContainerResponses {
     let name = resolve::node_name(node);
     let names = Reached {
         node_id: node.id().to_owned(),
         hostname: name.to_owned(),
         ..Reached::default()
     };
-    annotate_with_target_names(responses, names, format!("node {name}"))
+    add_target_info_to_responses(responses, names, format!("node {name}"))
 }
 
 /// Writes to the daemon's log, because a shell in a container bypasses everything that the swarm's
@@ -153,7 +160,7 @@ pub(super) fn log_container_access(world: &World, caller: &Caller, task: &Task, 
 pub(super) fn describe_caller(caller: &Caller) -> String {
     match caller {
         Caller::Local => "this host's socket".to_owned(),
-        Caller::Certified(peer, remote) if peer.role.context().is_some() => {
+        Caller::Certified(peer, remote) if peer.role.context_role().is_some() => {
             format!("context {} from {remote}", peer.node_id)
         }
         Caller::Certified(peer, remote) => format!("node {} from {remote}", peer.node_id),

@@ -5,7 +5,7 @@ use skep_core::resolve;
 use skep_core::rights::{AuditedRead, WriteAction, describe_container_access};
 use skep_core::state::World;
 use skep_proto::companions;
-use skep_proto::transport::Origin;
+use skep_proto::transport::RequestOrigin;
 use skep_proto::v1::{AuditRecord, Object, Reach, WriteResponse, object};
 use skep_proto::{Code, Error, Result};
 
@@ -16,7 +16,7 @@ use crate::audit::new_audit_record;
 
 impl ControlService {
     /// Records a write that was made or refused. One that is going to be retried is left out.
-    pub(super) fn record_write(
+    pub(super) fn audit_write(
         &self,
         call: &AuthorizedCall,
         deed: WriteAction,
@@ -37,7 +37,7 @@ impl ControlService {
         }
         let object = match (deed.object.as_str(), answer) {
             // The service's name was invented for this request.
-            ("", Ok(done)) => written_object_name(done),
+            ("", Ok(done)) => created_service_name(done),
             // The caller means the node of this manager.
             ("self", _) if deed.action.starts_with("node ") => self.hostname(),
             _ => deed.object,
@@ -49,12 +49,12 @@ impl ControlService {
         match answer.map_err(Error::code) {
             Ok(_) | Err(Code::Permission | Code::Timeout) => self.audit_log().write(record),
             // Programs repeat these until they succeed.
-            Err(_) => self.audit_log().read(record),
+            Err(_) => self.audit_log().record_read(record),
         }
     }
 
     /// Records a connection to a container or a node that the caller's role does not allow.
-    pub(super) fn record_forbidden_connection(
+    pub(super) fn audit_denied_connection(
         &self,
         call: &AuthorizedCall,
         reach: &Reach,
@@ -97,14 +97,14 @@ impl ControlService {
     }
 
     /// Records a call that clients repeat when they reconnect, with the error that refused it.
-    pub(super) fn record_call_outcome(
+    pub(super) fn audit_call_outcome(
         &self,
         call: &AuthorizedCall,
         object: &str,
         refused: Option<&Error>,
     ) {
         if !call.from_manager {
-            self.audit_log().read(AuditRecord {
+            self.audit_log().record_read(AuditRecord {
                 refused: refused.map(|e| e.message.clone()).unwrap_or_default(),
                 ..self.build_audit_record(&call.origin, call.action, object.to_owned())
             });
@@ -120,10 +120,10 @@ impl ControlService {
         };
         if let Err(error) = allowed {
             let (action, object) = (reading.action, &reading.object);
-            return Err(self.record_denied_call(&call.origin, action, object, error));
+            return Err(self.audit_denied_call(&call.origin, action, object, error));
         }
         if !call.from_manager && !call.origin.is_daemon() {
-            self.audit_log().read(AuditRecord {
+            self.audit_log().record_read(AuditRecord {
                 detail: reading.detail,
                 ..self.build_audit_record(&call.origin, reading.action, reading.object)
             });
@@ -132,17 +132,17 @@ impl ControlService {
     }
 
     /// Records a read of secrets or keys, which changes nothing and may be repeated by programs.
-    pub(super) fn record_read(&self, call: &AuthorizedCall, action: &str, object: &str) {
+    pub(super) fn audit_read(&self, call: &AuthorizedCall, action: &str, object: &str) {
         if !call.from_manager {
             let record = self.build_audit_record(&call.origin, action, object.to_owned());
-            self.audit_log().read(record);
+            self.audit_log().record_read(record);
         }
     }
 
     /// Records a refused call, and returns its error.
-    pub(super) fn record_denied_call(
+    pub(super) fn audit_denied_call(
         &self,
-        origin: &Origin,
+        origin: &RequestOrigin,
         action: &str,
         object: &str,
         error: Error,
@@ -152,7 +152,7 @@ impl ControlService {
                 refused: error.to_string(),
                 ..self.build_audit_record(origin, action, object.to_owned())
             };
-            self.audit_log().read(record);
+            self.audit_log().record_read(record);
         }
         error
     }
@@ -163,16 +163,21 @@ impl ControlService {
         node.map_or_else(String::new, |node| node.hostname().to_owned())
     }
 
-    fn build_audit_record(&self, origin: &Origin, action: &str, object: String) -> AuditRecord {
+    fn build_audit_record(
+        &self,
+        origin: &RequestOrigin,
+        action: &str,
+        object: String,
+    ) -> AuditRecord {
         new_audit_record(origin, action, object, &self.world(), self.node_id())
     }
 }
 
 /// Returns the name of the task that `reference` means, with its container's; else `reference`.
 fn task_display_name(world: &World, reference: &str) -> String {
-    let (task, container) = companions::split(reference);
+    let (task, container) = companions::split_reference(reference);
     match resolve::task(world, task) {
-        Ok(task) => companions::reference(&task.short_name(), container),
+        Ok(task) => companions::format_reference(&task.short_name(), container),
         Err(_) => reference.to_owned(),
     }
 }
@@ -183,7 +188,7 @@ fn node_name(world: &World, reference: &str) -> String {
         .to_owned()
 }
 
-fn written_object_name(done: &WriteResponse) -> String {
+fn created_service_name(done: &WriteResponse) -> String {
     match done.object.as_ref().and_then(|made| made.object.as_ref()) {
         Some(object::Object::Service(service)) => service.name().to_owned(),
         _ => String::new(),

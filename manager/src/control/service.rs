@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use futures_util::stream::{BoxStream, Stream};
 use prost::Message;
-use skep_core::read::{self, View};
+use skep_core::read::{self, LiveManagerStatus};
 use skep_core::rights::WriteAction;
 use skep_core::state::{World, cluster};
 use skep_proto::access::ANSWER_BYTES_MAX;
-use skep_proto::transport::Origin;
+use skep_proto::transport::RequestOrigin;
 use skep_proto::unlock::UnlockKey;
 use skep_proto::v1::control_server::{Control, ControlServer};
 use skep_proto::v1::write_request::Verb;
@@ -32,7 +32,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::call::{AuthorizedCall, role_denial_error};
 use super::history::EventHistory;
 use super::names::NameGenerator;
-use super::parts::Parts;
+use super::parts::ControlDependencies;
 use super::permits::StreamLimiter;
 use super::prepare::prepare_write;
 use super::quorum::check_demotion;
@@ -40,7 +40,7 @@ use super::reach::split_first_message;
 use super::stream::{StreamTerminator, stream_until_terminated};
 use super::watch::EventWatcher;
 use super::{backup, containers, managers, volumes};
-use crate::audit::{AuditLog, Filter};
+use crate::audit::{AuditLog, AuditRecordFilter};
 use crate::clock::now_ns;
 use crate::seam::{Leadership, RpcResult};
 
@@ -67,7 +67,7 @@ type ResponseStream<T> = BoxStream<'static, Result<T, Status>>;
 /// gRPC service `Control` of one manager. Clones share all state.
 #[derive(Clone)]
 pub struct ControlService {
-    pub(super) parts: Arc<Parts>,
+    pub(super) parts: Arc<ControlDependencies>,
     past: Arc<EventHistory>,
     streams: Arc<StreamLimiter>,
     reached: Arc<StreamLimiter>,
@@ -81,7 +81,7 @@ pub struct ControlService {
 
 impl ControlService {
     /// Creates the service and starts recording events.
-    pub fn new(parts: Parts) -> Self {
+    pub fn new(parts: ControlDependencies) -> Self {
         Self {
             past: EventHistory::start(parts.follow.clone(), parts.shutdown.clone()),
             parts: Arc::new(parts),
@@ -132,7 +132,7 @@ impl ControlService {
     ) -> Result<AuthorizedCall> {
         let path = format!("/skep.v1.Control/{method}");
         AuthorizedCall::authorize(&self.world(), request, &path, action).map_err(|error| {
-            self.record_denied_call(&Origin::from_request(request), action, "", error)
+            self.audit_denied_call(&RequestOrigin::from_request(request), action, "", error)
         })
     }
 
@@ -141,13 +141,13 @@ impl ControlService {
     async fn authorized_linearizable_read(&self, call: &AuthorizedCall) -> Result<Arc<World>> {
         let world = self.linearizable_read(call.deadline).await?;
         call.reauthorize(&world)
-            .map_err(|error| self.record_denied_call(&call.origin, call.action, "", error))?;
+            .map_err(|error| self.audit_denied_call(&call.origin, call.action, "", error))?;
         Ok(world)
     }
 
-    fn read_view(&self) -> View {
+    fn cluster_status_view(&self) -> LiveManagerStatus {
         let leadership = self.parts.follow.leadership().borrow().clone();
-        View {
+        LiveManagerStatus {
             self_node_id: self.parts.node_id.clone(),
             leader: leadership.leader.map(|l| l.raft_id),
             term: leadership.term,
@@ -168,7 +168,7 @@ impl ControlService {
         // signed by the present one.
         let is_rotation = matches!(request.verb, Some(Verb::RotateRootCa(_)));
         // Otherwise this manager's own state may let a write pass, but is too old to refuse one.
-        let has_passed = call.rights.is_full()
+        let has_passed = call.rights.is_unrestricted()
             && !is_rotation
             && match self.authorize_and_prepare_write(call, &mut request, &self.world()) {
                 Err(error) if error.code() == Code::Invalid => return Err(error),
@@ -309,13 +309,18 @@ impl Control for ControlService {
                 AuthorizedCall::authorize(&world, &request, path, action).map_err(|error| {
                     // A refusal names the role that this very write needs.
                     let error = role_denial_error(&world, &request, verb).unwrap_or(error);
-                    self.record_denied_call(&Origin::from_request(&request), action, object, error)
+                    self.audit_denied_call(
+                        &RequestOrigin::from_request(&request),
+                        action,
+                        object,
+                        error,
+                    )
                 })?
             }
         };
         let answer = self.handle_write(&mut call, request.into_inner()).await;
         if let Some(deed) = deed {
-            self.record_write(&call, deed, answer.as_ref());
+            self.audit_write(&call, deed, answer.as_ref());
         }
         let mut response = answer?;
         if let Some(object) = &mut response.object {
@@ -327,16 +332,17 @@ impl Control for ControlService {
     async fn get(&self, request: Request<GetRequest>) -> RpcResult<Object> {
         let call = self.authorize_call(&request, "Get", "inspect")?;
         let request = request.into_inner();
-        let mut object = match read::get_at_version(&self.world(), &self.read_view(), &request) {
-            Some(object) => object,
-            None => {
-                let world = self.authorized_linearizable_read(&call).await?;
-                read::get(&world, &self.read_view(), &request)?
-            }
-        };
+        let mut object =
+            match read::get_at_version(&self.world(), &self.cluster_status_view(), &request) {
+                Some(object) => object,
+                None => {
+                    let world = self.authorized_linearizable_read(&call).await?;
+                    read::get(&world, &self.cluster_status_view(), &request)?
+                }
+            };
         self.check_read_access(&call, &object)?;
         call.rights.redact_object(&mut object);
-        managers::annotate_health([&mut object], &*self.parts.members);
+        managers::add_health_to_managers([&mut object], &*self.parts.members);
         Ok(Response::new(object))
     }
 
@@ -352,14 +358,14 @@ impl Control for ControlService {
     async fn list(&self, request: Request<ListRequest>) -> RpcResult<ListResponse> {
         let call = self.authorize_call(&request, "List", "ls")?;
         let world = self.authorized_linearizable_read(&call).await?;
-        let mut list = read::list(&world, &self.read_view(), request.get_ref())?;
+        let mut list = read::list(&world, &self.cluster_status_view(), request.get_ref())?;
         if request.get_ref().kind() == Kind::Secret {
-            self.record_read(&call, "secret ls", "");
+            self.audit_read(&call, "secret ls", "");
         }
         list.objects
             .iter_mut()
             .for_each(|object| call.rights.redact_object(object));
-        managers::annotate_health(&mut list.objects, &*self.parts.members);
+        managers::add_health_to_managers(&mut list.objects, &*self.parts.members);
         let bytes = list.encoded_len();
         if bytes > ANSWER_BYTES_MAX {
             return Err(list_too_large_error(list.objects.len(), bytes).into());
@@ -415,7 +421,7 @@ impl Control for ControlService {
         // The forwarding manager has resolved the reference.
         if !call.forwarded && asked.labels.is_empty() {
             let world = self.authorized_linearizable_read(&call).await?;
-            asked.reference = containers::resolve_reference(&world, &asked.reference)?;
+            asked.reference = containers::resolve_container_reference(&world, &asked.reference)?;
         }
         let lines = self.parts.logs.logs(asked, call.forwarded).await?;
         Ok(self.respond_with_stream(&call, lines, slot))
@@ -442,10 +448,10 @@ impl Control for ControlService {
         request: Request<EndManagerRequest>,
     ) -> RpcResult<EndManagerResponse> {
         let call = self.authorize_call(&request, "EndManager", "drill")?;
-        let remote = call.caller.remote();
+        let remote = call.caller.remote_addr();
         let end = self.parts.ender.end(request.into_inner(), remote);
-        let ended = call.await_with_deadline("the network partition", end).await;
-        self.record_call_outcome(&call, "", ended.as_ref().err());
+        let ended = call.run_with_deadline("the network partition", end).await;
+        self.audit_call_outcome(&call, "", ended.as_ref().err());
         ended?;
         Ok(Response::new(EndManagerResponse {}))
     }
@@ -456,14 +462,14 @@ impl Control for ControlService {
     ) -> RpcResult<CheckNetworksResponse> {
         let call = self.authorize_call(&request, "CheckNetworks", "network check")?;
         let check = self.parts.networks.check(call.forwarded);
-        let status = call.await_with_deadline("a leader", check).await?;
+        let status = call.run_with_deadline("a leader", check).await?;
         Ok(Response::new(status))
     }
 
     async fn load(&self, request: Request<LoadRequest>) -> RpcResult<LoadResponse> {
         let call = self.authorize_call(&request, "Load", "stats")?;
         let load = self.parts.loads.load(request.into_inner(), call.forwarded);
-        let load = call.await_with_deadline("a leader", load).await?;
+        let load = call.run_with_deadline("a leader", load).await?;
         Ok(Response::new(load))
     }
 
@@ -473,7 +479,7 @@ impl Control for ControlService {
     ) -> RpcResult<UnlockKeyResponse> {
         let call = self.authorize_call(&request, "GetUnlockKey", "swarm unlock-key")?;
         let world = self.authorized_linearizable_read(&call).await?;
-        self.record_read(&call, call.action, "");
+        self.audit_read(&call, call.action, "");
         let key = world.cluster().and_then(|c| cluster::unlock_key(c));
         let key = key.map(UnlockKey::from_bytes).transpose()?;
         Ok(Response::new(UnlockKeyResponse {
@@ -489,7 +495,7 @@ impl Control for ControlService {
         let world = self.authorized_linearizable_read(&call).await?;
         let term = self.parts.follow.leadership().borrow().term;
         tracing::info!(caller = ?call.caller, version = world.version(), "creating a backup");
-        self.record_read(&call, call.action, "");
+        self.audit_read(&call, call.action, "");
         let parts = backup::stream_backup(world, term, now_ns())?;
         Ok(self.respond_with_stream(&call, parts, slot))
     }
@@ -500,7 +506,11 @@ impl Control for ControlService {
         let asked = request.get_ref();
         let log = &self.parts.audit;
         let records = if call.forwarded {
-            log.records(asked.since_ns, asked.follow, Filter::new(&asked.filters)?)
+            log.records(
+                asked.since_ns,
+                asked.follow,
+                AuditRecordFilter::new(&asked.filters)?,
+            )
         } else {
             let world = self.world();
             log.merged_records(&world, self.node_id(), asked).await?
@@ -526,7 +536,7 @@ impl Control for ControlService {
         let asked = request.into_inner();
         let name = asked.name.clone();
         let moved = volumes::start_move(&self.parts, world, &call.caller, asked).await;
-        self.record_call_outcome(&call, &name, moved.as_ref().err());
+        self.audit_call_outcome(&call, &name, moved.as_ref().err());
         Ok(self.respond_with_stream(&call, moved?, slot))
     }
 }

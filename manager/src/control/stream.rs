@@ -8,20 +8,20 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream, Stream};
-use skep_core::state::Changed;
+use skep_core::state::ObjectChange;
 use skep_proto::transport::Caller;
 use skep_proto::{Error, Result};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
-use crate::identity::rights;
-use crate::seam::{Follow, wait_for_change};
+use crate::identity::caller_rights;
+use crate::seam::{StateReader, wait_for_change};
 
 /// Conditions that end a stream from outside.
 #[derive(Clone)]
 pub(super) struct StreamTerminator {
-    pub follow: Arc<dyn Follow>,
+    pub follow: Arc<dyn StateReader>,
     pub caller: Caller,
     pub shutdown: CancellationToken,
 }
@@ -29,7 +29,7 @@ pub(super) struct StreamTerminator {
 impl StreamTerminator {
     /// Fails if the caller may no longer read the stream.
     fn check_still_authorized(&self) -> Result<()> {
-        rights(&self.follow.world(), &self.caller).map(drop)
+        caller_rights(&self.follow.world(), &self.caller).map(drop)
     }
 
     /// Waits until the stream has to end. Returns the reason.
@@ -49,8 +49,8 @@ impl StreamTerminator {
 
 /// Whether a change may affect authorization, which depends on the cluster (removed nodes,
 /// revoked contexts) and on nodes (their roles).
-fn affects_authorization(changed: &Changed) -> bool {
-    matches!(changed, Changed::Cluster(..) | Changed::Node(..))
+fn affects_authorization(changed: &ObjectChange) -> bool {
+    matches!(changed, ObjectChange::Cluster(..) | ObjectChange::Node(..))
 }
 
 /// Streams the items until they end or until `ending`, whose reason is then the last item.

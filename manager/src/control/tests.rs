@@ -11,10 +11,10 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair};
-use skep_core::state::{Applied, World};
+use skep_core::state::{AppliedTransaction, World};
 use skep_core::testing::spec;
 use skep_proto::objects::Identified;
-use skep_proto::transport::{Credentials, DialOptions, PeerRole, Trust, accept, dial};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, PeerRole, accept, dial};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::*;
@@ -27,9 +27,11 @@ use tonic::transport::{Channel, Endpoint, Server};
 use super::*;
 use crate::audit::AuditLog;
 use crate::clock::now_ns;
-use crate::identity::{Csr, FoundOptions, Founding, RootAuthority, Subject, found};
+use crate::identity::{
+    BootstrapOptions, BootstrappedSwarm, Csr, RootAuthority, Subject, bootstrap_swarm,
+};
 use crate::memory::MemorySwarm;
-use crate::seam::{Follow, Leader, Leadership, Write};
+use crate::seam::{Leader, Leadership, StateReader, StateWriter};
 
 mod first_format;
 mod forward;
@@ -51,7 +53,7 @@ struct Stubs {
     taken: Mutex<usize>,
 }
 
-impl Write for Stubs {
+impl StateWriter for Stubs {
     fn write(&self, request: WriteRequest, _: Instant) -> BoxFuture<'_, Result<WriteResponse>> {
         self.written.lock().push(request.clone());
         let mut taken = self.taken.lock();
@@ -63,7 +65,7 @@ impl Write for Stubs {
     }
 }
 
-impl Members for Stubs {
+impl MemberHealth for Stubs {
     fn reachability(&self) -> BTreeMap<u64, Reachability> {
         [(1, Reachability::Reachable)].into()
     }
@@ -73,7 +75,7 @@ impl Members for Stubs {
     }
 }
 
-impl Logs for Stubs {
+impl LogProvider for Stubs {
     fn logs(
         &self,
         request: LogsRequest,
@@ -85,14 +87,19 @@ impl Logs for Stubs {
     }
 }
 
-impl Networks for Stubs {
+impl NetworkStatusProvider for Stubs {
     fn check(&self, _: bool) -> BoxFuture<'_, Result<CheckNetworksResponse>> {
         Box::pin(async { Ok(CheckNetworksResponse::default()) })
     }
 }
 
-impl Reaching for Stubs {
-    fn reach(&self, reach: Reach, _: Requests, _: bool) -> BoxFuture<'_, Result<Responses>> {
+impl ContainerConnector for Stubs {
+    fn reach(
+        &self,
+        reach: Reach,
+        _: ContainerRequests,
+        _: bool,
+    ) -> BoxFuture<'_, Result<ContainerResponses>> {
         let reached = Reached {
             task_id: reach.reference,
             ..Reached::default()
@@ -105,7 +112,7 @@ impl Reaching for Stubs {
     }
 }
 
-impl EndManager for Stubs {
+impl ManagerTerminator for Stubs {
     fn end(&self, request: EndManagerRequest, _: Option<SocketAddr>) -> BoxFuture<'_, Result<()>> {
         self.ended.lock().push(request.term);
         Box::pin(async { Ok(()) })
@@ -116,7 +123,7 @@ struct Lab {
     memory: Arc<MemorySwarm>,
     stubs: Arc<Stubs>,
     service: ControlService,
-    founding: Founding,
+    founding: BootstrappedSwarm,
     addr: String,
     socket: std::path::PathBuf,
     shutdown: CancellationToken,
@@ -136,13 +143,13 @@ fn leads(node_id: &str, is_self: bool) -> Leadership {
 }
 
 async fn lab() -> Lab {
-    let founding = found(FoundOptions {
+    let founding = bootstrap_swarm(BootstrapOptions {
         manager: ManagerStatus {
             raft_id: 1,
             addr: "127.0.0.1:1".to_owned(),
             ..ManagerStatus::default()
         },
-        ..FoundOptions::default()
+        ..BootstrapOptions::default()
     })
     .unwrap();
     let request = founding.request.clone();
@@ -152,7 +159,7 @@ async fn lab() -> Lab {
 }
 
 /// Serves a swarm with this state and its only manager.
-async fn lab_of(founding: Founding, world: World) -> Lab {
+async fn lab_of(founding: BootstrappedSwarm, world: World) -> Lab {
     let memory = MemorySwarm::new(world, 4);
     memory
         .leadership
@@ -168,7 +175,7 @@ async fn lab_of(founding: Founding, world: World) -> Lab {
     let credentials =
         Credentials::from_pem(&founding.cert_pem, &founding.key_pem, &founding.root_pem).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let service = ControlService::new(Parts {
+    let service = ControlService::new(ControlDependencies {
         node_id: founding.node_id.clone(),
         follow: memory.clone(),
         write: stubs.clone(),
@@ -178,7 +185,7 @@ async fn lab_of(founding: Founding, world: World) -> Lab {
         loads: stubs.clone(),
         reach: stubs.clone(),
         ender: stubs.clone(),
-        foresee: skep_core::planner::foresee,
+        foresee: skep_core::planner::simulate_changes,
         explain: |world, id, _| {
             let service = world
                 .service(id)
@@ -257,7 +264,7 @@ impl Lab {
             &self.founding.root_pem,
         )
         .unwrap();
-        let trust = Trust::Credentials(credentials);
+        let trust = ClientTlsMode::Credentials(credentials);
         ControlClient::new(
             dial(&self.addr, &trust, &DialOptions::default())
                 .await

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, Stream};
 use skep_core::read::{EventFilter, FilterableEvent};
-use skep_core::state::Applied;
+use skep_core::state::AppliedTransaction;
 use skep_proto::Result;
 use skep_proto::v1::{Event, WatchRequest};
 
@@ -16,18 +16,18 @@ use super::backlog::WatcherBacklog;
 use super::feed::{ChangeFeed, ChangeFeedItem};
 use super::history::EventHistory;
 use crate::clock::now_ns;
-use crate::seam::Follow;
+use crate::seam::StateReader;
 
 /// One watcher's subscription, filter and position.
 pub(super) struct EventWatcher {
-    follow: Arc<dyn Follow>,
+    follow: Arc<dyn StateReader>,
     filter: EventFilter,
     /// News since the call; `None` if only past events were asked for.
     backlog: Option<WatcherBacklog>,
     /// Past events and those of a leader change, which are few.
     ready: VecDeque<Event>,
     /// The transaction whose events are being sent, and the position of its next change.
-    current: Option<(Arc<Applied>, usize)>,
+    current: Option<(Arc<AppliedTransaction>, usize)>,
     /// The world version up to which past events were sent; later duplicates are skipped.
     sent_version: u64,
 }
@@ -35,7 +35,7 @@ pub(super) struct EventWatcher {
 impl EventWatcher {
     /// Subscribes at once, so that no transaction committed after the call is missed.
     pub fn new(
-        follow: Arc<dyn Follow>,
+        follow: Arc<dyn StateReader>,
         self_node_id: &str,
         request: &WatchRequest,
     ) -> Result<Self> {
@@ -107,7 +107,9 @@ impl EventWatcher {
     }
 
     fn enqueue(&mut self, happened: impl IntoIterator<Item = FilterableEvent>) {
-        let wanted = happened.into_iter().filter(|one| self.filter.wants(one));
+        let wanted = happened
+            .into_iter()
+            .filter(|one| self.filter.matches_event(one));
         self.ready.extend(wanted.map(|one| one.event));
     }
 }

@@ -2,7 +2,7 @@
 //! which state changes a worker must be sent.
 
 use skep_core::state::World;
-use skep_core::state::file::by_id;
+use skep_core::state::file::secret_or_config_by_id;
 use skep_core::state::service::task_port_settings;
 use skep_proto::kube::label_form;
 use skep_proto::objects::Identified;
@@ -54,7 +54,7 @@ fn volumes_on_task_node(world: &World, task: &Task) -> Vec<String> {
 }
 
 /// Returns all assignments of a node, ordered by task id.
-pub fn assignments_of(world: &World, node_id: &str) -> Vec<Assignment> {
+pub fn node_assignments(world: &World, node_id: &str) -> Vec<Assignment> {
     world
         .tasks_on_node(node_id)
         .filter(|task| task.is_placed())
@@ -64,7 +64,7 @@ pub fn assignments_of(world: &World, node_id: &str) -> Vec<Assignment> {
 
 /// Returns the secret or config `id` as it is sent to a worker whose task refers to it.
 pub fn find_secret_or_config(world: &World, id: &str) -> Option<File> {
-    let (kind, file) = by_id(world, id)?;
+    let (kind, file) = secret_or_config_by_id(world, id)?;
     let spec = file.file();
     Some(File {
         id: id.to_owned(),
@@ -77,7 +77,7 @@ pub fn find_secret_or_config(world: &World, id: &str) -> Option<File> {
 
 /// Whether this change of a task that stays on its node must be sent to the node. The node's own
 /// status reports are not echoed.
-pub fn affects_node(before: &Task, after: &Task) -> bool {
+pub fn task_change_affects_node(before: &Task, after: &Task) -> bool {
     desired_task_state(before) != desired_task_state(after)
         || before.template_version != after.template_version
         || before.service_id != after.service_id
@@ -113,28 +113,29 @@ mod tests {
     use skep_proto::v1::TaskStatus;
 
     use super::*;
-    use crate::dispatch::testkit::{put_service, put_task, remove, world_of};
+    use crate::dispatch::testkit::{put_service, put_task, remove, world_from_changes};
 
     #[test]
     fn assignment_combines_task_record_and_template() {
-        let world = world_of([put_service("s1", "web", 3), put_task("t1", "s1", "n1", 3)]);
-        let told = assignments_of(&world, "n1");
+        let world =
+            world_from_changes([put_service("s1", "web", 3), put_task("t1", "s1", "n1", 3)]);
+        let told = node_assignments(&world, "n1");
         assert_eq!(told.len(), 1);
         assert_eq!(told[0].service_name, "web");
         assert_eq!(told[0].spec.as_ref().unwrap().force_update, 3);
         assert!(told[0].endpoint.is_some());
         assert_eq!(told[0].service_labels["tier"], "front");
-        assert!(assignments_of(&world, "n2").is_empty());
+        assert!(node_assignments(&world, "n2").is_empty());
     }
 
     #[test]
     fn a_task_of_a_removed_service_can_still_be_stopped() {
-        let world = world_of([
+        let world = world_from_changes([
             put_service("s1", "web", 3),
             put_task("t1", "s1", "n1", 3),
             remove(Kind::Service, "s1"),
         ]);
-        let told = assignments_of(&world, "n1");
+        let told = node_assignments(&world, "n1");
         assert_eq!(told[0].service_name, "web");
         assert_eq!(told[0].spec, None);
     }
@@ -151,7 +152,7 @@ mod tests {
         let told = |task| build_assignment(&World::default(), task).desired();
         assert_eq!(told(&running), TaskState::Complete);
         assert_eq!(told(&done), TaskState::Shutdown);
-        assert!(affects_node(&running, &done));
+        assert!(task_change_affects_node(&running, &done));
     }
 
     #[test]
@@ -162,8 +163,8 @@ mod tests {
             state: TaskState::Running.into(),
             ..TaskStatus::default()
         });
-        assert!(!affects_node(&before, &after));
+        assert!(!task_change_affects_node(&before, &after));
         after.desired = TaskState::Shutdown.into();
-        assert!(affects_node(&before, &after));
+        assert!(task_change_affects_node(&before, &after));
     }
 }

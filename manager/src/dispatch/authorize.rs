@@ -37,7 +37,9 @@ mod tests {
     use skep_proto::v1::ManagerStatus;
 
     use super::*;
-    use crate::dispatch::testkit::{CLUSTER, cluster, node, put, remove_node, world_of};
+    use crate::dispatch::testkit::{
+        CLUSTER, cluster, node, put_object, remove_node, world_from_changes,
+    };
 
     fn certified(node_id: &str, cluster_id: &str, role: PeerRole) -> Caller {
         let peer = Peer {
@@ -51,7 +53,7 @@ mod tests {
 
     #[test]
     fn only_nodes_of_this_swarm_are_authorised() {
-        let mut world = world_of([put(cluster()), put(node("n1"))]);
+        let mut world = world_from_changes([put_object(cluster()), put_object(node("n1"))]);
         let worker = certified("n1", CLUSTER, PeerRole::Worker);
         assert!(authorize_node(&world, &worker).is_ok());
         assert!(authorize_node(&world, &certified("n1", CLUSTER, PeerRole::Operator)).is_err());
@@ -69,7 +71,11 @@ mod tests {
             addr: "10.0.0.1:2377".to_owned(),
             ..ManagerStatus::default()
         });
-        let world = world_of([put(cluster()), put(manager), put(node("n2"))]);
+        let world = world_from_changes([
+            put_object(cluster()),
+            put_object(manager),
+            put_object(node("n2")),
+        ]);
         let loopback: SocketAddr = ([127, 0, 0, 1], 1).into();
         assert_eq!(remote_addr(&world, "n1", loopback), "10.0.0.1");
         assert_eq!(remote_addr(&world, "n2", loopback), "127.0.0.1");

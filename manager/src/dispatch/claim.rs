@@ -25,14 +25,14 @@ const REPORTED_FOR: Duration = Duration::from_secs(15);
 
 /// The process behind a session.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct SessionClaim {
+pub struct WorkerProcessIdentity {
     /// Random id of the process; 0: unknown.
     instance: u64,
     /// Age of the process at its hello.
     age: Duration,
 }
 
-impl From<&Hello> for SessionClaim {
+impl From<&Hello> for WorkerProcessIdentity {
     fn from(hello: &Hello) -> Self {
         Self {
             instance: hello.instance,
@@ -63,7 +63,7 @@ impl DuplicateHost {
 }
 
 /// Checks that the sender of `hello`, at `addr`, may replace the node's session.
-pub(super) async fn check_session_claim(
+pub(super) async fn check_session_takeover(
     term: &LeadershipTerm,
     (node_id, member): (&str, &NodeEntry),
     hello: &Hello,
@@ -76,13 +76,13 @@ pub(super) async fn check_session_claim(
     for _ in 0..PROBES_MAX {
         let holder = member.session();
         let Some(holder) =
-            holder.filter(|holder| may_be_different_process(holder, hello.into(), addr))
+            holder.filter(|holder| may_be_duplicate_host(holder, hello.into(), addr))
         else {
             break;
         };
         // The node is not silent while one of its processes waits here.
         member.extend_grace_period(term.now_ns(), PROBE_TIMEOUT);
-        let probe = holder.probe(term.shared.next_serial());
+        let probe = holder.probe(term.shared.next_unique_id());
         match tokio::time::timeout(PROBE_TIMEOUT, probe).await {
             Ok(true) => return Err(duplicate_host_error(node_id)),
             Ok(false) => {}
@@ -93,7 +93,7 @@ pub(super) async fn check_session_claim(
 }
 
 /// Whether `holder` may be another process than the claimant, and keeps its session if it is alive.
-fn may_be_different_process(holder: &Session, claim: SessionClaim, addr: &str) -> bool {
+fn may_be_duplicate_host(holder: &Session, claim: WorkerProcessIdentity, addr: &str) -> bool {
     let (held, held_for) = (holder.claim, holder.began.elapsed());
     // The clone of a running virtual machine has the same instance, at another address.
     let is_same = held.instance == claim.instance && holder.addr_and_description().0 == addr;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use skep_core::planner::scaling::ConnectionActivity;
 use skep_core::state::World;
-use skep_core::state::service::sleep::is_about_to_sleep;
+use skep_core::state::service::sleep::is_scaling_to_zero;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, NodeState, Service};
 
@@ -48,12 +48,12 @@ impl<'a> ConnectionCounts<'a> {
         let hosts = least_recently_reporting_node(&loads, hosts);
         let counts = self.oldest.into_iter().chain(hosts);
         let last = counts.min_by_key(|(at, _)| *at);
-        let forwards = |node: &Arc<Node>| loads.is_forwarding(node.id(), service.id());
+        let forwards = |node: &Arc<Node>| loads.host_forwards_to_service(node.id(), service.id());
         let nanos = |ns: u64| i64::try_from(ns).unwrap_or(i64::MAX);
         let evidence = ConnectionActivity {
             used_at: nanos(loads.last_connection_ns(service.id())),
             counted_at: nanos(last.map_or(0, |(at, _)| at)),
-            is_forwarded: !is_about_to_sleep(service) || present().any(forwards),
+            is_forwarded: !is_scaling_to_zero(service) || present().any(forwards),
         };
         (evidence, last.map(|(_, node)| &**node))
     }

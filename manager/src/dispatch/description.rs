@@ -44,7 +44,7 @@ mod tests {
     use skep_proto::v1::{Encryption, EngineDescription, Resources};
 
     use super::*;
-    use crate::dispatch::testkit::{node, put, world_of};
+    use crate::dispatch::testkit::{node, put_object, world_from_changes};
 
     #[test]
     fn description_is_kept_while_engine_is_unresponsive() {
@@ -62,7 +62,7 @@ mod tests {
             ..NodeDescription::default()
         };
         known.description = Some(full.clone());
-        let world = world_of([put(known.clone())]);
+        let world = world_from_changes([put_object(known.clone())]);
         let silent = NodeDescription {
             hostname: "new".to_owned(),
             skep_version: "0.2.0".to_owned(),
@@ -79,8 +79,11 @@ mod tests {
         );
         assert_eq!(told.resources, full.resources);
         known.description = Some(told.clone());
-        let restarted =
-            fill_missing_fields(&world_of([put(known)]), "n1", NodeDescription::default());
+        let restarted = fill_missing_fields(
+            &world_from_changes([put_object(known)]),
+            "n1",
+            NodeDescription::default(),
+        );
         assert_eq!(restarted.engine, told.engine);
         let engine = told.engine.unwrap();
         assert_eq!(
@@ -95,7 +98,7 @@ mod tests {
         });
         let mut known = node("n1");
         known.description.get_or_insert_default().encryption = encryption.clone();
-        let world = world_of([put(known)]);
+        let world = world_from_changes([put_object(known)]);
         for new in [silent.clone(), full] {
             assert_eq!(
                 fill_missing_fields(&world, "n1", new).encryption,

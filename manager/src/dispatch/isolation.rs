@@ -1,7 +1,7 @@
 //! Delays marking silent nodes down while the fault is more likely the leader's own: most nodes fell
 //! silent at once, or the leader was stalled. Pure, like [`super::liveness`].
 
-use super::liveness::{NodeLiveness, Timing};
+use super::liveness::{HeartbeatTiming, NodeLiveness};
 
 /// Grace periods of silence after which a node is down, whatever the others do.
 const SILENT_GRACES_MAX: u64 = 15;
@@ -10,7 +10,7 @@ const RETURN_GRACES: u64 = 3;
 
 /// The leader's doubt in its own view of the nodes.
 #[derive(Debug, Default)]
-pub struct IsolationDetector {
+pub struct LeaderIsolationDetector {
     /// Time until which silent nodes are spared.
     until_ns: u64,
 }
@@ -19,14 +19,14 @@ fn time_since_last_contact_ns(vital: &NodeLiveness, now_ns: u64) -> u64 {
     now_ns.saturating_sub(vital.heard_ns.unwrap_or(0).max(vital.expected_ns))
 }
 
-impl IsolationDetector {
+impl LeaderIsolationDetector {
     /// Updates the doubt when a node is due to be marked down. `vitals`: all nodes that are expected to
     /// be alive; `stalled_ns`: the end of the leader's last stall, or 0.
     pub fn update<'a>(
         &mut self,
         vitals: impl Iterator<Item = &'a NodeLiveness>,
         stalled_ns: u64,
-        timing: Timing,
+        timing: HeartbeatTiming,
         now_ns: u64,
     ) {
         let (mut all, mut quiet) = (0_usize, 0_usize);
@@ -47,7 +47,7 @@ impl IsolationDetector {
     pub fn should_delay_marking_down(
         &self,
         vital: &NodeLiveness,
-        timing: Timing,
+        timing: HeartbeatTiming,
         now_ns: u64,
     ) -> bool {
         now_ns < self.until_ns
@@ -60,13 +60,18 @@ impl IsolationDetector {
 mod tests {
     use super::*;
 
-    const TIMING: Timing = Timing {
+    const TIMING: HeartbeatTiming = HeartbeatTiming {
         period_ns: 500,
         grace_ns: 2_000,
     };
 
     /// Whether the first of the nodes that were last heard at these times is spared.
-    fn spares(doubt: &mut IsolationDetector, heard: &[u64], stalled_ns: u64, now_ns: u64) -> bool {
+    fn spares(
+        doubt: &mut LeaderIsolationDetector,
+        heard: &[u64],
+        stalled_ns: u64,
+        now_ns: u64,
+    ) -> bool {
         let vital = |at: &u64| NodeLiveness {
             heard_ns: Some(*at),
             ..NodeLiveness::default()
@@ -80,7 +85,7 @@ mod tests {
     fn the_loss_of_one_node_or_of_half_is_not_delayed() {
         for heard in [&[1][..], &[1, 2_000], &[1, 1, 2_000, 2_000]] {
             assert!(
-                !spares(&mut IsolationDetector::default(), heard, 0, 2_001),
+                !spares(&mut LeaderIsolationDetector::default(), heard, 0, 2_001),
                 "{heard:?}"
             );
         }
@@ -88,7 +93,7 @@ mod tests {
 
     #[test]
     fn the_loss_of_most_nodes_is_delayed_for_a_bounded_time() {
-        let mut doubt = IsolationDetector::default();
+        let mut doubt = LeaderIsolationDetector::default();
         assert!(spares(&mut doubt, &[1, 400, 2_000], 0, 2_001));
         assert!(spares(&mut doubt, &[1, 400, 30_000], 0, 30_000));
         assert!(!spares(&mut doubt, &[1, 400, 30_000], 0, 30_001));
@@ -96,7 +101,7 @@ mod tests {
 
     #[test]
     fn the_last_node_to_return_gets_time_to_reconnect() {
-        let mut doubt = IsolationDetector::default();
+        let mut doubt = LeaderIsolationDetector::default();
         assert!(spares(&mut doubt, &[1, 1, 9_000], 0, 9_000));
         assert!(spares(&mut doubt, &[1, 14_999, 14_999], 0, 14_999));
         assert!(!spares(&mut doubt, &[1, 15_000, 15_000], 0, 15_000));
@@ -104,7 +109,7 @@ mod tests {
 
     #[test]
     fn leader_stall_spares_even_a_single_node() {
-        let mut doubt = IsolationDetector::default();
+        let mut doubt = LeaderIsolationDetector::default();
         assert!(spares(&mut doubt, &[1, 7_000], 5_000, 7_000));
         assert!(!spares(&mut doubt, &[1, 11_000], 5_000, 11_000));
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_proto::transport::{DialOptions, Trust, dial};
+use skep_proto::transport::{ClientTlsMode, DialOptions, dial};
 use skep_proto::{Error, Result};
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -43,7 +43,7 @@ impl Dispatcher {
         let Some(leader) = other else {
             return Ok(LeaderLocation::Us(self.current_term(BEGIN_TIMEOUT).await?));
         };
-        let trust = Trust::Credentials(self.credentials.clone());
+        let trust = ClientTlsMode::Credentials(self.credentials.clone());
         let channel = dial(&leader.addr, &trust, &DialOptions::default()).await?;
         Ok(LeaderLocation::Other(channel))
     }

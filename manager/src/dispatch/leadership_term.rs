@@ -15,16 +15,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::admission::HandshakeLimiter;
 use super::drain::DrainTracker;
-use super::liveness::Timing;
-use super::logs::Broker;
+use super::liveness::HeartbeatTiming;
+use super::logs::LogBroker;
 use super::members::MemberCache;
 use super::networks::{EncodedSectionCache, NetworkSubscriptions};
 use super::reach::PendingReverseConnections;
-use super::roster::{Clock, NodeEntry, Roster, Session};
+use super::roster::{Clock, NodeEntry, NodeRegistry, Session};
 use super::wake::WakeUpQueue;
 use super::{presence, router, scale, wake};
 use crate::metrics;
-use crate::seam::{Follow, Leadership, Write, new_write_request};
+use crate::seam::{Leadership, StateReader, StateWriter, new_write_request};
 
 /// Maximum concurrent writes by sessions; further ones wait in their sessions.
 const WRITES_MAX: usize = 256;
@@ -36,8 +36,8 @@ pub(super) const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Dispatcher state that every manager has, leading or not.
 pub(super) struct DispatcherState {
-    pub follow: Arc<dyn Follow>,
-    pub write: Arc<dyn Write>,
+    pub follow: Arc<dyn StateReader>,
+    pub write: Arc<dyn StateWriter>,
     pub clock: Clock,
     pub shutdown: CancellationToken,
     /// Next result of [`Self::next_serial`].
@@ -46,14 +46,14 @@ pub(super) struct DispatcherState {
 
 impl DispatcherState {
     /// Returns a number that is unique in this process.
-    pub fn next_serial(&self) -> u64 {
+    pub fn next_unique_id(&self) -> u64 {
         self.serial.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Returns the current heartbeat timing of the cluster.
-    fn heartbeat_timing(&self) -> Timing {
+    fn heartbeat_timing(&self) -> HeartbeatTiming {
         let world = self.follow.world();
-        Timing::for_cluster(world.cluster().map(AsRef::as_ref), world.node_count())
+        HeartbeatTiming::for_cluster(world.cluster().map(AsRef::as_ref), world.node_count())
     }
 
     /// Returns the leader as this manager knows it.
@@ -73,12 +73,12 @@ pub(super) struct LeadershipTerm {
     /// Cancelled when the leadership ends.
     pub token: CancellationToken,
     pub shared: Arc<DispatcherState>,
-    pub roster: Roster,
+    pub roster: NodeRegistry,
     /// Managers and removed nodes, as workers are told them.
     pub members: MemberCache,
     /// Signals an event that may change the state of a node.
     pub stirred: Notify,
-    pub logs: Broker,
+    pub logs: LogBroker,
     /// Subscriptions of nodes to network changes.
     pub interests: NetworkSubscriptions,
     /// Entries of the network tables that are the same for all hosts.
@@ -106,10 +106,10 @@ impl LeadershipTerm {
             is_outdated: AtomicBool::new(false),
             token: shared.shutdown.child_token(),
             shared: shared.clone(),
-            roster: Roster::default(),
+            roster: NodeRegistry::default(),
             members: MemberCache::default(),
             stirred: Notify::new(),
-            logs: Broker::default(),
+            logs: LogBroker::default(),
             interests: NetworkSubscriptions::default(),
             parts: EncodedSectionCache::default(),
             drains: DrainTracker::default(),
@@ -143,14 +143,14 @@ impl LeadershipTerm {
     }
 
     /// Returns the current heartbeat timing and caches its period.
-    pub fn heartbeat_timing(&self) -> Timing {
+    pub fn heartbeat_timing(&self) -> HeartbeatTiming {
         let timing = self.shared.heartbeat_timing();
         self.period_ns.store(timing.period_ns, Ordering::Relaxed);
         timing
     }
 
     /// Returns the write that marks the node of `session` as ready, with these tasks.
-    pub fn node_ready_operation(
+    pub fn build_node_ready_write(
         &self,
         node_id: &str,
         session: &Session,

@@ -21,14 +21,14 @@ const SESSIONLESS_GRACES: u64 = 15;
 
 /// Heartbeat period and silence timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Timing {
+pub struct HeartbeatTiming {
     /// Heartbeat period of a worker.
     pub period_ns: u64,
     /// Silence after which a node is down.
     pub grace_ns: u64,
 }
 
-impl Timing {
+impl HeartbeatTiming {
     /// Returns the spec's timing or the default, slower in a swarm of more than 2,000 nodes.
     pub fn for_cluster(cluster: Option<&Cluster>, nodes: usize) -> Self {
         let nodes = u64::try_from(nodes).unwrap_or(u64::MAX);
@@ -72,7 +72,7 @@ pub struct NodeLiveness {
 impl NodeLiveness {
     /// Whether the node has all that its liveness is judged by: a committed session and heartbeats.
     /// A node without them may still be queued.
-    pub fn is_settled(&self) -> bool {
+    pub fn is_fully_connected(&self) -> bool {
         self.session && self.beaten && self.heard_ns.is_some()
     }
 }
@@ -81,7 +81,7 @@ impl NodeLiveness {
 /// Their handshakes can saturate processors and links. So while nodes keep arriving no node's
 /// silence counts, as in a stall of the leader; nodes that are yet to come are queued behind them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct MassReconnect {
+pub struct MassReconnectDetector {
     is_on: bool,
     began_ns: u64,
     floor_ns: u64,
@@ -91,7 +91,7 @@ pub struct MassReconnect {
     recent: u64,
 }
 
-impl MassReconnect {
+impl MassReconnectDetector {
     /// Maximum missing or arriving nodes that do not count as a mass reconnect; they connect soon.
     const FEW: u64 = 50;
     /// Length of the windows in which arrivals are counted.
@@ -101,7 +101,7 @@ impl MassReconnect {
 
     /// Updates the detection from the number of nodes and of those still to come, the number of
     /// arrivals so far, and the time of the last one.
-    pub fn note(
+    pub fn update(
         &mut self,
         (nodes, to_come): (usize, usize),
         (arrivals, arrived_ns): (u64, u64),
@@ -127,14 +127,14 @@ impl MassReconnect {
     }
 
     /// Returns the end of the last mass reconnect; silence before it does not count. 0: none.
-    pub fn floor_ns(&self) -> u64 {
+    pub fn last_end_ns(&self) -> u64 {
         self.floor_ns
     }
 }
 
 /// State change of a node to be committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Step {
+pub enum LivenessTransition {
     /// The node is alive, although the swarm's state says otherwise.
     Seen,
     /// The node's connection broke.
@@ -149,15 +149,15 @@ pub enum Step {
 
 /// Judges a node whose committed state is `state`. Returns the state change to commit, if any, and
 /// the latest time for the next check.
-pub fn judge(
+pub fn evaluate_liveness(
     state: NodeState,
     vital: &NodeLiveness,
-    timing: Timing,
+    timing: HeartbeatTiming,
     now_ns: u64,
-) -> (Option<Step>, Option<u64>) {
+) -> (Option<LivenessTransition>, Option<u64>) {
     let down = |step| ((state != NodeState::Down).then_some(step), None);
     if vital.left {
-        return down(Step::Left);
+        return down(LivenessTransition::Left);
     }
     if vital.opening {
         return (None, None);
@@ -174,7 +174,7 @@ pub fn judge(
         .max(vital.expected_ns)
         .saturating_add(timing.grace_ns.saturating_mul(graces));
     if now_ns >= silent_at {
-        return down(Step::Silent);
+        return down(LivenessTransition::Silent);
     }
     if !vital.session {
         let give_up_at = vital
@@ -182,16 +182,16 @@ pub fn judge(
             .max(vital.expected_ns)
             .saturating_add(timing.grace_ns.saturating_mul(SESSIONLESS_GRACES));
         if now_ns >= give_up_at {
-            return down(Step::Sessionless);
+            return down(LivenessTransition::Sessionless);
         }
-        let step = (state == NodeState::Ready).then_some(Step::Suspect);
+        let step = (state == NodeState::Ready).then_some(LivenessTransition::Suspect);
         return (step, Some(silent_at.min(give_up_at)));
     }
     if vital.broken_ns.is_some_and(|at| heard_ns <= at) {
-        let step = (state == NodeState::Ready).then_some(Step::Suspect);
+        let step = (state == NodeState::Ready).then_some(LivenessTransition::Suspect);
         return (step, Some(silent_at));
     }
-    let step = (state != NodeState::Ready).then_some(Step::Seen);
+    let step = (state != NodeState::Ready).then_some(LivenessTransition::Seen);
     (step, Some(silent_at))
 }
 
@@ -199,20 +199,20 @@ pub fn judge(
 fn evaluate_unseen_node(
     state: NodeState,
     expected_ns: u64,
-    timing: Timing,
+    timing: HeartbeatTiming,
     now_ns: u64,
-) -> (Option<Step>, Option<u64>) {
+) -> (Option<LivenessTransition>, Option<u64>) {
     if state == NodeState::Down {
         return (None, None);
     }
     let suspect_at = expected_ns.saturating_add(timing.grace_ns);
     let down_at = expected_ns.saturating_add(timing.grace_ns.saturating_mul(FRESH_GRACES));
     if now_ns >= down_at {
-        (Some(Step::Silent), None)
+        (Some(LivenessTransition::Silent), None)
     } else if now_ns < suspect_at {
         (None, Some(suspect_at))
     } else {
-        let step = (state == NodeState::Ready).then_some(Step::Suspect);
+        let step = (state == NodeState::Ready).then_some(LivenessTransition::Suspect);
         (step, Some(down_at))
     }
 }
@@ -221,7 +221,7 @@ fn evaluate_unseen_node(
 mod tests {
     use super::*;
 
-    const TIMING: Timing = Timing {
+    const TIMING: HeartbeatTiming = HeartbeatTiming {
         period_ns: 500,
         grace_ns: 2_000,
     };
@@ -243,8 +243,8 @@ mod tests {
         }
     }
 
-    fn say(state: NodeState, vital: NodeLiveness, now_ns: u64) -> Option<Step> {
-        judge(state, &vital, TIMING, now_ns).0
+    fn say(state: NodeState, vital: NodeLiveness, now_ns: u64) -> Option<LivenessTransition> {
+        evaluate_liveness(state, &vital, TIMING, now_ns).0
     }
 
     #[test]
@@ -252,23 +252,29 @@ mod tests {
         assert_eq!(say(NodeState::Ready, connected(1_000), 2_999), None);
         assert_eq!(
             say(NodeState::Down, connected(1_000), 1_001),
-            Some(Step::Seen)
+            Some(LivenessTransition::Seen)
         );
         assert_eq!(
             say(NodeState::Suspect, connected(1_000), 1_001),
-            Some(Step::Seen)
+            Some(LivenessTransition::Seen)
         );
     }
 
     #[test]
     fn a_broken_session_is_suspect_at_once_and_down_after_the_grace() {
         let vital = lost(1_000, 1_100);
-        assert_eq!(say(NodeState::Ready, vital, 1_100), Some(Step::Suspect));
+        assert_eq!(
+            say(NodeState::Ready, vital, 1_100),
+            Some(LivenessTransition::Suspect)
+        );
         assert_eq!(say(NodeState::Suspect, vital, 2_999), None);
-        assert_eq!(say(NodeState::Suspect, vital, 3_000), Some(Step::Silent));
+        assert_eq!(
+            say(NodeState::Suspect, vital, 3_000),
+            Some(LivenessTransition::Silent)
+        );
         assert_eq!(say(NodeState::Down, vital, 9_000), None);
         assert_eq!(
-            judge(NodeState::Ready, &vital, TIMING, 1_100).1,
+            evaluate_liveness(NodeState::Ready, &vital, TIMING, 1_100).1,
             Some(3_000)
         );
     }
@@ -277,7 +283,7 @@ mod tests {
     fn silence_on_an_open_connection_is_down_after_the_grace() {
         assert_eq!(
             say(NodeState::Ready, connected(1_000), 3_000),
-            Some(Step::Silent)
+            Some(LivenessTransition::Silent)
         );
     }
 
@@ -285,9 +291,15 @@ mod tests {
     fn broken_heartbeat_is_suspect_until_next_contact() {
         let mut vital = connected(1_000);
         vital.broken_ns = Some(1_200);
-        assert_eq!(say(NodeState::Ready, vital, 1_200), Some(Step::Suspect));
+        assert_eq!(
+            say(NodeState::Ready, vital, 1_200),
+            Some(LivenessTransition::Suspect)
+        );
         vital.heard_ns = Some(1_201);
-        assert_eq!(say(NodeState::Suspect, vital, 1_202), Some(Step::Seen));
+        assert_eq!(
+            say(NodeState::Suspect, vital, 1_202),
+            Some(LivenessTransition::Seen)
+        );
     }
 
     #[test]
@@ -297,9 +309,12 @@ mod tests {
             ..NodeLiveness::default()
         };
         assert_eq!(say(NodeState::Ready, vital, 11_999), None);
-        assert_eq!(say(NodeState::Ready, vital, 12_000), Some(Step::Suspect));
+        assert_eq!(
+            say(NodeState::Ready, vital, 12_000),
+            Some(LivenessTransition::Suspect)
+        );
         for state in [NodeState::Ready, NodeState::Unknown, NodeState::Suspect] {
-            assert_eq!(say(state, vital, 14_000), Some(Step::Silent));
+            assert_eq!(say(state, vital, 14_000), Some(LivenessTransition::Silent));
         }
         assert_eq!(say(NodeState::Down, vital, 14_000), None);
     }
@@ -309,7 +324,10 @@ mod tests {
         let mut vital = connected(1_000);
         vital.expected_ns = 60_000;
         assert_eq!(say(NodeState::Ready, vital, 60_001), None);
-        assert_eq!(say(NodeState::Ready, vital, 62_000), Some(Step::Silent));
+        assert_eq!(
+            say(NodeState::Ready, vital, 62_000),
+            Some(LivenessTransition::Silent)
+        );
     }
 
     #[test]
@@ -318,7 +336,7 @@ mod tests {
         assert_eq!(say(NodeState::Suspect, vital, 39_999), None);
         assert_eq!(
             say(NodeState::Suspect, vital, 40_000),
-            Some(Step::Sessionless)
+            Some(LivenessTransition::Sessionless)
         );
     }
 
@@ -326,7 +344,10 @@ mod tests {
     fn a_node_that_leaves_is_down_without_a_grace() {
         let mut vital = lost(1_000, 1_000);
         vital.left = true;
-        assert_eq!(say(NodeState::Ready, vital, 1_000), Some(Step::Left));
+        assert_eq!(
+            say(NodeState::Ready, vital, 1_000),
+            Some(LivenessTransition::Left)
+        );
         assert_eq!(say(NodeState::Down, vital, 1_000), None);
     }
 
@@ -347,20 +368,23 @@ mod tests {
             }),
             ..Default::default()
         };
-        assert_eq!(Timing::for_cluster(Some(&cluster), 0).grace_ns, 4_000);
-        let default = Timing::for_cluster(None, 2_000);
+        assert_eq!(
+            HeartbeatTiming::for_cluster(Some(&cluster), 0).grace_ns,
+            4_000
+        );
+        let default = HeartbeatTiming::for_cluster(None, 2_000);
         assert_eq!(default.period_ns, HEARTBEAT_PERIOD_DEFAULT_NS);
         assert_eq!(default.grace_ns, 2_000_000_000);
     }
 
     #[test]
     fn large_swarm_uses_longer_heartbeat_and_grace_periods() {
-        let large = Timing::for_cluster(None, 10_000);
+        let large = HeartbeatTiming::for_cluster(None, 10_000);
         assert_eq!(large.period_ns, 2_500_000_000);
         assert_eq!(large.grace_ns, 10_000_000_000);
         let mut last = 0;
         for nodes in (0..20_000).step_by(500) {
-            let timing = Timing::for_cluster(None, nodes);
+            let timing = HeartbeatTiming::for_cluster(None, nodes);
             assert!(timing.period_ns >= last.max(HEARTBEAT_PERIOD_DEFAULT_NS));
             last = timing.period_ns;
         }
@@ -371,51 +395,57 @@ mod tests {
         let mut vital = connected(1_000);
         vital.beaten = false;
         assert_eq!(say(NodeState::Ready, vital, 4_999), None);
-        assert_eq!(say(NodeState::Ready, vital, 5_000), Some(Step::Silent));
+        assert_eq!(
+            say(NodeState::Ready, vital, 5_000),
+            Some(LivenessTransition::Silent)
+        );
     }
 
     #[test]
     fn silence_is_ignored_during_a_connection_surge() {
-        let second = MassReconnect::WINDOW_NS;
-        let mut rush = MassReconnect::default();
-        rush.note((3_000, 50), (50, 9), 10);
-        assert_eq!(rush.floor_ns(), 0, "a few are no rush");
-        rush.note((3_000, 2_000), (60, 900), 1_000);
-        rush.note((3_000, 1_000), (900, second), second);
-        assert_eq!(rush.floor_ns(), second);
+        let second = MassReconnectDetector::WINDOW_NS;
+        let mut rush = MassReconnectDetector::default();
+        rush.update((3_000, 50), (50, 9), 10);
+        assert_eq!(rush.last_end_ns(), 0, "a few are no rush");
+        rush.update((3_000, 2_000), (60, 900), 1_000);
+        rush.update((3_000, 1_000), (900, second), second);
+        assert_eq!(rush.last_end_ns(), second);
         // Arrivals have stopped, so each node has the grace period from the last arrival.
-        rush.note((3_000, 900), (900, second), 9 * second);
-        assert_eq!(rush.floor_ns(), second);
+        rush.update((3_000, 900), (900, second), 9 * second);
+        assert_eq!(rush.last_end_ns(), second);
         let vital = NodeLiveness {
-            expected_ns: rush.floor_ns(),
+            expected_ns: rush.last_end_ns(),
             ..NodeLiveness::default()
         };
         assert_eq!(say(NodeState::Suspect, vital, second + 3_999), None);
         let silent = say(NodeState::Suspect, vital, second + 4_000);
-        assert_eq!(silent, Some(Step::Silent));
+        assert_eq!(silent, Some(LivenessTransition::Silent));
         // Only occasional arrivals: the mass reconnect is over.
-        rush.note((3_000, 3), (910, 20 * second), 20 * second);
-        rush.note((3_000, 3), (920, 21 * second), 21 * second);
-        assert_eq!(rush.floor_ns(), second);
+        rush.update((3_000, 3), (910, 20 * second), 20 * second);
+        rush.update((3_000, 3), (920, 21 * second), 21 * second);
+        assert_eq!(rush.last_end_ns(), second);
     }
 
     #[test]
     fn returning_down_nodes_count_as_a_surge() {
-        let mut rush = MassReconnect::default();
-        let second = MassReconnect::WINDOW_NS;
-        rush.note((3_000, 0), (0, 0), second);
-        rush.note((3_000, 0), (51, second + 5), second + 6);
-        assert_eq!(rush.floor_ns(), second + 5);
+        let mut rush = MassReconnectDetector::default();
+        let second = MassReconnectDetector::WINDOW_NS;
+        rush.update((3_000, 0), (0, 0), second);
+        rush.update((3_000, 0), (51, second + 5), second + 6);
+        assert_eq!(rush.last_end_ns(), second + 5);
     }
 
     #[test]
     fn sustained_surge_still_times_out() {
-        let mut rush = MassReconnect::default();
+        let mut rush = MassReconnectDetector::default();
         for n in 1..10_000 {
-            let now_ns = n * MassReconnect::WINDOW_NS / 10;
-            rush.note((1_000, 0), (n * 60, now_ns), now_ns);
+            let now_ns = n * MassReconnectDetector::WINDOW_NS / 10;
+            rush.update((1_000, 0), (n * 60, now_ns), now_ns);
         }
-        let began_ns = MassReconnect::WINDOW_NS / 10;
-        assert_eq!(rush.floor_ns(), began_ns + 1_000 * MassReconnect::EACH_NS);
+        let began_ns = MassReconnectDetector::WINDOW_NS / 10;
+        assert_eq!(
+            rush.last_end_ns(),
+            began_ns + 1_000 * MassReconnectDetector::EACH_NS
+        );
     }
 }

@@ -10,7 +10,7 @@ use super::Dispatcher;
 use super::lead::{LeaderLocation, await_leader_response, retry_until_leader_responds};
 use super::leadership_term::LeadershipTerm;
 use crate::clock::now_ns;
-use crate::control::Loads;
+use crate::control::LoadMetricsProvider;
 use crate::metrics::{Store, query_load};
 use crate::seam::forwarded_request;
 
@@ -27,7 +27,7 @@ impl LeadershipTerm {
         };
         let is_service = |service_id: &str| world.service(service_id).is_some();
         let now_ns = self.now_ns();
-        let left_out = |loads: &Store| loads.host(node_id).map_or(0, |host| host.left_out);
+        let left_out = |loads: &Store| loads.host_metrics(node_id).map_or(0, |host| host.left_out);
         let mut loads = self.loads.lock();
         let before = left_out(&loads);
         for reading in batch.readings.iter().take(READINGS_MAX) {
@@ -52,7 +52,7 @@ impl LeadershipTerm {
     }
 }
 
-impl Loads for Dispatcher {
+impl LoadMetricsProvider for Dispatcher {
     fn load(&self, request: LoadRequest, forwarded: bool) -> BoxFuture<'_, Result<LoadResponse>> {
         let ask = move || self.query_load(request.clone(), forwarded);
         Box::pin(retry_until_leader_responds(forwarded, ask))

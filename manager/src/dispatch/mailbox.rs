@@ -10,7 +10,7 @@ use skep_proto::id::TaskId;
 use skep_proto::v1::{LogSubscription, ReachOrder, Role};
 use tokio::sync::Notify;
 
-use super::networks::Changes;
+use super::networks::NetworkChanges;
 
 /// Maximum changed tasks to remember; beyond that the worker gets a full set of assignments.
 pub const DIRTY_MAX: usize = 4_096;
@@ -29,7 +29,7 @@ pub struct PendingMessages {
     /// Tasks that changed, were placed on the worker's node, or left it.
     pub dirty: BTreeSet<TaskId>,
     /// Changes on networks that the worker's node takes part in.
-    pub networks: Vec<Arc<Changes>>,
+    pub networks: Vec<Arc<NetworkChanges>>,
     /// Number of tasks named in `networks`.
     named: usize,
     /// Whether full network tables are due, whatever is in `networks`.
@@ -76,7 +76,7 @@ impl Mailbox {
 
     /// Records network changes up to `version`. Called before the tasks that depend on them are
     /// recorded.
-    pub fn mark_networks_changed(&self, version: u64, changes: &Arc<Changes>) {
+    pub fn mark_networks_changed(&self, version: u64, changes: &Arc<NetworkChanges>) {
         self.update_pending(|due| {
             due.version = due.version.max(version);
             if due.tables || due.resync {

@@ -45,7 +45,7 @@ impl MemberCache {
     }
 
     /// Returns a function that says whether a node exists and its certificates are not revoked.
-    pub fn member_predicate<'a>(&self, world: &'a World) -> impl Fn(&str) -> bool + use<'a> {
+    pub fn active_node_filter<'a>(&self, world: &'a World) -> impl Fn(&str) -> bool + use<'a> {
         let removed = self.lock_and_refresh(world).removed.clone();
         move |id| world.node(id).is_some() && !removed.contains(id)
     }
@@ -79,31 +79,35 @@ mod tests {
 
     use super::*;
     use crate::dispatch::testkit::{
-        apply, cluster, cluster_beating, node, put, put_node, remove_node, world_of,
+        apply, cluster, cluster_with_heartbeat, node, put_node, put_object, remove_node,
+        world_from_changes,
     };
 
     #[test]
     fn only_nodes_that_exist_and_were_not_removed_are_members() {
-        let mut world = world_of([put(cluster()), put_node("n1"), put_node("n2")]);
+        let mut world = world_from_changes([put_object(cluster()), put_node("n1"), put_node("n2")]);
         let members = MemberCache::default();
-        let are = |world: &World| ["n1", "n2", "n3"].map(members.member_predicate(world));
+        let are = |world: &World| ["n1", "n2", "n3"].map(members.active_node_filter(world));
         assert_eq!(are(&world), [true, true, false]);
         apply(&mut world, remove_node("n1"));
         assert_eq!(are(&world), [false, true, false]);
         // Its certificate stays revoked, even if there is a node of that name.
         apply(&mut world, [put_node("n1")]);
         assert_eq!(are(&world), [false, true, false]);
-        apply(&mut world, [put(cluster())]);
+        apply(&mut world, [put_object(cluster())]);
         assert_eq!(are(&world), [true, true, false]);
     }
 
     #[test]
     fn sessions_share_a_list_until_it_changes() {
-        let mut world = world_of([put(cluster()), put_node("n1"), put_node("n2")]);
+        let mut world = world_from_changes([put_object(cluster()), put_node("n1"), put_node("n2")]);
         let members = MemberCache::default();
         let first = members.manager_list(&world);
         assert_eq!(*first, Managers::default());
-        apply(&mut world, [put(cluster_beating(Duration::from_secs(1)))]);
+        apply(
+            &mut world,
+            [put_object(cluster_with_heartbeat(Duration::from_secs(1)))],
+        );
         assert!(Arc::ptr_eq(&members.manager_list(&world), &first));
 
         apply(&mut world, remove_node("n2"));
@@ -116,7 +120,7 @@ mod tests {
             addr: "10.0.0.1:2377".to_owned(),
             ..ManagerStatus::default()
         });
-        apply(&mut world, [put(manager)]);
+        apply(&mut world, [put_object(manager)]);
         let third = members.manager_list(&world);
         assert_eq!(third.managers[0].addr, "10.0.0.1:2377");
         assert_eq!(third.removed, ["n2"]);

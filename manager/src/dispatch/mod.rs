@@ -52,7 +52,7 @@ use skep_proto::transport::Credentials;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::seam::{Follow, Write};
+use crate::seam::{StateReader, StateWriter};
 pub use close_reason::{BUSY_METADATA, LEADER_METADATA};
 use leadership_term::{DispatcherState, LeadershipTerm};
 
@@ -71,8 +71,8 @@ impl Dispatcher {
     /// Starts to follow the leadership; stops with `shutdown`. `credentials` are this manager's
     /// own, used to reach the leader for log lines.
     pub fn new(
-        follow: Arc<dyn Follow>,
-        write: Arc<dyn Write>,
+        follow: Arc<dyn StateReader>,
+        write: Arc<dyn StateWriter>,
         credentials: Credentials,
         shutdown: CancellationToken,
     ) -> Self {

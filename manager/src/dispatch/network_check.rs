@@ -13,10 +13,10 @@ use super::lead::{LeaderLocation, await_leader_response, retry_until_leader_resp
 use super::leadership_term::LeadershipTerm;
 use super::networks::tables::data_path_addr;
 use super::{Dispatcher, MESSAGE_BYTES_MAX};
-use crate::control::Networks;
+use crate::control::NetworkStatusProvider;
 use crate::seam::forwarded_request;
 
-impl Networks for Dispatcher {
+impl NetworkStatusProvider for Dispatcher {
     fn check(&self, forwarded: bool) -> BoxFuture<'_, Result<CheckNetworksResponse>> {
         let ask = move || self.query_network_status(forwarded);
         Box::pin(retry_until_leader_responds(forwarded, ask))

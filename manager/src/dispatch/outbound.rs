@@ -16,7 +16,7 @@ use skep_proto::v1::{
     StatusAck, Unlisted, Welcome, notice,
 };
 
-use super::assignment::{assignments_of, build_assignment, find_secret_or_config};
+use super::assignment::{build_assignment, find_secret_or_config, node_assignments};
 use super::close_reason::CloseReason;
 use super::mailbox::PendingMessages;
 use super::networks::SentNetworkEntries;
@@ -121,7 +121,7 @@ impl WorkerSession<'_> {
         let full = Assignments {
             full: true,
             revision,
-            put: assignments_of(world, self.node_id),
+            put: node_assignments(world, self.node_id),
             remove: Vec::new(),
             restored_at_ns: world.cluster().map_or(0, |c| c.restored_at_ns),
             rolled_back: self.session.rolled_back.swap(false, Ordering::Relaxed),

@@ -14,9 +14,9 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Node, NodeLost, NodeState};
 
 use super::close_reason::CloseReason;
-use super::isolation::IsolationDetector;
+use super::isolation::LeaderIsolationDetector;
 use super::leadership_term::LeadershipTerm;
-use super::liveness::{NodeLiveness, Step, Timing, judge};
+use super::liveness::{HeartbeatTiming, LivenessTransition, NodeLiveness, evaluate_liveness};
 
 /// Debounce after a sign of life or of loss, so that concurrent ones are committed together.
 const GATHER: Duration = Duration::from_millis(5);
@@ -38,7 +38,7 @@ const NODES_MAX: usize = 1_024;
 
 /// Watches all nodes until the leadership term ends.
 pub(super) async fn watch_nodes(term: Arc<LeadershipTerm>) {
-    let mut doubt = IsolationDetector::default();
+    let mut doubt = LeaderIsolationDetector::default();
     loop {
         let timing = term.heartbeat_timing();
         let now_ns = term.now_ns();
@@ -82,13 +82,13 @@ struct NodeStateChanges {
 
 fn evaluate_node_liveness(
     term: &LeadershipTerm,
-    doubt: &mut IsolationDetector,
-    timing: Timing,
+    doubt: &mut LeaderIsolationDetector,
+    timing: HeartbeatTiming,
     floor_ns: u64,
     now_ns: u64,
 ) -> (NodeStateChanges, Option<u64>) {
     let world = term.world();
-    let is_member = term.members.member_predicate(&world);
+    let is_member = term.members.active_node_filter(&world);
     term.roster.retain(&is_member);
     let mut plan = NodeStateChanges {
         grace: Duration::from_nanos(timing.grace_ns),
@@ -103,25 +103,27 @@ fn evaluate_node_liveness(
         .collect();
     // A down node is not expected to connect; one awaited after a restore may take any time.
     let to_come = |(node, vital): &&(&Arc<Node>, NodeLiveness)| {
-        !vital.is_settled() && node.state() != NodeState::Down && !node.is_awaited()
+        !vital.is_fully_connected()
+            && node.state() != NodeState::Down
+            && !node.is_awaiting_reconnect()
     };
     let to_come = vitals.iter().filter(to_come).count();
     let rush_ns = term
         .roster
         .last_mass_reconnect_end_ns((vitals.len(), to_come), now_ns);
-    vitals.retain(|(node, vital)| !node.is_awaited() || vital.session);
+    vitals.retain(|(node, vital)| !node.is_awaiting_reconnect() || vital.session);
     for (_, vital) in &mut vitals {
         vital.expected_ns = vital.expected_ns.max(rush_ns);
     }
     let is_due = |(node, vital): &(&Arc<Node>, NodeLiveness)| {
-        judge(node.state(), vital, timing, now_ns).0 == Some(Step::Silent)
+        evaluate_liveness(node.state(), vital, timing, now_ns).0 == Some(LivenessTransition::Silent)
     };
     if vitals.iter().any(is_due) {
         let expected = vitals.iter().filter(|(n, _)| n.state() != NodeState::Down);
         doubt.update(expected.map(|(_, vital)| vital), floor_ns, timing, now_ns);
     }
     for (node, vital) in vitals {
-        let (step, at) = judge(node.state(), &vital, timing, now_ns);
+        let (step, at) = evaluate_liveness(node.state(), &vital, timing, now_ns);
         next_ns = next_ns.into_iter().chain(at).min();
         let message = node.status.as_ref().map_or("", |status| &status.message);
         let has_news = || {
@@ -131,7 +133,9 @@ fn evaluate_node_liveness(
         let list = match step {
             None if has_news() => &mut plan.seen,
             None => continue,
-            Some(Step::Silent) if doubt.should_delay_marking_down(&vital, timing, now_ns) => {
+            Some(LivenessTransition::Silent)
+                if doubt.should_delay_marking_down(&vital, timing, now_ns) =>
+            {
                 let again_ns = now_ns.saturating_add(timing.period_ns);
                 next_ns = Some(next_ns.map_or(again_ns, |at| at.min(again_ns)));
                 if message == LEADER_IN_DOUBT {
@@ -139,11 +143,11 @@ fn evaluate_node_liveness(
                 }
                 &mut plan.spared
             }
-            Some(Step::Seen) => &mut plan.seen,
-            Some(Step::Suspect) => &mut plan.suspect,
-            Some(Step::Left) => &mut plan.left,
-            Some(Step::Silent) => &mut plan.silent,
-            Some(Step::Sessionless) => &mut plan.sessionless,
+            Some(LivenessTransition::Seen) => &mut plan.seen,
+            Some(LivenessTransition::Suspect) => &mut plan.suspect,
+            Some(LivenessTransition::Left) => &mut plan.left,
+            Some(LivenessTransition::Silent) => &mut plan.silent,
+            Some(LivenessTransition::Sessionless) => &mut plan.sessionless,
         };
         list.push(node.id().to_owned());
     }
@@ -207,7 +211,7 @@ async fn mark_node_ready(term: &LeadershipTerm, node_id: &str) {
     let Some(session) = term.roster.session(node_id) else {
         return;
     };
-    let verb = term.node_ready_operation(node_id, &session, Vec::new());
+    let verb = term.build_node_ready_write(node_id, &session, Vec::new());
     if let Err(error) = term.write(verb, WRITE_TIMEOUT).await {
         tracing::warn!(%error, node_id, "cannot mark a node as ready again");
     }

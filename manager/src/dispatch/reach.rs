@@ -28,7 +28,7 @@ use tonic::Streaming;
 use super::Dispatcher;
 use super::lead::{LeaderLocation, retry_until_leader_responds};
 use super::leadership_term::LeadershipTerm;
-use crate::control::{Reaching, Requests, Responses};
+use crate::control::{ContainerConnector, ContainerRequests, ContainerResponses};
 use crate::seam::forwarded_request;
 
 /// Maximum pending callbacks from nodes.
@@ -144,7 +144,7 @@ async fn request_reverse_connection(
 ) -> Result<ContainerConnection> {
     let world = term.world();
     let (node_id, what) = if reach.node.is_empty() {
-        let (task_id, _) = companions::split(&reach.reference);
+        let (task_id, _) = companions::split_reference(&reach.reference);
         let task = world
             .task(task_id)
             .ok_or_else(|| Error::not_found("task", task_id))?;
@@ -159,7 +159,7 @@ async fn request_reverse_connection(
         let message = format!("node {name} is not connected to the leader, and {what}");
         Error::unavailable(message).hint("skep node ls shows its state")
     })?;
-    let id = format!("{}.{}", term.number, term.shared.next_serial());
+    let id = format!("{}.{}", term.number, term.shared.next_unique_id());
     let meets = term.reaches.register(&id, node_id)?;
     let is_queued = session.mailbox.request_connection(ReachOrder {
         id: id.clone(),
@@ -185,24 +185,27 @@ async fn request_reverse_connection(
     met
 }
 
-impl Reaching for Dispatcher {
+impl ContainerConnector for Dispatcher {
     fn reach(
         &self,
         reach: Reach,
-        requests: Requests,
+        requests: ContainerRequests,
         forwarded: bool,
-    ) -> BoxFuture<'_, Result<Responses>> {
+    ) -> BoxFuture<'_, Result<ContainerResponses>> {
         Box::pin(async move {
             // Retries until some manager leads and the task's node is connected.
             let connect = || self.try_connect(&reach, forwarded);
             let line = retry_until_leader_responds(forwarded, connect).await?;
-            Ok(relay_requests(line, requests))
+            Ok(relay_container_requests(line, requests))
         })
     }
 }
 
 /// Relays requests to the container until the response stream is dropped.
-fn relay_requests(line: ContainerConnection, mut requests: Requests) -> Responses {
+fn relay_container_requests(
+    line: ContainerConnection,
+    mut requests: ContainerRequests,
+) -> ContainerResponses {
     let ContainerConnection { to, from } = line;
     let read = CancellationToken::new();
     tokio::spawn(read.clone().run_until_cancelled_owned(async move {

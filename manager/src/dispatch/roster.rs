@@ -12,9 +12,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::claim::{DuplicateHost, SessionClaim};
+use super::claim::{DuplicateHost, WorkerProcessIdentity};
 use super::close_reason::CloseReason;
-use super::liveness::{MassReconnect, NodeLiveness};
+use super::liveness::{MassReconnectDetector, NodeLiveness};
 use super::mailbox::Mailbox;
 
 /// Maximum sessions that one node may open within [`OPENINGS_WINDOW`] (rate limit).
@@ -47,7 +47,7 @@ impl Clock {
 
 /// Progress of a host in applying its network tables.
 #[derive(Debug, Clone, Default)]
-pub struct NetworkState {
+pub struct NetworkSyncState {
     /// Revision of the newest network tables that were sent.
     pub sent_revision: u64,
     /// The host's latest report on its network tables.
@@ -66,13 +66,13 @@ pub struct Session {
     /// Notified when the description is to be recorded again, because the state can hold more of it.
     pub(super) redescribe: Notify,
     /// The process behind the session.
-    pub(super) claim: SessionClaim,
+    pub(super) claim: WorkerProcessIdentity,
     /// Whether the worker has yet to be told that the state is older than what it has seen.
     pub(super) rolled_back: AtomicBool,
     /// Number of the last probe that the worker has answered.
     pub(super) probed: watch::Sender<u64>,
     about: Mutex<(String, Option<NodeDescription>)>,
-    networks: Mutex<NetworkState>,
+    networks: Mutex<NetworkSyncState>,
     ending: OnceLock<CloseReason>,
     ended: CancellationToken,
 }
@@ -85,7 +85,7 @@ impl Session {
             began: Instant::now(),
             mailbox: Mailbox::default(),
             redescribe: Notify::new(),
-            claim: SessionClaim::default(),
+            claim: WorkerProcessIdentity::default(),
             rolled_back: AtomicBool::new(false),
             probed: watch::Sender::new(0),
             about: Mutex::new((addr, description)),
@@ -106,7 +106,7 @@ impl Session {
     }
 
     /// Returns how far the host has applied its network tables.
-    pub fn network_sync_state(&self) -> NetworkState {
+    pub fn network_sync_state(&self) -> NetworkSyncState {
         self.networks.lock().clone()
     }
 
@@ -225,7 +225,7 @@ impl NodeEntry {
     }
 
     /// Marks the session as committed. Returns false when another one replaced it.
-    pub fn mark_session_committed(&self, session: &Session) -> bool {
+    pub fn mark_session_established(&self, session: &Session) -> bool {
         let mut links = self.links.lock();
         let current = links.is_current_session(session);
         links.accepted |= current;
@@ -297,13 +297,13 @@ impl NodeConnections {
 
 /// All nodes that this leader knows of.
 #[derive(Debug, Default)]
-pub struct Roster {
+pub struct NodeRegistry {
     members: Mutex<BTreeMap<NodeId, Arc<NodeEntry>>>,
     pulse: Mutex<StallDetector>,
     /// Count of new sessions and heartbeat connections, and the time of the last one.
     arrivals: AtomicU64,
     arrived_ns: AtomicU64,
-    rush: Mutex<MassReconnect>,
+    rush: Mutex<MassReconnectDetector>,
 }
 
 /// Times at which this process last ran, and last resumed after a stall.
@@ -313,7 +313,7 @@ struct StallDetector {
     floor_ns: u64,
 }
 
-impl Roster {
+impl NodeRegistry {
     /// Records that this process runs, and returns the end of its last stall (0: none). Heartbeats
     /// that arrived during a stall may still be unread.
     pub fn last_stall_end_ns(&self, now_ns: u64, grace_ns: u64) -> u64 {
@@ -342,8 +342,8 @@ impl Roster {
         let arrivals = self.arrivals.load(Ordering::Relaxed);
         let arrived_ns = self.arrived_ns.load(Ordering::Relaxed);
         let mut rush = self.rush.lock();
-        rush.note(nodes, (arrivals, arrived_ns), now_ns);
-        rush.floor_ns()
+        rush.update(nodes, (arrivals, arrived_ns), now_ns);
+        rush.last_end_ns()
     }
 
     /// Returns the node's entry, and creates it if there is none.
@@ -406,12 +406,12 @@ mod tests {
         let member = NodeEntry::new(1);
         let (old, new) = (session(1), session(2));
         assert!(member.open_session(&old, 2).unwrap().is_none());
-        assert!(member.mark_session_committed(&old));
+        assert!(member.mark_session_established(&old));
         assert_eq!(member.open_session(&new, 3).unwrap().unwrap().serial, 1);
-        assert!(!member.mark_session_committed(&old));
+        assert!(!member.mark_session_established(&old));
         member.close_session(&old, false, 4);
         assert!(member.liveness(0).opening);
-        assert!(member.mark_session_committed(&new));
+        assert!(member.mark_session_established(&new));
         assert!(member.liveness(0).session);
     }
 
@@ -442,20 +442,20 @@ mod tests {
         member.record_activity(2);
         let first = session(1);
         member.open_session(&first, 2);
-        member.mark_session_committed(&first);
-        assert!(!member.liveness(0).is_settled());
+        member.mark_session_established(&first);
+        assert!(!member.liveness(0).is_fully_connected());
         member.on_heartbeat_stream_opened();
-        assert!(member.liveness(0).is_settled());
+        assert!(member.liveness(0).is_fully_connected());
         // The next session counts the heartbeat connection that is already open.
         let second = session(2);
         member.open_session(&second, 3);
-        member.mark_session_committed(&second);
-        assert!(member.liveness(0).is_settled());
+        member.mark_session_established(&second);
+        assert!(member.liveness(0).is_fully_connected());
     }
 
     #[test]
     fn a_stall_is_noticed_and_an_ordinary_pause_is_not() {
-        let roster = Roster::default();
+        let roster = NodeRegistry::default();
         let grace_ns = 2_000_000_000;
         assert_eq!(roster.last_stall_end_ns(1, grace_ns), 0);
         assert_eq!(roster.last_stall_end_ns(400_000_000, grace_ns), 0);
@@ -471,7 +471,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_removed_node_loses_all_its_connections() {
-        let roster = Roster::default();
+        let roster = NodeRegistry::default();
         let member = roster.get_or_insert("n1", 1);
         let session = session(1);
         member.open_session(&session, 1);

@@ -4,17 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use skep_core::state::{Applied, Changed, World};
+use skep_core::state::{AppliedTransaction, ObjectChange, World};
 use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, Role, Service, Task};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
-use super::assignment::{affects_node, changed_template_versions, manager_addr};
+use super::assignment::{changed_template_versions, manager_addr, task_change_affects_node};
 use super::leadership_term::LeadershipTerm;
-use super::networks::Changes;
-use crate::identity::{needs_renewal, trust_digest};
+use super::networks::NetworkChanges;
+use crate::identity::{needs_renewal, trusted_roots_digest};
 
 /// Maximum transactions that are routed as one batch.
 const ROUND_MAX: usize = 64;
@@ -23,7 +23,7 @@ const ROUND_MAX: usize = 64;
 /// batch; workers are notified as soon as the feed is empty.
 pub(super) async fn route_transactions(
     term: Arc<LeadershipTerm>,
-    mut feed: broadcast::Receiver<Arc<Applied>>,
+    mut feed: broadcast::Receiver<Arc<AppliedTransaction>>,
 ) {
     loop {
         let mut round = RoutingBatch::default();
@@ -55,7 +55,7 @@ struct RoutingBatch {
     /// Changed tasks by node.
     tasks: BTreeMap<NodeId, BTreeSet<TaskId>>,
     /// Changes of the hosts' network tables.
-    networks: Changes,
+    networks: NetworkChanges,
     /// Services whose tasks were placed or removed.
     services: BTreeSet<ServiceId>,
     managers: bool,
@@ -79,23 +79,25 @@ impl RoutingBatch {
         self.all = true;
     }
 
-    fn record_transaction(&mut self, world: &World, applied: &Applied) {
+    fn record_transaction(&mut self, world: &World, applied: &AppliedTransaction) {
         self.version = self.version.max(applied.version);
         for changed in &applied.changed {
             match changed {
-                Changed::Task(old, new) => self.record_task_change(old.as_deref(), new.as_deref()),
-                Changed::Service(old, new) => {
+                ObjectChange::Task(old, new) => {
+                    self.record_task_change(old.as_deref(), new.as_deref())
+                }
+                ObjectChange::Service(old, new) => {
                     self.record_service_change(world, old.as_deref(), new.as_deref());
                 }
-                Changed::Network(old, new) => {
+                ObjectChange::Network(old, new) => {
                     self.networks
                         .record_network_change(old.as_deref(), new.as_deref());
                 }
-                Changed::Secret(..) | Changed::Config(..) | Changed::Volume(..) => {}
-                Changed::Node(old, new) => {
+                ObjectChange::Secret(..) | ObjectChange::Config(..) | ObjectChange::Volume(..) => {}
+                ObjectChange::Node(old, new) => {
                     self.record_node_change(world, old.as_deref(), new.as_deref())
                 }
-                Changed::Cluster(old, new) => {
+                ObjectChange::Cluster(old, new) => {
                     self.record_cluster_change(old.as_deref(), new.as_deref())
                 }
             }
@@ -109,7 +111,7 @@ impl RoutingBatch {
         if let (Some(old), Some(new)) = (old, new)
             && old.node_id == new.node_id
         {
-            if affects_node(old, new) {
+            if task_change_affects_node(old, new) {
                 self.mark_task_changed(new);
             }
             return;
@@ -161,7 +163,7 @@ impl RoutingBatch {
     }
 
     fn record_cluster_change(&mut self, before: Option<&Cluster>, after: Option<&Cluster>) {
-        self.root |= before.map(trust_digest) != after.map(trust_digest);
+        self.root |= before.map(trusted_roots_digest) != after.map(trusted_roots_digest);
         let removed = |c: Option<&Cluster>| c.map_or(0, |c| c.removed_nodes.len());
         self.removed |= removed(before) != removed(after);
         self.level |= before
@@ -178,7 +180,7 @@ impl RoutingBatch {
     fn deliver_to_mailboxes(self, term: &LeadershipTerm) {
         let world = term.world();
         if self.all || self.removed {
-            term.roster.retain(term.members.member_predicate(&world));
+            term.roster.retain(term.members.active_node_filter(&world));
         }
         if self.all || self.cluster {
             term.heartbeat_timing();
@@ -247,8 +249,8 @@ mod tests {
 
     use super::*;
     use crate::dispatch::testkit::{
-        apply, cluster, desire, node, place, put, put_node, put_service, put_task, remove, report,
-        world_of,
+        apply, assign_task, cluster, node, put_node, put_object, put_service, put_task, remove,
+        report_task_state, set_desired_state, world_from_changes,
     };
 
     fn round(world: &mut World, changes: impl IntoIterator<Item = Change>) -> RoutingBatch {
@@ -260,17 +262,17 @@ mod tests {
 
     #[test]
     fn only_affected_nodes_are_marked() {
-        let mut world = world_of([
+        let mut world = world_from_changes([
             put_service("s1", "web", 1),
             put_task("t1", "s1", "n1", 1),
             put_task("t2", "s1", "n2", 1),
             put_task("t3", "s1", "", 1),
         ]);
-        let marked = round(&mut world, [report("t1", TaskState::Running)]);
+        let marked = round(&mut world, [report_task_state("t1", TaskState::Running)]);
         assert!(marked.tasks.is_empty() && marked.services.is_empty());
-        let marked = round(&mut world, [desire("t2", TaskState::Shutdown)]);
+        let marked = round(&mut world, [set_desired_state("t2", TaskState::Shutdown)]);
         assert_eq!(marked.tasks.keys().collect::<Vec<_>>(), ["n2"]);
-        let marked = round(&mut world, [place("t3", "n1")]);
+        let marked = round(&mut world, [assign_task("t3", "n1")]);
         assert!(marked.tasks["n1"].contains("t3") && marked.services.contains("s1"));
         let marked = round(&mut world, [remove(Kind::Task, "t2")]);
         assert!(marked.tasks["n2"].contains("t2"));
@@ -279,49 +281,53 @@ mod tests {
 
     #[test]
     fn new_registry_credentials_reach_tasks_that_have_not_ended() {
-        let mut world = world_of([
+        let mut world = world_from_changes([
             put_service("s1", "web", 1),
             put_task("t1", "s1", "n1", 1),
             put_task("t2", "s1", "n2", 1),
-            report("t2", TaskState::Failed),
+            report_task_state("t2", TaskState::Failed),
         ]);
         let mut service = (**world.service("s1").unwrap()).clone();
         service.templates[0].task.as_mut().unwrap().container = Some(Default::default());
-        let marked = round(&mut world, [put(service)]);
+        let marked = round(&mut world, [put_object(service)]);
         assert_eq!(marked.tasks.keys().collect::<Vec<_>>(), ["n1"]);
     }
 
     #[test]
     fn manager_list_is_sent_only_when_addresses_change() {
-        let mut world = world_of([put_node("n1")]);
+        let mut world = world_from_changes([put_node("n1")]);
         let mut manager = node("n1");
         manager.manager = Some(ManagerStatus {
             addr: "10.0.0.1:2377".to_owned(),
             ..ManagerStatus::default()
         });
-        assert!(round(&mut world, [put(manager.clone())]).managers);
+        assert!(round(&mut world, [put_object(manager.clone())]).managers);
         manager.status = Some(skep_proto::v1::NodeStatus::default());
-        assert!(!round(&mut world, [put(manager)]).managers);
+        assert!(!round(&mut world, [put_object(manager)]).managers);
         assert!(round(&mut world, [remove(Kind::Node, "n1")]).managers);
     }
 
     #[test]
     fn new_root_or_role_triggers_certificate_renewal() {
         let mut old = node("n1");
-        old.cert_trust = trust_digest(&cluster());
-        let mut world = world_of([put(cluster()), put(old.clone())]);
+        old.cert_trust = trusted_roots_digest(&cluster());
+        let mut world = world_from_changes([put_object(cluster()), put_object(old.clone())]);
         assert_eq!(role_needing_renewal(&world, "n1"), None);
         let mut promoted = old.clone();
         promoted.spec.as_mut().unwrap().role = Role::Manager.into();
-        assert!(round(&mut world, [put(promoted)]).roles.contains("n1"));
+        assert!(
+            round(&mut world, [put_object(promoted)])
+                .roles
+                .contains("n1")
+        );
         assert_eq!(role_needing_renewal(&world, "n1"), Some(Role::Manager));
-        round(&mut world, [put(old)]);
+        round(&mut world, [put_object(old)]);
         let mut rotated = cluster();
         rotated.root_ca = Some(skep_proto::v1::RootCa {
             cert_pem: b"new".to_vec(),
             ..Default::default()
         });
-        assert!(round(&mut world, [put(rotated)]).root);
+        assert!(round(&mut world, [put_object(rotated)]).root);
         assert_eq!(role_needing_renewal(&world, "n1"), Some(Role::Worker));
     }
 }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_core::planner::has_waiting_dependents;
-use skep_core::planner::scaling::{Figures, ScaleToZeroStep, Scaler, TaskFigures};
+use skep_core::planner::scaling::{ScaleToZeroStep, Scaler, ServiceLoadMetrics, TaskLoadMetrics};
 use skep_core::resolve::node_name;
 use skep_core::state::World;
-use skep_core::state::service::scaling::hold_ns;
-use skep_core::state::service::sleep::is_about_to_sleep;
+use skep_core::state::service::scaling::connection_hold_timeout_ns;
+use skep_core::state::service::sleep::is_scaling_to_zero;
 use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
@@ -65,13 +65,19 @@ pub(super) async fn run_autoscaler(term: Arc<LeadershipTerm>) {
             let figures = term.service_metrics(&world, service, scaling.answer);
             let at = term.monotonic_ns();
             let mut uncounted = None;
-            if service.replicas() > 0 && service.spec.as_ref().and_then(hold_ns).is_some() {
+            if service.replicas() > 0
+                && service
+                    .spec
+                    .as_ref()
+                    .and_then(connection_hold_timeout_ns)
+                    .is_some()
+            {
                 let (evidence, oldest) = counts.connection_activity(service);
                 scaling.scaler.observe(evidence);
                 let is_old = at - evidence.counted_at.max(began_at) > UNCOUNTED_NS_MAX;
                 uncounted = oldest.filter(|_| is_old);
             }
-            if is_about_to_sleep(service) {
+            if is_scaling_to_zero(service) {
                 let (step, cause) = match scaling.scaler.confirm_scale_to_zero(service, at) {
                     ScaleToZeroStep::Wait => continue,
                     ScaleToZeroStep::Reopen => (Step::Reopen, String::new()),
@@ -89,7 +95,7 @@ pub(super) async fn run_autoscaler(term: Arc<LeadershipTerm>) {
                         .await;
                     continue;
                 }
-                None => match scaling.metric_status_change(service, uncounted) {
+                None => match scaling.metric_availability_update(service, uncounted) {
                     Some(cause) => (service.replicas(), cause),
                     None => continue,
                 },
@@ -102,7 +108,11 @@ pub(super) async fn run_autoscaler(term: Arc<LeadershipTerm>) {
 impl ScalingState {
     /// Returns why a metric of the service is unknown if its state does not say so yet, or an empty
     /// text if it says so and all are known again.
-    fn metric_status_change(&self, service: &Service, uncounted: Option<&Node>) -> Option<String> {
+    fn metric_availability_update(
+        &self,
+        service: &Service,
+        uncounted: Option<&Node>,
+    ) -> Option<String> {
         match (has_unavailable_metric(service), self.failures, uncounted) {
             (false, FAILURES_MAX.., _) => Some(self.fault.clone()),
             (false, _, Some(node)) => Some(format!(
@@ -165,14 +175,14 @@ impl LeadershipTerm {
         world: &World,
         service: &Service,
         prometheus: Option<f64>,
-    ) -> Figures {
+    ) -> ServiceLoadMetrics {
         let loads = self.loads.lock();
         let now = time_slot(self.now_ns());
         let tasks = world
             .tasks_of_service(service.id())
             .filter(|task| task.is_live());
         let flow = service_connections(&loads, service.id(), now);
-        Figures {
+        ServiceLoadMetrics {
             tasks: tasks.map(|task| task_metrics(&loads, task, now)).collect(),
             connections: flow.map(|flow| flow.open),
             new_connections: flow.map_or(0.0, |flow| flow.opened),
@@ -234,12 +244,14 @@ impl LeadershipTerm {
 }
 
 #[allow(clippy::cast_possible_truncation)]
-fn task_metrics(loads: &Store, task: &Task, now: u32) -> TaskFigures {
+fn task_metrics(loads: &Store, task: &Task, now: u32) -> TaskLoadMetrics {
     let container = task.status.as_ref().and_then(|s| s.container.as_ref());
     let health = container.map_or("", |container| container.health.as_str());
-    let usage = loads.task(task.id()).and_then(|task| task.series.newest());
+    let usage = loads
+        .task_metrics(task.id())
+        .and_then(|task| task.series.newest());
     let usage = usage.filter(|(at, _)| now.saturating_sub(*at) <= SLOTS_MAX);
-    TaskFigures {
+    TaskLoadMetrics {
         is_ready: task.state() == TaskState::Running && matches!(health, "" | "healthy"),
         waits_for_node: task.state() < TaskState::Assigned,
         nano_cpus: usage.map(|(_, usage)| (usage.cpus * 1e9) as i64),
@@ -252,7 +264,9 @@ fn service_connections(loads: &Store, service_id: &str, now: u32) -> Option<Conn
     if !loads.has_readings_since(now.saturating_sub(SLOTS_MAX)) {
         return None;
     }
-    let flows = loads.flows(service_id).filter_map(|(_, s)| s.newest());
+    let flows = loads
+        .connection_series(service_id)
+        .filter_map(|(_, s)| s.newest());
     let flows = flows.filter(|(at, _)| now.saturating_sub(*at) <= SLOTS_MAX);
     Some(flows.fold(ConnectionStats::default(), |sum, (_, flow)| sum + flow))
 }

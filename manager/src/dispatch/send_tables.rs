@@ -9,7 +9,7 @@ use skep_proto::v1::leader_message::Message;
 use super::close_reason::CloseReason;
 use super::mailbox::PendingMessages;
 use super::networks::tables::{
-    SentNetworkEntries, Tables, build_delta_tables, build_full_tables, required_networks,
+    HostNetworkTables, SentNetworkEntries, build_delta_tables, build_full_tables, required_networks,
 };
 use super::session::WorkerSession;
 
@@ -24,7 +24,9 @@ impl WorkerSession<'_> {
         loop {
             let needed = required_networks(&world, self.node_id, world.tasks_on_node(self.node_id));
             let (networks, peers) = &needed;
-            self.term.interests.add(self.node_id, networks);
+            self.term
+                .interests
+                .subscribe_to_networks(self.node_id, networks);
             if *peers {
                 self.term.interests.subscribe_to_peers(self.node_id);
             }
@@ -50,7 +52,7 @@ impl WorkerSession<'_> {
         let ids = due.dirty.iter();
         let own: Vec<Arc<Task>> = ids
             .filter_map(|id| world.task(id))
-            .filter(|task| task.node_id == self.node_id && !task.held_addresses().is_empty())
+            .filter(|task| task.node_id == self.node_id && !task.allocated_addresses().is_empty())
             .cloned()
             .collect();
         if due.networks.is_empty() && own.is_empty() {
@@ -59,7 +61,7 @@ impl WorkerSession<'_> {
         let (networks, peers) = required_networks(&world, self.node_id, &own);
         let new: Vec<&String> = networks.difference(&sent.networks).collect();
         if !new.is_empty() || (peers && !sent.peers) {
-            self.term.interests.add(self.node_id, new);
+            self.term.interests.subscribe_to_networks(self.node_id, new);
             if peers {
                 self.term.interests.subscribe_to_peers(self.node_id);
             }
@@ -70,7 +72,7 @@ impl WorkerSession<'_> {
         if tables.is_none() && due.networks.iter().any(|c| !c.leaving.is_empty()) {
             // Sends even empty tables, because leaving tasks wait for this host to confirm the
             // revision.
-            tables.insert(Tables::default()).own.revision = revision;
+            tables.insert(HostNetworkTables::default()).own.revision = revision;
         }
         if let Some(tables) = tables {
             for id in &tables.own.remove_networks {
@@ -85,12 +87,16 @@ impl WorkerSession<'_> {
 
     /// Sends tables that were built from `world`. What they share with those of other hosts may be
     /// newer; the host is sent the changes since `world` in any case.
-    async fn send_network_tables(&self, world: &World, tables: Tables) -> Result<(), CloseReason> {
-        let Tables { own, shared } = tables;
+    async fn send_network_tables(
+        &self,
+        world: &World,
+        tables: HostNetworkTables,
+    ) -> Result<(), CloseReason> {
+        let HostNetworkTables { own, shared } = tables;
         let newest = || self.term.world();
         let parts = &self.term.parts;
         let (shared, turn) = parts
-            .acquire_encoded_sections(&shared, world.version(), newest)
+            .get_sections_with_send_permit(&shared, world.version(), newest)
             .await;
         self.session.record_network_tables_sent(own.revision);
         let queued = self.queue_message(Message::Networks(own), None, shared);

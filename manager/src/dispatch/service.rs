@@ -31,17 +31,19 @@ const BEGIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// retry all the time.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-type AttachBodyFn = fn(hyper::Response<Body>) -> hyper::Response<Body>;
+type ResponseMapper = fn(hyper::Response<Body>) -> hyper::Response<Body>;
 
 /// gRPC server for workers, in which sessions have a response body of their own.
-pub type Server =
-    Layered<MapResponse<DispatchServer<Service>, AttachBodyFn>, DispatchServer<Service>>;
+pub type Server = Layered<
+    MapResponse<DispatchServer<DispatchService>, ResponseMapper>,
+    DispatchServer<DispatchService>,
+>;
 
 /// gRPC service for workers.
 #[derive(Debug)]
-pub struct Service(Dispatcher);
+pub struct DispatchService(Dispatcher);
 
-impl Service {
+impl DispatchService {
     /// Returns the current term's state, if this manager leads, and the calling node.
     async fn authorize_as_leader<T>(
         &self,
@@ -56,9 +58,9 @@ impl Service {
 impl Dispatcher {
     /// Returns the gRPC service for workers, to be mounted on the cluster listener.
     pub fn service(&self) -> Server {
-        let server = DispatchServer::new(Service(self.clone()));
+        let server = DispatchServer::new(DispatchService(self.clone()));
         let server = server.max_decoding_message_size(MESSAGE_BYTES_MAX);
-        MapResponseLayer::new(attach_streaming_body as AttachBodyFn).named_layer(server)
+        MapResponseLayer::new(attach_streaming_body as ResponseMapper).named_layer(server)
     }
 
     /// Returns the current term's state. A newly elected manager gets `patience` to create it.
@@ -85,7 +87,7 @@ impl Dispatcher {
 }
 
 #[tonic::async_trait]
-impl Dispatch for Service {
+impl Dispatch for DispatchService {
     type SessionStream = Empty<Result<LeaderMessage, Status>>;
     type HeartbeatsStream = ReceiverStream<Result<HeartbeatReply, Status>>;
     type ReachedStream = BoxStream<'static, Result<ReachRequest, Status>>;

@@ -23,7 +23,7 @@ use super::outbox::{Outbox, QueuedMessage};
 use super::rate_limit::RateLimiter;
 use super::roster::{NodeEntry, Session};
 use super::{claim, rollback, statuses};
-use crate::identity::wanted_role;
+use crate::identity::next_certificate_role;
 
 /// Timeout for the worker's hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -95,7 +95,7 @@ async fn serve_session(
     };
     let member = term.node_entry(&peer.node_id);
     if let Err(error) =
-        claim::check_session_claim(term, (&peer.node_id, &member), &hello, &addr).await
+        claim::check_session_takeover(term, (&peer.node_id, &member), &hello, &addr).await
     {
         return CloseReason::Denied(error);
     }
@@ -110,7 +110,7 @@ async fn serve_session(
     };
     let complete = |partial| fill_missing_fields(&term.world(), &peer.node_id, partial);
     let description = hello.description.clone().map(complete);
-    let mut session = Session::new(term.shared.next_serial(), addr, description);
+    let mut session = Session::new(term.shared.next_unique_id(), addr, description);
     session.claim = (&hello).into();
     if let Some(role) = pending_role_change(&term.world(), peer) {
         session.mailbox.request_cert_renewal(role);
@@ -187,11 +187,11 @@ impl WorkerSession<'_> {
         }
         let node_id = self.node_id;
         tracing::info!(node_id, version = hello.version, "worker session started");
-        let version = match self.commit_hello(hello).await {
+        let version = match self.commit_initial_node_state(hello).await {
             Ok(version) => version,
             Err(error) => return CloseReason::Refused(error),
         };
-        if !self.member.mark_session_committed(self.session) {
+        if !self.member.mark_session_established(self.session) {
             return CloseReason::Replaced;
         }
         drop(place);
@@ -202,20 +202,22 @@ impl WorkerSession<'_> {
         tokio::select! {
             Err(ending) = self.write_loop(version) => ending,
             ending = self.read_loop(inbound, batches) => ending,
-            () = statuses::commit_batches(self.term, self.node_id, self.session, waiting) => CloseReason::Gone,
+            () = statuses::commit_status_batches(self.term, self.node_id, self.session, waiting) => CloseReason::Gone,
         }
     }
 
     /// Commits the node's description and the state of its tasks, and returns the state version
     /// that includes them.
-    async fn commit_hello(&self, hello: Hello) -> Result<u64> {
+    async fn commit_initial_node_state(&self, hello: Hello) -> Result<u64> {
         let world = self.term.world();
-        let is_awaited = world.node(self.node_id).is_some_and(|n| n.is_awaited());
+        let is_awaited = world
+            .node(self.node_id)
+            .is_some_and(|n| n.is_awaiting_reconnect());
         self.session
             .rolled_back
             .store(is_awaited, Ordering::Relaxed);
         let newer = if is_awaited {
-            statuses::unrecorded_reports(&world, &hello.tasks)
+            statuses::reports_for_unknown_tasks(&world, &hello.tasks)
         } else {
             Vec::new()
         };
@@ -237,7 +239,7 @@ impl WorkerSession<'_> {
     /// Commits that the node is ready and runs these tasks. Returns the state version.
     async fn commit_node_ready(&self, running: Vec<TaskReport>) -> Result<u64> {
         let term = self.term;
-        let verb = term.node_ready_operation(self.node_id, self.session, running);
+        let verb = term.build_node_ready_write(self.node_id, self.session, running);
         Ok(term.write(verb, ANNOUNCE_TIMEOUT).await?.version)
     }
 
@@ -300,7 +302,7 @@ impl WorkerSession<'_> {
         let term = self.term;
         let description = fill_missing_fields(&term.world(), self.node_id, description);
         self.session.set_description(description);
-        let verb = term.node_ready_operation(self.node_id, self.session, Vec::new());
+        let verb = term.build_node_ready_write(self.node_id, self.session, Vec::new());
         term.write(verb, DESCRIBE_TIMEOUT).await.map(|_| ())
     }
 }
@@ -308,6 +310,6 @@ impl WorkerSession<'_> {
 /// Returns the role that a node should have, if it calls with a certificate for the other. The state
 /// does not show that: the node may have crashed before it saved the certificate that is recorded.
 fn pending_role_change(world: &World, peer: &Peer) -> Option<Role> {
-    let wanted = wanted_role(world.node(&peer.node_id)?);
+    let wanted = next_certificate_role(world.node(&peer.node_id)?);
     ((wanted == Role::Manager) != (peer.role == PeerRole::Manager)).then_some(wanted)
 }

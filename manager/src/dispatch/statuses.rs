@@ -33,7 +33,7 @@ const WRITE_BURST: u32 = 200;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Commits batches in order and then acknowledges them. Ends when the channel is closed.
-pub(super) async fn commit_batches(
+pub(super) async fn commit_status_batches(
     term: &LeadershipTerm,
     node_id: &str,
     session: &Session,
@@ -115,7 +115,7 @@ pub(super) fn latest_reports_for_node(
 }
 
 /// Returns the reports of live tasks that the state lacks.
-pub(super) fn unrecorded_reports(world: &World, reports: &[TaskReport]) -> Vec<TaskReport> {
+pub(super) fn reports_for_unknown_tasks(world: &World, reports: &[TaskReport]) -> Vec<TaskReport> {
     let is_newer = |report: &&TaskReport| {
         report.place.is_some() && !has_task_ended(report) && world.task(&report.task_id).is_none()
     };
@@ -158,11 +158,13 @@ fn without_timestamp(status: &TaskStatus) -> TaskStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dispatch::testkit::{put_service, put_task, task_report as report, world_of};
+    use crate::dispatch::testkit::{
+        put_service, put_task, task_report as report, world_from_changes,
+    };
 
     #[test]
     fn only_newest_reports_of_own_tasks_are_accepted() {
-        let world = world_of([
+        let world = world_from_changes([
             put_service("s1", "web", 1),
             put_task("t1", "s1", "n1", 1),
             put_task("t2", "s1", "n2", 1),

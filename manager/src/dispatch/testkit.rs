@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair};
-use skep_core::state::{Applied, World};
-use skep_proto::transport::{Credentials, DialOptions, PeerRole, Trust, accept, dial};
+use skep_core::state::{AppliedTransaction, World};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, PeerRole, accept, dial};
 use skep_proto::v1::dispatch_client::DispatchClient;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::*;
@@ -22,14 +22,14 @@ use super::Dispatcher;
 use crate::control;
 use crate::identity::{Csr, RootAuthority, Subject};
 use crate::memory::MemorySwarm;
-use crate::seam::{Follow, Leader, Leadership, Write};
+use crate::seam::{Leader, Leadership, StateReader, StateWriter};
 
 pub const CLUSTER: &str = "c1";
 const DAY_NS: i64 = 24 * 3600 * 1_000_000_000;
 
 // ---- States --------------------------------------------------------------
 
-pub fn put(object: impl Into<Object>) -> Change {
+pub fn put_object(object: impl Into<Object>) -> Change {
     Change {
         change: Some(change::Change::Put(Box::new(object.into()))),
     }
@@ -53,7 +53,7 @@ pub fn remove_node(id: &str) -> [Change; 2] {
         until_ns: i64::MAX,
         ..RemovedNode::default()
     });
-    [put(cluster), remove(Kind::Node, id)]
+    [put_object(cluster), remove(Kind::Node, id)]
 }
 
 fn meta(id: &str) -> Option<Meta> {
@@ -66,11 +66,11 @@ fn meta(id: &str) -> Option<Meta> {
 /// Cluster with a heartbeat period so long that no worker times out, because test workers send no
 /// heartbeats unless the test is about them.
 pub fn cluster() -> Cluster {
-    cluster_beating(Duration::from_secs(600))
+    cluster_with_heartbeat(Duration::from_secs(600))
 }
 
 /// Cluster with this heartbeat period.
-pub fn cluster_beating(period: Duration) -> Cluster {
+pub fn cluster_with_heartbeat(period: Duration) -> Cluster {
     Cluster {
         spec: Some(ClusterSpec {
             heartbeat_period_ns: Some(period.as_nanos() as i64),
@@ -89,17 +89,17 @@ pub fn node(id: &str) -> Node {
             hostname: format!("host-{id}"),
             ..NodeDescription::default()
         }),
-        cert_trust: crate::identity::trust_digest(&cluster()),
+        cert_trust: crate::identity::trusted_roots_digest(&cluster()),
         ..Node::default()
     }
 }
 
 pub fn put_node(id: &str) -> Change {
-    put(node(id))
+    put_object(node(id))
 }
 
 pub fn put_service(id: &str, name: &str, version: u64) -> Change {
-    put(Service {
+    put_object(Service {
         meta: meta(id),
         spec: Some(ServiceSpec {
             name: name.to_owned(),
@@ -120,7 +120,7 @@ pub fn put_service(id: &str, name: &str, version: u64) -> Change {
 }
 
 pub fn put_task(id: &str, service_id: &str, node_id: &str, version: u64) -> Change {
-    put(Task {
+    put_object(Task {
         meta: meta(id),
         service_id: service_id.to_owned(),
         service_name: "web".to_owned(),
@@ -132,44 +132,44 @@ pub fn put_task(id: &str, service_id: &str, node_id: &str, version: u64) -> Chan
     })
 }
 
-fn patch(task: TaskPatch) -> Change {
+fn patch_task(task: TaskPatch) -> Change {
     Change {
         change: Some(change::Change::Task(Box::new(task))),
     }
 }
 
-pub fn desire(id: &str, desired: TaskState) -> Change {
-    patch(TaskPatch {
+pub fn set_desired_state(id: &str, desired: TaskState) -> Change {
+    patch_task(TaskPatch {
         id: id.to_owned(),
         desired: Some(desired.into()),
         ..TaskPatch::default()
     })
 }
 
-pub fn place(id: &str, node_id: &str) -> Change {
-    patch(TaskPatch {
+pub fn assign_task(id: &str, node_id: &str) -> Change {
+    patch_task(TaskPatch {
         id: id.to_owned(),
         node_id: Some(node_id.to_owned()),
         ..TaskPatch::default()
     })
 }
 
-pub fn report(id: &str, state: TaskState) -> Change {
-    patch(TaskPatch {
+pub fn report_task_state(id: &str, state: TaskState) -> Change {
+    patch_task(TaskPatch {
         id: id.to_owned(),
-        status: Some(status(state)),
+        status: Some(task_status(state)),
         ..TaskPatch::default()
     })
 }
 
-pub fn status(state: TaskState) -> TaskStatus {
+pub fn task_status(state: TaskState) -> TaskStatus {
     TaskStatus {
         state: state.into(),
         ..TaskStatus::default()
     }
 }
 
-pub fn apply(world: &mut World, changes: impl IntoIterator<Item = Change>) -> Applied {
+pub fn apply(world: &mut World, changes: impl IntoIterator<Item = Change>) -> AppliedTransaction {
     world.apply(&Transaction {
         at_ns: 1,
         changes: changes.into_iter().collect(),
@@ -177,7 +177,7 @@ pub fn apply(world: &mut World, changes: impl IntoIterator<Item = Change>) -> Ap
     })
 }
 
-pub fn world_of(changes: impl IntoIterator<Item = Change>) -> World {
+pub fn world_from_changes(changes: impl IntoIterator<Item = Change>) -> World {
     let mut world = World::default();
     apply(&mut world, changes);
     world
@@ -186,24 +186,24 @@ pub fn world_of(changes: impl IntoIterator<Item = Change>) -> World {
 // ---- A manager -----------------------------------------------------------
 
 /// In-memory swarm whose writes make only the changes that the dispatcher looks at.
-pub struct Swarm {
+pub struct FakeSwarm {
     memory: Arc<MemorySwarm>,
     verbs: Mutex<Vec<Verb>>,
     /// While true, writes block.
     pub held: watch::Sender<bool>,
 }
 
-impl Swarm {
+impl FakeSwarm {
     /// Creates a swarm that this manager leads in term 1.
-    pub fn leading(changes: impl IntoIterator<Item = Change>) -> Arc<Self> {
+    pub fn new_as_leader(changes: impl IntoIterator<Item = Change>) -> Arc<Self> {
         Arc::new(Self {
-            memory: MemorySwarm::new(world_of(changes), 16),
+            memory: MemorySwarm::new(world_from_changes(changes), 16),
             verbs: Mutex::default(),
             held: watch::channel(false).0,
         })
     }
 
-    pub fn change(&self, changes: impl IntoIterator<Item = Change>) -> u64 {
+    pub fn commit_changes(&self, changes: impl IntoIterator<Item = Change>) -> u64 {
         let transaction = Transaction {
             at_ns: 1,
             changes: changes.into_iter().collect(),
@@ -212,7 +212,7 @@ impl Swarm {
         self.memory.apply(&transaction).version
     }
 
-    pub fn lead(&self, term: u64, addr: Option<&str>) {
+    pub fn set_leadership(&self, term: u64, addr: Option<&str>) {
         self.leadership.send_replace(Leadership {
             term,
             leader: addr.map(|addr| Leader {
@@ -224,21 +224,21 @@ impl Swarm {
         });
     }
 
-    pub fn verbs(&self) -> Vec<Verb> {
+    pub fn recorded_writes(&self) -> Vec<Verb> {
         self.verbs.lock().clone()
     }
 
-    pub fn state(&self, node_id: &str) -> NodeState {
+    pub fn node_state(&self, node_id: &str) -> NodeState {
         self.world().node(node_id).unwrap().state()
     }
 
     /// Waits until a node is in this state.
-    pub async fn until_state(&self, node_id: &str, state: NodeState) {
+    pub async fn wait_for_node_state(&self, node_id: &str, state: NodeState) {
         let what = format!("{node_id} is {state:?}");
-        until(&what, || self.state(node_id) == state).await;
+        wait_until(&what, || self.node_state(node_id) == state).await;
     }
 
-    fn changes_of(&self, verb: &Verb) -> Vec<Change> {
+    fn changes_for_write(&self, verb: &Verb) -> Vec<Change> {
         let set = |id: &str, status: NodeStatus, description: Option<NodeDescription>| Change {
             change: Some(change::Change::Node(Box::new(NodePatch {
                 id: id.to_owned(),
@@ -249,7 +249,7 @@ impl Swarm {
         };
         let told = |reports: &[TaskReport]| {
             let changes = reports.iter().map(|r| {
-                patch(TaskPatch {
+                patch_task(TaskPatch {
                     id: r.task_id.clone(),
                     status: r.status.clone(),
                     ..TaskPatch::default()
@@ -285,7 +285,7 @@ impl Swarm {
     }
 }
 
-impl Deref for Swarm {
+impl Deref for FakeSwarm {
     type Target = MemorySwarm;
 
     fn deref(&self) -> &MemorySwarm {
@@ -293,14 +293,14 @@ impl Deref for Swarm {
     }
 }
 
-impl Write for Swarm {
+impl StateWriter for FakeSwarm {
     fn write(&self, request: WriteRequest, _: Instant) -> BoxFuture<'_, Result<WriteResponse>> {
         Box::pin(async move {
             let mut held = self.held.subscribe();
             let _ = held.wait_for(|held| !*held).await;
             let verb = request.verb.unwrap();
             self.verbs.lock().push(verb.clone());
-            let version = self.change(self.changes_of(&verb));
+            let version = self.commit_changes(self.changes_for_write(&verb));
             Ok(WriteResponse {
                 version,
                 ..WriteResponse::default()
@@ -310,7 +310,7 @@ impl Write for Swarm {
 }
 
 /// Waits until a condition holds, 10 s at most.
-pub async fn until(what: &str, is_so: impl Fn() -> bool) {
+pub async fn wait_until(what: &str, is_so: impl Fn() -> bool) {
     let started = Instant::now();
     while !is_so() {
         assert!(started.elapsed() < Duration::from_secs(10), "never: {what}");
@@ -321,9 +321,9 @@ pub async fn until(what: &str, is_so: impl Fn() -> bool) {
 // ---- Connections ---------------------------------------------------------
 
 /// Certificate authority of one test.
-pub struct Authority(RootAuthority);
+pub struct TestCa(RootAuthority);
 
-impl Authority {
+impl TestCa {
     pub fn new() -> Self {
         Self(RootAuthority::generate(crate::clock::now_ns()).unwrap())
     }
@@ -350,15 +350,15 @@ impl Authority {
 }
 
 /// Stub for parts of the manager that these tests do not call.
-struct Nobody;
+struct UnusedDependency;
 
-impl control::Members for Nobody {
+impl control::MemberHealth for UnusedDependency {
     fn reachability(&self) -> std::collections::BTreeMap<u64, Reachability> {
         Default::default()
     }
 }
 
-impl control::EndManager for Nobody {
+impl control::ManagerTerminator for UnusedDependency {
     fn end(
         &self,
         _: EndManagerRequest,
@@ -370,9 +370,9 @@ impl control::EndManager for Nobody {
 
 /// A manager that listens on loopback.
 pub struct Manager {
-    pub swarm: Arc<Swarm>,
+    pub swarm: Arc<FakeSwarm>,
     pub dispatcher: Dispatcher,
-    pub authority: Arc<Authority>,
+    pub authority: Arc<TestCa>,
     pub addr: String,
     shutdown: CancellationToken,
 }
@@ -384,11 +384,11 @@ impl Drop for Manager {
 }
 
 impl Manager {
-    pub async fn start(swarm: Arc<Swarm>) -> Self {
-        Self::start_as("m1", swarm, Arc::new(Authority::new())).await
+    pub async fn start(swarm: Arc<FakeSwarm>) -> Self {
+        Self::start_as("m1", swarm, Arc::new(TestCa::new())).await
     }
 
-    pub async fn start_as(node_id: &str, swarm: Arc<Swarm>, authority: Arc<Authority>) -> Self {
+    pub async fn start_as(node_id: &str, swarm: Arc<FakeSwarm>, authority: Arc<TestCa>) -> Self {
         let credentials = authority.credentials(node_id, PeerRole::Manager);
         let shutdown = CancellationToken::new();
         let dispatcher = Dispatcher::new(
@@ -397,18 +397,18 @@ impl Manager {
             credentials.clone(),
             shutdown.clone(),
         );
-        let control = control::ControlService::new(control::Parts {
+        let control = control::ControlService::new(control::ControlDependencies {
             node_id: node_id.to_owned(),
             follow: swarm.memory.clone(),
             write: swarm.clone(),
-            members: Arc::new(Nobody),
+            members: Arc::new(UnusedDependency),
             logs: Arc::new(dispatcher.clone()),
             networks: Arc::new(dispatcher.clone()),
             loads: Arc::new(dispatcher.clone()),
             reach: Arc::new(dispatcher.clone()),
-            ender: Arc::new(Nobody),
+            ender: Arc::new(UnusedDependency),
             explain: |_, _, _| Err(Error::internal("nobody asks")),
-            foresee: skep_core::planner::foresee,
+            foresee: skep_core::planner::simulate_changes,
             audit: crate::audit::AuditLog::open(None, credentials.clone()),
             shutdown: shutdown.clone(),
         });
@@ -431,7 +431,7 @@ impl Manager {
     /// Opens a separate connection for a node.
     pub async fn dial(&self, node_id: &str) -> DispatchClient<Channel> {
         let credentials = self.authority.credentials(node_id, PeerRole::Worker);
-        let trust = Trust::Credentials(credentials);
+        let trust = ClientTlsMode::Credentials(credentials);
         let channel = dial(&self.addr, &trust, &DialOptions::default())
             .await
             .unwrap();
@@ -452,21 +452,25 @@ pub type Message = leader_message::Message;
 
 impl Worker {
     /// Opens a session and sends the hello.
-    pub async fn hello(manager: &Manager, node_id: &str, tasks: Vec<TaskReport>) -> Self {
+    pub async fn connect_with_tasks(
+        manager: &Manager,
+        node_id: &str,
+        tasks: Vec<TaskReport>,
+    ) -> Self {
         let hello = Hello {
             description: node(node_id).description,
             tasks,
             version: "test".to_owned(),
             ..Hello::default()
         };
-        Self::greet(manager, node_id, hello).await
+        Self::connect_with_hello(manager, node_id, hello).await
     }
 
     /// Opens a session with this hello.
-    pub async fn greet(manager: &Manager, node_id: &str, hello: Hello) -> Self {
+    pub async fn connect_with_hello(manager: &Manager, node_id: &str, hello: Hello) -> Self {
         let mut client = manager.dial(node_id).await;
         let (up, messages) = tokio::sync::mpsc::channel(64);
-        up.send(worker(worker_message::Message::Hello(hello)))
+        up.send(wrap_worker_message(worker_message::Message::Hello(hello)))
             .await
             .unwrap();
         let messages = tokio_stream::wrappers::ReceiverStream::new(messages);
@@ -480,37 +484,37 @@ impl Worker {
     }
 
     /// Opens a session, and receives the welcome and the full set of assignments.
-    pub async fn open(manager: &Manager, node_id: &str) -> (Self, Assignments) {
-        let mut worker = Self::hello(manager, node_id, Vec::new()).await;
+    pub async fn open_session(manager: &Manager, node_id: &str) -> (Self, Assignments) {
+        let mut worker = Self::connect_with_tasks(manager, node_id, Vec::new()).await;
         let Message::Welcome(_) = worker.next().await else {
             panic!("no welcome");
         };
-        let full = worker.assignments().await;
+        let full = worker.next_assignments().await;
         assert!(full.full);
         (worker, full)
     }
 
-    pub async fn say(&self, message: worker_message::Message) {
-        self.up.send(worker(message)).await.unwrap();
+    pub async fn send(&self, message: worker_message::Message) {
+        self.up.send(wrap_worker_message(message)).await.unwrap();
     }
 
     pub async fn next(&mut self) -> Message {
-        match self.next_or_end().await {
+        match self.next_message_or_status().await {
             Ok(message) => message,
             Err(status) => panic!("ended: {status:?}"),
         }
     }
 
-    pub async fn next_or_end(&mut self) -> std::result::Result<Message, tonic::Status> {
+    pub async fn next_message_or_status(&mut self) -> std::result::Result<Message, tonic::Status> {
         loop {
-            match self.any().await? {
+            match self.next_unfiltered_message().await? {
                 Message::Networks(tables) => self.tables.push(tables),
                 other => return Ok(other),
             }
         }
     }
 
-    async fn any(&mut self) -> std::result::Result<Message, tonic::Status> {
+    async fn next_unfiltered_message(&mut self) -> std::result::Result<Message, tonic::Status> {
         let wait = tokio::time::timeout(Duration::from_secs(10), self.down.message());
         let message = wait.await.expect("a message in time")?;
         let message = message.ok_or_else(|| tonic::Status::ok("ended"))?;
@@ -520,13 +524,13 @@ impl Worker {
 
     /// Returns the next network tables, which must be the next message.
     pub async fn next_tables(&mut self) -> NetworkTables {
-        match self.any().await {
+        match self.next_unfiltered_message().await {
             Ok(Message::Networks(tables)) => tables,
             other => panic!("not tables: {other:?}"),
         }
     }
 
-    pub async fn assignments(&mut self) -> Assignments {
+    pub async fn next_assignments(&mut self) -> Assignments {
         match self.next().await {
             Message::Assignments(assignments) => assignments,
             other => panic!("not assignments: {other:?}"),
@@ -534,16 +538,16 @@ impl Worker {
     }
 
     /// Returns the status that ended the session, skipping earlier messages.
-    pub async fn end(&mut self) -> tonic::Status {
+    pub async fn wait_for_session_end(&mut self) -> tonic::Status {
         loop {
-            if let Err(status) = self.next_or_end().await {
+            if let Err(status) = self.next_message_or_status().await {
                 return status;
             }
         }
     }
 }
 
-pub fn worker(message: worker_message::Message) -> WorkerMessage {
+pub fn wrap_worker_message(message: worker_message::Message) -> WorkerMessage {
     WorkerMessage {
         message: Some(message),
     }
@@ -552,7 +556,7 @@ pub fn worker(message: worker_message::Message) -> WorkerMessage {
 pub fn task_report(task_id: &str, state: TaskState) -> TaskReport {
     TaskReport {
         task_id: task_id.to_owned(),
-        status: Some(status(state)),
+        status: Some(task_status(state)),
         ..TaskReport::default()
     }
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use skep_core::state::World;
-use skep_core::state::service::scaling::hold_ns;
-use skep_core::state::service::sleep::is_about_to_sleep;
+use skep_core::state::service::scaling::connection_hold_timeout_ns;
+use skep_core::state::service::sleep::is_scaling_to_zero;
 use skep_proto::id::ServiceId;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{HeldConnections, HeldService, ScaleByLoad, Service, scale_by_load::Step};
@@ -105,9 +105,9 @@ impl LeadershipTerm {
 /// Returns the service if the report would change its state.
 fn affected_service<'a>(world: &'a World, held: &HeldService) -> Option<&'a Arc<Service>> {
     let service = world.service(&held.service_id)?;
-    hold_ns(service.spec.as_ref()?)?;
+    connection_hold_timeout_ns(service.spec.as_ref()?)?;
     let is_new = match held.waited_ns {
-        ..=0 => service.replicas() == 0 || is_about_to_sleep(service),
+        ..=0 => service.replicas() == 0 || is_scaling_to_zero(service),
         _ => {
             let last = service.scaled.as_ref();
             last.is_some_and(|last| last.from == 0 && last.waited_ns == 0)

@@ -4,13 +4,13 @@
 
 use skep_core::rights::{ContextIdentity, Rights};
 use skep_core::state::{Nanos, World};
-use skep_proto::access::method;
+use skep_proto::access::find_method;
 use skep_proto::objects::Identified;
 use skep_proto::transport::{Caller, ExpiredCertificate, Peer, PeerRole, caller};
 use skep_proto::v1::{Cluster, ContextRole, Node, Role};
 use skep_proto::{Code, Error, Result};
 
-use super::{trust_digest, wanted_role};
+use super::{next_certificate_role, trusted_roots_digest};
 use crate::clock::now_ns;
 
 /// Maximum difference between the clocks of managers, for the age of certificates.
@@ -21,13 +21,13 @@ const SKEW_NS_MAX: Nanos = 600 * 1_000_000_000;
 /// this manager does not know *yet* gets a retryable error.
 pub fn authorize<'a>(world: &World, caller: &'a Caller, roles: &[PeerRole]) -> Result<&'a Peer> {
     let Caller::Certified(peer, _) = caller else {
-        return caller.require(&[]);
+        return caller.require_role(&[]);
     };
     let cluster = require_cluster(world)?;
     check_membership(world, cluster, peer)?;
     let role = match peer.role {
         PeerRole::Operator | PeerRole::Viewer | PeerRole::Deployer | PeerRole::LimitedOperator => {
-            context_rights(cluster, peer)?;
+            client_certificate_rights(cluster, peer)?;
             peer.role
         }
         PeerRole::Worker | PeerRole::Manager => {
@@ -42,7 +42,7 @@ pub fn authorize<'a>(world: &World, caller: &'a Caller, roles: &[PeerRole]) -> R
             if peer.not_after_ns.max(node.cert_not_after_ns) <= now_ns() {
                 return Err(certificate_expired_error(peer));
             }
-            if wanted_role(node) == Role::Worker {
+            if next_certificate_role(node) == Role::Worker {
                 PeerRole::Worker
             } else {
                 peer.role
@@ -55,7 +55,10 @@ pub fn authorize<'a>(world: &World, caller: &'a Caller, roles: &[PeerRole]) -> R
     if role != peer.role {
         return Err(not_a_manager_error(&peer.node_id));
     }
-    let refusal = format!("a {} certificate does not allow this call", role.unit());
+    let refusal = format!(
+        "a {} certificate does not allow this call",
+        role.organizational_unit()
+    );
     Err(Error::permission(refusal).on(format!("node {}", peer.node_id)))
 }
 
@@ -66,10 +69,13 @@ fn not_a_manager_error(node_id: &str) -> Error {
 
 /// Returns the node that may renew an expired certificate: it is still in the swarm, and has got no
 /// newer certificate. So copies of a node's earlier keys are worthless. `world` is up to date.
-pub fn authorize_expired<'a>(world: &'a World, expired: &ExpiredCertificate) -> Result<&'a Node> {
+pub fn authorize_expired_renewal<'a>(
+    world: &'a World,
+    expired: &ExpiredCertificate,
+) -> Result<&'a Node> {
     let peer = &expired.peer;
     check_membership(world, require_cluster(world)?, peer)?;
-    if peer.role.context().is_some() {
+    if peer.role.context_role().is_some() {
         return Err(certificate_expired_error(peer));
     }
     let hint = "on that host, run skep swarm leave --force, then join again";
@@ -98,12 +104,12 @@ pub fn authorize_expired<'a>(world: &'a World, expired: &ExpiredCertificate) -> 
 /// Authorizes Raft's own calls. An outdated World must not refuse them, because they bring it up to
 /// date. So only permanent reasons count: a foreign or removed caller, or a certificate from before
 /// the node's demotion. Raft itself knows who may vote and lead.
-pub fn authorize_member<'a>(world: &World, caller: &'a Caller) -> Result<&'a Peer> {
-    let peer = caller.require(&[PeerRole::Manager])?;
-    refuse(world, peer)?;
+pub fn authorize_raft_member<'a>(world: &World, caller: &'a Caller) -> Result<&'a Peer> {
+    let peer = caller.require_role(&[PeerRole::Manager])?;
+    check_not_revoked(world, peer)?;
     // Whoever is promoted again gets a new certificate, which this World may not know yet.
     let demoted = |node: &&std::sync::Arc<Node>| {
-        wanted_role(node) == Role::Worker && peer.not_after_ns <= node.cert_not_after_ns
+        next_certificate_role(node) == Role::Worker && peer.not_after_ns <= node.cert_not_after_ns
     };
     if world.node(&peer.node_id).filter(demoted).is_some() {
         return Err(not_a_manager_error(&peer.node_id));
@@ -114,47 +120,47 @@ pub fn authorize_member<'a>(world: &World, caller: &'a Caller) -> Result<&'a Pee
 /// Authorizes calls of administrators: any user who may open the local socket, an administrator's
 /// context, or a manager that forwards such a call.
 pub fn authorize_operator(world: &World, caller: &Caller) -> Result<()> {
-    let rights = rights(world, caller)?;
-    rights.require(ContextRole::Administrator, "this call")
+    let rights = caller_rights(world, caller)?;
+    rights.require_role(ContextRole::Administrator, "this call")
 }
 
 /// Authorizes a call of `path`, a method for people in the table of `skep_proto::access`. `action`
 /// names the command that makes it. Returns the caller with its rights.
-pub fn admit<T>(
+pub fn authorize_request<T>(
     world: &World,
     request: &tonic::Request<T>,
     path: &str,
     action: &str,
 ) -> Result<(Caller, Rights)> {
     let caller = caller(request)?;
-    let rights = rights(world, &caller)?;
-    if !rights.is_full() {
-        let least = method(path).and_then(|method| method.who.minimum_role());
-        rights.require(least.unwrap_or(ContextRole::Administrator), action)?;
+    let rights = caller_rights(world, &caller)?;
+    if !rights.is_unrestricted() {
+        let least = find_method(path).and_then(|method| method.who.minimum_role());
+        rights.require_role(least.unwrap_or(ContextRole::Administrator), action)?;
     }
     Ok((caller, rights))
 }
 
 /// Returns the rights of a caller who is no worker: those of its context, else all.
-pub fn rights(world: &World, caller: &Caller) -> Result<Rights> {
+pub fn caller_rights(world: &World, caller: &Caller) -> Result<Rights> {
     match caller {
-        Caller::Local => Ok(Rights::full()),
-        Caller::Certified(peer, _) if peer.role.context().is_some() => {
+        Caller::Local => Ok(Rights::unrestricted()),
+        Caller::Certified(peer, _) if peer.role.context_role().is_some() => {
             let cluster = require_cluster(world)?;
             check_membership(world, cluster, peer)?;
-            context_rights(cluster, peer)
+            client_certificate_rights(cluster, peer)
         }
-        _ => authorize(world, caller, &[PeerRole::Manager]).map(|_| Rights::full()),
+        _ => authorize(world, caller, &[PeerRole::Manager]).map(|_| Rights::unrestricted()),
     }
 }
 
-fn context_rights(cluster: &Cluster, peer: &Peer) -> Result<Rights> {
+fn client_certificate_rights(cluster: &Cluster, peer: &Peer) -> Result<Rights> {
     if peer.not_after_ns <= now_ns() {
         return Err(certificate_expired_error(peer));
     }
     let holder = ContextIdentity {
         name: &peer.node_id,
-        role: peer.role.context().unwrap_or_default(),
+        role: peer.role.context_role().unwrap_or_default(),
         not_after_ns: peer.not_after_ns,
     };
     Rights::for_context(cluster, holder)
@@ -170,7 +176,7 @@ pub(crate) fn require_cluster(world: &World) -> Result<&Cluster> {
 
 /// Returns an error for certificates that are refused for good, whatever the request: those of
 /// another swarm and of removed nodes. Cheap enough to check before a request is read.
-pub fn refuse(world: &World, peer: &Peer) -> Result<()> {
+pub fn check_not_revoked(world: &World, peer: &Peer) -> Result<()> {
     match world.cluster() {
         Some(cluster) => check_membership(world, cluster, peer),
         None => Ok(()),
@@ -185,7 +191,7 @@ fn check_membership(world: &World, cluster: &Cluster, peer: &Peer) -> Result<()>
         )));
     }
     // The names of revoked contexts are on the same list, but one may have been created again.
-    if peer.role.context().is_none() && world.is_removed(&peer.node_id) {
+    if peer.role.context_role().is_none() && world.is_node_removed(&peer.node_id) {
         let mut removed = cluster.removed_nodes.iter();
         let removed = removed.find(|removed| removed.node_id == peer.node_id);
         let why = match removed.map_or("", |removed| &removed.why) {
@@ -209,13 +215,13 @@ fn node_removed_message(node_id: &str) -> String {
 }
 
 /// Whether a node was refused because it was removed, and not for its role, which may change.
-pub fn is_removal(error: &Error, node_id: &str) -> bool {
+pub fn is_node_removed_error(error: &Error, node_id: &str) -> bool {
     error.code() == Code::Permission && error.message.starts_with(&node_removed_message(node_id))
 }
 
 fn certificate_expired_error(peer: &Peer) -> Error {
     let error = Error::permission(format!("the certificate of {} has expired", peer.node_id));
-    if peer.role.context().is_some() {
+    if peer.role.context_role().is_some() {
         return error.hint("an administrator can create a new one: skep context create NAME");
     }
     error.hint("on that host, run skep swarm leave --force, then join again")
@@ -225,8 +231,8 @@ fn certificate_expired_error(peer: &Peer) -> Error {
 /// differs from its current one, or it does not trust exactly the current roots. A worker's session
 /// then sends it a notice.
 pub fn needs_renewal(cluster: &Cluster, node: &Node) -> Option<Role> {
-    let wanted = wanted_role(node);
-    (node.role() != wanted || node.cert_trust != trust_digest(cluster)).then_some(wanted)
+    let wanted = next_certificate_role(node);
+    (node.role() != wanted || node.cert_trust != trusted_roots_digest(cluster)).then_some(wanted)
 }
 
 #[cfg(test)]
@@ -325,9 +331,9 @@ mod tests {
             code(authorize(&world, &gone, &ALL)),
             skep_proto::Code::Permission
         );
-        let refused = authorize_member(&world, &gone).unwrap_err();
-        assert!(is_removal(&refused, "gone"));
-        assert!(!is_removal(&not_a_manager_error("gone"), "gone"));
+        let refused = authorize_raft_member(&world, &gone).unwrap_err();
+        assert!(is_node_removed_error(&refused, "gone"));
+        assert!(!is_node_removed_error(&not_a_manager_error("gone"), "gone"));
     }
 
     #[test]
@@ -342,10 +348,10 @@ mod tests {
     #[test]
     fn lagging_manager_still_accepts_raft_calls() {
         let leader = caller("new", PeerRole::Manager);
-        assert!(authorize_member(&World::default(), &leader).is_ok());
+        assert!(authorize_raft_member(&World::default(), &leader).is_ok());
         let behind = world(vec![node("new", Role::Worker)], &[]);
-        assert!(authorize_member(&behind, &leader).is_ok());
-        assert!(authorize_member(&behind, &caller("w", PeerRole::Worker)).is_err());
+        assert!(authorize_raft_member(&behind, &leader).is_ok());
+        assert!(authorize_raft_member(&behind, &caller("w", PeerRole::Worker)).is_err());
     }
 
     #[test]
@@ -358,14 +364,14 @@ mod tests {
         // The World records the expiry in nanoseconds, a certificate in seconds.
         demoted.cert_not_after_ns = peer.not_after_ns + 5;
         let refused = world(vec![demoted.clone()], &[]);
-        let refused = authorize_member(&refused, &old).unwrap_err();
+        let refused = authorize_raft_member(&refused, &old).unwrap_err();
         assert!(refused.message.contains("no longer a manager"), "{refused}");
         let mut leaving = demoted.clone();
         leaving.manager = Some(ManagerStatus::default());
-        assert!(authorize_member(&world(vec![leaving], &[]), &old).is_ok());
+        assert!(authorize_raft_member(&world(vec![leaving], &[]), &old).is_ok());
         // The node was promoted again, which this manager does not know yet.
         demoted.cert_not_after_ns = peer.not_after_ns - 5_000_000_000;
-        assert!(authorize_member(&world(vec![demoted], &[]), &old).is_ok());
+        assert!(authorize_raft_member(&world(vec![demoted], &[]), &old).is_ok());
     }
 
     #[test]
@@ -423,7 +429,7 @@ mod tests {
     fn node_renews_when_role_or_roots_change() {
         let cluster = Cluster::default();
         let mut node = node("w", Role::Worker);
-        node.cert_trust = trust_digest(&cluster);
+        node.cert_trust = trusted_roots_digest(&cluster);
         assert_eq!(needs_renewal(&cluster, &node), None);
         node.spec.as_mut().unwrap().role = Role::Manager.into();
         assert_eq!(needs_renewal(&cluster, &node), Some(Role::Manager));

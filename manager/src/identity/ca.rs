@@ -286,7 +286,7 @@ impl RootAuthority {
 
     /// Returns this root as the successor of `older`: cross-signed by it, and verified to be
     /// accepted by nodes that trust either.
-    pub(super) fn into_rotated_root(mut self, older: &RootCa, now_ns: i64) -> Result<RootCa> {
+    pub(super) fn into_cross_signed_root(mut self, older: &RootCa, now_ns: i64) -> Result<RootCa> {
         let before = Self::from_root_ca(older)?;
         self.root.cross_pem = self.cross_sign_with(&before, now_ns)?;
         self.root.previous_pem = older.cert_pem.clone();
@@ -328,18 +328,21 @@ fn leaf_cert_params(
     let mut params = CertificateParams::default();
     let mut name = DistinguishedName::new();
     name.push(DnType::OrganizationName, subject.cluster_id.as_str());
-    name.push(DnType::OrganizationalUnitName, subject.role.unit());
+    name.push(
+        DnType::OrganizationalUnitName,
+        subject.role.organizational_unit(),
+    );
     name.push(DnType::CommonName, subject.name.as_str());
     params.distinguished_name = name;
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    if subject.role.context().is_none() {
+    if subject.role.context_role().is_none() {
         params
             .extended_key_usages
             .push(ExtendedKeyUsagePurpose::ServerAuth);
-        let mut names = vec![subject.role.unit(), subject.name.as_str()];
+        let mut names = vec![subject.role.organizational_unit(), subject.name.as_str()];
         if subject.role == PeerRole::Manager {
             names.push(ROOT_NAME);
         }
@@ -363,7 +366,7 @@ fn set_serial_and_validity(
         |ns: i64| date_time_ymd(1970, 1, 1) + Duration::from_nanos(u64::try_from(ns).unwrap_or(0));
     params.not_before = at(now_ns.saturating_sub(CERT_BACKDATE_NS));
     params.not_after = at(not_after_ns);
-    let mut bytes = seal::random::<16>()?;
+    let mut bytes = seal::random_bytes::<16>()?;
     // X.509 requires a positive number without a leading zero.
     if let Some(first) = bytes.first_mut() {
         *first = (*first & 0x7f) | 0x40;

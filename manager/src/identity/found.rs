@@ -9,14 +9,14 @@ use skep_proto::v1::{
 use skep_proto::{Result, seal};
 
 use super::ca::{RootAuthority, Subject, generate_key_and_csr};
-use super::random::{join_token, random_id};
-use super::restore::HostOptions;
+use super::random::{generate_join_token, random_id};
+use super::restore::FirstManagerOptions;
 use super::{CERT_EXPIRY_NS, cert_expiry_ns};
 use crate::clock::now_ns;
 
 /// Settings for a new swarm and its first node.
 #[derive(Debug, Clone, Default)]
-pub struct FoundOptions {
+pub struct BootstrapOptions {
     /// Absent fields get Swarm's defaults.
     pub spec: ClusterSpec,
     /// Availability of the first node.
@@ -32,7 +32,7 @@ pub struct FoundOptions {
 
 /// Everything that a new swarm starts with.
 #[derive(Debug, Clone)]
-pub struct Founding {
+pub struct BootstrappedSwarm {
     /// The new cluster's id.
     pub cluster_id: String,
     /// The first node's id.
@@ -48,14 +48,14 @@ pub struct Founding {
 }
 
 /// Creates everything that a new swarm starts with. Has no side effects.
-pub fn found(options: FoundOptions) -> Result<Founding> {
+pub fn bootstrap_swarm(options: BootstrapOptions) -> Result<BootstrappedSwarm> {
     let now_ns = now_ns();
     let cluster_id = random_id()?;
     let spec = apply_spec_defaults(options.spec);
     let autolock = spec.autolock;
     let authority = RootAuthority::generate(now_ns)?;
     let root = authority.root_ca().clone();
-    let host = HostOptions {
+    let host = FirstManagerOptions {
         availability: options.availability,
         description: options.description,
         manager: options.manager,
@@ -74,18 +74,18 @@ pub fn found(options: FoundOptions) -> Result<Founding> {
         }),
         spec: Some(spec),
         join_tokens: Some(JoinTokens {
-            worker: join_token(&root.digest)?,
-            manager: join_token(&root.digest)?,
+            worker: generate_join_token(&root.digest)?,
+            manager: generate_join_token(&root.digest)?,
         }),
         root_ca: Some(root),
         unlock_key: if autolock {
-            seal::random::<{ seal::KEY_BYTES }>()?.to_vec()
+            seal::random_bytes::<{ seal::KEY_BYTES }>()?.to_vec()
         } else {
             Vec::new()
         },
         ..Cluster::default()
     };
-    Ok(Founding {
+    Ok(BootstrappedSwarm {
         request: WriteRequest {
             request_id: random_id()?,
             verb: Some(Verb::InitCluster(InitCluster {
@@ -117,7 +117,7 @@ pub(super) fn create_first_manager(
     authority: &RootAuthority,
     cluster_id: &str,
     expiry_ns: i64,
-    host: HostOptions,
+    host: FirstManagerOptions,
 ) -> Result<FirstManager> {
     let (now_ns, node_id) = (now_ns(), random_id()?);
     let not_after_ns = now_ns.saturating_add(host.cert_expiry_ns.unwrap_or(expiry_ns));
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn new_swarm_has_consistent_credentials() {
-        let founding = found(FoundOptions::default()).unwrap();
+        let founding = bootstrap_swarm(BootstrapOptions::default()).unwrap();
         let credentials =
             Credentials::from_pem(&founding.cert_pem, &founding.key_pem, &founding.root_pem)
                 .unwrap();
@@ -195,7 +195,10 @@ mod tests {
             assert_eq!(JoinToken::parse(token).unwrap().digest(), digest);
         }
         assert_ne!(tokens.worker, tokens.manager);
-        assert_eq!(node.cert_trust, super::super::trust_digest(&cluster));
+        assert_eq!(
+            node.cert_trust,
+            super::super::trusted_roots_digest(&cluster)
+        );
         let lives_ns = node.cert_not_after_ns - crate::clock::now_ns();
         assert!((lives_ns - CERT_EXPIRY_NS).abs() < 60_000_000_000);
     }

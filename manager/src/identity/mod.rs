@@ -18,20 +18,20 @@ mod self_issue;
 mod service;
 
 pub use authorize::{
-    admit, authorize, authorize_member, authorize_operator, is_removal, needs_renewal, refuse,
-    rights,
+    authorize, authorize_operator, authorize_raft_member, authorize_request, caller_rights,
+    check_not_revoked, is_node_removed_error, needs_renewal,
 };
 pub use ca::{Csr, RootAuthority, Subject};
-pub use found::{FoundOptions, Founding, found};
-pub use operator::{Operator, issue_context, issue_operator};
-pub use random::{join_token, random_id, token_secret};
-pub(crate) use restore::next_safe_term;
-pub use restore::{HostOptions, Restored, restore};
-pub use rotation::{begin_rotation, finish_rotations};
-pub use self_issue::issue_to_itself;
+pub use found::{BootstrapOptions, BootstrappedSwarm, bootstrap_swarm};
+pub use operator::{OperatorCredentials, issue_client_certificate, issue_operator_certificate};
+pub use random::{generate_join_token, generate_token_secret, random_id};
+pub(crate) use restore::next_unused_raft_term;
+pub use restore::{FirstManagerOptions, RestoredSwarm, restore};
+pub use rotation::{begin_rotation, run_root_rotation_finisher};
+pub use self_issue::self_issue_certificate;
 pub use service::{IdentityOptions, IdentityService};
-pub use skep_core::state::cluster::trust_digest;
-pub use skep_core::state::node::wanted_role;
+pub use skep_core::state::cluster::trusted_roots_digest;
+pub use skep_core::state::node::next_certificate_role;
 
 use skep_proto::v1::ClusterSpec;
 

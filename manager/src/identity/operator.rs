@@ -16,7 +16,7 @@ const VALID_FOR_NS_MIN: i64 = 60 * SECOND_NS;
 
 /// Certificate of a context, PEM, with everything that a client needs.
 #[derive(Clone)]
-pub struct Operator {
+pub struct OperatorCredentials {
     /// The certificate.
     pub cert_pem: Vec<u8>,
     /// Its private key; no other copy is kept.
@@ -30,21 +30,25 @@ pub struct Operator {
 }
 
 /// Issues a certificate for the administrator `name`, valid for `valid_for_ns` (0: a year).
-pub fn issue_operator(cluster: &Cluster, name: &str, valid_for_ns: i64) -> Result<Operator> {
+pub fn issue_operator_certificate(
+    cluster: &Cluster,
+    name: &str,
+    valid_for_ns: i64,
+) -> Result<OperatorCredentials> {
     let request = IssueOperatorRequest {
         name: name.to_owned(),
         valid_for_ns,
         ..IssueOperatorRequest::default()
     };
-    issue_context(cluster, &request).map(|(operator, _)| operator)
+    issue_client_certificate(cluster, &request).map(|(operator, _)| operator)
 }
 
 /// Issues a certificate for a context. Its rights have to be recorded in the World before its owner
 /// can use them.
-pub fn issue_context(
+pub fn issue_client_certificate(
     cluster: &Cluster,
     request: &IssueOperatorRequest,
-) -> Result<(Operator, ContextGrant)> {
+) -> Result<(OperatorCredentials, ContextGrant)> {
     let role = match request.role {
         // Requests from before contexts had roles.
         0 => ContextRole::Administrator,
@@ -87,7 +91,7 @@ pub fn issue_context(
         cluster_id: cluster.id().to_owned(),
     };
     let authority = RootAuthority::from_root_ca(root)?;
-    let operator = Operator {
+    let operator = OperatorCredentials {
         cert_pem: authority.sign(&csr, &subject, now_ns, grant.not_after_ns)?,
         key_pem,
         root_pem: root.trusted_pem(),
@@ -103,10 +107,14 @@ mod tests {
     use skep_proto::v1::write_request::Verb;
 
     use super::*;
-    use crate::identity::{FoundOptions, found};
+    use crate::identity::{BootstrapOptions, bootstrap_swarm};
 
     fn cluster() -> Cluster {
-        match found(FoundOptions::default()).unwrap().request.verb {
+        match bootstrap_swarm(BootstrapOptions::default())
+            .unwrap()
+            .request
+            .verb
+        {
             Some(Verb::InitCluster(init)) => init.cluster.unwrap(),
             _ => panic!("not an InitCluster"),
         }
@@ -115,7 +123,7 @@ mod tests {
     #[test]
     fn an_operator_gets_a_certificate_of_its_own_kind() {
         let cluster = cluster();
-        let made = issue_operator(&cluster, "ann@example.org", 0).unwrap();
+        let made = issue_operator_certificate(&cluster, "ann@example.org", 0).unwrap();
         let credentials =
             Credentials::from_pem(&made.cert_pem, &made.key_pem, &made.root_pem).unwrap();
         assert_eq!(credentials.peer().role, PeerRole::Operator);
@@ -133,7 +141,7 @@ mod tests {
             ..IssueOperatorRequest::default()
         };
         for _ in 0..3 {
-            let (made, grant) = issue_context(&cluster, &request).unwrap();
+            let (made, grant) = issue_client_certificate(&cluster, &request).unwrap();
             let credentials =
                 Credentials::from_pem(&made.cert_pem, &made.key_pem, &made.root_pem).unwrap();
             assert_eq!(credentials.peer().role, PeerRole::Deployer);
@@ -155,7 +163,9 @@ mod tests {
             ("ann", -5, "valid_for_ns"),
             ("ann", i64::MAX, "valid_for_ns"),
         ] {
-            let error = issue_operator(&cluster, name, ns).err().unwrap();
+            let error = issue_operator_certificate(&cluster, name, ns)
+                .err()
+                .unwrap();
             assert_eq!(error.field, field);
         }
     }

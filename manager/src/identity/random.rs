@@ -9,19 +9,19 @@ const ID_LEN: usize = 25;
 /// Generates an id for a node or cluster: 25 characters in base 36, as in Swarm.
 pub fn random_id() -> Result<String> {
     // 17 bytes give 27 digits; the first ones are not uniformly distributed.
-    let digits = base36::encode(&seal::random::<17>()?, ID_LEN + 2);
+    let digits = base36::encode(&seal::random_bytes::<17>()?, ID_LEN + 2);
     Ok(digits.chars().skip(2).collect())
 }
 
 /// Generates a join token for the swarm whose root has this digest.
-pub fn join_token(root_digest: &str) -> Result<String> {
-    let secret = seal::random::<SECRET_BYTES>()?;
+pub fn generate_join_token(root_digest: &str) -> Result<String> {
+    let secret = seal::random_bytes::<SECRET_BYTES>()?;
     Ok(JoinToken::new(root_digest, secret).to_string())
 }
 
 /// Generates the secret of a join token, for a write that makes the token.
-pub fn token_secret() -> Result<String> {
-    let token = join_token("")?;
+pub fn generate_token_secret() -> Result<String> {
+    let token = generate_join_token("")?;
     Ok(token.rsplit('-').next().unwrap_or_default().to_owned())
 }
 

@@ -59,12 +59,12 @@ impl ValidatedJoinRequest {
     /// requested.
     pub fn into_registration_request(
         self,
-        granted: TokenGrant,
+        granted: JoinTokenGrant,
         times: Validity,
         from: IpAddr,
         trust: &str,
     ) -> Result<(Csr, WriteRequest)> {
-        let TokenGrant { role, labels } = granted;
+        let JoinTokenGrant { role, labels } = granted;
         let request_id = derive_request_id(&self.request_id, role, self.csr.public_key());
         let node = Node {
             meta: Some(Meta {
@@ -100,15 +100,15 @@ impl ValidatedJoinRequest {
 
 /// Role and labels of a node that joins with a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct TokenGrant {
+pub(super) struct JoinTokenGrant {
     pub role: Role,
     pub labels: BTreeMap<String, String>,
 }
 
 /// Returns what a join token grants in this swarm.
-pub(super) fn grant_for_token(token: &JoinToken, cluster: &Cluster) -> Result<TokenGrant> {
+pub(super) fn authorize_join_token(token: &JoinToken, cluster: &Cluster) -> Result<JoinTokenGrant> {
     let tokens = cluster.join_tokens.clone().unwrap_or_default();
-    let of_role = |role| TokenGrant {
+    let of_role = |role| JoinTokenGrant {
         role,
         labels: BTreeMap::new(),
     };
@@ -118,7 +118,7 @@ pub(super) fn grant_for_token(token: &JoinToken, cluster: &Cluster) -> Result<To
         (token.matches(&tokens.worker), of_role(Role::Worker)),
     ];
     let labelled = cluster.labelled_tokens.iter().map(|other| {
-        let granted = TokenGrant {
+        let granted = JoinTokenGrant {
             role: other.role(),
             labels: other.labels.clone(),
         };

@@ -9,12 +9,12 @@ use skep_proto::{Error, Result};
 
 use super::ca::RootAuthority;
 use super::found::create_first_manager;
-use super::{cert_expiry_ns, trust_digest};
+use super::{cert_expiry_ns, trusted_roots_digest};
 use crate::clock::now_ns;
 
 /// Settings for the host that is a swarm's only manager.
 #[derive(Debug, Clone, Default)]
-pub struct HostOptions {
+pub struct FirstManagerOptions {
     /// Availability of the host's node.
     pub availability: Availability,
     /// Description of the host's node.
@@ -27,7 +27,7 @@ pub struct HostOptions {
 
 /// Everything that the host starts with.
 #[derive(Debug, Clone)]
-pub struct Restored {
+pub struct RestoredSwarm {
     /// The swarm's state.
     pub world: World,
     /// Term after which the new Raft log begins.
@@ -47,7 +47,11 @@ pub struct Restored {
 }
 
 /// Prepares the restored swarm from a backup's content. Has no side effects.
-pub fn restore(head: &BackupHead, world: World, options: HostOptions) -> Result<Restored> {
+pub fn restore(
+    head: &BackupHead,
+    world: World,
+    options: FirstManagerOptions,
+) -> Result<RestoredSwarm> {
     let now_ns = now_ns();
     let unusable = |what: &str| {
         Error::precondition(format!("the backup cannot be used: {what}")).hint("use another backup")
@@ -65,7 +69,7 @@ pub fn restore(head: &BackupHead, world: World, options: HostOptions) -> Result<
     let authority = RootAuthority::from_root_ca(root)?;
     let first = create_first_manager(&authority, cluster.id(), expiry_ns, options)?;
     let mut node = first.node;
-    node.cert_trust = trust_digest(&cluster);
+    node.cert_trust = trusted_roots_digest(&cluster);
     if let Some(status) = &mut node.status {
         "restored the swarm; its worker has not connected yet".clone_into(&mut status.message);
     }
@@ -73,10 +77,10 @@ pub fn restore(head: &BackupHead, world: World, options: HostOptions) -> Result<
     let lost = lost.map(|node| node_name(node).to_owned()).collect();
     let root_pem = root.trusted_pem();
     let world = restored_world(world, node, now_ns);
-    let awaited = world.nodes().filter(|node| node.is_awaited());
+    let awaited = world.nodes().filter(|node| node.is_awaiting_reconnect());
     let awaited = awaited.map(|node| node_name(node).to_owned()).collect();
-    Ok(Restored {
-        term: next_safe_term(head.term, now_ns),
+    Ok(RestoredSwarm {
+        term: next_unused_raft_term(head.term, now_ns),
         node_id: first.node_id,
         cert_pem: first.cert_pem,
         key_pem: first.key_pem,
@@ -89,7 +93,7 @@ pub fn restore(head: &BackupHead, world: World, options: HostOptions) -> Result<
 
 /// Returns a term above all that workers may know: those since the backup, and those of an earlier
 /// restore. A swarm has less than one election a second, so the seconds since 1970 are such a term.
-pub(crate) fn next_safe_term(term: u64, now_ns: i64) -> u64 {
+pub(crate) fn next_unused_raft_term(term: u64, now_ns: i64) -> u64 {
     let second = u64::try_from(now_ns / 1_000_000_000).unwrap_or(0);
     second.max(term + (1 << 20))
 }
@@ -102,11 +106,11 @@ mod tests {
     use skep_proto::v1::{Transaction, write_request::Verb};
 
     use super::*;
-    use crate::identity::{FoundOptions, found};
+    use crate::identity::{BootstrapOptions, bootstrap_swarm};
 
     #[test]
     fn the_new_manager_has_a_certificate_of_the_old_root() {
-        let founding = found(FoundOptions::default()).unwrap();
+        let founding = bootstrap_swarm(BootstrapOptions::default()).unwrap();
         let execution = execute(&World::default(), &founding.request, now_ns(), Seed(1)).unwrap();
         assert!(matches!(founding.request.verb, Some(Verb::InitCluster(_))));
         let mut world = World::default();
@@ -120,7 +124,7 @@ mod tests {
             term: 7,
             ..BackupHead::default()
         };
-        let restored = restore(&head, world.clone(), HostOptions::default()).unwrap();
+        let restored = restore(&head, world.clone(), FirstManagerOptions::default()).unwrap();
         let credentials =
             Credentials::from_pem(&restored.cert_pem, &restored.key_pem, &founding.root_pem);
         let peer = credentials.unwrap().peer();
@@ -135,17 +139,17 @@ mod tests {
             cluster_id: "another".to_owned(),
             ..head
         };
-        let refused = restore(&foreign, world, HostOptions::default()).unwrap_err();
+        let refused = restore(&foreign, world, FirstManagerOptions::default()).unwrap_err();
         assert!(refused.message.contains("cannot be used"));
     }
 
     #[test]
     fn terms_grow_with_every_restore() {
         let hour_ns = 3_600_000_000_000;
-        let first = next_safe_term(40, 1_800_000_000_000_000_000);
+        let first = next_unused_raft_term(40, 1_800_000_000_000_000_000);
         assert!(first > 40 + 1_000);
-        assert!(next_safe_term(40, 1_800_000_000_000_000_000 + hour_ns) > first + 1_000);
+        assert!(next_unused_raft_term(40, 1_800_000_000_000_000_000 + hour_ns) > first + 1_000);
         // Even with a host clock at 1970, the term must rise.
-        assert!(next_safe_term(first, 0) > first + 1_000);
+        assert!(next_unused_raft_term(first, 0) > first + 1_000);
     }
 }

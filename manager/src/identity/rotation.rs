@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use skep_core::state::cluster::LABELLED_TOKENS_MAX;
-use skep_core::state::{Changed, World};
+use skep_core::state::{ObjectChange, World};
 use skep_proto::v1::{
     Cluster, JoinTokens, RootCa, RotateRootCa, WriteRequest, write_request::Verb,
 };
@@ -23,10 +23,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::ca::{RootAuthority, require_root};
 use super::own_root::{is_same_certificate, parse_custom_root};
-use super::random::{join_token, random_id, token_secret};
-use super::trust_digest;
+use super::random::{generate_join_token, generate_token_secret, random_id};
+use super::trusted_roots_digest;
 use crate::clock::now_ns;
-use crate::seam::{Follow, Write, wait_for_change};
+use crate::seam::{StateReader, StateWriter, wait_for_change};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before a failed step is retried.
@@ -63,7 +63,7 @@ pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateR
         )
         .hint("generate a new key, and create a certificate with it"));
     }
-    let new = newer.into_rotated_root(root, now_ns)?;
+    let new = newer.into_cross_signed_root(root, now_ns)?;
     // One for each token that there may be, because some may be made in the meantime.
     let secrets = match cluster.labelled_tokens.as_slice() {
         [] => 0,
@@ -71,11 +71,11 @@ pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateR
     };
     Ok(RotateRootCa {
         labelled_secrets: (0..secrets)
-            .map(|_| token_secret())
+            .map(|_| generate_token_secret())
             .collect::<Result<_>>()?,
         join_tokens: Some(JoinTokens {
-            worker: join_token(&new.digest)?,
-            manager: join_token(&new.digest)?,
+            worker: generate_join_token(&new.digest)?,
+            manager: generate_join_token(&new.digest)?,
         }),
         root_ca: Some(new),
         ..RotateRootCa::default()
@@ -83,13 +83,13 @@ pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateR
 }
 
 /// Returns the write that drops the old root, once every node trusts the new one.
-fn finish_rotation_request(world: &World) -> Option<RotateRootCa> {
+fn build_finish_rotation_request(world: &World) -> Option<RotateRootCa> {
     let cluster = world.cluster()?;
     let root = cluster.root_ca.as_ref()?;
     if root.previous_pem.is_empty() {
         return None;
     }
-    let trust = trust_digest(cluster);
+    let trust = trusted_roots_digest(cluster);
     if world.nodes().any(|node| node.cert_trust != trust) {
         return None;
     }
@@ -104,25 +104,25 @@ fn finish_rotation_request(world: &World) -> Option<RotateRootCa> {
 }
 
 /// Whether this change may complete the condition for dropping the old root.
-fn may_complete_rotation(changed: &Changed) -> bool {
+fn may_complete_rotation(changed: &ObjectChange) -> bool {
     match changed {
-        Changed::Cluster(..) | Changed::Node(_, None) => true,
-        Changed::Node(before, Some(after)) => before
+        ObjectChange::Cluster(..) | ObjectChange::Node(_, None) => true,
+        ObjectChange::Node(before, Some(after)) => before
             .as_ref()
             .is_none_or(|before| before.cert_trust != after.cert_trust),
-        Changed::Service(..)
-        | Changed::Task(..)
-        | Changed::Secret(..)
-        | Changed::Config(..)
-        | Changed::Network(..)
-        | Changed::Volume(..) => false,
+        ObjectChange::Service(..)
+        | ObjectChange::Task(..)
+        | ObjectChange::Secret(..)
+        | ObjectChange::Config(..)
+        | ObjectChange::Network(..)
+        | ObjectChange::Volume(..) => false,
     }
 }
 
 /// Finishes root rotations while this manager leads. Runs until `shutdown`.
-pub async fn finish_rotations(
-    follow: Arc<dyn Follow>,
-    write: Arc<dyn Write>,
+pub async fn run_root_rotation_finisher(
+    follow: Arc<dyn StateReader>,
+    write: Arc<dyn StateWriter>,
     shutdown: CancellationToken,
 ) {
     let mut leadership = follow.leadership();
@@ -131,7 +131,7 @@ pub async fn finish_rotations(
         let now = leadership.borrow_and_update().clone();
         let mut failed = false;
         if now.is_self
-            && let Some(verb) = finish_rotation_request(&follow.world())
+            && let Some(verb) = build_finish_rotation_request(&follow.world())
         {
             let request = random_id().map(|request_id| WriteRequest {
                 request_id,

@@ -14,7 +14,7 @@ use skep_proto::v1::{IssueResponse, Role};
 use skep_proto::{Error, Result};
 
 use super::ca::{Csr, RootAuthority, Subject};
-use super::{cert_expiry_ns, wanted_role};
+use super::{cert_expiry_ns, next_certificate_role};
 use crate::clock::now_ns;
 
 /// Maximum lifetime of a certificate that the swarm does not record. Shorter than the time for which a
@@ -25,7 +25,7 @@ const ASK_FIRST: Duration = Duration::from_secs(10);
 
 /// Issues a certificate to the manager on node `node_id`, by its own state. `asked_for`: how long the
 /// other managers have been asked in vain. `None`: they are to be asked for longer.
-pub fn issue_to_itself(
+pub fn self_issue_certificate(
     world: &World,
     node_id: &str,
     csr_pem: &[u8],
@@ -50,10 +50,10 @@ fn issue_own_certificate(
     };
     let cluster = world
         .cluster()
-        .filter(|_| !world.is_removed(node_id))
+        .filter(|_| !world.is_node_removed(node_id))
         .ok_or_else(|| not_one("the local state shows that this node is not in the swarm"))?;
     let node = world.node(node_id);
-    if node.is_none_or(|node| wanted_role(node) != Role::Manager) {
+    if node.is_none_or(|node| next_certificate_role(node) != Role::Manager) {
         return Err(not_one("the local state shows that this node was demoted"));
     }
     let root = cluster
@@ -86,12 +86,12 @@ mod tests {
     use skep_proto::transport::validity_ns;
     use skep_proto::v1::{ManagerStatus, Node};
 
-    use super::super::{FoundOptions, found};
+    use super::super::{BootstrapOptions, bootstrap_swarm};
     use super::*;
 
     #[test]
     fn manager_self_issues_only_if_no_other_can() {
-        let founding = found(FoundOptions::default()).unwrap();
+        let founding = bootstrap_swarm(BootstrapOptions::default()).unwrap();
         let mut swarm = Swarm::default();
         swarm.ok(founding.request.verb.clone().unwrap());
         let own = founding.node_id.as_str();
@@ -99,7 +99,7 @@ mod tests {
         let csr = rcgen::CertificateParams::default().serialize_request(&key);
         let csr = csr.unwrap().pem().unwrap().into_bytes();
         let ask = |world: &World, id: &str, seconds| {
-            issue_to_itself(world, id, &csr, Duration::from_secs(seconds), None)
+            self_issue_certificate(world, id, &csr, Duration::from_secs(seconds), None)
         };
         let issued = ask(&swarm.world, own, 0).unwrap().unwrap();
         let (_, until_ns) = validity_ns(&issued.cert_pem).unwrap();

@@ -19,13 +19,13 @@ use skep_proto::{Error, Result};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Request, Response};
 
-use super::authorize::{authorize, authorize_expired, require_cluster};
+use super::authorize::{authorize, authorize_expired_renewal, require_cluster};
 use super::ca::{Csr, RootAuthority, Subject, require_root};
 use super::random::random_id;
 use super::self_issue::EXPIRY_NS_MAX;
-use super::{cert_expiry_ns, register, trust_digest, wanted_role};
+use super::{cert_expiry_ns, next_certificate_role, register, trusted_roots_digest};
 use crate::clock::now_ns;
-use crate::seam::{Follow, RpcResult, Write};
+use crate::seam::{RpcResult, StateReader, StateWriter};
 
 /// Maximum message size: a token, a signing request and a description.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
@@ -44,15 +44,19 @@ pub struct IdentityOptions {
 
 /// Identity service of one manager.
 pub struct IdentityService {
-    follow: Arc<dyn Follow>,
-    write: Arc<dyn Write>,
+    follow: Arc<dyn StateReader>,
+    write: Arc<dyn StateWriter>,
     options: IdentityOptions,
     slots: Semaphore,
 }
 
 impl IdentityService {
     /// Creates a service that reads through `follow` and commits through `write`.
-    pub fn new(follow: Arc<dyn Follow>, write: Arc<dyn Write>, options: IdentityOptions) -> Self {
+    pub fn new(
+        follow: Arc<dyn StateReader>,
+        write: Arc<dyn StateWriter>,
+        options: IdentityOptions,
+    ) -> Self {
         Self {
             follow,
             write,
@@ -87,7 +91,7 @@ impl IdentityService {
         // Linearizable read, because a token that was just rotated must not work anywhere.
         let world = self.follow.fresh_world(deadline).await?;
         let cluster = require_cluster(&world)?;
-        let granted = register::grant_for_token(&wanted.token, cluster)?;
+        let granted = register::authorize_join_token(&wanted.token, cluster)?;
         let (role, labels) = (granted.role, granted.labels.len());
         let (now_ns, expiry_ns) = (now_ns(), self.cert_lifetime_ns(cluster));
         let not_after_ns = now_ns.saturating_add(expiry_ns);
@@ -95,15 +99,25 @@ impl IdentityService {
             now_ns,
             not_after_ns,
         };
-        let (csr, write) =
-            wanted.into_registration_request(granted, validity, from, &trust_digest(cluster))?;
+        let (csr, write) = wanted.into_registration_request(
+            granted,
+            validity,
+            from,
+            &trusted_roots_digest(cluster),
+        )?;
         let node = register::registered_node(self.write.write(write, deadline).await?, role)?;
         // A retry finds the node that the first attempt registered, and its expiry.
         let not_after_ns = if node.cert_not_after_ns.saturating_sub(now_ns) > expiry_ns / 2 {
             node.cert_not_after_ns
         } else {
-            self.record_cert_expiry(&node, role, trust_digest(cluster), not_after_ns, deadline)
-                .await?;
+            self.record_cert_expiry(
+                &node,
+                role,
+                trusted_roots_digest(cluster),
+                not_after_ns,
+                deadline,
+            )
+            .await?;
             not_after_ns
         };
         tracing::info!(
@@ -117,7 +131,7 @@ impl IdentityService {
     }
 
     async fn handle_renew(&self, request: &RenewRequest, caller: &Caller) -> Result<IssueResponse> {
-        let peer = caller.require(&[PeerRole::Manager, PeerRole::Worker])?;
+        let peer = caller.require_role(&[PeerRole::Manager, PeerRole::Worker])?;
         let csr = Csr::parse(&request.csr_pem)?;
         let deadline = Instant::now() + CALL_TIMEOUT;
         let world = self.follow.fresh_world(deadline).await?;
@@ -126,7 +140,7 @@ impl IdentityService {
             .node(&peer.node_id)
             .ok_or_else(|| Error::not_found("node", &peer.node_id))?;
         let cluster = require_cluster(&world)?;
-        let (role, trust) = (wanted_role(node), trust_digest(cluster));
+        let (role, trust) = (next_certificate_role(node), trusted_roots_digest(cluster));
         // The answer may be lost, or the node unable to save it. If it counted as trusting a new root
         // all the same, the old one would be dropped, and the node locked out.
         let is_unsaved = request.saved_trust.as_ref().is_some_and(|s| *s != trust);
@@ -155,7 +169,7 @@ impl IdentityService {
         let expired = ExpiredCertificate::verify(cert, signature, &request.csr_pem, &roots)?;
         let deadline = Instant::now() + CALL_TIMEOUT;
         let world = self.follow.fresh_world(deadline).await?;
-        let node = authorize_expired(&world, &expired)?;
+        let node = authorize_expired_renewal(&world, &expired)?;
         tracing::info!(
             node = node.id(),
             hostname = node.hostname(),
@@ -164,7 +178,14 @@ impl IdentityService {
         let cluster = require_cluster(&world)?;
         let expiry_ns = self.cert_lifetime_ns(cluster).min(EXPIRY_NS_MAX);
         let not_after_ns = now_ns().saturating_add(expiry_ns);
-        self.sign_node_certificate(&world, cluster, &csr, node, wanted_role(node), not_after_ns)
+        self.sign_node_certificate(
+            &world,
+            cluster,
+            &csr,
+            node,
+            next_certificate_role(node),
+            not_after_ns,
+        )
     }
 
     /// Commits a certificate's expiry before the certificate is returned, so that a removed node is
@@ -238,7 +259,7 @@ impl IdentityService {
 
 fn caller_ip(caller: &Caller) -> IpAddr {
     let local = IpAddr::V4(Ipv4Addr::LOCALHOST);
-    caller.remote().map_or(local, |remote| remote.ip())
+    caller.remote_addr().map_or(local, |remote| remote.ip())
 }
 
 #[tonic::async_trait]

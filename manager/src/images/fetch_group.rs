@@ -46,7 +46,7 @@ impl ImagePullGroup {
     }
 
     /// Whether the node still fetches the image.
-    pub fn is_fetching(&self, node_id: &str) -> bool {
+    pub fn is_pulling(&self, node_id: &str) -> bool {
         contains_id(&self.fetching, node_id)
     }
 }
@@ -75,7 +75,7 @@ impl PullGroupCache {
         task_id: &str,
         now: Instant,
     ) -> Arc<ImagePullGroup> {
-        let (task_id, companion) = companions::split(task_id);
+        let (task_id, companion) = companions::split_reference(task_id);
         let task = world.task(task_id);
         let Some((task, service)) = task.and_then(|t| Some((t, world.service(&t.service_id)?)))
         else {
@@ -92,7 +92,7 @@ impl PullGroupCache {
         // predecessor, so a new group is made.
         if let Some((until, group)) = groups.get(&key)
             && now < *until
-            && (group.is_fetching(asker) || contains_id(&group.holders, asker))
+            && (group.is_pulling(asker) || contains_id(&group.holders, asker))
         {
             return group.clone();
         }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use skep_core::planner::follow_image::{LookupResult, LookupSchedule, Tag, TagLookup};
+use skep_core::planner::follow_image::{LookupResult, LookupSchedule, TagLookup, TrackedTag};
 use skep_core::state::Nanos;
-use skep_proto::transport::Origin;
+use skep_proto::transport::RequestOrigin;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{AuditRecord, FollowImage, ResolveImageRequest, ResolvedImage, WriteRequest};
 use skep_proto::{Code, Result, registry};
@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::registry::{LookupError, RegistryClient, is_on_docker_hub};
 use super::{ImagesService, LOOKUP_TIMEOUT};
 use crate::audit::new_audit_record;
-use crate::seam::{Leadership, Write};
+use crate::seam::{Leadership, StateWriter};
 
 /// Pause between two passes over the services that follow a tag.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -29,7 +29,11 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl ImagesService {
     /// Follows tags whenever this manager leads, until `shutdown`.
-    pub(crate) async fn poll_image_tags(self, write: Arc<dyn Write>, shutdown: CancellationToken) {
+    pub(crate) async fn poll_image_tags(
+        self,
+        write: Arc<dyn StateWriter>,
+        shutdown: CancellationToken,
+    ) {
         let mut leadership = self.follow.leadership();
         loop {
             let now = leadership.borrow_and_update().clone();
@@ -42,7 +46,7 @@ impl ImagesService {
         }
     }
 
-    async fn poll_image_tags_as_leader(&self, write: &dyn Write, term: u64) {
+    async fn poll_image_tags_as_leader(&self, write: &dyn StateWriter, term: u64) {
         let begun = Instant::now();
         let now = || Nanos::try_from(begun.elapsed().as_nanos()).unwrap_or(Nanos::MAX);
         let mut tags = LookupSchedule::default();
@@ -52,7 +56,7 @@ impl ImagesService {
         loop {
             tokio::select! {
                 _ = pause.tick(), if asked.len() < ASKED_MAX => {
-                    let due = tags.due(&self.follow.world(), now());
+                    let due = tags.take_due_lookups(&self.follow.world(), now());
                     asked.extend(due.into_iter().map(|inquiry| self.look_up_tag(inquiry)));
                 }
                 Some((tag, answer)) = asked.next() => {
@@ -68,9 +72,9 @@ impl ImagesService {
     /// Commits an update or a record, and tells operators about it.
     async fn commit_image_update(
         &self,
-        write: &dyn Write,
+        write: &dyn StateWriter,
         term: u64,
-        tag: &Tag,
+        tag: &TrackedTag,
         verb: FollowImage,
     ) {
         let world = self.follow.world();
@@ -113,10 +117,10 @@ impl ImagesService {
     /// Records an update in the audit log, where no person has made it.
     fn audit_image_update(&self, service: &str, cause: String) {
         let Some(audit) = &self.audit else { return };
-        let origin = Origin {
+        let origin = RequestOrigin {
             user: "skep".to_owned(),
             via: "follow-image".to_owned(),
-            ..Origin::default()
+            ..RequestOrigin::default()
         };
         let (service, world) = (service.to_owned(), self.follow.world());
         audit.write(AuditRecord {
@@ -125,7 +129,7 @@ impl ImagesService {
         });
     }
 
-    async fn look_up_tag(&self, inquiry: TagLookup) -> (Tag, LookupResult) {
+    async fn look_up_tag(&self, inquiry: TagLookup) -> (TrackedTag, LookupResult) {
         let image = &inquiry.tag.image;
         let answer = match self.resolve_tag(&inquiry).await {
             Ok(LookupResult::Found(found)) if found.pinned.is_empty() => {
@@ -183,7 +187,7 @@ impl ImagesService {
             // The engine knows registries without TLS or with a CA of their own, and proxies.
             Err(LookupError::Unreachable(_) | LookupError::Denied(_)) => image.clone(),
         };
-        let node = self.own_node().await?;
+        let node = self.local_node().await?;
         let request = ResolveImageRequest {
             reference,
             local: false,
@@ -212,6 +216,6 @@ async fn host_registry_credentials(image: &str) -> Option<String> {
     // Without `HOME`, as in a systemd service, they are root's.
     let path = registry::config_path();
     let path = path.unwrap_or_else(|| Path::new("/root").join(".docker/config.json"));
-    let own = registry::credentials_for(&path, image).await;
+    let own = registry::credentials_for_image(&path, image).await;
     own.ok().flatten()
 }

@@ -20,7 +20,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{BoxStream, StreamExt};
 use skep_core::state::World;
 use skep_proto::objects::Identified;
-use skep_proto::transport::{Credentials, Origin, PeerRole, caller};
+use skep_proto::transport::{Credentials, PeerRole, RequestOrigin, caller};
 use skep_proto::v1::images_server::{Images, ImagesServer};
 use skep_proto::v1::{
     AuditRecord, HeldRequest, ImageSources, ListImagesRequest, LocateImageRequest, MayReadRequest,
@@ -36,8 +36,8 @@ use self::nodes::NodeClients;
 pub(crate) use self::nodes::{node_timeout_error, peer_addr};
 
 use crate::audit::{AuditLog, new_audit_record};
-use crate::identity::{admit, authorize};
-use crate::seam::{Follow, RpcResult};
+use crate::identity::{authorize, authorize_request};
+use crate::seam::{RpcResult, StateReader};
 
 /// Maximum nodes queried concurrently for their images.
 const ASKED_MAX: usize = 32;
@@ -53,7 +53,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(18);
 /// Images service of one manager. Clones share all state.
 #[derive(Clone)]
 pub struct ImagesService {
-    follow: Arc<dyn Follow>,
+    follow: Arc<dyn StateReader>,
     nodes: NodeClients,
     /// Id of this manager's node.
     node_id: String,
@@ -72,7 +72,7 @@ impl std::fmt::Debug for ImagesService {
 
 impl ImagesService {
     /// Creates the images service of node `node_id`, which shows its `credentials` to other nodes.
-    pub fn new(follow: Arc<dyn Follow>, credentials: Credentials, node_id: String) -> Self {
+    pub fn new(follow: Arc<dyn StateReader>, credentials: Credentials, node_id: String) -> Self {
         Self {
             follow,
             nodes: NodeClients(credentials),
@@ -105,18 +105,24 @@ impl ImagesService {
     ) -> Result<()> {
         let world = self.follow.world();
         let path = format!("/skep.v1.Images/{method}");
-        let admitted = admit(&world, request, &path, action);
+        let admitted = authorize_request(&world, request, &path, action);
         if let Err(error) = &admitted
             && error.code() == Code::Permission
         {
-            let origin = Origin::from_request(request);
+            let origin = RequestOrigin::from_request(request);
             self.audit_call(&origin, action, reference, Some(error));
         }
         admitted.map(|_| ())
     }
 
     /// Records a call in the audit log, with the error that refused it.
-    fn audit_call(&self, origin: &Origin, action: &str, reference: &str, refused: Option<&Error>) {
+    fn audit_call(
+        &self,
+        origin: &RequestOrigin,
+        action: &str,
+        reference: &str,
+        refused: Option<&Error>,
+    ) {
         if let Some(audit) = &self.audit {
             let (world, object) = (self.follow.world(), reference.to_owned());
             audit.write(AuditRecord {
@@ -149,7 +155,7 @@ impl ImagesService {
                 .look_up_image(node, request.clone(), MEANING_TIMEOUT)
         });
         let found = join_all(asked).await;
-        unanimous_image_id(found.into_iter().flatten().collect())
+        common_image_id(found.into_iter().flatten().collect())
     }
 }
 
@@ -171,7 +177,7 @@ async fn image_id_aliases(service: &ImagesService, world: &World, id: &str) -> V
 
 /// Returns the image id, if all engines that know the name mean the same image. Engines may have
 /// different ids for the same image.
-fn unanimous_image_id(found: Vec<ResolvedImage>) -> Option<String> {
+fn common_image_id(found: Vec<ResolvedImage>) -> Option<String> {
     let mut known = found.into_iter().filter(|image| !image.image_id.is_empty());
     let first = known.next()?;
     let ids = |image: &ResolvedImage| -> BTreeSet<String> {
@@ -220,7 +226,7 @@ impl Images for ImagesService {
     async fn resolve(&self, request: Request<ResolveImageRequest>) -> RpcResult<ResolvedImage> {
         let reference = &request.get_ref().reference;
         self.authorize_call(&request, "Resolve", "looking up an image", reference)?;
-        let node = self.own_node().await?;
+        let node = self.local_node().await?;
         let asked = request.into_inner();
         let found = self
             .nodes
@@ -232,7 +238,7 @@ impl Images for ImagesService {
     async fn push(&self, request: Request<PushImageRequest>) -> RpcResult<Self::PushStream> {
         let (action, reference) = ("image push", request.get_ref().reference.clone());
         self.authorize_call(&request, "Push", action, &reference)?;
-        let origin = Origin::from_request(&request);
+        let origin = RequestOrigin::from_request(&request);
         let pushed = self.push_local_image(request.into_inner()).await;
         self.audit_call(&origin, action, &reference, pushed.as_ref().err());
         Ok(Response::new(pushed?))
@@ -288,7 +294,7 @@ impl Images for ImagesService {
         let MayReadRequest { node_id, image_ids } = request.into_inner();
         let may = |ids: &[String]| {
             self.grants.allows(&node_id, ids, Instant::now())
-                || sources::is_fetching(&world, &node_id, ids)
+                || sources::node_needs_image(&world, &node_id, ids)
         };
         if may(&image_ids) {
             return Ok(Response::new(MayReadResponse {}));
@@ -318,8 +324,8 @@ mod tests {
         let known = image("config", &["manifest"]);
         let lacks = ResolvedImage::default();
         let all = vec![lacks.clone(), known.clone(), image("manifest", &[])];
-        assert_eq!(unanimous_image_id(all).as_deref(), Some("config"));
-        assert_eq!(unanimous_image_id(vec![known, image("another", &[])]), None);
-        assert_eq!(unanimous_image_id(vec![lacks]), None);
+        assert_eq!(common_image_id(all).as_deref(), Some("config"));
+        assert_eq!(common_image_id(vec![known, image("another", &[])]), None);
+        assert_eq!(common_image_id(vec![lacks]), None);
     }
 }

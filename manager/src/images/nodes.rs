@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use skep_proto::objects::Identified;
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial_lazy};
 use skep_proto::v1::image_peer_client::ImagePeerClient;
 use skep_proto::v1::{ImageSource, Node, NodeState, ResolveImageRequest, ResolvedImage};
 use skep_proto::{Error, Result};
@@ -33,7 +33,7 @@ impl NodeClients {
             node_id: Some(node.id().to_owned()),
             ..DialOptions::default()
         };
-        let trust = Trust::Credentials(self.0.clone());
+        let trust = ClientTlsMode::Credentials(self.0.clone());
         let channel = dial_lazy(&addr, &trust, &options);
         Ok(ImagePeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }

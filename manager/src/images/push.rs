@@ -31,7 +31,7 @@ type ProgressSender = mpsc::Sender<Result<PushedImage, Status>>;
 
 impl ImagesService {
     /// Returns this manager's own node, after a short wait if it has yet to announce its port.
-    pub(super) async fn own_node(&self) -> Result<Arc<Node>> {
+    pub(super) async fn local_node(&self) -> Result<Arc<Node>> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             let node = self.follow.world().node(&self.node_id).cloned();
@@ -66,7 +66,7 @@ impl ImagesService {
         &self,
         request: PushImageRequest,
     ) -> Result<BoxStream<'static, Result<PushedImage, Status>>> {
-        let own = self.own_node().await?;
+        let own = self.local_node().await?;
         let image = self.find_local_image(&own, &request.reference).await?;
         let origin = image_source(&own, false).ok_or_else(|| {
             Error::precondition("this node does not accept connections from other nodes")

@@ -34,7 +34,7 @@ pub fn choose_sources(world: &World, asker: &str, group: &ImagePullGroup) -> Vec
     ids.extend(some.map(|id| (id.as_str(), false)));
     // Managers that are still fetching the image are listed last.
     let managers = world.managers().map(|node| node.id());
-    let (last, first): (Vec<&str>, Vec<&str>) = managers.partition(|id| group.is_fetching(id));
+    let (last, first): (Vec<&str>, Vec<&str>) = managers.partition(|id| group.is_pulling(id));
     ids.extend(first.into_iter().chain(last).map(|id| (id, false)));
     let mut named = BTreeSet::from([asker]);
     ids.into_iter()
@@ -49,14 +49,14 @@ pub fn choose_sources(world: &World, asker: &str, group: &ImagePullGroup) -> Vec
 /// Returns the name of the image that a node's task or its companion needs, and its id if the
 /// service is pinned to one; `None` if the node has no such task.
 pub fn task_image(world: &World, node_id: &str, task_id: &str) -> Option<(String, String)> {
-    let (task_id, companion) = companions::split(task_id);
+    let (task_id, companion) = companions::split_reference(task_id);
     let task = world.task(task_id).filter(|task| task.node_id == node_id)?;
     let (name, id) = container_image(world.service(&task.service_id)?, task, companion)?;
     Some((name.to_owned(), id.to_owned()))
 }
 
 /// Whether a task of the node still has to start an image with one of these ids.
-pub fn is_fetching(world: &World, node_id: &str, image_ids: &[String]) -> bool {
+pub fn node_needs_image(world: &World, node_id: &str, image_ids: &[String]) -> bool {
     let mut tasks = world.tasks_on_node(node_id);
     tasks.any(|task| {
         let starts = task.state() < TaskState::Running && task.desired() <= TaskState::Running;
@@ -238,7 +238,7 @@ mod tests {
         world.load(Record {
             record: Some(record::Record::Object(service.into())),
         });
-        let may = |node, id: &str| is_fetching(&world, node, &["x".to_owned(), id.to_owned()]);
+        let may = |node, id: &str| node_needs_image(&world, node, &["x".to_owned(), id.to_owned()]);
         assert!(may("a", "sha256:2"));
         assert!(!may("a", "sha256:1"), "of another task");
         assert!(!may("a", ""));

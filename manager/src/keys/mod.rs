@@ -48,7 +48,7 @@ impl DataKeys {
     }
 
     /// Whether the whole store is encrypted with the current key.
-    pub fn is_settled(&self) -> bool {
+    pub fn is_rotation_complete(&self) -> bool {
         self.older.is_empty() && !self.unsealed
     }
 }
@@ -91,7 +91,7 @@ pub struct LockedKeys {
 }
 
 /// Returns the path of the key file, given the folder of the manager's certificates.
-pub fn path(certificates: &Path) -> PathBuf {
+pub fn key_file_path(certificates: &Path) -> PathBuf {
     certificates.join(FILE)
 }
 
@@ -154,12 +154,12 @@ impl ManagerKeys {
     }
 
     /// Returns the key to wrap the node's private key with; `None` while managers are not locked.
-    pub fn node_key(&self) -> watch::Receiver<Option<Key>> {
+    pub fn watch_wrapping_key(&self) -> watch::Receiver<Option<Key>> {
         self.node_key.subscribe()
     }
 
     /// Returns the keys that may wrap the node's private key on disk.
-    pub fn node_keys_on_disk(&self) -> Vec<Key> {
+    pub fn wrapping_keys_in_use(&self) -> Vec<Key> {
         self.held.lock().node_keys.clone()
     }
 
@@ -178,7 +178,7 @@ impl ManagerKeys {
     }
 
     /// Records that the whole store is encrypted with `newest`, and drops the older keys.
-    pub fn settle(&self, newest: KeyId) -> Result<()> {
+    pub fn finish_rotation(&self, newest: KeyId) -> Result<()> {
         let held = self.held.lock();
         let now = self.data.load_full();
         if now.current.id() != newest {
@@ -196,7 +196,7 @@ impl ManagerKeys {
     /// Applies the lock setting of the cluster object of this `version`: locked with this key, or
     /// not locked. Returns true if the store must be re-encrypted, because its key was stored
     /// unencrypted until then.
-    pub fn lock_with(&self, lock: Option<&UnlockKey>, version: u64) -> Result<bool> {
+    pub fn apply_unlock_key(&self, lock: Option<&UnlockKey>, version: u64) -> Result<bool> {
         let mut held = self.held.lock();
         if version < held.version || held.lock.as_ref() == lock {
             return Ok(false);
@@ -248,12 +248,12 @@ impl ManagerKeys {
 
 impl LockedKeys {
     /// Decrypts the keys. Distinguishes a wrong key from a damaged file.
-    pub fn open(&self, key: &UnlockKey) -> Result<Arc<ManagerKeys>> {
+    pub fn unlock(&self, key: &UnlockKey) -> Result<Arc<ManagerKeys>> {
         let (wanted, given) = (&self.locked.key, format_key_id(key.key().id()));
         if *wanted != given {
             return Err(Error::permission(format!(
                 "invalid key: this manager was locked on {} with key {wanted}, but got key {given}",
-                self.since()
+                self.locked_since()
             ))
             .at("unlock key")
             .hint(
@@ -267,12 +267,12 @@ impl LockedKeys {
     }
 
     /// Returns the name of the unlock key that decrypts these keys.
-    pub fn key_name(&self) -> &str {
+    pub fn unlock_key_id(&self) -> &str {
         &self.locked.key
     }
 
     /// Returns when the keys were locked.
-    pub fn since(&self) -> String {
+    pub fn locked_since(&self) -> String {
         jiff::Timestamp::from_nanosecond(self.locked.since_ns.into())
             .map(|at| at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string())
             .unwrap_or_default()

@@ -11,7 +11,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::series::{ConnectionStats, HOUR, MINUTE, SLOT_NS, Series, Usage, Value};
+use super::series::{ConnectionStats, HOUR, MINUTE, SLOT_NS, Series, SeriesValue, Usage};
 use super::store::{HostMetrics, Store, TaskMetrics, time_slot};
 
 /// Age up to which values are kept at full resolution, in time slots.
@@ -54,7 +54,7 @@ impl TimeWindow {
     }
 
     /// Returns a series' values in the window; `every`: the time slots between two measurements.
-    fn values<V: Value>(&self, series: &Series<V>, every: u32) -> Vec<Option<V>> {
+    fn sample_series<V: SeriesValue>(&self, series: &Series<V>, every: u32) -> Vec<Option<V>> {
         if self.count == 0 {
             let newest = series.newest();
             let age = |at: u32| time_slot(self.now_ns).saturating_sub(at);
@@ -82,7 +82,7 @@ impl TimeWindow {
 /// Number and sum of the values in each interval of a window.
 type IntervalSums<V> = Vec<(u32, V)>;
 
-fn add_values<V: Value>(sums: &mut IntervalSums<V>, values: Vec<Option<V>>) {
+fn add_values<V: SeriesValue>(sums: &mut IntervalSums<V>, values: Vec<Option<V>>) {
     sums.resize(values.len().max(sums.len()), (0, V::default()));
     for ((count, sum), value) in sums.iter_mut().zip(values) {
         if let Some(value) = value {
@@ -134,19 +134,19 @@ pub fn query_load(
             tasks.extend(running_tasks(world.tasks()));
         }
     }
-    for service in resolve::each(&request.services, |name| resolve::service(world, name))? {
+    for service in resolve::resolve_all(&request.services, |name| resolve::service(world, name))? {
         services.push(service);
         if !request.without_tasks {
             tasks.extend(running_tasks(world.tasks_of_service(service.id())));
         }
     }
-    for node in resolve::each(&request.nodes, |name| resolve::node(world, name))? {
+    for node in resolve::resolve_all(&request.nodes, |name| resolve::node(world, name))? {
         nodes.push(node);
         if !request.without_tasks {
             tasks.extend(running_tasks(world.tasks_on_node(node.id())));
         }
     }
-    for task in resolve::each(&request.tasks, |name| resolve::task(world, name))? {
+    for task in resolve::resolve_all(&request.tasks, |name| resolve::task(world, name))? {
         tasks.insert(task.id(), task);
     }
     let mut response = LoadResponse::default();
@@ -166,7 +166,7 @@ fn running_tasks<'a>(
     tasks: impl Iterator<Item = &'a Arc<Task>>,
 ) -> impl Iterator<Item = (&'a str, &'a Task)> {
     // A task on a lost host keeps the state `running` after it was replaced.
-    let running = tasks.filter(|task| task.wants_to_run() && task.state() == TaskState::Running);
+    let running = tasks.filter(|task| task.should_run() && task.state() == TaskState::Running);
     running.map(|task| (task.id(), &**task))
 }
 
@@ -184,14 +184,16 @@ fn task_limits(world: &World, task: &Task) -> Resources {
 
 impl ResponseBuilder<'_> {
     fn sample_interval(&self, node_id: &str) -> u32 {
-        self.store.host(node_id).map_or(1, |host| host.every)
+        self.store
+            .host_metrics(node_id)
+            .map_or(1, |host| host.every)
     }
 
     fn sum_task_usage(&self, tasks: &[&TaskMetrics]) -> IntervalSums<Usage> {
         let mut sums = IntervalSums::new();
         for task in tasks {
             let every = self.sample_interval(&task.node_id);
-            add_values(&mut sums, self.window.values(&task.series, every));
+            add_values(&mut sums, self.window.sample_series(&task.series, every));
         }
         sums
     }
@@ -200,9 +202,9 @@ impl ResponseBuilder<'_> {
         let measured = self.by_service.get(service.id());
         let usage = self.sum_task_usage(measured.map_or(&[], Vec::as_slice));
         let mut flow = IntervalSums::new();
-        for (node_id, series) in self.store.flows(service.id()) {
+        for (node_id, series) in self.store.connection_series(service.id()) {
             let every = self.sample_interval(node_id);
-            add_values(&mut flow, self.window.values(series, every));
+            add_values(&mut flow, self.window.sample_series(series, every));
         }
         let tasks = self.world.tasks_of_service(service.id());
         let limits: Vec<Resources> = running_tasks(tasks)
@@ -230,9 +232,9 @@ impl ResponseBuilder<'_> {
     fn node_load(&mut self, node: &Node) -> Result<Load> {
         let measured = self.by_node.get(node.id());
         let mut usage = self.sum_task_usage(measured.map_or(&[], Vec::as_slice));
-        let host = self.store.host(node.id());
+        let host = self.store.host_metrics(node.id());
         if let Some(host) = host {
-            let own = self.window.values(&host.series, host.every);
+            let own = self.window.sample_series(&host.series, host.every);
             usage.resize(own.len(), (0, Usage::default()));
             for (sum, own) in usage.iter_mut().zip(own) {
                 match own {
@@ -257,7 +259,7 @@ impl ResponseBuilder<'_> {
     }
 
     fn task_load(&mut self, task: &Task) -> Result<Load> {
-        let measured = self.store.task(task.id());
+        let measured = self.store.task_metrics(task.id());
         let usage = measured.map(|measured| self.sum_task_usage(&[measured]));
         let limits = task_limits(self.world, task);
         Ok(Load {

@@ -90,16 +90,16 @@ fieldwise_arithmetic!(Usage: cpus, throttled, memory, pids, read, written, recei
 fieldwise_arithmetic!(ConnectionStats: open, opened);
 
 /// A value that can be averaged, and its compact form.
-pub trait Value: Copy + Default + Add<Output = Self> + Mul<f64, Output = Self> {
+pub trait SeriesValue: Copy + Default + Add<Output = Self> + Mul<f64, Output = Self> {
     /// Compact form in which values are kept.
     type Kept: Copy + From<Self> + Into<Self>;
 }
 
-impl Value for Usage {
+impl SeriesValue for Usage {
     type Kept = CompactUsage;
 }
 
-impl Value for ConnectionStats {
+impl SeriesValue for ConnectionStats {
     type Kept = CompactConnectionStats;
 }
 
@@ -174,7 +174,7 @@ struct Point<K> {
 }
 
 /// Adds a value to an average.
-fn merge_into_mean<V: Value>(mean: &mut Point<V::Kept>, other: Point<V::Kept>) {
+fn merge_into_mean<V: SeriesValue>(mean: &mut Point<V::Kept>, other: Point<V::Kept>) {
     let (mine, theirs): (V, V) = (mean.value.into(), other.value.into());
     let (own, others) = (f64::from(mean.count), f64::from(other.count));
     mean.value = ((mine * own + theirs * others) * (1.0 / (own + others))).into();
@@ -183,14 +183,14 @@ fn merge_into_mean<V: Value>(mean: &mut Point<V::Kept>, other: Point<V::Kept>) {
 
 /// Time series of one task, host or service.
 #[derive(Debug)]
-pub struct Series<V: Value> {
+pub struct Series<V: SeriesValue> {
     /// Values of single time slots, oldest first.
     fine: VecDeque<Point<V::Kept>>,
     /// One-minute averages before `fine`, oldest first.
     coarse: VecDeque<Point<V::Kept>>,
 }
 
-impl<V: Value> Default for Series<V> {
+impl<V: SeriesValue> Default for Series<V> {
     fn default() -> Self {
         Self {
             fine: VecDeque::new(),
@@ -199,7 +199,7 @@ impl<V: Value> Default for Series<V> {
     }
 }
 
-impl<V: Value> Series<V> {
+impl<V: SeriesValue> Series<V> {
     /// Adds a value, and keeps at most `points_max` of them. Ignores a value older than the newest.
     pub fn push(&mut self, slot: u32, value: V, points_max: usize) {
         let new = Point {

@@ -236,12 +236,12 @@ impl Store {
     }
 
     /// Returns a task's measurements.
-    pub fn task(&self, task_id: &str) -> Option<&TaskMetrics> {
+    pub fn task_metrics(&self, task_id: &str) -> Option<&TaskMetrics> {
         self.tasks.get(task_id)
     }
 
     /// Returns a host's measurements.
-    pub fn host(&self, node_id: &str) -> Option<&HostMetrics> {
+    pub fn host_metrics(&self, node_id: &str) -> Option<&HostMetrics> {
         self.hosts.get(node_id)
     }
 
@@ -257,7 +257,7 @@ impl Store {
     }
 
     /// Whether a host forwarded new connections to a service that scales to zero, when it last counted.
-    pub fn is_forwarding(&self, node_id: &str, service_id: &str) -> bool {
+    pub fn host_forwards_to_service(&self, node_id: &str, service_id: &str) -> bool {
         let host = self.hosts.get(node_id);
         host.is_some_and(|host| host.forwarded.contains(service_id))
     }
@@ -268,7 +268,7 @@ impl Store {
     }
 
     /// Returns the connections to a service, for each host that forwards them.
-    pub fn flows<'a>(
+    pub fn connection_series<'a>(
         &'a self,
         service_id: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a Series<ConnectionStats>)> {

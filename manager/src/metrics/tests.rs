@@ -205,7 +205,7 @@ fn stale_metrics_become_unknown() {
     worker.pass_host(4000);
     worker.send(4000 * SECOND);
     assert_eq!(worker.store.tasks().count(), 0);
-    assert_eq!(worker.store.flows("s1").count(), 0);
+    assert_eq!(worker.store.connection_series("s1").count(), 0);
 }
 
 impl Worker {
@@ -226,7 +226,7 @@ fn jumps_of_clocks_and_counters_are_gaps() {
         let points = worker.read(&request, now * SECOND).services[0]
             .points
             .clone();
-        let slot = worker.store.task("t1").unwrap().series.newest();
+        let slot = worker.store.task_metrics("t1").unwrap().series.newest();
         (
             slot.is_some_and(|(slot, _)| u64::from(slot) == now / 5),
             points,
@@ -269,7 +269,7 @@ fn new_leader_gets_history_and_duplicates_are_ignored() {
             worker.reading.age_ns = newest - reading.at_ns;
             worker.send(now);
         }
-        let points = worker.store.task("t1").unwrap().series.len();
+        let points = worker.store.task_metrics("t1").unwrap().series.len();
         (points, worker.cpus(now))
     };
     let first = repeat(&mut worker);
@@ -288,7 +288,7 @@ fn host_can_report_only_its_own_metrics() {
     worker.reading.traffic[0].service_id = "nothing".into();
     worker.pass(5);
     worker.send_from("n2", 20 * SECOND);
-    assert_eq!(worker.store.flows("nothing").count(), 0);
+    assert_eq!(worker.store.connection_series("nothing").count(), 0);
 }
 
 #[test]
@@ -304,7 +304,7 @@ fn ports_beyond_the_limit_are_left_out() {
         worker.pass(5);
         worker.send(at * 5 * SECOND);
     }
-    assert_eq!(worker.store.host("n1").unwrap().left_out, 2);
+    assert_eq!(worker.store.host_metrics("n1").unwrap().left_out, 2);
     let load = worker.read(&LoadRequest::default(), 11 * SECOND);
     let point = load.services[0].points[0];
     assert_eq!(point.connections, TRAFFIC_MAX as f64);
@@ -469,7 +469,7 @@ fn a_repeated_count_keeps_its_own_time() {
     take(150, 50);
     assert_eq!(store.last_connection_report_ns("n1"), 100 * SECOND);
     assert_eq!(store.last_connection_ns("s1"), 100 * SECOND);
-    assert!(store.is_forwarding("n1", "s1"));
+    assert!(store.host_forwards_to_service("n1", "s1"));
     assert_eq!(
         (
             store.last_connection_report_ns("n2"),

@@ -3,8 +3,8 @@
 
 use prost::Message;
 use skep_core::level::downgrade_changes;
-use skep_core::planner::{Planner, Reason};
-use skep_core::state::{Applied, Nanos, Seed, World};
+use skep_core::planner::{DecisionReason, Planner};
+use skep_core::state::{AppliedTransaction, Nanos, Seed, World};
 use skep_core::verbs::{execute, object_for_replayed_request};
 use skep_proto::v1::{Boundary, Change, Outcome, Transaction, WriteResponse, change};
 use skep_proto::{Error, Result};
@@ -97,7 +97,7 @@ impl Batch {
         let decision = planner.decide(&self.world, self.at_ns, self.seed);
         for reason in &decision.reasons {
             match reason {
-                Reason::NodeForgotten { .. } | Reason::TooLarge { .. } => {
+                DecisionReason::NodeForgotten { .. } | DecisionReason::TooLarge { .. } => {
                     tracing::warn!("{reason}");
                 }
                 _ => tracing::debug!(%reason, "the planner made a decision"),
@@ -124,7 +124,7 @@ impl Batch {
         (transaction, self.answers)
     }
 
-    fn apply_changes(&mut self, changes: Vec<Change>) -> Option<Applied> {
+    fn apply_changes(&mut self, changes: Vec<Change>) -> Option<AppliedTransaction> {
         if changes.is_empty() {
             return None;
         }
@@ -149,7 +149,7 @@ impl Batch {
             return None;
         }
         let in_this_entry = || self.outcomes.iter().find(|o| o.request_id == request_id);
-        let bytes = match self.world.outcome(request_id) {
+        let bytes = match self.world.cached_response(request_id) {
             Some(outcome) => &outcome.response,
             None => &in_this_entry()?.response,
         };

@@ -49,8 +49,8 @@ impl Clock {
     }
 
     /// Returns the shift to apply to all timestamps in the replicated state, if one is needed.
-    pub fn take_correction(&mut self) -> Option<Nanos> {
-        self.take_correction_at(now_ns(), Instant::now())
+    pub fn take_skew_correction(&mut self) -> Option<Nanos> {
+        self.take_skew_correction_at(now_ns(), Instant::now())
     }
 
     /// Returns the swarm's time. `host` is the wall clock, `at` the monotonic clock at the
@@ -76,7 +76,7 @@ impl Clock {
         self.last
     }
 
-    fn take_correction_at(&mut self, host: Nanos, at: Instant) -> Option<Nanos> {
+    fn take_skew_correction_at(&mut self, host: Nanos, at: Instant) -> Option<Nanos> {
         let now = self.time_at(host, at);
         let (since, _) = self.astray?;
         if at.saturating_duration_since(since) < ASTRAY_MIN {
@@ -124,7 +124,7 @@ mod tests {
 
         fn correct(&mut self, after_s: u64, host: Nanos) -> Option<Nanos> {
             let at = self.began + Duration::from_secs(after_s);
-            self.clock.take_correction_at(host, at)
+            self.clock.take_skew_correction_at(host, at)
         }
     }
 

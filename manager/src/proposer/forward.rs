@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial_lazy};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{WriteRequest, WriteResponse};
 use skep_proto::{Error, Result};
@@ -81,7 +81,7 @@ impl Forwarder {
             connect_timeout: Duration::from_millis(500),
             ..DialOptions::default()
         };
-        let trust = Trust::Credentials(self.credentials.clone());
+        let trust = ClientTlsMode::Credentials(self.credentials.clone());
         let channel = dial_lazy(addr, &trust, &options);
         let new = Connection {
             number: self.dialled.fetch_add(1, Ordering::Relaxed),

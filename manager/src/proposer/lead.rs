@@ -12,8 +12,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::batch::Batch;
 use super::clock::Clock;
-use super::{Propose, QueuedWrite, WriteOutcome};
-use crate::seam::{Follow, Leadership};
+use super::{QueuedWrite, TransactionCommitter, WriteOutcome};
+use crate::seam::{Leadership, StateReader};
 
 /// Maximum size of one entry's changes, in bytes; below the limit of consensus. A larger decision
 /// is split into several entries, each of which leaves a valid state.
@@ -28,16 +28,16 @@ const IDLE_PAUSE_NS: Nanos = 5_000_000;
 const WAKE_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct LeaderLoop {
-    follow: Arc<dyn Follow>,
-    propose: Arc<dyn Propose>,
+    follow: Arc<dyn StateReader>,
+    propose: Arc<dyn TransactionCommitter>,
     requests: mpsc::Receiver<QueuedWrite>,
     leadership: watch::Receiver<Leadership>,
 }
 
 impl LeaderLoop {
     pub fn new(
-        follow: Arc<dyn Follow>,
-        propose: Arc<dyn Propose>,
+        follow: Arc<dyn StateReader>,
+        propose: Arc<dyn TransactionCommitter>,
         requests: mpsc::Receiver<QueuedWrite>,
     ) -> Self {
         let leadership = follow.leadership();
@@ -118,7 +118,7 @@ impl LeaderLoop {
                 world = (*applied).clone();
                 planner = Planner::new(&world);
             }
-            if let Some(by_ns) = clock.take_correction() {
+            if let Some(by_ns) = clock.take_skew_correction() {
                 let at_ns = clock.now();
                 if let Err(error) = self.shift_timestamps(&mut world, by_ns, at_ns, term).await {
                     tracing::warn!(%error, term, "cannot adjust the swarm's timestamps for clock skew");

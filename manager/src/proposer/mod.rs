@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use skep_core::level;
-use skep_core::state::{Applied, World};
+use skep_core::state::{AppliedTransaction, World};
 use skep_proto::transport::Credentials;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{RaiseLevel, Transaction, WriteRequest, WriteResponse};
@@ -29,7 +29,7 @@ use skep_proto::{Error, LEVEL, Result};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use crate::seam::{Follow, Leadership, Write, wait_for_new_leader};
+use crate::seam::{Leadership, StateReader, StateWriter, wait_for_new_leader};
 use forward::Forwarder;
 
 /// Queue length for the leader's next entry. Beyond it, writers are held back (backpressure).
@@ -38,10 +38,14 @@ const QUEUE_MAX: usize = 1024;
 const RETRY_PAUSE: Duration = Duration::from_millis(15);
 
 /// The proposer's interface to consensus: commits transactions.
-pub trait Propose: Send + Sync + 'static {
+pub trait TransactionCommitter: Send + Sync + 'static {
     /// Commits and applies `transaction` if this manager still leads in `term`.
     /// Transactions proposed one after the other are applied in that order.
-    fn propose(&self, transaction: Transaction, term: u64) -> BoxFuture<'_, Result<Arc<Applied>>>;
+    fn propose(
+        &self,
+        transaction: Transaction,
+        term: u64,
+    ) -> BoxFuture<'_, Result<Arc<AppliedTransaction>>>;
 }
 
 /// Write request queued for the next log entry.
@@ -61,7 +65,7 @@ struct WriteOutcome {
 /// Handle for all writes. Clones share one queue.
 #[derive(Clone)]
 pub struct Proposer {
-    follow: Arc<dyn Follow>,
+    follow: Arc<dyn StateReader>,
     queue: mpsc::Sender<QueuedWrite>,
     forward: Arc<Forwarder>,
 }
@@ -70,8 +74,8 @@ impl Proposer {
     /// Starts the leader's Tokio task, which sleeps while another manager leads and ends with
     /// `shutdown`.
     pub fn start(
-        follow: Arc<dyn Follow>,
-        propose: Arc<dyn Propose>,
+        follow: Arc<dyn StateReader>,
+        propose: Arc<dyn TransactionCommitter>,
         credentials: Credentials,
         shutdown: CancellationToken,
     ) -> Self {
@@ -213,7 +217,7 @@ impl Proposer {
     }
 }
 
-impl Write for Proposer {
+impl StateWriter for Proposer {
     fn write(
         &self,
         request: WriteRequest,
@@ -232,8 +236,12 @@ fn leader_timeout_error(last: &Error) -> Error {
     )
 }
 
-impl Propose for crate::consensus::Consensus {
-    fn propose(&self, transaction: Transaction, term: u64) -> BoxFuture<'_, Result<Arc<Applied>>> {
+impl TransactionCommitter for crate::consensus::Consensus {
+    fn propose(
+        &self,
+        transaction: Transaction,
+        term: u64,
+    ) -> BoxFuture<'_, Result<Arc<AppliedTransaction>>> {
         Box::pin(async move { Self::propose(self, &transaction, term).await })
     }
 }

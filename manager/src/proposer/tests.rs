@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use prost::Message;
-use skep_core::state::{Applied, World};
+use skep_core::state::{AppliedTransaction, World};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Change, Cluster, ContainerSpec, CreateNetwork, CreateService, Meta, NetworkSpec, Object,
@@ -19,10 +19,10 @@ use skep_proto::{Code, Error, LEVEL, Result};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::{Propose, Proposer};
+use super::{Proposer, TransactionCommitter};
 use crate::consensus::PROPOSAL_BYTES_MAX;
 use crate::memory::MemorySwarm;
-use crate::seam::{Follow, Leader, Leadership, Write};
+use crate::seam::{Leader, Leadership, StateReader, StateWriter};
 
 /// Consensus with one member: applies a log entry for each permit.
 struct Alone {
@@ -77,8 +77,12 @@ impl Deref for Alone {
     }
 }
 
-impl Propose for Alone {
-    fn propose(&self, transaction: Transaction, _: u64) -> BoxFuture<'_, Result<Arc<Applied>>> {
+impl TransactionCommitter for Alone {
+    fn propose(
+        &self,
+        transaction: Transaction,
+        _: u64,
+    ) -> BoxFuture<'_, Result<Arc<AppliedTransaction>>> {
         Box::pin(async move {
             self.permits.acquire().await.unwrap().forget();
             if let Some(error) = self.failures.lock().pop_front() {

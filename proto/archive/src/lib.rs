@@ -16,7 +16,7 @@ const BLOCK_BYTES: u64 = 512;
 ///
 /// Finds the headers in the same way as that crate, whose functions it reads them with.
 #[derive(Debug)]
-pub struct Bounded<R> {
+pub struct BoundedTarReader<R> {
     archive: R,
     /// Bytes that were read.
     at: u64,
@@ -46,7 +46,7 @@ enum MetadataPart {
     Rest,
 }
 
-impl<R> Bounded<R> {
+impl<R> BoundedTarReader<R> {
     /// Reads an archive from its beginning.
     pub fn new(archive: R) -> Self {
         Self {
@@ -83,7 +83,7 @@ impl<R> Bounded<R> {
         Ok(())
     }
 
-    fn expect_metadata(&mut self, before: u64, part: MetadataPart, size: u64) {
+    fn begin_metadata_part(&mut self, before: u64, part: MetadataPart, size: u64) {
         self.before = before;
         self.part = part;
         self.missing = size;
@@ -94,7 +94,7 @@ impl<R> Bounded<R> {
             MetadataPart::Header => return self.parse_header(content),
             MetadataPart::Attributes => {
                 self.size = pax_file_size(content);
-                self.expect_metadata(self.after, MetadataPart::Header, BLOCK_BYTES);
+                self.begin_metadata_part(self.after, MetadataPart::Header, BLOCK_BYTES);
             }
             MetadataPart::Holes => {
                 let mut list = GnuExtSparseHeader::new();
@@ -109,9 +109,9 @@ impl<R> Bounded<R> {
                     return Err(self.limit_error("a sparse file map has empty entries"));
                 }
                 if list.is_extended() {
-                    self.expect_metadata(0, MetadataPart::Holes, BLOCK_BYTES)
+                    self.begin_metadata_part(0, MetadataPart::Holes, BLOCK_BYTES)
                 } else {
-                    self.expect_metadata(self.after, MetadataPart::Header, BLOCK_BYTES)
+                    self.begin_metadata_part(self.after, MetadataPart::Header, BLOCK_BYTES)
                 }
             }
             MetadataPart::Rest => {}
@@ -140,9 +140,9 @@ impl<R> Bounded<R> {
                 self.after = data;
                 let gnu = header.as_gnu().filter(|_| kind.is_gnu_sparse());
                 if gnu.is_some_and(tar::GnuHeader::is_extended) {
-                    self.expect_metadata(0, MetadataPart::Holes, BLOCK_BYTES)
+                    self.begin_metadata_part(0, MetadataPart::Holes, BLOCK_BYTES)
                 } else {
-                    self.expect_metadata(data, MetadataPart::Header, BLOCK_BYTES)
+                    self.begin_metadata_part(data, MetadataPart::Header, BLOCK_BYTES)
                 }
                 return Ok(());
             }
@@ -155,10 +155,10 @@ impl<R> Bounded<R> {
         let is_known = header.as_gnu().is_some() || header.as_ustar().is_some();
         if is_known && kind.is_pax_local_extensions() {
             self.after = padded_size(size) - size;
-            self.expect_metadata(0, MetadataPart::Attributes, size);
+            self.begin_metadata_part(0, MetadataPart::Attributes, size);
         } else {
             self.size = self.size.filter(|_| is_known);
-            self.expect_metadata(padded_size(size), MetadataPart::Header, BLOCK_BYTES);
+            self.begin_metadata_part(padded_size(size), MetadataPart::Header, BLOCK_BYTES);
         }
         Ok(())
     }
@@ -173,7 +173,7 @@ impl<R> Bounded<R> {
     }
 }
 
-impl<R: Read> Read for Bounded<R> {
+impl<R: Read> Read for BoundedTarReader<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let length = self.archive.read(into)?;
         self.scan_bytes(into.get(..length).unwrap_or_default())?;
@@ -242,7 +242,7 @@ mod tests {
                 archive.append(&file, &b"one"[..]).unwrap();
                 archive.append(&header(kind, size), io::empty()).unwrap();
                 let archive = archive.into_inner().unwrap();
-                let error = entries(Bounded::new(archive.as_slice())).unwrap_err();
+                let error = entries(BoundedTarReader::new(archive.as_slice())).unwrap_err();
                 let text = error.to_string();
                 assert!(text.contains(&format!("{size} bytes")), "{kind:?}: {text}");
                 assert!(text.starts_with("at byte 1024 "), "{kind:?}: {text}");
@@ -263,7 +263,7 @@ mod tests {
         let mut archive = Builder::new(Vec::new());
         archive.append(&file, list.as_bytes().as_slice()).unwrap();
         let archive = archive.into_inner().unwrap();
-        let error = entries(Bounded::new(archive.as_slice())).unwrap_err();
+        let error = entries(BoundedTarReader::new(archive.as_slice())).unwrap_err();
         assert!(error.to_string().contains("sparse file map"), "{error}");
     }
 
@@ -300,12 +300,12 @@ mod tests {
             .unwrap();
         let archive = archive.into_inner().unwrap();
 
-        let found = entries(Bounded::new(archive.as_slice())).unwrap();
+        let found = entries(BoundedTarReader::new(archive.as_slice())).unwrap();
         assert_eq!(found, entries(archive.as_slice()).unwrap());
         assert_eq!((found.len(), found[3].1), (5, size));
         // Headers arrive in pieces, or several at once.
         for length in [1, 7, 512, 5000, archive.len()] {
-            let mut followed = Bounded::new(io::empty());
+            let mut followed = BoundedTarReader::new(io::empty());
             for piece in archive.chunks(length) {
                 followed.scan_bytes(piece).unwrap();
             }

@@ -12,7 +12,7 @@ use tonic::body::Body;
 
 use super::memory_estimate::MemoryEstimator;
 use super::table::Method;
-use super::usage::OpenCall;
+use super::usage::InFlightCallGuard;
 use crate::{Error, Result};
 
 /// Length of the header before each gRPC message: a compression flag, and the message's size.
@@ -118,7 +118,7 @@ pub fn bytes_with_guard(data: Bytes, with: impl Send + 'static) -> Bytes {
 }
 
 /// Wraps the body of a response. The call counts as open until all data have gone or are dropped.
-pub(super) fn keep_call_open(body: Body, open: Arc<OpenCall>) -> Body {
+pub(super) fn attach_call_guard(body: Body, open: Arc<InFlightCallGuard>) -> Body {
     Body::new(
         body.map_frame(move |frame| frame.map_data(|data| bytes_with_guard(data, open.clone()))),
     )
@@ -127,7 +127,7 @@ pub(super) fn keep_call_open(body: Body, open: Arc<OpenCall>) -> Body {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::method;
+    use crate::access::find_method;
 
     fn message(size: u32) -> Vec<u8> {
         let mut data = vec![0];
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn message_is_rejected_by_header_with_any_chunking() {
-        let method = method("/skep.v1.Identity/RootCertificate").unwrap();
+        let method = find_method("/skep.v1.Identity/RootCertificate").unwrap();
         let mut stream = message(3);
         stream.extend([255; 3]);
         stream.extend(message(0));
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn very_many_empty_reports_are_refused_before_they_are_decoded() {
-        let method = method("/skep.v1.Dispatch/Session").unwrap();
+        let method = find_method("/skep.v1.Dispatch/Session").unwrap();
         let send = |reports: usize| {
             // Field 2 of a worker's message has the statuses, whose field 2 has the reports.
             let reports = [0x12, 0].repeat(reports);

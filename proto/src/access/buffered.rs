@@ -19,7 +19,7 @@ use tonic::body::Body;
 
 use super::body::bytes_with_guard;
 use crate::Error;
-use crate::response_queue::{ResponseStream, queue};
+use crate::response_queue::{ResponseStream, response_channel};
 
 /// Maximum size of a request that is copied, bytes. A longer one, such as a large dry run, is refused at
 /// once if there is no room for its answer.
@@ -27,9 +27,9 @@ const COPY_BYTES_MAX: usize = 16 << 10;
 
 /// Copy of a request's data; `None` if it is too long.
 #[derive(Debug, Clone)]
-pub(super) struct RequestCopy(Arc<Mutex<Option<Vec<u8>>>>);
+pub(super) struct RequestBodyRecorder(Arc<Mutex<Option<Vec<u8>>>>);
 
-impl RequestCopy {
+impl RequestBodyRecorder {
     /// Wraps the body of a request, so that it is copied while it is read.
     pub fn record(body: Body) -> (Body, Self) {
         let copy = Self(Arc::new(Mutex::new(Some(Vec::new()))));
@@ -139,7 +139,7 @@ pub(super) fn chunked_response(
             Err(trailers) => pieces.push(trailers),
         }
     }
-    let (writer, waiting) = queue(1, pause);
+    let (writer, waiting) = response_channel(1, pause);
     tokio::spawn(async move {
         for piece in pieces {
             if !writer.send(piece).await {
@@ -173,7 +173,7 @@ impl http_body::Body for ChunkedBody {
         }
         let frame = match ready!(Pin::new(&mut self.waiting).poll_next(cx)) {
             Some(frame) => Ok(frame),
-            None => dropped_response_frame(),
+            None => read_timeout_trailers(),
         };
         self.ended = !matches!(&frame, Ok(frame) if frame.is_data());
         Poll::Ready(Some(frame))
@@ -185,7 +185,7 @@ impl http_body::Body for ChunkedBody {
 }
 
 /// Returns the end of an answer that was dropped.
-fn dropped_response_frame() -> Result<Frame<Bytes>, Status> {
+fn read_timeout_trailers() -> Result<Frame<Bytes>, Status> {
     let error = Error::timeout("the response was dropped because it was not read in time")
         .hint("retry, and read the response without delay");
     let mut trailers = HeaderMap::new();

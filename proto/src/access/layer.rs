@@ -11,10 +11,10 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
 
-use super::body::{LimitedBody, keep_call_open};
-use super::table::{AllowedCallers, Method, method};
-use super::unread::{MethodBudget, ResponseBudgets};
-use super::usage::{OpenCall, RateLimiter};
+use super::body::{LimitedBody, attach_call_guard};
+use super::table::{AllowedCallers, Method, find_method};
+use super::unread::{MethodMemoryBudget, ResponseMemoryBudgets};
+use super::usage::{InFlightCallGuard, RateLimiter};
 use crate::transport::{Caller, Peer, PeerRole, caller_from_extensions};
 use crate::{Error, Result};
 
@@ -27,13 +27,13 @@ type CertificateFilter = Arc<dyn Fn(&Peer) -> Result<()> + Send + Sync>;
 pub struct AccessLayer {
     refuse: CertificateFilter,
     usage: RateLimiter,
-    unread: Arc<ResponseBudgets>,
+    unread: Arc<ResponseMemoryBudgets>,
 }
 
 /// Limits of a caller that a call counts towards.
 struct CallLimits {
-    open: OpenCall,
-    room: Option<MethodBudget>,
+    open: InFlightCallGuard,
+    room: Option<MethodMemoryBudget>,
 }
 
 impl AccessLayer {
@@ -48,11 +48,11 @@ impl AccessLayer {
     }
 
     fn admit(&self, request: &Request<Body>) -> Result<(&'static Method, Option<CallLimits>)> {
-        let method = method(request.uri().path()).ok_or_else(|| {
+        let method = find_method(request.uri().path()).ok_or_else(|| {
             Error::unsupported("this gRPC method is not supported by this version")
         })?;
         let caller = caller_from_extensions(request.extensions())?;
-        method.who.admit(&caller)?;
+        method.who.check_caller(&caller)?;
         if let Caller::Certified(peer, _) = &caller
             && method.who != AllowedCallers::Anyone
         {
@@ -79,10 +79,10 @@ impl std::fmt::Debug for AccessLayer {
 }
 
 impl<S> Layer<S> for AccessLayer {
-    type Service = Guarded<S>;
+    type Service = AccessService<S>;
 
-    fn layer(&self, inner: S) -> Guarded<S> {
-        Guarded {
+    fn layer(&self, inner: S) -> AccessService<S> {
+        AccessService {
             access: self.clone(),
             inner,
         }
@@ -91,12 +91,12 @@ impl<S> Layer<S> for AccessLayer {
 
 /// gRPC service behind an [`AccessLayer`].
 #[derive(Debug, Clone)]
-pub struct Guarded<S> {
+pub struct AccessService<S> {
     access: AccessLayer,
     inner: S,
 }
 
-impl<S> Service<Request<Body>> for Guarded<S>
+impl<S> Service<Request<Body>> for AccessService<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     S: Clone + Send + 'static,
@@ -132,7 +132,7 @@ where
         let open = Arc::new(open);
         Box::pin(async move {
             let response = answer.await?;
-            Ok(response.map(|body| keep_call_open(body, open)))
+            Ok(response.map(|body| attach_call_guard(body, open)))
         })
     }
 }

@@ -15,8 +15,8 @@ mod usage;
 
 pub use crate::compat::access::*;
 pub use body::bytes_with_guard;
-pub use layer::{AccessLayer, Guarded};
-pub use table::{AllowedCallers, METHODS, Method, method};
+pub use layer::{AccessLayer, AccessService};
+pub use table::{AllowedCallers, METHODS, Method, find_method};
 
 /// Maximum size of one answer of a manager to people's clients, bytes. Lists grow with the swarm: one
 /// of 2,000 services has 20 MB if their specs are large.

@@ -31,7 +31,7 @@ pub enum AllowedCallers {
 impl AllowedCallers {
     /// Returns an error unless the method admits the caller's certificate, or the socket that the
     /// call came through.
-    pub fn admit(self, caller: &Caller) -> Result<()> {
+    pub fn check_caller(self, caller: &Caller) -> Result<()> {
         let roles: &[PeerRole] = match self {
             Anyone => return Ok(()),
             Viewers | Deployers | Operators | Administrators | Socket
@@ -56,7 +56,7 @@ impl AllowedCallers {
                 ));
             }
         };
-        caller.require(roles).map(|_| ())
+        caller.require_role(roles).map(|_| ())
     }
 
     /// Returns the least role of a context that may call the method; `None` if none may.
@@ -183,7 +183,7 @@ pub const METHODS: &[Method] = &[
 ];
 
 /// Returns the method for the path of a request.
-pub fn method(path: &str) -> Option<&'static Method> {
+pub fn find_method(path: &str) -> Option<&'static Method> {
     METHODS.iter().find(|method| method.path == path)
 }
 
@@ -239,7 +239,7 @@ mod tests {
         for method in METHODS {
             let admitted = callers
                 .clone()
-                .map(|caller| method.who.admit(&caller).is_ok());
+                .map(|caller| method.who.check_caller(&caller).is_ok());
             let expected = match method.who {
                 Anyone => [true; 6],
                 Nodes => [false, true, true, false, false, false],

@@ -16,9 +16,9 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
 
-use super::buffered::{BufferedResponse, RequestCopy, chunked_response};
+use super::buffered::{BufferedResponse, RequestBodyRecorder, chunked_response};
 use super::table::Method;
-use crate::shares::Shares;
+use crate::shares::KeyedSemaphores;
 use crate::transport::Caller;
 use crate::{Code, Error};
 
@@ -66,48 +66,48 @@ struct ResponseLimits {
 
 /// Room for the answers of all callers.
 #[derive(Debug)]
-pub(super) struct ResponseBudgets {
+pub(super) struct ResponseMemoryBudgets {
     limits: ResponseLimits,
-    short: Shares<String>,
-    long: Shares<String>,
-    writes: Shares<String>,
+    short: KeyedSemaphores<String>,
+    long: KeyedSemaphores<String>,
+    writes: KeyedSemaphores<String>,
 }
 
-impl Default for ResponseBudgets {
+impl Default for ResponseMemoryBudgets {
     fn default() -> Self {
         Self::new(LIMITS)
     }
 }
 
-impl ResponseBudgets {
+impl ResponseMemoryBudgets {
     fn new(limits: ResponseLimits) -> Self {
         Self {
             limits,
-            short: Shares::new(limits.short),
-            long: Shares::new(limits.long),
-            writes: Shares::new(limits.writes),
+            short: KeyedSemaphores::new(limits.short),
+            long: KeyedSemaphores::new(limits.long),
+            writes: KeyedSemaphores::new(limits.writes),
         }
     }
 
     /// Returns the caller's room for answers of `method`; `None` if they need none, because they are
     /// small, or streams with limits of their own.
-    pub fn budget_for(&self, method: &Method, caller: &Caller) -> Option<MethodBudget> {
+    pub fn budget_for(&self, method: &Method, caller: &Caller) -> Option<MethodMemoryBudget> {
         let Caller::Certified(peer, _) = caller else {
             return None;
         };
         let name = peer.node_id.clone();
         let limits = self.limits;
         let (short, long, is_write) = if method.path == WRITE {
-            let writes = CallerBudget::new(&self.writes, &name, limits.writes);
+            let writes = CallerMemoryBudget::new(&self.writes, &name, limits.writes);
             (writes.clone(), writes, true)
         } else if READS.contains(&method.path) {
-            let short = CallerBudget::new(&self.short, &name, limits.short);
-            let long = CallerBudget::new(&self.long, &name, limits.long);
+            let short = CallerMemoryBudget::new(&self.short, &name, limits.short);
+            let long = CallerMemoryBudget::new(&self.long, &name, limits.long);
             (short, long, false)
         } else {
             return None;
         };
-        Some(MethodBudget {
+        Some(MethodMemoryBudget {
             name,
             short,
             long,
@@ -119,13 +119,13 @@ impl ResponseBudgets {
 
 /// Room of one caller for answers of one kind.
 #[derive(Debug, Clone)]
-struct CallerBudget {
+struct CallerMemoryBudget {
     free: Arc<Semaphore>,
     bytes: usize,
 }
 
-impl CallerBudget {
-    fn new(of: &Shares<String>, name: &str, bytes: usize) -> Self {
+impl CallerMemoryBudget {
+    fn new(of: &KeyedSemaphores<String>, name: &str, bytes: usize) -> Self {
         let free = of.semaphore_for(name.to_owned());
         Self { free, bytes }
     }
@@ -152,15 +152,15 @@ impl CallerBudget {
 
 /// Room of one caller for answers of one method.
 #[derive(Debug)]
-pub(super) struct MethodBudget {
+pub(super) struct MethodMemoryBudget {
     name: String,
-    short: CallerBudget,
-    long: CallerBudget,
+    short: CallerMemoryBudget,
+    long: CallerMemoryBudget,
     is_write: bool,
     limits: ResponseLimits,
 }
 
-impl MethodBudget {
+impl MethodMemoryBudget {
     /// Calls the service, and returns its answer once there is room for it, or an error.
     pub async fn respond<S>(self, service: S, request: Request<Body>) -> Response<Body>
     where
@@ -195,7 +195,7 @@ impl MethodBudget {
     {
         let give_up_at = Instant::now() + self.limits.wait;
         let (head, body) = request.into_parts();
-        let (mut body, copy) = RequestCopy::record(body);
+        let (mut body, copy) = RequestBodyRecorder::record(body);
         let mut waited: Option<OwnedSemaphorePermit> = None;
         loop {
             let request = Request::from_parts(head.clone(), body);

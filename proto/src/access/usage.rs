@@ -54,12 +54,12 @@ pub(super) struct RateLimiter(Arc<Mutex<UsageTable>>);
 
 /// Open call, which ends on drop.
 #[derive(Debug)]
-pub(super) struct OpenCall {
+pub(super) struct InFlightCallGuard {
     usage: RateLimiter,
     key: UsageKey,
 }
 
-impl Drop for OpenCall {
+impl Drop for InFlightCallGuard {
     fn drop(&mut self) {
         let mut calls = self.usage.0.lock();
         if let Some(used) = calls.all.get_mut(&self.key) {
@@ -75,7 +75,7 @@ impl RateLimiter {
         method: &'static Method,
         caller: &Caller,
         now: Instant,
-    ) -> Result<OpenCall> {
+    ) -> Result<InFlightCallGuard> {
         let mut calls = self.0.lock();
         calls.prune(now);
         let key = match caller {
@@ -119,7 +119,7 @@ impl RateLimiter {
             at: now,
         };
         drop(calls);
-        Ok(OpenCall {
+        Ok(InFlightCallGuard {
             usage: self.clone(),
             key,
         })
@@ -134,7 +134,7 @@ impl UsageTable {
         }
         let is_used = |key: &UsageKey, used: &CallerUsage| {
             let (UsageKey::Source(_, path) | UsageKey::Name(_, path)) = key;
-            let rate = super::method(path).map_or(0, |method| method.per_second_max);
+            let rate = super::find_method(path).map_or(0, |method| method.per_second_max);
             used.open > 0 || (rate > 0 && used.recent_call_count(rate, now) > 0.0)
         };
         self.all.retain(|key, used| is_used(key, used));
@@ -155,7 +155,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::access::method;
+    use crate::access::find_method;
 
     fn from(ip: [u8; 4]) -> Caller {
         Caller::Unknown((ip, 1).into())
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn flood_from_one_address_does_not_block_others() {
         let (usage, now) = (RateLimiter::default(), Instant::now());
-        let method = method("/skep.v1.Identity/Issue").unwrap();
+        let method = find_method("/skep.v1.Identity/Issue").unwrap();
         let (loud, calm) = (from([10, 0, 0, 1]), from([10, 0, 0, 2]));
         let begun = (0..1000).filter(|_| usage.begin_call(method, &loud, now).is_ok());
         assert_eq!(begun.count(), 200);
@@ -176,9 +176,9 @@ mod tests {
     #[test]
     fn open_calls_are_counted_until_they_end() {
         let (usage, now) = (RateLimiter::default(), Instant::now());
-        let method = method("/skep.v1.Identity/Issue").unwrap();
+        let method = find_method("/skep.v1.Identity/Issue").unwrap();
         let caller = from([10, 0, 0, 1]);
-        let mut open: Vec<OpenCall> = (0..method.concurrent_max)
+        let mut open: Vec<InFlightCallGuard> = (0..method.concurrent_max)
             .map(|_| usage.begin_call(method, &caller, now).unwrap())
             .collect();
         let refused = usage.begin_call(method, &caller, now).unwrap_err();
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn number_of_tracked_addresses_is_bounded() {
         let (usage, now) = (RateLimiter::default(), Instant::now());
-        let method = method("/skep.v1.Identity/Issue").unwrap();
+        let method = find_method("/skep.v1.Identity/Issue").unwrap();
         for n in 0..10_000u32 {
             let _ = usage.begin_call(method, &from(n.to_be_bytes()), now);
         }

@@ -58,7 +58,7 @@ pub fn is_simulated() -> bool {
 }
 
 /// Returns `usual`, or a lower value in a simulation, so that what is rare happens there too.
-pub fn simulated_threshold_or(usual: u64) -> u64 {
+pub fn threshold_for_simulation(usual: u64) -> u64 {
     current_simulation().map_or(usual, |simulation| simulation.scale_threshold(usual))
 }
 

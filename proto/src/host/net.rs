@@ -82,7 +82,7 @@ impl Stream {
     /// Sets the options of [`socket::tune`].
     pub(crate) fn set_socket_options(&self, user_timeout: Duration) -> io::Result<()> {
         match self {
-            Self::Real(tcp) => socket::tune(tcp, user_timeout),
+            Self::Real(tcp) => socket::configure_tcp_socket(tcp, user_timeout),
             Self::Simulated(_) => Ok(()),
         }
     }

@@ -34,7 +34,7 @@ pub fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
 
 /// Disables Nagle's algorithm and enables keepalive. `user_timeout` limits how long data may stay
 /// unacknowledged; zero leaves it to the kernel, as do systems other than Linux.
-pub fn tune(tcp: &TcpStream, user_timeout: Duration) -> io::Result<()> {
+pub fn configure_tcp_socket(tcp: &TcpStream, user_timeout: Duration) -> io::Result<()> {
     tcp.set_nodelay(true)?;
     let socket = SockRef::from(tcp);
     let keepalive = TcpKeepalive::new()
@@ -81,7 +81,7 @@ mod tests {
         let tcp = TcpStream::connect(listener.local_addr().unwrap())
             .await
             .unwrap();
-        tune(&tcp, Duration::from_secs(5)).unwrap();
+        configure_tcp_socket(&tcp, Duration::from_secs(5)).unwrap();
         let socket = SockRef::from(&tcp);
         let limit = socket.tcp_user_timeout().unwrap();
         assert_eq!(limit, Some(Duration::from_secs(5)));

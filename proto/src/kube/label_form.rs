@@ -102,14 +102,14 @@ pub fn config_spec(key: KubeKey<'_>, volumes: Option<String>) -> FileSpec {
 
 /// Objects that a list of configs asks for; `None` selects all kinds or namespaces.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct KubeSelection<'a> {
+pub struct KubeObjectSelector<'a> {
     /// Kind of the objects.
     pub kind: Option<&'a str>,
     /// Namespace of the objects.
     pub namespace: Option<&'a str>,
 }
 
-impl<'a> KubeSelection<'a> {
+impl<'a> KubeObjectSelector<'a> {
     /// Parses the values of label filters; `None` if they ask for no objects of Kubernetes' API.
     pub fn from_filters(filters: &'a [String]) -> Option<Self> {
         let value = |label: &str| {
@@ -287,11 +287,14 @@ mod tests {
     fn selections_survive_a_round_trip() {
         for kind in [None, Some("Secret")] {
             for namespace in [None, Some("shop")] {
-                let selection = KubeSelection { kind, namespace };
+                let selection = KubeObjectSelector { kind, namespace };
                 let filters = selection.to_filters();
-                assert_eq!(KubeSelection::from_filters(&filters), Some(selection));
+                assert_eq!(KubeObjectSelector::from_filters(&filters), Some(selection));
             }
         }
-        assert_eq!(KubeSelection::from_filters(&["tier=front".into()]), None);
+        assert_eq!(
+            KubeObjectSelector::from_filters(&["tier=front".into()]),
+            None
+        );
     }
 }

@@ -13,7 +13,7 @@ const PARENTHESES_MAX: usize = 32;
 const ELSE_IFS_MAX: usize = 100;
 
 /// Returns the template with characters in place of their numbers; fails if the template is nested too deeply.
-pub fn prepare(text: &str) -> Result<Cow<'_, str>, TemplateError> {
+pub fn preprocess(text: &str) -> Result<Cow<'_, str>, TemplateError> {
     let wrong = |at, message| error_at(text.as_bytes(), at, message);
     let quoted = scan_actions(text).map_err(|at| wrong(at, "the template is nested too deeply"))?;
     if quoted.is_empty() {

@@ -19,7 +19,7 @@ fn facts() -> TemplateContext {
 
 struct Task;
 
-impl Contents for Task {
+impl ContentSource for Task {
     fn secret(&self, target: &str) -> Option<Vec<u8>> {
         match target {
             "key" => Some(b"hunter2".to_vec()),
@@ -99,7 +99,7 @@ fn error_reports_its_position() {
             "{text}: {fault}"
         );
         if word != "label" {
-            assert_eq!(check(text).unwrap_err().line, line);
+            assert_eq!(validate_field(text).unwrap_err().line, line);
         }
     }
 }
@@ -116,11 +116,11 @@ fn files_may_read_secrets_configs_and_variables() {
     assert_eq!(fault.line, 2);
     assert!(fault.message.contains("none"), "{fault}");
     assert_eq!(
-        check_file(br#"{{secret "whatever"}} {{.Task.Slot}}"#),
+        validate_file(br#"{{secret "whatever"}} {{.Task.Slot}}"#),
         Ok(())
     );
-    assert_eq!(check_file(b"{{.Nope}}").unwrap_err().line, 1);
-    assert_eq!(check_file(b"a\nb\xff").unwrap_err().line, 2);
+    assert_eq!(validate_file(b"{{.Nope}}").unwrap_err().line, 1);
+    assert_eq!(validate_file(b"a\nb\xff").unwrap_err().line, 2);
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn nesting_is_limited_to_protect_the_parser_stack() {
         chain("", 50_000),
         chain(&chain("{{if 1}}", 60), 60).replace("{{end}}", "") + &"{{end}}".repeat(3),
     ] {
-        let fault = check(&text).unwrap_err();
+        let fault = validate_field(&text).unwrap_err();
         assert_eq!(
             fault.message,
             "the template is nested too deeply",
@@ -203,7 +203,7 @@ fn numeric_character_escapes_are_supported() {
         r#"{{"\uD83D"}}"#,
         r"{{'\U1'}}",
     ] {
-        let fault = check(text).unwrap_err();
+        let fault = validate_field(text).unwrap_err();
         assert!(fault.message.contains("invalid numeric escape"), "{fault}");
     }
 }
@@ -217,12 +217,12 @@ fn many_calls_in_each_round_of_a_loop_are_cut_off() {
 
     let too_long = "template expansion timed out";
     let allowance = TimeBudget::begin();
-    assert_eq!(check("{{.Task.Slot}}"), Ok(()));
-    assert_eq!(check(&busy).unwrap_err().message, too_long);
-    let next = check(r#"{{len "a"}}"#).unwrap_err();
+    assert_eq!(validate_field("{{.Task.Slot}}"), Ok(()));
+    assert_eq!(validate_field(&busy).unwrap_err().message, too_long);
+    let next = validate_field(r#"{{len "a"}}"#).unwrap_err();
     assert_eq!(next.message, too_long, "nothing is left");
     drop(allowance);
-    assert_eq!(check("{{.Task.Slot}}"), Ok(()));
+    assert_eq!(validate_field("{{.Task.Slot}}"), Ok(()));
 }
 
 #[test]
@@ -248,8 +248,8 @@ fn validation_is_cheaper_than_expansion() {
         "{{range 9000}}{{end}}{{range 9000}}{{end}}",
     ] {
         assert!(expand(text, &facts()).is_ok(), "{text}");
-        assert!(check(text).is_err(), "{text}");
-        assert!(check_file(text.as_bytes()).is_err(), "{text}");
+        assert!(validate_field(text).is_err(), "{text}");
+        assert!(validate_file(text.as_bytes()).is_err(), "{text}");
     }
 }
 

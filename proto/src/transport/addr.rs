@@ -11,7 +11,7 @@ pub const FORWARDED_METADATA: &str = "skep-forwarded";
 
 /// Adds [`DEFAULT_PORT`] to an address without a port: `host` becomes
 /// `host:2377`, an IPv6 address gets its brackets, and `host:port` is unchanged.
-pub fn with_port(addr: &str) -> String {
+pub fn with_default_port(addr: &str) -> String {
     match addr.parse::<IpAddr>() {
         Ok(IpAddr::V6(ip)) => format!("[{ip}]:{DEFAULT_PORT}"),
         Ok(IpAddr::V4(ip)) => format!("{ip}:{DEFAULT_PORT}"),
@@ -35,7 +35,7 @@ mod tests {
             ("[fd00::1]", "[fd00::1]:2377"),
             ("[fd00::1]:99", "[fd00::1]:99"),
         ] {
-            assert_eq!(with_port(given), full);
+            assert_eq!(with_default_port(given), full);
         }
     }
 }

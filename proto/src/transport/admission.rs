@@ -21,7 +21,7 @@ use super::network::rate_limit_addr;
 use super::peer::{Peer, PeerInfo, PeerRole};
 use super::serve::AcceptOptions;
 use crate::host::Stream;
-use crate::shares::Shares;
+use crate::shares::KeyedSemaphores;
 
 /// Maximum connections with the certificate of one worker or operator.
 const CERTIFIED_MAX: usize = 1_024;
@@ -41,14 +41,14 @@ pub(super) struct AdmissionControl {
     http: Option<Arc<dyn HttpServer>>,
     /// Limits on connections before the end of their handshake: in total, and per address.
     pending: Arc<Semaphore>,
-    pending_of: Shares<IpAddr>,
+    pending_of: KeyedSemaphores<IpAddr>,
     /// Limit, per address, on connections that get the full timeout for their first message.
-    silent_of: Shares<IpAddr>,
+    silent_of: KeyedSemaphores<IpAddr>,
     handshakes: Semaphore,
-    handshakes_of: Shares<IpAddr>,
+    handshakes_of: KeyedSemaphores<IpAddr>,
     strangers: Arc<Semaphore>,
-    strangers_of: Shares<IpAddr>,
-    certified_of: Shares<String>,
+    strangers_of: KeyedSemaphores<IpAddr>,
+    certified_of: KeyedSemaphores<String>,
 }
 
 impl AdmissionControl {
@@ -61,13 +61,13 @@ impl AdmissionControl {
             http,
             credentials,
             pending: Arc::new(Semaphore::new(options.pending_max)),
-            pending_of: Shares::new(options.pending_max / 4 * 3),
-            silent_of: Shares::new(options.pending_max / 8),
+            pending_of: KeyedSemaphores::new(options.pending_max / 4 * 3),
+            silent_of: KeyedSemaphores::new(options.pending_max / 8),
             handshakes: Semaphore::new(options.handshakes_max),
-            handshakes_of: Shares::new(options.handshakes_max / 2),
+            handshakes_of: KeyedSemaphores::new(options.handshakes_max / 2),
             strangers: Arc::new(Semaphore::new(options.strangers_max)),
-            strangers_of: Shares::new(options.strangers_max / 4),
-            certified_of: Shares::new(CERTIFIED_MAX),
+            strangers_of: KeyedSemaphores::new(options.strangers_max / 4),
+            certified_of: KeyedSemaphores::new(CERTIFIED_MAX),
             options,
         }
     }
@@ -150,7 +150,7 @@ impl AdmissionControl {
         };
         // Only contexts get HTTP: the gRPC server refuses such requests of nodes and strangers.
         match (http, connection.info.peer.clone()) {
-            (Some(http), Some(peer)) if peer.role.context().is_some() => {
+            (Some(http), Some(peer)) if peer.role.context_role().is_some() => {
                 // A user timeout would disconnect a person who reads logs in a pager.
                 let tcp = connection.stream.get_ref().0;
                 tcp.set_socket_options(Duration::ZERO).ok()?;
@@ -168,7 +168,7 @@ impl AdmissionControl {
         tcp: Stream,
     ) -> io::Result<(TlsStream<Stream>, Option<&Arc<dyn HttpServer>>)> {
         let start = LazyConfigAcceptor::new(Acceptor::default(), tcp).await?;
-        let wants_http = http_api::wants_http(&start.client_hello());
+        let wants_http = http_api::client_requests_http1(&start.client_hello());
         let http = self.http.as_ref().filter(|_| wants_http);
         let (config, http) = match http.and_then(|http| http.certificate()) {
             Some(key) => (http_api::server_config(&self.credentials, key), http),

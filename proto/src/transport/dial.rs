@@ -22,7 +22,7 @@ use crate::{Error, Result};
 
 /// Credentials of a client: the roots it verifies the server with, and its own certificate.
 #[derive(Debug, Clone)]
-pub enum Trust {
+pub enum ClientTlsMode {
     /// Node or operator: mutual TLS with the cluster's roots.
     Credentials(Credentials),
     /// Joining node that has verified the root certificate (PEM) against its token.
@@ -66,7 +66,7 @@ impl Default for DialOptions {
     }
 }
 
-impl Trust {
+impl ClientTlsMode {
     pub(super) fn client_config(&self, addr: &str) -> Result<Arc<ClientConfig>, CredentialError> {
         let verifier: Arc<dyn ServerCertVerifier> = match self {
             Self::Credentials(credentials) => return Ok(credentials.client_config(addr)),
@@ -98,12 +98,12 @@ fn build_endpoint(options: &DialOptions) -> Endpoint {
 #[derive(Clone)]
 struct Connector {
     addr: String,
-    trust: Trust,
+    trust: ClientTlsMode,
     options: DialOptions,
 }
 
 impl Connector {
-    fn new(addr: &str, trust: &Trust, options: &DialOptions) -> Self {
+    fn new(addr: &str, trust: &ClientTlsMode, options: &DialOptions) -> Self {
         Self {
             addr: addr.to_owned(),
             trust: trust.clone(),
@@ -117,7 +117,8 @@ impl Connector {
         let config = config.map_err(io::Error::other)?;
         let name = match self.options.node_id {
             Some(node_id) => ServerName::try_from(node_id).map_err(io::Error::other)?,
-            None => ServerName::try_from(PeerRole::Manager.unit()).map_err(io::Error::other)?,
+            None => ServerName::try_from(PeerRole::Manager.organizational_unit())
+                .map_err(io::Error::other)?,
         };
         let limit = self.options.connect_timeout;
         let late = |limit: Duration, what: &str| {
@@ -145,7 +146,7 @@ impl Connector {
 /// Connects to the manager at `addr` (`host:port`). The channel reconnects by itself, with the
 /// current certificate. If the manager rejects *this* side's certificate, only the first call
 /// fails, since TLS 1.3 reports it after the handshake.
-pub async fn dial(addr: &str, trust: &Trust, options: &DialOptions) -> Result<Channel> {
+pub async fn dial(addr: &str, trust: &ClientTlsMode, options: &DialOptions) -> Result<Channel> {
     let connector = Connector::new(addr, trust, options);
     build_endpoint(options)
         .connect_with_connector(service_fn(move |_: Uri| connector.clone().open()))
@@ -154,7 +155,7 @@ pub async fn dial(addr: &str, trust: &Trust, options: &DialOptions) -> Result<Ch
 }
 
 /// Creates a channel that connects at its first call.
-pub fn dial_lazy(addr: &str, trust: &Trust, options: &DialOptions) -> Channel {
+pub fn dial_lazy(addr: &str, trust: &ClientTlsMode, options: &DialOptions) -> Channel {
     let connector = Connector::new(addr, trust, options);
     build_endpoint(options)
         .connect_with_connector_lazy(service_fn(move |_: Uri| connector.clone().open()))

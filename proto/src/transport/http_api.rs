@@ -38,11 +38,11 @@ pub trait HttpServer: Send + Sync {
 }
 
 /// Whether a client wants HTTP/1.1. gRPC clients offer only `h2`, or name the node's certificate.
-pub(super) fn wants_http(hello: &ClientHello<'_>) -> bool {
+pub(super) fn client_requests_http1(hello: &ClientHello<'_>) -> bool {
     let offers_http1 = hello
         .alpn()
         .is_none_or(|mut offered| offered.any(|protocol| protocol == ALPN_HTTP1));
-    offers_http1 && hello.server_name() != Some(PeerRole::Manager.unit())
+    offers_http1 && hello.server_name() != Some(PeerRole::Manager.organizational_unit())
 }
 
 /// Returns the TLS configuration for HTTP. It verifies clients like the one for gRPC.
@@ -57,7 +57,7 @@ pub(super) fn server_config(
 }
 
 /// Returns the host of `host:port`, without the brackets of an IPv6 address.
-pub fn host_of(addr: &str) -> &str {
+pub fn host_without_port(addr: &str) -> &str {
     let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
     host.trim_start_matches('[').trim_end_matches(']')
 }
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn host_has_neither_port_nor_brackets() {
-        assert_eq!(host_of("alpha:2377"), "alpha");
-        assert_eq!(host_of("[fd00::1]:2377"), "fd00::1");
+        assert_eq!(host_without_port("alpha:2377"), "alpha");
+        assert_eq!(host_without_port("[fd00::1]:2377"), "fd00::1");
     }
 }

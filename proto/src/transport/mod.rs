@@ -22,20 +22,20 @@ mod status;
 mod tests;
 
 pub use crate::compat::transport::*;
-pub use crate::host::socket::{TASK_SOURCE_PORTS, listen, tune};
-pub use addr::{DEFAULT_PORT, FORWARDED_METADATA, with_port};
+pub use crate::host::socket::{TASK_SOURCE_PORTS, configure_tcp_socket, listen};
+pub use addr::{DEFAULT_PORT, FORWARDED_METADATA, with_default_port};
 pub use connection::TlsConnection;
 pub use credentials::{CredentialError, Credentials};
-pub use dial::{DialOptions, Trust, dial, dial_lazy};
+pub use dial::{ClientTlsMode, DialOptions, dial, dial_lazy};
 pub use expired::ExpiredCertificate;
-pub use http_api::{HTTP_SERVER_NAME, HttpServer, host_of, probe_http};
+pub use http_api::{HTTP_SERVER_NAME, HttpServer, host_without_port, probe_http};
 pub(crate) use network::rate_limit_addr;
-pub use origin::{OnBehalfOf, Origin, VIA_METADATA};
+pub use origin::{DelegatedCaller, RequestOrigin, VIA_METADATA};
 pub(crate) use peer::caller_from_extensions;
 pub use peer::{
-    CERT_BACKDATE_NS, Caller, InProcess, Peer, PeerInfo, PeerRole, caller, validity_ns,
+    CERT_BACKDATE_NS, Caller, InProcessRequestMarker, Peer, PeerInfo, PeerRole, caller, validity_ns,
 };
 pub use serve::{
-    AcceptOptions, IncomingByRole, accept, accept_apart, accept_by_role, accept_on, accept_with,
-    accept_with_http,
+    AcceptOptions, IncomingByRole, accept, accept_by_role, accept_by_role_on_listener,
+    accept_managers_separately, accept_with_http, accept_with_options,
 };

@@ -6,7 +6,7 @@ use tonic::Request;
 #[cfg(unix)]
 use tonic::transport::server::UdsConnectInfo;
 
-use super::peer::{Caller, InProcess, caller};
+use super::peer::{Caller, InProcessRequestMarker, caller};
 use crate::v1::ContextRole;
 
 /// Metadata key with which a client names the interface that its user works with.
@@ -16,19 +16,19 @@ const INTERFACES: &[&str] = &["dashboard"];
 /// API name of calls within the daemon.
 const VIA_DAEMON: &str = "daemon";
 
-/// Extension beside [`InProcess`]: the client for which another API of the daemon makes a request, as
+/// Extension beside [`InProcessRequestMarker`]: the client for which another API of the daemon makes a request, as
 /// that API has authenticated it.
 #[derive(Debug, Clone)]
-pub struct OnBehalfOf {
+pub struct DelegatedCaller {
     /// Determines the client's rights.
     pub caller: Caller,
     /// Name of the client, and the API that it uses.
-    pub origin: Origin,
+    pub origin: RequestOrigin,
 }
 
 /// Origin of a call, as the audit log shows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Origin {
+pub struct RequestOrigin {
     /// Name in the client's certificate, or `uid=N` for a user of a local socket.
     pub user: String,
     /// Role in the client's certificate; an administrator without one.
@@ -39,7 +39,7 @@ pub struct Origin {
     pub from: Option<SocketAddr>,
 }
 
-impl Origin {
+impl RequestOrigin {
     /// Creates the origin of a call through a local socket by the user with this id.
     pub fn local(uid: Option<u32>, via: &str) -> Self {
         Self {
@@ -58,13 +58,13 @@ impl Origin {
     /// Returns the origin of a request.
     pub fn from_request<T>(request: &Request<T>) -> Self {
         let extensions = request.extensions();
-        let inside = extensions.get::<InProcess>().is_some();
-        if let Some(behalf) = extensions.get::<OnBehalfOf>().filter(|_| inside) {
+        let inside = extensions.get::<InProcessRequestMarker>().is_some();
+        if let Some(behalf) = extensions.get::<DelegatedCaller>().filter(|_| inside) {
             return behalf.origin.clone();
         }
         let mut origin = match caller(request) {
             Ok(Caller::Certified(peer, from)) => Self {
-                role: peer.role.context().unwrap_or_default(),
+                role: peer.role.context_role().unwrap_or_default(),
                 user: peer.node_id,
                 via: "skep".to_owned(),
                 from: Some(from),
@@ -106,9 +106,9 @@ mod tests {
             cluster_id: "c".to_owned(),
             not_after_ns: i64::MAX,
         };
-        let behalf = OnBehalfOf {
+        let behalf = DelegatedCaller {
             caller: Caller::Local,
-            origin: Origin::local(Some(0), "docker"),
+            origin: RequestOrigin::local(Some(0), "docker"),
         };
         let mut request = Request::new(());
         let info = PeerInfo {
@@ -118,18 +118,18 @@ mod tests {
         request.extensions_mut().insert(info);
         request.extensions_mut().insert(behalf.clone());
         assert_eq!(caller(&request), Ok(Caller::Certified(peer, from)));
-        let origin = Origin::from_request(&request);
+        let origin = RequestOrigin::from_request(&request);
         assert_eq!((origin.user.as_str(), origin.via.as_str()), ("ann", "skep"));
         assert_eq!(origin.role, ContextRole::Viewer);
 
         let mut request = Request::new(());
-        request.extensions_mut().insert(InProcess);
-        assert_eq!(Origin::from_request(&request).via, "daemon");
-        assert!(Origin::from_request(&request).is_daemon());
+        request.extensions_mut().insert(InProcessRequestMarker);
+        assert_eq!(RequestOrigin::from_request(&request).via, "daemon");
+        assert!(RequestOrigin::from_request(&request).is_daemon());
         request.extensions_mut().insert(behalf.clone());
-        assert!(!Origin::from_request(&request).is_daemon());
+        assert!(!RequestOrigin::from_request(&request).is_daemon());
         assert_eq!(caller(&request), Ok(Caller::Local));
-        assert_eq!(Origin::from_request(&request), behalf.origin);
+        assert_eq!(RequestOrigin::from_request(&request), behalf.origin);
     }
 
     #[test]
@@ -140,10 +140,10 @@ mod tests {
             ("x", "daemon"),
         ] {
             let mut request = Request::new(());
-            request.extensions_mut().insert(InProcess);
+            request.extensions_mut().insert(InProcessRequestMarker);
             let metadata = request.metadata_mut();
             metadata.insert(VIA_METADATA, named.parse().unwrap());
-            assert_eq!(Origin::from_request(&request).via, via);
+            assert_eq!(RequestOrigin::from_request(&request).via, via);
         }
     }
 }

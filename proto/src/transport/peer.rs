@@ -9,7 +9,7 @@ use tonic::Request;
 use tonic::transport::server::UdsConnectInfo;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::origin::OnBehalfOf;
+use super::origin::DelegatedCaller;
 use crate::v1::ContextRole;
 use crate::{Error, Result};
 
@@ -35,7 +35,7 @@ pub enum PeerRole {
 
 impl PeerRole {
     /// Returns the certificate's OU for this role.
-    pub fn unit(self) -> &'static str {
+    pub fn organizational_unit(self) -> &'static str {
         match self {
             Self::Manager => "swarm-manager",
             Self::Worker => "swarm-worker",
@@ -48,11 +48,11 @@ impl PeerRole {
     }
 
     /// Parses the role from an OU.
-    pub fn from_unit(unit: &str) -> Option<Self> {
+    pub fn from_organizational_unit(unit: &str) -> Option<Self> {
         [Self::Manager, Self::Worker]
             .into_iter()
             .chain(CONTEXTS.map(|(role, _)| role))
-            .find(|role| role.unit() == unit)
+            .find(|role| role.organizational_unit() == unit)
     }
 
     /// Returns the role in the certificates of contexts with this role; `None` if it is unknown.
@@ -62,7 +62,7 @@ impl PeerRole {
     }
 
     /// Returns what the owner of a context may do; `None` for nodes.
-    pub fn context(self) -> Option<ContextRole> {
+    pub fn context_role(self) -> Option<ContextRole> {
         let found = CONTEXTS.iter().find(|(role, _)| *role == self);
         found.map(|(_, given)| *given)
     }
@@ -101,7 +101,9 @@ impl Peer {
         let not_after = certificate.validity().not_after.timestamp();
         Some(Self {
             node_id: text(subject.iter_common_name().next())?,
-            role: PeerRole::from_unit(&text(subject.iter_organizational_unit().next())?)?,
+            role: PeerRole::from_organizational_unit(&text(
+                subject.iter_organizational_unit().next(),
+            )?)?,
             cluster_id: text(subject.iter_organization().next())?,
             not_after_ns: not_after.saturating_mul(1_000_000_000),
         })
@@ -130,9 +132,9 @@ pub struct PeerInfo {
 }
 
 /// Extension that marks a request from within the daemon's process. No listener adds it, so a
-/// remote caller cannot forge it. A [`OnBehalfOf`] beside it names the client that it is made for.
+/// remote caller cannot forge it. A [`DelegatedCaller`] beside it names the client that it is made for.
 #[derive(Debug, Clone, Copy)]
-pub struct InProcess;
+pub struct InProcessRequestMarker;
 
 /// Origin of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,7 +150,7 @@ pub enum Caller {
 
 impl Caller {
     /// Returns the remote address; `None` for a local caller.
-    pub fn remote(&self) -> Option<SocketAddr> {
+    pub fn remote_addr(&self) -> Option<SocketAddr> {
         match self {
             Self::Local => None,
             Self::Certified(_, remote) | Self::Unknown(remote) => Some(*remote),
@@ -156,12 +158,12 @@ impl Caller {
     }
 
     /// Returns the certified peer if its role is one of `roles`, else an error.
-    pub fn require(&self, roles: &[PeerRole]) -> Result<&Peer> {
+    pub fn require_role(&self, roles: &[PeerRole]) -> Result<&Peer> {
         match self {
             Self::Certified(peer, _) if roles.contains(&peer.role) => Ok(peer),
             Self::Certified(peer, _) => Err(Error::permission(format!(
                 "a {} certificate does not allow this call",
-                peer.role.unit()
+                peer.role.organizational_unit()
             ))),
             Self::Local | Self::Unknown(_) => {
                 Err(Error::permission("this call requires a node certificate"))
@@ -183,8 +185,8 @@ pub(crate) fn caller_from_extensions(extensions: &http::Extensions) -> Result<Ca
             None => Caller::Unknown(info.remote),
         });
     }
-    if extensions.get::<InProcess>().is_some() {
-        let behalf = extensions.get::<OnBehalfOf>();
+    if extensions.get::<InProcessRequestMarker>().is_some() {
+        let behalf = extensions.get::<DelegatedCaller>();
         return Ok(behalf.map_or(Caller::Local, |behalf| behalf.caller.clone()));
     }
     #[cfg(unix)]

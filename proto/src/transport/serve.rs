@@ -64,11 +64,11 @@ pub fn accept(
     listener: TcpListener,
     credentials: Credentials,
 ) -> ReceiverStream<io::Result<TlsConnection>> {
-    accept_with(listener, credentials, AcceptOptions::default())
+    accept_with_options(listener, credentials, AcceptOptions::default())
 }
 
 /// Accepts connections like [`accept`], but with the given limits.
-pub fn accept_with(
+pub fn accept_with_options(
     listener: TcpListener,
     credentials: Credentials,
     options: AcceptOptions,
@@ -86,7 +86,7 @@ pub fn accept_with(
 
 /// Accepts connections like [`accept_with`], but with separate streams for managers and for
 /// all others, and with handshakes on `threads`. This way other clients cannot delay managers.
-pub fn accept_apart(
+pub fn accept_managers_separately(
     listener: TcpListener,
     credentials: Credentials,
     options: AcceptOptions,
@@ -123,11 +123,11 @@ pub fn accept_by_role(
     options: AcceptOptions,
     threads: Handle,
 ) -> IncomingByRole {
-    accept_on(listener.into(), credentials, options, threads)
+    accept_by_role_on_listener(listener.into(), credentials, options, threads)
 }
 
 /// Accepts connections like [`accept_by_role`], on a listener that may be simulated.
-pub fn accept_on(
+pub fn accept_by_role_on_listener(
     listener: Listener,
     credentials: Credentials,
     options: AcceptOptions,

@@ -53,11 +53,11 @@ fn signed_from(
     from_year: i32,
     until_year: i32,
 ) -> (String, String) {
-    let names = vec![role.unit().to_owned(), id.to_owned()];
+    let names = vec![role.organizational_unit().to_owned(), id.to_owned()];
     let mut params = CertificateParams::new(names).unwrap();
     for (kind, text) in [
         (DnType::CommonName, id),
-        (DnType::OrganizationalUnitName, role.unit()),
+        (DnType::OrganizationalUnitName, role.organizational_unit()),
         (DnType::OrganizationName, "c1"),
     ] {
         params.distinguished_name.push(kind, text);
@@ -84,7 +84,9 @@ impl Identity for Mirror {
         request: Request<RootCertificateRequest>,
     ) -> Result<Response<RootCertificateResponse>, Status> {
         let seen = match caller(&request)? {
-            Caller::Certified(peer, _) => format!("{} {}", peer.node_id, peer.role.unit()),
+            Caller::Certified(peer, _) => {
+                format!("{} {}", peer.node_id, peer.role.organizational_unit())
+            }
             Caller::Unknown(_) => "unknown".to_owned(),
             Caller::Local => "local".to_owned(),
         };
@@ -118,7 +120,7 @@ async fn connect_from(source: [u8; 4], addr: SocketAddr) -> std::io::Result<TcpS
 async fn serve(credentials: Credentials, options: AcceptOptions) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
-    let incoming = accept_with(listener, credentials, options);
+    let incoming = accept_with_options(listener, credentials, options);
     tokio::spawn(
         Server::builder()
             .layer(AccessLayer::new(|_| Ok(())))
@@ -129,7 +131,11 @@ async fn serve(credentials: Credentials, options: AcceptOptions) -> SocketAddr {
 }
 
 /// Returns the identity that the server at `addr` sees.
-async fn seen_as(addr: SocketAddr, trust: &Trust, options: &DialOptions) -> crate::Result<String> {
+async fn seen_as(
+    addr: SocketAddr,
+    trust: &ClientTlsMode,
+    options: &DialOptions,
+) -> crate::Result<String> {
     let channel = dial(&addr.to_string(), trust, options).await?;
     let answer = tokio::time::timeout(
         Duration::from_secs(5),
@@ -153,11 +159,11 @@ async fn each_side_knows_the_other_by_its_certificate() {
         ("w1", PeerRole::Worker),
         ("ann", PeerRole::Operator),
     ] {
-        let trust = Trust::Credentials(credentials(&ours, id, role));
+        let trust = ClientTlsMode::Credentials(credentials(&ours, id, role));
         let seen = seen_as(addr, &trust, &DialOptions::default())
             .await
             .unwrap();
-        assert_eq!(seen, format!("{id} {}", role.unit()));
+        assert_eq!(seen, format!("{id} {}", role.organizational_unit()));
     }
 }
 
@@ -166,7 +172,10 @@ async fn a_caller_without_a_certificate_is_unknown() {
     let ours = authority();
     let addr = serve(manager(&ours), AcceptOptions::default()).await;
     let options = DialOptions::default();
-    for trust in [Trust::Nobody, Trust::Root(ours.pem.clone().into_bytes())] {
+    for trust in [
+        ClientTlsMode::Nobody,
+        ClientTlsMode::Root(ours.pem.clone().into_bytes()),
+    ] {
         assert_eq!(seen_as(addr, &trust, &options).await.unwrap(), "unknown");
     }
 }
@@ -175,7 +184,7 @@ async fn a_caller_without_a_certificate_is_unknown() {
 fn in_process_call_is_local_and_unknown_origin_rejected() {
     let mut request = Request::new(());
     assert!(caller(&request).is_err());
-    request.extensions_mut().insert(InProcess);
+    request.extensions_mut().insert(InProcessRequestMarker);
     assert_eq!(caller(&request).unwrap(), Caller::Local);
 }
 
@@ -185,7 +194,7 @@ async fn another_cluster_is_refused_by_both_sides() {
     let addr = serve(manager(&ours), AcceptOptions::default()).await;
     let options = DialOptions::default();
 
-    let foreign = Trust::Credentials(credentials(&theirs, "m9", PeerRole::Manager));
+    let foreign = ClientTlsMode::Credentials(credentials(&theirs, "m9", PeerRole::Manager));
     let refused = seen_as(addr, &foreign, &options).await.unwrap_err();
     assert!(refused.message.contains("certificate"), "{refused}");
 
@@ -194,7 +203,7 @@ async fn another_cluster_is_refused_by_both_sides() {
     let (cert, key) = signed(&theirs, "m9", PeerRole::Manager, 2099);
     let spy = Credentials::from_pem(cert.as_bytes(), key.as_bytes(), ours.pem.as_bytes()).unwrap();
     assert!(
-        seen_as(addr, &Trust::Credentials(spy), &options)
+        seen_as(addr, &ClientTlsMode::Credentials(spy), &options)
             .await
             .is_err()
     );
@@ -205,7 +214,7 @@ async fn a_worker_cannot_pose_as_a_manager() {
     let ours = authority();
     let impostor = credentials(&ours, "w1", PeerRole::Worker);
     let addr = serve(impostor, AcceptOptions::default()).await;
-    let trust = Trust::Credentials(manager(&ours));
+    let trust = ClientTlsMode::Credentials(manager(&ours));
     let refused = seen_as(addr, &trust, &DialOptions::default())
         .await
         .unwrap_err();
@@ -216,7 +225,7 @@ async fn a_worker_cannot_pose_as_a_manager() {
 async fn only_the_expected_manager_is_accepted() {
     let ours = authority();
     let addr = serve(manager(&ours), AcceptOptions::default()).await;
-    let trust = Trust::Credentials(credentials(&ours, "m2", PeerRole::Manager));
+    let trust = ClientTlsMode::Credentials(credentials(&ours, "m2", PeerRole::Manager));
     let named = |id: &str| DialOptions {
         node_id: Some(id.to_owned()),
         ..DialOptions::default()
@@ -232,14 +241,14 @@ async fn an_expired_certificate_is_refused() {
     let (cert, key) = signed(&ours, "w1", PeerRole::Worker, 2001);
     let expired =
         Credentials::from_pem(cert.as_bytes(), key.as_bytes(), ours.pem.as_bytes()).unwrap();
-    let trust = Trust::Credentials(expired.clone());
+    let trust = ClientTlsMode::Credentials(expired.clone());
     assert!(
         seen_as(addr, &trust, &DialOptions::default())
             .await
             .is_err()
     );
     let old_server = serve(expired, AcceptOptions::default()).await;
-    let trust = Trust::Credentials(manager(&ours));
+    let trust = ClientTlsMode::Credentials(manager(&ours));
     let refused = seen_as(old_server, &trust, &DialOptions::default())
         .await
         .unwrap_err();
@@ -255,16 +264,16 @@ async fn not_yet_valid_certificate_is_accepted() {
     };
     let addr = serve(early("m1", PeerRole::Manager), AcceptOptions::default()).await;
     let options = DialOptions::default();
-    let trust = Trust::Credentials(early("w1", PeerRole::Worker));
+    let trust = ClientTlsMode::Credentials(early("w1", PeerRole::Worker));
     assert!(
         seen_as(addr, &trust, &options)
             .await
             .unwrap()
             .contains("w1")
     );
-    let joiner = Trust::Root(ours.pem.clone().into_bytes());
+    let joiner = ClientTlsMode::Root(ours.pem.clone().into_bytes());
     assert_eq!(seen_as(addr, &joiner, &options).await.unwrap(), "unknown");
-    let stranger = Trust::Credentials(credentials(&authority(), "w1", PeerRole::Worker));
+    let stranger = ClientTlsMode::Credentials(credentials(&authority(), "w1", PeerRole::Worker));
     assert!(seen_as(addr, &stranger, &options).await.is_err());
 }
 
@@ -274,7 +283,10 @@ async fn next_connection_uses_the_replaced_certificate() {
     let server = manager(&ours);
     let addr = serve(server.clone(), AcceptOptions::default()).await;
     let client = credentials(&ours, "w1", PeerRole::Worker);
-    let (trust, options) = (Trust::Credentials(client.clone()), DialOptions::default());
+    let (trust, options) = (
+        ClientTlsMode::Credentials(client.clone()),
+        DialOptions::default(),
+    );
     assert_eq!(
         seen_as(addr, &trust, &options).await.unwrap(),
         "w1 swarm-worker"
@@ -317,7 +329,7 @@ async fn a_caller_that_never_finishes_its_handshake_is_dropped() {
         .expect("dropped in time");
     assert!(matches!(end, Ok(0) | Err(_)), "{end:?}");
     // The handshake slot is free again.
-    let trust = Trust::Credentials(credentials(&ours, "w1", PeerRole::Worker));
+    let trust = ClientTlsMode::Credentials(credentials(&ours, "w1", PeerRole::Worker));
     assert!(seen_as(addr, &trust, &DialOptions::default()).await.is_ok());
 }
 
@@ -334,7 +346,7 @@ async fn idle_callers_do_not_block_handshakes() {
     for _ in 0..20 {
         silent.push(TcpStream::connect(addr).await.unwrap());
     }
-    let trust = Trust::Credentials(credentials(&ours, "w1", PeerRole::Worker));
+    let trust = ClientTlsMode::Credentials(credentials(&ours, "w1", PeerRole::Worker));
     assert!(seen_as(addr, &trust, &DialOptions::default()).await.is_ok());
 }
 
@@ -344,7 +356,10 @@ async fn tls_session_resumes_until_trust_changes() {
     let server = manager(&ours);
     let addr = serve(server.clone(), AcceptOptions::default()).await;
     let client = credentials(&ours, "w1", PeerRole::Worker);
-    let (trust, options) = (Trust::Credentials(client.clone()), DialOptions::default());
+    let (trust, options) = (
+        ClientTlsMode::Credentials(client.clone()),
+        DialOptions::default(),
+    );
     let handshake = || async {
         let tcp = TcpStream::connect(addr).await.unwrap();
         let connector = tokio_rustls::TlsConnector::from(client.client_config(&addr.to_string()));
@@ -372,7 +387,7 @@ async fn tls_session_resumes_until_trust_changes() {
 #[tokio::test]
 async fn dead_address_times_out_and_is_named() {
     let ours = authority();
-    let trust = Trust::Credentials(manager(&ours));
+    let trust = ClientTlsMode::Credentials(manager(&ours));
     let options = DialOptions {
         connect_timeout: Duration::from_millis(300),
         ..DialOptions::default()
@@ -406,7 +421,7 @@ async fn caller_without_certificate_is_disconnected() {
         ..AcceptOptions::default()
     };
     let addr = serve(manager(&ours), options).await;
-    let trust = Trust::Root(ours.pem.clone().into_bytes());
+    let trust = ClientTlsMode::Root(ours.pem.clone().into_bytes());
     let connector = tokio_rustls::TlsConnector::from(trust.client_config("").unwrap());
     let stay = || async {
         let tcp = TcpStream::connect(addr).await.unwrap();
@@ -427,14 +442,14 @@ async fn caller_without_certificate_is_disconnected() {
         "one after the other: {both:?}"
     );
     // A node with a certificate needs none of these slots.
-    let trust = Trust::Credentials(credentials(&ours, "w1", PeerRole::Worker));
+    let trust = ClientTlsMode::Credentials(credentials(&ours, "w1", PeerRole::Worker));
     assert!(seen_as(addr, &trust, &DialOptions::default()).await.is_ok());
 }
 
 #[tokio::test]
 async fn a_call_over_a_lazy_channel_says_why_it_failed() {
     let ours = authority();
-    let trust = Trust::Credentials(manager(&ours));
+    let trust = ClientTlsMode::Credentials(manager(&ours));
     let closed = TcpListener::bind("127.0.0.1:0")
         .await
         .unwrap()
@@ -468,7 +483,7 @@ async fn idle_callers_do_not_lock_out_others() {
         }
         silent.push(tcp);
     }
-    let trust = Trust::Credentials(credentials(&ours, "w1", PeerRole::Worker));
+    let trust = ClientTlsMode::Credentials(credentials(&ours, "w1", PeerRole::Worker));
     for _ in 0..3 {
         let seen = seen_as(addr, &trust, &DialOptions::default()).await;
         assert_eq!(seen.unwrap(), "w1 swarm-worker");
@@ -480,8 +495,8 @@ async fn unauthorised_caller_is_rejected_before_body_is_read() {
     let ours = authority();
     let addr = serve(manager(&ours), AcceptOptions::default()).await;
     let sent = Arc::new(AtomicUsize::new(0));
-    let operator = Trust::Credentials(credentials(&ours, "ann", PeerRole::Operator));
-    for trust in [Trust::Root(ours.pem.clone().into_bytes()), operator] {
+    let operator = ClientTlsMode::Credentials(credentials(&ours, "ann", PeerRole::Operator));
+    for trust in [ClientTlsMode::Root(ours.pem.clone().into_bytes()), operator] {
         let options = DialOptions::default();
         let channel = dial(&addr.to_string(), &trust, &options).await.unwrap();
         let counted = sent.clone();
@@ -507,7 +522,7 @@ async fn unauthorised_caller_is_rejected_before_body_is_read() {
 async fn unauthenticated_messages_have_a_small_size_limit() {
     let ours = authority();
     let addr = serve(manager(&ours), AcceptOptions::default()).await;
-    let trust = Trust::Root(ours.pem.clone().into_bytes());
+    let trust = ClientTlsMode::Root(ours.pem.clone().into_bytes());
     let channel = dial(&addr.to_string(), &trust, &DialOptions::default()).await;
     let mut client = IdentityClient::new(channel.unwrap());
     let request = |bytes| IssueRequest {

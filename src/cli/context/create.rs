@@ -2,7 +2,7 @@
 
 use skep_client::{Bundle, Contexts};
 use skep_proto::Error;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{ContextRole, IssueOperatorRequest};
 
 use crate::cli::{CommandResult, Session, parse};
@@ -18,7 +18,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Validity period of the certificate [default: a year]
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     valid_for: Option<i64>,
     /// viewer, deployer, operator or administrator
     #[arg(long, value_name = "ROLE", default_value = "administrator", value_parser = parse_role)]
@@ -42,14 +42,14 @@ fn parse_role(word: &str) -> Result<ContextRole, String> {
         ContextRole::Administrator,
     ];
     let found = roles.into_iter().find(|role| role.word() == word);
-    found.ok_or_else(|| format!("expected one of {}", roles.map(Words::word).join(", ")))
+    found.ok_or_else(|| format!("expected one of {}", roles.map(NamedEnum::word).join(", ")))
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let contexts = Contexts::for_user()?;
-    contexts.check_free(&args.name)?;
+    contexts.check_name_available(&args.name)?;
     let client = session.client().await?;
-    let mut local = client.local("context create")?;
+    let mut local = client.daemon_client("context create")?;
     let issued = client
         .call_with_timeout(local.issue_operator(IssueOperatorRequest {
             name: args.name.clone(),
@@ -68,7 +68,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         cert_pem: text(issued.cert_pem),
         key_pem: text(issued.key_pem),
     };
-    let given = bundle.peer().and_then(|peer| peer.role.context());
+    let given = bundle
+        .certificate_identity()
+        .and_then(|peer| peer.role.context_role());
     if given != Some(args.role) {
         return Err(Error::unsupported(
             "the local daemon is an older version that grants every context full access",
@@ -80,7 +82,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         .into());
     }
     contexts.save(&bundle)?;
-    ui.line(&args.name)?;
+    ui.write_line(&args.name)?;
     ui.hint(&format!(
         "to use the context on another host, run skep context export {name} {name}.skep, then run \
          skep context import on that host",

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap_complete::ArgValueCandidates;
-use skep_client::{Contexts, write_private, write_secret};
+use skep_client::{Contexts, write_context_file, write_private_file_in};
 use skep_proto::Error;
 
 use crate::cli::prompt::ensure_stdout_not_terminal;
@@ -31,7 +31,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     let bundle = Contexts::for_user()?.load(&args.name)?;
     if let Some(dir) = &args.docker {
         for (name, text) in [("cert.pem", &bundle.cert_pem), ("key.pem", &bundle.key_pem)] {
-            write_secret(dir, name, text.as_bytes())?;
+            write_private_file_in(dir, name, text.as_bytes())?;
         }
         ui.status(&format!(
             "Wrote cert.pem and key.pem to \"{}\".",
@@ -45,14 +45,14 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
         .unwrap_or_else(|| format!("{}.skep", args.name).into());
     if path.as_os_str() == "-" {
         ensure_stdout_not_terminal(ui, "a private key")?;
-        ui.line(
+        ui.write_line(
             &serde_json::to_string_pretty(&bundle).map_err(|e| {
                 Error::internal(format!("failed to encode the context as JSON: {e}"))
             })?,
         )?;
         return Ok(());
     }
-    write_private(&path, &bundle)?;
+    write_context_file(&path, &bundle)?;
     ui.status(&format!("Wrote file \"{}\".", path.display()));
     Ok(())
 }

@@ -36,7 +36,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
             .hint("export the context again on the host that created it: skep context export NAME")
     })?;
     Contexts::for_user()?.save(&bundle)?;
-    ui.line(&args.name)?;
+    ui.write_line(&args.name)?;
     ui.status(&format!(
         "Successfully imported context \"{name}\"; to switch to it, run skep context use {name}",
         name = args.name

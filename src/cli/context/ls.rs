@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use skep_client::{Bundle, Contexts, DEFAULT_CONTEXT, DEFAULT_SOCKET};
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::transport::Peer;
 use skep_proto::v1::ContextGrant;
@@ -34,13 +34,13 @@ pub struct Args {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::shown("Name", "NAME"),
-    Column::shown("ClusterID", "CLUSTER ID"),
-    Column::shown("Managers", "MANAGERS"),
-    Column::extra("Current", "CURRENT"),
-    Column::shown("Role", "ROLE"),
-    Column::shown("Scope", "SCOPE"),
-    Column::shown("Expires", "EXPIRES"),
+    Column::visible("Name", "NAME"),
+    Column::visible("ClusterID", "CLUSTER ID"),
+    Column::visible("Managers", "MANAGERS"),
+    Column::hidden("Current", "CURRENT"),
+    Column::visible("Role", "ROLE"),
+    Column::visible("Scope", "SCOPE"),
+    Column::visible("Expires", "EXPIRES"),
 ];
 
 pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -110,7 +110,7 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ui.write_lines(&shown)?;
         return Ok(());
     }
-    ui.data(&listing.render(args.format.as_deref())?)?;
+    ui.write_text(&listing.render(args.format.as_deref())?)?;
     Ok(())
 }
 
@@ -144,7 +144,7 @@ async fn fetch_context_grants(
 impl ContextGrants {
     /// Returns role, scope and expiry of a context whose file is here.
     fn take_access_columns(&mut self, bundle: &Bundle) -> [String; 3] {
-        let Some(peer) = bundle.peer() else {
+        let Some(peer) = bundle.certificate_identity() else {
             return Default::default();
         };
         let is_same = |grant: &ContextGrant| {
@@ -172,7 +172,11 @@ fn access_columns_from_grant(grant: &ContextGrant) -> [String; 3] {
 }
 
 fn access_columns_from_cert(peer: &Peer) -> [String; 3] {
-    let role = peer.role.context().map(Words::word).unwrap_or_default();
+    let role = peer
+        .role
+        .context_role()
+        .map(NamedEnum::word)
+        .unwrap_or_default();
     let expires = human::rfc3339(peer.not_after_ns);
     [role.to_owned(), String::new(), expires]
 }

@@ -25,7 +25,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         let verb = Verb::RevokeContext(RevokeContext { name: name.clone() });
         if let Some(done) = each.record(ui, client.write(verb).await) {
             ui.print_warnings(&done.warnings);
-            ui.line(&name)?;
+            ui.write_line(&name)?;
         }
     }
     each.finish()

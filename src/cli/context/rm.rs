@@ -39,7 +39,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
                 _ => error,
             });
         if each.record(ui, removed).is_some() {
-            ui.line(name)?;
+            ui.write_line(name)?;
             ui.hint(&format!(
                 "only the local copy was removed, nothing was revoked; to revoke every copy, run \
                  skep context revoke {name} on a manager"

@@ -15,8 +15,8 @@ pub struct Args {
 }
 
 pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
-    Contexts::for_user()?.choose(&args.name)?;
-    ui.line(&args.name)?;
+    Contexts::for_user()?.set_current(&args.name)?;
+    ui.write_line(&args.name)?;
     ui.status(&format!("Current context is now \"{}\".", args.name));
     for name in ["SKEP_SOCKET", "SKEP_HOST", "SKEP_CONTEXT"] {
         if std::env::var_os(name).is_some_and(|v| !v.is_empty()) {

@@ -3,15 +3,15 @@
 //! Invariant: pure (no I/O), so that tests need no swarm.
 
 use skep_proto::Error;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{JobRun, Node, Service, Task, TaskState};
 
-use super::view::{align_labelled_rows, progress_step};
+use super::view::{align_labelled_rows, task_state_step};
 use super::{hints, start_failures};
 use crate::cli::rows::status_reason;
 use crate::ui::Progress;
-use crate::ui::progress::bar;
+use crate::ui::progress::format_bar;
 
 /// Maximum rows shown.
 const ROWS_MAX: usize = 20;
@@ -20,7 +20,7 @@ const STEPS: usize = 10;
 
 /// The newest run of a job.
 #[derive(Debug)]
-pub struct JobView {
+pub struct JobProgress {
     run: Option<JobRun>,
     total: u64,
     completed: u64,
@@ -39,7 +39,7 @@ struct TaskRow {
     never_starts: Option<String>,
 }
 
-impl JobView {
+impl JobProgress {
     /// Builds the view from a job, all its tasks and all nodes.
     pub fn new(service: &Service, tasks: &[Task], nodes: &[Node]) -> Self {
         let iteration = service.job_status.as_ref().map_or(0, |j| j.iteration);
@@ -108,7 +108,7 @@ impl JobView {
     }
 
     /// Returns whether any task runs. That counts as progress, however long it takes.
-    pub fn is_running(&self) -> bool {
+    pub fn has_running_tasks(&self) -> bool {
         self.rows.iter().any(|r| r.state == TaskState::Running)
     }
 
@@ -176,19 +176,19 @@ impl JobView {
 
     /// Draws the progress of the job's run.
     pub fn show_progress(&self, progress: &mut Progress<'_>) {
-        progress.overall(&format!(
+        progress.set_header(&format!(
             "job progress: {} out of {} complete, active tasks: {} out of {}",
             self.completed,
             self.total,
             self.rows.len(),
             self.concurrent
         ));
-        let with_bars = progress.is_live();
+        let with_bars = progress.is_interactive();
         let rows = self
             .rows
             .iter()
             .map(|r| (r.label.as_str(), r.to_progress_line(with_bars)));
-        progress.rows(&align_labelled_rows(rows));
+        progress.set_rows(&align_labelled_rows(rows));
     }
 }
 
@@ -203,7 +203,10 @@ impl TaskRow {
             };
         }
         if with_bar {
-            format!("{word:<9} {}", bar(progress_step(self.state), STEPS))
+            format!(
+                "{word:<9} {}",
+                format_bar(task_state_step(self.state), STEPS)
+            )
         } else {
             word.to_owned()
         }
@@ -258,13 +261,13 @@ mod tests {
             of_run(2, 3, TaskState::Starting),
         ];
         let service = job(JobRun::default());
-        let view = JobView::new(&service, &tasks, &[node("n1", "alpha", None)]);
+        let view = JobProgress::new(&service, &tasks, &[node("n1", "alpha", None)]);
         assert_eq!(view.run_succeeded(), None);
         let (mut ui, seen) = crate::ui::Ui::captured(None, 0);
         let mut progress = ui.progress(false);
         view.show_progress(&mut progress);
-        progress.end();
-        insta::assert_snapshot!(seen.err(), @r"
+        progress.finish();
+        insta::assert_snapshot!(seen.stderr(), @r"
         job progress: 1 out of 3 complete, active tasks: 2 out of 2
         2/3: running
         3/3: starting
@@ -280,7 +283,7 @@ mod tests {
             failed: 1,
             ..JobRun::default()
         });
-        let view = JobView::new(&service, &[failed.clone()], &[]);
+        let view = JobProgress::new(&service, &[failed.clone()], &[]);
         assert_eq!(view.run_succeeded(), Some(false));
         assert_eq!(
             view.run_failed_error("mail", &[failed]).message,

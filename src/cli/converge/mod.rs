@@ -10,7 +10,7 @@ mod view;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use skep_client::{Client, term};
+use skep_client::{Client, filter_term};
 use skep_proto::human;
 use skep_proto::v1::{Event, Node, Service, Task, WatchRequest};
 use skep_proto::{Code, Error, Result};
@@ -20,7 +20,7 @@ use tonic::Streaming;
 use super::{CommandError, CommandResult, Exit};
 use crate::cli::values::parse_duration;
 use crate::ui::{Progress, Ui};
-use job::JobView;
+use job::JobProgress;
 use update::UpdateProgress;
 use view::ServiceProgress;
 
@@ -96,7 +96,7 @@ impl WaitFlags {
 
     /// Waits for a job's run, even if the job has a schedule.
     #[must_use]
-    pub fn for_run(mut self) -> Self {
+    pub fn for_job_run(mut self) -> Self {
         self.goal = WaitGoal::Run;
         self
     }
@@ -107,7 +107,7 @@ impl WaitFlags {
 }
 
 /// Waits for the service with this id to converge, unless `--detach` is set.
-pub async fn converge(
+pub async fn wait_for_convergence(
     ui: &mut Ui,
     client: &Client,
     id: &str,
@@ -133,7 +133,7 @@ pub async fn converge(
         result = followed => result,
         _ = tokio::signal::ctrl_c() => Err(CommandError::already_reported(Exit::NotConverged)),
     };
-    progress.end();
+    progress.finish();
     ui.print_warnings(&warnings);
     if let Err(CommandError {
         exit: Exit::NotConverged,
@@ -147,7 +147,7 @@ pub async fn converge(
 }
 
 /// Waits for each service in turn. Reports every failure; the last one sets the exit status.
-pub async fn converge_all(
+pub async fn wait_for_all_services(
     ui: &mut Ui,
     client: &Client,
     ids: &[String],
@@ -155,7 +155,7 @@ pub async fn converge_all(
 ) -> CommandResult {
     let mut worst = Ok(());
     for id in ids {
-        if let Err(error) = converge(ui, client, id, waiting).await {
+        if let Err(error) = wait_for_convergence(ui, client, id, waiting).await {
             if let Some(said) = &error.error {
                 ui.error(said);
             }
@@ -182,8 +182,8 @@ async fn poll_until_converged(
     waiting: &WaitFlags,
 ) -> CommandResult {
     let mut events = client
-        .watch(WatchRequest {
-            filters: vec![term("service", id)],
+        .watch_events(WatchRequest {
+            filters: vec![filter_term("service", id)],
             tasks: true,
             ..WatchRequest::default()
         })
@@ -202,15 +202,15 @@ async fn poll_until_converged(
         if wait.blocked_since.is_some()
             && let Some(volume) = find_blocking_volume_move(client, &tasks).await?
         {
-            progress.footer(&format!("waiting for volume {volume} to move"));
+            progress.set_footer(&format!("waiting for volume {volume} to move"));
             wait.blocked_since = None;
         }
         let result = if service.is_job() {
             if let Some(reason) = skip_wait_reason(&service, waiting.goal) {
-                progress.footer(&reason);
+                progress.set_footer(&reason);
                 return Ok(());
             }
-            let view = JobView::new(&service, &tasks, &nodes);
+            let view = JobProgress::new(&service, &tasks, &nodes);
             view.show_progress(progress);
             wait.evaluate_job(progress, &service, &view, &tasks, waiting)
         } else {
@@ -258,7 +258,7 @@ fn skip_wait_reason(service: &Service, goal: WaitGoal) -> Option<String> {
 
 async fn fetch_service_state(client: &Client, id: &str) -> Result<(Service, Vec<Task>, Vec<Node>)> {
     let service = client.service(id);
-    let tasks = client.tasks(vec![term("service", id)]);
+    let tasks = client.tasks(vec![filter_term("service", id)]);
     let nodes = client.nodes(Vec::new());
     tokio::try_join!(service, tasks, nodes).map_err(|error| match error.code() {
         Code::NotFound => {
@@ -288,14 +288,14 @@ impl WaitState {
         &mut self,
         progress: &mut Progress<'_>,
         service: &Service,
-        view: &JobView,
+        view: &JobProgress,
         tasks: &[Task],
         waiting: &WaitFlags,
     ) -> Option<CommandResult> {
         let name = service.name();
         match view.run_succeeded() {
             Some(true) => {
-                progress.footer("job complete");
+                progress.set_footer("job complete");
                 return Some(Ok(()));
             }
             Some(false) => {
@@ -305,7 +305,7 @@ impl WaitState {
             None => {}
         }
         let now = Instant::now();
-        if view.progress_score() != self.most_running || view.is_running() {
+        if view.progress_score() != self.most_running || view.has_running_tasks() {
             self.most_running = view.progress_score();
             self.progress_at = now;
         }
@@ -338,7 +338,7 @@ impl WaitState {
                 return abort_wait(Exit::NotConverged, error);
             }
             UpdateProgress::Canary(message) => {
-                progress.footer(&format!("verify: {message}"));
+                progress.set_footer(&format!("verify: {message}"));
                 return Some(Ok(()));
             }
             UpdateProgress::Over => {
@@ -348,12 +348,12 @@ impl WaitState {
                     return abort_wait(Exit::NotConverged, error);
                 }
                 if view.is_converged() {
-                    progress.footer(&format!("verify: Service {name} converged"));
+                    progress.set_footer(&format!("verify: Service {name} converged"));
                     return Some(Ok(()));
                 }
             }
             UpdateProgress::UnderWay => {
-                progress.footer(&update::format_progress(service));
+                progress.set_footer(&update::format_progress(service));
                 self.record_progress(service, view, now);
                 // Time that the health check adds to the monitor period is no lack of progress.
                 let excused = now
@@ -370,22 +370,22 @@ impl WaitState {
             let monitor = monitor_period(service, view);
             let stable = now.saturating_duration_since(since);
             if stable >= monitor {
-                progress.footer(&format!("verify: Service {name} converged"));
+                progress.set_footer(&format!("verify: Service {name} converged"));
                 return Some(Ok(()));
             }
             // In a log, shows the whole period once instead of a line per second.
-            let left = if progress.is_live() {
+            let left = if progress.is_interactive() {
                 (monitor - stable).as_secs() + 1
             } else {
                 monitor.as_secs().max(1)
             };
-            progress.footer(&format!(
+            progress.set_footer(&format!(
                 "verify: Waiting {left} seconds to verify that tasks are stable..."
             ));
             return None;
         }
         if self.stable_since.take().is_some() {
-            progress.footer("verify: Detected task failure");
+            progress.set_footer("verify: Detected task failure");
         }
         self.record_progress(service, view, now);
         if self.has_scheduling_timed_out(view.is_unschedulable(), waiting, now) {
@@ -463,7 +463,7 @@ fn abort_wait(exit: Exit, error: Error) -> Option<CommandResult> {
 /// Returns by how much the service's health check prolongs the default monitor period.
 fn extra_monitor_period(service: &Service) -> Duration {
     let spec = service.spec.as_ref();
-    let ns = spec.map_or(0, |spec| spec.monitor_ns(None));
+    let ns = spec.map_or(0, |spec| spec.update_monitor_period_ns(None));
     Duration::from_nanos(u64::try_from(ns).unwrap_or(0)).saturating_sub(DEFAULT_MONITOR)
 }
 
@@ -475,7 +475,7 @@ fn monitor_period(service: &Service, view: &ServiceProgress) -> Duration {
     }
     let spec = service.spec.as_ref();
     let config = spec.and_then(|s| {
-        if view.is_rollback() {
+        if view.is_rolling_back() {
             s.rollback
         } else {
             s.update

@@ -68,7 +68,7 @@ pub async fn wait_until_stopped(
             ));
         }
         let RemainingTasks { stopping, lost } = RemainingTasks::from_tasks(&tasks, &nodes);
-        progress.rows(&stopping.clone().into_iter().take(ROWS_MAX).collect());
+        progress.set_rows(&stopping.clone().into_iter().take(ROWS_MAX).collect());
         let Some(first) = stopping.values().next() else {
             return Ok(lost);
         };

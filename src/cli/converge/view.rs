@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_proto::Error;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     EndpointSpec, Node, NodeState, Service, Task, TaskSpec, TaskState, Template,
@@ -17,7 +17,7 @@ use super::{hints, start_failures};
 use crate::cli::rows::status_reason;
 use crate::cli::values::or_if_empty;
 use crate::ui::Progress;
-use crate::ui::progress::bar;
+use crate::ui::progress::format_bar;
 
 /// Maximum rows shown. If there are more slots, those that run already are left out.
 const ROWS_MAX: usize = 20;
@@ -78,7 +78,7 @@ impl ServiceProgress {
             let Some((current, older)) = tasks.split_first() else {
                 continue;
             };
-            if !current.wants_to_run() {
+            if !current.should_run() {
                 let is_wanted = is_global || number <= service.replicas();
                 let is_last = is_wanted && !service.is_stopped() && !current.is_live();
                 given_up.extend(start_failures::no_restart_reason(current).filter(|_| is_last));
@@ -140,7 +140,7 @@ impl ServiceProgress {
     }
 
     /// Returns whether a rollback is in progress or paused.
-    pub fn is_rollback(&self) -> bool {
+    pub fn is_rolling_back(&self) -> bool {
         self.is_rollback
     }
 
@@ -214,7 +214,7 @@ impl ServiceProgress {
         } else {
             ""
         };
-        progress.overall(&if self.is_global && self.wanted == 0 && !self.is_stopped {
+        progress.set_header(&if self.is_global && self.wanted == 0 && !self.is_stopped {
             format!("overall progress: {prefix}waiting for new tasks")
         } else {
             format!(
@@ -222,7 +222,7 @@ impl ServiceProgress {
                 self.running, self.wanted
             )
         });
-        progress.rows(&self.progress_rows(progress.is_live()));
+        progress.set_rows(&self.progress_rows(progress.is_interactive()));
     }
 
     fn progress_rows(&self, with_bars: bool) -> BTreeMap<String, String> {
@@ -265,7 +265,7 @@ impl SlotProgress {
         let mut text = if with_bar {
             format!(
                 "{word:<STATE_WIDTH$} {}",
-                bar(progress_step(self.state), STEPS)
+                format_bar(task_state_step(self.state), STEPS)
             )
         } else {
             word.to_owned()
@@ -278,7 +278,7 @@ impl SlotProgress {
 }
 
 /// Returns the step that a task has reached, out of [`STEPS`].
-pub(super) fn progress_step(state: TaskState) -> usize {
+pub(super) fn task_state_step(state: TaskState) -> usize {
     match state {
         TaskState::New => 1,
         TaskState::Pending => 3,
@@ -459,8 +459,8 @@ mod tests {
         let (mut ui, seen) = crate::ui::Ui::captured(None, 0);
         let mut progress = ui.progress(false);
         view(&web, &tasks).show_progress(&mut progress);
-        progress.end();
-        insta::assert_snapshot!(seen.err(), @r#"
+        progress.finish();
+        insta::assert_snapshot!(seen.stderr(), @r#"
         overall progress: rolling back update: 1 out of 3 tasks
         1/3: running
         2/3: pending: no suitable node (1 drained)

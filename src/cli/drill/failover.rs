@@ -7,7 +7,7 @@ use skep_proto::Error;
 use super::super::{CommandResult, Session};
 use super::{COLUMNS, connect_to_managers, print_json};
 use crate::cli::values::parse_duration;
-use crate::drill::{self, Mode, Options, Report};
+use crate::drill::{self, LeaderFailureMode, Options, Report};
 use crate::ui::Ui;
 
 /// Fail the leader under load, and measure the impact on clients
@@ -52,18 +52,21 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ui.status(&format!(
             "round {round} of {}: generating load on every manager; the leader will then be {}",
             args.rounds,
-            options.mode.done()
+            options.mode.past_participle()
         ));
         let report = drill::run(&managers, &options, round).await?;
         if args.format == "text" {
-            ui.data(&drill::text(&report, ui.out_columns().unwrap_or(COLUMNS)))?;
+            ui.write_text(&drill::format_round(
+                &report,
+                ui.stdout_width().unwrap_or(COLUMNS),
+            ))?;
         }
         reports.push(report);
     }
     if args.format == "json" {
-        print_json(ui, &drill::json(&reports))?;
+        print_json(ui, &drill::format_json(&reports))?;
     } else if reports.len() > 1 {
-        ui.data(&drill::summary(&reports))?;
+        ui.write_text(&drill::format_summary(&reports))?;
     }
     ensure_drill_passed(&reports)
 }
@@ -86,9 +89,9 @@ pub(super) fn ensure_drill_passed(reports: &[Report]) -> CommandResult {
 fn drill_options(args: &Args) -> Options {
     Options {
         mode: match (args.stop, args.cut) {
-            (true, _) => Mode::Stop,
-            (_, true) => Mode::Cut,
-            _ => Mode::Kill,
+            (true, _) => LeaderFailureMode::Stop,
+            (_, true) => LeaderFailureMode::Cut,
+            _ => LeaderFailureMode::Kill,
         },
         rounds: args.rounds,
         cut_for: args.cut_for,

@@ -36,13 +36,15 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
 
 /// Connects to every manager of the swarm separately.
 async fn connect_to_managers(client: &Client) -> Result<Vec<Manager>> {
-    let credentials = client.credentials("drill", CERTIFICATE_LIFE).await?;
+    let credentials = client
+        .operator_credentials("drill", CERTIFICATE_LIFE)
+        .await?;
     let nodes = client.nodes(Vec::new()).await?;
-    Ok(Manager::all(&nodes, credentials))
+    Ok(Manager::connect_all(&nodes, credentials))
 }
 
 fn print_json(ui: &mut Ui, report: &serde_json::Value) -> CommandResult {
     let text = serde_json::to_string_pretty(report)
         .map_err(|error| Error::internal(format!("failed to print the drill report: {error}")))?;
-    Ok(ui.line(&text)?)
+    Ok(ui.write_line(&text)?)
 }

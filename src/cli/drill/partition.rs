@@ -9,7 +9,7 @@ use super::super::{CommandResult, Session};
 use super::failover::ensure_drill_passed;
 use super::{COLUMNS, connect_to_managers, print_json};
 use crate::cli::values::parse_duration;
-use crate::drill::{self, CallOutcome, IsolatedLeaderReport, Mode, Options, Progress};
+use crate::drill::{self, CallOutcome, IsolatedLeaderReport, LeaderFailureMode, Options, Progress};
 use crate::ui::Ui;
 
 /// Cut the leader off from the other managers, and check both sides of the partition
@@ -29,7 +29,7 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let options = Options {
-        mode: Mode::Cut,
+        mode: LeaderFailureMode::Cut,
         patience: args.wait,
         ..Options::default()
     };
@@ -47,23 +47,26 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             .iter()
             .map(|(call, r)| ((*call).to_owned(), Value::from(r.label())));
         let all = json!({
-            "majority": drill::json(reports),
+            "majority": drill::format_json(reports),
             "minority": words.collect::<Map<_, _>>(),
             "caught_up": caught_up,
         });
         print_json(ui, &all)?;
     } else {
-        ui.data(&drill::text(&report, ui.out_columns().unwrap_or(COLUMNS)))?;
+        ui.write_text(&drill::format_round(
+            &report,
+            ui.stdout_width().unwrap_or(COLUMNS),
+        ))?;
         let words: Vec<_> = reactions
             .iter()
             .map(|(call, r)| format!("{call} {}", r.label()))
             .collect();
-        ui.line(&format!(
+        ui.write_line(&format!(
             "{name} during the partition: {}",
             words.join(", ")
         ))?;
         let has = if caught_up { "has" } else { "does not have" };
-        ui.line(&format!("{name} after the partition: {has} every write"))?;
+        ui.write_line(&format!("{name} after the partition: {has} every write"))?;
     }
     ensure_drill_passed(reports)?;
     let any = |wanted: CallOutcome| reactions.iter().any(|(_, reaction)| *reaction == wanted);

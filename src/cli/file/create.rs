@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 use std::path::PathBuf;
 
-use skep_compose::parse::{self, Pair};
+use skep_compose::parse::{self, KeyValuePair};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateFile, FileSpec};
 
@@ -15,8 +15,8 @@ use crate::ui::Ui;
 #[command(about = format!("Create a {} from a file or from standard input", K::WORD))]
 pub struct Args<K: SecretOrConfigKind> {
     /// Label (can be repeated)
-    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::key_value)]
-    label: Vec<Pair>,
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
+    label: Vec<KeyValuePair>,
     /// Template driver that expands placeholders in the content for each task: golang
     #[arg(long, value_name = "NAME")]
     template_driver: Option<String>,
@@ -38,7 +38,7 @@ pub async fn run<K: SecretOrConfigKind>(
     let spec = FileSpec {
         name: args.name,
         labels: args.label.into_iter().collect(),
-        data: data::read(&args.file)?,
+        data: data::read_file_or_stdin(&args.file)?,
         templating: args.template_driver.unwrap_or_default(),
     };
     let client = session.client().await?;
@@ -48,6 +48,6 @@ pub async fn run<K: SecretOrConfigKind>(
             spec: Some(spec),
         }))
         .await?;
-    ui.line(&response.id)?;
+    ui.write_line(&response.id)?;
     Ok(())
 }

@@ -9,7 +9,7 @@ use skep_proto::{Error, Result};
 const BYTES_MAX: u64 = 2 << 20;
 
 /// Reads `path`; `-` is standard input.
-pub fn read(path: &Path) -> Result<Vec<u8>> {
+pub fn read_file_or_stdin(path: &Path) -> Result<Vec<u8>> {
     let failed = |e: std::io::Error| Error::invalid("FILE", format!("{}: {e}", path.display()));
     let data = if path == Path::new("-") {
         read_bounded(std::io::stdin().lock())
@@ -38,9 +38,9 @@ mod tests {
         let data = read_bounded(&b"abc"[..]).unwrap().unwrap();
         assert_eq!(data, b"abc");
         assert_eq!(read_bounded(std::io::repeat(0)).unwrap(), None);
-        let error = read(Path::new("/dev/zero")).unwrap_err();
+        let error = read_file_or_stdin(Path::new("/dev/zero")).unwrap_err();
         assert_eq!(error.field, "FILE");
-        let error = read(Path::new("/no/such/file")).unwrap_err();
+        let error = read_file_or_stdin(Path::new("/no/such/file")).unwrap_err();
         assert!(error.message.contains("/no/such/file"));
     }
 }

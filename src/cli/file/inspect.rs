@@ -24,7 +24,7 @@ pub struct Args<K: SecretOrConfigKind> {
     #[arg(long, conflicts_with = "format")]
     pretty: bool,
     /// Id, name or unique prefix
-    #[arg(value_name = "NAME", required = true, add = ArgValueCandidates::new(K::names))]
+    #[arg(value_name = "NAME", required = true, add = ArgValueCandidates::new(K::complete_names))]
     names: Vec<String>,
     #[arg(skip)]
     kind: PhantomData<K>,
@@ -43,7 +43,7 @@ pub async fn run<K: SecretOrConfigKind>(
             .filter_map(StoredSecretOrConfig::from_object)
             .map(|file| format_pretty(K::KIND, &file))
             .collect();
-        ui.data(&texts.join("\n"))?;
+        ui.write_text(&texts.join("\n"))?;
     } else {
         args.format
             .print(ui, objects.iter().filter_map(json::File::from_object))?;

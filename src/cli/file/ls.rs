@@ -10,13 +10,13 @@ use crate::cli::values::join_pairs;
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
-use crate::ui::table::natural;
+use crate::ui::table::natural_cmp;
 
 #[derive(Debug, clap::Args)]
 #[command(visible_alias = "list", about = format!("List {}s", K::WORD))]
 pub struct Args<K: SecretOrConfigKind> {
     /// Filter by id, name or label (can be repeated)
-    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::parse_filter_term)]
     filter: Vec<FilterTerm>,
     /// table, json, or a Go template such as '{{.Name}}'
     #[arg(long, value_name = "FORMAT")]
@@ -29,20 +29,20 @@ pub struct Args<K: SecretOrConfigKind> {
 }
 
 const SECRETS: &[Column] = &[
-    Column::shown("ID", "ID"),
-    Column::shown("Name", "NAME"),
-    Column::shown("Driver", "DRIVER"),
-    Column::shown("CreatedAt", "CREATED"),
-    Column::shown("UpdatedAt", "UPDATED"),
-    Column::extra("Labels", "LABELS"),
+    Column::visible("ID", "ID"),
+    Column::visible("Name", "NAME"),
+    Column::visible("Driver", "DRIVER"),
+    Column::visible("CreatedAt", "CREATED"),
+    Column::visible("UpdatedAt", "UPDATED"),
+    Column::hidden("Labels", "LABELS"),
 ];
 
 const CONFIGS: &[Column] = &[
-    Column::shown("ID", "ID"),
-    Column::shown("Name", "NAME"),
-    Column::shown("CreatedAt", "CREATED"),
-    Column::shown("UpdatedAt", "UPDATED"),
-    Column::extra("Labels", "LABELS"),
+    Column::visible("ID", "ID"),
+    Column::visible("Name", "NAME"),
+    Column::visible("CreatedAt", "CREATED"),
+    Column::visible("UpdatedAt", "UPDATED"),
+    Column::hidden("Labels", "LABELS"),
 ];
 
 pub async fn run<K: SecretOrConfigKind>(
@@ -52,12 +52,12 @@ pub async fn run<K: SecretOrConfigKind>(
 ) -> CommandResult {
     let client = session.client().await?;
     let mut found = StoredSecretOrConfig::list(&client, K::KIND, args.filter).await?;
-    found.sort_by(|a, b| natural(&a.spec.name, &b.spec.name));
+    found.sort_by(|a, b| natural_cmp(&a.spec.name, &b.spec.name));
     if args.quiet {
         return Ok(ui.write_lines(found.iter().map(|file| &file.meta.id))?);
     }
     let table = render_table(K::KIND, &found, ui.now_ns(), args.format.as_deref())?;
-    Ok(ui.data(&table)?)
+    Ok(ui.write_text(&table)?)
 }
 
 pub(super) fn render_table(

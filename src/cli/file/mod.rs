@@ -24,29 +24,29 @@ pub trait SecretOrConfigKind: Debug + Clone + Copy + Send + Sync + 'static {
     /// Word for the kind in messages.
     const WORD: &'static str;
     /// Returns names for shell completion.
-    fn names() -> Vec<CompletionCandidate>;
+    fn complete_names() -> Vec<CompletionCandidate>;
 }
 
 /// Secrets.
 #[derive(Debug, Clone, Copy)]
-pub struct Secrets;
+pub struct SecretKind;
 
-impl SecretOrConfigKind for Secrets {
+impl SecretOrConfigKind for SecretKind {
     const KIND: Kind = Kind::Secret;
     const WORD: &'static str = "secret";
-    fn names() -> Vec<CompletionCandidate> {
+    fn complete_names() -> Vec<CompletionCandidate> {
         completion::complete_secret_names()
     }
 }
 
 /// Configs.
 #[derive(Debug, Clone, Copy)]
-pub struct Configs;
+pub struct ConfigKind;
 
-impl SecretOrConfigKind for Configs {
+impl SecretOrConfigKind for ConfigKind {
     const KIND: Kind = Kind::Config;
     const WORD: &'static str = "config";
-    fn names() -> Vec<CompletionCandidate> {
+    fn complete_names() -> Vec<CompletionCandidate> {
         completion::complete_config_names()
     }
 }

@@ -15,7 +15,7 @@ use crate::ui::Ui;
 #[command(visible_alias = "remove", about = format!("Remove {}s that no service uses", K::WORD))]
 pub struct Args<K: SecretOrConfigKind> {
     /// Id, name or unique prefix
-    #[arg(value_name = "NAME", required = true, add = ArgValueCandidates::new(K::names))]
+    #[arg(value_name = "NAME", required = true, add = ArgValueCandidates::new(K::complete_names))]
     names: Vec<String>,
     #[arg(skip)]
     kind: PhantomData<K>,
@@ -34,7 +34,7 @@ pub async fn run<K: SecretOrConfigKind>(
             reference: name.clone(),
         });
         if let Some(response) = each.record(ui, client.write(verb).await) {
-            ui.line(name)?;
+            ui.write_line(name)?;
             ui.print_warnings(&response.warnings);
         }
     }

@@ -4,14 +4,14 @@ use std::marker::PhantomData;
 use std::path::PathBuf;
 
 use clap_complete::ArgValueCandidates;
-use skep_compose::parse::{self, Pair};
+use skep_compose::parse::{self, KeyValuePair};
 use skep_proto::Error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{FileSpec, UpdateFile};
 
 use super::{SecretOrConfigKind, StoredSecretOrConfig, data};
-use crate::cli::converge::{WaitFlags, converge};
+use crate::cli::converge::{WaitFlags, wait_for_convergence};
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
@@ -26,8 +26,8 @@ use crate::ui::Ui;
 )]
 pub struct Args<K: SecretOrConfigKind> {
     /// Add or change a label (can be repeated)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
-    label_add: Vec<Pair>,
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
+    label_add: Vec<KeyValuePair>,
     /// Remove a label (can be repeated)
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
@@ -40,7 +40,7 @@ pub struct Args<K: SecretOrConfigKind> {
     #[command(flatten)]
     waiting: WaitFlags,
     /// Id, name or unique prefix
-    #[arg(value_name = "NAME", add = ArgValueCandidates::new(K::names))]
+    #[arg(value_name = "NAME", add = ArgValueCandidates::new(K::complete_names))]
     name: String,
     /// File with the new content, or - for standard input
     #[arg(value_name = "FILE")]
@@ -61,7 +61,7 @@ pub async fn run<K: SecretOrConfigKind>(
         )));
     }
     let data = match &args.file {
-        Some(path) => data::read(path)?,
+        Some(path) => data::read_file_or_stdin(path)?,
         None => Vec::new(),
     };
     if args.file.is_some() && data.is_empty() {
@@ -86,7 +86,7 @@ pub async fn run<K: SecretOrConfigKind>(
             keep_services: args.keep_services,
         }))
         .await?;
-    ui.line(&response.id)?;
+    ui.write_line(&response.id)?;
     ui.print_warnings(&response.warnings);
     if response.related.is_empty() {
         return Ok(());
@@ -94,7 +94,7 @@ pub async fn run<K: SecretOrConfigKind>(
     ui.status(&format!("updates {}", response.related.join(", ")));
     for name in &response.related {
         let service = client.service(name).await?;
-        converge(ui, &client, service.id(), &args.waiting).await?;
+        wait_for_convergence(ui, &client, service.id(), &args.waiting).await?;
     }
     Ok(())
 }

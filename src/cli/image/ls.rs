@@ -23,11 +23,11 @@ pub struct Args {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::shown("Image", "IMAGE"),
-    Column::shown("ID", "IMAGE ID"),
-    Column::shown("Size", "SIZE"),
-    Column::shown("Nodes", "NODES"),
-    Column::shown("Lacking", "LACKING"),
+    Column::visible("Image", "IMAGE"),
+    Column::visible("ID", "IMAGE ID"),
+    Column::visible("Size", "SIZE"),
+    Column::visible("Nodes", "NODES"),
+    Column::visible("Lacking", "LACKING"),
 ];
 /// Maximum hostnames per row.
 const NAMED_MAX: usize = 3;
@@ -35,7 +35,7 @@ const NAMED_MAX: usize = 3;
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let nodes = list_node_images(&client, &args.image).await?;
-    ui.data(&render_image_table(&nodes, args.format.as_deref())?)?;
+    ui.write_text(&render_image_table(&nodes, args.format.as_deref())?)?;
     for node in nodes.iter().filter(|node| !node.error.is_empty()) {
         ui.warning(&format!(
             "images on node {} are not included: {}",

@@ -11,7 +11,7 @@ use skep_proto::{Error, Result};
 
 use super::{CommandResult, Session};
 use crate::ui::Ui;
-use crate::ui::table::natural;
+use crate::ui::table::natural_cmp;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -33,14 +33,14 @@ async fn list_node_images(client: &Client, reference: &str) -> Result<Vec<NodeIm
     let request = ListImagesRequest {
         reference: reference.to_owned(),
     };
-    let mut images = client.images()?;
+    let mut images = client.images_client()?;
     let nodes = client.call_with_timeout(images.list(request)).await?;
     let all = tokio::time::timeout(client.timeout(), nodes.try_collect::<Vec<_>>());
     let mut nodes = all.await.map_err(|_| {
         Error::timeout("some nodes did not respond in time")
             .hint("increase --timeout to wait longer")
     })??;
-    nodes.sort_by(|a, b| natural(&a.hostname, &b.hostname));
+    nodes.sort_by(|a, b| natural_cmp(&a.hostname, &b.hostname));
     Ok(nodes)
 }
 

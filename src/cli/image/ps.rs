@@ -17,10 +17,10 @@ pub struct Args {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::shown("Node", "NODE"),
-    Column::shown("State", "STATE"),
-    Column::shown("ID", "IMAGE ID"),
-    Column::shown("Error", "ERROR"),
+    Column::visible("Node", "NODE"),
+    Column::visible("State", "STATE"),
+    Column::visible("ID", "IMAGE ID"),
+    Column::visible("Error", "ERROR"),
 ];
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -34,6 +34,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         };
         listing.push(vec![node.hostname, state.to_owned(), id, node.error]);
     }
-    ui.data(&listing.render(args.format.as_deref())?)?;
+    ui.write_text(&listing.render(args.format.as_deref())?)?;
     Ok(())
 }

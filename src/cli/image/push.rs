@@ -37,7 +37,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         reference: args.image.clone(),
         nodes: args.node,
     };
-    let mut images = client.images()?;
+    let mut images = client.images_client()?;
     let mut news = client.call_with_timeout(images.push(request)).await?;
     let mut nodes: BTreeMap<String, TakenImage> = BTreeMap::new();
     let mut progress = ui.progress(args.quiet);
@@ -46,7 +46,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             Ok(Ok(Some(pushed))) => {
                 nodes.insert(pushed.hostname, pushed.taken.unwrap_or_default());
                 let rows = nodes.iter();
-                progress.rows(
+                progress.set_rows(
                     &rows
                         .map(|(node, taken)| format_progress_row(node, taken))
                         .collect(),
@@ -61,14 +61,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             }
         }
     };
-    progress.end();
+    progress.finish();
     ended?;
     for (node, taken) in nodes.iter().filter(|(_, taken)| !taken.done) {
         ui.error(&Error::unavailable(format!("{node}: {}", taken.error)));
     }
     exit_if_failed(nodes.values().any(|taken| !taken.done))?;
     if !args.quiet {
-        ui.line(&format!("{}: on {} other nodes", args.image, nodes.len()))?;
+        ui.write_line(&format!("{}: on {} other nodes", args.image, nodes.len()))?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! `skep import --from-docker`: migrates a live Docker Swarm.
 
 use skep_client::Client;
-use skep_docker::import::plan::{ExistingNames, Plan, plan};
+use skep_docker::import::plan::{ExistingNames, ImportPlan, plan_import};
 use skep_docker::import::takeover::setup::create_secret_or_config;
 use skep_docker::import::takeover::subnets::SubnetAllocator;
 use skep_proto::Result;
@@ -10,7 +10,7 @@ use skep_proto::v1::write_request::Verb;
 
 use super::Args;
 use super::swarm::DockerSwarmClient;
-use super::volumes::{ExistingObjects, VolumeAdoptionPlan};
+use super::volumes::{ExistingSwarmObjects, VolumeAdoptionPlan};
 use crate::cli::node::update_spec;
 use crate::cli::stack::apply::{create_network_request, upsert_service_request};
 use crate::cli::stored_file::StoredSecretOrConfig;
@@ -25,7 +25,10 @@ pub async fn run(socket: &str, args: &Args, ui: &mut Ui, session: &Session) -> C
     let client = session.client().await;
     let here = match &client {
         Ok(client) => {
-            tokio::try_join!(fetch_existing_names(client), ExistingObjects::fetch(client))
+            tokio::try_join!(
+                fetch_existing_names(client),
+                ExistingSwarmObjects::fetch(client)
+            )
         }
         Err(error) => Err(error.clone()),
     };
@@ -40,7 +43,7 @@ pub async fn run(socket: &str, args: &Args, ui: &mut Ui, session: &Session) -> C
         }
         Err(error) => return Err(error.into()),
     };
-    let mut plan = plan(&there, &here);
+    let mut plan = plan_import(&there, &here);
     let remarks = std::mem::take(&mut plan.remarks);
     let mut volumes = VolumeAdoptionPlan::new(&plan, &there, &tasks, present);
     if plan.is_empty() && volumes.is_empty() {
@@ -65,7 +68,7 @@ pub async fn run(socket: &str, args: &Args, ui: &mut Ui, session: &Session) -> C
     for what in &plan.present {
         ui.status(&format!("{what}: already exists, skipped"));
     }
-    ui.print_warnings(&remarks.lines());
+    ui.print_warnings(&remarks.into_lines());
     for error in &plan.refused {
         ui.error(error);
     }
@@ -99,25 +102,29 @@ pub(super) async fn fetch_existing_names(client: &Client) -> Result<ExistingName
     })
 }
 
-fn print_plan(ui: &mut Ui, plan: &Plan, volumes: &VolumeAdoptionPlan) -> Result<(), CommandError> {
+fn print_plan(
+    ui: &mut Ui,
+    plan: &ImportPlan,
+    volumes: &VolumeAdoptionPlan,
+) -> Result<(), CommandError> {
     for network in &plan.networks {
-        ui.line(&format!("network {}: create", network.name))?;
+        ui.write_line(&format!("network {}: create", network.name))?;
     }
     for config in &plan.configs {
-        ui.line(&format!("config {}: create", config.name))?;
+        ui.write_line(&format!("config {}: create", config.name))?;
     }
     for (node, labels) in &plan.labels {
         let labels = join_pairs(labels, ", ");
-        ui.line(&format!("node {node}: add labels {labels}"))?;
+        ui.write_line(&format!("node {node}: add labels {labels}"))?;
     }
     for secret in &plan.secrets {
-        ui.line(&format!("secret {}: create manually", secret.name))?;
+        ui.write_line(&format!("secret {}: create manually", secret.name))?;
     }
     volumes.print_plan(ui)?;
     for service in &plan.services {
-        match plan.waits_for(service).as_slice() {
-            [] => ui.line(&format!("service {}: create", service.name))?,
-            secrets => ui.line(&format!(
+        match plan.missing_secrets(service).as_slice() {
+            [] => ui.write_line(&format!("service {}: create", service.name))?,
+            secrets => ui.write_line(&format!(
                 "service {}: create later, needs {}",
                 service.name,
                 secrets.join(" and ")
@@ -131,22 +138,22 @@ fn print_plan(ui: &mut Ui, plan: &Plan, volumes: &VolumeAdoptionPlan) -> Result<
 async fn apply_plan(
     ui: &mut Ui,
     client: &Client,
-    plan: &Plan,
+    plan: &ImportPlan,
     volumes: &mut VolumeAdoptionPlan,
     stopped: bool,
 ) -> Result<bool, CommandError> {
     let mut failed = false;
     for network in &plan.networks {
-        ui.line(&format!("Creating network {}", network.name))?;
+        ui.write_line(&format!("Creating network {}", network.name))?;
         failed |= !write_and_report(ui, client, create_network_request(network)).await;
     }
     for config in &plan.configs {
-        ui.line(&format!("Creating config {}", config.name))?;
+        ui.write_line(&format!("Creating config {}", config.name))?;
         let verb = create_secret_or_config(Kind::Config, config.clone());
         failed |= !write_and_report(ui, client, verb).await;
     }
     for (node, labels) in &plan.labels {
-        ui.line(&format!("Updating node {node}"))?;
+        ui.write_line(&format!("Updating node {node}"))?;
         let changed = update_spec(client, node, |spec| {
             spec.labels.extend(labels.clone());
             Ok(())
@@ -155,7 +162,7 @@ async fn apply_plan(
     }
     failed |= !volumes.adopt_volumes(ui, client).await?;
     for service in &plan.services {
-        let waits = plan.waits_for(service);
+        let waits = plan.missing_secrets(service);
         if !waits.is_empty() {
             let text = format!(
                 "service {} was not created yet: it needs {}",
@@ -166,7 +173,7 @@ async fn apply_plan(
             failed = true;
             continue;
         }
-        ui.line(&format!("Creating service {}", service.name))?;
+        ui.write_line(&format!("Creating service {}", service.name))?;
         let mut spec = service.clone();
         spec.stopped |= stopped;
         volumes.stop_service_if_data_at_risk(ui, &mut spec);
@@ -190,7 +197,7 @@ fn report_write_result(ui: &mut Ui, written: Result<Vec<String>>) -> bool {
 }
 
 /// Explains how to recreate the secrets, whose content Docker does not return.
-fn print_secret_instructions(ui: &mut Ui, plan: &Plan) {
+fn print_secret_instructions(ui: &mut Ui, plan: &ImportPlan) {
     for secret in &plan.secrets {
         let place = match secret.service.as_str() {
             "" => "run this command (optional, as no service uses the secret):".to_owned(),

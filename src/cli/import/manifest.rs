@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use skep_compose::text;
-use skep_compose::{Disk, Files};
+use skep_compose::{FileSource, LocalFileSystem};
 use skep_proto::{Error, Result};
 
 use crate::cli::CommandResult;
@@ -34,14 +34,14 @@ pub fn run(command: &Command, ui: &mut Ui) -> CommandResult {
         Command::Marathon(manifest) => (System::Marathon, &manifest.file),
     };
     let imported = import(system, &read_manifest(file)?)?;
-    ui.data(&imported.file.print()?)?;
-    ui.print_warnings(&imported.remarks.lines());
+    ui.write_text(&imported.file.to_yaml()?)?;
+    ui.print_warnings(&imported.remarks.into_lines());
     Ok(())
 }
 
 fn read_manifest(file: &Path) -> Result<String> {
     let name = file.display();
-    let data = Disk.read(file).map_err(|e| e.to_string());
+    let data = LocalFileSystem.read(file).map_err(|e| e.to_string());
     let text = data.and_then(text::decode);
     text.map_err(|e| Error::invalid("FILE", format!("{name}: {e}")))
 }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use skep_client::Client;
-use skep_docker::import::plan::{DockerObjects, Plan};
+use skep_docker::import::plan::{DockerObjects, ImportPlan};
 use skep_docker::import::volumes::{AdoptionStep, MISSING_LABEL, UsedVolume, locate_volumes};
 use skep_proto::Result;
 use skep_proto::v1::change_volume::Action;
@@ -14,14 +14,14 @@ use crate::ui::Ui;
 
 /// Objects of this swarm that decide about volumes.
 #[derive(Debug, Default)]
-pub struct ExistingObjects {
+pub struct ExistingSwarmObjects {
     nodes: Vec<Node>,
     records: Vec<SwarmVolume>,
     /// Stopped services, which an earlier import may have created.
     stopped: Vec<Service>,
 }
 
-impl ExistingObjects {
+impl ExistingSwarmObjects {
     pub async fn fetch(client: &Client) -> Result<Self> {
         let (nodes, records, mut stopped) = tokio::try_join!(
             client.nodes(Vec::new()),
@@ -47,10 +47,10 @@ pub struct VolumeAdoptionPlan {
 
 impl VolumeAdoptionPlan {
     pub fn new(
-        plan: &Plan,
+        plan: &ImportPlan,
         there: &DockerObjects,
         tasks: &[Value],
-        present: ExistingObjects,
+        present: ExistingSwarmObjects,
     ) -> Self {
         let stopped = present.stopped.iter().filter_map(|s| s.spec.as_ref());
         let specs: Vec<&ServiceSpec> = plan.services.iter().chain(stopped).collect();
@@ -75,7 +75,7 @@ impl VolumeAdoptionPlan {
     pub fn print_plan(&self, ui: &mut Ui) -> CommandResult {
         for used in &self.used {
             if let AdoptionStep::Adopt { node, .. } = &used.step {
-                ui.line(&format!("volume {}: adopt on {node}", used.name))?;
+                ui.write_line(&format!("volume {}: adopt on {node}", used.name))?;
             }
         }
         self.warn_about_blockers(ui);
@@ -104,12 +104,12 @@ impl VolumeAdoptionPlan {
             let AdoptionStep::Adopt { node_id, node } = used.step else {
                 continue;
             };
-            ui.line(&format!("Adopting volume {} on {node}", used.name))?;
+            ui.write_line(&format!("Adopting volume {} on {node}", used.name))?;
             let adopt = Action::Adopt(AdoptVolume {
                 node: node_id,
                 stack: used.stack,
             });
-            match client.change_volume(&used.name, adopt).await {
+            match client.update_volume_record(&used.name, adopt).await {
                 Ok(response) => ui.print_warnings(&response.warnings),
                 Err(error) => {
                     let why = format!("failed to adopt volume {}: {error}", used.name);
@@ -128,7 +128,7 @@ impl VolumeAdoptionPlan {
             {
                 continue;
             }
-            ui.line(&format!("Updating service {}", spec.name))?;
+            ui.write_line(&format!("Updating service {}", spec.name))?;
             let update = upsert_service_request(spec, Some(service));
             succeeded &= super::docker::write_and_report(ui, client, update).await;
         }

@@ -6,7 +6,7 @@ use skep_proto::v1::HostCheck;
 use crate::cli::{CommandResult, Session, exit_if_failed};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
-use crate::ui::table::natural;
+use crate::ui::table::natural_cmp;
 
 /// Show the state of the networks on each host, and any faults
 ///
@@ -19,17 +19,17 @@ pub struct Args {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::shown("Node", "NODE"),
-    Column::shown("State", "STATE"),
-    Column::shown("Repaired", "REPAIRED"),
-    Column::shown("Fault", "FAULT"),
+    Column::visible("Node", "NODE"),
+    Column::visible("State", "STATE"),
+    Column::visible("Repaired", "REPAIRED"),
+    Column::visible("Fault", "FAULT"),
 ];
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut hosts = client.check_networks().await?;
-    hosts.sort_by(|a, b| natural(&a.hostname, &b.hostname));
-    ui.data(&render_host_table(&hosts, args.format.as_deref())?)?;
+    hosts.sort_by(|a, b| natural_cmp(&a.hostname, &b.hostname));
+    ui.write_text(&render_host_table(&hosts, args.format.as_deref())?)?;
     exit_if_failed(hosts.iter().any(|host| state_name(host) != READY))
 }
 

@@ -1,6 +1,6 @@
 //! `skep network create`
 
-use skep_compose::parse::{self, Pair};
+use skep_compose::parse::{self, KeyValuePair};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateNetwork, NetworkSpec, Subnet};
 use skep_proto::{Error, Result};
@@ -17,11 +17,11 @@ pub struct Args {
     #[arg(long, short, value_name = "NAME")]
     driver: Option<String>,
     /// Driver option, such as encrypted or com.docker.network.driver.mtu=1400 (can be repeated)
-    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::key_value)]
-    opt: Vec<Pair>,
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
+    opt: Vec<KeyValuePair>,
     /// Label (can be repeated)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
-    label: Vec<Pair>,
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
+    label: Vec<KeyValuePair>,
     /// Block traffic between the network and the outside, in both directions
     #[arg(long)]
     internal: bool,
@@ -45,8 +45,8 @@ pub struct Args {
     #[arg(long, value_name = "CIDR")]
     ip_range: Vec<String>,
     /// Reserved address that is never assigned (can be repeated)
-    #[arg(long, value_name = "NAME=IP", value_parser = parse::key_value)]
-    aux_address: Vec<Pair>,
+    #[arg(long, value_name = "NAME=IP", value_parser = parse::parse_key_value)]
+    aux_address: Vec<KeyValuePair>,
     /// Scope of the network: swarm
     #[arg(long, value_name = "WORD", value_parser = ["swarm"], hide_possible_values = true)]
     scope: Option<String>,
@@ -164,7 +164,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let verb = Verb::CreateNetwork(CreateNetwork { spec: Some(spec) });
     let response = client.write(verb).await?;
-    ui.line(&response.id)?;
+    ui.write_line(&response.id)?;
     ui.print_warnings(&response.warnings);
     Ok(())
 }

@@ -11,14 +11,14 @@ use crate::cli::values::{join_pairs, or_if_empty};
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
-use crate::ui::table::natural;
+use crate::ui::table::natural_cmp;
 
 /// List networks
 #[derive(Debug, clap::Args)]
 #[command(visible_alias = "list")]
 pub struct Args {
     /// Filter by id, name, label, driver, scope, type or dangling (can be repeated)
-    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::parse_filter_term)]
     filter: Vec<FilterTerm>,
     /// table, json, or a Go template such as '{{.Name}} {{.Subnet}}'
     #[arg(long, value_name = "FORMAT")]
@@ -32,28 +32,28 @@ pub struct Args {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::shown("ID", "NETWORK ID"),
-    Column::shown("Name", "NAME"),
-    Column::shown("Driver", "DRIVER"),
-    Column::shown("Scope", "SCOPE"),
-    Column::extra("Subnet", "SUBNET"),
-    Column::extra("Internal", "INTERNAL"),
-    Column::extra("IPv4", "IPV4"),
-    Column::extra("IPv6", "IPV6"),
-    Column::extra("Labels", "LABELS"),
-    Column::extra("CreatedAt", "CREATED AT"),
+    Column::visible("ID", "NETWORK ID"),
+    Column::visible("Name", "NAME"),
+    Column::visible("Driver", "DRIVER"),
+    Column::visible("Scope", "SCOPE"),
+    Column::hidden("Subnet", "SUBNET"),
+    Column::hidden("Internal", "INTERNAL"),
+    Column::hidden("IPv4", "IPV4"),
+    Column::hidden("IPv6", "IPV6"),
+    Column::hidden("Labels", "LABELS"),
+    Column::hidden("CreatedAt", "CREATED AT"),
 ];
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut networks = client.networks(args.filter).await?;
-    networks.sort_by(|a, b| natural(a.name(), b.name()));
+    networks.sort_by(|a, b| natural_cmp(a.name(), b.name()));
     let id = |network: &Network| format_id(network.id(), args.no_trunc);
     if args.quiet {
         return Ok(ui.write_lines(networks.iter().map(id))?);
     }
     let table = render_network_table(&networks, id, args.format.as_deref())?;
-    Ok(ui.data(&table)?)
+    Ok(ui.write_text(&table)?)
 }
 
 fn render_network_table(
@@ -107,7 +107,7 @@ mod tests {
             ..Network::default()
         };
         let networks = [network("backend"), network("ingress")];
-        let id = |network: &Network| short_id(network.id());
+        let id = |network: &Network| format_id(network.id(), false);
         insta::assert_snapshot!(render_network_table(&networks, id, None).unwrap(), @r"
         NETWORK ID     NAME      DRIVER    SCOPE
         backend01234   backend   overlay   swarm

@@ -20,7 +20,7 @@ pub struct Args {
 
 /// Parses a filter; `until` becomes Unix seconds, as managers expect.
 fn parse_filter(text: &str) -> Result<FilterTerm, String> {
-    let mut term = parse::filter(text)?;
+    let mut term = parse::parse_filter_term(text)?;
     if term.key == "until" {
         term.value = parse::parse_until_filter(&term.value)?;
     }

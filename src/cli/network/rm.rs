@@ -34,7 +34,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             continue;
         }
         if let Some(response) = each.record(ui, removed) {
-            ui.line(name)?;
+            ui.write_line(name)?;
             ui.print_warnings(&response.warnings);
         }
     }

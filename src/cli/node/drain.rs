@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_client::{Client, term};
-use skep_proto::names::Words;
+use skep_client::{Client, filter_term};
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{Availability, Node, NodeState, PlannedVolume, SwarmVolume, Task, TaskState};
 use skep_proto::{Error, Result};
 use tokio::time::Instant;
 
-use super::volumes::{DrainVolumeMoves, outgoing_move};
+use super::volumes::{DrainVolumeMoves, outgoing_volume_move};
 use crate::cli::rows::NameResolver;
 use crate::cli::values::format_count;
 use crate::cli::{CommandError, CommandResult, Exit};
@@ -36,7 +36,7 @@ pub async fn wait_until_drained(
         result = poll_until_drained(&mut progress, client, node, planned, patience) => result,
         _ = tokio::signal::ctrl_c() => Err(CommandError::already_reported(Exit::NotConverged)),
     };
-    progress.end();
+    progress.finish();
     result
 }
 
@@ -55,8 +55,13 @@ async fn poll_until_drained(
         let records = client.volume_records().await?;
         let left = remaining_tasks(client, &node, &names, &records).await?;
         // Without a terminal, a line for every step of a copy would fill the log.
-        let moves =
-            DrainVolumeMoves::from_records(&node, &records, planned, &names, progress.is_live());
+        let moves = DrainVolumeMoves::from_records(
+            &node,
+            &records,
+            planned,
+            &names,
+            progress.is_interactive(),
+        );
         let name = node.hostname();
         let volumes = moves.pending.iter();
         let volumes = volumes.map(|(name, text)| format!("volume {name} {text}"));
@@ -65,13 +70,13 @@ async fn poll_until_drained(
         let others = volumes.iter().chain(&moves.settled);
         // Keeps a volume's row in place while its text changes.
         let key = |line: &str| line.split(' ').take(2).collect::<Vec<_>>().join(" ");
-        progress.rows(
+        progress.set_rows(
             &tasks
                 .chain(others.map(|line| (key(line), line.clone())))
                 .collect(),
         );
         if left.is_empty() && volumes.is_empty() {
-            progress.footer(&format!("{name} is drained: no tasks are left on it"));
+            progress.set_footer(&format!("{name} is drained: no tasks are left on it"));
             return Ok(());
         }
         let mut counts = format_count(left.len() as u64, "task");
@@ -81,7 +86,7 @@ async fn poll_until_drained(
                 format_count(volumes.len() as u64, "volume")
             );
         }
-        progress.footer(&format!("{counts} left on {name}"));
+        progress.set_footer(&format!("{counts} left on {name}"));
         match moves.trouble.filter(|_| !moves.is_active) {
             Some(error) if untroubled_at.elapsed() >= TROUBLE_PATIENCE => {
                 return Err(CommandError::new(Exit::NotConverged, error));
@@ -165,20 +170,22 @@ async fn remaining_tasks(
     names: &NameResolver,
     records: &[SwarmVolume],
 ) -> Result<Vec<RemainingTask>> {
-    let mut on_node = client.tasks(vec![term("node", node.id())]).await?;
+    let mut on_node = client.tasks(vec![filter_term("node", node.id())]).await?;
     on_node.retain(|t| t.is_placed() && !t.is_terminal());
     let mut left = Vec::new();
     let mut slots: BTreeMap<String, Vec<Task>> = BTreeMap::new();
     for task in &on_node {
         if !slots.contains_key(&task.service_id) {
             // Ignores errors, because the service's other tasks only make the reason more exact.
-            let of_service = client.tasks(vec![term("service", &task.service_id)]).await;
+            let of_service = client
+                .tasks(vec![filter_term("service", &task.service_id)])
+                .await;
             slots.insert(task.service_id.clone(), of_service.unwrap_or_default());
         }
         let others = slots.get(&task.service_id).map_or(&[][..], Vec::as_slice);
         left.push(explain_remaining_task(node, task, others, names, records));
     }
-    left.sort_by(|a, b| crate::ui::table::natural(&a.name, &b.name));
+    left.sort_by(|a, b| crate::ui::table::natural_cmp(&a.name, &b.name));
     Ok(left)
 }
 
@@ -194,7 +201,8 @@ fn explain_remaining_task(
         .iter()
         .find(|t| t.id() != task.id() && t.slot == task.slot && t.slot != 0 && t.is_live());
     let moving = records.iter().find(|record| {
-        let leaves = outgoing_move(record, node.id()).is_some_and(|m| m.stage() != Stage::Stranded);
+        let leaves =
+            outgoing_volume_move(record, node.id()).is_some_and(|m| m.stage() != Stage::Stranded);
         leaves && task.volumes.contains(&record.name)
     });
     let mut is_stuck = false;

@@ -38,7 +38,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             let left = drain::remaining_tasks_if_drained(&client, node, &names).await?;
             texts.push(pretty::format_node(node, &left));
         }
-        ui.data(&texts.join("\n"))?;
+        ui.write_text(&texts.join("\n"))?;
     } else {
         args.format.print(ui, nodes.iter().map(json::Node::from))?;
     }

@@ -1,6 +1,6 @@
 //! `skep node ls`
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Node, NodeState};
 
@@ -8,14 +8,14 @@ use crate::cli::rows::capitalize;
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
-use crate::ui::table::natural;
+use crate::ui::table::natural_cmp;
 
 /// List nodes in the swarm
 #[derive(Debug, clap::Args)]
 #[command(visible_alias = "list")]
 pub struct Args {
     /// Filter by id, name, label, node.label, role or membership (can be repeated)
-    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::parse_filter_term)]
     filter: Vec<FilterTerm>,
     /// table, json, or a Go template such as '{{.Hostname}}'
     #[arg(long, value_name = "FORMAT")]
@@ -26,16 +26,16 @@ pub struct Args {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::extra("Self", "SELF"),
-    Column::extra("ID", "ID"),
-    Column::extra("Hostname", "HOSTNAME"),
-    Column::extra("Status", "STATUS"),
-    Column::extra("Availability", "AVAILABILITY"),
-    Column::extra("ManagerStatus", "MANAGER STATUS"),
-    Column::extra("EngineVersion", "ENGINE VERSION"),
-    Column::extra("Address", "ADDRESS"),
-    Column::extra("SkepVersion", "SKEP VERSION"),
-    Column::extra("Problem", "PROBLEM"),
+    Column::hidden("Self", "SELF"),
+    Column::hidden("ID", "ID"),
+    Column::hidden("Hostname", "HOSTNAME"),
+    Column::hidden("Status", "STATUS"),
+    Column::hidden("Availability", "AVAILABILITY"),
+    Column::hidden("ManagerStatus", "MANAGER STATUS"),
+    Column::hidden("EngineVersion", "ENGINE VERSION"),
+    Column::hidden("Address", "ADDRESS"),
+    Column::hidden("SkepVersion", "SKEP VERSION"),
+    Column::hidden("Problem", "PROBLEM"),
 ];
 
 const TABLE: &str = "table {{.ID}}{{if eq .Self \"true\"}} *{{else}}  {{end}}\t{{.Hostname}}\t\
@@ -45,7 +45,7 @@ const TABLE: &str = "table {{.ID}}{{if eq .Self \"true\"}} *{{else}}  {{end}}\t{
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut nodes = client.nodes(args.filter).await?;
-    nodes.sort_by(|a, b| natural(a.hostname(), b.hostname()).then_with(|| a.id().cmp(b.id())));
+    nodes.sort_by(|a, b| natural_cmp(a.hostname(), b.hostname()).then_with(|| a.id().cmp(b.id())));
     if args.quiet {
         return Ok(ui.write_lines(nodes.iter().map(|node| node.id()))?);
     }
@@ -55,7 +55,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     } else {
         String::new()
     };
-    ui.data(&render_node_table(&nodes, &own, args.format.as_deref())?)?;
+    ui.write_text(&render_node_table(&nodes, &own, args.format.as_deref())?)?;
     Ok(())
 }
 

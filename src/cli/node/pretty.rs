@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::Node;
 
@@ -66,7 +66,7 @@ fn write_node(text: &mut String, node: &Node, left: &[RemainingTask]) -> std::fm
     writeln!(text, " CPUs:\t\t\t{}", human::cpus(resources.nano_cpus))?;
     writeln!(text, " Memory:\t\t{}", human::bytes(resources.memory_bytes))?;
     if !description.generic.is_empty() {
-        let generic = human::generic(&description.generic);
+        let generic = human::format_generic_resources(&description.generic);
         writeln!(text, " Generic Resources:\t{generic}")?;
     }
     let allow = spec.allow.unwrap_or_default();

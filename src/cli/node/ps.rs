@@ -1,7 +1,7 @@
 //! `skep node ps`
 
 use clap_complete::ArgValueCandidates;
-use skep_client::term;
+use skep_client::filter_term;
 use skep_proto::objects::Identified;
 use skep_proto::v1::FilterTerm;
 
@@ -14,7 +14,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Filter by id, name, service, label or desired-state (can be repeated)
-    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::parse_filter_term)]
     filter: Vec<FilterTerm>,
     #[command(flatten)]
     tasks: TaskListFormat,
@@ -31,7 +31,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     for node in &args.nodes {
         // Looks up the node before its tasks, so that an unknown node is an error.
         let node = client.node(node).await?;
-        filters.push(term("node", node.id()));
+        filters.push(filter_term("node", node.id()));
         nodes.push(node);
     }
     let tasks = client.tasks(filters).await?;

@@ -32,7 +32,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         });
         if let Some(response) = each.record(ui, client.write(verb).await) {
             ui.print_warnings(&response.warnings);
-            ui.line(node)?;
+            ui.write_line(node)?;
         }
     }
     each.finish()

@@ -33,7 +33,7 @@ pub async fn run(args: Args, role: Role, ui: &mut Ui, session: &Session) -> Comm
             ),
         };
         if node.spec.as_ref().is_some_and(|s| s.role() == role) {
-            ui.line(&same)?;
+            ui.write_line(&same)?;
             continue;
         }
         let changed = update_spec(&client, reference, |spec| {
@@ -48,7 +48,7 @@ pub async fn run(args: Args, role: Role, ui: &mut Ui, session: &Session) -> Comm
                      automatically (check with skep node ls)"
                 ));
             }
-            ui.line(&done)?;
+            ui.write_line(&done)?;
         }
     }
     each.finish()

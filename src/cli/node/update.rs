@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap_complete::ArgValueCandidates;
 use skep_client::Client;
-use skep_compose::parse::{self, Pair};
+use skep_compose::parse::{self, KeyValuePair};
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Availability, Node, NodePermissions, NodeSpec, Role, UpdateNode};
@@ -39,8 +39,8 @@ pub struct Args {
     #[arg(long, value_name = "ROLE", value_parser = parse_enum_value::<Role>)]
     role: Option<Role>,
     /// Add or change a label (can be repeated)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
-    label_add: Vec<Pair>,
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
+    label_add: Vec<KeyValuePair>,
     /// Remove a label (can be repeated)
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
@@ -67,7 +67,7 @@ enum Permission {
 }
 
 impl Permission {
-    fn set(self, allow: &mut NodePermissions, on: bool) {
+    fn set_allowed(self, allow: &mut NodePermissions, on: bool) {
         match self {
             Self::Privileged => allow.privileged = on,
             Self::Devices => allow.devices = on,
@@ -96,8 +96,12 @@ fn apply_permissions(args: &Args, spec: &mut NodeSpec) -> Result<()> {
         .hint(format!("remove {word} from either --allow or --disallow")));
     }
     let mut allow = spec.allow.unwrap_or_default();
-    args.allow.iter().for_each(|p| p.set(&mut allow, true));
-    args.disallow.iter().for_each(|p| p.set(&mut allow, false));
+    args.allow
+        .iter()
+        .for_each(|p| p.set_allowed(&mut allow, true));
+    args.disallow
+        .iter()
+        .for_each(|p| p.set_allowed(&mut allow, false));
     if spec.allow.is_some() || allow != NodePermissions::default() {
         spec.allow = Some(allow);
     }
@@ -140,7 +144,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if let Some(addr) = &args.addr {
         change_manager_addr(ui, &client, &args.node, addr).await?;
         if same_spec {
-            ui.line(&args.node)?;
+            ui.write_line(&args.node)?;
             return Ok(());
         }
     }
@@ -178,7 +182,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     }
     ui.print_warnings(&update_spec(&client, &args.node, edit).await?);
-    ui.line(&args.node)?;
+    ui.write_line(&args.node)?;
     for volume in &planned {
         ui.status(&volumes::describe_planned_volume(volume));
     }

@@ -69,16 +69,16 @@ pub async fn print_drain_plan(
             volumes: volumes.collect(),
             warnings: &plan.warnings,
         };
-        inspect::print(ui, how.plan_format.as_deref(), &[shape])?;
+        inspect::print_objects(ui, how.plan_format.as_deref(), &[shape])?;
         return outcome.into_result();
     }
-    ui.line(&match outcome {
+    ui.write_line(&match outcome {
         DryRunOutcome::Nothing => format!("{name}: nothing would change"),
         _ if plan.volumes.is_empty() => format!("{name}: drain; no volume would move"),
         _ => format!("{name}: drain"),
     })?;
     for volume in &plan.volumes {
-        ui.line(&format!("  {}", describe_planned_volume(volume)))?;
+        ui.write_line(&format!("  {}", describe_planned_volume(volume)))?;
     }
     outcome.into_result()
 }
@@ -87,10 +87,16 @@ pub async fn print_drain_plan(
 /// waits for their sizes.
 pub async fn plan_volume_moves(client: &Client, drain: &UpdateNode) -> Result<Vec<PlannedVolume>> {
     let records = client.volume_records().await?;
-    if !records.iter().any(|record| is_on_node(record, &drain.node)) {
+    if !records
+        .iter()
+        .any(|record| is_volume_on_node(record, &drain.node))
+    {
         return Ok(Vec::new());
     }
-    Ok(client.plan(Verb::UpdateNode(drain.clone())).await?.volumes)
+    Ok(client
+        .dry_run_write(Verb::UpdateNode(drain.clone()))
+        .await?
+        .volumes)
 }
 
 /// Describes a planned volume: `volume data (db.1, 5MiB) moves to beta`.
@@ -109,7 +115,7 @@ pub fn describe_planned_volume(volume: &PlannedVolume) -> String {
     format!("volume {} ({facts}) {fate}", volume.name)
 }
 
-fn is_on_node(record: &SwarmVolume, node_id: &str) -> bool {
+fn is_volume_on_node(record: &SwarmVolume, node_id: &str) -> bool {
     record
         .current_copy()
         .is_some_and(|copy| copy.node_id == node_id)
@@ -117,7 +123,7 @@ fn is_on_node(record: &SwarmVolume, node_id: &str) -> bool {
 
 /// Returns the unfinished move that takes a volume off the node. An operator's move that failed
 /// earlier is no part of the drain.
-pub fn outgoing_move<'a>(record: &'a SwarmVolume, node_id: &str) -> Option<&'a VolumeMove> {
+pub fn outgoing_volume_move<'a>(record: &'a SwarmVolume, node_id: &str) -> Option<&'a VolumeMove> {
     record.r#move.as_ref().filter(|moving| {
         let is_open = moving.automatic && moving.stage() != Stage::Done;
         moving.from_node_id == node_id && (moving.is_active() || is_open)
@@ -155,7 +161,7 @@ impl DrainVolumeMoves {
             let (name, plan) = (&record.name, planned.get(record.name.as_str()));
             let stays = |why: &str| format!("volume {name} stays on {}: {why}", node.hostname());
             match (
-                outgoing_move(record, node.id()),
+                outgoing_volume_move(record, node.id()),
                 plan,
                 record.current_copy(),
             ) {
@@ -164,7 +170,7 @@ impl DrainVolumeMoves {
                 }
                 // The failure of an earlier drain, after which the volume stayed on its target.
                 (Some(moving), None, _)
-                    if !moving.is_active() && !is_on_node(record, node.id()) => {}
+                    if !moving.is_active() && !is_volume_on_node(record, node.id()) => {}
                 (Some(moving), ..) => {
                     let text = describe_move(moving, names, with_bytes);
                     let is_stuck = !moving.is_active() || is_move_failing_on_target(moving);
@@ -224,7 +230,7 @@ fn describe_move(moving: &VolumeMove, names: &NameResolver, with_bytes: bool) ->
 }
 
 fn stuck_move_error(node: &Node, record: &SwarmVolume, text: &str, moving: &VolumeMove) -> Error {
-    let (name, has_left) = (&record.name, !is_on_node(record, node.id()));
+    let (name, has_left) = (&record.name, !is_volume_on_node(record, node.id()));
     let node = node.hostname();
     let retry = format!(
         "tasks that mount the volume keep running on node {node} while the swarm retries the move"

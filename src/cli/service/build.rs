@@ -40,7 +40,7 @@ pub async fn build_image(ui: &mut Ui, client: &Client, image: &str, build: &Buil
     let engine = format!("unix://{}", socket.display());
     tokio::select! {
         built = run_docker(&engine, image, build) => built,
-        error = forward_to_engine(client, manager.id(), listener) => {
+        error = proxy_to_docker_engine(client, manager.id(), listener) => {
             let error = match error.code() {
                 Code::Permission => error.hint(
                     "building on a manager requires an administrator context; otherwise, push the \
@@ -56,13 +56,13 @@ pub async fn build_image(ui: &mut Ui, client: &Client, image: &str, build: &Buil
 
 /// Forwards the listener's connections to the engine of a node, until one cannot be opened. Docker's
 /// CLI reports those that break later.
-async fn forward_to_engine(client: &Client, node_id: &str, listener: UnixListener) -> Error {
+async fn proxy_to_docker_engine(client: &Client, node_id: &str, listener: UnixListener) -> Error {
     let mut open = FuturesUnordered::new();
     loop {
         tokio::select! {
             accepted = listener.accept(), if open.len() < CONNECTIONS_MAX => match accepted {
                 Ok((stream, _)) => open.push(async move {
-                    let line = client.reach_volumes(node_id, What::Engine(ReachEngine {})).await?;
+                    let line = client.open_node_stream(node_id, What::Engine(ReachEngine {})).await?;
                     let _ = relay_stream(stream, line).await;
                     Ok::<(), Error>(())
                 }),

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use skep_compose::parse::{self, HostEntry, Pair, PortSpec, Ulimit};
+use skep_compose::parse::{self, HostEntry, KeyValuePair, PortSpec, Ulimit};
 use skep_compose::text;
-use skep_compose::variables::{Rules, Source};
-use skep_compose::{Disk, Files as _};
+use skep_compose::variables::{EnvFileDialect, EnvFileParser};
+use skep_compose::{FileSource as _, LocalFileSystem};
 use skep_proto::image::make_tag_explicit;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateService, Device, Mount, ServiceSpec};
@@ -17,7 +17,7 @@ use super::flags::{
 use super::image::ImagePinningFlags;
 use super::plan::DryRunFlags;
 use super::{plan, registry};
-use crate::cli::converge::{WaitFlags, converge};
+use crate::cli::converge::{WaitFlags, wait_for_convergence};
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
@@ -74,28 +74,28 @@ pub struct Args {
 #[group(skip)]
 pub struct ListFlags {
     /// Set an environment variable; NAME alone takes its local value (can be repeated)
-    #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse::env)]
+    #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse::parse_env_var)]
     env: Vec<String>,
     /// Read environment variables from a file, one per line (can be repeated)
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
     /// Service label (can be repeated)
-    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::key_value)]
-    label: Vec<Pair>,
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
+    label: Vec<KeyValuePair>,
     /// Container label (can be repeated)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
-    container_label: Vec<Pair>,
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
+    container_label: Vec<KeyValuePair>,
     /// Mount such as type=volume,source=data,target=/data (can be repeated)
-    #[arg(long, value_name = "MOUNT", value_parser = parse::mount)]
+    #[arg(long, value_name = "MOUNT", value_parser = parse::parse_mount)]
     mount: Vec<Mount>,
     /// Placement constraint such as node.labels.zone==eu (can be repeated)
     #[arg(long, value_name = "CONSTRAINT")]
     constraint: Vec<String>,
     /// Publish a port: 8080:80 or published=8080,target=80,mode=host (can be repeated)
-    #[arg(long, short, value_name = "PORT", value_parser = parse::port)]
+    #[arg(long, short, value_name = "PORT", value_parser = parse::parse_port_spec)]
     publish: Vec<PortSpec>,
     /// Host-to-IP mapping for /etc/hosts (can be repeated)
-    #[arg(long, value_name = "NAME:IP", value_parser = parse::host_entry)]
+    #[arg(long, value_name = "NAME:IP", value_parser = parse::parse_host_entry)]
     host: Vec<HostEntry>,
     /// DNS server (can be repeated)
     #[arg(long, value_name = "IP")]
@@ -108,7 +108,7 @@ pub struct ListFlags {
     dns_option: Vec<String>,
     /// Device such as /dev/ttyUSB0:/dev/tty0:rw, or a CDI name; nodes have to allow it (can be
     /// repeated)
-    #[arg(long, value_name = "DEVICE", value_parser = parse::device)]
+    #[arg(long, value_name = "DEVICE", value_parser = parse::parse_device)]
     device: Vec<Device>,
     /// Supplementary user group (can be repeated)
     #[arg(long, value_name = "GROUP")]
@@ -120,10 +120,10 @@ pub struct ListFlags {
     #[arg(long, value_name = "CAP")]
     cap_drop: Vec<String>,
     /// Sysctl (kernel parameter) of the container (can be repeated)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
-    sysctl: Vec<Pair>,
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
+    sysctl: Vec<KeyValuePair>,
     /// Ulimit such as nofile=1024:65536 (can be repeated)
-    #[arg(long, value_name = "NAME=SOFT[:HARD]", value_parser = parse::ulimit)]
+    #[arg(long, value_name = "NAME=SOFT[:HARD]", value_parser = parse::parse_ulimit)]
     ulimit: Vec<Ulimit>,
     #[command(flatten)]
     files: SecretConfigFlags,
@@ -151,7 +151,7 @@ impl ListFlags {
         container.groups = self.group;
         container.devices = self.device;
         (container.cap_add, container.cap_drop) =
-            parse::capabilities::normalize_lists(&self.cap_add, &self.cap_drop);
+            parse::capabilities::normalize_capabilities(&self.cap_add, &self.cap_drop);
         container.sysctls = self.sysctl.into_iter().collect();
         container.ulimits = self.ulimit;
         self.files.apply(container);
@@ -169,14 +169,14 @@ impl ListFlags {
 fn read_env_file(path: &std::path::Path) -> Result<Vec<String>> {
     let file = path.display().to_string();
     let wrong = |why: String| Error::invalid("--env-file", why);
-    let text = Disk
+    let text = LocalFileSystem
         .read(path)
         .map_err(|e| e.to_string())
         .and_then(text::decode)
         .map_err(|e| wrong(format!("{file}: {e}")))?;
-    let source = Source {
+    let source = EnvFileParser {
         file: &file,
-        rules: Rules::Plain,
+        rules: EnvFileDialect::Plain,
         outside: &|name| std::env::var(name).ok(),
         warnings: &mut Vec::new(),
     };
@@ -224,18 +224,18 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         return plan::print_dry_run(ui, &client, &dry_run, verb).await;
     }
     let response = client.write(verb).await?;
-    ui.line(&response.id)?;
+    ui.write_line(&response.id)?;
     ui.print_service_warnings(
         skep_client::service_name_from_response(&response),
         &response.warnings,
     );
-    converge(ui, &client, &response.id, &waiting).await
+    wait_for_convergence(ui, &client, &response.id, &waiting).await
 }
 
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use skep_proto::names::Words;
+    use skep_proto::names::NamedEnum;
 
     use super::*;
 
@@ -385,7 +385,7 @@ mod tests {
             (limits.nano_cpus, limits.memory_bytes, limits.pids),
             (500_000_000, 512 << 20, 100)
         );
-        assert_eq!(task.reserved().memory_bytes, 64 << 20);
+        assert_eq!(task.reserved_resources().memory_bytes, 64 << 20);
         let restart = task.restart.unwrap();
         assert_eq!(restart.condition().word(), "on-failure");
         assert_eq!(
@@ -460,7 +460,7 @@ mod tests {
         assert_eq!(rollback.max_failure_ratio, 0.5);
         assert_eq!(rollback.parallelism, 0);
         let task = spec.task.unwrap();
-        assert_eq!(task.reserved().nano_cpus, 250_000_000);
+        assert_eq!(task.reserved_resources().nano_cpus, 250_000_000);
         let health = task.container.unwrap().health.unwrap();
         assert_eq!(health.timeout_ns, 5_000_000_000);
         assert_eq!(health.start_period_ns, 6_000_000_000);

@@ -7,7 +7,7 @@ use skep_proto::v1::{ContainerSpec, ResolveImageRequest, ResolvedImage, TaskSpec
 use skep_proto::{Code, Error, Result};
 
 use super::build::build_image;
-use crate::cli::rows::without_digest;
+use crate::cli::rows::strip_digest;
 use crate::ui::Ui;
 
 /// Flags for image resolution.
@@ -59,7 +59,7 @@ impl ImagePinningFlags {
             return Ok(());
         }
         if let Some(context) = &self.build {
-            container.image = without_digest(&container.image);
+            container.image = strip_digest(&container.image);
             let what = Build {
                 context: context.clone(),
                 ..Build::default()
@@ -83,7 +83,7 @@ impl ImagePinningFlags {
             local: self.should_force_resolve(),
             registry_auth: container.registry_auth.clone(),
         };
-        let mut images = client.images()?;
+        let mut images = client.images_client()?;
         match client.call_with_timeout(images.resolve(request)).await {
             Ok(found) => Ok(Some(found)),
             Err(error) if self.should_force_resolve() => Err(error),
@@ -118,7 +118,7 @@ impl ImagePinningFlags {
             .at("--image-from-here")
             .hint("run docker build, docker pull or docker load on that host first"));
         }
-        if !found.is_known() && !container.image.contains('@') {
+        if !found.was_found() && !container.image.contains('@') {
             ui.warning(&format!(
                 "image {} could not be accessed on a registry to record its digest, and this \
                  manager's engine does not have it: nodes may run different versions of it ({})",

@@ -44,7 +44,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             .iter()
             .map(|s| pretty::format_service(s, &networks, now_ns))
             .collect();
-        ui.data(&texts.join("\n"))?;
+        ui.write_text(&texts.join("\n"))?;
     } else {
         let objects = services.iter().map(|s| json::Service::new(s, &networks));
         args.format.print(ui, objects)?;

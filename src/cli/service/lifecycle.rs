@@ -8,7 +8,7 @@ use skep_proto::v1::{ReplaceTask, RestartService, SetStopped, WriteResponse};
 use skep_proto::{Code, Error, Result};
 
 use crate::cli::batch::BatchOutcome;
-use crate::cli::converge::{WaitFlags, converge_all};
+use crate::cli::converge::{WaitFlags, wait_for_all_services};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -39,7 +39,7 @@ pub struct RestartArgs {
 
 pub async fn stop(mut args: TargetServices, ui: &mut Ui, session: &Session) -> CommandResult {
     args.waiting = args.waiting.for_stop();
-    let verb = |service| set_stopped_request(service, true);
+    let verb = |service| build_set_stopped_request(service, true);
     apply_to_each_service(args, &[&verb], ui, session).await
 }
 
@@ -53,7 +53,7 @@ pub async fn start(args: TargetServices, ui: &mut Ui, session: &Session) -> Comm
             Err(error) => return Err(error.into()),
         }
     }
-    let verb = |service| set_stopped_request(service, false);
+    let verb = |service| build_set_stopped_request(service, false);
     apply_to_each_service(args, &[&verb], ui, session).await
 }
 
@@ -67,7 +67,7 @@ pub async fn restart(args: RestartArgs, ui: &mut Ui, session: &Session) -> Comma
     apply_to_each_service(services, &[&service, &task], ui, session).await
 }
 
-fn set_stopped_request(service: String, stopped: bool) -> Verb {
+fn build_set_stopped_request(service: String, stopped: bool) -> Verb {
     Verb::SetStopped(SetStopped { service, stopped })
 }
 
@@ -75,7 +75,7 @@ fn set_stopped_request(service: String, stopped: bool) -> Verb {
 type RequestBuilder<'a> = &'a (dyn Fn(String) -> Verb + Sync);
 
 /// Sends the first of the requests for which there is such an object.
-async fn send_first_matching_request(
+async fn try_requests_in_order(
     client: &Client,
     reference: &str,
     requests: &[RequestBuilder<'_>],
@@ -101,13 +101,13 @@ async fn apply_to_each_service(
     let mut asked = Vec::new();
     let mut each = BatchOutcome::default();
     for service in &args.services {
-        let result = send_first_matching_request(&client, service, requests).await;
+        let result = try_requests_in_order(&client, service, requests).await;
         if let Some(response) = each.record(ui, result) {
-            ui.line(service)?;
+            ui.write_line(service)?;
             ui.print_warnings(&response.warnings);
             asked.push(response.id);
         }
     }
-    let converged = converge_all(ui, &client, &asked, &args.waiting).await;
+    let converged = wait_for_all_services(ui, &client, &asked, &args.waiting).await;
     each.finish().and(converged)
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use skep_compose::parse::{self, HostEntry, HostRemoval, Pair, PortSpec, Ulimit};
-use skep_proto::names::Words;
+use skep_compose::parse::{self, HostEntry, HostEntryRemoval, KeyValuePair, PortSpec, Ulimit};
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{Device, Mount, PortConfig, ServiceSpec};
 
 use super::flags::{
@@ -17,25 +17,25 @@ use crate::cli::values::or_if_empty;
 #[group(skip)]
 pub struct ListFlags {
     /// Add or update an environment variable (can be repeated)
-    #[arg(long, value_name = "NAME=VALUE", value_parser = parse::env)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse::parse_env_var)]
     env_add: Vec<String>,
     /// Remove an environment variable (can be repeated)
     #[arg(long, value_name = "NAME")]
     env_rm: Vec<String>,
     /// Add or update a service label (can be repeated)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
-    label_add: Vec<Pair>,
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
+    label_add: Vec<KeyValuePair>,
     /// Remove a service label (can be repeated)
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
     /// Add or update a container label (can be repeated)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
-    container_label_add: Vec<Pair>,
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
+    container_label_add: Vec<KeyValuePair>,
     /// Remove a container label (can be repeated)
     #[arg(long, value_name = "KEY")]
     container_label_rm: Vec<String>,
     /// Add a mount, or update the one at its target (can be repeated)
-    #[arg(long, value_name = "MOUNT", value_parser = parse::mount)]
+    #[arg(long, value_name = "MOUNT", value_parser = parse::parse_mount)]
     mount_add: Vec<Mount>,
     /// Remove a mount by its target path (can be repeated)
     #[arg(long, value_name = "TARGET")]
@@ -47,17 +47,17 @@ pub struct ListFlags {
     #[arg(long, value_name = "CONSTRAINT")]
     constraint_rm: Vec<String>,
     /// Add or update a published port (can be repeated)
-    #[arg(long, value_name = "PORT", value_parser = parse::port)]
+    #[arg(long, value_name = "PORT", value_parser = parse::parse_port_spec)]
     publish_add: Vec<PortSpec>,
     /// Remove a published port by its target port (can be repeated)
-    #[arg(long, value_name = "TARGET-PORT", value_parser = parse::port)]
+    #[arg(long, value_name = "TARGET-PORT", value_parser = parse::parse_port_spec)]
     publish_rm: Vec<PortSpec>,
     /// Add a host-to-IP mapping to /etc/hosts (can be repeated)
-    #[arg(long, value_name = "NAME:IP", value_parser = parse::host_entry)]
+    #[arg(long, value_name = "NAME:IP", value_parser = parse::parse_host_entry)]
     host_add: Vec<HostEntry>,
     /// Remove a host-to-IP mapping from /etc/hosts (can be repeated)
-    #[arg(long, value_name = "NAME[:IP]", value_parser = parse::host_removal)]
-    host_rm: Vec<HostRemoval>,
+    #[arg(long, value_name = "NAME[:IP]", value_parser = parse::parse_host_entry_removal)]
+    host_rm: Vec<HostEntryRemoval>,
     /// Add a DNS server (can be repeated)
     #[arg(long, value_name = "IP")]
     dns_add: Vec<std::net::IpAddr>,
@@ -77,7 +77,7 @@ pub struct ListFlags {
     #[arg(long, value_name = "OPTION")]
     dns_option_rm: Vec<String>,
     /// Add or update a device, or add a CDI name; nodes have to allow it (can be repeated)
-    #[arg(long, value_name = "DEVICE", value_parser = parse::device)]
+    #[arg(long, value_name = "DEVICE", value_parser = parse::parse_device)]
     device_add: Vec<Device>,
     /// Remove a device by its path in the container or its CDI name (can be repeated)
     #[arg(long, value_name = "PATH")]
@@ -97,13 +97,13 @@ pub struct ListFlags {
     #[arg(long, value_name = "CAP")]
     cap_drop: Vec<String>,
     /// Add or update a sysctl (kernel parameter) of the container (can be repeated)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
-    sysctl_add: Vec<Pair>,
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
+    sysctl_add: Vec<KeyValuePair>,
     /// Remove a sysctl of the container (can be repeated)
     #[arg(long, value_name = "KEY")]
     sysctl_rm: Vec<String>,
     /// Add or update a ulimit (can be repeated)
-    #[arg(long, value_name = "NAME=SOFT[:HARD]", value_parser = parse::ulimit)]
+    #[arg(long, value_name = "NAME=SOFT[:HARD]", value_parser = parse::parse_ulimit)]
     ulimit_add: Vec<Ulimit>,
     /// Remove a ulimit (can be repeated)
     #[arg(long, value_name = "NAME")]
@@ -149,7 +149,7 @@ impl ListFlags {
         });
         self.apply_hosts(&mut c.hosts);
         update_list(&mut c.groups, &self.group_add, &self.group_rm);
-        parse::capabilities::update_lists(
+        parse::capabilities::update_capabilities(
             (&mut c.cap_add, &mut c.cap_drop),
             &self.cap_add,
             &self.cap_drop,
@@ -239,7 +239,7 @@ pub fn format_ports(ports: &[PortConfig]) -> String {
     ports.iter().map(text).collect::<Vec<_>>().join(", ")
 }
 
-fn update_map(map: &mut BTreeMap<String, String>, add: &[Pair], rm: &[String]) {
+fn update_map(map: &mut BTreeMap<String, String>, add: &[KeyValuePair], rm: &[String]) {
     map.retain(|key, _| !rm.contains(key));
     map.extend(add.iter().cloned());
 }

@@ -191,12 +191,12 @@ impl LogPrinter {
             0 => source.node_id.clone(),
             slot => slot.to_string(),
         };
-        let (task_id, container) = companions::split(&source.task_id);
+        let (task_id, container) = companions::split_reference(&source.task_id);
         let mut name = format!("{service}.{slot}");
         if !self.flags.no_task_ids {
             name = format!("{name}.{}", format_id(task_id, self.flags.no_trunc));
         }
-        name = companions::reference(&name, container);
+        name = companions::format_reference(&name, container);
         let node = if !self.flags.no_resolve && !source.hostname.is_empty() {
             &source.hostname
         } else {
@@ -230,8 +230,8 @@ impl LogPrinter {
             text.push(b'\n');
         }
         match line.stream() {
-            LogStream::Stdout => ui.bytes(&text),
-            LogStream::Stderr => ui.error_bytes(&text),
+            LogStream::Stdout => ui.write_bytes(&text),
+            LogStream::Stderr => ui.write_stderr_bytes(&text),
         }
     }
 }
@@ -286,7 +286,7 @@ mod tests {
         screen
             .print(&mut ui, &log("bbbbbbbbbbbbbbbb", LogStream::Stderr, "oops"))
             .unwrap();
-        (seen.out(), seen.err())
+        (seen.stdout(), seen.stderr())
     }
 
     #[test]

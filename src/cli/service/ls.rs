@@ -8,18 +8,18 @@ use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, PortMode, Service, Task, TaskState};
 
-use crate::cli::rows::{format_ports, short_id, without_digest};
+use crate::cli::rows::{format_ports, short_id, strip_digest};
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
-use crate::ui::table::natural;
+use crate::ui::table::natural_cmp;
 
 /// List services
 #[derive(Debug, clap::Args)]
 #[command(visible_alias = "list")]
 pub struct Args {
     /// Filter by id, name, label, mode (can be repeated)
-    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::parse_filter_term)]
     filter: Vec<FilterTerm>,
     /// table, json, or a Go template such as '{{.Name}} {{.Replicas}}'
     #[arg(long, value_name = "FORMAT")]
@@ -30,19 +30,19 @@ pub struct Args {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::shown("ID", "ID"),
-    Column::shown("Name", "NAME"),
-    Column::shown("Mode", "MODE"),
-    Column::shown("Replicas", "REPLICAS"),
-    Column::shown("Image", "IMAGE"),
-    Column::shown("Ports", "PORTS"),
-    Column::extra("Schedule", "SCHEDULE"),
-    Column::extra("NextRun", "NEXT RUN"),
+    Column::visible("ID", "ID"),
+    Column::visible("Name", "NAME"),
+    Column::visible("Mode", "MODE"),
+    Column::visible("Replicas", "REPLICAS"),
+    Column::visible("Image", "IMAGE"),
+    Column::visible("Ports", "PORTS"),
+    Column::hidden("Schedule", "SCHEDULE"),
+    Column::hidden("NextRun", "NEXT RUN"),
 ];
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let services = client.services_in_brief(args.filter).await?;
+    let services = client.service_summaries(args.filter).await?;
     print_service_table(ui, &client, services, args.format.as_deref(), args.quiet).await
 }
 
@@ -54,17 +54,17 @@ pub async fn print_service_table(
     format: Option<&str>,
     quiet: bool,
 ) -> CommandResult {
-    services.sort_by(|a, b| natural(a.name(), b.name()));
+    services.sort_by(|a, b| natural_cmp(a.name(), b.name()));
     if quiet {
         return Ok(ui.write_lines(services.iter().map(|s| short_id(s.id())))?);
     }
     let tasks = if services.is_empty() {
         Vec::new()
     } else {
-        client.tasks_to_count().await?
+        client.tasks_with_orphans_marked().await?
     };
     let table = render_service_table(&services, &tasks, format, ui.now_ns())?;
-    Ok(ui.data(&table)?)
+    Ok(ui.write_text(&table)?)
 }
 
 /// Task counts of one service; for a job, of its newest run.
@@ -116,8 +116,8 @@ fn render_service_table(
             service.name().to_owned(),
             mode_name(service).to_owned(),
             format_replicas(service, count, next_from_ns),
-            without_digest(container.map_or("", |c| c.image.as_str())),
-            format_ports(service.published(), PortMode::Ingress),
+            strip_digest(container.map_or("", |c| c.image.as_str())),
+            format_ports(service.published_ports(), PortMode::Ingress),
             format_schedule(service),
             match next_run_time_ns(service) {
                 0 => String::new(),
@@ -129,7 +129,7 @@ fn render_service_table(
 }
 
 fn mode_name(service: &Service) -> &'static str {
-    match service.spec.as_ref().map_or("", |s| s.mode_word()) {
+    match service.spec.as_ref().map_or("", |s| s.mode_name()) {
         "replicated-job" => "replicated job",
         "global-job" => "global job",
         word => word,

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use skep_client::Client;
 use skep_docker::json;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::planned_task::Action;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{PlanResponse, PlannedTask, Verdict};
@@ -11,7 +11,7 @@ use skep_proto::v1::{PlanResponse, PlannedTask, Verdict};
 use crate::cli::values::format_count;
 use crate::cli::{CommandError, CommandResult, Exit, inspect};
 use crate::ui::Ui;
-use crate::ui::table::{columns_with, natural};
+use crate::ui::table::{align_columns_with, natural_cmp};
 
 /// Maximum tasks listed by name per action; the others are only counted.
 const TASKS_SHOWN_MAX: usize = 40;
@@ -96,7 +96,7 @@ pub async fn print_dry_run(
 
 /// Requests a dry run of `verb`.
 pub async fn request_plan(client: &Client, verb: Verb) -> Result<PlanResponse, CommandError> {
-    let plan = client.plan(verb).await;
+    let plan = client.dry_run_write(verb).await;
     plan.map_err(|error| CommandError::new(Exit::NotPlanned, error))
 }
 
@@ -108,9 +108,9 @@ pub fn print_plan(
 ) -> Result<DryRunOutcome, CommandError> {
     ui.print_service_warnings(service_name(plan), &plan.warnings);
     if how.is_machine_readable() {
-        inspect::print(ui, how.plan_format.as_deref(), &[PlanOutput::from(plan)])?
+        inspect::print_objects(ui, how.plan_format.as_deref(), &[PlanOutput::from(plan)])?
     } else {
-        ui.data(&format_plan(plan))?
+        ui.write_text(&format_plan(plan))?
     }
     Ok(DryRunOutcome::from_plan(plan))
 }
@@ -219,7 +219,7 @@ impl From<&Verdict> for SchedulingVerdictOutput {
                 .refusals
                 .iter()
                 .map(|r| NodeRejectionOutput {
-                    filter: json::filter_word(r.filter()),
+                    filter: json::filter_name(r.filter()),
                     nodes: r.nodes,
                     reason: r.reason.clone(),
                     nearest: r.nearest.clone(),
@@ -281,7 +281,7 @@ fn write_field_changes(text: &mut String, plan: &PlanResponse) {
         .collect();
     if !rows.is_empty() {
         text.push_str("\nSpec\n");
-        text.push_str(&columns_with(&rows, 0, 3));
+        text.push_str(&align_columns_with(&rows, 0, 3));
     }
 }
 
@@ -297,7 +297,7 @@ fn write_task_changes(text: &mut String, plan: &PlanResponse) {
     ] {
         let mut these: Vec<&PlannedTask> =
             plan.tasks.iter().filter(|t| t.action() == action).collect();
-        these.sort_by(|a, b| natural(&a.name, &b.name));
+        these.sort_by(|a, b| natural_cmp(&a.name, &b.name));
         if these.is_empty() {
             continue;
         }
@@ -325,7 +325,7 @@ fn write_task_changes(text: &mut String, plan: &PlanResponse) {
         return;
     }
     text.push_str(&format!("\nTasks: {}\n", counts.join(", ")));
-    text.push_str(&columns_with(&rows, 0, 3));
+    text.push_str(&align_columns_with(&rows, 0, 3));
     if plan.rolling {
         text.push_str("  tasks are replaced gradually, according to the update config\n");
     }

@@ -8,7 +8,7 @@ use std::fmt::{Result, Write};
 
 use skep_docker::json::NetworkIndex;
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     ContainerSpec, PlacementStrategy, ResourceLimits, Resources, Service, ServiceSpec, TaskSpec,
@@ -68,7 +68,9 @@ fn write_service(
 
 /// Writes a line with a label and a duration, if there is one.
 fn write_duration(text: &mut String, label: &str, ns: Option<i64>) -> Result {
-    ns.map_or(Ok(()), |ns| writeln!(text, "{label}{}", human::exact(ns)))
+    ns.map_or(Ok(()), |ns| {
+        writeln!(text, "{label}{}", human::exact_duration(ns))
+    })
 }
 
 fn write_update_status(text: &mut String, service: &Service, now_ns: i64) -> Result {
@@ -131,7 +133,11 @@ fn write_update_config(
     writeln!(text, "{title}:")?;
     writeln!(text, " Parallelism:\t{}", config.parallelism)?;
     if config.delay_ns != 0 {
-        writeln!(text, " Delay:\t\t{}", human::exact(config.delay_ns))?;
+        writeln!(
+            text,
+            " Delay:\t\t{}",
+            human::exact_duration(config.delay_ns)
+        )?;
     }
     writeln!(text, " On failure:\t{}", config.failure_action().word())?;
     write_duration(text, " Monitoring Period: ", config.monitor_ns)?;
@@ -140,7 +146,7 @@ fn write_update_config(
     match config.progress_deadline_ns {
         None => {}
         Some(0) => writeln!(text, " Progress deadline: none")?,
-        Some(ns) => writeln!(text, " Progress deadline: {}", human::exact(ns))?,
+        Some(ns) => writeln!(text, " Progress deadline: {}", human::exact_duration(ns))?,
     }
     if config.canary > 0 {
         write!(text, " Canaries:      {}", config.canary)?;
@@ -186,7 +192,11 @@ fn write_restart_policy(text: &mut String, task: &TaskSpec) -> Result {
     write_duration(text, " Max delay:\t", policy.max_delay_ns)?;
     write_if_set(text, " Max attempts:\t", &policy.max_attempts)?;
     if policy.window_ns > 0 {
-        writeln!(text, " Window:\t{}", human::exact(policy.window_ns))?;
+        writeln!(
+            text,
+            " Window:\t{}",
+            human::exact_duration(policy.window_ns)
+        )?;
     }
     Ok(())
 }
@@ -261,7 +271,7 @@ fn write_resources(text: &mut String, task: &TaskSpec) -> Result {
         writeln!(text, " Reservations:")?;
         write_cpu_and_memory(text, reserved.nano_cpus, reserved.memory_bytes)?;
         if !task.generic_resources.is_empty() {
-            let generic = human::generic(&task.generic_resources);
+            let generic = human::format_generic_resources(&task.generic_resources);
             writeln!(text, "  Generic:\t{generic}")?;
         }
         match &task.gpus {
@@ -325,7 +335,7 @@ fn write_endpoint(text: &mut String, service: &Service, spec: &ServiceSpec) -> R
         let (number, target) = (port.published_port, port.target_port);
         writeln!(text, "Virtual Port:\t{number}:{target}/{protocol}")?;
     }
-    let ports = service.published();
+    let ports = service.published_ports();
     if ports.is_empty() {
         return Ok(());
     }
@@ -353,7 +363,7 @@ fn write_healthcheck(text: &mut String, container: &ContainerSpec) -> Result {
         ("Start interval", health.start_interval_ns),
     ];
     for (name, ns) in durations.into_iter().filter(|(_, ns)| *ns != 0) {
-        writeln!(text, "  {name} = {}", human::exact(ns))?;
+        writeln!(text, "  {name} = {}", human::exact_duration(ns))?;
     }
     write_if_set(text, "  Retries = ", &health.retries)?;
     if !health.test.is_empty() {

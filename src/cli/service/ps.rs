@@ -1,7 +1,7 @@
 //! `skep service ps`
 
 use clap_complete::ArgValueCandidates;
-use skep_client::term;
+use skep_client::filter_term;
 use skep_proto::objects::Identified;
 use skep_proto::v1::FilterTerm;
 
@@ -14,7 +14,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Filter by id, name, node, desired-state (can be repeated)
-    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::parse_filter_term)]
     filter: Vec<FilterTerm>,
     #[command(flatten)]
     tasks: TaskListFormat,
@@ -31,7 +31,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         return result;
     }
     let mut filters = args.filter;
-    filters.extend(services.iter().map(|s| term("service", s.id())));
+    filters.extend(services.iter().map(|s| filter_term("service", s.id())));
     let tasks = client.tasks(filters).await?;
     let nodes = client.nodes(Vec::new()).await?;
     args.tasks

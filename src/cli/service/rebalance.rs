@@ -42,7 +42,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         });
         let said = if args.dry_run {
             client
-                .plan(verb)
+                .dry_run_write(verb)
                 .await
                 .map(|plan| describe_moves(&service, &plan))
         } else {

@@ -12,10 +12,10 @@ pub async fn add_credentials(ui: &mut Ui, task: &mut TaskSpec) -> Result<()> {
         return Ok(());
     };
     for container in task.containers_mut() {
-        match registry::credentials_for(&path, &container.image).await? {
+        match registry::credentials_for_image(&path, &container.image).await? {
             Some(header) => container.registry_auth = header,
             None => {
-                let registry = registry::registry(&container.image);
+                let registry = registry::registry_key(&container.image);
                 ui.warning(&format!(
                     "{} has no credentials for {registry}, so none were sent (run docker login \
                      {registry})",

@@ -26,7 +26,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             service: service.clone(),
         });
         if each.record(ui, client.write(verb).await).is_some() {
-            ui.line(service)?;
+            ui.write_line(service)?;
         }
     }
     each.finish()

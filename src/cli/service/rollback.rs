@@ -6,7 +6,7 @@ use skep_proto::v1::UpdateService;
 use skep_proto::v1::write_request::Verb;
 
 use super::plan::{self, DryRunFlags};
-use crate::cli::converge::{WaitFlags, converge};
+use crate::cli::converge::{WaitFlags, wait_for_convergence};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -36,7 +36,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         return plan::print_dry_run(ui, &client, &args.dry_run, verb).await;
     }
     let response = client.write(verb).await?;
-    ui.line(&args.service)?;
+    ui.write_line(&args.service)?;
     ui.print_service_warnings(service.name(), &response.warnings);
-    converge(ui, &client, service.id(), &args.waiting.for_rollback()).await
+    wait_for_convergence(ui, &client, service.id(), &args.waiting.for_rollback()).await
 }

@@ -4,7 +4,7 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::v1::RunService;
 use skep_proto::v1::write_request::Verb;
 
-use crate::cli::converge::{WaitFlags, converge};
+use crate::cli::converge::{WaitFlags, wait_for_convergence};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -24,7 +24,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         service: args.service.clone(),
     });
     let response = client.write(verb).await?;
-    ui.line(&args.service)?;
+    ui.write_line(&args.service)?;
     ui.print_warnings(&response.warnings);
-    converge(ui, &client, &response.id, &args.waiting.for_run()).await
+    wait_for_convergence(ui, &client, &response.id, &args.waiting.for_job_run()).await
 }

@@ -7,7 +7,7 @@ use skep_proto::v1::write_request::Verb;
 
 use super::plan::{self, DryRunFlags};
 use crate::cli::batch::BatchOutcome;
-use crate::cli::converge::{WaitFlags, converge_all};
+use crate::cli::converge::{WaitFlags, wait_for_all_services};
 use crate::cli::{CommandError, CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -63,7 +63,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     for scale in &args.scales {
         let verb = Verb::ScaleService(scale.clone());
         if let Some(response) = each.record(ui, client.write(verb).await) {
-            ui.line(&format!("{} scaled to {}", scale.service, scale.replicas))?;
+            ui.write_line(&format!("{} scaled to {}", scale.service, scale.replicas))?;
             ui.print_service_warnings(
                 skep_client::service_name_from_response(&response),
                 &response.warnings,
@@ -72,6 +72,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     }
     let waiting = args.waiting.for_scale();
-    let converged = converge_all(ui, &client, &scaled, &waiting).await;
+    let converged = wait_for_all_services(ui, &client, &scaled, &waiting).await;
     each.finish().and(converged)
 }

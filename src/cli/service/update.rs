@@ -14,7 +14,7 @@ use super::image::ImagePinningFlags;
 use super::lists::{ListFlags, format_ports};
 use super::plan::DryRunFlags;
 use super::{plan, registry};
-use crate::cli::converge::{WaitFlags, converge};
+use crate::cli::converge::{WaitFlags, wait_for_convergence};
 use crate::cli::{CommandError, CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -190,14 +190,14 @@ pub async fn run(mut args: Args, ui: &mut Ui, session: &Session) -> CommandResul
         return plan::print_dry_run(ui, &client, &args.dry_run, verb).await;
     }
     let response = client.write(verb).await?;
-    ui.line(&args.service)?;
+    ui.write_line(&args.service)?;
     ui.print_service_warnings(service.name(), &response.warnings);
     let waiting = if args.rollback {
         args.waiting.for_rollback()
     } else {
         args.waiting
     };
-    converge(ui, &client, service.id(), &waiting).await
+    wait_for_convergence(ui, &client, service.id(), &waiting).await
 }
 
 #[cfg(test)]

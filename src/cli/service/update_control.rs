@@ -5,7 +5,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{SteerUpdate, steer_update::Action};
 
-use crate::cli::converge::{WaitFlags, converge};
+use crate::cli::converge::{WaitFlags, wait_for_convergence};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -43,10 +43,10 @@ async fn send_update_action(
             action: action.into(),
         }))
         .await?;
-    ui.line(reference)?;
+    ui.write_line(reference)?;
     ui.print_warnings(&response.warnings);
     match waiting {
-        Some(waiting) => converge(ui, &client, service.id(), waiting).await,
+        Some(waiting) => wait_for_convergence(ui, &client, service.id(), waiting).await,
         None => Ok(()),
     }
 }

@@ -51,7 +51,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             stack: args.stack.clone(),
         });
         if each.record(ui, client.write(verb).await).is_some() {
-            ui.line(&name)?;
+            ui.write_line(&name)?;
         }
     }
     each.finish()

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use skep_client::Client;
 use skep_compose::{DesiredFile, DesiredService, Stack};
 use skep_proto::Result;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::write_request::Verb;
@@ -152,7 +152,7 @@ pub fn remove_network_request(network: &Network) -> Verb {
 }
 
 /// Returns the stack's networks that no service of the file uses.
-pub fn surplus_networks<'a>(
+pub fn orphaned_networks<'a>(
     stack: &'a Stack,
     present: &'a DeployedStack,
 ) -> impl Iterator<Item = &'a Network> {
@@ -187,7 +187,7 @@ pub fn orphaned_services<'a>(
 }
 
 /// Returns the stack's secrets and configs that are not in the file.
-pub fn surplus_files<'a>(
+pub fn orphaned_secrets_and_configs<'a>(
     stack: &Stack,
     present: &'a DeployedStack,
 ) -> Vec<(Kind, &'a StoredSecretOrConfig)> {
@@ -223,7 +223,7 @@ fn describe_file_change(
 
 /// Dry run: shows what a deploy would do. The exit status is the highest of the plans of
 /// its services.
-pub async fn show_plan(
+pub async fn print_deploy_plan(
     ui: &mut Ui,
     client: &Client,
     stack: &Stack,
@@ -261,10 +261,10 @@ pub async fn show_plan(
         }
     }
     if prune {
-        for (kind, file) in surplus_files(stack, &present) {
+        for (kind, file) in orphaned_secrets_and_configs(stack, &present) {
             changes.push(format!("{} {}: remove", kind.word(), file.spec.name));
         }
-        for network in surplus_networks(stack, &present) {
+        for network in orphaned_networks(stack, &present) {
             changes.push(format!("network {}: remove", network.name()));
         }
     }

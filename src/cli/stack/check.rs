@@ -2,7 +2,7 @@
 
 use skep_client::Client;
 use skep_compose::Stack;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::Kind;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::{Code, Error};
@@ -25,7 +25,7 @@ pub async fn validate_deploy(
 ) -> CommandResult {
     let (about, verbs): (Vec<String>, Vec<Verb>) =
         planned_writes(stack, present).into_iter().unzip();
-    let refused = client.check(verbs).await?;
+    let refused = client.validate_writes(verbs).await?;
     let errors = add_object_names_to_errors(&about, refused);
     if errors.is_empty() {
         return Ok(());
@@ -88,10 +88,10 @@ mod tests {
         let taken = Error::invalid("endpoint.ports[0].published_port", "port '80' is in use");
         let errors = add_object_names_to_errors(&about, vec![(1, taken)]);
         let (mut ui, seen) = Ui::captured(None, 0);
-        ui.set_field_naming(skep_client::terms::Terminology::Compose(Default::default()));
+        ui.set_field_terminology(skep_client::terms::Terminology::Compose(Default::default()));
         ui.error(&errors[0]);
         assert_eq!(
-            seen.err(),
+            seen.stderr(),
             "Error: service shop_web: ports: port '80' is in use\n"
         );
     }

@@ -20,6 +20,6 @@ pub struct Args {
 pub fn run(args: Args, ui: &mut Ui) -> CommandResult {
     let loaded = args.source.load(args.skip_interpolation)?;
     ui.print_warnings(&loaded.warnings);
-    ui.data(&loaded.print()?)?;
+    ui.write_text(&loaded.to_yaml()?)?;
     Ok(())
 }

@@ -6,7 +6,7 @@ use clap_complete::ArgValueCandidates;
 use skep_client::Client;
 use skep_compose::{DesiredFile, DesiredService, Stack};
 use skep_proto::Error;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{MountType, TaskSpec};
 
@@ -15,7 +15,7 @@ use super::check::validate_deploy;
 use super::deployed::{DeployedStack, check_external_objects_exist};
 use super::source::ComposeSource;
 use crate::cli::batch::BatchOutcome;
-use crate::cli::converge::{WaitFlags, converge};
+use crate::cli::converge::{WaitFlags, wait_for_convergence};
 use crate::cli::rows::image_has_name;
 use crate::cli::service::build::build_image;
 use crate::cli::service::flags::task_mut;
@@ -89,7 +89,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         .await
         .map_err(refused)?;
     if args.dry_run.dry_run {
-        return apply::show_plan(ui, &client, &stack, args.prune, &args.dry_run).await;
+        return apply::print_deploy_plan(ui, &client, &stack, args.prune, &args.dry_run).await;
     }
     deploy_networks(ui, &client, &stack, &present).await?;
     let renewed = deploy_secrets_and_configs(ui, &client, &stack, &present).await?;
@@ -207,7 +207,7 @@ async fn deploy_networks(
             }
             continue;
         }
-        ui.line(&format!("Creating network {name}"))?;
+        ui.write_line(&format!("Creating network {name}"))?;
         let response = client.write(apply::create_network_request(network)).await?;
         ui.print_warnings(&response.warnings);
     }
@@ -235,13 +235,13 @@ async fn deploy_secrets_and_configs<'a>(
             .as_ref()
             .and_then(StoredSecretOrConfig::from_object);
         match (now, after) {
-            (None, _) => ui.line(&format!("Creating {word} {name}"))?,
+            (None, _) => ui.write_line(&format!("Creating {word} {name}"))?,
             (Some(now), Some(after)) if after.meta.id != now.meta.id => {
-                ui.line(&format!("Updating {word} {name} (id: {})", after.meta.id))?;
+                ui.write_line(&format!("Updating {word} {name} (id: {})", after.meta.id))?;
                 renewed.push((file, after));
             }
             (Some(now), Some(after)) if after.meta.version != now.meta.version => {
-                ui.line(&format!("Updating {word} {name} (id: {})", after.meta.id))?;
+                ui.write_line(&format!("Updating {word} {name} (id: {})", after.meta.id))?;
             }
             _ => {}
         }
@@ -293,15 +293,15 @@ async fn deploy_services(
             !spec.is_job() && spec.containers().any(|c| !c.registry_auth.is_empty());
         let verb = apply::upsert_service_request(spec, now);
         match now {
-            None => ui.line(&format!("Creating service {name}"))?,
+            None => ui.write_line(&format!("Creating service {name}"))?,
             Some(now) => {
                 // An update resumes a paused rollout and reruns a job, even without changes.
-                let plan = client.plan(verb.clone()).await?;
+                let plan = client.dry_run_write(verb.clone()).await?;
                 if plan.fields.is_empty() && !with_credentials {
                     ui.status(&format!("Service {name} is up to date"));
                     continue;
                 }
-                ui.line(&format!("Updating service {name} (id: {})", now.id()))?;
+                ui.write_line(&format!("Updating service {name} (id: {})", now.id()))?;
             }
         }
         let mut response = client.write(verb).await?;
@@ -320,17 +320,17 @@ async fn prune_orphans(
 ) -> CommandResult {
     let mut each = BatchOutcome::default();
     for service in apply::orphaned_services(stack, present) {
-        ui.line(&format!("Removing service {}", service.name()))?;
+        ui.write_line(&format!("Removing service {}", service.name()))?;
         client.write(apply::remove_service_request(service)).await?;
     }
-    for (kind, file) in apply::surplus_files(stack, present) {
-        ui.line(&format!("Removing {} {}", kind.word(), file.spec.name))?;
+    for (kind, file) in apply::orphaned_secrets_and_configs(stack, present) {
+        ui.write_line(&format!("Removing {} {}", kind.word(), file.spec.name))?;
         // Fails if a service outside the stack uses the secret or config.
         let verb = apply::remove_file_request(kind, file);
         each.record(ui, client.write(verb).await);
     }
-    for network in apply::surplus_networks(stack, present) {
-        ui.line(&format!("Removing network {}", network.name()))?;
+    for network in apply::orphaned_networks(stack, present) {
+        ui.write_line(&format!("Removing network {}", network.name()))?;
         let verb = apply::remove_network_request(network);
         each.record(ui, client.write(verb).await);
     }
@@ -363,7 +363,7 @@ async fn wait_for_services(
 ) -> CommandResult {
     let mut end = Ok(());
     for id in ids {
-        match converge(ui, client, id, waiting).await {
+        match wait_for_convergence(ui, client, id, waiting).await {
             Ok(()) => {}
             // An interrupt ends the wait for the other services, too.
             Err(interrupted @ CommandError { error: None, .. }) => return Err(interrupted),

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use skep_client::{Client, term};
+use skep_client::{Client, filter_term};
 use skep_compose::{NAMESPACE, Stack};
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{FilterTerm, Kind, Network, Service};
 use skep_proto::{Code, Error, Result};
 
@@ -24,7 +24,7 @@ pub struct DeployedStack {
 
 /// Returns a filter for objects of a stack.
 pub fn stack_filter(stack: &str) -> FilterTerm {
-    term("label", &format!("{NAMESPACE}={stack}"))
+    filter_term("label", &format!("{NAMESPACE}={stack}"))
 }
 
 impl DeployedStack {

@@ -36,5 +36,5 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         .await
         .map_err(refused)?;
     let how = DryRunFlags::for_plan(args.format);
-    apply::show_plan(ui, &client, &stack, args.prune, &how).await
+    apply::print_deploy_plan(ui, &client, &stack, args.prune, &how).await
 }

@@ -73,14 +73,14 @@ pub struct Args {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::shown("Name", "NAME"),
-    Column::shown("Allowed", "ALLOWED"),
-    Column::shown("Used", "USED"),
+    Column::visible("Name", "NAME"),
+    Column::visible("Allowed", "ALLOWED"),
+    Column::visible("Used", "USED"),
 ];
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let old = client.cluster().await?.grant(&args.stack);
+    let old = client.cluster().await?.stack_grant(&args.stack);
     let grant = args.apply(&old)?;
     if grant != old {
         let verb = Verb::SetGrant(SetGrant {
@@ -90,7 +90,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ui.print_warnings(&client.write(verb).await?.warnings);
     }
     let used = client.quota_usage(&grant.stack).await?;
-    ui.data(&render_grant_table(&grant, &used, args.format.as_deref())?)?;
+    ui.write_text(&render_grant_table(&grant, &used, args.format.as_deref())?)?;
     Ok(())
 }
 
@@ -210,8 +210,12 @@ fn parse_quota(quota: Quota, text: &str) -> Result<Option<i64>> {
         Quota::Replicas => text
             .parse()
             .map_err(|_| format!("{text:?} is not a whole number")),
-        Quota::ReservedCpu | Quota::LimitCpu => parse::cpus(text).map_err(|e| e.to_string()),
-        Quota::ReservedMemory | Quota::LimitMemory => parse::size(text).map_err(|e| e.to_string()),
+        Quota::ReservedCpu | Quota::LimitCpu => {
+            parse::parse_nano_cpus(text).map_err(|e| e.to_string())
+        }
+        Quota::ReservedMemory | Quota::LimitMemory => {
+            parse::parse_byte_size(text).map_err(|e| e.to_string())
+        }
     };
     parsed
         .map(Some)

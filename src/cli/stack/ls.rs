@@ -1,6 +1,6 @@
 //! `skep stack ls`
 
-use skep_client::term;
+use skep_client::filter_term;
 use skep_compose::NAMESPACE;
 use skep_proto::Result;
 use skep_proto::v1::Service;
@@ -20,15 +20,15 @@ pub struct Args {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::shown("Name", "NAME"),
-    Column::shown("Services", "SERVICES"),
+    Column::visible("Name", "NAME"),
+    Column::visible("Services", "SERVICES"),
 ];
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let stacks = vec![term("label", NAMESPACE)];
-    let services = client.services_in_brief(stacks).await?;
-    ui.data(&render_stack_table(&services, args.format.as_deref())?)?;
+    let stacks = vec![filter_term("label", NAMESPACE)];
+    let services = client.service_summaries(stacks).await?;
+    ui.write_text(&render_stack_table(&services, args.format.as_deref())?)?;
     Ok(())
 }
 

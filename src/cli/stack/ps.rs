@@ -14,7 +14,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Filter by id, name, node or desired-state (can be repeated)
-    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::parse_filter_term)]
     filter: Vec<FilterTerm>,
     #[command(flatten)]
     tasks: TaskListFormat,
@@ -51,7 +51,7 @@ pub(super) async fn empty_stack_error(client: &Client, stack: &str) -> Error {
 
 /// Returns a hint with the stacks that an unknown name resembles, or whose service it names.
 pub(super) async fn suggest_stack(client: &Client, stack: &str) -> Option<String> {
-    let services = client.services_in_brief(Vec::new()).await.ok()?;
+    let services = client.service_summaries(Vec::new()).await.ok()?;
     let stacks = count_services_by_stack(&services);
     let names = || stacks.iter().map(|(name, _)| *name);
     let owner = names().rfind(|name| stack.starts_with(&format!("{name}_")));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap_complete::ArgValueCandidates;
 use skep_client::Client;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::WriteResponse;
 use skep_proto::{Code, Error};
@@ -52,7 +52,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             continue;
         }
         for service in present.services.values() {
-            ui.line(&format!("Removing service {}", service.name()))?;
+            ui.write_line(&format!("Removing service {}", service.name()))?;
             let verb = apply::remove_service_request(service);
             if report_removal_result(ui, client.write(verb).await, &mut failed) {
                 gone.insert(service.id().to_owned());
@@ -60,14 +60,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
         for kind in FILES {
             for file in present.secrets_or_configs(kind).values() {
-                ui.line(&format!("Removing {} {}", kind.word(), file.spec.name))?;
+                ui.write_line(&format!("Removing {} {}", kind.word(), file.spec.name))?;
                 let verb = apply::remove_file_request(kind, file);
                 report_removal_result(ui, client.write(verb).await, &mut failed);
             }
         }
         // Networks can be removed while tasks on them are still stopping.
         for network in present.networks.values() {
-            ui.line(&format!("Removing network {}", network.name()))?;
+            ui.write_line(&format!("Removing network {}", network.name()))?;
             let verb = apply::remove_network_request(network);
             report_removal_result(ui, client.write(verb).await, &mut failed);
         }

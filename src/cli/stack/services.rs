@@ -12,7 +12,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Filter by id, name, label or mode (can be repeated)
-    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::parse_filter_term)]
     filter: Vec<FilterTerm>,
     /// table, json, or a Go template such as '{{.Name}} {{.Replicas}}'
     #[arg(long, value_name = "FORMAT")]
@@ -29,7 +29,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut filters = args.filter;
     filters.push(deployed::stack_filter(&args.stack));
-    let services = client.services_in_brief(filters).await?;
+    let services = client.service_summaries(filters).await?;
     if services.is_empty() {
         ui.status(&format!("Nothing found in stack: {}", args.stack));
         if let Some(hint) = super::ps::suggest_stack(&client, &args.stack).await {

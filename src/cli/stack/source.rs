@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use skep_client::terms::{ComposeService, Terminology};
-use skep_compose::{self as stack, ComposeProject, Disk, Options, Stack};
+use skep_compose::{self as stack, ComposeProject, LocalFileSystem, Options, Stack};
 use skep_proto::{Error, Result};
 
 use crate::ui::Ui;
@@ -55,7 +55,7 @@ impl ComposeSource {
             profiles: self.profile.clone(),
             unfilled,
         };
-        stack::load(&Disk, &options)
+        stack::load(&LocalFileSystem, &options)
     }
 
     /// Returns the stack that the files describe, and prints warnings.
@@ -68,15 +68,15 @@ impl ComposeSource {
         if name.trim().is_empty() {
             return Err(Error::invalid("STACK", "must not be blank"));
         }
-        let stack = stack::convert(&name, &loaded, &Disk)?;
+        let stack = stack::convert(&name, &loaded, &LocalFileSystem)?;
         ui.print_warnings(&stack.warnings);
-        ui.set_field_naming(compose_field_naming(&loaded, &stack));
+        ui.set_field_terminology(compose_key_names(&loaded, &stack));
         Ok(stack)
     }
 }
 
 /// Returns the terms in which the managers' messages about the stack are shown: the keys of its files.
-fn compose_field_naming(loaded: &ComposeProject, stack: &Stack) -> Terminology {
+fn compose_key_names(loaded: &ComposeProject, stack: &Stack) -> Terminology {
     let services = stack.services.iter().map(|service| {
         let spec = &service.spec;
         let key = spec.name.strip_prefix(&format!("{}_", stack.name));

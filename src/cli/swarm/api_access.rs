@@ -1,8 +1,10 @@
 //! Finds the context and the manager with which Kubernetes' and Docker's clients reach the swarm.
 
-use skep_client::{Bundle, Client, Contexts, Target};
+use skep_client::{Bundle, Client, ConnectTarget, Contexts};
 use skep_proto::objects::Identified;
-use skep_proto::transport::{Credentials, HTTP_SERVER_NAME, host_of, probe_http, with_port};
+use skep_proto::transport::{
+    Credentials, HTTP_SERVER_NAME, host_without_port, probe_http, with_default_port,
+};
 use skep_proto::v1::{Cluster, IssueOperatorRequest};
 use skep_proto::{Code, Error, Result, human};
 
@@ -16,7 +18,7 @@ const NAME_MAX: usize = 63;
 
 /// Name that a client expects in the manager's certificate.
 #[derive(Clone, Copy)]
-pub(super) enum VerifiedName {
+pub(super) enum ExpectedTlsName {
     /// The name that all managers have.
     Common,
     /// The host that the client connects to.
@@ -24,24 +26,26 @@ pub(super) enum VerifiedName {
 }
 
 /// A context, and a manager that serves HTTP and has just accepted it.
-pub(super) struct ApiAccess {
+pub(super) struct ManagerEndpoint {
     pub bundle: Bundle,
     /// Address of the manager, `host:port`.
     pub addr: String,
 }
 
-impl ApiAccess {
+impl ManagerEndpoint {
     /// Tries `server`, or else each manager in turn, with the context in use. On a manager without one,
     /// it is an administrator's context for this user.
-    pub async fn find(
+    pub async fn discover(
         server: Option<&str>,
-        verified: VerifiedName,
+        verified: ExpectedTlsName,
         ui: &mut Ui,
         session: &Session,
     ) -> Result<Self> {
-        let (bundle, mut addrs) = match session.target()? {
-            Target::Managers { addrs, bundle } => (*bundle, addrs),
-            Target::Socket(_) => context_of_local_user(&session.client().await?, ui).await?,
+        let (bundle, mut addrs) = match session.connection_target()? {
+            ConnectTarget::Managers { addrs, bundle } => (*bundle, addrs),
+            ConnectTarget::Socket(_) => {
+                ensure_local_user_context(&session.client().await?, ui).await?
+            }
         };
         if let Some(server) = server {
             let addr = server.split_once("://").map_or(server, |(_, addr)| addr);
@@ -49,25 +53,25 @@ impl ApiAccess {
         }
         let credentials = load_credentials(&bundle, ui.now_ns())?;
         let mut failure = None;
-        for addr in addrs.iter().map(|addr| with_port(addr)) {
+        for addr in addrs.iter().map(|addr| with_default_port(addr)) {
             if let Some(error) = failure.take() {
                 ui.warning(&format!("{error}; trying the next manager"));
             }
             let name = match verified {
-                VerifiedName::Common => HTTP_SERVER_NAME,
-                VerifiedName::Host => host_of(&addr),
+                ExpectedTlsName::Common => HTTP_SERVER_NAME,
+                ExpectedTlsName::Host => host_without_port(&addr),
             };
             if let Err(error) = probe_http(&addr, name, &credentials).await {
                 failure = Some(error);
                 continue;
             }
-            let target = Target::Managers {
+            let target = ConnectTarget::Managers {
                 addrs: vec![addr.clone()],
                 bundle: Box::new(bundle.clone()),
             };
             let accepted = async {
                 let client = Client::connect(&target, session.timeout()).await?;
-                client.mark().await
+                client.state_version().await
             };
             match accepted.await {
                 Ok(_) => return Ok(Self { bundle, addr }),
@@ -99,7 +103,7 @@ fn load_credentials(bundle: &Bundle, now_ns: i64) -> Result<Credentials> {
 
 /// Returns the context `USER-HOST` of a user of a manager's socket, which is created or renewed if
 /// necessary, and the managers' addresses with this host's first.
-async fn context_of_local_user(client: &Client, ui: &mut Ui) -> Result<(Bundle, Vec<String>)> {
+async fn ensure_local_user_context(client: &Client, ui: &mut Ui) -> Result<(Bundle, Vec<String>)> {
     let cluster = client.cluster().await?;
     let mut info = client.info().await?;
     info.managers.sort_by_key(|m| m.node_id != info.node_id);
@@ -118,7 +122,7 @@ async fn context_of_local_user(client: &Client, ui: &mut Ui) -> Result<(Bundle, 
                 ),
             );
         }
-        if stays_valid(&saved, &cluster, ui.now_ns()) && !info.managers.is_empty() {
+        if is_context_reusable(&saved, &cluster, ui.now_ns()) && !info.managers.is_empty() {
             return Ok((saved, info.managers.into_iter().map(|m| m.addr).collect()));
         }
     }
@@ -126,7 +130,7 @@ async fn context_of_local_user(client: &Client, ui: &mut Ui) -> Result<(Bundle, 
         name: name.clone(),
         ..IssueOperatorRequest::default()
     };
-    let mut local = client.local("creating a context")?;
+    let mut local = client.daemon_client("creating a context")?;
     let issued = client.call_with_timeout(local.issue_operator(request));
     let mut issued = issued.await?;
     issued.managers.sort_by_key(|m| m.node_id != info.node_id);
@@ -152,8 +156,8 @@ async fn context_of_local_user(client: &Client, ui: &mut Ui) -> Result<(Bundle, 
 }
 
 /// Whether a context is from the current root, not revoked, and far from its expiry.
-fn stays_valid(bundle: &Bundle, cluster: &Cluster, now_ns: i64) -> bool {
-    let (Some(peer), Some(root)) = (bundle.peer(), &cluster.root_ca) else {
+fn is_context_reusable(bundle: &Bundle, cluster: &Cluster, now_ns: i64) -> bool {
+    let (Some(peer), Some(root)) = (bundle.certificate_identity(), &cluster.root_ca) else {
         return false;
     };
     let is_granted = cluster.contexts.iter().any(|grant| {
@@ -184,7 +188,9 @@ mod tests {
         assert_eq!(context_name("ann", "alpha.lan"), "ann-alpha.lan");
         for user in ["_apt", "CORP\\ann", "../x", "åsa", &"a".repeat(100)] {
             let name = context_name(user, "alpha");
-            Contexts::in_dir(dir.path()).check_free(&name).unwrap();
+            Contexts::in_dir(dir.path())
+                .check_name_available(&name)
+                .unwrap();
         }
     }
 }

@@ -42,7 +42,7 @@ pub struct Args {
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
     converge_timeout: Duration,
     /// New validity period of node certificates
-    #[arg(long, value_name = "DURATION", requires = "rotate", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", requires = "rotate", value_parser = parse::parse_duration_ns)]
     cert_expiry: Option<i64>,
     #[command(flatten)]
     _refused: unsupported::CaFlags,
@@ -67,14 +67,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
         let mut progress = ui.progress(args.quiet);
         let exchanged = wait_for_rotation(&mut progress, &client, args.converge_timeout).await;
-        progress.end();
+        progress.finish();
         exchanged?;
     }
     let cluster = client.cluster().await?;
     let pem = root_certificate(&cluster)?;
-    ui.bytes(pem)?;
+    ui.write_bytes(pem)?;
     if !pem.ends_with(b"\n") {
-        ui.bytes(b"\n")?;
+        ui.write_bytes(b"\n")?;
     }
     Ok(())
 }
@@ -130,7 +130,7 @@ async fn wait_for_rotation(
         let (cluster, nodes) = tokio::try_join!(client.cluster(), client.nodes(Vec::new()))?;
         let root = cluster.root_ca.unwrap_or_default();
         let waiting = nodes_pending_rotation(&root, &nodes);
-        progress.overall(&format!(
+        progress.set_header(&format!(
             "rotated TLS certificates: {} out of {} nodes",
             nodes.len() - waiting.len(),
             nodes.len()
@@ -147,7 +147,7 @@ async fn wait_for_rotation(
         tokio::select! {
             () = tokio::time::sleep(LOOK_INTERVAL) => {}
             _ = tokio::signal::ctrl_c() => {
-                progress.footer("Operation continuing in background.");
+                progress.set_footer("Operation continuing in background.");
                 return Err(CommandError::already_reported(Exit::NotConverged));
             }
         }

@@ -3,7 +3,7 @@
 use skep_client::Contexts;
 use skep_proto::{Error, shell};
 
-use super::api_access::{ApiAccess, VerifiedName};
+use super::api_access::{ExpectedTlsName, ManagerEndpoint};
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -45,8 +45,10 @@ impl Shell {
 }
 
 pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let access = ApiAccess::find(args.server.as_deref(), VerifiedName::Host, ui, session).await?;
-    let dir = Contexts::for_user()?.write_docker_files(&access.bundle)?;
+    let access =
+        ManagerEndpoint::discover(args.server.as_deref(), ExpectedTlsName::Host, ui, session)
+            .await?;
+    let dir = Contexts::for_user()?.write_docker_tls_files(&access.bundle)?;
     let dir = std::path::absolute(&dir).unwrap_or(dir);
     let dir = dir.to_str().ok_or_else(|| {
         Error::precondition(format!("the path {} is not valid UTF-8", dir.display()))
@@ -57,9 +59,9 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ("DOCKER_TLS_VERIFY", "1"),
         ("DOCKER_CERT_PATH", dir),
     ] {
-        ui.line(&args.shell.format_assignment(name, value))?;
+        ui.write_line(&args.shell.format_assignment(name, value))?;
     }
-    if ui.is_out_terminal() {
+    if ui.is_stdout_terminal() {
         ui.hint(match args.shell {
             Shell::Sh => "to set the variables, wrap this command in eval \"$(...)\"",
             Shell::Powershell => "to set the variables, pipe this command to Invoke-Expression",

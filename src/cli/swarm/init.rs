@@ -70,7 +70,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     args.networks.apply(&mut spec);
     let is_plain = args.settings.is_empty() && args.networks.is_empty();
     let locks = spec.autolock;
-    let mut local = client.local("swarm init")?;
+    let mut local = client.daemon_client("swarm init")?;
     let made = client
         .call_with_timeout(local.init(InitRequest {
             listen_addr: args.listen_addr.unwrap_or_default(),
@@ -81,7 +81,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             data_path_addr: args.networks.data_path_addr.unwrap_or_default(),
         }))
         .await?;
-    ui.data(&format!(
+    ui.write_text(&format!(
         "Swarm initialized: current node ({}) is now a manager.\n\n\
          To add a worker to this swarm, run the following command:\n\n    \
          skep swarm join --token {} {}\n\n\

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use skep_compose::text;
 use skep_proto::Error;
-use skep_proto::names::Words;
-use skep_proto::transport::with_port;
+use skep_proto::names::NamedEnum;
+use skep_proto::transport::with_default_port;
 use skep_proto::v1::{Availability, JoinRequest, Role};
 
 use crate::cli::values::parse_enum_value;
@@ -55,19 +55,19 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     };
     let client = session.client().await?;
-    let mut local = client.local("swarm join")?;
+    let mut local = client.daemon_client("swarm join")?;
     let joined = client
         .call_with_timeout(local.join(JoinRequest {
             listen_addr: args.listen_addr.unwrap_or_default(),
             advertise_addr: args.advertise_addr.unwrap_or_default(),
-            remote_addrs: args.managers.iter().map(|m| with_port(m)).collect(),
+            remote_addrs: args.managers.iter().map(|m| with_default_port(m)).collect(),
             token,
             availability: args.availability.into(),
             data_path_addr: args.data_path_addr.unwrap_or_default(),
         }))
         .await?;
     let role = joined.role().word();
-    ui.line(&format!("This node joined a swarm as a {role}."))?;
+    ui.write_line(&format!("This node joined a swarm as a {role}."))?;
     if joined.role() == Role::Manager
         && let Ok(info) = client.info().await
     {

@@ -6,8 +6,8 @@ mod rm;
 use std::collections::BTreeMap;
 
 use skep_client::Client;
-use skep_compose::parse::{self, Pair};
-use skep_proto::names::Words;
+use skep_compose::parse::{self, KeyValuePair};
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -32,8 +32,8 @@ pub struct Args {
     #[arg(value_name = "ROLE", value_parser = parse_enum_value::<Role>, required = true)]
     role: Option<Role>,
     /// Label of the nodes that join with this token (can be repeated)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
-    label: Vec<Pair>,
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
+    label: Vec<KeyValuePair>,
     /// Rotate the join token; the old one is no longer accepted
     #[arg(long)]
     rotate: bool,
@@ -65,17 +65,17 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ensure_labelled_token(&client, role, labels, args.rotate).await?
     };
     if args.quiet {
-        ui.line(&token)?;
+        ui.write_line(&token)?;
         return Ok(());
     }
     if args.rotate {
-        ui.data(&format!(
+        ui.write_text(&format!(
             "Successfully rotated {} join token.\n\n",
             role.word()
         ))?;
     }
     let addr = manager_addr(&client.nodes(Vec::new()).await?).unwrap_or("MANAGER:2377".into());
-    ui.data(&format!(
+    ui.write_text(&format!(
         "To add a {} to this swarm, run the following command:\n\n    \
          skep swarm join --token {token} {addr}\n\n",
         role.word()

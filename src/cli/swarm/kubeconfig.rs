@@ -10,7 +10,7 @@ use skep_proto::platform::OpenOptionsExt;
 use skep_proto::transport::HTTP_SERVER_NAME;
 use skep_proto::{Error, Result};
 
-use super::api_access::{ApiAccess, VerifiedName};
+use super::api_access::{ExpectedTlsName, ManagerEndpoint};
 use super::kubeconfig_merge::{default_path, merge_into_file, to_yaml};
 use crate::cli::prompt::ensure_stdout_not_terminal;
 use crate::cli::{CommandResult, Session};
@@ -44,7 +44,7 @@ pub struct Args {
 
 pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let Some(file) = &args.file else {
-        return add_to_default_file(args, ui, session).await;
+        return merge_into_default_kubeconfig(args, ui, session).await;
     };
     let is_stdout = file.as_os_str() == "-";
     if is_stdout {
@@ -52,18 +52,18 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let name = args.name.as_deref().unwrap_or("skep");
     let docker_host = std::env::var("DOCKER_HOST").unwrap_or_default();
-    let config = if let Some(certs) = own_certs_dir(args, &docker_host, session) {
+    let config = if let Some(certs) = custom_certs_dir(args, &docker_host, session) {
         let server = server_url(args.server.as_deref(), &docker_host)?;
         let [ca, cert, key] =
             ["ca.pem", "cert.pem", "key.pem"].map(|name| read_pem_base64(&certs.join(name)));
         let cluster = json!({"server": server, "certificate-authority-data": ca?});
         build_config(name, &cluster, &cert?, &key?)
     } else {
-        config_for_context(name, &find_access(args, ui, session).await?)
+        config_for_context(name, &discover_endpoint(args, ui, session).await?)
     };
     let text = to_yaml(&config)?;
     if is_stdout {
-        ui.data(&text)?;
+        ui.write_text(&text)?;
         return Ok(());
     }
     write_private_file(file, &text)?;
@@ -73,9 +73,13 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     Ok(())
 }
 
-async fn add_to_default_file(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
+async fn merge_into_default_kubeconfig(
+    args: &Args,
+    ui: &mut Ui,
+    session: &Session,
+) -> CommandResult {
     let path = default_path()?;
-    let access = find_access(args, ui, session).await?;
+    let access = discover_endpoint(args, ui, session).await?;
     let default_name = format!("skep-{}", access.bundle.name);
     let name = args.name.as_deref().unwrap_or(&default_name);
     let previous = merge_into_file(&path, name, &config_for_context(name, &access))?;
@@ -92,13 +96,13 @@ async fn add_to_default_file(args: &Args, ui: &mut Ui, session: &Session) -> Com
     Ok(())
 }
 
-async fn find_access(args: &Args, ui: &mut Ui, session: &Session) -> Result<ApiAccess> {
-    ApiAccess::find(args.server.as_deref(), VerifiedName::Common, ui, session).await
+async fn discover_endpoint(args: &Args, ui: &mut Ui, session: &Session) -> Result<ManagerEndpoint> {
+    ManagerEndpoint::discover(args.server.as_deref(), ExpectedTlsName::Common, ui, session).await
 }
 
 /// Returns the directory with certificates of the user's own CA, if they are to be used instead of a
 /// context: it is given, or Docker's clients have one and a server is known.
-fn own_certs_dir(args: &Args, docker_host: &str, session: &Session) -> Option<PathBuf> {
+fn custom_certs_dir(args: &Args, docker_host: &str, session: &Session) -> Option<PathBuf> {
     let has_server = args.server.is_some() || docker_host.starts_with("tcp://");
     if args.certs.is_some() || !has_server || session.has_context_flag() {
         return args.certs.clone();
@@ -110,7 +114,7 @@ fn own_certs_dir(args: &Args, docker_host: &str, session: &Session) -> Option<Pa
     dir.join("cert.pem").exists().then_some(dir)
 }
 
-fn config_for_context(name: &str, access: &ApiAccess) -> Value {
+fn config_for_context(name: &str, access: &ManagerEndpoint) -> Value {
     let bundle = &access.bundle;
     let [ca, cert, key] = [&bundle.root_pem, &bundle.cert_pem, &bundle.key_pem]
         .map(|pem| BASE64_STANDARD.encode(pem));

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use serde_json::{Map, Value, json};
-use skep_client::replace_secret;
+use skep_client::replace_private_file;
 use skep_proto::transport::HTTP_SERVER_NAME;
 use skep_proto::{Error, Result};
 
@@ -37,16 +37,16 @@ pub(super) fn merge_into_file(path: &Path, name: &str, addition: &Value) -> Resu
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
         read => read.map_err(|e| refuse(e.to_string()))?,
     };
-    let mut config = parse(&text).map_err(refuse)?;
+    let mut config = parse_kubeconfig(&text).map_err(refuse)?;
     let previous = config.get("current-context").and_then(Value::as_str);
     let previous = previous.filter(|previous| !["", name].contains(previous));
     let previous = previous.map(str::to_owned);
-    merge(&mut config, name, addition).map_err(refuse)?;
-    replace_secret(path, to_yaml(&config.into())?.as_bytes())?;
+    merge_entries(&mut config, name, addition).map_err(refuse)?;
+    replace_private_file(path, to_yaml(&config.into())?.as_bytes())?;
     Ok(previous)
 }
 
-fn parse(text: &str) -> Result<Map<String, Value>, String> {
+fn parse_kubeconfig(text: &str) -> Result<Map<String, Value>, String> {
     // The parser's own message would quote the file, which has keys in it.
     let parsed = serde_saphyr::from_str(text.trim_start_matches('\u{feff}'));
     match parsed {
@@ -61,7 +61,11 @@ fn parse(text: &str) -> Result<Map<String, Value>, String> {
 }
 
 /// Replaces only entries that an earlier run has written. Their context keeps its namespace.
-fn merge(config: &mut Map<String, Value>, name: &str, addition: &Value) -> Result<(), String> {
+fn merge_entries(
+    config: &mut Map<String, Value>,
+    name: &str,
+    addition: &Value,
+) -> Result<(), String> {
     let is_named = |entry: &Value| entry.get("name").and_then(Value::as_str) == Some(name);
     let clusters = config.get("clusters").and_then(Value::as_array);
     let cluster = clusters.and_then(|all| all.iter().find(|entry| is_named(entry)));
@@ -120,7 +124,9 @@ mod tests {
     }
 
     fn read(path: &Path) -> Value {
-        parse(&fs::read_to_string(path).unwrap()).unwrap().into()
+        parse_kubeconfig(&fs::read_to_string(path).unwrap())
+            .unwrap()
+            .into()
     }
 
     #[test]
@@ -130,7 +136,10 @@ mod tests {
         fs::write(&path, OTHER).unwrap();
         assert_eq!(add(&path, "skep", "a").unwrap().unwrap(), "work");
         let mut config = read(&path);
-        assert_eq!(config["users"][0], parse(OTHER).unwrap()["users"][0]);
+        assert_eq!(
+            config["users"][0],
+            parse_kubeconfig(OTHER).unwrap()["users"][0]
+        );
         config["contexts"][0]["context"]["namespace"] = "shop".into();
         fs::write(&path, config.to_string()).unwrap();
         assert_eq!(add(&path, "skep", "b").unwrap(), None);

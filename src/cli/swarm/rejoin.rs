@@ -1,6 +1,6 @@
 //! `skep swarm rejoin`
 
-use skep_proto::transport::with_port;
+use skep_proto::transport::with_default_port;
 use skep_proto::v1::RejoinRequest;
 
 use crate::cli::{CommandResult, Session};
@@ -19,12 +19,12 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let mut local = client.local("swarm rejoin")?;
+    let mut local = client.daemon_client("swarm rejoin")?;
     let request = RejoinRequest {
-        remote_addrs: args.managers.iter().map(|m| with_port(m)).collect(),
+        remote_addrs: args.managers.iter().map(|m| with_default_port(m)).collect(),
     };
     // The call has no deadline, because the daemon has a timeout for each step.
     client.call_without_timeout(local.rejoin(request)).await?;
-    ui.line("This node rejoined its swarm.")?;
+    ui.write_line("This node rejoined its swarm.")?;
     Ok(())
 }

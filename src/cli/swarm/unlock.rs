@@ -19,10 +19,13 @@ pub struct Args {}
 
 pub async fn run(_: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let mut local = client.local("swarm unlock")?;
+    let mut local = client.daemon_client("swarm unlock")?;
     // Checks the host's state first, so that nobody enters a secret without need.
     require_locked(client.info().await?.state())?;
-    let line = read_input("key", || secret::read("Enter unlock key: ", LINE_BYTES_MAX)).await?;
+    let line = read_input("key", || {
+        secret::read_secret("Enter unlock key: ", LINE_BYTES_MAX)
+    })
+    .await?;
     let key = UnlockKey::parse(&line)?;
     client
         .call_with_timeout(local.unlock(UnlockRequest {

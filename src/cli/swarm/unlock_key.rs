@@ -38,18 +38,18 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             .into());
     }
     if args.quiet {
-        ui.line(&key)?;
+        ui.write_line(&key)?;
         return Ok(());
     }
     if args.rotate {
-        ui.data("Successfully rotated manager unlock key.\n\n")?;
+        ui.write_text("Successfully rotated manager unlock key.\n\n")?;
     }
     print_unlock_key(ui, &key)
 }
 
 /// Prints the unlock key and how to use it.
 pub fn print_unlock_key(ui: &mut Ui, key: &str) -> CommandResult {
-    ui.data(&format!(
+    ui.write_text(&format!(
         "To unlock a swarm manager after it restarts, run the `skep swarm unlock`\ncommand and \
          provide the following key:\n\n    {key}\n\nKeep it in a password manager: without it no \
          manager can be restarted.\nA manager that is offline during a key rotation needs the \

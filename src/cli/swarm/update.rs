@@ -1,6 +1,6 @@
 //! `skep swarm update`
 
-use skep_compose::parse::{self, Pair};
+use skep_compose::parse::{self, KeyValuePair};
 use skep_proto::Error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
@@ -19,17 +19,17 @@ pub struct Settings {
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     task_history_limit: Option<i64>,
     /// Heartbeat period of workers
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     dispatcher_heartbeat: Option<i64>,
     /// Validity period of node certificates
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     cert_expiry: Option<i64>,
     /// Default logging driver for services; empty for the engine's own
     #[arg(long, value_name = "NAME")]
     log_driver: Option<String>,
     /// Option of that logging driver (can be repeated)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
-    log_opt: Vec<Pair>,
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
+    log_opt: Vec<KeyValuePair>,
     /// Whether managers need the unlock key to start
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
           default_missing_value = "true")]
@@ -48,13 +48,13 @@ pub struct Settings {
     #[arg(long, value_name = "WORD", value_parser = parse::parse_placement_strategy)]
     placement_strategy: Option<PlacementStrategy>,
     /// Remove workers that are down for so long, such as 24h; 0 removes none [default: 0]
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     forget_nodes_after: Option<i64>,
     /// Whether tasks are moved to emptier nodes automatically: on or off [default: off]
     #[arg(long, value_name = "WORD", value_parser = ["on", "off"])]
     rebalance: Option<String>,
     /// Time without changes before tasks are moved [default: 5m]
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     rebalance_cool_down: Option<i64>,
     /// Number of tasks of a service that are moved at a time [default: 1]
     #[arg(long, value_name = "N")]
@@ -128,7 +128,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }))
         .await?;
     ui.print_warnings(&response.warnings);
-    ui.line("Swarm updated.")?;
+    ui.write_line("Swarm updated.")?;
     args.settings.backups.test_destination(ui, &client).await;
     if locks {
         let key = client.unlock_key().await?;

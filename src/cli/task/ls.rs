@@ -11,7 +11,7 @@ use crate::ui::Ui;
 #[command(visible_alias = "list")]
 pub struct Args {
     /// Filter by id, name, service, node, label, desired-state (can be repeated)
-    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::parse_filter_term)]
     filter: Vec<FilterTerm>,
     #[command(flatten)]
     tasks: TaskListFormat,

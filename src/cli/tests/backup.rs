@@ -32,7 +32,7 @@ fn content() -> Vec<Vec<u8>> {
         ..BackupHead::default()
     };
     vec![
-        backup::first_line().into_bytes(),
+        backup::format_line().into_bytes(),
         backup::encode_head(head),
         backup::encode_object(secret("db", "hunter2")),
         backup::encode_object(secret("api", "swordfish")),
@@ -48,7 +48,7 @@ async fn backup_is_owner_only_and_listed_without_values() {
     let path = |name: &str| folder.path().join(name).display().to_string();
     let (file, key_file) = (path("a.backup"), path("key"));
     let key = Identity::generate().unwrap();
-    std::fs::write(&key_file, key.secret()).unwrap();
+    std::fs::write(&key_file, key.to_secret_string()).unwrap();
 
     let line = format!("swarm backup {file} --recipient {}", key.recipient());
     let said = host.skep(&line).await;
@@ -70,10 +70,10 @@ async fn backup_is_owner_only_and_listed_without_values() {
     assert!(said.out.contains(r#""Name":"db""#), "{said:?}");
 
     // A wrong key and a truncated file are refused.
-    std::fs::write(&key_file, Identity::generate().unwrap().secret()).unwrap();
+    std::fs::write(&key_file, Identity::generate().unwrap().to_secret_string()).unwrap();
     let said = host.skep(&inspect).await;
     assert!(said.err.contains("not encrypted for"), "{said:?}");
-    std::fs::write(&key_file, key.secret()).unwrap();
+    std::fs::write(&key_file, key.to_secret_string()).unwrap();
     std::fs::write(&file, &bytes[..bytes.len() - 3]).unwrap();
     let said = host.skep(&inspect).await;
     assert_eq!(said.exit, Exit::Failed);

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::fake::Host;
-use crate::dashboard::{Dashboard, Mode};
+use crate::dashboard::{AccessMode, Dashboard};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -20,7 +20,7 @@ struct Served {
 }
 
 impl Served {
-    async fn start(mode: Mode) -> Self {
+    async fn start(mode: AccessMode) -> Self {
         let host = Host::start().await;
         host.skep("service create --detach --name web nginx").await;
         let client = Client::connect(&host.target(), PATIENCE).await.unwrap();
@@ -81,7 +81,7 @@ fn assert_status(answer: &str, status: u16) {
 
 #[tokio::test]
 async fn dashboard_serves_only_authenticated_clients() {
-    let served = Served::start(Mode::Operator).await;
+    let served = Served::start(AccessMode::Operator).await;
     let page = served.ask("GET /", "", "", "").await;
     assert_status(&page, 200);
     assert!(page.contains("default-src 'none'"), "{page}");
@@ -105,7 +105,7 @@ async fn dashboard_serves_only_authenticated_clients() {
 
 #[tokio::test]
 async fn changes_apply_and_bad_requests_name_the_problem() {
-    let served = Served::start(Mode::Operator).await;
+    let served = Served::start(AccessMode::Operator).await;
     let cookie = served.enter().await;
     let scale = r#"{"verb":"scale","service":"web","replicas":3}"#;
     assert_status(&served.post("do", &cookie, scale).await, 200);
@@ -124,7 +124,7 @@ async fn changes_apply_and_bad_requests_name_the_problem() {
 
 #[tokio::test]
 async fn wall_display_is_read_only() {
-    let served = Served::start(Mode::Wall { names: Vec::new() }).await;
+    let served = Served::start(AccessMode::Wall { names: Vec::new() }).await;
     let cookie = served.enter().await;
     let stream = served.ask("GET /api/stream", &cookie, "", "\n\n").await;
     assert!(stream.contains(r#""writable":false"#), "{stream}");

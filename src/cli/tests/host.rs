@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Parser;
-use skep_client::Target;
+use skep_client::ConnectTarget;
 use skep_proto::v1::local_server::LocalServer;
 use tokio::net::UnixListener;
 use tokio_stream::wrappers::UnixListenerStream;
@@ -71,14 +71,14 @@ impl Host {
         };
         CommandOutput {
             exit,
-            out: seen.out(),
-            err: seen.err(),
+            out: seen.stdout(),
+            err: seen.stderr(),
         }
     }
 
     /// Returns the fake's socket, for a client to connect to.
-    pub fn target(&self) -> Target {
-        Target::Socket(self.socket.clone())
+    pub fn target(&self) -> ConnectTarget {
+        ConnectTarget::Socket(self.socket.clone())
     }
 
     pub fn state(&self) -> parking_lot::MutexGuard<'_, State> {

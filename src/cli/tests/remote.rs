@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use skep_client::{Bundle, Client, Target};
-use skep_manager::identity::{FoundOptions, found, issue_operator};
+use skep_client::{Bundle, Client, ConnectTarget};
+use skep_manager::identity::{BootstrapOptions, bootstrap_swarm, issue_operator_certificate};
 use skep_proto::transport::{Credentials, accept};
 use skep_proto::v1::control_server::ControlServer;
 use skep_proto::v1::write_request::Verb;
@@ -13,11 +13,11 @@ use super::fake::Fake;
 
 #[tokio::test]
 async fn client_fails_over_to_a_live_manager() {
-    let founding = found(FoundOptions::default()).unwrap();
+    let founding = bootstrap_swarm(BootstrapOptions::default()).unwrap();
     let Some(Verb::InitCluster(init)) = &founding.request.verb else {
         panic!("a swarm begins with InitCluster");
     };
-    let operator = issue_operator(init.cluster.as_ref().unwrap(), "me", 0).unwrap();
+    let operator = issue_operator_certificate(init.cluster.as_ref().unwrap(), "me", 0).unwrap();
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let alive = listener.local_addr().unwrap().to_string();
@@ -41,7 +41,7 @@ async fn client_fails_over_to_a_live_manager() {
         cert_pem: text(operator.cert_pem),
         key_pem: text(operator.key_pem),
     };
-    let target = |addrs: Vec<String>| Target::Managers {
+    let target = |addrs: Vec<String>| ConnectTarget::Managers {
         addrs,
         bundle: Box::new(bundle.clone()),
     };
@@ -51,7 +51,7 @@ async fn client_fails_over_to_a_live_manager() {
         .unwrap();
     assert!(!client.is_local());
     assert_eq!(client.node("alpha").await.unwrap().hostname(), "alpha");
-    let error = client.local("swarm leave").unwrap_err();
+    let error = client.daemon_client("swarm leave").unwrap_err();
     assert!(error.hint.contains("--context"), "{}", error.hint);
 
     let error = Client::connect(&target(vec![dead.clone()]), timeout)

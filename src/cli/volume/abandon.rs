@@ -57,8 +57,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     }
     let abandon = Action::Abandon(AbandonVolume::default());
-    ui.print_warnings(&client.change_volume(name, abandon).await?.warnings);
-    ui.line(name)?;
+    ui.print_warnings(&client.update_volume_record(name, abandon).await?.warnings);
+    ui.write_line(name)?;
     Ok(())
 }
 

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap_complete::ArgValueCandidates;
-use skep_client::{Client, ContainerMessage, HeldVolume, VolumeCopyGuard, split_volume};
+use skep_client::{Client, ContainerMessage, NodeVolume, VolumeCopyGuard, split_volume};
 use skep_proto::human;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{ReadVolume, VolumeBackupFile};
 use skep_proto::{Error, Result};
 
-use super::task_flags::{Flags, to_stderr};
-use crate::backup::{Output, Sealing};
+use super::task_flags::{Flags, stderr_writer};
+use crate::backup::{BackupOutput, EncryptingWriter};
 use crate::cli::prompt::ensure_stdout_not_terminal;
 use crate::cli::swarm::backup::now;
 use crate::cli::swarm::backup::secret::EncryptionFlags;
@@ -70,7 +70,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let client = session.client().await?;
     let held = client.volume(&args.volume, false).await?;
-    match held.require_current() {
+    match held.require_current_copy() {
         Ok(()) => {}
         Err(error) if node.is_some() => ui.warning(&error.message),
         Err(error) => {
@@ -82,12 +82,12 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     }
     // Opens the file first, so that nobody enters a passphrase in vain.
-    let output = Output::create(&args.file)?;
+    let output = BackupOutput::create(&args.file)?;
     let output = if args.no_encryption {
         ArchiveWriter::Plain(output)
     } else {
         ArchiveWriter::Sealed(Box::new(
-            args.close.into_encryption_key().await?.seal(output)?,
+            args.close.into_encryption_key().await?.encrypt_to(output)?,
         ))
     };
     let at_ns = ui.now_ns();
@@ -98,7 +98,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             Err(Error::precondition("interrupted: no backup was written"))
         }
     };
-    let ended = care.end(to_stderr(ui)).await;
+    let ended = care.after_copy(stderr_writer(ui)).await;
     let (output, bytes) = written?;
     output.finish(&args.file)?;
     if !is_stdout && held.volume.record.is_some() {
@@ -123,13 +123,13 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 
 /// Records a file as the volume's newest backup, if the copy is still the current one. The backup is
 /// complete without this, so failures are ignored.
-async fn record_backup(client: &Client, held: &HeldVolume, file: &Path, at_ns: i64) -> Option<()> {
+async fn record_backup(client: &Client, held: &NodeVolume, file: &Path, at_ns: i64) -> Option<()> {
     let name = &held.volume.name;
     let now = client
         .volume(&format!("{}/{name}", held.node_id), false)
         .await;
-    held.require_current().ok()?;
-    now.ok()?.require_current().ok()?;
+    held.require_current_copy().ok()?;
+    now.ok()?.require_current_copy().ok()?;
     let file = VolumeBackupFile {
         at_ns,
         node_id: String::new(),
@@ -137,14 +137,16 @@ async fn record_backup(client: &Client, held: &HeldVolume, file: &Path, at_ns: i
         path: file.canonicalize().ok()?.to_str()?.to_owned(),
         bytes: file.metadata().ok()?.len(),
     };
-    let noted = client.change_volume(name, Action::NoteBackup(file)).await;
+    let noted = client
+        .update_volume_record(name, Action::NoteBackup(file))
+        .await;
     noted.ok().map(|_| ())
 }
 
 /// Destination of the archive.
 enum ArchiveWriter {
-    Plain(Output),
-    Sealed(Box<Sealing<Output>>),
+    Plain(BackupOutput),
+    Sealed(Box<EncryptingWriter<BackupOutput>>),
 }
 
 impl ArchiveWriter {
@@ -159,7 +161,9 @@ impl ArchiveWriter {
     fn finish(self, path: &Path) -> Result<()> {
         let output = match self {
             Self::Plain(output) => output,
-            Self::Sealed(output) => output.finish().map_err(|e| Output::failed(path, &e))?,
+            Self::Sealed(output) => output
+                .finish()
+                .map_err(|e| BackupOutput::write_error(path, &e))?,
         };
         output.finish()
     }
@@ -168,20 +172,20 @@ impl ArchiveWriter {
 /// Writes the archive. Returns its compressed size.
 async fn write_archive(
     client: &Client,
-    held: &HeldVolume,
+    held: &NodeVolume,
     care: &mut VolumeCopyGuard<'_>,
     mut output: ArchiveWriter,
     path: &Path,
     ui: &mut Ui,
     quiet: bool,
 ) -> Result<(ArchiveWriter, i64)> {
-    care.begin(to_stderr(ui)).await?;
+    care.before_copy(stderr_writer(ui)).await?;
     let read = ReadVolume {
         name: held.volume.name.clone(),
         ..ReadVolume::default()
     };
     let mut line = client
-        .reach_volumes(&held.node_id, What::ReadVolume(read))
+        .open_node_stream(&held.node_id, What::ReadVolume(read))
         .await?;
     let (mut bytes, mut notes) = (0_i64, Vec::new());
     let mut shown = CopyProgress::new(ui.progress(quiet), &held.volume.name);
@@ -192,7 +196,7 @@ async fn write_archive(
                 ContainerMessage::Data(data) => {
                     output
                         .write(&data.data)
-                        .map_err(|error| Output::failed(path, &error))?;
+                        .map_err(|error| BackupOutput::write_error(path, &error))?;
                     bytes += i64::try_from(data.data.len()).unwrap_or(0);
                     shown.set_bytes(bytes);
                 }
@@ -202,9 +206,9 @@ async fn write_archive(
     };
     let copied = tokio::select! {
         copied = copied => copied,
-        lost = care.lost() => Err(lost),
+        lost = care.wait_until_hold_lost() => Err(lost),
     };
-    shown.end();
+    shown.finish();
     copied?;
     if !notes.is_empty() {
         ui.warning(&format!(
@@ -232,15 +236,15 @@ impl<'a> CopyProgress<'a> {
     }
 
     pub fn set_bytes(&mut self, bytes: i64) {
-        if self.progress.is_live() && self.last.elapsed() > TELL_INTERVAL {
+        if self.progress.is_interactive() && self.last.elapsed() > TELL_INTERVAL {
             self.last = Instant::now();
             let text = format!("{}: {}", self.name, human::bytes(bytes));
             self.progress
-                .rows(&BTreeMap::from([(self.name.clone(), text)]));
+                .set_rows(&BTreeMap::from([(self.name.clone(), text)]));
         }
     }
 
-    pub fn end(self) {
-        self.progress.end();
+    pub fn finish(self) {
+        self.progress.finish();
     }
 }

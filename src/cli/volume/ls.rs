@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use skep_client::{HeldVolume, VolumeInventory, Volumes};
-use skep_docker::json::volume::{copy_state_name, owner_state_name, stage_name};
+use skep_client::{NodeVolume, VolumeInventory, Volumes};
+use skep_docker::json::volume::{copy_state_name, move_stage_name, owner_state_name};
 use skep_proto::Result;
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{FilterTerm, SwarmVolume, Volume, VolumeOwner, VolumeUse, VolumesRequest};
 
@@ -27,7 +27,7 @@ use crate::ui::Ui;
 #[command(visible_alias = "list")]
 pub struct Args {
     /// Filter by name, driver, label, node, service or dangling=true (can be repeated)
-    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::parse_filter_term)]
     filter: Vec<FilterTerm>,
     /// table, json, or a Go template such as '{{.Node}}/{{.Name}}'
     #[arg(long, value_name = "FORMAT")]
@@ -40,31 +40,31 @@ pub struct Args {
     size: bool,
 }
 
-const fn new_column(shown: bool, field: &'static str, header: &'static str) -> Column {
+const fn optional_column(shown: bool, field: &'static str, header: &'static str) -> Column {
     if shown {
-        Column::shown(field, header)
+        Column::visible(field, header)
     } else {
-        Column::extra(field, header)
+        Column::hidden(field, header)
     }
 }
 
 /// Returns the columns. The default table has sizes, and the swarm's records, only if there are any.
 const fn table_columns(sizes: bool, records: bool) -> [Column; 14] {
     [
-        Column::shown("Driver", "DRIVER"),
-        Column::shown("Name", "VOLUME NAME"),
-        Column::shown("Node", "NODE"),
-        Column::shown("UsedBy", "USED BY"),
-        new_column(sizes, "Size", "SIZE"),
-        Column::extra("Scope", "SCOPE"),
-        Column::extra("Mountpoint", "MOUNTPOINT"),
-        Column::extra("Labels", "LABELS"),
-        Column::extra("Links", "LINKS"),
-        Column::extra("CreatedAt", "CREATED AT"),
-        new_column(records, "Kind", "KIND"),
-        new_column(records, "State", "STATE"),
-        new_column(records, "Stack", "STACK"),
-        new_column(records, "Owner", "OWNER"),
+        Column::visible("Driver", "DRIVER"),
+        Column::visible("Name", "VOLUME NAME"),
+        Column::visible("Node", "NODE"),
+        Column::visible("UsedBy", "USED BY"),
+        optional_column(sizes, "Size", "SIZE"),
+        Column::hidden("Scope", "SCOPE"),
+        Column::hidden("Mountpoint", "MOUNTPOINT"),
+        Column::hidden("Labels", "LABELS"),
+        Column::hidden("Links", "LINKS"),
+        Column::hidden("CreatedAt", "CREATED AT"),
+        optional_column(records, "Kind", "KIND"),
+        optional_column(records, "State", "STATE"),
+        optional_column(records, "Stack", "STACK"),
+        optional_column(records, "Owner", "OWNER"),
     ]
 }
 
@@ -81,7 +81,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let inventory = client.volume_inventory(request).await?;
     let volumes = &inventory.volumes;
     if args.quiet {
-        ui.write_lines(volumes.references())?;
+        ui.write_lines(volumes.unambiguous_names())?;
     } else {
         let records = volumes.held.iter().any(|held| held.volume.record.is_some());
         let columns: &[Column] = match (args.size, records) {
@@ -90,7 +90,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             (true, false) => &const { table_columns(true, false) },
             (true, true) => &const { table_columns(true, true) },
         };
-        ui.data(&render_volume_table(
+        ui.write_text(&render_volume_table(
             &inventory,
             columns,
             args.format.as_deref(),
@@ -152,7 +152,7 @@ fn format_owner(volume: &Volume) -> String {
 }
 
 /// Describes a copy: `current`, `outdated, unreachable`, `current, moving (copying)`.
-fn format_copy_state(held: &HeldVolume, unreachable: bool) -> String {
+fn format_copy_state(held: &NodeVolume, unreachable: bool) -> String {
     let state = held.copy_record().map(copy_state_name);
     let mut words: Vec<String> = state.into_iter().map(Into::into).collect();
     if unreachable {
@@ -160,7 +160,7 @@ fn format_copy_state(held: &HeldVolume, unreachable: bool) -> String {
     }
     let moving = held.volume.record.as_ref().and_then(|r| r.r#move.as_ref());
     if let Some(moving) = moving.filter(|moving| moving.from_node_id == held.node_id) {
-        let stage = stage_name(moving.stage());
+        let stage = move_stage_name(moving.stage());
         match moving.stage() {
             Stage::Done => {}
             Stage::Stranded => words.push(stage.into()),

@@ -1,6 +1,6 @@
 //! `skep volume prune`
 
-use skep_client::{HeldVolume, Volumes, term};
+use skep_client::{NodeVolume, Volumes, filter_term};
 use skep_docker::json::volume::owner_state_name;
 use skep_proto::Result;
 use skep_proto::human;
@@ -24,7 +24,7 @@ pub struct Args {
     #[arg(long, short)]
     all: bool,
     /// Filter by label=KEY[=VALUE] or label!=KEY[=VALUE] (can be repeated)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::filter)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_filter_term)]
     filter: Vec<FilterTerm>,
     /// Do not ask for confirmation
     #[arg(long, short)]
@@ -53,9 +53,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             ui.status(&line);
         }
     }
-    filters.push(term("dangling", "true"));
+    filters.push(filter_term("dangling", "true"));
     if !all {
-        filters.push(term("anonymous", "true"));
+        filters.push(filter_term("anonymous", "true"));
     }
     let request = VolumesRequest {
         sizes: true,
@@ -72,11 +72,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if !volumes.held.is_empty() {
         ui.status("Deleted Volumes:");
     }
-    for (held, reference) in volumes.held.iter().zip(volumes.references()) {
+    for (held, reference) in volumes.held.iter().zip(volumes.unambiguous_names()) {
         let removed = client.remove_volume(held).await;
         if each.record(ui, removed).is_some() {
             freed = freed.saturating_add(held.volume.size_bytes.unwrap_or(0));
-            ui.line(&reference)?;
+            ui.write_line(&reference)?;
         }
     }
     ui.status(&format!("Total reclaimed space: {}", human::bytes(freed)));
@@ -84,7 +84,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Says why a copy that no task needs at present is kept, and how to remove it.
-fn explain_retained_copy(held: &HeldVolume) -> Option<String> {
+fn explain_retained_copy(held: &NodeVolume) -> Option<String> {
     let record = held.volume.record.as_ref()?;
     let why = match (
         held.copy_record().map(|copy| copy.state()),

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use clap_complete::ArgValueCandidates;
 use hyper::body::Bytes;
-use skep_client::{Client, ContainerMessage, ContainerStream, CopyHooks, VolumeCopyGuard, term};
+use skep_client::{
+    Client, ContainerMessage, ContainerStream, CopyHooks, VolumeCopyGuard, filter_term,
+};
 use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1::change_volume::Action;
@@ -21,7 +23,7 @@ use skep_proto::{Code, Error, Result};
 use tokio::runtime::Handle;
 
 use super::restore::{RestoreTarget, upload_backup};
-use crate::backup::{Content, Input, VOLUME, VolumeBackupMetadata};
+use crate::backup::{BackupInput, DecryptedContent, VOLUME, VolumeBackupMetadata};
 use crate::cli::swarm::backup::secret::DecryptionFlags;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
@@ -89,7 +91,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         Some(node) => find_node_with_copy(&client, &record, node).await?,
         None => restore_backup_to_node(&args, ui, &client, &record).await?,
     };
-    let used = client.change_volume(name, Action::UseCopy(UseCopy { node }));
+    let used = client.update_volume_record(name, Action::UseCopy(UseCopy { node }));
     ui.print_warnings(&used.await?.warnings);
     let record = client.volume_record(name).await?.unwrap_or(record);
     let host = record.current_copy().map_or("", |copy| &copy.hostname);
@@ -148,7 +150,7 @@ async fn restore_backup_to_node(
     let content = open_backup(args, ui, client, record).await?;
     let node = args.to.clone().unwrap_or_default();
     let begin = Action::BeginRecovery(BeginRecovery { node });
-    let begun = client.change_volume(name, begin).await?;
+    let begun = client.update_volume_record(name, begin).await?;
     ui.print_warnings(&begun.warnings);
     let node_id = begun.related.into_iter().next();
     let node_id = node_id.ok_or_else(|| {
@@ -184,10 +186,10 @@ async fn open_backup(
     ui: &mut Ui,
     client: &Client,
     record: &SwarmVolume,
-) -> Result<Content> {
+) -> Result<DecryptedContent> {
     let name = &record.name;
     let (input, recorded_at) = match (&args.file, &record.backup) {
-        (Some(path), _) => (Input::open_as(path, VOLUME)?, None),
+        (Some(path), _) => (BackupInput::open_with_kind(path, VOLUME)?, None),
         (None, Some(file)) => (
             open_latest_backup(client, name, file, ui.now_ns()).await?,
             Some(file.at_ns),
@@ -205,11 +207,11 @@ async fn open_backup(
     let is_stdin = args.file.as_deref() == Some(Path::new("-"));
     let opener = args.open.read_decryption_key(&input, is_stdin).await?;
     let (origin, content) = run_blocking(move || {
-        let mut content = input.content(opener.as_ref())?;
+        let mut content = input.decrypt(opener.as_ref())?;
         Ok((VolumeBackupMetadata::from_content(&mut content)?, content))
     })
     .await?;
-    let file = content.name();
+    let file = content.file_name();
     if origin.name != *name && !args.force {
         let text = format!(
             "{file} is a backup of volume {}, not of {name}",
@@ -234,7 +236,7 @@ async fn open_latest_backup(
     name: &str,
     file: &VolumeBackupFile,
     now_ns: i64,
-) -> Result<Input> {
+) -> Result<BackupInput> {
     let VolumeBackupFile { host, path, .. } = file;
     let reason = if !path.starts_with('/') {
         "the backup was sent to the backup command, not stored as a file".to_owned()
@@ -245,7 +247,7 @@ async fn open_latest_backup(
             volume: name.to_owned(),
             ..ReadBackup::default()
         });
-        match client.reach_volumes(&file.node_id, asked).await {
+        match client.open_node_stream(&file.node_id, asked).await {
             Ok(line) => {
                 let shown = format!("{path} on {}", line.names.hostname);
                 let remote = Box::new(RemoteFileReader {
@@ -254,13 +256,13 @@ async fn open_latest_backup(
                     piece: Bytes::new(),
                     has_ended: false,
                 });
-                return run_blocking(move || Input::from_reader(remote, shown, VOLUME)).await;
+                return run_blocking(move || BackupInput::from_reader(remote, shown, VOLUME)).await;
             }
             Err(error) => error.message,
         }
     };
     if path.starts_with('/') && Path::new(path).is_file() {
-        return Input::open_as(Path::new(path), VOLUME);
+        return BackupInput::open_with_kind(Path::new(path), VOLUME);
     }
     let age = human::ago(now_ns, file.at_ns).to_lowercase();
     Err(Error::precondition(format!(
@@ -310,7 +312,7 @@ async fn list_tasks_using_volume(client: &Client, record: &SwarmVolume) -> Resul
         return Ok(Vec::new());
     }
     let mut tasks = match client
-        .tasks(vec![term("service", &record.service_id)])
+        .tasks(vec![filter_term("service", &record.service_id)])
         .await
     {
         Err(error) if error.code() == Code::NotFound => Vec::new(),

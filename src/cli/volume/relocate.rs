@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap_complete::ArgValueCandidates;
-use skep_client::{Client, HeldVolume};
+use skep_client::{Client, NodeVolume};
 use skep_proto::human;
 use skep_proto::v1::volume_moved::Stage;
 use skep_proto::v1::{MoveVolumeRequest, VolumeMoved};
@@ -55,7 +55,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                 .hint(move_status_hint(&held.volume.name)),
         ),
     };
-    progress.end();
+    progress.finish();
     let moved = moved?;
     if !args.quiet {
         ui.status(&describe_move(&held, &moved, &args.node));
@@ -67,7 +67,7 @@ fn move_status_hint(name: &str) -> String {
     format!("skep volume ls --filter name={name} shows the state of the move")
 }
 
-fn describe_move(held: &HeldVolume, moved: &VolumeMoved, to: &str) -> String {
+fn describe_move(held: &NodeVolume, moved: &VolumeMoved, to: &str) -> String {
     let (name, from) = (&held.volume.name, &held.node);
     let bytes = format_bytes(moved.bytes);
     let text = format!("Moved volume {name} from {from} to {to}: {bytes}");
@@ -76,7 +76,7 @@ fn describe_move(held: &HeldVolume, moved: &VolumeMoved, to: &str) -> String {
     if task.is_empty() || ms < 1 {
         return format!("{text}.");
     }
-    let downtime = human::exact(ms * 1_000_000);
+    let downtime = human::exact_duration(ms * 1_000_000);
     format!("{text}; {task} was down for {downtime}.")
 }
 
@@ -118,7 +118,7 @@ async fn follow_move(
         let task = &moved.task;
         let text = match moved.stage() {
             // A line for every step of the progress would fill a log.
-            Stage::Copying if progress.is_live() => format!("copying: {bytes}"),
+            Stage::Copying if progress.is_interactive() => format!("copying: {bytes}"),
             Stage::Copying => "copying".to_owned(),
             Stage::Stopping | Stage::Starting if task.is_empty() => continue,
             Stage::Stopping => format!("stopping {task}"),
@@ -127,7 +127,7 @@ async fn follow_move(
             Stage::Done => continue,
         };
         let name = request.name.clone();
-        progress.rows(&BTreeMap::from([(name.clone(), format!("{name}: {text}"))]));
+        progress.set_rows(&BTreeMap::from([(name.clone(), format!("{name}: {text}"))]));
     }
     Err(Error::unavailable(
         "the manager closed the connection before the volume move completed",

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap_complete::ArgValueCandidates;
 use hyper::body::Bytes;
-use skep_client::{Client, ContainerMessage, HeldVolume, VolumeCopyGuard, split_volume};
+use skep_client::{Client, ContainerMessage, NodeVolume, VolumeCopyGuard, split_volume};
 use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1::change_volume::Action;
@@ -14,8 +14,8 @@ use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
 
 use super::backup::CopyProgress;
-use super::task_flags::{Flags, to_stderr};
-use crate::backup::{Content, Input, VOLUME, VolumeBackupMetadata};
+use super::task_flags::{Flags, stderr_writer};
+use crate::backup::{BackupInput, DecryptedContent, VOLUME, VolumeBackupMetadata};
 use crate::cli::swarm::backup::secret::DecryptionFlags;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
@@ -49,19 +49,23 @@ pub(super) struct RestoreTarget {
     pub node_id: String,
     pub node: String,
     pub name: String,
-    pub held: Option<HeldVolume>,
+    pub held: Option<NodeVolume>,
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let target = find_target(&client, &add_node_prefix(&client, &args.volume).await?).await?;
-    let input = Input::open_as(&args.file, VOLUME)?;
+    let target = find_restore_target(
+        &client,
+        &qualify_volume_with_node(&client, &args.volume).await?,
+    )
+    .await?;
+    let input = BackupInput::open_with_kind(&args.file, VOLUME)?;
     let is_stdin = args.file == Path::new("-");
     let opener = args.open.read_decryption_key(&input, is_stdin).await?;
-    let mut content = input.content(opener.as_ref())?;
+    let mut content = input.decrypt(opener.as_ref())?;
     VolumeBackupMetadata::from_content(&mut content)?;
     let mut care = VolumeCopyGuard::new(&client, args.care.into(), target.held.clone());
-    if let Some(container) = care.leaves_running() {
+    if let Some(container) = care.container_left_running() {
         return Err(Error::precondition(format!(
             "volume {} is in use: {container} is running",
             target.name
@@ -80,7 +84,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if written.is_ok() {
         register_restored_copy(ui, &client, &target).await;
     }
-    let ended = care.end(to_stderr(ui)).await;
+    let ended = care.after_copy(stderr_writer(ui)).await;
     let bytes = written.map_err(|error| {
         if error.hint.is_empty() {
             error.hint(format!("volume {} is unchanged", target.name))
@@ -101,7 +105,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Adds the node of the current copy to a reference that names none, if the volume has a single one.
-async fn add_node_prefix(client: &Client, reference: &str) -> Result<String> {
+async fn qualify_volume_with_node(client: &Client, reference: &str) -> Result<String> {
     let record = match split_volume(reference) {
         (None, name) => client.volume_record(name).await?,
         (Some(_), _) => None,
@@ -131,7 +135,7 @@ async fn register_restored_copy(ui: &mut Ui, client: &Client, target: &RestoreTa
         ..AdoptVolume::default()
     });
     // Older managers refuse this, and have no record either.
-    let adopted = client.change_volume(name, adopt).await;
+    let adopted = client.update_volume_record(name, adopt).await;
     let record = client.volume_record(name).await.unwrap_or_default();
     let Some(record) = record.filter(|record| record.kind() == VolumeKind::Single) else {
         return;
@@ -153,7 +157,7 @@ async fn register_restored_copy(ui: &mut Ui, client: &Client, target: &RestoreTa
 }
 
 /// Finds the volume, or the node on which it is to be created.
-async fn find_target(client: &Client, reference: &str) -> Result<RestoreTarget> {
+async fn find_restore_target(client: &Client, reference: &str) -> Result<RestoreTarget> {
     let missing = match client.volume(reference, false).await {
         Ok(held) => {
             return Ok(RestoreTarget {
@@ -190,18 +194,18 @@ pub(super) async fn upload_backup(
     client: &Client,
     target: &RestoreTarget,
     care: &mut VolumeCopyGuard<'_>,
-    content: Content,
+    content: DecryptedContent,
     ui: &mut Ui,
     quiet: bool,
 ) -> Result<i64> {
-    care.begin(to_stderr(ui)).await?;
-    let name = content.name().to_owned();
+    care.before_copy(stderr_writer(ui)).await?;
+    let name = content.file_name().to_owned();
     let write = WriteVolume {
         name: target.name.clone(),
         ..WriteVolume::default()
     };
     let mut line = client
-        .reach_volumes(&target.node_id, What::WriteVolume(write))
+        .open_node_stream(&target.node_id, What::WriteVolume(write))
         .await?;
     let (out, mut pieces) = mpsc::channel(PIECES_MAX);
     let read = tokio::task::spawn_blocking(move || read_chunks(content, &out));
@@ -219,7 +223,7 @@ pub(super) async fn upload_backup(
         read.await
             .map_err(|e| Error::internal(format!("failed to read the backup: {e}")))??;
         // Without this, the node takes the backup for incomplete.
-        let _ = to.end().await;
+        let _ = to.close_input().await;
         std::future::pending::<Result<()>>().await
     };
     let answered = async {
@@ -229,9 +233,9 @@ pub(super) async fn upload_backup(
     let done = tokio::select! {
         done = answered => done,
         failed = sent => failed,
-        lost = care.lost() => Err(lost),
+        lost = care.wait_until_hold_lost() => Err(lost),
     };
-    shown.end();
+    shown.finish();
     done.map_err(|error| Error {
         message: format!(
             "{name}: {}",
@@ -243,8 +247,8 @@ pub(super) async fn upload_backup(
 }
 
 /// Passes the file on in chunks.
-fn read_chunks(mut content: Content, out: &mpsc::Sender<Bytes>) -> Result<()> {
-    while let Some(piece) = content.piece()? {
+fn read_chunks(mut content: DecryptedContent, out: &mpsc::Sender<Bytes>) -> Result<()> {
+    while let Some(piece) = content.next_chunk()? {
         // The node has refused it, and says why.
         if out.blocking_send(piece.into()).is_err() {
             return Ok(());

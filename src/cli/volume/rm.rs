@@ -35,7 +35,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             continue;
         }
         if each.record(ui, removed).is_some() {
-            ui.line(name)?;
+            ui.write_line(name)?;
         }
     }
     each.finish()
@@ -79,7 +79,7 @@ async fn discard_copies(ui: &mut Ui, client: &Client, name: &str, node_id: &str)
         node: node_id.to_owned(),
         ..DiscardVolume::default()
     });
-    ui.print_warnings(&client.change_volume(name, discard).await?.warnings);
+    ui.print_warnings(&client.update_volume_record(name, discard).await?.warnings);
     let Some(copy) = copy else {
         return Ok(());
     };

@@ -32,8 +32,8 @@ impl From<Flags> for CopyHooks {
 }
 
 /// Shows a command's output on stderr, because stdout may be the backup.
-pub fn to_stderr(ui: &mut Ui) -> impl FnMut(&[u8]) {
+pub fn stderr_writer(ui: &mut Ui) -> impl FnMut(&[u8]) {
     move |text: &[u8]| {
-        let _ = ui.error_bytes(text);
+        let _ = ui.write_stderr_bytes(text);
     }
 }

@@ -8,8 +8,8 @@ use skep_proto::v1::reach::What;
 use skep_proto::v1::{ExecCommand, Task, VolumeUse};
 use skep_proto::{Error, Result};
 
-use super::Holds;
-use crate::{Client, ContainerMessage, HeldVolume, term};
+use super::SlotHolds;
+use crate::{Client, ContainerMessage, NodeVolume, filter_term};
 
 /// Timeout for the end of the tasks, whose own grace period may be long.
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -37,21 +37,21 @@ pub struct VolumeCopyGuard<'a> {
     client: &'a Client,
     measures: CopyHooks,
     /// The volume, if it exists already.
-    held: Option<HeldVolume>,
+    held: Option<NodeVolume>,
     /// Whether the command before the copy was begun, so that the one after it is needed.
     has_begun: bool,
-    holds: Holds<'a>,
+    holds: SlotHolds<'a>,
 }
 
 impl<'a> VolumeCopyGuard<'a> {
     /// Prepares a copy; `held` is the volume, if it exists.
-    pub fn new(client: &'a Client, measures: CopyHooks, held: Option<HeldVolume>) -> Self {
+    pub fn new(client: &'a Client, measures: CopyHooks, held: Option<NodeVolume>) -> Self {
         Self {
             client,
             measures,
             held,
             has_begun: false,
-            holds: Holds::new(client),
+            holds: SlotHolds::new(client),
         }
     }
 
@@ -61,14 +61,14 @@ impl<'a> VolumeCopyGuard<'a> {
     }
 
     /// Whether containers use the volume, and will not be stopped.
-    pub fn leaves_running(&self) -> Option<String> {
+    pub fn container_left_running(&self) -> Option<String> {
         let running = self.running_volume_users();
         let first = running.first().filter(|_| !self.measures.stop)?;
         Some(first.container_name.clone())
     }
 
     /// Runs the command before the copy, then stops the tasks. The command's output goes to `said`.
-    pub async fn begin(&mut self, said: impl FnMut(&[u8])) -> Result<()> {
+    pub async fn before_copy(&mut self, said: impl FnMut(&[u8])) -> Result<()> {
         if let Some(command) = self.measures.before.clone() {
             let task = self.running_task_id()?;
             self.has_begun = true;
@@ -106,7 +106,7 @@ impl<'a> VolumeCopyGuard<'a> {
             if !is_running && self.slot_moved_to_other_node(used, &held.node_id).await {
                 continue;
             }
-            let added = self.holds.add(used, &held.node_id).await;
+            let added = self.holds.acquire_hold(used, &held.node_id).await;
             if is_running {
                 added?;
             }
@@ -129,7 +129,7 @@ impl<'a> VolumeCopyGuard<'a> {
         };
         tokio::select! {
             stopped = stopped => stopped,
-            lost = self.holds.keep() => Err(lost),
+            lost = self.holds.keep_alive() => Err(lost),
         }
     }
 
@@ -140,7 +140,9 @@ impl<'a> VolumeCopyGuard<'a> {
         if used.slot == 0 {
             return false;
         }
-        let tasks = self.client.tasks(vec![term("service", &used.service_id)]);
+        let tasks = self
+            .client
+            .tasks(vec![filter_term("service", &used.service_id)]);
         let mut tasks = tasks.await.unwrap_or_default();
         tasks.retain(|task| task.slot == used.slot && !task.is_terminal());
         let is_elsewhere = |task: &Task| task.is_placed() && task.node_id != node_id;
@@ -175,12 +177,12 @@ impl<'a> VolumeCopyGuard<'a> {
     }
 
     /// Returns when the tasks may run again although the copy is not complete.
-    pub async fn lost(&self) -> Error {
-        self.holds.keep().await
+    pub async fn wait_until_hold_lost(&self) -> Error {
+        self.holds.keep_alive().await
     }
 
     /// Starts the tasks again and runs the command after the copy, with its output to `said`.
-    pub async fn end(&mut self, said: impl FnMut(&[u8])) -> Result<()> {
+    pub async fn after_copy(&mut self, said: impl FnMut(&[u8])) -> Result<()> {
         let was_held = !self.holds.is_empty();
         let released = self.holds.release().await;
         if let Some(command) = self.measures.after.clone().filter(|_| self.has_begun) {
@@ -224,7 +226,7 @@ async fn exec_in_task(
         command: ["sh", "-c", command].map(str::to_owned).to_vec(),
         ..ExecCommand::default()
     };
-    let mut line = client.reach(task, What::Exec(exec)).await?;
+    let mut line = client.open_container_stream(task, What::Exec(exec)).await?;
     let deadline = tokio::time::Instant::now() + COMMAND_TIMEOUT;
     loop {
         let next = tokio::time::timeout_at(deadline, line.from.next()).await;

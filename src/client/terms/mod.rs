@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::Error;
 
 use path::Segment;
-use table::{Row, TABLE};
+use table::{FieldNames, TABLE};
 
 /// Vocabulary of one interface.
 #[derive(Debug, Clone)]
@@ -52,10 +52,10 @@ impl Terminology {
         let (field, "") = path::parse(&error.field) else {
             return None;
         };
-        let term = self.term_for_path(service, &field)?;
+        let term = self.display_name_for_field(service, &field)?;
         let translate = |text: &str| {
             path::replace_field_paths(text, |other| {
-                let found = self.term_for_path(service, other)?;
+                let found = self.display_name_for_field(service, other)?;
                 // Another entry of the same list.
                 Some(if found == term && other != field.as_slice() {
                     format!("another entry of {found}")
@@ -74,7 +74,8 @@ impl Terminology {
 
     /// Translates a warning about a service, and names the service unless the warning does.
     pub fn translate_warning(&self, service: &str, warning: &str) -> String {
-        let text = path::replace_field_paths(warning, |path| self.term_for_path(service, path));
+        let text =
+            path::replace_field_paths(warning, |path| self.display_name_for_field(service, path));
         let mentions = ["service", "of"].map(|word| format!("{word} {service} "));
         if service.is_empty() || mentions.iter().any(|mention| text.contains(mention)) {
             text
@@ -83,8 +84,8 @@ impl Terminology {
         }
     }
 
-    fn term_for_path(&self, service: &str, path: &[Segment<'_>]) -> Option<String> {
-        let rows = rows_for_path(path)?;
+    fn display_name_for_field(&self, service: &str, path: &[Segment<'_>]) -> Option<String> {
+        let rows = lookup_field_names(path)?;
         let (row, (_, subscript)) = (rows.last()?, path.last()?);
         let written = match self {
             Self::Compose(services) => services.get(service),
@@ -92,9 +93,11 @@ impl Terminology {
         };
         let mut term = match self {
             Self::Docker => return Some(docker_api_field_path(&rows, path)),
-            Self::Kube => select_flag_used(&row.kube, |_| None),
-            Self::Flags(typed) => select_flag_used(&row.flags, |term| flag_as_entered(typed, term)),
-            Self::Compose(_) => select_flag_used(&row.keys, |key| {
+            Self::Kube => pick_used_alternatives(&row.kube, |_| None),
+            Self::Flags(typed) => {
+                pick_used_alternatives(&row.flags, |term| flag_as_entered(typed, term))
+            }
+            Self::Compose(_) => pick_used_alternatives(&row.keys, |key| {
                 written?.has_key(key).then(|| key.to_owned())
             }),
         };
@@ -123,7 +126,7 @@ impl ComposeService {
 }
 
 /// Returns the row of each segment of a path; `None` if the table lacks one.
-fn rows_for_path(path: &[Segment<'_>]) -> Option<Vec<&'static Row>> {
+fn lookup_field_names(path: &[Segment<'_>]) -> Option<Vec<&'static FieldNames>> {
     let mut key = String::new();
     let rows = path.iter().map(|(name, _)| {
         key = match key.as_str() {
@@ -138,7 +141,7 @@ fn rows_for_path(path: &[Segment<'_>]) -> Option<Vec<&'static Row>> {
 }
 
 /// Returns those of the alternatives that were `typed`, or else the first.
-fn select_flag_used(alternatives: &str, typed: impl Fn(&str) -> Option<String>) -> String {
+fn pick_used_alternatives(alternatives: &str, typed: impl Fn(&str) -> Option<String>) -> String {
     let found: Vec<String> = alternatives.split(',').filter_map(typed).collect();
     if found.is_empty() {
         alternatives.split(',').take(1).collect()
@@ -154,7 +157,7 @@ fn flag_as_entered(typed: &BTreeSet<String>, term: &str) -> Option<String> {
     Some(format!("{flag}{rest}"))
 }
 
-fn docker_api_field_path(rows: &[&Row], path: &[Segment<'_>]) -> String {
+fn docker_api_field_path(rows: &[&FieldNames], path: &[Segment<'_>]) -> String {
     let mut parts = Vec::new();
     for (row, (_, subscript)) in rows.iter().zip(path) {
         if row.docker.starts_with('<') {

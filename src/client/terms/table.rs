@@ -6,11 +6,11 @@ use std::sync::LazyLock;
 use skep_compose::fields::FIELDS;
 
 /// Terms by the path of their field, without indexes.
-pub(super) static TABLE: LazyLock<BTreeMap<String, Row>> = LazyLock::new(|| {
+pub(super) static TABLE: LazyLock<BTreeMap<String, FieldNames>> = LazyLock::new(|| {
     let mut table = parse(include_str!("fields.txt"));
     let container = table.get("task.container").cloned().unwrap_or_default();
     for field in FIELDS {
-        let row = Row {
+        let row = FieldNames {
             flags: format!("--{}", field.flag),
             keys: field.key.to_owned(),
             docker: field.json.to_owned(),
@@ -23,7 +23,7 @@ pub(super) static TABLE: LazyLock<BTreeMap<String, Row>> = LazyLock::new(|| {
 
 /// The terms for one field. Alternatives are separated by commas.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Row {
+pub(super) struct FieldNames {
     pub flags: String,
     pub keys: String,
     /// Relative to the field's message.
@@ -31,10 +31,10 @@ pub(super) struct Row {
     pub kube: String,
 }
 
-fn parse(text: &str) -> BTreeMap<String, Row> {
+fn parse(text: &str) -> BTreeMap<String, FieldNames> {
     let mut table = BTreeMap::new();
     // The messages that enclose the current line, outermost first.
-    let mut open: Vec<(String, Row)> = Vec::new();
+    let mut open: Vec<(String, FieldNames)> = Vec::new();
     for line in text.lines() {
         let content = line.trim_start();
         if content.is_empty() || content.starts_with('#') {
@@ -43,16 +43,16 @@ fn parse(text: &str) -> BTreeMap<String, Row> {
         open.truncate((line.len() - content.len()) / 2);
         let mut cells = content.split('|').map(str::trim);
         let [name, flags, keys, docker, kube] = [(); 5].map(|()| cells.next().unwrap_or_default());
-        let top = Row {
+        let top = FieldNames {
             keys: flags.to_owned(),
             kube: flags.to_owned(),
-            ..Row::default()
+            ..FieldNames::default()
         };
         let (path, parent) = match open.last() {
             Some((path, parent)) => (format!("{path}.{name}"), parent),
             None => (name.to_owned(), &top),
         };
-        let row = Row {
+        let row = FieldNames {
             flags: cell_or_fallback(flags, &parent.flags),
             keys: if keys.starts_with('.') {
                 format!("{}{keys}", parent.keys)

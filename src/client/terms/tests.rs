@@ -80,7 +80,7 @@ fn every_key_of_a_service_is_in_the_manual() {
     let manual = include_str!("../../../docs/reference/compose.md").replace("[]", "");
     let mut unknown = BTreeSet::new();
     for path in paths("ServiceSpec", "") {
-        let rows = rows_for_path(&path::parse(&path).0).unwrap();
+        let rows = lookup_field_names(&path::parse(&path).0).unwrap();
         for term in rows.last().unwrap().keys.split(',') {
             let key = term.split(' ').next().unwrap().replace("NAME", "*");
             let is_listed = |start: &str| {

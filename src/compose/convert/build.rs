@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::canonical::is_remote_context;
-use crate::view::View;
+use crate::view::NodeView;
 
 /// Build section of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct Build {
 
 impl Build {
     /// Reads a service's build section, if there is one.
-    pub(super) fn from_view(view: &View<'_>) -> Option<Self> {
+    pub(super) fn from_view(view: &NodeView<'_>) -> Option<Self> {
         view.is_present().then(|| Self {
             context: match view.get("context").text() {
                 context if context.is_empty() => ".".to_owned(),
@@ -40,8 +40,8 @@ impl Build {
             inline: view.get("dockerfile_inline").text(),
             target: view.get("target").text(),
             network: view.get("network").text(),
-            args: view.get("args").pairs(),
-            labels: view.get("labels").pairs(),
+            args: view.get("args").string_pairs(),
+            labels: view.get("labels").string_pairs(),
             no_cache: view.get("no_cache").is_true(),
             pull: view.get("pull").is_true(),
         })

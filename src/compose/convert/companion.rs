@@ -7,8 +7,8 @@ use skep_proto::Result;
 use skep_proto::suggest;
 use skep_proto::v1::{Companion, CompanionKind, Condition, Dependency, TaskSpec};
 
-use super::{CompanionImage, DesiredService, Project, deploy};
-use crate::view::View;
+use super::{CompanionImage, DesiredService, StackConverter, deploy};
+use crate::view::NodeView;
 
 /// Beginning of a network mode that names another service.
 const OF_SERVICE: &str = "service:";
@@ -26,11 +26,11 @@ const OF_THE_OWNER: &[&str] = &[
 const LEFT_OUT: &[&str] = &["restart", "scale", "logging", "platform"];
 
 /// Returns the service in whose tasks each further container runs, by the key of the container.
-pub fn find_owning_services(services: &View<'_>) -> Result<BTreeMap<String, String>> {
+pub fn find_owning_services(services: &NodeView<'_>) -> Result<BTreeMap<String, String>> {
     let mut owners = BTreeMap::new();
     let count = services.entries().count();
     for (name, service) in services.entries() {
-        let Some(first) = network_mode_service(&service) else {
+        let Some(first) = service_from_network_mode(&service) else {
             continue;
         };
         // A container may join another one that has joined a third.
@@ -40,9 +40,9 @@ pub fn find_owning_services(services: &View<'_>) -> Result<BTreeMap<String, Stri
             let found = services.get(owner);
             if !found.is_present() {
                 let known: Vec<&str> = services.entries().map(|(name, _)| name).collect();
-                return Err(mode.error(suggest::unknown("service", owner, &known)));
+                return Err(mode.error(suggest::unknown_name_message("service", owner, &known)));
             }
-            match network_mode_service(&found) {
+            match service_from_network_mode(&found) {
                 None => break,
                 Some(next) => owner = next,
             }
@@ -57,19 +57,19 @@ pub fn find_owning_services(services: &View<'_>) -> Result<BTreeMap<String, Stri
 }
 
 /// Returns the service whose network namespace this one joins.
-pub fn network_mode_service<'a>(service: &View<'a>) -> Option<&'a str> {
+pub fn service_from_network_mode<'a>(service: &NodeView<'a>) -> Option<&'a str> {
     let mode = service.get("network_mode").as_str()?;
     mode.strip_prefix(OF_SERVICE)
 }
 
 /// Adds the container `name` to the tasks of its owner.
 pub fn add_companion_to_service(
-    project: &Project<'_>,
+    project: &StackConverter<'_>,
     name: &str,
-    view: &View<'_>,
+    view: &NodeView<'_>,
     owner: &mut DesiredService,
 ) -> Result<()> {
-    let joined = network_mode_service(view).unwrap_or_default();
+    let joined = service_from_network_mode(view).unwrap_or_default();
     for &key in OF_THE_OWNER {
         let message =
             format!("this container shares the network of {joined}; set {key} there instead");
@@ -103,7 +103,7 @@ pub fn add_companion_to_service(
     Ok(())
 }
 
-fn warn_ignored_keys(project: &Project<'_>, name: &str, view: &View<'_>) {
+fn warn_ignored_keys(project: &StackConverter<'_>, name: &str, view: &NodeView<'_>) {
     let deploy = view.get("deploy");
     let of_deploy = deploy.entries().map(|(key, _)| format!("deploy.{key}"));
     let of_deploy = of_deploy.filter(|key| key != "deploy.resources");
@@ -117,7 +117,7 @@ fn warn_ignored_keys(project: &Project<'_>, name: &str, view: &View<'_>) {
         .chain(of_skep.map(|key| format!("x-skep.{key}")))
         .collect();
     if !keys.is_empty() {
-        let of = network_mode_service(view).unwrap_or_default();
+        let of = service_from_network_mode(view).unwrap_or_default();
         project.warnings.borrow_mut().push(format!(
             "{} is ignored ({name}): this container runs in the tasks of service {of}, whose \
              settings apply",

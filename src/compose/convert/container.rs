@@ -6,15 +6,18 @@ use std::path::Path;
 use skep_proto::Result;
 use skep_proto::v1::{ContainerSpec, Device, DnsConfig, HealthCheck, Ulimit};
 
-use super::Project;
+use super::StackConverter;
 use crate::parse::capabilities;
-use crate::variables::{Rules, Source};
-use crate::view::View;
+use crate::variables::{EnvFileDialect, EnvFileParser};
+use crate::view::NodeView;
 use crate::{fields, parse, text};
 
 /// Converts the container spec, without mounts, secrets and configs.
-pub fn convert_container(project: &Project<'_>, view: &View<'_>) -> Result<ContainerSpec> {
-    let (cap_add, cap_drop) = capabilities::normalize_lists(
+pub fn convert_container(
+    project: &StackConverter<'_>,
+    view: &NodeView<'_>,
+) -> Result<ContainerSpec> {
+    let (cap_add, cap_drop) = capabilities::normalize_capabilities(
         &view.get("cap_add").string_list(),
         &view.get("cap_drop").string_list(),
     );
@@ -28,16 +31,16 @@ pub fn convert_container(project: &Project<'_>, view: &View<'_>) -> Result<Conta
         dns: convert_dns(view),
         cap_add,
         cap_drop,
-        sysctls: view.get("sysctls").pairs(),
+        sysctls: view.get("sysctls").string_pairs(),
         ..ContainerSpec::default()
     };
     fields::read_fields_into_spec(&mut container, view, "")?;
     for item in view.get("extra_hosts").items() {
-        let entry = item.parse_with(parse::host_entry)?;
+        let entry = item.parse_with(parse::parse_host_entry)?;
         container.hosts.extend(entry.map(|e| e.0));
     }
     for item in view.get("security_opt").items() {
-        if let Some(option) = item.parse_with(parse::security_option)? {
+        if let Some(option) = item.parse_with(parse::parse_security_option)? {
             option.apply(container.privileges.get_or_insert_default());
         }
     }
@@ -56,7 +59,7 @@ pub fn convert_container(project: &Project<'_>, view: &View<'_>) -> Result<Conta
 
 /// Merges environment files, then the service's own variables over them. A name without a value
 /// takes the caller's value; if there is none, the name is passed on alone.
-fn convert_environment(project: &Project<'_>, view: &View<'_>) -> Result<Vec<String>> {
+fn convert_environment(project: &StackConverter<'_>, view: &NodeView<'_>) -> Result<Vec<String>> {
     let mut variables: BTreeMap<String, Option<String>> = BTreeMap::new();
     for file in view.get("env_file").items() {
         let is_optional = file.get("required").as_str() == Some("false");
@@ -64,7 +67,7 @@ fn convert_environment(project: &Project<'_>, view: &View<'_>) -> Result<Vec<Str
         let outside = |name: &str| {
             let here = || own.get(name).as_str().map(str::to_owned);
             let before = || variables.get(name).cloned().flatten();
-            project.variable(name).or_else(here).or_else(before)
+            project.lookup_variable(name).or_else(here).or_else(before)
         };
         let path = file.get("path");
         let found = read_env_file(project, &path, &file.get("format"), is_optional, &outside)?;
@@ -72,7 +75,10 @@ fn convert_environment(project: &Project<'_>, view: &View<'_>) -> Result<Vec<Str
     }
     for (name, value) in view.get("environment").entries() {
         let value = value.as_str().map(str::to_owned);
-        variables.insert(name.to_owned(), value.or_else(|| project.variable(name)));
+        variables.insert(
+            name.to_owned(),
+            value.or_else(|| project.lookup_variable(name)),
+        );
     }
     let lines = variables.into_iter().map(|(name, value)| match value {
         Some(value) => format!("{name}={value}"),
@@ -81,22 +87,25 @@ fn convert_environment(project: &Project<'_>, view: &View<'_>) -> Result<Vec<Str
     Ok(lines.collect())
 }
 
-fn convert_labels(project: &Project<'_>, view: &View<'_>) -> Result<BTreeMap<String, String>> {
+fn convert_labels(
+    project: &StackConverter<'_>,
+    view: &NodeView<'_>,
+) -> Result<BTreeMap<String, String>> {
     let mut labels = BTreeMap::new();
     for file in view.get("label_file").items() {
         let before = |name: &str| labels.get(name).cloned();
-        let outside = |name: &str| project.variable(name).or_else(|| before(name));
-        let found = read_env_file(project, &file, &View::new(None, ""), false, &outside)?;
+        let outside = |name: &str| project.lookup_variable(name).or_else(|| before(name));
+        let found = read_env_file(project, &file, &NodeView::new(None, ""), false, &outside)?;
         labels.extend(found);
     }
-    labels.extend(view.get("labels").pairs::<Vec<_>>());
+    labels.extend(view.get("labels").string_pairs::<Vec<_>>());
     Ok(labels)
 }
 
 fn read_env_file(
-    project: &Project<'_>,
-    path: &View<'_>,
-    format: &View<'_>,
+    project: &StackConverter<'_>,
+    path: &NodeView<'_>,
+    format: &NodeView<'_>,
     is_optional: bool,
     outside: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Vec<(String, String)>> {
@@ -110,19 +119,19 @@ fn read_env_file(
     };
     let text = text::decode(data).map_err(|e| path.error(format!("{name}: {e}")))?;
     let rules = format.parse_with(|word| match word {
-        "raw" => Ok(Rules::Plain),
+        "raw" => Ok(EnvFileDialect::Plain),
         _ => Err(format!("unknown format {word:?}; only raw is supported")),
     })?;
-    let source = Source {
+    let source = EnvFileParser {
         file: &name,
-        rules: rules.unwrap_or(Rules::Compose),
+        rules: rules.unwrap_or(EnvFileDialect::Compose),
         outside,
         warnings: &mut project.warnings.borrow_mut(),
     };
     source.read(&text)
 }
 
-fn convert_health_check(view: &View<'_>) -> Result<Option<HealthCheck>> {
+fn convert_health_check(view: &NodeView<'_>) -> Result<Option<HealthCheck>> {
     if !view.is_present() {
         return Ok(None);
     }
@@ -144,7 +153,7 @@ fn convert_health_check(view: &View<'_>) -> Result<Option<HealthCheck>> {
             .error("the list must start with NONE, CMD, CMD-SHELL, HTTP or TCP")
             .hint("use a string to run the command in a shell"));
     }
-    let time = |key| view.get(key).parse_or_default(parse::duration);
+    let time = |key| view.get(key).parse_or_default(parse::parse_duration_ns);
     Ok(Some(HealthCheck {
         test,
         interval_ns: time("interval")?,
@@ -155,7 +164,7 @@ fn convert_health_check(view: &View<'_>) -> Result<Option<HealthCheck>> {
     }))
 }
 
-fn convert_dns(view: &View<'_>) -> Option<DnsConfig> {
+fn convert_dns(view: &NodeView<'_>) -> Option<DnsConfig> {
     let dns = DnsConfig {
         nameservers: view.get("dns").string_list(),
         search: view.get("dns_search").string_list(),
@@ -164,7 +173,7 @@ fn convert_dns(view: &View<'_>) -> Option<DnsConfig> {
     (dns != DnsConfig::default()).then_some(dns)
 }
 
-fn convert_ulimit(name: &str, view: &View<'_>) -> Result<Ulimit> {
+fn convert_ulimit(name: &str, view: &NodeView<'_>) -> Result<Ulimit> {
     let text = match view.as_str() {
         Some(both) => format!("{name}={both}"),
         None => match (view.get("soft").as_str(), view.get("hard").as_str()) {
@@ -172,5 +181,5 @@ fn convert_ulimit(name: &str, view: &View<'_>) -> Result<Ulimit> {
             _ => return Err(view.error("expected a number, or soft and hard")),
         },
     };
-    parse::ulimit(&text).map_err(|e| view.error(e))
+    parse::parse_ulimit(&text).map_err(|e| view.error(e))
 }

@@ -8,11 +8,11 @@ use skep_proto::v1::{
 };
 
 use crate::parse::{self, MODES, parse_mode};
-use crate::view::{View, parse_number};
+use crate::view::{NodeView, parse_number};
 
 /// Fills in all parts of the spec except the container. Returns whether the file sets the number of
 /// replicas.
-pub fn apply_deploy_settings(spec: &mut ServiceSpec, view: &View<'_>) -> Result<bool> {
+pub fn apply_deploy_settings(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Result<bool> {
     let deploy = view.get("deploy");
     let mode = deploy.get("mode");
     let word = mode.as_str().unwrap_or("replicated");
@@ -47,23 +47,25 @@ pub fn apply_deploy_settings(spec: &mut ServiceSpec, view: &View<'_>) -> Result<
     let logging = view.get("logging");
     task.log_driver = logging.is_present().then(|| LogDriver {
         name: logging.get("driver").text(),
-        options: logging.get("options").pairs(),
+        options: logging.get("options").string_pairs(),
     });
     Ok(count.is_some())
 }
 
-fn convert_update_config(view: &View<'_>) -> Result<Option<UpdateConfig>> {
+fn convert_update_config(view: &NodeView<'_>) -> Result<Option<UpdateConfig>> {
     if !view.is_present() {
         return Ok(None);
     }
     let mut config = UpdateConfig {
         // Without a default of 1, the unset field would be 0, which means all at once.
         parallelism: view.get("parallelism").parse_number()?.unwrap_or(1),
-        delay_ns: view.get("delay").parse_or_default(parse::duration)?,
-        monitor_ns: view.get("monitor").parse_with(parse::duration)?,
+        delay_ns: view
+            .get("delay")
+            .parse_or_default(parse::parse_duration_ns)?,
+        monitor_ns: view.get("monitor").parse_with(parse::parse_duration_ns)?,
         max_failure_ratio: view
             .get("max_failure_ratio")
-            .parse_or_default(parse::ratio)?,
+            .parse_or_default(parse::parse_ratio)?,
         ..UpdateConfig::default()
     };
     config.set_failure_action(view.get("failure_action").parse_enum()?.unwrap_or_default());
@@ -71,7 +73,7 @@ fn convert_update_config(view: &View<'_>) -> Result<Option<UpdateConfig>> {
     Ok(Some(config))
 }
 
-fn convert_port(view: &View<'_>) -> Result<PortConfig> {
+fn convert_port(view: &NodeView<'_>) -> Result<PortConfig> {
     let bind = view.get("host_ip").text();
     let number = |key| {
         view.get(key).parse_with(|text| {
@@ -93,25 +95,26 @@ fn convert_port(view: &View<'_>) -> Result<PortConfig> {
     port.set_protocol(view.get("protocol").parse_enum()?.unwrap_or_default());
     port.set_mode(view.get("mode").parse_enum()?.unwrap_or_default());
     let version = view.get("x-skep").get("proxy_protocol");
-    port.proxy_protocol = version.parse_or_default(parse::proxy_protocol)?;
+    port.proxy_protocol = version.parse_or_default(parse::parse_proxy_protocol)?;
     Ok(port)
 }
 
 /// Reads the resources from `deploy`, else from the older keys of the service itself.
 pub fn convert_resources(
     task: &mut TaskSpec,
-    view: &View<'_>,
+    view: &NodeView<'_>,
 ) -> Result<Option<ResourceRequirements>> {
     let resources = view.get("deploy").get("resources");
     let (limits, reservations) = (resources.get("limits"), resources.get("reservations"));
     let mut converted = ResourceRequirements::default();
-    let either =
-        |a: View<'_>, b: &str, parse: fn(&str) -> parse::Parsed<i64>| match a.parse_with(parse)? {
-            Some(value) => Ok(Some(value)),
-            None => view.get(b).parse_with(parse),
-        };
-    let memory = either(limits.get("memory"), "mem_limit", parse::size)?;
-    let cpus = either(limits.get("cpus"), "cpus", parse::cpus)?;
+    let either = |a: NodeView<'_>, b: &str, parse: fn(&str) -> parse::ParseResult<i64>| match a
+        .parse_with(parse)?
+    {
+        Some(value) => Ok(Some(value)),
+        None => view.get(b).parse_with(parse),
+    };
+    let memory = either(limits.get("memory"), "mem_limit", parse::parse_byte_size)?;
+    let cpus = either(limits.get("cpus"), "cpus", parse::parse_nano_cpus)?;
     let pids = match limits.get("pids").parse_number::<i64>()? {
         Some(pids) => Some(pids),
         // In compose files, -1 means no limit.
@@ -130,8 +133,14 @@ pub fn convert_resources(
         limits.swap_bytes = swap;
         limits.swappiness = swappiness;
     }
-    let cpus = reservations.get("cpus").parse_with(parse::cpus)?;
-    let memory = either(reservations.get("memory"), "mem_reservation", parse::size)?;
+    let cpus = reservations
+        .get("cpus")
+        .parse_with(parse::parse_nano_cpus)?;
+    let memory = either(
+        reservations.get("memory"),
+        "mem_reservation",
+        parse::parse_byte_size,
+    )?;
     if cpus.is_some() || memory.is_some() {
         let reservations = converted.reservations.get_or_insert_default();
         reservations.nano_cpus = cpus.unwrap_or_default();
@@ -149,12 +158,12 @@ pub fn convert_resources(
             names: Vec::new(),
         });
     }
-    let devices: Vec<View<'_>> = reservations
+    let devices: Vec<NodeView<'_>> = reservations
         .get("devices")
         .items()
         .map(|device| (device, true))
         .chain(view.get("gpus").items().map(|gpu| (gpu, false)))
-        .map(|(device, has_to_say)| check_is_gpu(&device, has_to_say).map(|()| device))
+        .map(|(device, has_to_say)| require_gpu_device(&device, has_to_say).map(|()| device))
         .collect::<Result<_>>()?;
     task.gpus = match devices.as_slice() {
         [] => None,
@@ -167,8 +176,8 @@ pub fn convert_resources(
 }
 
 /// Returns the swap limit. Compose's value is the sum of memory and swap; Skep's is swap alone.
-fn convert_swap_limit(view: &View<'_>, memory: Option<i64>) -> Result<Option<i64>> {
-    let Some(both) = view.parse_with(parse::swap)?.flatten() else {
+fn convert_swap_limit(view: &NodeView<'_>, memory: Option<i64>) -> Result<Option<i64>> {
+    let Some(both) = view.parse_with(parse::parse_swap_limit)?.flatten() else {
         return Ok(None);
     };
     match (both, memory) {
@@ -186,7 +195,7 @@ fn convert_swap_limit(view: &View<'_>, memory: Option<i64>) -> Result<Option<i64
 }
 
 /// Checks that a reserved device is a GPU, the only kind that can be reserved.
-fn check_is_gpu(view: &View<'_>, has_to_say: bool) -> Result<()> {
+fn require_gpu_device(view: &NodeView<'_>, has_to_say: bool) -> Result<()> {
     let capabilities = view.get("capabilities").string_list();
     let says_so = capabilities.iter().any(|c| c == "gpu" || c == "nvidia");
     if says_so || (capabilities.is_empty() && !has_to_say) {
@@ -197,7 +206,7 @@ fn check_is_gpu(view: &View<'_>, has_to_say: bool) -> Result<()> {
         .hint("for other devices, use generic_resources or the service's devices key"))
 }
 
-fn convert_gpus(view: &View<'_>) -> Result<GpuRequest> {
+fn convert_gpus(view: &NodeView<'_>) -> Result<GpuRequest> {
     let (count, ids) = (view.get("count"), view.get("device_ids").string_list());
     if count.is_present() && !ids.is_empty() {
         return Err(view.error("count and device_ids are mutually exclusive"));
@@ -216,13 +225,15 @@ fn convert_gpus(view: &View<'_>) -> Result<GpuRequest> {
     })
 }
 
-fn convert_restart_policy(view: &View<'_>) -> Result<Option<RestartPolicy>> {
+fn convert_restart_policy(view: &NodeView<'_>) -> Result<Option<RestartPolicy>> {
     let policy = view.get("deploy").get("restart_policy");
     if policy.is_present() {
         let mut converted = RestartPolicy {
-            delay_ns: policy.get("delay").parse_with(parse::duration)?,
+            delay_ns: policy.get("delay").parse_with(parse::parse_duration_ns)?,
             max_attempts: policy.get("max_attempts").parse_or_default(parse_number)?,
-            window_ns: policy.get("window").parse_or_default(parse::duration)?,
+            window_ns: policy
+                .get("window")
+                .parse_or_default(parse::parse_duration_ns)?,
             ..RestartPolicy::default()
         };
         converted.set_condition(policy.get("condition").parse_enum()?.unwrap_or_default());
@@ -248,7 +259,7 @@ fn convert_restart_policy(view: &View<'_>) -> Result<Option<RestartPolicy>> {
     })
 }
 
-fn convert_placement(view: &View<'_>) -> Result<Option<Placement>> {
+fn convert_placement(view: &NodeView<'_>) -> Result<Option<Placement>> {
     let section = view.get("deploy").get("placement");
     let mut converted = Placement {
         constraints: section.get("constraints").string_list(),

@@ -5,8 +5,8 @@ use std::path::Path;
 use skep_proto::Result;
 use skep_proto::v1::{FileSpec, Kind};
 
-use super::{NAMESPACE, Project, is_external};
-use crate::view::View;
+use super::{NAMESPACE, StackConverter, is_external};
+use crate::view::NodeView;
 
 /// Secret or config that the stack creates.
 #[derive(Debug, Clone, PartialEq)]
@@ -19,10 +19,10 @@ pub struct DesiredFile {
 
 /// Converts an entry of the `secrets` or `configs` section; `None` if it is external.
 pub fn convert_file(
-    project: &Project<'_>,
+    project: &StackConverter<'_>,
     kind: Kind,
     name: &str,
-    view: &View<'_>,
+    view: &NodeView<'_>,
 ) -> Result<Option<DesiredFile>> {
     if is_external(view) {
         let keys = [
@@ -56,14 +56,14 @@ pub fn convert_file(
             .map_err(|e| from.error(format!("{text}: {e}")))?,
         "content" => text.into_bytes(),
         _ => project
-            .variable(&text)
+            .lookup_variable(&text)
             .ok_or_else(|| from.error(format!("the variable {text} is not set")))?
             .into_bytes(),
     };
     if data.is_empty() {
         return Err(from.error("the content is empty"));
     }
-    let mut labels: std::collections::BTreeMap<_, _> = view.get("labels").pairs();
+    let mut labels: std::collections::BTreeMap<_, _> = view.get("labels").string_pairs();
     labels.insert(NAMESPACE.to_owned(), project.name.to_owned());
     Ok(Some(DesiredFile {
         kind,

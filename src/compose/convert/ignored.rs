@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::OF_THE_ENGINE;
-use super::companion::network_mode_service;
-use crate::schema::{self, Shape};
+use super::companion::service_from_network_mode;
+use crate::schema::{self, ValueSchema};
 use crate::tree::{Node, Value, join_path};
-use crate::view::View;
+use crate::view::NodeView;
 
 /// Ignored keys, each with the reason and the names of the services or sections that use it.
 type IgnoredKeys<'a> = BTreeMap<String, (&'static str, BTreeSet<&'a str>)>;
 
 /// Returns one warning for each ignored key.
-pub fn ignored_key_warnings(root: &View<'_>) -> Vec<String> {
+pub fn ignored_key_warnings(root: &NodeView<'_>) -> Vec<String> {
     let mut found = IgnoredKeys::new();
     for key in schema::FILE.keys() {
         let section = root.get(key.name);
@@ -21,7 +21,7 @@ pub fn ignored_key_warnings(root: &View<'_>) -> Vec<String> {
         };
         match (key.ignored, key.shape) {
             (Some(why), _) => record_ignored_key(&mut found, key.name, why, "the file"),
-            (None, Shape::Names(shape)) => {
+            (None, ValueSchema::Names(shape)) => {
                 let entries = node.as_map().into_iter().flatten();
                 for (name, entry) in entries {
                     // Keys of a service are shown without a prefix.
@@ -59,7 +59,7 @@ pub fn ignored_key_warnings(root: &View<'_>) -> Vec<String> {
     let elsewhere = services.entries().filter(|(_, service)| {
         let mode = service.get("network_mode").as_str();
         mode.is_some_and(|mode| !OF_THE_ENGINE.contains(&mode))
-            && network_mode_service(service).is_none()
+            && service_from_network_mode(service).is_none()
     });
     let elsewhere: Vec<&str> = elsewhere.map(|(name, _)| name).collect();
     if !elsewhere.is_empty() {
@@ -80,15 +80,15 @@ fn record_ignored_key<'a>(found: &mut IgnoredKeys<'a>, key: &str, why: &'static 
 fn collect_ignored_keys<'a>(
     found: &mut IgnoredKeys<'a>,
     node: &Node,
-    shape: &Shape,
+    shape: &ValueSchema,
     path: &str,
     who: &'a str,
 ) {
     match (&node.value, shape) {
-        (_, Shape::Short(_, inner) | Shape::Whole(inner)) => {
+        (_, ValueSchema::Short(_, inner) | ValueSchema::Whole(inner)) => {
             collect_ignored_keys(found, node, inner, path, who)
         }
-        (Value::Map(entries), Shape::Keys(keys)) => {
+        (Value::Map(entries), ValueSchema::Keys(keys)) => {
             for (name, entry) in entries {
                 let Some(key) = keys.iter().find(|k| k.name == name) else {
                     continue;
@@ -101,12 +101,12 @@ fn collect_ignored_keys<'a>(
                 }
             }
         }
-        (Value::Map(entries), Shape::Names(inner) | Shape::NamesOrList(inner)) => {
+        (Value::Map(entries), ValueSchema::Names(inner) | ValueSchema::NamesOrList(inner)) => {
             for entry in entries.values() {
                 collect_ignored_keys(found, entry, inner, path, who);
             }
         }
-        (Value::Seq(items), Shape::List(inner, _) | Shape::OneOrList(inner, _)) => {
+        (Value::Seq(items), ValueSchema::List(inner, _) | ValueSchema::OneOrList(inner, _)) => {
             for item in items {
                 collect_ignored_keys(found, item, inner, path, who);
             }

@@ -19,11 +19,11 @@ use skep_proto::suggest;
 use skep_proto::v1::{ContainerSpec, FileReference, Kind, NetworkSpec, ServiceSpec};
 use skep_proto::{Error, Result};
 
-use self::network::Networks;
-use super::files::Files;
+use self::network::StackNetworks;
+use super::files::FileSource;
 use super::load::ComposeProject;
 use super::skep;
-use super::view::View;
+use super::view::NodeView;
 
 pub use build::Build;
 pub use file::DesiredFile;
@@ -84,28 +84,28 @@ struct Container {
 }
 
 /// Context for converting services.
-struct Project<'a> {
+struct StackConverter<'a> {
     name: &'a str,
-    files: &'a dyn Files,
+    files: &'a dyn FileSource,
     variables: &'a BTreeMap<String, String>,
-    services: View<'a>,
-    volumes: View<'a>,
+    services: NodeView<'a>,
+    volumes: NodeView<'a>,
     secrets: BTreeMap<String, String>,
     configs: BTreeMap<String, String>,
-    networks: Networks,
+    networks: StackNetworks,
     /// Warnings about environment files.
     warnings: RefCell<Vec<String>>,
 }
 
 /// Converts a loaded file to the stack `name`.
-pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn Files) -> Result<Stack> {
-    let root = View::new(Some(&loaded.tree), "");
+pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn FileSource) -> Result<Stack> {
+    let root = NodeView::new(Some(&loaded.tree), "");
     let mut stack = Stack {
         name: name.to_owned(),
         warnings: loaded.warnings.clone(),
         ..Stack::default()
     };
-    let mut project = Project {
+    let mut project = StackConverter {
         name,
         files,
         variables: &loaded.variables,
@@ -113,15 +113,15 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn Files) -> Result
         volumes: root.get("volumes"),
         secrets: BTreeMap::new(),
         configs: BTreeMap::new(),
-        networks: Networks::default(),
+        networks: StackNetworks::default(),
         warnings: RefCell::default(),
     };
-    project.networks = Networks::read(name, &root.get("networks"), |key, view| {
-        project.full_name(key, view)
+    project.networks = StackNetworks::read(name, &root.get("networks"), |key, view| {
+        project.swarm_resource_name(key, view)
     })?;
     for (section, kind) in [("secrets", Kind::Secret), ("configs", Kind::Config)] {
         for (key, view) in root.get(section).entries() {
-            let full = project.full_name(key, &view);
+            let full = project.swarm_resource_name(key, &view);
             match file::convert_file(&project, kind, &full, &view)? {
                 Some(file) => stack.files.push(file),
                 None => stack.external.push((kind, full.clone())),
@@ -162,7 +162,9 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn Files) -> Result
     let on_networks = services
         .entries()
         .filter(|(name, _)| !owners.contains_key(*name));
-    let (own, external) = project.networks.used_by(on_networks.map(|(_, s)| s));
+    let (own, external) = project
+        .networks
+        .used_by_services(on_networks.map(|(_, s)| s));
     stack.networks = own;
     let external = external.into_iter().map(|name| (Kind::Network, name));
     stack.external.extend(external);
@@ -170,9 +172,9 @@ pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn Files) -> Result
     Ok(stack)
 }
 
-impl Project<'_> {
+impl StackConverter<'_> {
     /// Returns an entry's name in the swarm: `STACK_key`, unless it is external or sets a name.
-    fn full_name(&self, key: &str, view: &View<'_>) -> String {
+    fn swarm_resource_name(&self, key: &str, view: &NodeView<'_>) -> String {
         let external = view.get("external");
         let own = external.get("name").as_str().or(view.get("name").as_str());
         match own {
@@ -182,15 +184,15 @@ impl Project<'_> {
         }
     }
 
-    fn variable(&self, name: &str) -> Option<String> {
+    fn lookup_variable(&self, name: &str) -> Option<String> {
         let outside = self.files.variable(name);
         outside.or_else(|| self.variables.get(name).cloned())
     }
 
-    fn convert_service(&self, name: &str, view: &View<'_>) -> Result<DesiredService> {
+    fn convert_service(&self, name: &str, view: &NodeView<'_>) -> Result<DesiredService> {
         let mut spec = ServiceSpec {
             name: format!("{}_{name}", self.name),
-            labels: view.get("deploy").get("labels").pairs(),
+            labels: view.get("deploy").get("labels").string_pairs(),
             ..ServiceSpec::default()
         };
         let container = self.convert_container(name, view)?;
@@ -219,7 +221,7 @@ impl Project<'_> {
     }
 
     /// Converts the container of the service `name`.
-    fn convert_container(&self, name: &str, view: &View<'_>) -> Result<Container> {
+    fn convert_container(&self, name: &str, view: &NodeView<'_>) -> Result<Container> {
         let build = Build::from_view(&view.get("build"));
         let mut image = view.get("image").text();
         let must_build = image.trim().is_empty();
@@ -248,7 +250,7 @@ impl Project<'_> {
     /// Converts references to secrets or configs to their names in the swarm.
     fn convert_file_references(
         &self,
-        view: &View<'_>,
+        view: &NodeView<'_>,
         names: &BTreeMap<String, String>,
     ) -> Result<Vec<FileReference>> {
         let mut references = Vec::new();
@@ -259,7 +261,7 @@ impl Project<'_> {
                 .ok_or_else(|| item.error("source is missing"))?;
             let Some(name) = names.get(key) else {
                 let known: Vec<&str> = names.keys().map(String::as_str).collect();
-                return Err(source.error(suggest::unknown("name", key, &known)));
+                return Err(source.error(suggest::unknown_name_message("name", key, &known)));
             };
             references.push(FileReference {
                 name: name.clone(),
@@ -275,7 +277,7 @@ impl Project<'_> {
 }
 
 /// Whether the entry is external, so that the stack does not create it.
-fn is_external(view: &View<'_>) -> bool {
+fn is_external(view: &NodeView<'_>) -> bool {
     let external = view.get("external");
     external.is_true() || external.get("name").is_present()
 }

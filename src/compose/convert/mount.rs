@@ -4,12 +4,12 @@ use skep_proto::Result;
 use skep_proto::suggest;
 use skep_proto::v1::{Mount, MountType};
 
-use super::{NAMESPACE, Project, is_external};
+use super::{NAMESPACE, StackConverter, is_external};
 use crate::parse;
-use crate::view::View;
+use crate::view::NodeView;
 
 /// Converts all mounts of a service.
-pub fn convert_mounts(project: &Project<'_>, service: &View<'_>) -> Result<Vec<Mount>> {
+pub fn convert_mounts(project: &StackConverter<'_>, service: &NodeView<'_>) -> Result<Vec<Mount>> {
     let mut mounts = Vec::new();
     for view in service.get("volumes").items() {
         mounts.push(convert_mount(project, &view)?);
@@ -20,7 +20,7 @@ pub fn convert_mounts(project: &Project<'_>, service: &View<'_>) -> Result<Vec<M
     Ok(mounts)
 }
 
-fn convert_mount(project: &Project<'_>, view: &View<'_>) -> Result<Mount> {
+fn convert_mount(project: &StackConverter<'_>, view: &NodeView<'_>) -> Result<Mount> {
     let kind = view.get("type").parse_with(|word| match word {
         "bind" => Ok(MountType::Bind),
         "volume" => Ok(MountType::Volume),
@@ -61,14 +61,16 @@ fn convert_mount(project: &Project<'_>, view: &View<'_>) -> Result<Mount> {
     match kind {
         MountType::Bind => apply_bind_options(&mut mount, &options)?,
         MountType::Tmpfs => {
-            mount.tmpfs_size_bytes = options.get("size").parse_or_default(parse::size)?;
+            mount.tmpfs_size_bytes = options
+                .get("size")
+                .parse_or_default(parse::parse_byte_size)?;
             mount.tmpfs_mode = parse_octal_mode(&options.get("mode"))?;
             mount.tmpfs_options = options.get("options").string_list().join(",");
         }
         MountType::Volume => {
             mount.volume_no_copy = options.get("nocopy").is_true();
             mount.volume_subpath = options.get("subpath").text();
-            mount.volume_labels = options.get("labels").pairs();
+            mount.volume_labels = options.get("labels").string_pairs();
             if !mount.source.is_empty() {
                 resolve_named_volume(project, &mut mount, view)?;
             }
@@ -78,11 +80,11 @@ fn convert_mount(project: &Project<'_>, view: &View<'_>) -> Result<Mount> {
 }
 
 /// Parses permission bits in their normalized form; 0 if there are none.
-pub fn parse_octal_mode(view: &View<'_>) -> Result<u32> {
+pub fn parse_octal_mode(view: &NodeView<'_>) -> Result<u32> {
     view.parse_or_default(|m| u32::from_str_radix(m, 8).map_err(|e| e.to_string()))
 }
 
-fn apply_bind_options(mount: &mut Mount, options: &View<'_>) -> Result<()> {
+fn apply_bind_options(mount: &mut Mount, options: &NodeView<'_>) -> Result<()> {
     mount.propagation = options.get("propagation").text();
     mount.create_mountpoint = options.get("create_host_path").is_true();
     let recursive = options.get("recursive");
@@ -91,28 +93,32 @@ fn apply_bind_options(mount: &mut Mount, options: &View<'_>) -> Result<()> {
 }
 
 /// Fills in a named volume from the file's `volumes` section.
-fn resolve_named_volume(project: &Project<'_>, mount: &mut Mount, view: &View<'_>) -> Result<()> {
+fn resolve_named_volume(
+    project: &StackConverter<'_>,
+    mount: &mut Mount,
+    view: &NodeView<'_>,
+) -> Result<()> {
     let key = mount.source.clone();
     let volumes = project.volumes.node();
     if volumes.and_then(|volumes| volumes.get(&key)).is_none() {
         let known: Vec<&str> = project.volumes.entries().map(|(name, _)| name).collect();
-        let message = suggest::unknown("volume", &key, &known);
+        let message = suggest::unknown_name_message("volume", &key, &known);
         return Err(view
             .error(message)
             .hint(format!("declare {key} in the top-level volumes section")));
     }
     let volume = project.volumes.get(&key);
-    mount.source = project.full_name(&key, &volume);
+    mount.source = project.swarm_resource_name(&key, &volume);
     let kind = volume.get("x-skep").get("kind");
     mount.set_volume_kind(kind.parse_or_default(parse::parse_volume_kind)?);
     if is_external(&volume) {
         return Ok(());
     }
     mount.volume_driver = volume.get("driver").text();
-    mount.volume_options = volume.get("driver_opts").pairs();
+    mount.volume_options = volume.get("driver_opts").string_pairs();
     mount
         .volume_labels
-        .extend(volume.get("labels").pairs::<Vec<_>>());
+        .extend(volume.get("labels").string_pairs::<Vec<_>>());
     let label = (NAMESPACE.to_owned(), project.name.to_owned());
     mount.volume_labels.extend([label]);
     Ok(())
@@ -129,7 +135,7 @@ fn parse_tmpfs(text: &str) -> Result<Mount, String> {
     let mut others = Vec::new();
     for option in options.split(',').filter(|o| !o.is_empty()) {
         match option.split_once('=') {
-            Some(("size", size)) => mount.tmpfs_size_bytes = parse::size(size)?,
+            Some(("size", size)) => mount.tmpfs_size_bytes = parse::parse_byte_size(size)?,
             Some(("mode", mode)) => {
                 mount.tmpfs_mode = u32::from_str_radix(mode, 8).map_err(|_| {
                     format!("mode: expected an octal mode such as 1777, got {mode}")

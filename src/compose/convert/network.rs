@@ -8,7 +8,7 @@ use skep_proto::v1::{NetworkAttachment, NetworkSpec, Subnet};
 
 use super::{NAMESPACE, is_external};
 use crate::parse;
-use crate::view::View;
+use crate::view::NodeView;
 
 /// Network of services that name none.
 const DEFAULT: &str = "default";
@@ -17,22 +17,22 @@ pub const OF_THE_ENGINE: [&str; 3] = ["host", "bridge", "none"];
 
 /// The file's networks, by their keys in the file.
 #[derive(Debug, Default)]
-pub struct Networks {
+pub struct StackNetworks {
     /// Names in the swarm by key; always includes the default network.
     names: BTreeMap<String, String>,
     /// Networks that the stack creates.
     own: BTreeMap<String, NetworkSpec>,
 }
 
-impl Networks {
+impl StackNetworks {
     /// Reads the `networks` section. `full_name` returns an entry's name in the swarm.
     pub fn read(
         stack: &str,
-        section: &View<'_>,
-        full_name: impl Fn(&str, &View<'_>) -> String,
+        section: &NodeView<'_>,
+        full_name: impl Fn(&str, &NodeView<'_>) -> String,
     ) -> Result<Self> {
         let mut networks = Self::default();
-        let nothing = View::new(None, "networks.default");
+        let nothing = NodeView::new(None, "networks.default");
         let is_declared = section.entries().any(|(key, _)| key == DEFAULT);
         let implied = (!is_declared).then_some((DEFAULT, nothing));
         for (key, view) in section.entries().chain(implied) {
@@ -46,10 +46,10 @@ impl Networks {
     }
 
     /// Returns the keys of a service's networks, each with its attachment options.
-    fn service_networks<'a>(service: &View<'a>) -> Vec<(&'a str, View<'a>)> {
+    fn service_networks<'a>(service: &NodeView<'a>) -> Vec<(&'a str, NodeView<'a>)> {
         let listed: Vec<_> = service.get("networks").entries().collect();
         if listed.is_empty() {
-            vec![(DEFAULT, View::new(None, ""))]
+            vec![(DEFAULT, NodeView::new(None, ""))]
         } else {
             listed
         }
@@ -60,7 +60,7 @@ impl Networks {
     pub fn attachments_for(
         &self,
         name: &str,
-        service: &View<'_>,
+        service: &NodeView<'_>,
     ) -> Result<Vec<NetworkAttachment>> {
         if let Some(mode) = engine_network_mode(service) {
             return Ok(vec![NetworkAttachment {
@@ -73,7 +73,7 @@ impl Networks {
             let Some(network) = self.names.get(key) else {
                 let known: Vec<&str> = self.names.keys().map(String::as_str).collect();
                 let networks = service.get("networks");
-                return Err(networks.error(suggest::unknown("network", key, &known)));
+                return Err(networks.error(suggest::unknown_name_message("network", key, &known)));
             };
             let is_the_engines = OF_THE_ENGINE.contains(&network.as_str());
             let mut aliases = view.get("aliases").string_list();
@@ -84,12 +84,12 @@ impl Networks {
             let of_tasks = chosen.get("ip").items();
             let mut addrs = Vec::new();
             for place in std::iter::once(view.get("ipv4_address")).chain(of_tasks) {
-                addrs.extend(place.parse_or_default(parse::addresses)?);
+                addrs.extend(place.parse_or_default(parse::parse_address_range)?);
             }
             attachments.push(NetworkAttachment {
                 network: network.clone(),
                 aliases,
-                options: view.get("driver_opts").pairs(),
+                options: view.get("driver_opts").string_pairs(),
                 virtual_addr: chosen.get("vip").text(),
                 addrs,
             });
@@ -99,9 +99,9 @@ impl Networks {
 
     /// Returns the networks that these services use: specs of those to create, and names of
     /// external ones.
-    pub fn used_by<'a>(
+    pub fn used_by_services<'a>(
         self,
-        services: impl Iterator<Item = View<'a>>,
+        services: impl Iterator<Item = NodeView<'a>>,
     ) -> (Vec<NetworkSpec>, Vec<String>) {
         let attached = services.filter(|service| engine_network_mode(service).is_none());
         let networks = attached.flat_map(|service| Self::service_networks(&service));
@@ -119,13 +119,13 @@ impl Networks {
 }
 
 /// Returns the engine's network that `network_mode` selects, if any.
-fn engine_network_mode<'a>(service: &View<'a>) -> Option<&'a str> {
+fn engine_network_mode<'a>(service: &NodeView<'a>) -> Option<&'a str> {
     let mode = service.get("network_mode").as_str()?;
     OF_THE_ENGINE.contains(&mode).then_some(mode)
 }
 
 /// Converts an entry of the `networks` section; `None` if it is external.
-fn convert_network(stack: &str, name: &str, view: &View<'_>) -> Result<Option<NetworkSpec>> {
+fn convert_network(stack: &str, name: &str, view: &NodeView<'_>) -> Result<Option<NetworkSpec>> {
     if is_external(view) {
         let keys = [
             "driver",
@@ -149,16 +149,16 @@ fn convert_network(stack: &str, name: &str, view: &View<'_>) -> Result<Option<Ne
         subnet: config.get("subnet").text(),
         gateway: config.get("gateway").text(),
         range: config.get("ip_range").text(),
-        reserved: config.get("aux_addresses").pairs(),
+        reserved: config.get("aux_addresses").string_pairs(),
         ..Subnet::default()
     });
-    let mut labels: BTreeMap<_, _> = view.get("labels").pairs();
+    let mut labels: BTreeMap<_, _> = view.get("labels").string_pairs();
     labels.insert(NAMESPACE.to_owned(), stack.to_owned());
     Ok(Some(NetworkSpec {
         name: name.to_owned(),
         labels,
         driver: view.get("driver").text(),
-        options: view.get("driver_opts").pairs(),
+        options: view.get("driver_opts").string_pairs(),
         internal: view.get("internal").is_true(),
         attachable: view.get("attachable").is_true(),
         ingress: false,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::Result;
 use skep_proto::v1::{Condition, Dependency};
 
-use crate::view::View;
+use crate::view::NodeView;
 
 /// Compose's names of the dependency conditions.
 const CONDITIONS: [(&str, Condition); 3] = [
@@ -15,7 +15,7 @@ const CONDITIONS: [(&str, Condition); 3] = [
 ];
 
 /// Converts the dependencies of a service.
-pub fn convert_dependencies(stack: &str, view: &View<'_>) -> Result<Vec<Dependency>> {
+pub fn convert_dependencies(stack: &str, view: &NodeView<'_>) -> Result<Vec<Dependency>> {
     let mut found = Vec::new();
     for (name, entry) in view.entries() {
         let condition = entry.get("condition").parse_with(|word| {
@@ -37,7 +37,7 @@ pub fn convert_dependencies(stack: &str, view: &View<'_>) -> Result<Vec<Dependen
 /// Returns the services' names in dependency order (topological sort). Those in `owners` run in the
 /// tasks of another service, which waits for what they wait for: only that one is returned.
 pub fn sort_by_dependencies(
-    services: &View<'_>,
+    services: &NodeView<'_>,
     owners: &BTreeMap<String, String>,
 ) -> Result<Vec<String>> {
     fn owning_service_name<'a>(owners: &'a BTreeMap<String, String>, name: &'a str) -> &'a str {
@@ -65,7 +65,7 @@ pub fn sort_by_dependencies(
                 .iter()
                 .map(|name| services.get(name).get("depends_on"));
             let place = places
-                .find(View::is_present)
+                .find(NodeView::is_present)
                 .unwrap_or_else(|| services.clone());
             let error = place.error(format!(
                 "dependency cycle among services {}",

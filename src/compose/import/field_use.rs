@@ -104,12 +104,12 @@ thread_local! {
 
 /// Field of a manifest that records when it is read.
 #[derive(Debug, Clone, Default)]
-pub struct Field<T> {
+pub struct TrackedField<T> {
     value: T,
     place: Rc<FieldUsageNode>,
 }
 
-impl<T> Field<T> {
+impl<T> TrackedField<T> {
     /// Omits the field and everything inside it from the report, because it has no effect here or
     /// has a remark of its own.
     pub fn mark_handled(&self) {
@@ -118,7 +118,7 @@ impl<T> Field<T> {
     }
 }
 
-impl<T> Deref for Field<T> {
+impl<T> Deref for TrackedField<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -127,20 +127,20 @@ impl<T> Deref for Field<T> {
     }
 }
 
-impl<T> DerefMut for Field<T> {
+impl<T> DerefMut for TrackedField<T> {
     fn deref_mut(&mut self) -> &mut T {
         self.place.mark_read();
         &mut self.value
     }
 }
 
-impl<T: fmt::Display> fmt::Display for Field<T> {
+impl<T: fmt::Display> fmt::Display for TrackedField<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         (**self).fmt(f)
     }
 }
 
-impl<T> From<T> for Field<T> {
+impl<T> From<T> for TrackedField<T> {
     fn from(value: T) -> Self {
         Self {
             value,
@@ -149,7 +149,7 @@ impl<T> From<T> for Field<T> {
     }
 }
 
-impl<'a, T> IntoIterator for &'a Field<T>
+impl<'a, T> IntoIterator for &'a TrackedField<T>
 where
     &'a T: IntoIterator,
 {
@@ -161,7 +161,7 @@ where
     }
 }
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Field<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for TrackedField<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let place = FieldUsageNode::current_field();
         Ok(Self {
@@ -318,10 +318,10 @@ mod tests {
     #[derive(Debug, Default, Deserialize)]
     #[serde(default)]
     struct Thing {
-        name: Field<String>,
-        size: Field<Option<u16>>,
-        parts: Field<Vec<Thing>>,
-        words: Field<Vec<String>>,
+        name: TrackedField<String>,
+        size: TrackedField<Option<u16>>,
+        parts: TrackedField<Vec<Thing>>,
+        words: TrackedField<Vec<String>>,
     }
 
     #[test]

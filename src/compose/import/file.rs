@@ -8,12 +8,12 @@ use skep_proto::{Error, Result};
 /// Text with escaped dollar signs, so that it is not interpolated.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(transparent)]
-pub struct Text(String);
+pub struct EscapedString(String);
 
-impl Text {
+impl EscapedString {
     /// Returns a reference to a variable, which the user sets on deploy. The name is adapted, since
     /// variables begin with a letter or `_`, and keys of manifests may not.
-    pub fn variable(name: &str) -> Self {
+    pub fn variable_reference(name: &str) -> Self {
         let word = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
         let name: String = name.chars().map(word).collect();
         let begins = name.starts_with(|c: char| !c.is_ascii_digit());
@@ -27,13 +27,13 @@ impl Text {
     }
 
     /// Concatenates two texts.
-    pub fn followed_by(mut self, other: &Self) -> Self {
+    pub fn concat_with(mut self, other: &Self) -> Self {
         self.0.push_str(&other.0);
         self
     }
 }
 
-impl<T: AsRef<str>> From<T> for Text {
+impl<T: AsRef<str>> From<T> for EscapedString {
     fn from(text: T) -> Self {
         Self(text.as_ref().replace('$', "$$"))
     }
@@ -74,7 +74,7 @@ fn serialize_volumes_with_kind<S: Serializer>(
             #[serde(flatten)]
             volume: Volume,
             #[serde(rename = "x-skep")]
-            skep: BTreeMap<&'static str, Text>,
+            skep: BTreeMap<&'static str, EscapedString>,
         },
     }
     to.collect_map(volumes.iter().map(|(key, volume)| {
@@ -115,14 +115,14 @@ sections! {
 
     /// Entry of `services`.
     Service {
-        image: Text,
-        entrypoint: Vec<Text>,
-        command: Vec<Text>,
-        environment: BTreeMap<String, Text>,
-        working_dir: Text,
-        user: Text,
-        group_add: Vec<Text>,
-        hostname: Text,
+        image: EscapedString,
+        entrypoint: Vec<EscapedString>,
+        command: Vec<EscapedString>,
+        environment: BTreeMap<String, EscapedString>,
+        working_dir: EscapedString,
+        user: EscapedString,
+        group_add: Vec<EscapedString>,
+        hostname: EscapedString,
         tty: bool,
         stdin_open: bool,
         init: bool,
@@ -130,29 +130,29 @@ sections! {
         ports: Vec<Port>,
         network_mode: String,
         networks: BTreeMap<String, Attachment>,
-        extra_hosts: Vec<Text>,
-        dns: Vec<Text>,
-        dns_search: Vec<Text>,
-        dns_opt: Vec<Text>,
+        extra_hosts: Vec<EscapedString>,
+        dns: Vec<EscapedString>,
+        dns_search: Vec<EscapedString>,
+        dns_opt: Vec<EscapedString>,
         volumes: Vec<Mount>,
-        devices: Vec<Text>,
+        devices: Vec<EscapedString>,
         configs: Vec<Reference>,
         secrets: Vec<Reference>,
         depends_on: BTreeMap<String, Dependency>,
         healthcheck: Option<Check>,
         read_only: bool,
         privileged: bool,
-        cap_add: Vec<Text>,
-        cap_drop: Vec<Text>,
-        security_opt: Vec<Text>,
-        sysctls: BTreeMap<String, Text>,
+        cap_add: Vec<EscapedString>,
+        cap_drop: Vec<EscapedString>,
+        security_opt: Vec<EscapedString>,
+        sysctls: BTreeMap<String, EscapedString>,
         ulimits: BTreeMap<String, i64>,
-        shm_size: Text,
+        shm_size: EscapedString,
         pids_limit: Option<i64>,
-        stop_signal: Text,
-        stop_grace_period: Text,
+        stop_signal: EscapedString,
+        stop_grace_period: EscapedString,
         logging: Option<Logging>,
-        labels: BTreeMap<String, Text>,
+        labels: BTreeMap<String, EscapedString>,
         deploy: Deploy,
         #[serde(rename = "x-skep")]
         skep: Skep,
@@ -163,22 +163,22 @@ sections! {
     Port {
         target: u16,
         published: String,
-        host_ip: Text,
-        protocol: Text,
+        host_ip: EscapedString,
+        protocol: EscapedString,
         mode: String,
     }
 
     /// Network attachment of a service.
-    Attachment { aliases: Vec<Text>, }
+    Attachment { aliases: Vec<EscapedString>, }
 
     /// Entry of the top-level `networks`.
-    Network { name: Text, external: bool, }
+    Network { name: EscapedString, external: bool, }
 
     /// Mount of a service, under `volumes`.
     Mount {
         r#type: String,
-        source: Text,
-        target: Text,
+        source: EscapedString,
+        target: EscapedString,
         read_only: bool,
         bind: MountBind,
         volume: MountVolume,
@@ -189,7 +189,7 @@ sections! {
     MountBind { propagation: String, create_host_path: bool, }
 
     /// Options of a volume mount.
-    MountVolume { subpath: Text, nocopy: bool, }
+    MountVolume { subpath: EscapedString, nocopy: bool, }
 
     /// Options of a tmpfs mount.
     MountTmpfs { size: String, }
@@ -197,9 +197,9 @@ sections! {
     /// Reference of a service to a secret or config.
     Reference {
         source: String,
-        target: Text,
-        uid: Text,
-        gid: Text,
+        target: EscapedString,
+        uid: EscapedString,
+        gid: EscapedString,
         mode: String,
     }
 
@@ -208,7 +208,7 @@ sections! {
 
     /// Health check of a service's containers.
     Check {
-        test: Vec<Text>,
+        test: Vec<EscapedString>,
         interval: String,
         timeout: String,
         retries: i64,
@@ -216,7 +216,7 @@ sections! {
     }
 
     /// Logging driver of a service's containers.
-    Logging { driver: Text, options: BTreeMap<String, Text>, }
+    Logging { driver: EscapedString, options: BTreeMap<String, EscapedString>, }
 
     /// Replicas, placement, resources and update policy.
     Deploy {
@@ -224,7 +224,7 @@ sections! {
         #[serde(serialize_with = "serialize_count")]
         replicas: Option<u64>,
         endpoint_mode: String,
-        labels: BTreeMap<String, Text>,
+        labels: BTreeMap<String, EscapedString>,
         update_config: Option<Rollout>,
         restart_policy: Option<Restart>,
         placement: Placement,
@@ -252,14 +252,14 @@ sections! {
 
     /// Placement of tasks.
     Placement {
-        constraints: Vec<Text>,
+        constraints: Vec<EscapedString>,
         preferences: Vec<Preference>,
         #[serde(serialize_with = "serialize_count")]
         max_replicas_per_node: Option<u64>,
     }
 
     /// Node label over whose values tasks are spread.
-    Preference { spread: Text, }
+    Preference { spread: EscapedString, }
 
     /// Limits and reservations of a task.
     Resources { limits: Amounts, reservations: Amounts, }
@@ -288,11 +288,11 @@ sections! {
         canary: Option<u64>,
         auto_promote: bool,
         priority: Option<i64>,
-        virtual_ports: Vec<Text>,
-        anti_affinity: Vec<Text>,
+        virtual_ports: Vec<EscapedString>,
+        anti_affinity: Vec<EscapedString>,
         scale: Option<Scale>,
         role: String,
-        container: Text,
+        container: EscapedString,
     }
 
     /// Scaling of a service by load.
@@ -308,8 +308,8 @@ sections! {
 
     /// Schedule of a job.
     Schedule {
-        cron: Text,
-        timezone: Text,
+        cron: EscapedString,
+        timezone: EscapedString,
         concurrency: String,
         missed: String,
         #[serde(serialize_with = "serialize_count")]
@@ -319,20 +319,20 @@ sections! {
 
     /// Entry of the top-level `volumes`.
     Volume {
-        name: Text,
-        driver: Text,
-        driver_opts: BTreeMap<String, Text>,
-        labels: BTreeMap<String, Text>,
+        name: EscapedString,
+        driver: EscapedString,
+        driver_opts: BTreeMap<String, EscapedString>,
+        labels: BTreeMap<String, EscapedString>,
         external: bool,
     }
 
     /// Content of a secret or config.
-    Content { content: Text, external: bool, }
+    Content { content: EscapedString, external: bool, }
 }
 
 impl File {
     /// Prints the file as YAML.
-    pub fn print(&self) -> Result<String> {
+    pub fn to_yaml(&self) -> Result<String> {
         serde_saphyr::to_string(self)
             .map_err(|e| Error::internal(format!("cannot write YAML: {e}")))
     }

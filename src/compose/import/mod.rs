@@ -30,21 +30,21 @@ pub mod units;
 mod write;
 
 use file::File;
-use remarks::Remarks;
+use remarks::ImportWarnings;
 
 /// Result of an import.
 #[derive(Debug, Clone, Default)]
-pub struct Imported {
+pub struct ImportOutput {
     /// Generated stack file.
     pub file: File,
     /// Differences from the original: omissions and changes.
-    pub remarks: Remarks,
+    pub remarks: ImportWarnings,
 }
 
-impl Imported {
+impl ImportOutput {
     /// Writes the stack file for an importer's specs.
-    pub fn new(stack: &specs::ImportedStack, remarks: Remarks) -> Self {
-        let file = stack.to_file();
+    pub fn new(stack: &specs::ImportedStack, remarks: ImportWarnings) -> Self {
+        let file = stack.to_compose_file();
         Self { file, remarks }
     }
 }

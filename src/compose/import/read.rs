@@ -11,7 +11,7 @@ use serde_json::Value;
 use skep_proto::{Error, Result};
 
 use super::field_use::{FieldUsageNode, PathStep, TrackedValue};
-use super::remarks::Remarks;
+use super::remarks::ImportWarnings;
 use crate::text;
 use crate::tree::join_path;
 
@@ -27,7 +27,7 @@ pub struct UnsupportedKey {
 }
 
 /// Creates a rule for a key that needs no remark.
-pub const fn silent_key_rule(key: &'static str, usual: &'static str) -> UnsupportedKey {
+pub const fn ignore_key_silently(key: &'static str, usual: &'static str) -> UnsupportedKey {
     UnsupportedKey {
         key,
         usual,
@@ -36,7 +36,7 @@ pub const fn silent_key_rule(key: &'static str, usual: &'static str) -> Unsuppor
 }
 
 /// Creates a rule for a key that always needs a remark.
-pub const fn reported_key_rule(key: &'static str, why: &'static str) -> UnsupportedKey {
+pub const fn ignore_key_with_warning(key: &'static str, why: &'static str) -> UnsupportedKey {
     UnsupportedKey {
         key,
         usual: "",
@@ -77,7 +77,7 @@ pub fn read_object<T: DeserializeOwned>(
     value: &Value,
     who: &str,
     known: &[UnsupportedKey],
-    remarks: &mut Remarks,
+    remarks: &mut ImportWarnings,
 ) -> Result<T> {
     let mut objects = ObjectReader::default();
     let object = objects.read(value, who)?;
@@ -121,7 +121,7 @@ impl ObjectReader {
     }
 
     /// Reports all keys that were left out.
-    pub fn report_unused_keys(self, known: &[UnsupportedKey], remarks: &mut Remarks) {
+    pub fn report_unused_keys(self, known: &[UnsupportedKey], remarks: &mut ImportWarnings) {
         for reading in self.0 {
             let mut left = reading.ignored;
             reading
@@ -139,7 +139,7 @@ fn report_unused_key(
     steps: &[PathStep],
     who: &str,
     known: &[UnsupportedKey],
-    remarks: &mut Remarks,
+    remarks: &mut ImportWarnings,
 ) {
     let mut value = Some(root);
     let mut path = String::new();
@@ -328,16 +328,16 @@ mod tests {
     }
 
     const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
-        silent_key_rule("parts.policy", "Always"),
-        silent_key_rule("uid", "*"),
-        reported_key_rule("color", "paint it yourself"),
+        ignore_key_silently("parts.policy", "Always"),
+        ignore_key_silently("uid", "*"),
+        ignore_key_with_warning("color", "paint it yourself"),
     ];
 
     fn read(text: &str) -> Result<(Thing, Vec<String>)> {
-        let mut remarks = Remarks::default();
+        let mut remarks = ImportWarnings::default();
         let document = parse_documents(text)?.remove(0);
         let thing = read_object(&document, "thing", UNSUPPORTED_KEYS, &mut remarks)?;
-        Ok((thing, remarks.lines()))
+        Ok((thing, remarks.into_lines()))
     }
 
     #[test]

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 /// Remarks in the order of their first appearance.
 #[derive(Debug, Clone, Default)]
-pub struct Remarks {
+pub struct ImportWarnings {
     /// Names of objects by sentence. Sentences are numbered as they came, and so are the names of each.
     found: BTreeMap<String, (usize, BTreeMap<String, usize>)>,
 }
 
-impl Remarks {
+impl ImportWarnings {
     /// Adds a remark on the object `who`.
     pub fn add(&mut self, who: &str, text: impl Into<String>) {
         let number = self.found.len();
@@ -38,7 +38,7 @@ impl Remarks {
     }
 
     /// Formats the remarks, one per line.
-    pub fn lines(self) -> Vec<String> {
+    pub fn into_lines(self) -> Vec<String> {
         let found = self.found.into_iter();
         sort_by_insertion_order(found.map(|(text, (number, names))| {
             let names = names.into_iter().map(|(name, number)| (number, name));
@@ -60,12 +60,12 @@ mod tests {
 
     #[test]
     fn remarks_keep_first_appearance_order() {
-        let mut remarks = Remarks::default();
+        let mut remarks = ImportWarnings::default();
         for (who, text) in [("b", "z"), ("b", "a"), ("a", "z"), ("b", "z"), ("c", "z")] {
             remarks.add(who, text);
         }
         assert_eq!(remarks.for_object("b"), ["b: z", "b: a"]);
         assert_eq!(remarks.for_object("c"), ["c: z"]);
-        assert_eq!(remarks.lines(), ["b, a, c: z", "b: a"]);
+        assert_eq!(remarks.into_lines(), ["b, a, c: z", "b: a"]);
     }
 }

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{
     ContainerSpec, DnsConfig, EndpointSpec, GpuRequest, Mount, MountType, Placement, PortConfig,
     PortMode, PortProtocol, RestartCondition, RestartPolicy, ServiceSpec, TaskSpec, UpdateConfig,
 };
 
-use super::file::Text;
+use super::file::EscapedString;
 use crate::canonical::ValuePosition;
 use crate::identity::{canonical_address, clean_path, resolve_target};
-use crate::parse::{Parsed, capabilities, parse_mode};
+use crate::parse::{ParseResult, capabilities, parse_mode};
 
 /// Key of the network that all imported services are on.
 pub const NETWORK: &str = "default";
@@ -28,7 +28,7 @@ pub struct ImportedStack {
     /// Variables whose values are completed on deploy, by the key of their container. In the specs, the
     /// missing parts are empty. An importer that creates companions lists every container here, to keep
     /// their keys unique.
-    pub containers: BTreeMap<String, BTreeMap<String, Text>>,
+    pub containers: BTreeMap<String, BTreeMap<String, EscapedString>>,
     /// Volumes, as the fields that all their mounts share. Without a source, the key names the volume.
     pub volumes: BTreeMap<String, Mount>,
     /// Contents of configs; `None` for one that the operator creates.
@@ -98,7 +98,7 @@ impl ImportedService {
         target: u16,
         protocol: &str,
         mode: PortMode,
-    ) -> Parsed<()> {
+    ) -> ParseResult<()> {
         if target > 0 {
             let known = PortProtocol::from_word(protocol)
                 .or(protocol.is_empty().then_some(PortProtocol::Tcp));
@@ -148,7 +148,7 @@ impl ImportedService {
 
 fn normalize_container(container: &mut ContainerSpec) {
     (container.cap_add, container.cap_drop) =
-        capabilities::normalize_lists(&container.cap_add, &container.cap_drop);
+        capabilities::normalize_capabilities(&container.cap_add, &container.cap_drop);
     if let Some(dns) = &mut container.dns {
         dns.nameservers.retain(|server| !server.is_empty());
         for list in [&mut dns.nameservers, &mut dns.search, &mut dns.options] {

@@ -60,7 +60,7 @@ pub fn format_bytes(amount: f64) -> String {
 
 /// Converts CPUs to billionths, rounded to a thousandth of a CPU.
 pub fn to_nano_cpus(amount: f64) -> i64 {
-    crate::parse::cpus(&format_cpus(amount)).unwrap_or_default()
+    crate::parse::parse_nano_cpus(&format_cpus(amount)).unwrap_or_default()
 }
 
 /// Rounds an amount up to whole bytes.
@@ -108,7 +108,7 @@ pub fn sanitize_name(text: &str) -> String {
 }
 
 /// Converts a text to a valid name like [`sanitize_name`], with a suffix if it is taken.
-pub fn unused_name<T>(taken: &BTreeMap<String, T>, text: &str) -> String {
+pub fn unique_sanitized_name<T>(taken: &BTreeMap<String, T>, text: &str) -> String {
     let wanted = sanitize_name(text);
     if !taken.contains_key(&wanted) {
         return wanted;
@@ -145,7 +145,7 @@ pub fn insert_with_unique_name<T: PartialEq>(
     if entries.get(&wanted) == Some(&entry) {
         return wanted;
     }
-    let free = unused_name(entries, name);
+    let free = unique_sanitized_name(entries, name);
     entries.insert(free.clone(), entry);
     free
 }
@@ -220,19 +220,19 @@ mod tests {
         }
         assert_eq!(sanitize_name(&"x".repeat(99)).len(), 40);
         let taken = BTreeMap::from([("web".to_owned(), ()), ("web-2".to_owned(), ())]);
-        assert_eq!(unused_name(&taken, "web"), "web-3");
+        assert_eq!(unique_sanitized_name(&taken, "web"), "web-3");
     }
 
     #[test]
     fn equal_names_are_numbered_without_gaps() {
         let mut taken = BTreeMap::from([("web".to_owned(), ())]);
         for number in 2..=450 {
-            let name = unused_name(&taken, "web");
+            let name = unique_sanitized_name(&taken, "web");
             assert_eq!(name, format!("web-{number}"));
             taken.insert(name, ());
         }
         taken.remove("web-7");
-        assert_eq!(unused_name(&taken, "web"), "web-7");
+        assert_eq!(unique_sanitized_name(&taken, "web"), "web-7");
     }
 
     #[test]

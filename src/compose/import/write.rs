@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{self, CompanionKind, Condition, seccomp};
 
-use super::file::{self, File, Text, VOLUME_KIND};
+use super::file::{self, EscapedString, File, VOLUME_KIND};
 use super::specs::{ImportedService, ImportedStack, NETWORK};
 use super::units::{format_bytes, format_cpus, format_nanoseconds};
 
 impl ImportedStack {
     /// Returns the stack file that deploys these specs.
-    pub(super) fn to_file(&self) -> File {
+    pub(super) fn to_compose_file(&self) -> File {
         let contents = |all: &BTreeMap<String, Option<String>>| {
             let content = |data: &Option<String>| file::Content {
                 content: data.as_deref().unwrap_or_default().into(),
@@ -23,7 +23,7 @@ impl ImportedStack {
         let mut file = File {
             name: self.name.clone(),
             volumes: volumes
-                .map(|(k, v)| (k.clone(), to_file_volume(v)))
+                .map(|(k, v)| (k.clone(), to_compose_volume(v)))
                 .collect(),
             configs: contents(&self.configs),
             secrets: contents(&self.secrets),
@@ -34,17 +34,17 @@ impl ImportedStack {
                 continue;
             };
             file.services
-                .insert(key.clone(), to_file_service(imported, task));
+                .insert(key.clone(), to_compose_service(imported, task));
             let mut waits = BTreeMap::new();
             for (own, companion) in imported.companions.iter().zip(&task.companions) {
-                let mut entry = container_to_file_service(companion.container.as_ref());
+                let mut entry = container_to_compose_service(companion.container.as_ref());
                 entry.network_mode = format!("service:{key}");
                 entry.deploy.resources =
-                    to_file_resources(companion.resources.unwrap_or_default(), None);
+                    to_compose_resources(companion.resources.unwrap_or_default(), None);
                 entry.skep.role = variant_name(companion.kind());
                 entry.skep.container = (&companion.name).into();
                 if companion.kind() == CompanionKind::Init {
-                    let next = [(own.clone(), to_file_dependency(Condition::Completed))];
+                    let next = [(own.clone(), to_compose_dependency(Condition::Completed))];
                     entry.depends_on = std::mem::replace(&mut waits, next.into());
                 }
                 file.services.insert(own.clone(), entry);
@@ -58,14 +58,14 @@ impl ImportedStack {
     }
 }
 
-fn to_file_service(imported: &ImportedService, task: &v1::TaskSpec) -> file::Service {
+fn to_compose_service(imported: &ImportedService, task: &v1::TaskSpec) -> file::Service {
     let spec = &imported.spec;
-    let mut entry = container_to_file_service(task.container.as_ref());
+    let mut entry = container_to_compose_service(task.container.as_ref());
     let endpoint = spec.endpoint.clone().unwrap_or_default();
     let placement = task.placement.clone().unwrap_or_default();
     let port = |port: &v1::PortConfig| file::Port {
         target: u16::try_from(port.target_port).unwrap_or_default(),
-        published: format_non_default(port.published_port, |number| number.to_string()),
+        published: format_unless_default(port.published_port, |number| number.to_string()),
         host_ip: (&port.bind).into(),
         protocol: variant_name(port.protocol()).into(),
         mode: variant_name(port.mode()),
@@ -76,7 +76,7 @@ fn to_file_service(imported: &ImportedService, task: &v1::TaskSpec) -> file::Ser
         entry.networks = [(NETWORK.to_owned(), file::Attachment { aliases })].into();
     }
     for dependency in &spec.depends_on {
-        let condition = to_file_dependency(dependency.condition());
+        let condition = to_compose_dependency(dependency.condition());
         entry
             .depends_on
             .insert(dependency.service.clone(), condition);
@@ -93,14 +93,14 @@ fn to_file_service(imported: &ImportedService, task: &v1::TaskSpec) -> file::Ser
     entry.pids_limit = limits.map(|limits| limits.pids).filter(|n| *n > 0);
     let rollout = spec.update.map(|update| file::Rollout {
         parallelism: Some(update.parallelism).filter(|n| *n != 1),
-        delay: format_non_default(update.delay_ns, format_nanoseconds),
+        delay: format_unless_default(update.delay_ns, format_nanoseconds),
         monitor: format_duration(update.monitor_ns),
         failure_action: variant_name(update.failure_action()),
         order: variant_name(update.order()),
     });
     let spread = to_escaped_list(&placement.spread_over).into_iter();
     entry.deploy = file::Deploy {
-        mode: match spec.mode_word() {
+        mode: match spec.mode_name() {
             "replicated" => String::new(),
             mode => mode.to_owned(),
         },
@@ -108,20 +108,21 @@ fn to_file_service(imported: &ImportedService, task: &v1::TaskSpec) -> file::Ser
         endpoint_mode: variant_name(endpoint.mode()),
         labels: to_escaped_map(&spec.labels),
         update_config: rollout.filter(|rollout| *rollout != file::Rollout::default()),
-        restart_policy: task.restart.map(to_file_restart),
+        restart_policy: task.restart.map(to_compose_restart_policy),
         placement: file::Placement {
             constraints: to_escaped_list(&placement.constraints),
             preferences: spread.map(|spread| file::Preference { spread }).collect(),
             max_replicas_per_node: Some(placement.max_replicas).filter(|n| *n > 0),
         },
-        resources: to_file_resources(task.resources.unwrap_or_default(), task.gpus.as_ref()),
+        resources: to_compose_resources(task.resources.unwrap_or_default(), task.gpus.as_ref()),
     };
     let virtual_port = |port: &v1::PortConfig| {
-        let protocol = format_non_default(variant_name(port.protocol()), |word| format!("/{word}"));
+        let protocol =
+            format_unless_default(variant_name(port.protocol()), |word| format!("/{word}"));
         format!("{}:{}{protocol}", port.published_port, port.target_port).into()
     };
     let rule = |rule: &v1::Affinity| format!("{}@{}", rule.service, rule.topology).into();
-    let percent = |number| format_non_default(number, |number: u32| format!("{number}%"));
+    let percent = |number| format_unless_default(number, |number: u32| format!("{number}%"));
     let update = spec.update.unwrap_or_default();
     entry.skep = file::Skep {
         schedule: spec.schedule.as_ref().map(|schedule| file::Schedule {
@@ -154,7 +155,7 @@ fn to_file_service(imported: &ImportedService, task: &v1::TaskSpec) -> file::Ser
     entry
 }
 
-fn container_to_file_service(spec: Option<&v1::ContainerSpec>) -> file::Service {
+fn container_to_compose_service(spec: Option<&v1::ContainerSpec>) -> file::Service {
     let Some(spec) = spec else {
         return file::Service::default();
     };
@@ -185,15 +186,15 @@ fn container_to_file_service(spec: Option<&v1::ContainerSpec>) -> file::Service 
         dns: to_escaped_list(dns.nameservers),
         dns_search: to_escaped_list(dns.search),
         dns_opt: to_escaped_list(dns.options),
-        volumes: spec.mounts.iter().map(to_file_mount).collect(),
-        configs: spec.configs.iter().map(to_file_reference).collect(),
-        secrets: spec.secrets.iter().map(to_file_reference).collect(),
+        volumes: spec.mounts.iter().map(to_compose_mount).collect(),
+        configs: spec.configs.iter().map(to_compose_file_reference).collect(),
+        secrets: spec.secrets.iter().map(to_compose_file_reference).collect(),
         healthcheck: spec.health.as_ref().map(|health| file::Check {
             test: to_escaped_list(&health.test),
             interval: format_nanoseconds(health.interval_ns),
             timeout: format_nanoseconds(health.timeout_ns),
             retries: health.retries,
-            start_period: format_non_default(health.start_period_ns, format_nanoseconds),
+            start_period: format_unless_default(health.start_period_ns, format_nanoseconds),
         }),
         read_only: spec.read_only,
         privileged: spec.privileged,
@@ -205,14 +206,14 @@ fn container_to_file_service(spec: Option<&v1::ContainerSpec>) -> file::Service 
         stop_grace_period: format_duration(spec.stop_grace_period_ns).into(),
         labels: to_escaped_map(&spec.labels),
         skep: file::Skep {
-            drain_period: format_non_default(spec.drain_period_ns, format_nanoseconds),
+            drain_period: format_unless_default(spec.drain_period_ns, format_nanoseconds),
             ..file::Skep::default()
         },
         ..file::Service::default()
     }
 }
 
-fn to_file_dependency(condition: Condition) -> file::Dependency {
+fn to_compose_dependency(condition: Condition) -> file::Dependency {
     let condition = match condition {
         Condition::Completed => "service_completed_successfully".to_owned(),
         other => format!("service_{}", other.word()),
@@ -220,21 +221,21 @@ fn to_file_dependency(condition: Condition) -> file::Dependency {
     file::Dependency { condition }
 }
 
-fn to_file_restart(policy: v1::RestartPolicy) -> file::Restart {
+fn to_compose_restart_policy(policy: v1::RestartPolicy) -> file::Restart {
     file::Restart {
         condition: variant_name(policy.condition()),
         delay: format_duration(policy.delay_ns),
         max_attempts: Some(policy.max_attempts).filter(|n| *n > 0),
-        window: format_non_default(policy.window_ns, format_nanoseconds),
+        window: format_unless_default(policy.window_ns, format_nanoseconds),
     }
 }
 
-fn to_file_resources(
+fn to_compose_resources(
     spec: v1::ResourceRequirements,
     gpus: Option<&v1::GpuRequest>,
 ) -> file::Resources {
     let amounts = |nano_cpus: i64, bytes: i64| file::Amounts {
-        cpus: format_non_default(nano_cpus, |nano| format_cpus(nano as f64 / 1e9)),
+        cpus: format_unless_default(nano_cpus, |nano| format_cpus(nano as f64 / 1e9)),
         memory: format_size(bytes),
         ..file::Amounts::default()
     };
@@ -251,7 +252,7 @@ fn to_file_resources(
     }
 }
 
-fn to_file_mount(spec: &v1::Mount) -> file::Mount {
+fn to_compose_mount(spec: &v1::Mount) -> file::Mount {
     let kind = spec.r#type().as_str_name();
     file::Mount {
         r#type: kind.trim_start_matches("MOUNT_TYPE_").to_ascii_lowercase(),
@@ -272,7 +273,7 @@ fn to_file_mount(spec: &v1::Mount) -> file::Mount {
     }
 }
 
-fn to_file_volume(shared: &v1::Mount) -> file::Volume {
+fn to_compose_volume(shared: &v1::Mount) -> file::Volume {
     let mut labels = to_escaped_map(&shared.volume_labels);
     if shared.volume_kind() != v1::VolumeKind::Unspecified {
         labels.insert(VOLUME_KIND.to_owned(), shared.volume_kind().word().into());
@@ -286,17 +287,17 @@ fn to_file_volume(shared: &v1::Mount) -> file::Volume {
     }
 }
 
-fn to_file_reference(spec: &v1::FileReference) -> file::Reference {
+fn to_compose_file_reference(spec: &v1::FileReference) -> file::Reference {
     file::Reference {
         source: spec.name.clone(),
         target: (&spec.target).into(),
-        mode: format_non_default(spec.mode, |mode| format!("{mode:04o}")),
+        mode: format_unless_default(spec.mode, |mode| format!("{mode:04o}")),
         ..file::Reference::default()
     }
 }
 
 /// Formats a value; the default of its type becomes an empty text, which is not written.
-fn format_non_default<T: Default + PartialEq>(value: T, format: impl Fn(T) -> String) -> String {
+fn format_unless_default<T: Default + PartialEq>(value: T, format: impl Fn(T) -> String) -> String {
     if value == T::default() {
         String::new()
     } else {
@@ -304,8 +305,8 @@ fn format_non_default<T: Default + PartialEq>(value: T, format: impl Fn(T) -> St
     }
 }
 
-fn variant_name<T: Words + Default + PartialEq>(value: T) -> String {
-    format_non_default(value, |value| value.word().to_owned())
+fn variant_name<T: NamedEnum + Default + PartialEq>(value: T) -> String {
+    format_unless_default(value, |value| value.word().to_owned())
 }
 
 fn format_duration(ns: Option<i64>) -> String {
@@ -313,13 +314,13 @@ fn format_duration(ns: Option<i64>) -> String {
 }
 
 fn format_size(bytes: i64) -> String {
-    format_non_default(bytes, |bytes| format_bytes(bytes as f64))
+    format_unless_default(bytes, |bytes| format_bytes(bytes as f64))
 }
 
-fn to_escaped_list(list: impl IntoIterator<Item: AsRef<str>>) -> Vec<Text> {
-    list.into_iter().map(Text::from).collect()
+fn to_escaped_list(list: impl IntoIterator<Item: AsRef<str>>) -> Vec<EscapedString> {
+    list.into_iter().map(EscapedString::from).collect()
 }
 
-fn to_escaped_map(map: &BTreeMap<String, String>) -> BTreeMap<String, Text> {
+fn to_escaped_map(map: &BTreeMap<String, String>) -> BTreeMap<String, EscapedString> {
     map.iter().map(|(k, v)| (k.clone(), v.into())).collect()
 }

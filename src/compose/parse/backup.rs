@@ -3,7 +3,7 @@
 use skep_proto::suggest;
 use skep_proto::v1::VolumeBackup;
 
-use super::Parsed;
+use super::ParseResult;
 use super::mount::{parse_bool_field, split_fields};
 
 const EXAMPLE: &str = "expected fields such as \"volume=data,schedule=0 4 * * *\"";
@@ -12,7 +12,7 @@ const KEYS: &[&str] = &[
 ];
 
 /// Parses the scheduled backups of a volume. An empty schedule ends them.
-pub fn volume_backup(text: &str) -> Parsed<VolumeBackup> {
+pub fn parse_volume_backup(text: &str) -> ParseResult<VolumeBackup> {
     let mut backup = VolumeBackup::default();
     let mut has_schedule = false;
     for field in split_fields(text)? {
@@ -36,7 +36,7 @@ pub fn volume_backup(text: &str) -> Parsed<VolumeBackup> {
             key => {
                 return Err(format!(
                     "{}; put fields that contain commas in double quotes",
-                    suggest::unknown("field", key, KEYS)
+                    suggest::unknown_name_message("field", key, KEYS)
                 ));
             }
         }
@@ -63,8 +63,11 @@ mod tests {
             before: "echo a, b".to_owned(),
             ..VolumeBackup::default()
         };
-        assert_eq!(volume_backup(text), Ok(wanted));
-        assert_eq!(volume_backup("volume=data,schedule=").unwrap().cron, "");
+        assert_eq!(parse_volume_backup(text), Ok(wanted));
+        assert_eq!(
+            parse_volume_backup("volume=data,schedule=").unwrap().cron,
+            ""
+        );
     }
 
     #[test]
@@ -77,7 +80,7 @@ mod tests {
             ("volume=data,schedule=@daily,keep=all", "keep"),
             ("volume=data,schedule=@daily,stop=maybe", "stop"),
         ] {
-            let error = volume_backup(text).unwrap_err();
+            let error = parse_volume_backup(text).unwrap_err();
             assert!(error.contains(part), "{text}: {error}");
         }
     }

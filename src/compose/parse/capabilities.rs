@@ -7,7 +7,7 @@ const RESET: &str = "RESET";
 const ALL: &str = "ALL";
 
 /// Normalizes and deduplicates the lists for a new service. A capability in both of them is added.
-pub fn normalize_lists(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
+pub fn normalize_capabilities(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
     let add = collapse_wildcard(to_canonical_set(add));
     let mut drop = collapse_wildcard(to_canonical_set(drop));
     drop.retain(|name| !add.contains(name));
@@ -16,7 +16,11 @@ pub fn normalize_lists(add: &[String], drop: &[String]) -> (Vec<String>, Vec<Str
 
 /// Updates the lists of a service. Dropping an added capability only undoes the addition, and
 /// adding a dropped one only undoes the drop; a second update does the rest.
-pub fn update_lists(lists: (&mut Vec<String>, &mut Vec<String>), add: &[String], drop: &[String]) {
+pub fn update_capabilities(
+    lists: (&mut Vec<String>, &mut Vec<String>),
+    add: &[String],
+    drop: &[String],
+) {
     if add.is_empty() && drop.is_empty() {
         return;
     }
@@ -79,13 +83,13 @@ mod tests {
         drop: &[&str],
     ) -> (Vec<String>, Vec<String>) {
         let (mut added, mut dropped) = (names(before.0), names(before.1));
-        update_lists((&mut added, &mut dropped), &names(add), &names(drop));
+        update_capabilities((&mut added, &mut dropped), &names(add), &names(drop));
         (added, dropped)
     }
 
     #[test]
     fn cap_add_wins_and_all_covers_everything() {
-        let (add, drop) = normalize_lists(
+        let (add, drop) = normalize_capabilities(
             &names(&["net_admin", "NET_ADMIN"]),
             &names(&["cap_net_admin", "kill"]),
         );
@@ -93,7 +97,7 @@ mod tests {
             (add, drop),
             (names(&["CAP_NET_ADMIN"]), names(&["CAP_KILL"]))
         );
-        let (add, drop) = normalize_lists(&names(&["kill"]), &names(&["all", "mknod"]));
+        let (add, drop) = normalize_capabilities(&names(&["kill"]), &names(&["all", "mknod"]));
         assert_eq!((add, drop), (names(&["CAP_KILL"]), names(&["ALL"])));
     }
 

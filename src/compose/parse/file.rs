@@ -2,13 +2,13 @@
 
 use skep_proto::v1::FileReference;
 
-use super::Parsed;
+use super::ParseResult;
 use super::mount::split_fields;
 
 const EXAMPLE: &str = "expected a name, or fields such as source=key,target=tls.key,mode=0400";
 
 /// Parses a reference to a secret or config; the manager resolves its name.
-pub fn file_reference(text: &str) -> Parsed<FileReference> {
+pub fn parse_file_reference(text: &str) -> ParseResult<FileReference> {
     let mut file = FileReference::default();
     for field in split_fields(text)? {
         let Some((key, value)) = field.split_once('=') else {
@@ -46,7 +46,7 @@ pub fn file_reference(text: &str) -> Parsed<FileReference> {
 }
 
 /// Parses an octal mode, with or without a leading 0.
-fn parse_file_mode(text: &str) -> Parsed<u32> {
+fn parse_file_mode(text: &str) -> ParseResult<u32> {
     let digits = text.strip_prefix("0o").unwrap_or(text);
     u32::from_str_radix(digits, 8)
         .ok()
@@ -60,9 +60,9 @@ mod tests {
 
     #[test]
     fn target_defaults_to_the_name() {
-        let short = file_reference("key").unwrap();
+        let short = parse_file_reference("key").unwrap();
         assert_eq!((short.name.as_str(), short.target.as_str()), ("key", "key"));
-        let long = file_reference("source=key,target=/a/b,uid=33,gid=7,mode=0440").unwrap();
+        let long = parse_file_reference("source=key,target=/a/b,uid=33,gid=7,mode=0440").unwrap();
         assert_eq!(
             (
                 long.target.as_str(),
@@ -72,7 +72,10 @@ mod tests {
             ),
             ("/a/b", "33", "7", 0o440)
         );
-        assert_eq!(file_reference("src=key,dst=\"a,b\"").unwrap().target, "a,b");
+        assert_eq!(
+            parse_file_reference("src=key,dst=\"a,b\"").unwrap().target,
+            "a,b"
+        );
     }
 
     #[test]
@@ -87,7 +90,7 @@ mod tests {
             ("source=a,mode=0", "octal"),
             ("source=a,mode=77777", "octal"),
         ] {
-            let error = file_reference(text).unwrap_err();
+            let error = parse_file_reference(text).unwrap_err();
             assert!(error.contains(word), "{text}: {error}");
         }
     }

@@ -3,14 +3,14 @@
 use skep_proto::suggest;
 use skep_proto::v1::{AppArmor, Device, Privileges, SeLinuxContext, Seccomp, app_armor, seccomp};
 
-use super::{Parsed, size};
+use super::{ParseResult, parse_byte_size};
 use crate::text;
 
 /// Keys of `--security-opt`.
 const SECURITY: &[&str] = &["no-new-privileges", "seccomp", "apparmor", "label"];
 
 /// Parses `/dev/ttyUSB0[:/dev/tty0[:rw]]`, or a CDI name.
-pub fn device(text: &str) -> Parsed<Device> {
+pub fn parse_device(text: &str) -> ParseResult<Device> {
     let example = "expected a path such as /dev/ttyUSB0:/dev/tty0:rw, or a CDI name such as \
                    vendor.com/gpu=0";
     if !text.starts_with('/') {
@@ -65,7 +65,7 @@ enum PrivilegeChange {
 }
 
 /// Parses `no-new-privileges`, `seccomp=FILE`, `apparmor=unconfined` or `label=level:s0`.
-pub fn security_option(text: &str) -> Parsed<SecurityOption> {
+pub fn parse_security_option(text: &str) -> ParseResult<SecurityOption> {
     let (key, value) = match text.split_once(['=', ':']) {
         Some((key, value)) => (key, Some(value)),
         None => (text, None),
@@ -105,12 +105,12 @@ pub fn security_option(text: &str) -> Parsed<SecurityOption> {
         (key, None) if SECURITY.contains(&key) => {
             return Err(format!("{key} requires a value, such as {key}=unconfined"));
         }
-        (key, _) => return Err(suggest::unknown("option", key, SECURITY)),
+        (key, _) => return Err(suggest::unknown_name_message("option", key, SECURITY)),
     };
     Ok(SecurityOption(change))
 }
 
-fn parse_seccomp(value: &str) -> Parsed<Seccomp> {
+fn parse_seccomp(value: &str) -> ParseResult<Seccomp> {
     let (mode, profile) = match value {
         "" | "default" | "builtin" => (seccomp::Mode::Default, Vec::new()),
         "unconfined" => (seccomp::Mode::Unconfined, Vec::new()),
@@ -161,18 +161,18 @@ impl SecurityOption {
 pub type OptionalLimit = Option<i64>;
 
 /// Parses swap in bytes; -1 for no limit, `default` for the engine's default.
-pub fn swap(text: &str) -> Parsed<OptionalLimit> {
+pub fn parse_swap_limit(text: &str) -> ParseResult<OptionalLimit> {
     match text {
         "default" => Ok(None),
         "-1" => Ok(Some(-1)),
-        text => size(text)
+        text => parse_byte_size(text)
             .map(Some)
             .map_err(|e| format!("{e}; use -1 for no limit")),
     }
 }
 
 /// Parses swappiness, 0 to 100; -1 for the engine's default.
-pub fn swappiness(text: &str) -> Parsed<OptionalLimit> {
+pub fn parse_swappiness(text: &str) -> ParseResult<OptionalLimit> {
     match text.parse::<i64>() {
         Ok(-1) => Ok(None),
         Ok(share @ 0..=100) => Ok(Some(share)),
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_device_is_a_path_or_a_name() {
-        let seen = |text: &str| device(text).map(|d| (d.source, d.target, d.permissions));
+        let seen = |text: &str| parse_device(text).map(|d| (d.source, d.target, d.permissions));
         let parts = |a: &str, b: &str, c: &str| Ok((a.to_owned(), b.to_owned(), c.to_owned()));
         assert_eq!(seen("/dev/a"), parts("/dev/a", "", ""));
         assert_eq!(seen("/dev/a:rw"), parts("/dev/a", "", "rw"));
@@ -201,14 +201,16 @@ mod tests {
             "/dev/a:/b:x",
             "/a:/b:r:w",
         ] {
-            assert!(device(text).is_err(), "{text}");
+            assert!(parse_device(text).is_err(), "{text}");
         }
     }
 
     fn applied(options: &[&str]) -> Privileges {
         let mut privileges = Privileges::default();
         for option in options {
-            security_option(option).unwrap().apply(&mut privileges);
+            parse_security_option(option)
+                .unwrap()
+                .apply(&mut privileges);
         }
         privileges
     }
@@ -252,7 +254,7 @@ mod tests {
         assert_eq!(made.mode(), seccomp::Mode::Custom);
         assert_eq!(made.profile, b"{\"defaultAction\":\"SCMP_ACT_ALLOW\"}");
         std::fs::write(&path, "{").unwrap();
-        let error = security_option(&format!("seccomp={}", path.display())).unwrap_err();
+        let error = parse_security_option(&format!("seccomp={}", path.display())).unwrap_err();
         assert!(error.contains("profile.json is not valid JSON"), "{error}");
     }
 
@@ -266,19 +268,19 @@ mod tests {
             ("label=colour:red", "expected disable"),
             ("no-new-privileges=maybe", "expected true or false"),
         ] {
-            let error = security_option(text).unwrap_err();
+            let error = parse_security_option(text).unwrap_err();
             assert!(error.contains(why), "{text}: {error}");
         }
     }
 
     #[test]
     fn swap_can_be_unlimited_or_engine_default() {
-        assert_eq!(swap("-1"), Ok(Some(-1)));
-        assert_eq!(swap("64m"), Ok(Some(64 << 20)));
-        assert_eq!(swap("default"), Ok(None));
-        assert!(swap("-2").is_err());
-        assert_eq!(swappiness("60"), Ok(Some(60)));
-        assert_eq!(swappiness("-1"), Ok(None));
-        assert!(swappiness("101").is_err());
+        assert_eq!(parse_swap_limit("-1"), Ok(Some(-1)));
+        assert_eq!(parse_swap_limit("64m"), Ok(Some(64 << 20)));
+        assert_eq!(parse_swap_limit("default"), Ok(None));
+        assert!(parse_swap_limit("-2").is_err());
+        assert_eq!(parse_swappiness("60"), Ok(Some(60)));
+        assert_eq!(parse_swappiness("-1"), Ok(None));
+        assert!(parse_swappiness("101").is_err());
     }
 }

@@ -15,22 +15,27 @@ mod scaling;
 mod scheduling;
 mod words;
 
-pub use backup::volume_backup;
-pub use file::file_reference;
-pub use host::{OptionalLimit, SecurityOption, device, security_option, swap, swappiness};
+pub use backup::parse_volume_backup;
+pub use file::parse_file_reference;
+pub use host::{
+    OptionalLimit, SecurityOption, parse_device, parse_security_option, parse_swap_limit,
+    parse_swappiness,
+};
 pub use moment::{parse_timestamp_or_duration, parse_until_filter};
 pub(crate) use mount::set_bind_recursive;
-pub use mount::{mount, parse_volume_kind};
-pub use network::{addresses, attachment};
-pub use number::{cpus, duration, ratio, size};
+pub use mount::{parse_mount, parse_volume_kind};
+pub use network::{parse_address_range, parse_network_attachment};
+pub use number::{parse_byte_size, parse_duration_ns, parse_nano_cpus, parse_ratio};
 pub use pairs::{
-    HostEntry, HostRemoval, Pair, Ulimit, env, filter, host_entry, host_removal, key_value, ulimit,
-    update_log_driver,
+    HostEntry, HostEntryRemoval, KeyValuePair, Ulimit, parse_env_var, parse_filter_term,
+    parse_host_entry, parse_host_entry_removal, parse_key_value, parse_ulimit, update_log_driver,
 };
-pub use port::{PortSpec, host_address, port, proxy_protocol};
-pub use scaling::{parse_prometheus_query, parse_scheduled_minimum, percent, scaling_from_labels};
+pub use port::{PortSpec, host_address_prefix, parse_port_spec, parse_proxy_protocol};
+pub use scaling::{
+    parse_percentage, parse_prometheus_query, parse_scheduled_minimum, scaling_from_labels,
+};
 pub use scheduling::{MODES, parse_affinity, parse_mode};
-pub use words::{parse_placement_strategy, split_shell_words, word};
+pub use words::{parse_enum_variant, parse_placement_strategy, split_shell_words};
 
 /// Parsed value, or the error that clap shows beside the flag's name.
-pub type Parsed<T> = Result<T, String>;
+pub type ParseResult<T> = Result<T, String>;

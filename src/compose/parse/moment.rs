@@ -1,11 +1,11 @@
 //! Parser for points in time: absolute, or as a duration ago.
 
-use super::{Parsed, duration};
+use super::{ParseResult, parse_duration_ns};
 
 /// Returns Unix nanoseconds for a time such as `2026-01-02T15:04:05Z`, a day, Unix seconds, or
 /// a duration before `now_ns`.
-pub fn parse_timestamp_or_duration(text: &str, now_ns: i64) -> Parsed<i64> {
-    if let Ok(ago_ns) = duration(text) {
+pub fn parse_timestamp_or_duration(text: &str, now_ns: i64) -> ParseResult<i64> {
+    if let Ok(ago_ns) = parse_duration_ns(text) {
         return Ok(now_ns.saturating_sub(ago_ns));
     }
     if let Ok(seconds) = text.parse::<f64>() {
@@ -29,7 +29,7 @@ pub fn parse_timestamp_or_duration(text: &str, now_ns: i64) -> Parsed<i64> {
 }
 
 /// Parses the time of an `until` filter; returns Unix seconds, as managers expect.
-pub fn parse_until_filter(text: &str) -> Parsed<String> {
+pub fn parse_until_filter(text: &str) -> ParseResult<String> {
     let now_ns = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or(i64::MAX);
     let ns = parse_timestamp_or_duration(text, now_ns)?;
     Ok(format!("{}.{:09}", ns / 1_000_000_000, ns % 1_000_000_000))

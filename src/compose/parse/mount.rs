@@ -2,11 +2,11 @@
 
 use std::path::{Path, absolute};
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::suggest;
 use skep_proto::v1::{Mount, MountType, VolumeKind};
 
-use super::{Parsed, key_value, size};
+use super::{ParseResult, parse_byte_size, parse_key_value};
 
 const EXAMPLE: &str = "expected fields such as type=volume,source=data,target=/data";
 /// All fields of `--mount`, in the order in which errors list them: the most common first.
@@ -35,7 +35,7 @@ const KEYS: &[&str] = &[
 ];
 
 /// Parses a mount in the `key=value` form.
-pub fn mount(text: &str) -> Parsed<Mount> {
+pub fn parse_mount(text: &str) -> ParseResult<Mount> {
     let mut mount = Mount {
         r#type: MountType::Volume.into(),
         ..Mount::default()
@@ -50,7 +50,7 @@ pub fn mount(text: &str) -> Parsed<Mount> {
     validate_mount(mount)
 }
 
-fn set_field(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
+fn set_field(mount: &mut Mount, key: &str, value: Option<&str>) -> ParseResult<()> {
     match (key, value) {
         ("readonly" | "ro", value) => mount.read_only = parse_bool_field(key, value)?,
         ("bind-create-src", value) => mount.create_mountpoint = parse_bool_field(key, value)?,
@@ -71,7 +71,7 @@ fn set_field(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
         ("volume-opt", Some(pair)) => mount.volume_options.extend([parse_pair(key, pair)?]),
         ("volume-label", Some(pair)) => mount.volume_labels.extend([parse_pair(key, pair)?]),
         ("tmpfs-size", Some(value)) => {
-            mount.tmpfs_size_bytes = size(value).map_err(|e| format!("{key}: {e}"))?;
+            mount.tmpfs_size_bytes = parse_byte_size(value).map_err(|e| format!("{key}: {e}"))?;
         }
         ("tmpfs-mode", Some(mode)) => {
             mount.tmpfs_mode = u32::from_str_radix(mode, 8)
@@ -89,7 +89,7 @@ fn set_field(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
             return Err("bind-nonrecursive has been replaced by bind-recursive=disabled".into());
         }
         (key, _) if !KEYS.contains(&key) => {
-            return Err(suggest::unknown("field", key, KEYS));
+            return Err(suggest::unknown_name_message("field", key, KEYS));
         }
         (_, _) => return Err(format!("field {key:?} has no value; {EXAMPLE}")),
     }
@@ -97,14 +97,14 @@ fn set_field(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
 }
 
 /// Parses the declared kind of a volume.
-pub fn parse_volume_kind(word: &str) -> Parsed<VolumeKind> {
+pub fn parse_volume_kind(word: &str) -> ParseResult<VolumeKind> {
     VolumeKind::from_word(word)
         .filter(|kind| *kind != VolumeKind::Unspecified)
         .ok_or_else(|| format!("expected single, per-node or shared, got {word:?}"))
 }
 
 /// Sets how a bind mount treats the mounts below its source.
-pub(crate) fn set_bind_recursive(mount: &mut Mount, word: &str) -> Parsed<()> {
+pub(crate) fn set_bind_recursive(mount: &mut Mount, word: &str) -> ParseResult<()> {
     match word {
         "enabled" => {}
         "disabled" => mount.non_recursive = true,
@@ -119,8 +119,8 @@ pub(crate) fn set_bind_recursive(mount: &mut Mount, word: &str) -> Parsed<()> {
     Ok(())
 }
 
-fn parse_pair(key: &str, pair: &str) -> Parsed<(String, String)> {
-    key_value(pair).map_err(|e| format!("{key}: {e}"))
+fn parse_pair(key: &str, pair: &str) -> ParseResult<(String, String)> {
+    parse_key_value(pair).map_err(|e| format!("{key}: {e}"))
 }
 
 /// Resolves a path that starts with `.` against the current directory, as a shell does.
@@ -131,7 +131,7 @@ fn resolve_relative_path(source: &str) -> String {
     }
 }
 
-fn validate_mount(mount: Mount) -> Parsed<Mount> {
+fn validate_mount(mount: Mount) -> ParseResult<Mount> {
     let kind = mount.r#type();
     if mount.target.is_empty() {
         return Err(format!("target is missing; {EXAMPLE}"));
@@ -184,7 +184,7 @@ fn validate_mount(mount: Mount) -> Parsed<Mount> {
     Ok(mount)
 }
 
-fn parse_mount_type(word: &str) -> Parsed<MountType> {
+fn parse_mount_type(word: &str) -> ParseResult<MountType> {
     match word.to_ascii_lowercase().as_str() {
         "bind" => Ok(MountType::Bind),
         "volume" => Ok(MountType::Volume),
@@ -198,7 +198,7 @@ fn parse_mount_type(word: &str) -> Parsed<MountType> {
     }
 }
 
-pub(super) fn parse_bool_field(key: &str, value: Option<&str>) -> Parsed<bool> {
+pub(super) fn parse_bool_field(key: &str, value: Option<&str>) -> ParseResult<bool> {
     match value {
         None | Some("true" | "1") => Ok(true),
         Some("false" | "0") => Ok(false),
@@ -207,7 +207,7 @@ pub(super) fn parse_bool_field(key: &str, value: Option<&str>) -> Parsed<bool> {
 }
 
 /// Splits at commas; a field in double quotes may contain commas.
-pub(super) fn split_fields(text: &str) -> Parsed<Vec<String>> {
+pub(super) fn split_fields(text: &str) -> ParseResult<Vec<String>> {
     let mut fields = vec![];
     let mut field = String::new();
     let mut quoted = false;
@@ -236,22 +236,22 @@ mod tests {
 
     #[test]
     fn mounts_are_read_field_by_field() {
-        let m = mount("type=bind,src=/srv,dst=/data,ro").unwrap();
+        let m = parse_mount("type=bind,src=/srv,dst=/data,ro").unwrap();
         assert_eq!(m.r#type(), MountType::Bind);
         assert_eq!((m.source.as_str(), m.target.as_str()), ("/srv", "/data"));
         assert!(m.read_only);
-        let m = mount("source=data,target=/data").unwrap();
+        let m = parse_mount("source=data,target=/data").unwrap();
         assert_eq!(m.r#type(), MountType::Volume);
-        let m = mount("type=tmpfs,target=/tmp,tmpfs-size=64m,tmpfs-mode=1777").unwrap();
+        let m = parse_mount("type=tmpfs,target=/tmp,tmpfs-size=64m,tmpfs-mode=1777").unwrap();
         assert_eq!((m.tmpfs_size_bytes, m.tmpfs_mode), (64 << 20, 0o1777));
-        let m = mount("\"source=a,b\",target=/x,readonly=false").unwrap();
+        let m = parse_mount("\"source=a,b\",target=/x,readonly=false").unwrap();
         assert_eq!(m.source, "a,b");
         assert!(!m.read_only);
     }
 
     #[test]
     fn each_mount_type_parses_its_options() {
-        let m = mount(
+        let m = parse_mount(
             "type=bind,source=/a,target=/b,ro,bind-propagation=RShared,\
              bind-recursive=writable,bind-create-src,consistency=cached",
         )
@@ -260,7 +260,7 @@ mod tests {
         assert_eq!(m.consistency, "cached");
         assert!(m.create_mountpoint && m.read_only_non_recursive);
         let recursive = |word: &str| {
-            let m = mount(&format!(
+            let m = parse_mount(&format!(
                 "type=bind,source=/a,target=/b,bind-recursive={word}"
             ));
             m.map(|m| (m.non_recursive, m.read_only_force_recursive))
@@ -268,7 +268,7 @@ mod tests {
         assert_eq!(recursive("enabled"), Ok((false, false)));
         assert_eq!(recursive("disabled"), Ok((true, false)));
         assert_eq!(recursive("readonly"), Ok((false, true)));
-        let m = mount(
+        let m = parse_mount(
             "source=v,target=/b,volume-driver=local,volume-opt=type=nfs,\
              \"volume-opt=o=addr=10.0.0.1,rw\",volume-label=a=b,volume-nocopy,volume-subpath=x/y",
         )
@@ -279,11 +279,12 @@ mod tests {
         assert_eq!(m.volume_labels["a"], "b");
         assert_eq!(m.volume_subpath, "x/y");
         assert!(m.volume_no_copy);
-        let m = mount("source=v,target=/b,volume-kind=per-node").unwrap();
+        let m = parse_mount("source=v,target=/b,volume-kind=per-node").unwrap();
         assert_eq!(m.volume_kind(), VolumeKind::PerNode);
-        let m = mount("type=tmpfs,target=/t,tmpfs-options=exec,tmpfs-options=noatime").unwrap();
+        let m =
+            parse_mount("type=tmpfs,target=/t,tmpfs-options=exec,tmpfs-options=noatime").unwrap();
         assert_eq!(m.tmpfs_options, "exec,noatime");
-        let m = mount("type=bind,source=./x,target=/b").unwrap();
+        let m = parse_mount("type=bind,source=./x,target=/b").unwrap();
         assert!(
             m.source.starts_with('/') && m.source.ends_with("/x"),
             "{}",
@@ -316,7 +317,7 @@ mod tests {
             ("\"target=/x", "unterminated"),
         ];
         for (text, why) in cases {
-            let error = mount(text).unwrap_err();
+            let error = parse_mount(text).unwrap_err();
             assert!(error.contains(why), "{text}: {error}");
         }
     }

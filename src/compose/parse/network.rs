@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use skep_proto::v1::NetworkAttachment;
 
-use super::Parsed;
+use super::ParseResult;
 use super::mount::split_fields;
 
 const EXAMPLE: &str = "expected backend, or name=backend,alias=db";
@@ -12,7 +12,7 @@ const EXAMPLE: &str = "expected backend, or name=backend,alias=db";
 const RANGE_MAX: u32 = 1_000;
 
 /// Parses a network attachment in the short or long form.
-pub fn attachment(text: &str) -> Parsed<NetworkAttachment> {
+pub fn parse_network_attachment(text: &str) -> ParseResult<NetworkAttachment> {
     let mut attachment = NetworkAttachment::default();
     if !text.contains('=') {
         text.trim().clone_into(&mut attachment.network);
@@ -23,7 +23,7 @@ pub fn attachment(text: &str) -> Parsed<NetworkAttachment> {
                 "name" => value.clone_into(&mut attachment.network),
                 "alias" => attachment.aliases.push(value.to_owned()),
                 "vip" => value.clone_into(&mut attachment.virtual_addr),
-                "ip" => attachment.addrs.extend(addresses(value)?),
+                "ip" => attachment.addrs.extend(parse_address_range(value)?),
                 "driver-opt" => {
                     let (key, value) = value.split_once('=').unwrap_or((value, ""));
                     let options = &mut attachment.options;
@@ -44,7 +44,7 @@ pub fn attachment(text: &str) -> Parsed<NetworkAttachment> {
 }
 
 /// Parses an address, or an inclusive range: `10.0.16.5-10.0.16.9`.
-pub fn addresses(text: &str) -> Parsed<Vec<String>> {
+pub fn parse_address_range(text: &str) -> ParseResult<Vec<String>> {
     let Some((first, last)) = text.split_once('-') else {
         return Ok(vec![text.trim().to_owned()]);
     };
@@ -73,13 +73,17 @@ mod tests {
 
     #[test]
     fn network_is_a_name_with_optional_aliases() {
-        assert_eq!(attachment("backend").unwrap().network, "backend");
-        let long = attachment("name=backend,alias=db,alias=store,driver-opt=a=b=c").unwrap();
+        assert_eq!(
+            parse_network_attachment("backend").unwrap().network,
+            "backend"
+        );
+        let long =
+            parse_network_attachment("name=backend,alias=db,alias=store,driver-opt=a=b=c").unwrap();
         assert_eq!(long.network, "backend");
         assert_eq!(long.aliases, ["db", "store"]);
         assert_eq!(long.options["a"], "b=c");
         let own = "name=backend,vip=10.0.16.4,ip=10.0.16.9,ip=10.0.16.254-10.0.17.1";
-        let own = attachment(own).unwrap();
+        let own = parse_network_attachment(own).unwrap();
         assert_eq!(own.virtual_addr, "10.0.16.4");
         let addrs = [
             "10.0.16.9",
@@ -97,7 +101,7 @@ mod tests {
             ("name=a,ip=10.0.0.9-10", "\"10\" is not an IPv4"),
             ("name=a,ip=10.0.0.0-10.1.0.0", "more than 1000"),
         ] {
-            let error = attachment(text).unwrap_err();
+            let error = parse_network_attachment(text).unwrap_err();
             assert!(error.contains(why), "{text}: {error}");
         }
     }

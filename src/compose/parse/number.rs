@@ -1,9 +1,9 @@
 //! Parsers for durations, sizes, CPUs and ratios.
 
-use super::Parsed;
+use super::ParseResult;
 
 /// Parses a duration in Go's syntax to nanoseconds: `1m30s`, `250ms`, `1.5h`, `0`.
-pub fn duration(text: &str) -> Parsed<i64> {
+pub fn parse_duration_ns(text: &str) -> ParseResult<i64> {
     let wrong = |why: &str| format!("{why}; expected a duration such as 10s, 1m30s or 250ms");
     if text == "0" {
         return Ok(0);
@@ -42,7 +42,7 @@ pub fn duration(text: &str) -> Parsed<i64> {
 }
 
 /// Parses a size to bytes: `512m`, `1.5GiB`, `4096`. Units are powers of 1024.
-pub fn size(text: &str) -> Parsed<i64> {
+pub fn parse_byte_size(text: &str) -> ParseResult<i64> {
     let wrong = |why: &str| format!("{why}; expected a size such as 512m, 2g or 4194304");
     let end = text
         .find(|c: char| !(c.is_ascii_digit() || c == '.'))
@@ -63,7 +63,7 @@ pub fn size(text: &str) -> Parsed<i64> {
 }
 
 /// Parses CPUs to billionths of one: `0.5`, `2`.
-pub fn cpus(text: &str) -> Parsed<i64> {
+pub fn parse_nano_cpus(text: &str) -> ParseResult<i64> {
     let wrong = || {
         "expected a number of CPUs such as 0.5 or 2, with at most nine decimal places".to_owned()
     };
@@ -87,7 +87,7 @@ pub fn cpus(text: &str) -> Parsed<i64> {
 }
 
 /// Parses a ratio from 0 to 1.
-pub fn ratio(text: &str) -> Parsed<f64> {
+pub fn parse_ratio(text: &str) -> ParseResult<f64> {
     match text.parse::<f64>() {
         Ok(ratio) if (0.0..=1.0).contains(&ratio) => Ok(ratio),
         _ => Err("expected a ratio from 0 to 1, such as 0.25".into()),
@@ -119,7 +119,7 @@ mod tests {
             ("1h2m3s4ms5us6ns", 3_723_004_005_006),
         ];
         for (text, ns) in cases {
-            assert_eq!(duration(text), Ok(ns), "{text}");
+            assert_eq!(parse_duration_ns(text), Ok(ns), "{text}");
         }
         for text in [
             "",
@@ -132,7 +132,7 @@ mod tests {
             "9999999999h",
             " 1s",
         ] {
-            let error = duration(text).unwrap_err();
+            let error = parse_duration_ns(text).unwrap_err();
             assert!(error.contains("1m30s"), "{text}: {error}");
         }
     }
@@ -151,29 +151,29 @@ mod tests {
             ("10b", 10),
         ];
         for (text, bytes) in cases {
-            assert_eq!(size(text), Ok(bytes), "{text}");
+            assert_eq!(parse_byte_size(text), Ok(bytes), "{text}");
         }
         for text in ["", "m", "12x", "-1m", "1e9", "1ib", "99999999999p"] {
-            let error = size(text).unwrap_err();
+            let error = parse_byte_size(text).unwrap_err();
             assert!(error.contains("512m"), "{text}: {error}");
         }
     }
 
     #[test]
     fn cpus_are_exact() {
-        assert_eq!(cpus("0.1"), Ok(100_000_000));
-        assert_eq!(cpus(".5"), Ok(500_000_000));
-        assert_eq!(cpus("2"), Ok(2_000_000_000));
-        assert_eq!(cpus("0.000000001"), Ok(1));
+        assert_eq!(parse_nano_cpus("0.1"), Ok(100_000_000));
+        assert_eq!(parse_nano_cpus(".5"), Ok(500_000_000));
+        assert_eq!(parse_nano_cpus("2"), Ok(2_000_000_000));
+        assert_eq!(parse_nano_cpus("0.000000001"), Ok(1));
         for text in ["", ".", "1.2.3", "-1", "0.0000000001", "x", "99999999999"] {
-            assert!(cpus(text).is_err(), "{text}");
+            assert!(parse_nano_cpus(text).is_err(), "{text}");
         }
     }
 
     #[test]
     fn ratios_are_fractions() {
-        assert_eq!(ratio("0.25"), Ok(0.25));
-        assert!(ratio("1.1").is_err());
-        assert!(ratio("NaN").is_err());
+        assert_eq!(parse_ratio("0.25"), Ok(0.25));
+        assert!(parse_ratio("1.1").is_err());
+        assert!(parse_ratio("NaN").is_err());
     }
 }

@@ -4,17 +4,17 @@ use skep_proto::v1::{FilterTerm, LogDriver};
 
 pub use skep_proto::v1::Ulimit;
 
-use super::Parsed;
+use super::ParseResult;
 
 /// A key with its value.
-pub type Pair = (String, String);
+pub type KeyValuePair = (String, String);
 
 /// Extra host, stored as `IP name`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostEntry(pub String);
 
 /// Parses `key=value`, or `key` for an empty value.
-pub fn key_value(text: &str) -> Parsed<Pair> {
+pub fn parse_key_value(text: &str) -> ParseResult<KeyValuePair> {
     let (key, value) = text.split_once('=').unwrap_or((text, ""));
     if key.trim().is_empty() {
         return Err("the key is missing; expected key=value, such as zone=eu".into());
@@ -23,7 +23,7 @@ pub fn key_value(text: &str) -> Parsed<Pair> {
 }
 
 /// Updates a logging driver. A new driver drops the old options; otherwise options are added.
-pub fn update_log_driver(driver: &mut LogDriver, name: Option<&String>, options: &[Pair]) {
+pub fn update_log_driver(driver: &mut LogDriver, name: Option<&String>, options: &[KeyValuePair]) {
     if let Some(name) = name {
         driver.name.clone_from(name);
         driver.options.clear();
@@ -32,7 +32,7 @@ pub fn update_log_driver(driver: &mut LogDriver, name: Option<&String>, options:
 }
 
 /// Parses `NAME=value`; `NAME` alone takes its value from the local environment.
-pub fn env(text: &str) -> Parsed<String> {
+pub fn parse_env_var(text: &str) -> ParseResult<String> {
     let name = text.split('=').next().unwrap_or(text);
     if name.is_empty() || name.contains(char::is_whitespace) {
         return Err(
@@ -45,7 +45,7 @@ pub fn env(text: &str) -> Parsed<String> {
 }
 
 /// Parses `key=value` of `--filter`.
-pub fn filter(text: &str) -> Parsed<FilterTerm> {
+pub fn parse_filter_term(text: &str) -> ParseResult<FilterTerm> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => Ok(FilterTerm {
             key: key.trim().to_ascii_lowercase(),
@@ -56,7 +56,7 @@ pub fn filter(text: &str) -> Parsed<FilterTerm> {
 }
 
 /// Parses `name:IP`; stored as `IP name`.
-pub fn host_entry(text: &str) -> Parsed<HostEntry> {
+pub fn parse_host_entry(text: &str) -> ParseResult<HostEntry> {
     let wrong = || "expected name:IP, such as db:10.0.0.7".to_owned();
     let (name, ip) = text.split_once([':', '=']).ok_or_else(wrong)?;
     let ip = ip.trim_start_matches('[').trim_end_matches(']');
@@ -70,12 +70,12 @@ pub fn host_entry(text: &str) -> Parsed<HostEntry> {
 
 /// Extra host to remove: one address of a name, or all of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HostRemoval {
+pub struct HostEntryRemoval {
     name: String,
     address: Option<String>,
 }
 
-impl std::fmt::Display for HostRemoval {
+impl std::fmt::Display for HostEntryRemoval {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.name)?;
         match &self.address {
@@ -86,22 +86,22 @@ impl std::fmt::Display for HostRemoval {
 }
 
 /// Parses `name` or `name:IP`.
-pub fn host_removal(text: &str) -> Parsed<HostRemoval> {
+pub fn parse_host_entry_removal(text: &str) -> ParseResult<HostEntryRemoval> {
     if !text.is_empty() && !text.contains([':', '=']) {
-        return Ok(HostRemoval {
+        return Ok(HostEntryRemoval {
             name: text.to_owned(),
             address: None,
         });
     }
-    let HostEntry(line) = host_entry(text)?;
+    let HostEntry(line) = parse_host_entry(text)?;
     let (address, name) = line.split_once(' ').unwrap_or((&line, ""));
-    Ok(HostRemoval {
+    Ok(HostEntryRemoval {
         name: name.to_owned(),
         address: Some(address.to_owned()),
     })
 }
 
-impl HostRemoval {
+impl HostEntryRemoval {
     /// Removes the name from an `IP name…` line; `None` if no name is left.
     pub fn remove_from(&self, line: &str) -> Option<String> {
         let mut words = line.split_whitespace();
@@ -115,7 +115,7 @@ impl HostRemoval {
 }
 
 /// Parses `name=soft[:hard]`.
-pub fn ulimit(text: &str) -> Parsed<Ulimit> {
+pub fn parse_ulimit(text: &str) -> ParseResult<Ulimit> {
     let wrong = || "expected name=soft[:hard], such as nofile=1024:65536".to_owned();
     let (name, limits) = text.split_once('=').ok_or_else(wrong)?;
     let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
@@ -143,44 +143,47 @@ mod tests {
 
     #[test]
     fn pairs_split_at_the_first_equals_sign() {
-        assert_eq!(key_value("a=b=c"), Ok(("a".into(), "b=c".into())));
-        assert_eq!(key_value("a"), Ok(("a".into(), String::new())));
-        assert!(key_value("=b").is_err());
-        let term = filter("label=a=b").unwrap();
+        assert_eq!(parse_key_value("a=b=c"), Ok(("a".into(), "b=c".into())));
+        assert_eq!(parse_key_value("a"), Ok(("a".into(), String::new())));
+        assert!(parse_key_value("=b").is_err());
+        let term = parse_filter_term("label=a=b").unwrap();
         assert_eq!((term.key.as_str(), term.value.as_str()), ("label", "a=b"));
-        assert!(filter("name").is_err());
+        assert!(parse_filter_term("name").is_err());
     }
 
     #[test]
     fn bare_env_names_inherit_the_local_value() {
-        assert_eq!(env("A=1"), Ok("A=1".into()));
+        assert_eq!(parse_env_var("A=1"), Ok("A=1".into()));
         let path = std::env::var("PATH").unwrap();
-        assert_eq!(env("PATH"), Ok(format!("PATH={path}")));
+        assert_eq!(parse_env_var("PATH"), Ok(format!("PATH={path}")));
         assert_eq!(
-            env("SURELY_NOT_SET_ANYWHERE"),
+            parse_env_var("SURELY_NOT_SET_ANYWHERE"),
             Ok("SURELY_NOT_SET_ANYWHERE".into())
         );
-        assert!(env("=x").is_err());
+        assert!(parse_env_var("=x").is_err());
     }
 
     #[test]
     fn host_entries_convert_to_hosts_file_order() {
         assert_eq!(
-            host_entry("db:10.0.0.7"),
+            parse_host_entry("db:10.0.0.7"),
             Ok(HostEntry("10.0.0.7 db".into()))
         );
-        assert_eq!(host_entry("db:fd00::1"), Ok(HostEntry("fd00::1 db".into())));
         assert_eq!(
-            host_entry("up:host-gateway"),
+            parse_host_entry("db:fd00::1"),
+            Ok(HostEntry("fd00::1 db".into()))
+        );
+        assert_eq!(
+            parse_host_entry("up:host-gateway"),
             Ok(HostEntry("host-gateway up".into()))
         );
-        assert!(host_entry("db").is_err());
-        assert!(host_entry("db:nowhere").is_err());
+        assert!(parse_host_entry("db").is_err());
+        assert!(parse_host_entry("db:nowhere").is_err());
     }
 
     #[test]
     fn host_entry_is_removed_for_one_address_or_all() {
-        let left = |rm: &str, line: &str| host_removal(rm).unwrap().remove_from(line);
+        let left = |rm: &str, line: &str| parse_host_entry_removal(rm).unwrap().remove_from(line);
         assert_eq!(left("db", "10.0.0.7 db"), None);
         assert_eq!(left("db", "10.0.0.7 db db2"), Some("10.0.0.7 db2".into()));
         assert_eq!(
@@ -188,17 +191,17 @@ mod tests {
             Some("10.0.0.7 db".into())
         );
         assert_eq!(left("db:10.0.0.7", "10.0.0.7 db"), None);
-        assert!(host_removal("").is_err());
+        assert!(parse_host_entry_removal("").is_err());
     }
 
     #[test]
     fn single_ulimit_sets_soft_and_hard() {
-        let limit = ulimit("nofile=1024").unwrap();
+        let limit = parse_ulimit("nofile=1024").unwrap();
         assert_eq!((limit.soft, limit.hard), (1024, 1024));
-        let limit = ulimit("memlock=-1:-1").unwrap();
+        let limit = parse_ulimit("memlock=-1:-1").unwrap();
         assert_eq!((limit.soft, limit.hard), (-1, -1));
-        assert!(ulimit("nofile=2:1").is_err());
-        assert!(ulimit("nofile").is_err());
-        assert!(ulimit("nofile=x").is_err());
+        assert!(parse_ulimit("nofile=2:1").is_err());
+        assert!(parse_ulimit("nofile").is_err());
+        assert!(parse_ulimit("nofile=x").is_err());
     }
 }

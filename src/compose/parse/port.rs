@@ -1,9 +1,9 @@
 //! Parser for `--publish 8080:80/tcp` and `--publish published=8080,target=80,mode=host`.
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{PortConfig, PortMode, PortProtocol};
 
-use super::Parsed;
+use super::ParseResult;
 use super::mount::split_fields;
 
 /// Maximum ports in one range.
@@ -14,7 +14,7 @@ const EXAMPLE: &str = "expected 8080:80, 53:53/udp or published=8080,target=80,m
 pub type PortSpec = Vec<PortConfig>;
 
 /// Returns the host address that the short form starts with, as written; empty if none.
-pub fn host_address(text: &str) -> &str {
+pub fn host_address_prefix(text: &str) -> &str {
     if text.contains('=') {
         return "";
     }
@@ -24,7 +24,7 @@ pub fn host_address(text: &str) -> &str {
 }
 
 /// Parses ports in the short or long form.
-pub fn port(text: &str) -> Parsed<PortSpec> {
+pub fn parse_port_spec(text: &str) -> ParseResult<PortSpec> {
     if text.contains('=') {
         parse_long_form(text)
     } else {
@@ -32,7 +32,7 @@ pub fn port(text: &str) -> Parsed<PortSpec> {
     }
 }
 
-fn parse_long_form(text: &str) -> Parsed<PortSpec> {
+fn parse_long_form(text: &str) -> ParseResult<PortSpec> {
     let mut port = PortConfig::default();
     for field in split_fields(text)? {
         let Some((key, value)) = field.split_once('=') else {
@@ -43,7 +43,7 @@ fn parse_long_form(text: &str) -> Parsed<PortSpec> {
             "target" => port.target_port = parse_port_number(value)?,
             "bind" => value.clone_into(&mut port.bind),
             "protocol" => port.protocol = parse_protocol(value)?.into(),
-            "proxy-protocol" => port.proxy_protocol = proxy_protocol(value)?,
+            "proxy-protocol" => port.proxy_protocol = parse_proxy_protocol(value)?,
             "mode" => {
                 port.mode = PortMode::from_word(value)
                     .ok_or_else(|| format!("unknown mode {value:?}; expected ingress or host"))?
@@ -63,7 +63,7 @@ fn parse_long_form(text: &str) -> Parsed<PortSpec> {
     Ok(vec![port])
 }
 
-fn parse_short_form(text: &str) -> Parsed<PortSpec> {
+fn parse_short_form(text: &str) -> ParseResult<PortSpec> {
     let (ports, word) = text.rsplit_once('/').unwrap_or((text, "tcp"));
     let protocol = parse_protocol(word)?;
     // A host address may precede the ports, in brackets if it is IPv6.
@@ -96,7 +96,7 @@ fn parse_short_form(text: &str) -> Parsed<PortSpec> {
         .collect())
 }
 
-fn parse_address(text: &str) -> Parsed<String> {
+fn parse_address(text: &str) -> ParseResult<String> {
     let text = text.trim_start_matches('[').trim_end_matches(']');
     let ip: std::net::IpAddr = text
         .parse()
@@ -107,7 +107,7 @@ fn parse_address(text: &str) -> Parsed<String> {
     Ok(ip.to_string())
 }
 
-fn parse_range(text: &str) -> Parsed<(u32, u32)> {
+fn parse_range(text: &str) -> ParseResult<(u32, u32)> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (parse_port_number(first)?, parse_port_number(last)?);
     if first > last {
@@ -119,7 +119,7 @@ fn parse_range(text: &str) -> Parsed<(u32, u32)> {
     Ok((first, last))
 }
 
-fn parse_port_number(text: &str) -> Parsed<u32> {
+fn parse_port_number(text: &str) -> ParseResult<u32> {
     text.trim()
         .parse::<u16>()
         .ok()
@@ -129,7 +129,7 @@ fn parse_port_number(text: &str) -> Parsed<u32> {
 }
 
 /// Parses the version of the PROXY protocol.
-pub fn proxy_protocol(word: &str) -> Parsed<u32> {
+pub fn parse_proxy_protocol(word: &str) -> ParseResult<u32> {
     match word {
         "v1" | "1" => Ok(1),
         "v2" | "2" => Ok(2),
@@ -137,7 +137,7 @@ pub fn proxy_protocol(word: &str) -> Parsed<u32> {
     }
 }
 
-fn parse_protocol(word: &str) -> Parsed<PortProtocol> {
+fn parse_protocol(word: &str) -> ParseResult<PortProtocol> {
     PortProtocol::from_word(word).ok_or_else(|| {
         format!(
             "protocol {word:?} is not one of {}",
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     fn seen(text: &str) -> Vec<(u32, u32, &'static str, &'static str)> {
-        port(text)
+        parse_port_spec(text)
             .unwrap()
             .iter()
             .map(|p| {
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn port_can_be_bound_to_specific_addresses() {
-        let bind = |text: &str| port(text).unwrap().remove(0).bind;
+        let bind = |text: &str| parse_port_spec(text).unwrap().remove(0).bind;
         assert_eq!(bind("10.0.0.1:8080:80"), "10.0.0.1");
         assert_eq!(bind("[fd00::1]:8080:80/udp"), "fd00::1");
         assert_eq!(bind("0.0.0.0:8080:80"), "");
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn port_can_pass_the_client_address_to_tasks() {
-        let version = |text: &str| port(text).unwrap().remove(0).proxy_protocol;
+        let version = |text: &str| parse_port_spec(text).unwrap().remove(0).proxy_protocol;
         assert_eq!(version("target=80,proxy-protocol=v2"), 2);
         assert_eq!(version("target=80"), 0);
     }
@@ -219,7 +219,7 @@ mod tests {
             ("target=80,proxy-protocol=v3", "expected v1 or v2"),
         ];
         for (text, why) in cases {
-            let error = port(text).unwrap_err();
+            let error = parse_port_spec(text).unwrap_err();
             assert!(error.contains(why), "{text}: {error}");
         }
     }

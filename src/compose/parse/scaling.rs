@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 use skep_proto::v1::{PrometheusMeasure, ScalePeak, Scaling};
 
-use super::{Parsed, duration};
+use super::{ParseResult, parse_duration_ns};
 
 /// Labels of a service that Docker's clients set, such as `io.skep.scale.max=20`.
 const LABEL: &str = "io.skep.scale.";
 
 /// Parses a target in percent: `70%` or `70`.
-pub fn percent(text: &str) -> Parsed<u32> {
+pub fn parse_percentage(text: &str) -> ParseResult<u32> {
     let number = text.trim().trim_end_matches('%').trim_end();
     number
         .parse()
@@ -23,7 +23,7 @@ pub fn percent(text: &str) -> Parsed<u32> {
 
 /// Parses a scheduled minimum: a cron expression, a time zone if it is not UTC, and a number, such
 /// as `0 8 * * 1-5 Europe/Berlin=10`.
-pub fn parse_scheduled_minimum(text: &str) -> Parsed<ScalePeak> {
+pub fn parse_scheduled_minimum(text: &str) -> ParseResult<ScalePeak> {
     let example = "expected CRON=REPLICAS such as \"0 8 * * 1-5=10\"";
     let (when, min) = text.rsplit_once('=').ok_or(example)?;
     let min = min.trim().parse().map_err(|_| example)?;
@@ -44,7 +44,7 @@ pub fn parse_scheduled_minimum(text: &str) -> Parsed<ScalePeak> {
 /// Parses a Prometheus query: `url=http://prom:9090,per-task=100,query=sum(rate(hits[1m]))`. The
 /// query is the last field, because it may contain commas. `ca` names a config, `secret` a secret
 /// with a token, or with the password of `user`.
-pub fn parse_prometheus_query(text: &str) -> Parsed<PrometheusMeasure> {
+pub fn parse_prometheus_query(text: &str) -> ParseResult<PrometheusMeasure> {
     let example = "expected url=http://HOST:9090,per-task=100,query=PROMQL";
     let (rest, query) = text.split_once("query=").ok_or(example)?;
     let mut measure = PrometheusMeasure {
@@ -67,7 +67,7 @@ pub fn parse_prometheus_query(text: &str) -> Parsed<PrometheusMeasure> {
 }
 
 /// Returns the scaling that the labels of a service ask for; `None` if they name none.
-pub fn scaling_from_labels(labels: &BTreeMap<String, String>) -> Parsed<Option<Scaling>> {
+pub fn scaling_from_labels(labels: &BTreeMap<String, String>) -> ParseResult<Option<Scaling>> {
     let mut scaling = None;
     for (label, value) in labels {
         let Some(name) = label.strip_prefix(LABEL) else {
@@ -82,7 +82,7 @@ pub fn scaling_from_labels(labels: &BTreeMap<String, String>) -> Parsed<Option<S
     Ok(scaling)
 }
 
-fn set_field(rule: &mut Scaling, name: &str, value: &str) -> Parsed<()> {
+fn set_field(rule: &mut Scaling, name: &str, value: &str) -> ParseResult<()> {
     let number = || {
         let parsed = value.parse::<u64>();
         parsed.map_err(|_| format!("{value:?} is not a whole number"))
@@ -90,19 +90,19 @@ fn set_field(rule: &mut Scaling, name: &str, value: &str) -> Parsed<()> {
     match name {
         "min" => rule.min = number()?,
         "max" => rule.max = number()?,
-        "cpu" => rule.cpu_percent = percent(value)?,
-        "memory" => rule.memory_percent = percent(value)?,
+        "cpu" => rule.cpu_percent = parse_percentage(value)?,
+        "memory" => rule.memory_percent = parse_percentage(value)?,
         "connections" => rule.connections = number()?,
         "prometheus" => rule.prometheus = Some(parse_prometheus_query(value)?),
         "peak" => {
             rule.peaks = value
                 .split(';')
                 .map(parse_scheduled_minimum)
-                .collect::<Parsed<_>>()?
+                .collect::<ParseResult<_>>()?
         }
-        "window" => rule.window_ns = Some(duration(value)?),
-        "idle" => rule.idle_ns = Some(duration(value)?),
-        "wake-timeout" => rule.wake_timeout_ns = Some(duration(value)?),
+        "window" => rule.window_ns = Some(parse_duration_ns(value)?),
+        "idle" => rule.idle_ns = Some(parse_duration_ns(value)?),
+        "wake-timeout" => rule.wake_timeout_ns = Some(parse_duration_ns(value)?),
         _ => {
             return Err(
                 "unknown setting; expected min, max, cpu, memory, connections, prometheus, peak, \
@@ -120,9 +120,9 @@ mod tests {
 
     #[test]
     fn percentages_peaks_and_queries_are_parsed() {
-        assert_eq!(percent("70%"), Ok(70));
-        assert_eq!(percent(" 120 % "), Ok(120));
-        assert!(percent("0%").is_err() && percent("much").is_err());
+        assert_eq!(parse_percentage("70%"), Ok(70));
+        assert_eq!(parse_percentage(" 120 % "), Ok(120));
+        assert!(parse_percentage("0%").is_err() && parse_percentage("much").is_err());
         let morning = parse_scheduled_minimum("0 8 * * 1-5 Europe/Berlin=10").unwrap();
         assert_eq!((morning.cron.as_str(), morning.min), ("0 8 * * 1-5", 10));
         assert_eq!(morning.timezone, "Europe/Berlin");

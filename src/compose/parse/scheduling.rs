@@ -4,7 +4,7 @@ use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{Affinity, Global, GlobalJob, Replicated, ReplicatedJob};
 use skep_proto::{Error, Result};
 
-use super::Parsed;
+use super::ParseResult;
 
 /// Possible values of `--mode`.
 pub const MODES: [&str; 4] = ["replicated", "global", "replicated-job", "global-job"];
@@ -31,7 +31,7 @@ pub fn parse_mode(word: &str, replicas: Option<u64>) -> Result<Mode> {
 }
 
 /// Parses an affinity: `db`, `db@node.labels.rack`, `db:preferred`.
-pub fn parse_affinity(text: &str) -> Parsed<Affinity> {
+pub fn parse_affinity(text: &str) -> ParseResult<Affinity> {
     let (rest, preferred) = match text.strip_suffix(":preferred") {
         Some(rest) => (rest, true),
         None => (text, false),

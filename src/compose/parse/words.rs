@@ -1,13 +1,13 @@
 //! Splits words as a shell does, for `--entrypoint` and `--args`.
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::PlacementStrategy;
 
-use super::Parsed;
+use super::ParseResult;
 
 /// Splits at whitespace. Single and double quotes, backslashes and line continuations work as
 /// in a shell; nothing is expanded.
-pub fn split_shell_words(text: &str) -> Parsed<Vec<String>> {
+pub fn split_shell_words(text: &str) -> ParseResult<Vec<String>> {
     let text = text.replace("\r\n", "\n");
     let mut words = Vec::new();
     let mut word: Option<String> = None;
@@ -50,12 +50,12 @@ pub fn split_shell_words(text: &str) -> Parsed<Vec<String>> {
 }
 
 /// Parses `spread`, `binpack`, or `default` for no preference.
-pub fn parse_placement_strategy(text: &str) -> Parsed<PlacementStrategy> {
-    word(text)
+pub fn parse_placement_strategy(text: &str) -> ParseResult<PlacementStrategy> {
+    parse_enum_variant(text)
 }
 
 /// Parses one of the words of an enum.
-pub fn word<T: Words>(text: &str) -> Parsed<T> {
+pub fn parse_enum_variant<T: NamedEnum>(text: &str) -> ParseResult<T> {
     T::from_word(text).ok_or_else(|| format!("expected one of {}", T::all_words()))
 }
 

@@ -1,6 +1,6 @@
 //! Tests of the conversion of single keys to specs.
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{Condition, Kind, MountType, RestartCondition, ServiceSpec, VolumeBackup};
 
 use super::*;

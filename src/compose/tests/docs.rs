@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
-use crate::schema::{FILE, Shape};
+use crate::schema::{FILE, ValueSchema};
 
 const BEGIN: &str = "<!-- generated: begin -->\n";
 const END: &str = "<!-- generated: end -->";
@@ -16,9 +16,9 @@ fn crate_path(path: &str) -> PathBuf {
 }
 
 /// Adds the path of every key, with the reason why it is ignored, if it is.
-fn collect_keys(shape: &Shape, path: &str, out: &mut Vec<(String, Option<&'static str>)>) {
+fn collect_keys(shape: &ValueSchema, path: &str, out: &mut Vec<(String, Option<&'static str>)>) {
     match shape {
-        Shape::Keys(keys) => {
+        ValueSchema::Keys(keys) => {
             for key in *keys {
                 let path = match path {
                     "" => key.name.to_owned(),
@@ -35,14 +35,14 @@ fn collect_keys(shape: &Shape, path: &str, out: &mut Vec<(String, Option<&'stati
                 }
             }
         }
-        Shape::Names(inner) | Shape::NamesOrList(inner) => {
+        ValueSchema::Names(inner) | ValueSchema::NamesOrList(inner) => {
             collect_keys(inner, &format!("{path}.*"), out);
         }
-        Shape::List(inner, _) | Shape::OneOrList(inner, _) => {
+        ValueSchema::List(inner, _) | ValueSchema::OneOrList(inner, _) => {
             collect_keys(inner, &format!("{path}[]"), out);
         }
-        Shape::Whole(inner) | Shape::Short(_, inner) => collect_keys(inner, path, out),
-        Shape::Either(a, b) => {
+        ValueSchema::Whole(inner) | ValueSchema::Short(_, inner) => collect_keys(inner, path, out),
+        ValueSchema::Either(a, b) => {
             collect_keys(a, path, out);
             collect_keys(b, path, out);
         }

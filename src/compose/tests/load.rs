@@ -77,7 +77,7 @@ services:
 ";
     let files = [("a.yaml", base), ("b.yaml", over)];
     let merged = loaded(&files, &["a.yaml", "b.yaml"]).unwrap();
-    insta::assert_snapshot!(merged.print().unwrap());
+    insta::assert_snapshot!(merged.to_yaml().unwrap());
 }
 
 #[test]
@@ -105,7 +105,7 @@ services:
         loaded.warnings,
         ["the variable GONE is not set: defaulting to an empty string"]
     );
-    let text = loaded.print().unwrap();
+    let text = loaded.to_yaml().unwrap();
     assert!(
         text.contains("image: \"nginx:one\"") || text.contains("image: nginx:one"),
         "{text}"
@@ -117,14 +117,14 @@ services:
     assert!(
         load(&[("TAG", "three")], &[])
             .unwrap()
-            .print()
+            .to_yaml()
             .unwrap()
             .contains("nginx:three")
     );
     assert!(
         load(&[], &["other.env"])
             .unwrap()
-            .print()
+            .to_yaml()
             .unwrap()
             .contains("nginx:two")
     );
@@ -134,7 +134,7 @@ services:
     };
     let unfilled = crate::load(&paper(&files, &[]), &unfilled)
         .unwrap()
-        .print()
+        .to_yaml()
         .unwrap();
     assert!(
         unfilled.contains("${N-3}") && unfilled.contains("$$5"),
@@ -169,12 +169,12 @@ services:
         ("mon/b.yaml", "services: {mon: {user: \"1\"}}"),
         ("mon/mon.env", "MON=3\n"),
     ];
-    insta::assert_snapshot!(loaded(&files, &["c.yaml"]).unwrap().print().unwrap());
+    insta::assert_snapshot!(loaded(&files, &["c.yaml"]).unwrap().to_yaml().unwrap());
     let twice = [
         ("c.yaml", "include: [d.yaml]\nservices: {a: {image: x}}"),
         ("d.yaml", "services: {a: {image: y}}"),
     ];
-    let merged = loaded(&twice, &["c.yaml"]).unwrap().print().unwrap();
+    let merged = loaded(&twice, &["c.yaml"]).unwrap().to_yaml().unwrap();
     assert!(merged.contains("image: x"), "{merged}");
     let circle = [
         ("c.yaml", "include: [d.yaml]"),
@@ -210,7 +210,7 @@ services:
   worker: {extends: {service: root}, command: [y], user: \"7\"}
 ";
     let files = [("c.yaml", main), ("lib/common.yaml", common)];
-    insta::assert_snapshot!(loaded(&files, &["c.yaml"]).unwrap().print().unwrap());
+    insta::assert_snapshot!(loaded(&files, &["c.yaml"]).unwrap().to_yaml().unwrap());
     for (text, why) in [
         ("services: {a: {extends: b}, b: {extends: a}}", "cycle"),
         (

@@ -47,7 +47,7 @@ fn loaded(files: &[(&str, &str)], compose: &[&str]) -> Result<ComposeProject> {
 fn config(text: &str) -> String {
     loaded(&[("c.yaml", text)], &["c.yaml"])
         .unwrap()
-        .print()
+        .to_yaml()
         .unwrap()
 }
 

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::canonical::{ValuePosition, canonicalize};
-use crate::schema::{FILE, Shape};
+use crate::schema::{FILE, ValueSchema};
 use crate::tree::{Map, Node, SourceLocation, Value};
 
 /// Keys that refer to other files or services, which a random model does not have.
@@ -50,13 +50,13 @@ fn list(item: BoxedStrategy<Node>) -> BoxedStrategy<Node> {
 }
 
 /// Generates a value for a key; some keys accept only part of the values of their shape.
-fn of_key(key: &str, shape: &'static Shape) -> BoxedStrategy<Node> {
+fn of_key(key: &str, shape: &'static ValueSchema) -> BoxedStrategy<Node> {
     match (key, shape) {
-        ("mode", Shape::Short(..)) => (0_u32..0o7777)
+        ("mode", ValueSchema::Short(..)) => (0_u32..0o7777)
             .prop_map(|m| text(format!("{m:04o}")))
             .boxed(),
         ("extra_hosts", _) => list("[a-z]{1,5}=10\\.0\\.0\\.[1-9]".prop_map(text).boxed()),
-        ("ports", Shape::Short(_, inner)) => with(inner, |port| {
+        ("ports", ValueSchema::Short(_, inner)) => with(inner, |port| {
             port.insert("target".into(), node(Value::Plain("80".into())));
             port.insert("protocol".into(), text("udp"));
             port.insert("mode".into(), text("host"));
@@ -64,7 +64,7 @@ fn of_key(key: &str, shape: &'static Shape) -> BoxedStrategy<Node> {
         ("build", _) => with(shape, |build| {
             build.insert("context".into(), text("/x"));
         }),
-        ("volumes", Shape::List(inner, _)) => list(with(inner, |mount| {
+        ("volumes", ValueSchema::List(inner, _)) => list(with(inner, |mount| {
             mount.insert("type".into(), text("volume"));
             mount.insert("target".into(), text("/x"));
         })),
@@ -73,7 +73,7 @@ fn of_key(key: &str, shape: &'static Shape) -> BoxedStrategy<Node> {
 }
 
 /// Generates mappings of a shape and sets required keys in each.
-fn with(shape: &'static Shape, change: fn(&mut Map)) -> BoxedStrategy<Node> {
+fn with(shape: &'static ValueSchema, change: fn(&mut Map)) -> BoxedStrategy<Node> {
     any(shape)
         .prop_map(move |mut made| {
             match &mut made.value {
@@ -92,20 +92,20 @@ fn with(shape: &'static Shape, change: fn(&mut Map)) -> BoxedStrategy<Node> {
         .boxed()
 }
 
-fn any(shape: &'static Shape) -> BoxedStrategy<Node> {
+fn any(shape: &'static ValueSchema) -> BoxedStrategy<Node> {
     match shape {
-        Shape::Any | Shape::Text => word(),
-        Shape::Path => "/[a-z]{1,8}".prop_map(text).boxed(),
-        Shape::Bool => prop::bool::ANY
+        ValueSchema::Any | ValueSchema::Text => word(),
+        ValueSchema::Path => "/[a-z]{1,8}".prop_map(text).boxed(),
+        ValueSchema::Bool => prop::bool::ANY
             .prop_map(|b| node(Value::Plain(b.to_string())))
             .boxed(),
-        Shape::Integer => prop::num::i64::ANY
+        ValueSchema::Integer => prop::num::i64::ANY
             .prop_map(|n| node(Value::Plain(n.to_string())))
             .boxed(),
-        Shape::Number => (0.0..1.0)
+        ValueSchema::Number => (0.0..1.0)
             .prop_map(|n: f64| node(Value::Plain(n.to_string())))
             .boxed(),
-        Shape::Keys(keys) => {
+        ValueSchema::Keys(keys) => {
             let keys: Vec<_> = keys
                 .iter()
                 .filter(|k| !LEFT_OUT.contains(&k.name))
@@ -123,21 +123,21 @@ fn any(shape: &'static Shape) -> BoxedStrategy<Node> {
                 })
                 .boxed()
         }
-        Shape::Names(inner) | Shape::NamesOrList(inner) => {
+        ValueSchema::Names(inner) | ValueSchema::NamesOrList(inner) => {
             prop::collection::btree_map(name(), any(inner), 0..4)
                 .prop_map(map)
                 .boxed()
         }
-        Shape::List(inner, _) | Shape::OneOrList(inner, _) => list(any(inner)),
-        Shape::Pairs | Shape::Options => {
+        ValueSchema::List(inner, _) | ValueSchema::OneOrList(inner, _) => list(any(inner)),
+        ValueSchema::Pairs | ValueSchema::Options => {
             let value = prop_oneof![4 => word(), 1 => Just(node(Value::Null))];
             prop::collection::btree_map("[a-zA-Z][a-zA-Z0-9_.-]{0,8}", value, 0..4)
                 .prop_map(map)
                 .boxed()
         }
-        Shape::Command => list(word()),
-        Shape::Whole(inner) | Shape::Short(_, inner) => any(inner),
-        Shape::Either(a, b) => prop_oneof![any(a), any(b)].boxed(),
+        ValueSchema::Command => list(word()),
+        ValueSchema::Whole(inner) | ValueSchema::Short(_, inner) => any(inner),
+        ValueSchema::Either(a, b) => prop_oneof![any(a), any(b)].boxed(),
     }
 }
 
@@ -155,11 +155,11 @@ proptest! {
         // Normalizing first deduplicates items of the same identity.
         let tree = canonicalize(&model, &FILE, &place).unwrap();
         let printed = ComposeProject { tree: tree.clone(), variables: BTreeMap::new(), warnings: Vec::new(), unfilled: false }
-            .print()
+            .to_yaml()
             .unwrap();
         let again = loaded(&[("c.yaml", &printed)], &["c.yaml"])
             .unwrap_or_else(|e| panic!("{e}\n{printed}"));
         prop_assert_eq!(&again.tree, &tree, "{}", printed);
-        prop_assert_eq!(again.print().unwrap(), printed);
+        prop_assert_eq!(again.to_yaml().unwrap(), printed);
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use skep_docker::serve_context;
+use skep_docker::serve_authenticated_connection;
 use skep_manager::manager::{self, Manager};
 use skep_proto::transport::Credentials;
 use skep_proto::v1::{ManagerPeer, Role};
@@ -85,20 +85,22 @@ impl ActiveNode {
         }
         self.update_node_file(|node| node.raft_member = true)?;
         *self.manager.lock() = Some(manager);
-        self.watch_node_key()?;
+        self.spawn_key_encryption_sync()?;
         tracing::info!("this node is now a manager");
         Ok(())
     }
 
     async fn demote(&self) -> Result<()> {
         // Decrypts the private key first, because its wrapping key is removed with the manager.
-        self.host.keeper.wrap_with(None)?;
+        self.host.keeper.set_wrapping_key(None)?;
         if let Some(manager) = self.take_manager() {
-            manager.hand_over(Instant::now() + HAND_OVER_TIMEOUT).await;
+            manager
+                .transfer_leadership(Instant::now() + HAND_OVER_TIMEOUT)
+                .await;
             manager.stop().await;
         }
         // Decrypts the key again, because `wrap_node_key` may have encrypted it in the meantime.
-        self.host.keeper.wrap_with(None)?;
+        self.host.keeper.set_wrapping_key(None)?;
         self.update_node_file(|node| {
             node.raft_id = None;
             node.raft_member = false;
@@ -207,11 +209,16 @@ pub(super) async fn open_manager(
     .await?;
     if let Some(router) = host.api_router.get().and_then(Weak::upgrade) {
         manager.serve_http(Box::new(move |connection, context, remote| {
-            Box::pin(serve_context(connection, context, remote, router.clone()))
+            Box::pin(serve_authenticated_connection(
+                connection,
+                context,
+                remote,
+                router.clone(),
+            ))
         }));
     }
-    manager.back_up_to(Arc::new(backups::ScheduledBackupWriter::default()));
-    manager.back_up_volumes_to(Arc::new(backups::VolumeBackupWriter::for_manager(&manager)));
+    manager.start_swarm_backups(Arc::new(backups::ScheduledBackupWriter::default()));
+    manager.start_volume_backups(Arc::new(backups::VolumeBackupWriter::for_manager(&manager)));
     fault_injection::register_drill_handlers(&manager, ends, host.end.clone(), listen.port());
     Ok(manager)
 }

@@ -8,7 +8,7 @@ use skep_proto::v1::BackupSchedule;
 use skep_proto::{Error, Result};
 
 use super::BackupContent;
-use crate::backup::Output;
+use crate::backup::BackupOutput;
 
 /// Writes a file, then removes those that it replaces, which may be named like `aliases`. Returns its
 /// size.
@@ -31,8 +31,9 @@ pub(super) fn write_backup_file(
         ));
     }
     let path = folder.join(name);
-    let output = Output::create(&path)?;
-    let (output, bytes) = content.write_encrypted(output, |error| Output::failed(&path, error))?;
+    let output = BackupOutput::create(&path)?;
+    let (output, bytes) =
+        content.write_encrypted(output, |error| BackupOutput::write_error(&path, error))?;
     output.finish()?;
     let keep = schedule.keep.unwrap_or(KEEP_DEFAULT);
     if let Err(error) = prune_old_backups(folder, name, aliases, keep) {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use skep_manager::backups::{Backup, Destination};
+use skep_manager::backups::{SwarmBackupDestination, SwarmBackupJob};
 use skep_proto::backup::Decoder;
 use skep_proto::v1::{BackupPart, BackupSchedule};
 use skep_proto::{Error, Result};
@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::backup::{Lock, Recipient};
+use crate::backup::{EncryptionKey, Recipient};
 
 pub use volumes::VolumeBackupWriter;
 
@@ -36,8 +36,8 @@ impl Default for ScheduledBackupWriter {
     }
 }
 
-impl Destination for ScheduledBackupWriter {
-    fn write(&self, backup: Backup) -> BoxFuture<'_, Result<u64>> {
+impl SwarmBackupDestination for ScheduledBackupWriter {
+    fn write(&self, backup: SwarmBackupJob) -> BoxFuture<'_, Result<u64>> {
         let decoder = Some(Decoder::default());
         self.write_backup(
             backup.schedule,
@@ -89,7 +89,7 @@ impl ScheduledBackupWriter {
     }
 }
 
-fn encryption_for_schedule(schedule: &BackupSchedule) -> Result<Lock> {
+fn encryption_for_schedule(schedule: &BackupSchedule) -> Result<EncryptionKey> {
     let keys = schedule.recipients.iter().map(|key| key.parse());
     let keys: Vec<Recipient> = keys.collect::<Result<_>>()?;
     if keys.is_empty() {
@@ -98,12 +98,12 @@ fn encryption_for_schedule(schedule: &BackupSchedule) -> Result<Lock> {
             "must not be empty: a public key is required to encrypt the backup",
         ));
     }
-    Ok(Lock::Recipients(keys))
+    Ok(EncryptionKey::Recipients(keys))
 }
 
 /// Content of a backup, on its way from the manager.
 struct BackupContent {
-    lock: Lock,
+    lock: EncryptionKey,
     parts: BoxStream<'static, Result<BackupPart>>,
     decoder: Option<Decoder>,
     runtime: Handle,
@@ -119,7 +119,7 @@ impl BackupContent {
         to: W,
         failed: impl Fn(&io::Error) -> Error,
     ) -> Result<(W, u64)> {
-        let mut sealing = self.lock.seal(CountingWriter { to, bytes: 0 })?;
+        let mut sealing = self.lock.encrypt_to(CountingWriter { to, bytes: 0 })?;
         while let Some(part) = self.next_part()? {
             sealing.write_all(&part.data).map_err(|e| failed(&e))?;
             if let Some(decoder) = &mut self.decoder {

@@ -10,11 +10,11 @@ use skep_proto::v1::BackupHead;
 use tokio::sync::{mpsc, oneshot};
 
 use super::*;
-use crate::backup::{Identity, Input, Opener};
+use crate::backup::{BackupInput, DecryptionKey, Identity};
 
 fn parts(complete: bool) -> BoxStream<'static, Result<BackupPart>> {
     let mut parts = vec![
-        backup::first_line().into_bytes(),
+        backup::format_line().into_bytes(),
         backup::encode_head(BackupHead::default()),
     ];
     if complete {
@@ -24,12 +24,12 @@ fn parts(complete: bool) -> BoxStream<'static, Result<BackupPart>> {
     stream::iter(parts.into_iter().map(part)).boxed()
 }
 
-fn due(key: &Identity, directory: &Path, command: &str, hour: u32) -> Backup {
+fn due(key: &Identity, directory: &Path, command: &str, hour: u32) -> SwarmBackupJob {
     let directory = match command {
         "" => directory.display().to_string(),
         _ => String::new(),
     };
-    Backup {
+    SwarmBackupJob {
         schedule: BackupSchedule {
             recipients: vec![key.recipient().to_string()],
             directory,
@@ -55,9 +55,9 @@ fn names(folder: &Path) -> Vec<String> {
 }
 
 fn opens(path: &Path, key: &Identity) {
-    let opener = Opener::Identities(vec![key.clone()]);
-    let input = Input::open(path).unwrap();
-    let content = input.content(Some(&opener)).unwrap();
+    let opener = DecryptionKey::Identities(vec![key.clone()]);
+    let input = BackupInput::open(path).unwrap();
+    let content = input.decrypt(Some(&opener)).unwrap();
     content.for_each_item(|_| {}).unwrap();
 }
 

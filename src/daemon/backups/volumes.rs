@@ -8,7 +8,7 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use hyper::body::Bytes;
 use skep_client::{Client, ContainerMessage, CopyHooks, VolumeCopyGuard};
 use skep_manager::manager::Manager;
-use skep_manager::volume_backups::{VolumeCopy, VolumeDestination, Written};
+use skep_manager::volume_backups::{CompletedBackup, VolumeBackupJob, VolumeDestination};
 use skep_proto::v1::control_server::ControlServer;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{BackupPart, ReadVolume};
@@ -37,7 +37,7 @@ pub struct VolumeBackupWriter {
 impl VolumeBackupWriter {
     /// Creates the destination for a manager, through which the nodes are reached.
     pub fn for_manager(manager: &Manager) -> Self {
-        let control = Routes::new(ControlServer::new(manager.control())).prepare();
+        let control = Routes::new(ControlServer::new(manager.control_service())).prepare();
         Self {
             client: Arc::new(Client::in_process(control, CALL_TIMEOUT)),
             place: ScheduledBackupWriter::default(),
@@ -46,15 +46,15 @@ impl VolumeBackupWriter {
 }
 
 impl VolumeDestination for VolumeBackupWriter {
-    fn write(&self, copy: VolumeCopy) -> BoxFuture<'_, Result<Written>> {
+    fn write(&self, copy: VolumeBackupJob) -> BoxFuture<'_, Result<CompletedBackup>> {
         self.write_with_aliases(copy, Vec::new())
     }
 
     fn write_with_aliases(
         &self,
-        copy: VolumeCopy,
+        copy: VolumeBackupJob,
         aliases: Vec<String>,
-    ) -> BoxFuture<'_, Result<Written>> {
+    ) -> BoxFuture<'_, Result<CompletedBackup>> {
         Box::pin(async move {
             let (begin, begun) = oneshot::channel();
             let (out, pieces) = mpsc::channel(PIECES_MAX);
@@ -80,7 +80,7 @@ impl VolumeDestination for VolumeBackupWriter {
             let ended = |error| Error::internal(format!("failed to read the volume: {error}"));
             let warning = read.map_err(ended)??;
             let bytes = written?;
-            Ok(Written { bytes, warning })
+            Ok(CompletedBackup { bytes, warning })
         })
     }
 }
@@ -120,7 +120,7 @@ pub(super) fn backup_chunk_stream(
 /// about the copy, or an empty text.
 async fn read_volume(
     client: Arc<Client>,
-    copy: VolumeCopy,
+    copy: VolumeBackupJob,
     begun: oneshot::Receiver<()>,
     out: mpsc::Sender<Option<Bytes>>,
     stop: CancellationToken,
@@ -142,7 +142,7 @@ async fn read_volume(
         },
         _ => error,
     })?;
-    held.require_current()?;
+    held.require_current_copy()?;
     let is_plain = held.volume.driver == "local" && held.volume.options.is_empty();
     if copy.settings.stop && !is_plain {
         let text = "cannot back up the volume with its tasks stopped: it is mounted only while a \
@@ -159,14 +159,17 @@ async fn read_volume(
     let mut care = VolumeCopyGuard::new(&client, measures, Some(held));
     let mut said = OutputTail::default();
     let copied = async {
-        let begun = care.begin(|text| said.append(text)).await;
+        let begun = care.before_copy(|text| said.append(text)).await;
         begun.map_err(|error| said.attach_to_error(error))?;
         let warning = tokio::select! {
             copied = forward_archive(&client, &copy, &out) => copied,
-            lost = care.lost() => Err(lost),
+            lost = care.wait_until_hold_lost() => Err(lost),
         }?;
         // The copy may have been given up or replaced meanwhile.
-        client.volume(&reference, false).await?.require_current()?;
+        client
+            .volume(&reference, false)
+            .await?
+            .require_current_copy()?;
         Ok(warning)
     };
     let copied = tokio::select! {
@@ -178,7 +181,7 @@ async fn read_volume(
         let _ = tokio::time::timeout(SILENCE_MAX, out.send(None)).await;
     }
     let mut said = OutputTail::default();
-    let ended = care.end(|text| said.append(text)).await;
+    let ended = care.after_copy(|text| said.append(text)).await;
     let ended = ended.map_err(|error| said.attach_to_error(error));
     let warning = copied?;
     Ok(ended.err().map_or(warning, |error| error.message))
@@ -187,7 +190,7 @@ async fn read_volume(
 /// Passes the volume's archive on. Returns how many files changed meanwhile, as a sentence.
 async fn forward_archive(
     client: &Client,
-    copy: &VolumeCopy,
+    copy: &VolumeBackupJob,
     out: &mpsc::Sender<Option<Bytes>>,
 ) -> Result<String> {
     let what = What::ReadVolume(ReadVolume {
@@ -196,7 +199,7 @@ async fn forward_archive(
         still: copy.settings.stop,
         ..ReadVolume::default()
     });
-    let mut line = client.reach_volumes(&copy.node_id, what).await?;
+    let mut line = client.open_node_stream(&copy.node_id, what).await?;
     let mut notes = Vec::new();
     loop {
         let next = tokio::time::timeout(SILENCE_MAX, line.from.next()).await;

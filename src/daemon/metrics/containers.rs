@@ -2,9 +2,9 @@
 //! metric, so that dashboards for cAdvisor work. Pure.
 
 use skep_proto::v1::{HostLoad, TaskLoad, TrafficLoad};
-use skep_worker::Loads;
+use skep_worker::RecentLoads;
 
-use super::text::{MetricKind, MetricsPage};
+use super::text::{MetricKind, MetricsWriter};
 
 /// A metric of a container or a service's port: name, type, help text and getter.
 type MetricDef<L, V> = (&'static str, MetricKind, &'static str, fn(&L) -> V);
@@ -79,7 +79,12 @@ const OF_TASKS: &[MetricDef<TaskLoad, f64>] = &[
 ];
 
 /// Writes the latest measurements of this host and its containers.
-pub fn write_usage_metrics(page: &mut MetricsPage, loads: &Loads, node_id: &str, now_s: f64) {
+pub fn write_usage_metrics(
+    page: &mut MetricsWriter,
+    loads: &RecentLoads,
+    node_id: &str,
+    now_s: f64,
+) {
     let Some(reading) = loads.newest() else {
         return;
     };
@@ -95,7 +100,7 @@ pub fn write_usage_metrics(page: &mut MetricsPage, loads: &Loads, node_id: &str,
         ..TaskLoad::default()
     };
     for (name, kind, help, value) in OF_TASKS {
-        let mut family = page.family(name, *kind, help);
+        let mut family = page.start_family(name, *kind, help);
         if value(&all) > 0.0 {
             family.add_sample(&[("id", "/")], value(&all));
         }
@@ -105,7 +110,7 @@ pub fn write_usage_metrics(page: &mut MetricsPage, loads: &Loads, node_id: &str,
             });
         }
     }
-    let mut seen = page.family(
+    let mut seen = page.start_family(
         "container_last_seen",
         MetricKind::Gauge,
         "Last time a container was seen by the exporter.",
@@ -121,12 +126,12 @@ pub fn write_usage_metrics(page: &mut MetricsPage, loads: &Loads, node_id: &str,
 
 /// Calls `write` with the labels that cAdvisor gives to the task's container.
 fn with_cadvisor_labels(
-    loads: &Loads,
+    loads: &RecentLoads,
     task: &TaskLoad,
     node_id: &str,
     mut write: impl FnMut(&[(&str, &str)]),
 ) {
-    let Some(named) = loads.labels.names_for(&task.task_id) else {
+    let Some(named) = loads.labels.metadata_for_task(&task.task_id) else {
         return;
     };
     write(&[
@@ -150,7 +155,7 @@ fn with_cadvisor_labels(
     ]);
 }
 
-fn write_machine_metrics(page: &mut MetricsPage, host: &HostLoad) {
+fn write_machine_metrics(page: &mut MetricsWriter, host: &HostLoad) {
     let mut gauge = |name: &str, help: &str, value: f64| page.write_gauge(name, help, value);
     gauge(
         "machine_cpu_cores",
@@ -180,7 +185,7 @@ fn write_machine_metrics(page: &mut MetricsPage, host: &HostLoad) {
     let Some(pressure) = &host.pressure else {
         return;
     };
-    let mut stalled = page.family(
+    let mut stalled = page.start_family(
         "skep_host_stalled_seconds",
         MetricKind::Counter,
         "Time that some or all processes were stalled waiting for a resource.",
@@ -226,9 +231,9 @@ const OF_PORTS: &[MetricDef<TrafficLoad, u64>] = &[
     ),
 ];
 
-fn write_traffic_metrics(page: &mut MetricsPage, ports: &[TrafficLoad]) {
+fn write_traffic_metrics(page: &mut MetricsWriter, ports: &[TrafficLoad]) {
     for (name, kind, help, value) in OF_PORTS {
-        let mut family = page.family(name, *kind, help);
+        let mut family = page.start_family(name, *kind, help);
         for port in ports {
             let published = match (port.published_port, port.protocol) {
                 (0, _) => "virtual".to_owned(),

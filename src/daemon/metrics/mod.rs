@@ -21,7 +21,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use self::text::{Format, MetricsPage};
+use self::text::{Format, MetricsWriter};
 use super::node::Host;
 
 /// Maximum concurrent connections; further ones wait.
@@ -111,11 +111,11 @@ async fn handle_request(request: Request<Incoming>, host: Arc<Host>) -> Response
 }
 
 fn render_metrics(host: &Host, format: Format) -> String {
-    let mut page = MetricsPage::new(format);
+    let mut page = MetricsWriter::new(format);
     process::write_process_metrics(&mut page);
     if let Some(active) = host.active_node() {
         let mut info = InfoResponse::default();
-        active.fill_info(&mut info);
+        active.populate_info_response(&mut info);
         node::write_node_metrics(&mut page, &info, active.manager_failure().is_some());
         if let Some(loads) = active.resource_usage() {
             let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -125,7 +125,7 @@ fn render_metrics(host: &Host, format: Format) -> String {
         if let Some(manager) = active.manager() {
             let store_bytes = node::dir_size(&host.data.raft_path());
             node::write_manager_metrics(&mut page, &manager, store_bytes);
-            if manager.leads() {
+            if manager.is_leader() {
                 swarm::write_swarm_metrics(&mut page, &manager.world());
             }
         }

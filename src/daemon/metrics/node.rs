@@ -6,11 +6,11 @@ use skep_manager::manager::Manager;
 use skep_proto::objects::Identified;
 use skep_proto::v1::InfoResponse;
 
-use super::text::{MetricKind, MetricsPage};
+use super::text::{MetricKind, MetricsWriter};
 
 /// Writes this node's metrics. `has_failed`: whether its manager is stopped after a failure.
-pub fn write_node_metrics(page: &mut MetricsPage, info: &InfoResponse, has_failed: bool) {
-    let mut build = page.family(
+pub fn write_node_metrics(page: &mut MetricsWriter, info: &InfoResponse, has_failed: bool) {
+    let mut build = page.start_family(
         "skep_build_info",
         MetricKind::Gauge,
         "Version of the daemon.",
@@ -45,10 +45,10 @@ pub fn write_node_metrics(page: &mut MetricsPage, info: &InfoResponse, has_faile
 }
 
 /// Writes the metrics of this node's manager. `store_bytes`: size of its log and state on disk.
-pub fn write_manager_metrics(page: &mut MetricsPage, manager: &Manager, store_bytes: u64) {
+pub fn write_manager_metrics(page: &mut MetricsWriter, manager: &Manager, store_bytes: u64) {
     let mut info = InfoResponse::default();
-    manager.describe(&mut info);
-    let (figures, voters) = (manager.figures(), manager.voters());
+    manager.fill_info(&mut info);
+    let (figures, voters) = (manager.consensus_metrics(), manager.voters());
     let healthy = voters.values().filter(|healthy| **healthy).count();
     for (name, help, value) in [
         (
@@ -96,7 +96,7 @@ pub fn write_manager_metrics(page: &mut MetricsPage, manager: &Manager, store_by
         .iter()
         .map(|(bound, count)| (bound.as_secs_f64(), *count))
         .collect();
-    let mut family = page.family(
+    let mut family = page.start_family(
         "skep_raft_commit_duration_seconds",
         MetricKind::Histogram,
         "Time from proposing a change to applying it, on the leader.",
@@ -104,9 +104,9 @@ pub fn write_manager_metrics(page: &mut MetricsPage, manager: &Manager, store_by
     family.add_histogram(&up_to, commits.count, commits.sum.as_secs_f64());
 }
 
-fn write_manager_health(page: &mut MetricsPage, manager: &Manager) {
+fn write_manager_health(page: &mut MetricsWriter, manager: &Manager) {
     let (world, problems) = (manager.world(), manager.unhealthy_managers());
-    let mut family = page.family(
+    let mut family = page.start_family(
         "skep_raft_manager_healthy",
         MetricKind::Gauge,
         "Whether a manager is healthy and counts towards the quorum (1) or not (0, with the \

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use super::text::MetricsPage;
+use super::text::MetricsWriter;
 
 /// Clock ticks per second (USER_HZ), the unit of CPU times in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Writes the metrics of this process.
-pub fn write_process_metrics(page: &mut MetricsPage) {
+pub fn write_process_metrics(page: &mut MetricsWriter) {
     let read = |name: &str| std::fs::read_to_string(Path::new("/proc").join(name));
     let (Ok(own), Ok(host)) = (read("self/stat"), read("stat")) else {
         return;

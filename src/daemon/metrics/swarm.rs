@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use skep_core::planner::volume_backups::{self, SlotVolume};
 use skep_core::state::World;
-use skep_proto::names::{STACK_LABEL, Words};
+use skep_proto::names::{NamedEnum, STACK_LABEL};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{BackupStatus, NodeState, Service, Task, TaskState};
 
-use super::text::{MetricKind, MetricsPage};
+use super::text::{MetricKind, MetricsWriter};
 
 /// Number of a service's tasks by state.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -32,19 +32,13 @@ impl TaskCounts {
         for task in world.tasks_of_service(service.id()) {
             let node_id = if task.slot == 0 { &task.node_id } else { "" };
             let current = newest.entry((task.slot, node_id)).or_insert(task);
-            let age = |task: &Task| {
-                (
-                    task.wants_to_run(),
-                    task.is_live(),
-                    task.meta().created_at_ns,
-                )
-            };
+            let age = |task: &Task| (task.should_run(), task.is_live(), task.meta().created_at_ns);
             if age(task) > age(current) {
                 *current = task;
             }
         }
         // Excludes completed tasks of jobs, which need not run any more.
-        let is_open = |task: &&Task| task.wants_to_run() && task.state() != TaskState::Complete;
+        let is_open = |task: &&Task| task.should_run() && task.state() != TaskState::Complete;
         for task in newest.into_values().filter(is_open) {
             tally.wanted += 1;
             let failures = task
@@ -83,7 +77,7 @@ fn pending_reason(task: &Task) -> &'static str {
 }
 
 /// Writes the metrics of the swarm's state.
-pub fn write_swarm_metrics(page: &mut MetricsPage, world: &World) {
+pub fn write_swarm_metrics(page: &mut MetricsWriter, world: &World) {
     let tallies: Vec<(&Service, String, TaskCounts)> = world
         .services()
         .map(|service| {
@@ -120,13 +114,13 @@ pub fn write_swarm_metrics(page: &mut MetricsPage, world: &World) {
             |tally| tally.failures,
         ),
     ] {
-        let mut family = page.family(name, MetricKind::Gauge, help);
+        let mut family = page.start_family(name, MetricKind::Gauge, help);
         for (service, stack, tally) in &tallies {
             let labels = [("service_name", service.name()), ("stack", stack)];
             family.add_sample(&labels, value(tally) as f64);
         }
     }
-    let mut family = page.family(
+    let mut family = page.start_family(
         "skep_service_tasks_waiting",
         MetricKind::Gauge,
         "Number of pending tasks of a service, by the main reason they cannot be scheduled.",
@@ -143,7 +137,7 @@ pub fn write_swarm_metrics(page: &mut MetricsPage, world: &World) {
             family.add_sample(&labels, *count as f64);
         }
     }
-    let mut family = page.family(
+    let mut family = page.start_family(
         "skep_service_update_state",
         MetricKind::Gauge,
         "State of a service's latest update: 1 for the current state.",
@@ -157,14 +151,14 @@ pub fn write_swarm_metrics(page: &mut MetricsPage, world: &World) {
         }
     }
     write_node_status_metrics(page, world);
-    write_swarm_backups(page, world);
-    write_volume_backups(page, world);
-    write_unavailable_volumes(page, world);
+    write_swarm_backup_metrics(page, world);
+    write_volume_backup_metrics(page, world);
+    write_unavailable_volume_metrics(page, world);
 }
 
 /// Writes a sample for each volume whose current copy cannot be used.
-fn write_unavailable_volumes(page: &mut MetricsPage, world: &World) {
-    let mut family = page.family(
+fn write_unavailable_volume_metrics(page: &mut MetricsWriter, world: &World) {
+    let mut family = page.start_family(
         "skep_volume_unavailable",
         MetricKind::Gauge,
         "1 for a volume whose current copy is missing, or on a node that is down or removed.",
@@ -191,13 +185,13 @@ fn write_unavailable_volumes(page: &mut MetricsPage, world: &World) {
 }
 
 /// Writes the metrics of scheduled backups of volumes.
-fn write_volume_backups(page: &mut MetricsPage, world: &World) {
-    let all: Vec<SlotVolume<'_>> = volume_backups::all(world).collect();
+fn write_volume_backup_metrics(page: &mut MetricsWriter, world: &World) {
+    let all: Vec<SlotVolume<'_>> = volume_backups::volumes_to_back_up(world).collect();
     for (name, help, value) in [
         (
             "skep_volume_backup_due_timestamp_seconds",
             "Unix time at which the next volume backup is due; in the past if overdue.",
-            (|status| to_seconds(status.due_at_ns)) as fn(&BackupStatus) -> Option<f64>,
+            (|status| timestamp_seconds(status.due_at_ns)) as fn(&BackupStatus) -> Option<f64>,
         ),
         (
             "skep_volume_backup_failures_in_a_row",
@@ -207,7 +201,7 @@ fn write_volume_backups(page: &mut MetricsPage, world: &World) {
         (
             "skep_volume_backup_last_success_timestamp_seconds",
             "Unix time of the last successful volume backup.",
-            |status| to_seconds(status.last.as_ref()?.at_ns),
+            |status| timestamp_seconds(status.last.as_ref()?.at_ns),
         ),
         (
             "skep_volume_backup_size_bytes",
@@ -215,7 +209,7 @@ fn write_volume_backups(page: &mut MetricsPage, world: &World) {
             |status| Some(status.last.as_ref()?.bytes as f64),
         ),
     ] {
-        let mut family = page.family(name, MetricKind::Gauge, help);
+        let mut family = page.start_family(name, MetricKind::Gauge, help);
         for of in &all {
             let labels = [
                 ("service_name", of.service.name()),
@@ -230,12 +224,12 @@ fn write_volume_backups(page: &mut MetricsPage, world: &World) {
 }
 
 /// Returns a time in seconds; `None` if there is none.
-fn to_seconds(at_ns: i64) -> Option<f64> {
+fn timestamp_seconds(at_ns: i64) -> Option<f64> {
     (at_ns != 0).then_some(at_ns as f64 / 1e9)
 }
 
 /// Writes the metrics of scheduled backups, if there is a schedule.
-fn write_swarm_backups(page: &mut MetricsPage, world: &World) {
+fn write_swarm_backup_metrics(page: &mut MetricsWriter, world: &World) {
     let Some(status) = world.cluster().and_then(|cluster| cluster.backup.as_ref()) else {
         return;
     };
@@ -266,8 +260,8 @@ fn write_swarm_backups(page: &mut MetricsPage, world: &World) {
     );
 }
 
-fn write_node_status_metrics(page: &mut MetricsPage, world: &World) {
-    let mut family = page.family(
+fn write_node_status_metrics(page: &mut MetricsWriter, world: &World) {
+    let mut family = page.start_family(
         "skep_node_ready",
         MetricKind::Gauge,
         "Whether a node is ready (1) or not (0).",
@@ -283,7 +277,7 @@ fn write_node_status_metrics(page: &mut MetricsPage, world: &World) {
         let is_ready = node.state() == NodeState::Ready;
         family.add_sample(&labels, f64::from(u8::from(is_ready)));
     }
-    let mut family = page.family(
+    let mut family = page.start_family(
         "skep_node_certificate_expiry_timestamp_seconds",
         MetricKind::Gauge,
         "Unix time at which a node's certificate expires.",

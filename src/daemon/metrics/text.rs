@@ -49,7 +49,7 @@ pub enum MetricKind {
 
 /// Response body under construction.
 #[derive(Debug, Default)]
-pub struct MetricsPage {
+pub struct MetricsWriter {
     format: Format,
     text: String,
     samples: usize,
@@ -58,14 +58,14 @@ pub struct MetricsPage {
 
 /// A metric family: one metric with all its samples.
 pub struct MetricFamily<'a> {
-    page: &'a mut MetricsPage,
+    page: &'a mut MetricsWriter,
     name: &'a str,
     kind: MetricKind,
     help: &'a str,
     is_begun: bool,
 }
 
-impl MetricsPage {
+impl MetricsWriter {
     /// Creates an empty response body.
     pub fn new(format: Format) -> Self {
         Self {
@@ -75,7 +75,7 @@ impl MetricsPage {
     }
 
     /// Starts a metric, omitted if it gets no samples. A counter's name is given without `_total`.
-    pub fn family<'a>(
+    pub fn start_family<'a>(
         &'a mut self,
         name: &'a str,
         kind: MetricKind,
@@ -92,13 +92,13 @@ impl MetricsPage {
 
     /// Writes a gauge with one sample and no labels.
     pub fn write_gauge(&mut self, name: &str, help: &str, value: f64) {
-        self.family(name, MetricKind::Gauge, help)
+        self.start_family(name, MetricKind::Gauge, help)
             .add_sample(&[], value);
     }
 
     /// Writes a counter with one sample and no labels.
     pub fn write_counter(&mut self, name: &str, help: &str, value: f64) {
-        self.family(name, MetricKind::Counter, help)
+        self.start_family(name, MetricKind::Counter, help)
             .add_sample(&[], value);
     }
 
@@ -197,12 +197,12 @@ mod tests {
     use super::*;
 
     fn page(format: Format) -> String {
-        let mut page = MetricsPage::new(format);
-        let mut family = page.family("a_seconds", MetricKind::Counter, "Time.");
+        let mut page = MetricsWriter::new(format);
+        let mut family = page.start_family("a_seconds", MetricKind::Counter, "Time.");
         family.add_sample(&[("name", "x\"\\\n}"), ("none", "")], 1.5);
         family.add_sample(&[], 1e12);
-        page.family("nothing", MetricKind::Gauge, "Left out.");
-        let mut family = page.family("h_seconds", MetricKind::Histogram, "Sizes.");
+        page.start_family("nothing", MetricKind::Gauge, "Left out.");
+        let mut family = page.start_family("h_seconds", MetricKind::Histogram, "Sizes.");
         family.add_histogram(&[(0.5, 1)], 3, 4.0);
         page.finish()
     }
@@ -226,14 +226,14 @@ mod tests {
 
     #[test]
     fn response_size_is_bounded() {
-        let mut page = MetricsPage::new(Format::Prometheus);
-        let mut family = page.family("many", MetricKind::Gauge, "Many.");
+        let mut page = MetricsWriter::new(Format::Prometheus);
+        let mut family = page.start_family("many", MetricKind::Gauge, "Many.");
         let long = "ä".repeat(10_000);
         (0..SAMPLES_MAX + 7).for_each(|_| family.add_sample(&[], 1.0));
         let text = page.finish();
         assert!(text.ends_with("skep_metrics_omitted 7\n"));
-        let mut page = MetricsPage::new(Format::Prometheus);
-        page.family("one", MetricKind::Gauge, "One.")
+        let mut page = MetricsWriter::new(Format::Prometheus);
+        page.start_family("one", MetricKind::Gauge, "One.")
             .add_sample(&[("x", &long)], 1.0);
         assert!(page.finish().chars().count() < LABEL_LEN_MAX + 300);
     }

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::Value;
-use skep_compose::import::read::{self, UnsupportedKey, reported_key_rule, silent_key_rule};
-use skep_compose::import::remarks::Remarks;
+use skep_compose::import::read::{
+    self, UnsupportedKey, ignore_key_silently, ignore_key_with_warning,
+};
+use skep_compose::import::remarks::ImportWarnings;
 use skep_proto::v1::{FileReference, FileSpec, NetworkSpec, ServiceSpec, Subnet};
 use skep_proto::{Error, Result, shell};
 
@@ -35,7 +37,7 @@ pub struct ExistingNames {
 
 /// Planned changes of this swarm.
 #[derive(Debug, Clone, Default)]
-pub struct Plan {
+pub struct ImportPlan {
     /// Networks to create.
     pub networks: Vec<NetworkSpec>,
     /// Configs to create.
@@ -43,7 +45,7 @@ pub struct Plan {
     /// Node labels to add, by hostname.
     pub labels: BTreeMap<String, BTreeMap<String, String>>,
     /// Secrets that the user has to create, since the API does not return their content.
-    pub secrets: Vec<Secret>,
+    pub secrets: Vec<MissingSecret>,
     /// Services to create.
     pub services: Vec<ServiceSpec>,
     /// Objects that exist already, such as `service web`.
@@ -51,12 +53,12 @@ pub struct Plan {
     /// Objects that cannot be created, with the reason.
     pub refused: Vec<Error>,
     /// Differences from the original.
-    pub remarks: Remarks,
+    pub remarks: ImportWarnings,
 }
 
 /// Secret that is missing in this swarm.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Secret {
+pub struct MissingSecret {
     /// Name of the secret.
     pub name: String,
     /// Shell command that creates it, reading its content from a container if possible.
@@ -66,30 +68,30 @@ pub struct Secret {
 }
 
 const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
-    silent_key_rule("Spec.TaskTemplate.Runtime", "container"),
-    silent_key_rule("ID", "*"),
-    silent_key_rule("Id", "*"),
-    silent_key_rule("Version", "*"),
-    silent_key_rule("CreatedAt", "*"),
-    silent_key_rule("UpdatedAt", "*"),
-    silent_key_rule("PreviousSpec", "*"),
-    silent_key_rule("Endpoint", "*"),
-    silent_key_rule("UpdateStatus", "*"),
-    silent_key_rule("ServiceStatus", "*"),
-    silent_key_rule("JobStatus", "*"),
-    silent_key_rule("Spec.Name", "*"),
-    silent_key_rule("Spec.Role", "*"),
-    silent_key_rule("Description", "*"),
-    silent_key_rule("Status", "*"),
-    silent_key_rule("ManagerStatus", "*"),
-    silent_key_rule("Created", "*"),
-    silent_key_rule("EnableIPv4", "*"),
-    silent_key_rule("IPAM.Driver", "default"),
-    silent_key_rule("ConfigFrom", "*"),
-    silent_key_rule("Containers", "*"),
-    silent_key_rule("Peers", "*"),
-    silent_key_rule("Services", "*"),
-    reported_key_rule("PluginSpec", "plugins must be installed on each engine"),
+    ignore_key_silently("Spec.TaskTemplate.Runtime", "container"),
+    ignore_key_silently("ID", "*"),
+    ignore_key_silently("Id", "*"),
+    ignore_key_silently("Version", "*"),
+    ignore_key_silently("CreatedAt", "*"),
+    ignore_key_silently("UpdatedAt", "*"),
+    ignore_key_silently("PreviousSpec", "*"),
+    ignore_key_silently("Endpoint", "*"),
+    ignore_key_silently("UpdateStatus", "*"),
+    ignore_key_silently("ServiceStatus", "*"),
+    ignore_key_silently("JobStatus", "*"),
+    ignore_key_silently("Spec.Name", "*"),
+    ignore_key_silently("Spec.Role", "*"),
+    ignore_key_silently("Description", "*"),
+    ignore_key_silently("Status", "*"),
+    ignore_key_silently("ManagerStatus", "*"),
+    ignore_key_silently("Created", "*"),
+    ignore_key_silently("EnableIPv4", "*"),
+    ignore_key_silently("IPAM.Driver", "default"),
+    ignore_key_silently("ConfigFrom", "*"),
+    ignore_key_silently("Containers", "*"),
+    ignore_key_silently("Peers", "*"),
+    ignore_key_silently("Services", "*"),
+    ignore_key_with_warning("PluginSpec", "plugins must be installed on each engine"),
 ];
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -156,8 +158,8 @@ fn is_from_default_pool(subnet: &str) -> bool {
 }
 
 /// Plans the creation of all objects that are missing here.
-pub fn plan(there: &DockerObjects, here: &ExistingNames) -> Plan {
-    let mut plan = Plan::default();
+pub fn plan_import(there: &DockerObjects, here: &ExistingNames) -> ImportPlan {
+    let mut plan = ImportPlan::default();
     for config in &there.configs {
         let who = format!("config {}", spec_name(config));
         if here.configs.contains(&spec_name(config).to_lowercase()) {
@@ -204,7 +206,7 @@ pub fn plan(there: &DockerObjects, here: &ExistingNames) -> Plan {
     plan
 }
 
-impl Plan {
+impl ImportPlan {
     /// Whether there is nothing to do.
     pub fn is_empty(&self) -> bool {
         self.configs.is_empty()
@@ -216,8 +218,8 @@ impl Plan {
     }
 
     /// Returns the secrets of a service that the user has to create first.
-    pub fn waits_for(&self, service: &ServiceSpec) -> Vec<&str> {
-        let has = |secret: &&Secret| {
+    pub fn missing_secrets(&self, service: &ServiceSpec) -> Vec<&str> {
+        let has = |secret: &&MissingSecret| {
             let files = service.container().map(|c| c.secrets.as_slice());
             let mut files = files.unwrap_or_default().iter();
             files.any(|file| file.name.eq_ignore_ascii_case(&secret.name))
@@ -365,7 +367,7 @@ fn spec_name(object: &Value) -> &str {
 
 /// Builds the shell command that creates a secret here, with the content read from a container that
 /// has it.
-fn plan_missing_secret(secret: &Value, services: &[Value]) -> Secret {
+fn plan_missing_secret(secret: &Value, services: &[Value]) -> MissingSecret {
     let own = spec_name(secret);
     let labels = secret.pointer("/Spec/Labels").and_then(Value::as_object);
     let flag = |(key, value): (&String, &Value)| {
@@ -395,7 +397,7 @@ fn plan_missing_secret(secret: &Value, services: &[Value]) -> Secret {
         }
         None => format!("{create} FILE"),
     };
-    Secret {
+    MissingSecret {
         name: own.to_owned(),
         command,
         service: holder.map_or("", |(service, _)| service).to_owned(),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use crate::import::plan::{DockerObjects, ExistingNames, Plan, plan};
+use crate::import::plan::{DockerObjects, ExistingNames, ImportPlan, plan_import};
 
 fn there() -> DockerObjects {
     let service = |name: &str, secrets: Value| {
@@ -64,7 +64,7 @@ fn there() -> DockerObjects {
     }
 }
 
-fn planned() -> Plan {
+fn planned() -> ImportPlan {
     let names =
         |names: &[&str]| -> BTreeSet<String> { names.iter().map(|n| (*n).into()).collect() };
     let labels = [("zone", "eu"), ("rack", "2")];
@@ -76,7 +76,7 @@ fn planned() -> Plan {
         networks: BTreeSet::new(),
         nodes: BTreeMap::from([("a".to_owned(), labels.into())]),
     };
-    plan(&there(), &here)
+    plan_import(&there(), &here)
 }
 
 #[test]
@@ -105,8 +105,8 @@ fn only_missing_objects_are_created() {
     let refused: Vec<&str> = plan.refused.iter().map(|e| e.field.as_str()).collect();
     assert_eq!(refused, ["config bad"]);
     let web = &plan.services[0];
-    assert_eq!(plan.waits_for(web), ["shop_key"]);
-    assert!(plan.waits_for(&plan.services[1]).is_empty());
+    assert_eq!(plan.missing_secrets(web), ["shop_key"]);
+    assert!(plan.missing_secrets(&plan.services[1]).is_empty());
     let container = web.container().unwrap();
     let file = &container.secrets[0];
     assert_eq!(
@@ -126,7 +126,7 @@ fn only_missing_objects_are_created() {
 
 #[test]
 fn differences_are_reported() {
-    let remarks = planned().remarks.lines();
+    let remarks = planned().remarks.into_lines();
     for words in [
         "node A: has availability drain in the Docker Swarm",
         "node A: keeps its label rack=2; the value in the Docker Swarm is 1",
@@ -172,6 +172,6 @@ fn malformed_listings_do_not_panic() {
             networks: all(),
             nodes: all(),
         };
-        let _ = plan(&there, &ExistingNames::default());
+        let _ = plan_import(&there, &ExistingNames::default());
     }
 }

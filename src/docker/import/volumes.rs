@@ -8,9 +8,9 @@ use serde_json::Value;
 use skep_proto::names::STACK_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::template::{self, TemplateContext};
-use skep_proto::transport::host_of;
+use skep_proto::transport::host_without_port;
 use skep_proto::v1::{Mount, MountType, Node, NodeState, Service, ServiceSpec, SwarmVolume};
-use skep_proto::volumes::is_shared;
+use skep_proto::volumes::is_shared_storage;
 use skep_proto::{Error, Result};
 
 use super::plan::{DockerObjects, str_at_pointer};
@@ -166,7 +166,7 @@ fn is_node_local_volume(spec: &ServiceSpec, mount: &Mount) -> bool {
     let is_alone = spec.replicas() <= 1 && spec.max_concurrent() <= 1;
     mount.r#type() == MountType::Volume
         && !mount.source.is_empty()
-        && !is_shared(&mount.volume_driver, &mount.volume_options)
+        && !is_shared_storage(&mount.volume_driver, &mount.volume_options)
         && !spec.is_global()
         && !has(&[".Task.ID", ".Task.Name", ".Node"])
         && (is_alone || has(&[".Task.Slot"]))
@@ -249,7 +249,7 @@ fn find_volume_node<'a>(
 /// Returns the node of this swarm that is the same host as `old`, a node of the Docker Swarm.
 pub fn node_on_same_host<'a>(old: &Value, nodes: &'a [Node]) -> Option<&'a Node> {
     let host = str_at_pointer(old, "/Description/Hostname");
-    let manager = host_of(str_at_pointer(old, "/ManagerStatus/Addr"));
+    let manager = host_without_port(str_at_pointer(old, "/ManagerStatus/Addr"));
     let addresses = [str_at_pointer(old, "/Status/Addr"), manager];
     let likeness = |node: &Node| {
         let address = node.status.as_ref().map_or("", |status| &status.addr);
@@ -275,7 +275,9 @@ mod tests {
 
     fn spec(name: &str, replicas: u64, mount: &str) -> ServiceSpec {
         let container = ContainerSpec {
-            mounts: vec![skep_compose::parse::mount(&format!("target=/d,source={mount}")).unwrap()],
+            mounts: vec![
+                skep_compose::parse::parse_mount(&format!("target=/d,source={mount}")).unwrap(),
+            ],
             ..ContainerSpec::default()
         };
         ServiceSpec {

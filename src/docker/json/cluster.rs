@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1;
 use x509_parser::pem::Pem;
@@ -214,7 +214,7 @@ pub(super) struct TlsInfo {
 impl TlsInfo {
     fn new(root_pem: &[u8], view: View) -> Self {
         let mut info = Self {
-            trust_root: view.always_in_inspect(String::from_utf8_lossy(root_pem).into_owned()),
+            trust_root: view.omit_default_in_api(String::from_utf8_lossy(root_pem).into_owned()),
             ..Self::default()
         };
         if view == View::Inspect {
@@ -249,10 +249,10 @@ impl ClusterSpec {
             View::Api => spec.forced_rotation,
             View::Inspect => 0,
         };
-        let in_view = |ns: i64| view.always_in_inspect(ns);
+        let in_view = |ns: i64| view.omit_default_in_api(ns);
         let raft = spec.raft.as_ref().map(Into::into).unwrap_or_default();
         Self {
-            name: view.always_in_inspect(spec.name.clone()),
+            name: view.omit_default_in_api(spec.name.clone()),
             labels: spec.labels.clone(),
             orchestration: Orchestration {
                 task_history_retention_limit: spec.task_history_limit,
@@ -272,10 +272,10 @@ impl ClusterSpec {
             encryption_config: EncryptionConfig {
                 auto_lock_managers: spec.autolock,
             },
-            placement: view.only_in_inspect(Some(spec.into())),
-            rebalance: view.only_in_inspect(spec.rebalance.as_ref().map(Into::into)),
-            backup: view.only_in_inspect(spec.backup.as_ref().map(Into::into)),
-            forget_nodes_after: view.only_in_inspect(none_if_default(spec.forget_nodes_after_ns)),
+            placement: view.omit_in_api(Some(spec.into())),
+            rebalance: view.omit_in_api(spec.rebalance.as_ref().map(Into::into)),
+            backup: view.omit_in_api(spec.backup.as_ref().map(Into::into)),
+            forget_nodes_after: view.omit_in_api(none_if_default(spec.forget_nodes_after_ns)),
         }
     }
 
@@ -327,7 +327,7 @@ impl ClusterSpec {
 impl From<&v1::Cluster> for Cluster {
     /// Converts the swarm object for `inspect`.
     fn from(cluster: &v1::Cluster) -> Self {
-        Self::new(cluster, View::Inspect).with_tokens(cluster)
+        Self::new(cluster, View::Inspect).with_join_tokens(cluster)
     }
 }
 
@@ -341,7 +341,7 @@ impl Cluster {
             spec: ClusterSpec::new(&spec, view),
             tls_info: TlsInfo::new(&root.cert_pem, view),
             root_rotation_in_progress: !root.previous_pem.is_empty(),
-            backup_status: view.only_in_inspect(cluster.backup.as_ref().map(Into::into)),
+            backup_status: view.omit_in_api(cluster.backup.as_ref().map(Into::into)),
             addressing: (view == View::Api).then(|| OverlayAddressConfig {
                 default_addr_pool: none_if_default(spec.address_pools),
                 subnet_size: spec.subnet_bits,
@@ -352,7 +352,7 @@ impl Cluster {
     }
 
     /// Adds the join tokens.
-    pub(crate) fn with_tokens(mut self, cluster: &v1::Cluster) -> Self {
+    pub(crate) fn with_join_tokens(mut self, cluster: &v1::Cluster) -> Self {
         let tokens = cluster.join_tokens.clone().unwrap_or_default();
         self.join_tokens = Some(JoinTokens::from(&tokens));
         self
@@ -361,7 +361,7 @@ impl Cluster {
 
 #[cfg(test)]
 mod tests {
-    use super::super::pretty;
+    use super::super::to_pretty_json;
     use super::*;
 
     #[test]
@@ -375,7 +375,7 @@ mod tests {
             unlock_key: b"UNLOCK".to_vec(),
             ..v1::Cluster::default()
         };
-        let text = pretty(&Cluster::from(&cluster)).unwrap();
+        let text = to_pretty_json(&Cluster::from(&cluster)).unwrap();
         assert!(text.contains("\"TrustRoot\": \"CERT\""));
         assert!(!text.contains("PRIVATE") && !text.contains("UNLOCK"));
     }

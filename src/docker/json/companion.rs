@@ -1,7 +1,7 @@
 //! JSON of a task's further containers, which Docker's API does not have.
 
 use serde::Serialize;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1;
 
 use super::container::ContainerSpec;

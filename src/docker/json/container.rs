@@ -21,7 +21,7 @@ static API_NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let order = "Image Labels Command Args Hostname Env Dir User Groups Privileges Init StopSignal \
         TTY OpenStdin ReadOnly Mounts StopGracePeriod Healthcheck Hosts DNSConfig Secrets Configs \
         Isolation Sysctls CapabilityAdd CapabilityDrop Ulimits";
-    complete_field_order(order, api_fields())
+    append_unlisted_fields(order, api_fields())
 });
 
 /// Fields of `inspect`, in its order.
@@ -30,11 +30,11 @@ static INSPECT_NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| {
         OpenStdin ReadOnly Mounts StopGracePeriod DrainPeriod ImageID Healthcheck Hosts DNSConfig \
         Sysctls CapabilityAdd CapabilityDrop Ulimits Privileges Isolation OomScoreAdj ShmSize \
         Privileged Devices Secrets Configs";
-    complete_field_order(order, FIELDS.iter())
+    append_unlisted_fields(order, FIELDS.iter())
 });
 
 /// Returns the names in `order`, followed by those of the `plain` fields that it lacks.
-fn complete_field_order(
+fn append_unlisted_fields(
     order: &'static str,
     plain: impl Iterator<Item = &'static Field>,
 ) -> Vec<&'static str> {
@@ -78,7 +78,7 @@ macro_rules! container_spec {
             fn read_field<'de, A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
                 match name {
                     $($name if API_NAMES.contains(&name) => self.$field = map.next_value()?,)*
-                    _ => self.plain.extend(read_plain_field(name, map)?),
+                    _ => self.plain.extend(read_scalar_field(name, map)?),
                 }
                 Ok(())
             }
@@ -108,7 +108,7 @@ container_spec! {
     "Devices" => devices: Vec<Device>,
 }
 
-fn read_plain_field<'de, A: MapAccess<'de>>(
+fn read_scalar_field<'de, A: MapAccess<'de>>(
     name: &str,
     map: &mut A,
 ) -> Result<Option<(&'static str, Value)>, A::Error> {
@@ -312,7 +312,7 @@ json_objects! {
 mod tests {
     use skep_proto::v1::{MountType, app_armor, seccomp};
 
-    use super::super::{ServiceSpec, pretty};
+    use super::super::{ServiceSpec, to_pretty_json};
     use super::*;
 
     #[test]
@@ -407,7 +407,7 @@ mod tests {
             }),
             ..v1::ServiceSpec::default()
         };
-        let text = pretty(&ServiceSpec::from(&spec)).unwrap();
+        let text = to_pretty_json(&ServiceSpec::from(&spec)).unwrap();
         insta::assert_snapshot!(text);
     }
 }

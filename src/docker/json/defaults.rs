@@ -18,7 +18,7 @@ pub fn insert_spec_defaults(spec: &mut ServiceSpec) {
         .delay_ns
         .get_or_insert(RESTART_DELAY_NS_DEFAULT);
     task.placement.get_or_insert_default();
-    let monitor_ns = spec.monitor_ns(None);
+    let monitor_ns = spec.update_monitor_period_ns(None);
     for config in [&mut spec.update, &mut spec.rollback] {
         config
             .get_or_insert_with(|| UpdateConfig {

@@ -1,7 +1,7 @@
 //! Endpoint of a service: its addresses and published ports.
 
 use serde::{Deserialize, Serialize};
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1;
 
 use super::network::{NetworkIndex, VirtualIp, sort_addresses};
@@ -16,14 +16,14 @@ json_objects! {
     pub(super) struct EndpointSpec from(endpoint: &v1::EndpointSpec, view: View) {
         mode: Option<String> = Some(endpoint.mode().word().into()),
         #[serde(skip_deserializing)]
-        sticky: Option<bool> = view.only_in_inspect(none_if_default(endpoint.sticky)),
+        sticky: Option<bool> = view.omit_in_api(none_if_default(endpoint.sticky)),
         #[serde(skip_deserializing)]
-        local_first: Option<bool> = view.only_in_inspect(none_if_default(endpoint.local_first)),
+        local_first: Option<bool> = view.omit_in_api(none_if_default(endpoint.local_first)),
         ports: Vec<Port> = convert_ports(&endpoint.ports, view),
         /// Ports of the virtual addresses that lead to another port of the tasks.
         #[serde(skip_deserializing)]
         virtual_ports: Option<Vec<Port>> =
-            view.only_in_inspect(none_if_default(convert_virtual_ports(&endpoint.virtual_ports, view))),
+            view.omit_in_api(none_if_default(convert_virtual_ports(&endpoint.virtual_ports, view))),
     }
 }
 
@@ -85,7 +85,7 @@ impl Endpoint {
         };
         Self {
             spec,
-            ports: convert_ports(service.published(), View::Inspect),
+            ports: convert_ports(service.published_ports(), View::Inspect),
             virtual_ips: networks.virtual_ips(&service.virtual_addresses),
         }
     }
@@ -104,7 +104,7 @@ impl Endpoint {
         if wanted.is_empty() && service.virtual_addresses.is_empty() {
             return Self::default();
         }
-        let mut published = service.published().to_vec();
+        let mut published = service.published_ports().to_vec();
         published.sort_by_key(|port| {
             wanted.iter().position(|wanted| {
                 (wanted.target_port, wanted.protocol) == (port.target_port, port.protocol)
@@ -131,10 +131,10 @@ json_objects! {
         published_port: u32,
         publish_mode: String = port.mode().word().into(),
         #[serde(skip_deserializing)]
-        bind: Option<String> = view.only_in_inspect(none_if_default(port.bind.clone())),
+        bind: Option<String> = view.omit_in_api(none_if_default(port.bind.clone())),
         /// Version of the PROXY protocol.
         #[serde(skip_deserializing)]
-        proxy_protocol: Option<u32> = view.only_in_inspect(none_if_default(port.proxy_protocol)),
+        proxy_protocol: Option<u32> = view.omit_in_api(none_if_default(port.proxy_protocol)),
     }
 }
 

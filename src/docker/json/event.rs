@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1;
 
 /// An event in the format of the Engine API.
@@ -33,7 +33,7 @@ impl From<&v1::Event> for Event {
     fn from(event: &v1::Event) -> Self {
         Self {
             kind: event.kind().word(),
-            action: action_word(event.action()),
+            action: action_name(event.action()),
             actor: event.into(),
             scope: "swarm",
             time: event.at_ns / 1_000_000_000,
@@ -43,7 +43,7 @@ impl From<&v1::Event> for Event {
 }
 
 /// Returns the name of an action.
-pub fn action_word(action: v1::event::Action) -> &'static str {
+pub fn action_name(action: v1::event::Action) -> &'static str {
     match action {
         v1::event::Action::Create => "create",
         v1::event::Action::Update => "update",

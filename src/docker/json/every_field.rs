@@ -6,7 +6,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MapKey, MessageDescrip
 use serde::Serialize;
 use skep_proto::v1;
 
-use super::{Cluster, File, Info, NetworkIndex, Node, Service, Task, View, pretty};
+use super::{Cluster, File, Info, NetworkIndex, Node, Service, Task, View, to_pretty_json};
 
 /// Returns a value that identifies the field with this `number`.
 fn sample_value(name: &str, number: u32, kind: &Kind) -> Value {
@@ -55,7 +55,10 @@ fn fully_populated_message<T: Message + Default>(name: &str) -> T {
 
 /// Returns the JSON of an object for `inspect` and for Docker's API, as text.
 fn render_views(inspect: impl Serialize, api: impl Serialize) -> String {
-    let [inspect, api] = [pretty(&inspect).unwrap(), pretty(&api).unwrap()];
+    let [inspect, api] = [
+        to_pretty_json(&inspect).unwrap(),
+        to_pretty_json(&api).unwrap(),
+    ];
     format!("skep inspect:\n{inspect}\n\nDocker's API:\n{api}")
 }
 
@@ -106,7 +109,7 @@ fn the_swarm() {
     let of = |cluster: &v1::Cluster| {
         let info = v1::InfoResponse::default();
         let api = (
-            Cluster::new(cluster, View::Api).with_tokens(cluster),
+            Cluster::new(cluster, View::Api).with_join_tokens(cluster),
             Info::new(&info, Some(cluster)),
         );
         render_views(Cluster::from(cluster), api)

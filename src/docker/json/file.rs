@@ -87,8 +87,8 @@ impl File {
                     options: BTreeMap::new(),
                 }),
             },
-            revision: view.only_in_inspect(Some(revision)),
-            superseded_by: view.only_in_inspect(none_if_default(next.clone())),
+            revision: view.omit_in_api(Some(revision)),
+            superseded_by: view.omit_in_api(none_if_default(next.clone())),
         })
     }
 

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1;
 
 use super::{Version, View, format_time, is_default, zone_or_utc};

@@ -50,7 +50,7 @@ use skep_proto::v1::Meta;
 
 pub use backup::{BackupSchedule, BackupStatus};
 pub use cluster::Cluster;
-pub use event::{Event, action_word};
+pub use event::{Event, action_name};
 pub use file::File;
 pub use info::Info;
 pub use mount::mount_type_name;
@@ -61,7 +61,7 @@ pub(crate) use round_trip::RoundTripHints;
 pub use service::Service;
 pub(crate) use service::ServiceStatus;
 pub use spec::ServiceSpec;
-pub use task::{Task, filter_word};
+pub use task::{Task, filter_name};
 
 /// Consumer of the JSON, which determines its fields.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub enum View {
 
 impl View {
     /// Returns the value of a field that `inspect` always has, and Docker's API only if it is set.
-    fn always_in_inspect<T: Default + PartialEq>(self, value: T) -> Option<T> {
+    fn omit_default_in_api<T: Default + PartialEq>(self, value: T) -> Option<T> {
         match self {
             Self::Api => none_if_default(value),
             Self::Inspect => Some(value),
@@ -85,7 +85,7 @@ impl View {
     }
 
     /// Returns the value of a field that only `inspect` has; `None` for Docker's API.
-    fn only_in_inspect<T>(self, value: Option<T>) -> Option<T> {
+    fn omit_in_api<T>(self, value: Option<T>) -> Option<T> {
         match self {
             Self::Api => None,
             Self::Inspect => value,
@@ -119,7 +119,7 @@ pub struct Version {
 
 impl Version {
     fn new(index: u64, view: View) -> Self {
-        let index = view.always_in_inspect(index);
+        let index = view.omit_default_in_api(index);
         Self { index }
     }
 }
@@ -156,7 +156,7 @@ fn none_if_default<T: Default + PartialEq>(value: T) -> Option<T> {
 }
 
 /// Serializes to JSON as `inspect` prints it: four spaces, fields in Docker's order.
-pub fn pretty<T: Serialize>(value: &T) -> skep_proto::Result<String> {
+pub fn to_pretty_json<T: Serialize>(value: &T) -> skep_proto::Result<String> {
     let mut bytes = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
     let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, formatter);
@@ -167,7 +167,7 @@ pub fn pretty<T: Serialize>(value: &T) -> skep_proto::Result<String> {
 }
 
 /// Converts to a JSON value.
-pub fn value<T: Serialize>(value: &T) -> skep_proto::Result<serde_json::Value> {
+pub fn to_json_value<T: Serialize>(value: &T) -> skep_proto::Result<serde_json::Value> {
     serde_json::to_value(value)
         .map_err(|e| skep_proto::Error::internal(format!("cannot serialise as JSON: {e}")))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{self, MountType};
 
 use super::{ConversionError, View, is_default, none_if_default};
@@ -48,7 +48,7 @@ json_objects! {
         }),
         #[serde(skip_deserializing)]
         kind: Option<&'static str> =
-            view.only_in_inspect(none_if_default(mount.volume_kind()).map(Words::word)),
+            view.omit_in_api(none_if_default(mount.volume_kind()).map(NamedEnum::word)),
     }
 
     /// Driver for a volume or for logs, with its options.
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_volume_keeps_its_kind_when_a_docker_client_writes_it_back() {
-        let base = [parse::mount("source=data,target=/data,volume-kind=per-node").unwrap()];
+        let base = [parse::parse_mount("source=data,target=/data,volume-kind=per-node").unwrap()];
         let json = |view| serde_json::to_value(Mount::new(&base[0], view)).unwrap();
         assert_eq!(json(View::Inspect)["VolumeOptions"]["Kind"], "per-node");
         assert_eq!(json(View::Api).get("VolumeOptions"), None);

@@ -1,6 +1,6 @@
 //! Rescheduling policies, and the home nodes of slots.
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1;
 
 json_objects! {
@@ -30,12 +30,12 @@ json_objects! {
 
 #[cfg(test)]
 mod tests {
-    use super::super::value;
+    use super::super::to_json_value;
     use super::*;
 
     #[test]
     fn policy_is_shown_with_its_flag_values() {
-        let json = value(&DisconnectPolicy::from(&v1::DisconnectPolicy {
+        let json = to_json_value(&DisconnectPolicy::from(&v1::DisconnectPolicy {
             never_replace: true,
             ..v1::DisconnectPolicy::default()
         }))

@@ -418,15 +418,15 @@ pub struct NetworkAttachment {
 struct AttachedNetwork {
     #[serde(flatten)]
     head: Head,
-    spec: AttachedSpec,
+    spec: AttachedNetworkSpec,
     driver_state: Driver,
     #[serde(rename = "IPAMOptions")]
-    ipam: AttachedIpam,
+    ipam: AttachedNetworkIpam,
 }
 
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct AttachedSpec {
+struct AttachedNetworkSpec {
     name: String,
     labels: BTreeMap<String, String>,
     driver_configuration: Driver,
@@ -439,13 +439,13 @@ struct AttachedSpec {
     #[serde(skip_serializing_if = "super::is_default")]
     ingress: bool,
     #[serde(rename = "IPAMOptions")]
-    ipam: AttachedIpam,
+    ipam: AttachedNetworkIpam,
     scope: &'static str,
 }
 
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct AttachedIpam {
+struct AttachedNetworkIpam {
     driver: Driver,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     configs: Vec<AttachedSubnet>,
@@ -476,7 +476,7 @@ impl AttachedNetwork {
             // Like its addresses, the ingress network's subnets are shown for IPv4 only.
             let subnets = subnets.iter();
             let subnets = subnets.filter(|s| !spec.ingress || !s.subnet.contains(':'));
-            AttachedIpam {
+            AttachedNetworkIpam {
                 driver: driver(name, BTreeMap::new()),
                 configs: subnets.map(Into::into).collect(),
             }
@@ -486,7 +486,7 @@ impl AttachedNetwork {
         Self {
             head: Head::new(&meta, View::Api),
             ipam: ipam("default", &network.subnets),
-            spec: AttachedSpec {
+            spec: AttachedNetworkSpec {
                 ipam: ipam(named("default"), &spec.subnets),
                 driver_configuration: driver(named(OVERLAY), spec.options.clone()),
                 name: spec.name,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1;
 
@@ -35,7 +35,7 @@ json_objects! {
         availability: String = spec.availability().word().into(),
         #[serde(skip_deserializing)]
         allow: Option<AllowedPrivileges> =
-            view.only_in_inspect(spec.allow.as_ref().map(Into::into)),
+            view.omit_in_api(spec.allow.as_ref().map(Into::into)),
     }
 
     /// Host privileges that tasks on this node may use.
@@ -64,10 +64,10 @@ struct Description {
 json_objects! {
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
     struct Engine from(engine: &v1::EngineDescription, view: View) {
-        engine_version: Option<String> = view.always_in_inspect(engine.version.clone()),
+        engine_version: Option<String> = view.omit_default_in_api(engine.version.clone()),
         labels: BTreeMap<String, String>,
         plugins: Vec<Plugin> = engine.plugins.iter().map(Into::into).collect(),
-        error: Option<String> = view.only_in_inspect(none_if_default(engine.error.clone())),
+        error: Option<String> = view.omit_in_api(none_if_default(engine.error.clone())),
     }
 
     struct Plugin from(plugin: &v1::Plugin) {
@@ -82,7 +82,7 @@ json_objects! {
         #[serde(skip_serializing_if = "is_default")]
         message: String,
         #[serde(skip_serializing_if = "Option::is_none")]
-        addr: Option<String> = view.always_in_inspect(status.addr.clone()),
+        addr: Option<String> = view.omit_default_in_api(status.addr.clone()),
     }
 
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
@@ -92,7 +92,7 @@ json_objects! {
         reachability: &'static str = manager.reachability().word(),
         /// Reason why the manager is not healthy. Docker has no such field, and its clients ignore it.
         problem: String,
-        addr: Option<String> = view.always_in_inspect(manager.addr.clone()),
+        addr: Option<String> = view.omit_default_in_api(manager.addr.clone()),
     }
 }
 
@@ -112,7 +112,7 @@ impl NodeSpec {
     }
 }
 
-fn parse_required_enum<T: Words>(text: &str, what: &str) -> Result<T, ConversionError> {
+fn parse_required_enum<T: NamedEnum>(text: &str, what: &str) -> Result<T, ConversionError> {
     T::from_word(text).ok_or_else(|| ConversionError::invalid(format!("invalid {what}: {text:?}")))
 }
 
@@ -138,12 +138,12 @@ impl Node {
             head: Head::new(node.meta(), view),
             spec: NodeSpec::new(&node.spec.clone().unwrap_or_default(), view),
             description: Description {
-                hostname: view.always_in_inspect(description.hostname),
+                hostname: view.omit_default_in_api(description.hostname),
                 platform: Platform::new(&description.platform.unwrap_or_default(), view),
                 resources: ResourceAmounts::new(&resources, &description.generic),
                 engine: Engine::new(&description.engine.unwrap_or_default(), view),
                 tls_info,
-                skep_version: view.only_in_inspect(none_if_default(description.skep_version)),
+                skep_version: view.omit_in_api(none_if_default(description.skep_version)),
             },
             status: Status::new(&status, view),
             manager_status: node.manager.as_ref().map(|m| ManagerStatus::new(m, view)),
@@ -153,7 +153,7 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
-    use super::super::value;
+    use super::super::to_json_value;
     use super::*;
 
     #[test]
@@ -165,7 +165,7 @@ mod tests {
             }),
             ..v1::Node::default()
         };
-        let json = value(&Node::from(&node)).unwrap();
+        let json = to_json_value(&Node::from(&node)).unwrap();
         assert_eq!(json["Spec"]["Availability"], "drain");
         assert_eq!(json["Spec"]["Role"], "worker");
         assert!(json.get("ManagerStatus").is_none());
@@ -174,7 +174,7 @@ mod tests {
             reachability: v1::Reachability::Reachable.into(),
             ..v1::ManagerStatus::default()
         });
-        let json = value(&Node::from(&node)).unwrap();
+        let json = to_json_value(&Node::from(&node)).unwrap();
         assert_eq!(json["ManagerStatus"]["Leader"], true);
         assert_eq!(json["ManagerStatus"]["Reachability"], "reachable");
     }

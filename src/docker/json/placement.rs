@@ -1,7 +1,7 @@
 //! Placement and resources of tasks.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1;
 
 use super::generic::{self, Generic};
@@ -82,9 +82,9 @@ json_objects! {
     #[derive(Default, Deserialize)]
     #[serde(default)]
     pub(super) struct Platform from(platform: &v1::Platform, view: View) {
-        architecture: Option<String> = view.always_in_inspect(platform.architecture.clone()),
+        architecture: Option<String> = view.omit_default_in_api(platform.architecture.clone()),
         #[serde(rename = "OS")]
-        os: Option<String> = view.always_in_inspect(platform.os.clone()),
+        os: Option<String> = view.omit_default_in_api(platform.os.clone()),
     }
 }
 
@@ -178,8 +178,8 @@ impl Resources {
             reservations: (reserved.is_some() || !task.generic_resources.is_empty()).then(|| {
                 ResourceAmounts::new(&reserved.unwrap_or_default(), &task.generic_resources)
             }),
-            swap_bytes: view.only_in_inspect(swap.swap_bytes),
-            memory_swappiness: view.only_in_inspect(swap.swappiness),
+            swap_bytes: view.omit_in_api(swap.swap_bytes),
+            memory_swappiness: view.omit_in_api(swap.swappiness),
         })
     }
 

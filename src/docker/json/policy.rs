@@ -1,7 +1,7 @@
 //! Restart and update policies.
 
 use serde::{Deserialize, Serialize, Serializer};
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1;
 
 use super::{ConversionError, View, is_default, none_if_default};
@@ -14,7 +14,7 @@ json_objects! {
         condition: String = policy.condition().word().into(),
         delay: Option<i64> = policy.delay_ns,
         #[serde(skip_deserializing)]
-        max_delay: Option<i64> = view.only_in_inspect(policy.max_delay_ns),
+        max_delay: Option<i64> = view.omit_in_api(policy.max_delay_ns),
         max_attempts: Option<u64> = Some(policy.max_attempts),
         pub window: Option<i64> = none_if_default(policy.window_ns),
     }
@@ -47,15 +47,15 @@ json_objects! {
         #[serde(skip_serializing_if = "is_default")]
         failure_action: String = config.failure_action().word().into(),
         #[serde(skip_serializing_if = "Option::is_none")]
-        monitor: Option<i64> = config.monitor_ns.and_then(|ns| view.always_in_inspect(ns)),
+        monitor: Option<i64> = config.monitor_ns.and_then(|ns| view.omit_default_in_api(ns)),
         max_failure_ratio: Ratio = Ratio { value: config.max_failure_ratio, view },
         order: String = config.order().word().into(),
         #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
-        progress_deadline: Option<i64> = view.only_in_inspect(config.progress_deadline_ns),
+        progress_deadline: Option<i64> = view.omit_in_api(config.progress_deadline_ns),
         #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
-        canary: Option<u64> = view.only_in_inspect(none_if_default(config.canary)),
+        canary: Option<u64> = view.omit_in_api(none_if_default(config.canary)),
         #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
-        auto_promote: Option<bool> = view.only_in_inspect(none_if_default(config.auto_promote)),
+        auto_promote: Option<bool> = view.omit_in_api(none_if_default(config.auto_promote)),
     }
 }
 
@@ -108,7 +108,10 @@ impl UpdateConfig {
 }
 
 /// Parses an enum's word; `None` if the text is empty.
-pub(super) fn parse_enum<T: Words>(text: &str, what: &str) -> Result<Option<T>, ConversionError> {
+pub(super) fn parse_enum<T: NamedEnum>(
+    text: &str,
+    what: &str,
+) -> Result<Option<T>, ConversionError> {
     if text.is_empty() {
         return Ok(None);
     }

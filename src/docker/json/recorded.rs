@@ -8,7 +8,7 @@ use super::file::FileSpec;
 use super::node::NodeSpec;
 use super::{Cluster, File, Info, NetworkIndex, Node, Service, ServiceSpec, Task, View, defaults};
 
-fn parse_recorded(text: &str) -> Value {
+fn parse_fixture(text: &str) -> Value {
     serde_json::from_str(text).unwrap()
 }
 
@@ -68,7 +68,7 @@ fn services() {
         include_str!("fixtures/service_full.json"),
         include_str!("fixtures/service_job.json"),
     ] {
-        let swarms = parse_recorded(answer);
+        let swarms = parse_fixture(answer);
         let job = &swarms["JobStatus"];
         let update = &swarms["UpdateStatus"];
         let service = v1::Service {
@@ -97,9 +97,9 @@ fn services() {
 
 #[test]
 fn specs_with_defaults_match_recording() {
-    let swarms = parse_recorded(include_str!("fixtures/service_plain_defaults.json"));
+    let swarms = parse_fixture(include_str!("fixtures/service_plain_defaults.json"));
     let mut spec =
-        parse_service_spec(&parse_recorded(include_str!("fixtures/service_plain.json"))["Spec"]);
+        parse_service_spec(&parse_fixture(include_str!("fixtures/service_plain.json"))["Spec"]);
     defaults::insert_spec_defaults(&mut spec);
     let ours = serde_json::to_value(ServiceSpec::new(&spec, View::Api)).unwrap();
     // These specs are compared without removing empty objects.
@@ -114,7 +114,7 @@ fn tasks() {
         include_str!("fixtures/tasks_job.json"),
         include_str!("fixtures/tasks_lost.json"),
     ] {
-        for swarms in parse_recorded(answer).as_array().unwrap() {
+        for swarms in parse_fixture(answer).as_array().unwrap() {
             let mode = json!({ "TaskTemplate": swarms["Spec"] });
             let service = v1::Service {
                 templates: vec![v1::Template {
@@ -196,15 +196,15 @@ fn json_u32(value: &Value) -> u32 {
 
 #[test]
 fn the_swarm() {
-    let swarms = parse_recorded(include_str!("fixtures/swarm.json"));
+    let swarms = parse_fixture(include_str!("fixtures/swarm.json"));
     let cluster = parse_cluster(&swarms);
-    let shown = Cluster::new(&cluster, View::Api).with_tokens(&cluster);
+    let shown = Cluster::new(&cluster, View::Api).with_join_tokens(&cluster);
     assert_same_json(shown, &swarms);
 }
 
 #[test]
 fn host_swarm_info_matches_recording() {
-    let swarms = parse_recorded(include_str!("fixtures/info_swarm.json"));
+    let swarms = parse_fixture(include_str!("fixtures/info_swarm.json"));
     let info = v1::InfoResponse {
         state: v1::SwarmState::Active.into(),
         node_id: json_string(&swarms["NodeID"]),
@@ -234,7 +234,7 @@ fn host_swarm_info_matches_recording() {
 
 #[test]
 fn nodes() {
-    let swarms = &parse_recorded(include_str!("fixtures/nodes.json"))[0];
+    let swarms = &parse_fixture(include_str!("fixtures/nodes.json"))[0];
     let root = v1::RootCa {
         cert_pem: json_string(&swarms["Description"]["TLSInfo"]["TrustRoot"]).into(),
         ..v1::RootCa::default()
@@ -301,14 +301,14 @@ fn secrets_and_configs() {
             ..spec.try_into().unwrap()
         }
     };
-    let swarms = &parse_recorded(include_str!("fixtures/secrets.json"))[0];
+    let swarms = &parse_fixture(include_str!("fixtures/secrets.json"))[0];
     let secret = v1::Secret {
         meta: parse_meta(swarms),
         spec: Some(file(swarms, b"never shown")),
         ..v1::Secret::default()
     };
     assert_same_json(File::new(&secret.into(), View::Api).unwrap(), swarms);
-    let swarms = &parse_recorded(include_str!("fixtures/configs.json"))[0];
+    let swarms = &parse_fixture(include_str!("fixtures/configs.json"))[0];
     let config = v1::Config {
         meta: parse_meta(swarms),
         spec: Some(file(swarms, b"hunter2")),

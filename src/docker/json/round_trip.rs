@@ -109,7 +109,7 @@ fn regroup_generic_resources(entries: &[Generic]) -> Vec<Generic> {
 }
 
 /// Converts a spec for Docker's API, as its author wrote it.
-pub(super) fn restore_client_service_spec(written: &v1::ServiceSpec) -> ServiceSpec {
+pub(super) fn service_spec_as_submitted(written: &v1::ServiceSpec) -> ServiceSpec {
     let form = RoundTripHints::from_spec(written);
     let mut shown = ServiceSpec::new(written, View::Api);
     shown.labels.remove(FORM_LABEL);
@@ -121,7 +121,7 @@ pub(super) fn restore_client_service_spec(written: &v1::ServiceSpec) -> ServiceS
 }
 
 /// Converts the task template of a spec for Docker's API, as its author wrote it.
-pub(super) fn restore_client_task_spec(
+pub(super) fn task_spec_as_submitted(
     written: &v1::ServiceSpec,
     template: &v1::TaskSpec,
 ) -> TaskSpec {
@@ -145,7 +145,7 @@ mod tests {
     }
 
     fn shown(spec: &v1::ServiceSpec) -> Value {
-        serde_json::to_value(restore_client_service_spec(spec)).unwrap()
+        serde_json::to_value(service_spec_as_submitted(spec)).unwrap()
     }
 
     fn unusual() -> Value {

@@ -59,12 +59,12 @@ json_objects! {
 
 #[cfg(test)]
 mod tests {
-    use super::super::value;
+    use super::super::to_json_value;
     use super::*;
 
     #[test]
     fn only_what_is_set_is_shown() {
-        let json = value(&Scaling::from(&v1::Scaling {
+        let json = to_json_value(&Scaling::from(&v1::Scaling {
             min: 2,
             max: 20,
             cpu_percent: 70,

@@ -1,7 +1,7 @@
 //! JSON of a service, with its spec and status.
 
 use serde::Serialize;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{self, TaskState, update_status};
 
@@ -46,10 +46,10 @@ json_objects! {
         },
         started_at: Option<String> = format_time(status.started_at_ns),
         completed_at: Option<String> = format_time(status.completed_at_ns),
-        message: Option<String> = view.always_in_inspect(status.message.clone()),
-        slots: Option<u64> = view.only_in_inspect(Some(status.slots)),
-        done: Option<u64> = view.only_in_inspect(Some(status.done)),
-        failures: Option<u64> = view.only_in_inspect(Some(status.failures)),
+        message: Option<String> = view.omit_default_in_api(status.message.clone()),
+        slots: Option<u64> = view.omit_in_api(Some(status.slots)),
+        done: Option<u64> = view.omit_in_api(Some(status.done)),
+        failures: Option<u64> = view.omit_in_api(Some(status.failures)),
     }
 }
 
@@ -89,9 +89,9 @@ impl Service {
         let written = written.unwrap_or(&empty);
         let previous = service.previous_wording.as_deref();
         let previous = previous.or(service.previous_spec.as_ref());
-        let spec = round_trip::restore_client_service_spec(written);
+        let spec = round_trip::service_spec_as_submitted(written);
         let endpoint = Endpoint::for_api(service, written, spec.endpoint_spec.as_ref(), networks);
-        let specs = (spec, previous.map(round_trip::restore_client_service_spec));
+        let specs = (spec, previous.map(round_trip::service_spec_as_submitted));
         Self::from_parts(service, specs, endpoint, View::Api)
     }
 
@@ -119,7 +119,7 @@ impl Service {
     }
 
     /// Copies the networks to the field where clients before API version 1.25 look for them.
-    pub(crate) fn for_old_clients(mut self) -> Self {
+    pub(crate) fn with_legacy_networks(mut self) -> Self {
         let specs = self.previous_spec.iter_mut().chain([&mut self.spec]);
         specs.for_each(ServiceSpec::add_legacy_networks);
         self
@@ -158,7 +158,7 @@ impl ServiceStatus {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{pretty, value};
+    use super::super::{to_json_value, to_pretty_json};
     use super::*;
 
     #[test]
@@ -198,7 +198,7 @@ mod tests {
             ..v1::Service::default()
         };
         let shape = Service::new(&service, &NetworkIndex::default());
-        let json = value(&shape).unwrap();
+        let json = to_json_value(&shape).unwrap();
         assert_eq!(json["Version"]["Index"], 7);
         assert_eq!(json["CreatedAt"], "2026-01-02T03:04:05.6Z");
         assert_eq!(json["Spec"]["Mode"]["Replicated"]["Replicas"], 3);
@@ -213,7 +213,7 @@ mod tests {
         );
         assert_eq!(json["Spec"]["Labels"], serde_json::json!({}));
 
-        let text = pretty(&[shape]).unwrap();
+        let text = to_pretty_json(&[shape]).unwrap();
         assert!(text.starts_with("[\n    {\n        \"ID\": \"s1\",\n        \"Version\""));
         assert!(!text.contains("secret"), "credentials are never shown");
     }

@@ -140,7 +140,7 @@ impl ServiceSpec {
         let update = |config| UpdateConfig::new(config, view);
         let endpoint = |endpoint| EndpointSpec::new(endpoint, view);
         let docker = Self {
-            name: view.always_in_inspect(spec.name.clone()),
+            name: view.omit_default_in_api(spec.name.clone()),
             labels: spec.labels.clone(),
             task_template: TaskSpec {
                 runtime: RUNTIME.into(),
@@ -263,7 +263,7 @@ impl TaskSpec {
             placement: task.placement.as_ref().map(|p| Placement::new(p, view)),
             networks: task.networks.iter().map(Into::into).collect(),
             log_driver: task.log_driver.as_ref().map(Into::into),
-            gpus: view.only_in_inspect(task.gpus.as_ref().map(Into::into)),
+            gpus: view.omit_in_api(task.gpus.as_ref().map(Into::into)),
             companions: match view {
                 View::Api => Vec::new(),
                 View::Inspect => task.companions.iter().map(Into::into).collect(),

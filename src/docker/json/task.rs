@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1;
 
@@ -71,9 +71,9 @@ json_objects! {
         pid: i64,
         exit_code: i32 = container.exit_code.unwrap_or_default(),
         #[serde(rename = "OOMKilled", skip_serializing_if = "Option::is_none")]
-        oom_killed: Option<bool> = view.only_in_inspect(none_if_default(container.oom_killed)),
+        oom_killed: Option<bool> = view.omit_in_api(none_if_default(container.oom_killed)),
         #[serde(skip_serializing_if = "Option::is_none")]
-        health: Option<String> = view.only_in_inspect(none_if_default(container.health.clone())),
+        health: Option<String> = view.omit_in_api(none_if_default(container.health.clone())),
     }
 
     struct Ports from(status: &v1::TaskStatus, view: View) {
@@ -89,7 +89,7 @@ json_objects! {
     }
 
     struct Refusal from(refusal: &v1::Refusal) {
-        filter: String = filter_word(refusal.filter()).to_owned(),
+        filter: String = filter_name(refusal.filter()).to_owned(),
         nodes: u32,
         reason: String,
         nearest: String,
@@ -121,7 +121,7 @@ impl Task {
         let written = service.and_then(|service| original_spec(service, task.template_version));
         let template = written.and_then(|spec| spec.task.as_ref());
         if let Some(spec) = written {
-            shown.spec = template.map(|task| round_trip::restore_client_task_spec(spec, task));
+            shown.spec = template.map(|task| round_trip::task_spec_as_submitted(spec, task));
         }
         shown.networks_attachments =
             networks.attachments(&sort_addresses(&task.addresses, template));
@@ -160,7 +160,7 @@ impl Task {
             name: None,
             labels: BTreeMap::new(),
             spec: template.map(|task| TaskSpec::new(task, view)),
-            service_id: view.always_in_inspect(task.service_id.clone()),
+            service_id: view.omit_default_in_api(task.service_id.clone()),
             slot: task.slot,
             node_id: task.node_id.clone(),
             status: Status::new(&status, view),
@@ -189,7 +189,7 @@ fn original_spec(service: &v1::Service, template_version: u64) -> Option<&v1::Se
 }
 
 /// Returns the name of a scheduling filter.
-pub fn filter_word(filter: v1::Filter) -> &'static str {
+pub fn filter_name(filter: v1::Filter) -> &'static str {
     match filter {
         v1::Filter::State => "state",
         v1::Filter::Availability => "availability",
@@ -209,7 +209,7 @@ pub fn filter_word(filter: v1::Filter) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use super::super::value;
+    use super::super::to_json_value;
     use super::*;
 
     #[test]
@@ -246,7 +246,8 @@ mod tests {
             }),
             ..v1::Task::default()
         };
-        let json = value(&Task::new(&task, Some(&service), &NetworkIndex::default())).unwrap();
+        let json =
+            to_json_value(&Task::new(&task, Some(&service), &NetworkIndex::default())).unwrap();
         assert_eq!(json["Spec"]["ContainerSpec"]["Image"], "old");
         assert_eq!(json["Status"]["ContainerStatus"]["ExitCode"], 1);
         assert_eq!(json["Status"]["Err"], "task: non-zero exit (1)");

@@ -283,7 +283,7 @@ fn old_clients_find_their_networks_where_they_put_them() {
     };
     let shown = |service| serde_json::to_value::<Service>(service).unwrap()["Spec"].clone();
     let service = Service::for_api(&service, &NetworkIndex::default());
-    let old = shown(service.clone().for_old_clients());
+    let old = shown(service.clone().with_legacy_networks());
     assert_eq!(old["Networks"], serde_json::json!([{ "Target": "n" }]));
     assert_eq!(old["TaskTemplate"]["Networks"], old["Networks"]);
     let new = shown(service);

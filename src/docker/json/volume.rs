@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{self, VolumeOwner};
 
@@ -21,7 +21,7 @@ pub struct Volume {
     options: Option<BTreeMap<String, String>>,
     scope: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    usage_data: Option<Usage>,
+    usage_data: Option<VolumeUsageData>,
     node: Node,
     used_by: Vec<VolumeUser>,
     /// Scheduled backups.
@@ -65,7 +65,7 @@ json_objects! {
         from_node_id: String,
         #[serde(rename = "ToNodeID")]
         to_node_id: String,
-        stage: &'static str = stage_name(moving.stage()),
+        stage: &'static str = move_stage_name(moving.stage()),
         since: Option<String> = super::format_time(moving.stage_at_ns),
         bytes: u64,
         error: String,
@@ -94,7 +94,7 @@ pub fn owner_state_name(owner: VolumeOwner) -> &'static str {
 }
 
 /// Returns the word for the stage of a move.
-pub fn stage_name(stage: Stage) -> &'static str {
+pub fn move_stage_name(stage: Stage) -> &'static str {
     match stage {
         Stage::Copying => "copying",
         Stage::Stopping => "stopping",
@@ -110,7 +110,7 @@ pub fn stage_name(stage: Stage) -> &'static str {
 
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Usage {
+struct VolumeUsageData {
     ref_count: usize,
     size: i64,
 }
@@ -150,7 +150,7 @@ impl Volume {
             name: volume.name.clone(),
             options: none_if_default(volume.options.clone()),
             scope: volume.scope.clone(),
-            usage_data: volume.size_bytes.map(|size| Usage {
+            usage_data: volume.size_bytes.map(|size| VolumeUsageData {
                 ref_count: volume.uses.len(),
                 size,
             }),

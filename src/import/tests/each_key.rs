@@ -11,7 +11,10 @@ fn import_documents(system: System, documents: &[Value]) -> Option<(String, Vec<
     let documents = documents.iter();
     let text: String = documents.map(|d| format!("---\n{d}\n")).collect();
     let imported = import(system, &text).ok()?;
-    Some((imported.file.print().unwrap(), imported.remarks.lines()))
+    Some((
+        imported.file.to_yaml().unwrap(),
+        imported.remarks.into_lines(),
+    ))
 }
 
 /// Collects JSON pointers to all leaves.

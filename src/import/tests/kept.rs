@@ -6,9 +6,9 @@ use skep_proto::v1::{PortConfig, RestartCondition};
 
 pub(super) fn import_stack(system: System, text: &str) -> (Stack, Vec<String>) {
     let imported = import(system, text).unwrap();
-    let file = imported.file.print().unwrap();
+    let file = imported.file.to_yaml().unwrap();
     let stack = deployed(&file).unwrap_or_else(|error| panic!("{error}\n{file}"));
-    (stack, imported.remarks.lines())
+    (stack, imported.remarks.into_lines())
 }
 
 fn pod(kind: &str, spec: &str) -> (Stack, Vec<String>) {

@@ -1,6 +1,6 @@
 //! Tests of the import of Kubernetes objects.
 
-use skep_proto::names::{EPHEMERAL_LABEL, Words};
+use skep_proto::names::{EPHEMERAL_LABEL, NamedEnum};
 use skep_proto::v1::CompanionKind;
 
 use super::*;
@@ -19,7 +19,7 @@ fn service(pod: &str) -> Stack {
     let text = format!(
         "kind: Deployment\nmetadata: {{name: web}}\nspec:\n  template:\n    metadata: {{labels: {{app: web}}}}\n    spec: {pod}\n"
     );
-    let file = import(System::Kube, &text).unwrap().file.print().unwrap();
+    let file = import(System::Kube, &text).unwrap().file.to_yaml().unwrap();
     deployed(&file).unwrap_or_else(|error| panic!("{error}\n{file}"))
 }
 
@@ -42,7 +42,7 @@ fn dollar_brace_is_not_interpolated() {
 fn secret_with_invalid_name_is_requested_by_a_valid_one() {
     let text = "kind: Pod\nmetadata: {name: p}\nspec: {containers: [{name: c, image: x, env: [\
                 {name: '0.a', valueFrom: {secretKeyRef: {name: s, key: k}}}]}]}\n";
-    let file = import(System::Kube, text).unwrap().file.print().unwrap();
+    let file = import(System::Kube, text).unwrap().file.to_yaml().unwrap();
     assert!(file.contains("${_0_A}"), "{file}");
     deployed(&file).unwrap_or_else(|error| panic!("{error}\n{file}"));
 }
@@ -86,7 +86,7 @@ fn behind(services: &[&str]) -> (skep_proto::v1::EndpointSpec, Vec<String>) {
             "---\nkind: Service\nmetadata: {{name: s{at}}}\nspec: {{selector: {{app: web}}, {spec}}}\n"
         );
     }
-    let file = import(System::Kube, &text).unwrap().file.print().unwrap();
+    let file = import(System::Kube, &text).unwrap().file.to_yaml().unwrap();
     let stack = deployed(&file).unwrap_or_else(|error| panic!("{error}\n{file}"));
     let spec = stack.services[0].spec.clone();
     let aliases = spec.task.unwrap().networks[0].aliases.clone();
@@ -345,9 +345,9 @@ spec:
   behavior: {scaleDown: {stabilizationWindowSeconds: 60, policies: [{type: Pods, value: 1}]}}
 ";
     let imported = import(System::Kube, text).unwrap();
-    let file = imported.file.print().unwrap();
+    let file = imported.file.to_yaml().unwrap();
     assert!(file.contains("window: 60s\n"), "{file}");
-    let said = imported.remarks.lines();
+    let said = imported.remarks.into_lines();
     let wanted = "HorizontalPodAutoscaler web: only scaleDown.stabilizationWindowSeconds";
     assert!(said.iter().any(|s| s.starts_with(wanted)), "{said:#?}");
 }
@@ -378,7 +378,7 @@ fn selector_finds_workloads_among_many_similar_ones() {
         assert_eq!(service.skep.scale.is_some(), name == "w7", "{name}");
         assert_eq!(service.skep.max_unavailable.is_some(), name == "w9");
     }
-    let remarks = imported.remarks.lines().join("\n");
+    let remarks = imported.remarks.into_lines().join("\n");
     assert!(remarks.contains("not to Deployment w1, "), "{remarks}");
     assert!(remarks.contains("w10 and others"), "{remarks}");
     assert!(remarks.contains("Service none: not imported"), "{remarks}");

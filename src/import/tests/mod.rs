@@ -7,7 +7,7 @@ mod manifests;
 mod nomad_scaling;
 mod random;
 
-use skep_compose::{Disk, Options, Stack};
+use skep_compose::{LocalFileSystem, Options, Stack};
 use skep_proto::Result;
 
 use super::{System, import};
@@ -21,19 +21,19 @@ fn deployed(text: &str) -> Result<Stack> {
         files: vec![path],
         ..Options::default()
     };
-    let loaded = skep_compose::load(&Disk, &options)?;
+    let loaded = skep_compose::load(&LocalFileSystem, &options)?;
     // The output of `stack config` must load again.
-    loaded.print()?;
-    skep_compose::convert("shop", &loaded, &Disk)
+    loaded.to_yaml()?;
+    skep_compose::convert("shop", &loaded, &LocalFileSystem)
 }
 
 /// Returns the generated stack file, followed by the remarks.
 fn shown(system: System, text: &str) -> String {
     let imported = import(system, text).unwrap();
-    let file = imported.file.print().unwrap();
+    let file = imported.file.to_yaml().unwrap();
     deployed(&file).unwrap_or_else(|error| panic!("{error}\n{file}"));
     let mut out = file;
-    for line in imported.remarks.lines() {
+    for line in imported.remarks.into_lines() {
         out.push_str(&format!("# {line}\n"));
     }
     out
@@ -41,5 +41,5 @@ fn shown(system: System, text: &str) -> String {
 
 /// Returns the remarks on a manifest.
 fn remarks(system: System, text: &str) -> Vec<String> {
-    import(system, text).unwrap().remarks.lines()
+    import(system, text).unwrap().remarks.into_lines()
 }

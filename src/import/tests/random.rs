@@ -101,12 +101,12 @@ proptest! {
             other => other.to_string(),
         };
         if let Ok(imported) = import(system, &text) {
-            let file = imported.file.print().unwrap();
+            let file = imported.file.to_yaml().unwrap();
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path().join("compose.yaml");
             std::fs::write(&path, &file).unwrap();
             let options = Options { files: vec![path], ..Options::default() };
-            let loaded = skep_compose::load(&Disk, &options);
+            let loaded = skep_compose::load(&LocalFileSystem, &options);
             prop_assert!(loaded.is_ok(), "{}\n{file}", loaded.unwrap_err());
         }
     }

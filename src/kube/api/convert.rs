@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use skep_compose::import::remarks::Remarks;
+use skep_compose::import::remarks::ImportWarnings;
 use skep_compose::import::specs::{ImportedService, ImportedStack, NETWORK, batched_update_config};
 use skep_compose::{DesiredFile, IMAGE};
 use skep_proto::names::{INPUT_ONCE_LABEL, STACK_LABEL};
@@ -19,8 +19,8 @@ use super::stored::collect_strings;
 use super::view::selects_pod_template;
 use super::workload::{Workload, get_pod_template};
 use crate::json::{display_name, value_at};
-use crate::selector::Labels;
-use crate::{import, text};
+use crate::selector::LabelSelector;
+use crate::{import, str_at};
 
 /// A workload as Skep runs it.
 #[derive(Debug, Clone, Default)]
@@ -32,7 +32,7 @@ pub(super) struct ConvertedWorkload {
     pub files: Vec<DesiredFile>,
     pub networks: Vec<NetworkSpec>,
     /// Differences from Kubernetes.
-    pub remarks: Remarks,
+    pub remarks: ImportWarnings,
 }
 
 /// A workload that is compared with the objects around it, of which there may be thousands.
@@ -56,7 +56,7 @@ impl<'a> RelatedObjectMatcher<'a> {
     /// Whether an object has an effect on the workload.
     pub fn is_affected_by(&self, object: &Value) -> bool {
         let (workload, template) = (self.workload, self.template);
-        match text(object, "/kind") {
+        match str_at(object, "/kind") {
             "Service" => selects_pod_template(object, template),
             "ConfigMap" | "Secret" => {
                 let words = self.words.get_or_init(|| {
@@ -64,15 +64,16 @@ impl<'a> RelatedObjectMatcher<'a> {
                     collect_strings(template, &mut words);
                     words
                 });
-                words.contains(text(object, "/metadata/name"))
+                words.contains(str_at(object, "/metadata/name"))
             }
             "HorizontalPodAutoscaler" => {
-                let get = |pointer| text(object, pointer);
-                get("/spec/scaleTargetRef/kind") == text(workload, "/kind")
-                    && get("/spec/scaleTargetRef/name") == text(workload, "/metadata/name")
+                let get = |pointer| str_at(object, pointer);
+                get("/spec/scaleTargetRef/kind") == str_at(workload, "/kind")
+                    && get("/spec/scaleTargetRef/name") == str_at(workload, "/metadata/name")
             }
             "PodDisruptionBudget" => {
-                let selector = Labels::from_label_selector(value_at(object, "/spec/selector"));
+                let selector =
+                    LabelSelector::from_label_selector(value_at(object, "/spec/selector"));
                 !selector.is_empty() && selector.matches(template.pointer("/metadata/labels"))
             }
             _ => false,
@@ -108,11 +109,11 @@ fn normalize_object(object: &Value) -> Value {
             }
         }
     }
-    if text(&object, "/kind") == "CronJob" {
+    if str_at(&object, "/kind") == "CronJob" {
         if let Some(Value::Object(job)) = object.pointer_mut("/spec/jobTemplate") {
             job.remove("metadata");
         }
-        let has_zone = text(&object, "/spec/schedule").contains("TZ=");
+        let has_zone = str_at(&object, "/spec/schedule").contains("TZ=");
         if !has_zone && let Some(Value::Object(spec)) = object.get_mut("spec") {
             spec.entry("timeZone").or_insert_with(|| "UTC".into());
         }
@@ -448,7 +449,7 @@ mod tests {
 
     #[test]
     fn a_workload_has_the_spec_that_its_stack_file_deploys() {
-        use skep_compose::{Disk, Options, import::read};
+        use skep_compose::{LocalFileSystem, Options, import::read};
         let manifest = include_str!("../../import/tests/fixtures/shop.yaml");
         let objects = read::parse_documents(manifest).unwrap();
         let workloads = objects.iter().filter(|o| o["spec"]["template"].is_object());
@@ -462,14 +463,14 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path().join("compose.yaml");
             // The environment of the test must not fill in the missing secret.
-            let file = imported.file.print().unwrap().replace("${API_KEY}", "''");
+            let file = imported.file.to_yaml().unwrap().replace("${API_KEY}", "''");
             std::fs::write(&path, file).unwrap();
             let options = Options {
                 files: vec![path],
                 ..Options::default()
             };
-            let loaded = skep_compose::load(&Disk, &options).unwrap();
-            let mut stack = skep_compose::convert("shop", &loaded, &Disk).unwrap();
+            let loaded = skep_compose::load(&LocalFileSystem, &options).unwrap();
+            let mut stack = skep_compose::convert("shop", &loaded, &LocalFileSystem).unwrap();
             extend_update_monitor(&mut stack.services[0].spec);
             let made = convert_workload("shop", workload, &objects).unwrap();
             assert_eq!(made.spec, stack.services[0].spec);

@@ -12,7 +12,7 @@ use super::request::ApiRequest;
 use super::response::{ApiResult, HttpResponse, buffered_response, error_response, json_response};
 use super::router::Router;
 use super::{exec, forward, list, logs, names, ports, review, view, watch, write};
-use crate::failure::Failure;
+use crate::failure::StatusError;
 use crate::{discovery, openapi};
 
 /// Version of Kubernetes whose API this is like. Clients compare it with their own.
@@ -32,7 +32,7 @@ impl Router {
             .contains_key(UPGRADE)
             .then(|| hyper::upgrade::on(&mut request));
         let call = ApiRequest::read(request).await?;
-        let page = Route::parse(&call.path).ok_or_else(Failure::no_page)?;
+        let page = Route::parse(&call.path).ok_or_else(StatusError::path_not_found)?;
         if let Route::Object(place) = page {
             return match (&call.method, place.part.as_str()) {
                 (&Method::POST, "") if place.kind.kind == review::KIND => {
@@ -50,7 +50,9 @@ impl Router {
             };
         }
         if call.method != Method::GET {
-            return Err(Failure::no_method("API discovery documents are read-only"));
+            return Err(StatusError::method_not_allowed(
+                "API discovery documents are read-only",
+            ));
         }
         serve_document(page)
     }
@@ -66,7 +68,7 @@ impl Router {
         let work = tokio::spawn(async move { write::handle_write(&router, &call, place).await });
         work.await.unwrap_or_else(|error| {
             let message = format!("the write was interrupted: {error}");
-            Err(Failure::new(500, "InternalError", message))
+            Err(StatusError::new(500, "InternalError", message))
         })
     }
 
@@ -76,7 +78,7 @@ impl Router {
         place: &ResourcePath,
     ) -> ApiResult {
         if !place.kind.verbs.contains(&"get") {
-            return Err(Failure::no_method(
+            return Err(StatusError::method_not_allowed(
                 "this resource only supports the create verb",
             ));
         }
@@ -89,7 +91,7 @@ impl Router {
         }
         let state = self.read_state(&place.target()).await?;
         let found = view::find_object(kind, &state, space, &place.name);
-        let mut object = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
+        let mut object = found.ok_or_else(|| StatusError::not_found(place.kind, &place.name))?;
         ports::add_image_ports(self, call, &mut object).await;
         if call.wants_table() {
             object = list::to_table(call, kind, &[object], true);
@@ -100,18 +102,18 @@ impl Router {
 
 fn serve_document(page: Route) -> ApiResult {
     let document = match page {
-        Route::Versions => Some(discovery::versions()),
-        Route::Groups => Some(discovery::groups()),
-        Route::Group(group) => discovery::one_group(&group),
-        Route::Resources(group, version) => discovery::resources(&group, &version),
-        Route::OpenApiIndex => Some(openapi::index(&api_documents_hash())),
-        Route::OpenApi(path) => openapi::document(&path),
+        Route::Versions => Some(discovery::api_versions()),
+        Route::Groups => Some(discovery::api_group_list()),
+        Route::Group(group) => discovery::api_group(&group),
+        Route::Resources(group, version) => discovery::api_resource_list(&group, &version),
+        Route::OpenApiIndex => Some(openapi::openapi_v3_index(&api_documents_hash())),
+        Route::OpenApi(path) => openapi::group_version_document(&path),
         Route::OpenApiV2 => return Ok(buffered_response(200, openapi::V2_TYPE, openapi::V2)),
         Route::Health => return Ok(buffered_response(200, "text/plain", "ok")),
         Route::Version => Some(version_info()),
         Route::Object(_) => None,
     };
-    let document = document.ok_or_else(Failure::no_page)?;
+    let document = document.ok_or_else(StatusError::path_not_found)?;
     Ok(json_response(200, &document))
 }
 

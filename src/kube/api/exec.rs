@@ -20,8 +20,8 @@ use super::router::Router;
 use super::spdy::{Session, disconnect_error};
 use super::upgrade::{self, Protocol, StreamTransport};
 use super::view;
-use crate::failure::Failure;
-use crate::socket::{self, Message, Reader};
+use crate::failure::StatusError;
+use crate::socket::{self, Message, MessageReader};
 
 /// Channels of the messages.
 const STDIN: u8 = 0;
@@ -51,15 +51,15 @@ pub(super) async fn handle_exec_or_attach(
     let switched = upgrade::switch_protocols(call.headers(), PROTOCOLS);
     let (Some(upgrade), Some((carrier, answer))) = (upgrade, switched) else {
         let message = "exec and attach require WebSocket or SPDY/3.1, with v4.channel.k8s.io";
-        return Err(Failure::bad_request(message));
+        return Err(StatusError::bad_request(message));
     };
     let state = router.read_state(&place.target()).await?;
     let found = view::pod_named(&state, &place.space, &place.name);
-    let (workload, task) = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
+    let (workload, task) = found.ok_or_else(|| StatusError::not_found(place.kind, &place.name))?;
     let container = call.query_param("container");
     let id = view::container_of(&workload, task, container).ok_or_else(|| {
         let pod = &place.name;
-        Failure::bad_request(format!("container {container} is not valid for pod {pod}"))
+        StatusError::bad_request(format!("container {container} is not valid for pod {pod}"))
     })?;
     let what = match place.part.as_str() {
         "attach" => What::Attach(AttachStreams {
@@ -74,7 +74,7 @@ pub(super) async fn handle_exec_or_attach(
     };
     let client = router.client().clone();
     // Clients show a refusal only before the connection is switched.
-    let allowed = client.check_reach(&id, what.clone()).await;
+    let allowed = client.check_container_access(&id, what.clone()).await;
     allowed.map_err(|e| to_api_error(&e))?;
     let count = legacy::expected_stream_count(call);
     tokio::spawn(async move {
@@ -89,13 +89,17 @@ pub(super) async fn handle_exec_or_attach(
             }
             let (mut from, to) = split(stream);
             let to = Mutex::new(to);
-            let status = match client.reach(&id, what).await {
+            let status = match client.open_container_stream(&id, what).await {
                 Ok(line) => relay_streams(line, &mut from, &to).await,
                 Err(error) => Err(error),
             };
             let status = exit_status(status);
-            send_frame(&to, &socket::data(STATUS, status.to_string().as_bytes())).await?;
-            send_frame(&to, &socket::close()).await
+            send_frame(
+                &to,
+                &socket::channel_frame(STATUS, status.to_string().as_bytes()),
+            )
+            .await?;
+            send_frame(&to, &socket::close_frame()).await
         };
         if let Err(error) = talk.await {
             tracing::debug!(%error, "exec or attach stream failed");
@@ -151,7 +155,7 @@ async fn relay_output(
         match listener.next().await? {
             ContainerMessage::Data(data) => {
                 let channel = if data.stderr { STDERR } else { STDOUT };
-                send_frame(to, &socket::data(channel, &data.data)).await?;
+                send_frame(to, &socket::channel_frame(channel, &data.data)).await?;
             }
             ContainerMessage::End(code) => return Ok(code),
         }
@@ -164,7 +168,7 @@ async fn relay_input(
     from: &mut (impl AsyncReadExt + Unpin),
     to: &Mutex<impl AsyncWrite + Unpin>,
 ) -> Error {
-    let mut reader = Reader::default();
+    let mut reader = MessageReader::default();
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         let read = match from.read(&mut buffer).await {
@@ -174,12 +178,12 @@ async fn relay_input(
         };
         reader.feed(buffer.get(..read).unwrap_or_default());
         loop {
-            let heard = match reader.message() {
+            let heard = match reader.next_message() {
                 Ok(None) => break,
                 Ok(Some(Message::Close)) => {
                     return Error::unavailable("the client closed its connection");
                 }
-                Ok(Some(Message::Ping(data))) => send_frame(to, &socket::pong(&data)).await,
+                Ok(Some(Message::Ping(data))) => send_frame(to, &socket::pong_frame(&data)).await,
                 Ok(Some(Message::Data(data))) => handle_message(speaker, &data).await,
                 Err(malformed) => return Error::invalid("message", malformed.to_string()),
             };
@@ -198,9 +202,9 @@ async fn handle_message(speaker: &ContainerSender, message: &[u8]) -> Result<()>
             }
             Ok(())
         }
-        Some((&CLOSE, [STDIN])) => speaker.end().await,
+        Some((&CLOSE, [STDIN])) => speaker.close_input().await,
         Some((&SIZE, data)) => match parse_terminal_size(data) {
-            Some(size) => speaker.size(size).await,
+            Some(size) => speaker.resize_terminal(size).await,
             None => Ok(()),
         },
         _ => Ok(()),

@@ -22,7 +22,7 @@ use super::router::Router;
 use super::spdy::{Session, Stream};
 use super::upgrade::{self, Protocol, StreamTransport};
 use super::view;
-use crate::failure::Failure;
+use crate::failure::StatusError;
 
 /// Supported protocols; kubectl uses the tunnel from 1.31 on.
 const PROTOCOLS: &[Protocol] = &[
@@ -40,14 +40,14 @@ pub(super) async fn handle_port_forward(
     let switched = upgrade::switch_protocols(call.headers(), PROTOCOLS);
     let (Some(upgrade), Some((carrier, answer))) = (upgrade, switched) else {
         let message = "port-forward requires SPDY/3.1, directly or over a WebSocket";
-        return Err(Failure::bad_request(message));
+        return Err(StatusError::bad_request(message));
     };
     let state = router.read_state(&place.target()).await?;
     let found = view::pod_named(&state, &place.space, &place.name);
-    let (_, task) = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
+    let (_, task) = found.ok_or_else(|| StatusError::not_found(place.kind, &place.name))?;
     let (client, task) = (router.client().clone(), task.id().to_owned());
     // Each connection is checked, too, but clients expect a refusal here.
-    let allowed = client.check_reach(&task, What::Port(ReachPort::default()));
+    let allowed = client.check_container_access(&task, What::Port(ReachPort::default()));
     allowed.await.map_err(|e| to_api_error(&e))?;
     tokio::spawn(async move {
         let served = match upgrade.await {
@@ -103,8 +103,8 @@ async fn forward_connection(client: Arc<Client>, task: String, mut data: Stream,
         if let Err(error) = done {
             errors.to.send(error.to_string().as_bytes()).await?;
         }
-        errors.to.end().await?;
-        data.to.end().await
+        errors.to.close().await?;
+        data.to.close().await
     };
     if let Err(error) = closed.await {
         tracing::debug!(%error, "port-forward client disconnected");
@@ -120,7 +120,7 @@ async fn relay_bytes(client: &Client, task: &str, data: &mut Stream) -> Result<(
     let what = What::Port(ReachPort {
         number: port.into(),
     });
-    let ContainerStream { to, mut from, .. } = client.reach(task, what).await?;
+    let ContainerStream { to, mut from, .. } = client.open_container_stream(task, what).await?;
     let (input, output) = (&mut data.from, &data.to);
     let up = async {
         while let Some(piece) = input.next().await {
@@ -128,7 +128,7 @@ async fn relay_bytes(client: &Client, task: &str, data: &mut Stream) -> Result<(
                 break;
             }
         }
-        let _ = to.end().await;
+        let _ = to.close_input().await;
         // Stays pending, because returning would end the other direction as well.
         std::future::pending::<()>().await;
     };

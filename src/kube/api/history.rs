@@ -104,7 +104,7 @@ impl History {
         let own = json!({
             "revision": self.number, "earlier": earlier, "rollback": self.rollback,
         });
-        patch::merge(record, &own);
+        patch::json_merge_patch(record, &own);
     }
 
     /// Returns the history of a record that takes the place of a service's present one.
@@ -112,7 +112,7 @@ impl History {
         let mut all = service_revisions(now);
         let new = Revision::new(0, 0, revision_snapshot(object));
         let mut number = all.last().map_or(1, |present| present.number);
-        if rolled_back_update(&Workload::from_service(now)).is_some() {
+        if rolled_back_update_status(&Workload::from_service(now)).is_some() {
             // The revision that failed had the next number. This one is new even if its template is the
             // present one: whoever writes that again does not hear of the failure any more.
             number += 2;
@@ -248,7 +248,7 @@ pub(super) fn service_revisions(service: &Service) -> Vec<Revision> {
 
 /// Returns the status of a workload's last update if that failed and was rolled back by itself, and
 /// nobody has written the workload since.
-pub(super) fn rolled_back_update<'a>(now: &Workload<'a>) -> Option<&'a UpdateStatus> {
+pub(super) fn rolled_back_update_status<'a>(now: &Workload<'a>) -> Option<&'a UpdateStatus> {
     let known = now.record.history.rollback;
     automatic_rollback_status(now.service).filter(|update| known != Some(update.started_at_ns))
 }
@@ -288,7 +288,7 @@ fn failed_revision(
     follow: impl FnOnce(&mut Value, &TaskSpec),
 ) -> Option<Revision> {
     let service = now.service;
-    let update = rolled_back_update(now)?;
+    let update = rolled_back_update_status(now)?;
     let others = service.templates.iter();
     let others = others.filter(|template| template.version != service.template_version);
     let tried = others.max_by_key(|template| template.version);
@@ -299,7 +299,7 @@ fn failed_revision(
     }
     let why = json!({ CAUSE: format!("rolled back: {}", update.first_failure) });
     let noted = json!({"annotations": why, "template": {"metadata": {"annotations": why}}});
-    patch::merge(&mut state, &noted);
+    patch::json_merge_patch(&mut state, &noted);
     let number = current_revision(now) + 1;
     let version = tried.map_or(u64::MAX - number, |template| template.version);
     Some(Revision::new(number, version, state))
@@ -363,7 +363,7 @@ mod tests {
     }
 
     fn text(object: &Value) -> &str {
-        crate::text(object, "/spec/template/spec/containers/0/image")
+        crate::str_at(object, "/spec/template/spec/containers/0/image")
     }
 
     /// Returns the revisions with their images.
@@ -468,14 +468,20 @@ mod tests {
         assert_eq!(seen(&again), images(&[(1, 1), (4, 2)]));
         // The rollback may still go on, but whoever writes during it knows of it.
         again.update_status.clone_from(&service.update_status);
-        assert_eq!(rolled_back_update(&Workload::from_service(&again)), None);
+        assert_eq!(
+            rolled_back_update_status(&Workload::from_service(&again)),
+            None
+        );
         let mut third = written(Some(&again), &deployment("web:2"));
         assert_eq!(seen(&third), images(&[(1, 1), (4, 2)]));
         third.update_status.clone_from(&service.update_status);
-        assert_eq!(rolled_back_update(&Workload::from_service(&third)), None);
+        assert_eq!(
+            rolled_back_update_status(&Workload::from_service(&third)),
+            None
+        );
         third.update_status.as_mut().unwrap().started_at_ns += 1;
         assert!(
-            rolled_back_update(&Workload::from_service(&third)).is_some(),
+            rolled_back_update_status(&Workload::from_service(&third)).is_some(),
             "another one"
         );
     }

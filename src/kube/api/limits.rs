@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::failure::Failure;
+use crate::failure::StatusError;
 
 /// Maximum lists that are made at once for requests, and how long others wait for their turn.
 const LISTS_MAX: usize = 8;
@@ -63,7 +63,10 @@ impl Default for Limits {
 
 impl Limits {
     /// Makes a list for a request when it is its turn.
-    pub async fn run_list_request<T>(&self, made: impl Future<Output = T>) -> Result<T, Failure> {
+    pub async fn run_list_request<T>(
+        &self,
+        made: impl Future<Output = T>,
+    ) -> Result<T, StatusError> {
         self.run_list_with_timeout(TURN_TIMEOUT, made).await
     }
 
@@ -71,7 +74,7 @@ impl Limits {
         &self,
         wait: Duration,
         made: impl Future<Output = T>,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, StatusError> {
         let turn = timeout(wait, self.lists.acquire()).await;
         let _turn =
             turn.map_err(|_| too_many_requests("this host is handling too many list requests"))?;
@@ -91,11 +94,11 @@ impl Limits {
 
 /// Returns the error for a client that has to come back later. `kubectl` and others do so by themselves, up
 /// to ten times.
-pub(super) fn too_many_requests(why: &str) -> Failure {
+pub(super) fn too_many_requests(why: &str) -> StatusError {
     let message = format!("{why}: try again in a moment, or use another manager");
-    Failure {
+    StatusError {
         details: json!({"retryAfterSeconds": 1}),
-        ..Failure::new(429, "TooManyRequests", message)
+        ..StatusError::new(429, "TooManyRequests", message)
     }
 }
 
@@ -165,17 +168,17 @@ impl Reservation {
     }
 
     /// Makes it so large. Returns whether there was room for it; else it stays as it is.
-    pub fn resize(&mut self, amount: usize) -> bool {
-        self.resize_inner(amount, false) == amount
+    pub fn try_resize(&mut self, amount: usize) -> bool {
+        self.resize_within_limits(amount, false) == amount
     }
 
     /// Makes it as large as there is room, at most `amount`. Returns its size.
     pub fn resize_up_to(&mut self, amount: usize) -> usize {
-        self.resize_inner(amount, true)
+        self.resize_within_limits(amount, true)
     }
 
     /// Resizes it, and returns its size. Takes less than was asked for only with `is_partial`.
-    fn resize_inner(&mut self, amount: usize, is_partial: bool) -> usize {
+    fn resize_within_limits(&mut self, amount: usize, is_partial: bool) -> usize {
         let CapacityPool { max, taken } = &self.room;
         let mut taken = taken.lock();
         let own = taken.by_client.remove(&self.client).unwrap_or_default();
@@ -195,7 +198,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.resize(0);
+        self.try_resize(0);
     }
 }
 
@@ -207,12 +210,12 @@ mod tests {
     fn capacity_is_shared_and_released() {
         let room = CapacityPool::new(100);
         let (mut one, mut more) = (room.new_reservation("ann"), room.new_reservation("ann"));
-        assert!(one.resize(30) && !more.resize(21) && more.resize(20));
+        assert!(one.try_resize(30) && !more.try_resize(21) && more.try_resize(20));
         assert_eq!(more.resize_up_to(100), 20, "half is for others");
         let (mut other, mut last) = (room.new_reservation("bob"), room.new_reservation("eve"));
-        assert!(other.resize(40) && !last.resize(11) && last.resize(10));
+        assert!(other.try_resize(40) && !last.try_resize(11) && last.try_resize(10));
         drop(one);
-        assert!(!more.resize(51) && more.resize(50));
+        assert!(!more.try_resize(51) && more.try_resize(50));
         assert_eq!(last.resize_up_to(20), 10);
         drop((more, other, last));
         assert_eq!(room.taken.lock().all, 0);

@@ -17,14 +17,14 @@ use super::path::ResourcePath;
 use super::request::ApiRequest;
 use super::response::{self, ApiResult, to_api_error, to_object_api_error};
 use super::router::Router;
-use super::state::State;
+use super::state::SwarmObjects;
 use super::view::{self, DetailLevel, ObjectFilter};
-use crate::failure::Failure;
+use crate::failure::StatusError;
 use crate::json::object_key;
 use crate::kinds::Kind;
-use crate::list::List;
-use crate::selector::{Fields, Labels};
-use crate::table::{Include, table};
+use crate::list::ListEncoder;
+use crate::selector::{FieldSelector, LabelSelector};
+use crate::table::{IncludeObject, build_table};
 
 /// Maximum lists that are remembered, and maximum size of each and of all, bytes.
 const LISTS_MAX: usize = 64;
@@ -41,8 +41,8 @@ pub(super) struct ListQuery {
     pub kind: &'static Kind,
     /// Empty: all namespaces.
     space: String,
-    labels: Labels,
-    fields: Fields,
+    labels: LabelSelector,
+    fields: FieldSelector,
 }
 
 /// Page of a list.
@@ -55,14 +55,14 @@ struct Page {
 }
 
 impl Page {
-    fn from_request(call: &ApiRequest, kind: &Kind) -> Result<Self, Failure> {
+    fn from_request(call: &ApiRequest, kind: &Kind) -> Result<Self, StatusError> {
         let limit = call.integer_param("limit")?.filter(|limit| *limit > 0);
         let after = match call.query_param("continue") {
             "" => None,
             token => {
                 let read = BASE64_URL_SAFE_NO_PAD.decode(token).ok();
                 let read = read.and_then(|token| serde_json::from_slice(&token).ok());
-                Some(read.ok_or_else(|| Failure::bad_request("continue key is not valid"))?)
+                Some(read.ok_or_else(|| StatusError::bad_request("continue key is not valid"))?)
             }
         };
         // Of the other kinds, a part takes as long as everything. Tables come whole: their rows are small,
@@ -88,7 +88,7 @@ pub(super) async fn handle_list(
         && let Some(first) = recent.cached_state(&selected.key, version)
     {
         // Refuses a client whose context was revoked since.
-        let allowed = router.client().mark().await;
+        let allowed = router.client().state_version().await;
         allowed.map_err(|e| to_api_error(&e))?;
         let made = async { selected.encode_page(call, &first.1, &page) };
         let body = limits.run_list_request(made).await?;
@@ -97,7 +97,7 @@ pub(super) async fn handle_list(
     // Also for the next page of a list that is forgotten: what has been there all the time is in it.
     let about = place.target();
     // Before the turn, because it fails without a quorum.
-    let version = router.client().mark().await;
+    let version = router.client().state_version().await;
     let version = version.map_err(|e| to_object_api_error(e, &about))?.version;
     let made = async {
         let state = selected.read_state(version, router.client()).await;
@@ -108,7 +108,7 @@ pub(super) async fn handle_list(
         }
         let body = selected.encode_page(call, &state, &page);
         recent.cache_list(selected, state);
-        Ok::<_, Failure>(body)
+        Ok::<_, StatusError>(body)
     };
     let body = limits.run_list_request(made).await??;
     response::list_response(call, body, router.new_reservation(&limits.unsent))
@@ -116,14 +116,14 @@ pub(super) async fn handle_list(
 
 impl ListQuery {
     /// Parses the conditions of a request for the objects at `place`.
-    pub fn from_request(call: &ApiRequest, place: &ResourcePath) -> Result<Self, Failure> {
+    pub fn from_request(call: &ApiRequest, place: &ResourcePath) -> Result<Self, StatusError> {
         let labels = call.query_param("labelSelector");
         let fields = call.query_param("fieldSelector");
         let key = format!("{}\n{labels}\n{fields}", call.path);
-        let labels = Labels::parse(labels).map_err(Failure::bad_request)?;
-        let fields = Fields::parse(fields).map_err(Failure::bad_request)?;
+        let labels = LabelSelector::parse(labels).map_err(StatusError::bad_request)?;
+        let fields = FieldSelector::parse(fields).map_err(StatusError::bad_request)?;
         if let Some(path) = fields.first_unknown_field(place.kind.kind) {
-            return Err(Failure::bad_request(format!(
+            return Err(StatusError::bad_request(format!(
                 "field label not supported: {path}"
             )));
         }
@@ -137,7 +137,7 @@ impl ListQuery {
     }
 
     /// Returns the name that an object must have; empty: any.
-    fn name(&self) -> &str {
+    fn name_filter(&self) -> &str {
         self.fields
             .required_value("metadata.name")
             .unwrap_or_default()
@@ -145,21 +145,28 @@ impl ListQuery {
 
     /// Reads the part of the swarm that the selected objects are made of. `version` is one that the World
     /// has reached.
-    pub async fn read_state(&self, version: u64, client: &Client) -> Result<State> {
-        State::read_at_min_version(version, client, self.kind.kind, &self.space, self.name()).await
+    pub async fn read_state(&self, version: u64, client: &Client) -> Result<SwarmObjects> {
+        SwarmObjects::read_at_min_version(
+            version,
+            client,
+            self.kind.kind,
+            &self.space,
+            self.name_filter(),
+        )
+        .await
     }
 
     /// Passes the selected objects after one of them on, until `take` has enough.
     fn visit_objects_after(
         &self,
-        state: &State,
+        state: &SwarmObjects,
         detail: DetailLevel,
         after: (&str, &str),
         take: &mut dyn FnMut(Value) -> ControlFlow<()>,
     ) {
         let wanted = ObjectFilter {
             space: &self.space,
-            name: self.name(),
+            name: self.name_filter(),
             after,
             detail,
         };
@@ -174,7 +181,7 @@ impl ListQuery {
     }
 
     /// Passes all selected objects on, one after the other.
-    fn visit_all(&self, state: &State, take: &mut dyn FnMut(Value)) {
+    fn visit_all(&self, state: &SwarmObjects, take: &mut dyn FnMut(Value)) {
         self.visit_objects_after(state, DetailLevel::Whole, ("", ""), &mut |object| {
             take(object);
             ControlFlow::Continue(())
@@ -182,31 +189,31 @@ impl ListQuery {
     }
 
     /// Returns the selected objects.
-    pub fn objects(&self, state: &State) -> Vec<Value> {
+    pub fn matching_objects(&self, state: &SwarmObjects) -> Vec<Value> {
         let mut objects = Vec::new();
         self.visit_all(state, &mut |object| objects.push(object));
         objects
     }
 
     /// Returns what is remembered of the selected objects, without having all of them at once.
-    fn snapshot(&self, state: &State) -> ListSnapshot {
+    fn snapshot(&self, state: &SwarmObjects) -> ListSnapshot {
         let mut all = ListSnapshot::new();
         self.visit_all(state, &mut |object| all.extend(build_snapshot(&[object])));
         all
     }
 
     /// Returns the body of a page of the list, as a table if the client wants one.
-    fn encode_page(&self, call: &ApiRequest, state: &State, page: &Page) -> Vec<u8> {
-        let include = Include::parse(call.query_param("includeObject"));
+    fn encode_page(&self, call: &ApiRequest, state: &SwarmObjects, page: &Page) -> Vec<u8> {
+        let include = IncludeObject::parse(call.query_param("includeObject"));
         let mut list = if call.wants_table() {
-            List::for_table(self.kind, state.version, include, unix_now())
+            ListEncoder::for_table(self.kind, state.version, include, unix_now())
         } else {
-            List::for_objects(self.kind, state.version)
+            ListEncoder::for_objects(self.kind, state.version)
         };
         let is_reduced = call.wants_table()
-            && include != Include::Object
+            && include != IncludeObject::Object
             // Conditions may be on any field.
-            && self.fields == Fields::default();
+            && self.fields == FieldSelector::default();
         let detail = if is_reduced {
             DetailLevel::Row
         } else {
@@ -239,8 +246,8 @@ fn unix_now() -> i64 {
 
 /// Returns objects as a table.
 pub(super) fn to_table(call: &ApiRequest, kind: &str, items: &[Value], has_columns: bool) -> Value {
-    let include = Include::parse(call.query_param("includeObject"));
-    table(kind, items, include, unix_now(), has_columns)
+    let include = IncludeObject::parse(call.query_param("includeObject"));
+    build_table(kind, items, include, unix_now(), has_columns)
 }
 
 /// A list as a client knows it: by namespace and name.
@@ -318,7 +325,7 @@ pub(super) fn build_snapshot(items: &[Value]) -> ListSnapshot {
 enum CachedList {
     Known(Arc<ListSnapshot>),
     /// State that it was made of: most lists are never continued, so nothing is computed for them.
-    State(Arc<(ListQuery, State)>),
+    State(Arc<(ListQuery, SwarmObjects)>),
 }
 
 /// A list with its selection, its version, and how much memory it takes.
@@ -331,7 +338,7 @@ struct CacheEntry {
 
 /// Returns the size of a state that is held for the next pages and watches of its list, bytes; `None` if it
 /// is not: it is too large, or has kept objects, which may be.
-fn cacheable_size(state: &State) -> Option<usize> {
+fn cacheable_size(state: &SwarmObjects) -> Option<usize> {
     let bytes = state.kept.is_empty().then(|| state.estimated_bytes())?;
     (bytes <= LIST_BYTES_MAX).then_some(bytes)
 }
@@ -360,7 +367,7 @@ impl ListCache {
     }
 
     /// Remembers a list that a watch may continue.
-    pub fn cache_list(&self, selected: ListQuery, state: State) {
+    pub fn cache_list(&self, selected: ListQuery, state: SwarmObjects) {
         let (key, version) = (selected.key.clone(), state.version);
         if let Some(size) = cacheable_size(&state) {
             let held = CachedList::State(Arc::new((selected, state)));
@@ -405,7 +412,7 @@ impl ListCache {
     }
 
     /// Returns the state that the first page of a list was made of.
-    fn cached_state(&self, key: &str, version: u64) -> Option<Arc<(ListQuery, State)>> {
+    fn cached_state(&self, key: &str, version: u64) -> Option<Arc<(ListQuery, SwarmObjects)>> {
         match self.find(key, version)? {
             CachedList::State(made_of) => Some(made_of),
             CachedList::Known(_) => None,
@@ -429,7 +436,7 @@ mod tests {
     use skep_proto::v1::{Meta, Service, ServiceSpec, Task, TaskState, TaskStatus};
 
     use super::*;
-    use crate::{kinds, text};
+    use crate::{kinds, str_at};
 
     fn pod(name: &str, version: u64, phase: &str) -> Value {
         let metadata = json!({"name": name, "uid": name, "resourceVersion": version.to_string()});
@@ -454,22 +461,22 @@ mod tests {
             key: format!("pods {labels}"),
             kind: kinds::find_by_kind("Pod").unwrap(),
             space: String::new(),
-            labels: Labels::parse(labels).unwrap(),
-            fields: Fields::default(),
+            labels: LabelSelector::parse(labels).unwrap(),
+            fields: FieldSelector::default(),
         }
     }
 
     /// Returns a swarm with two services of some tasks each.
-    fn state(version: u64, tasks: u64) -> State {
+    fn state(version: u64, tasks: u64) -> SwarmObjects {
         let meta = |id: String| {
             Some(Meta {
                 id,
                 ..Meta::default()
             })
         };
-        let mut state = State {
+        let mut state = SwarmObjects {
             version,
-            ..State::default()
+            ..SwarmObjects::default()
         };
         for name in ["web", "db"] {
             state.services.push(Service {
@@ -505,15 +512,15 @@ mod tests {
             rows.push(pod);
             ControlFlow::Continue(())
         });
-        let whole = selected.objects(&state);
+        let whole = selected.matching_objects(&state);
         assert_eq!((rows.len(), whole.len()), (3, 3));
-        for include in [Include::None, Include::Metadata] {
-            let table = |items| table("Pod", items, include, 0, true);
+        for include in [IncludeObject::None, IncludeObject::Metadata] {
+            let table = |items| build_table("Pod", items, include, 0, true);
             assert_eq!(table(&rows), table(&whole));
         }
         let names: Vec<&str> = whole
             .iter()
-            .map(|pod| text(pod, "/metadata/name"))
+            .map(|pod| str_at(pod, "/metadata/name"))
             .collect();
         assert!(names.is_sorted(), "{names:?}");
         let found = view::find_object("Pod", &state, "default", names[1]);
@@ -529,7 +536,7 @@ mod tests {
         assert!(recent.cached_snapshot("pods ", 0).is_none());
         let known = recent.cached_snapshot("pods ", 1).unwrap();
         assert_eq!(known.len(), 4);
-        let whole = pods("").objects(&state(1, 2));
+        let whole = pods("").matching_objects(&state(1, 2));
         assert_eq!(known[&object_key(&whole[0])].digest, hash_object(&whole[0]));
         assert!(recent.cached_snapshot("pods app=web", 1).is_none());
         let other = recent.for_client("other".to_owned());

@@ -12,7 +12,7 @@ use super::request::ApiRequest;
 use super::response::{self, ApiResult, to_object_api_error};
 use super::router::Router;
 use super::view;
-use crate::failure::Failure;
+use crate::failure::StatusError;
 
 const SECOND_NS: i64 = 1_000_000_000;
 
@@ -25,11 +25,11 @@ pub(super) async fn handle_pod_log(
     let about = place.target();
     let state = router.read_state(&about).await?;
     let found = view::pod_named(&state, &place.space, &place.name);
-    let (workload, task) = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
+    let (workload, task) = found.ok_or_else(|| StatusError::not_found(place.kind, &place.name))?;
     let wanted = call.query_param("container");
     let task = if call.bool_param("previous") {
         previous_task(workload.tasks(&state), task).ok_or_else(|| {
-            Failure::bad_request(format!(
+            StatusError::bad_request(format!(
                 "previous terminated container {wanted:?} in pod {:?} not found",
                 place.name
             ))
@@ -39,7 +39,7 @@ pub(super) async fn handle_pod_log(
     };
     let reference = view::container_of(&workload, task, wanted).ok_or_else(|| {
         let pod = &place.name;
-        Failure::bad_request(format!("container {wanted} is not valid for pod {pod}"))
+        StatusError::bad_request(format!("container {wanted} is not valid for pod {pod}"))
     })?;
     let request = LogsRequest {
         reference,
@@ -90,7 +90,7 @@ fn previous_task<'a>(all: &'a [Task], task: &Task) -> Option<&'a Task> {
     same.max_by_key(|other| other.meta().created_at_ns)
 }
 
-fn parse_since(call: &ApiRequest) -> Result<i64, Failure> {
+fn parse_since(call: &ApiRequest) -> Result<i64, StatusError> {
     if let Some(seconds) = call.integer_param("sinceSeconds")? {
         let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
         let now = jiff::Timestamp::now().as_second();
@@ -100,7 +100,7 @@ fn parse_since(call: &ApiRequest) -> Result<i64, Failure> {
         "" => Ok(0),
         text => match text.parse::<jiff::Timestamp>() {
             Ok(time) => Ok(i64::try_from(time.as_nanosecond()).unwrap_or_default()),
-            Err(_) => Err(Failure::bad_request(format!(
+            Err(_) => Err(StatusError::bad_request(format!(
                 "sinceTime: {text:?} is not an RFC 3339 timestamp"
             ))),
         },

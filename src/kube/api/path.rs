@@ -1,6 +1,6 @@
 //! Paths of Kubernetes' API.
 
-use super::request::Target;
+use super::request::RequestTarget;
 use crate::kinds::{self, Kind};
 
 /// First path segments that Docker's API does not have.
@@ -33,8 +33,8 @@ pub(super) struct ResourcePath {
 
 impl ResourcePath {
     /// Returns the object or the collection, without the subresource.
-    pub fn target(&self) -> Target {
-        Target {
+    pub fn target(&self) -> RequestTarget {
+        RequestTarget {
             kind: self.kind,
             space: self.space.clone(),
             name: self.name.clone(),
@@ -99,7 +99,7 @@ fn parse_resource_path(group: &str, version: &str, parts: &[&str]) -> Option<Res
         [plural, name, part] => (plural, *name, *part),
         _ => return None,
     };
-    let kind = kinds::find(group, version, plural)?;
+    let kind = kinds::find_by_resource(group, version, plural)?;
     let has_part = part.is_empty() || kind.parts.iter().any(|p| p.name == part);
     // An object of a kind with namespaces is found in one only.
     let is_sound = if kind.is_namespaced {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::request::ApiRequest;
 use super::router::Router;
 use crate::json::{fields_at, set_field};
-use crate::text;
+use crate::str_at;
 
 /// Command that needs the ports.
 const EXPOSE: &str = "kubectl expose";
@@ -32,19 +32,19 @@ const IN_PATHS: &AsciiSet = &NON_ALPHANUMERIC
 
 /// Adds the image's ports to the container of a workload that declares none.
 pub(super) async fn add_image_ports(router: &Router, call: &ApiRequest, object: &mut Value) {
-    let is_workload = ["Deployment", "StatefulSet", "DaemonSet"].contains(&text(object, "/kind"));
+    let is_workload = ["Deployment", "StatefulSet", "DaemonSet"].contains(&str_at(object, "/kind"));
     // Other commands of kubectl do not look at them.
     if !is_workload || !["", EXPOSE].contains(&call.kubectl_command()) {
         return;
     }
-    let id = text(object, "/metadata/uid").to_owned();
+    let id = str_at(object, "/metadata/uid").to_owned();
     let Some(container) = object.pointer_mut("/spec/template/spec/containers/0") else {
         return;
     };
     if container.get("ports").is_some() {
         return;
     }
-    let found = local_image_ports(router, text(container, "/image")).await;
+    let found = local_image_ports(router, str_at(container, "/image")).await;
     let found = match found {
         None => task_image_ports(router, &id, call.kubectl_command() == EXPOSE).await,
         found => found,
@@ -86,7 +86,10 @@ async fn task_image_ports(router: &Router, service: &str, may_wait: bool) -> Opt
 
 async fn query_task_ports(router: &Router, service: &str) -> Result<String> {
     let ports = What::Ports(ListPorts {});
-    let line = router.client().reach(service, ports).await?;
+    let line = router
+        .client()
+        .open_container_stream(service, ports)
+        .await?;
     let whole = line.from.read_to_end().await?;
     Ok(String::from_utf8_lossy(&whole).into_owned())
 }

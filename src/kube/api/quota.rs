@@ -10,7 +10,7 @@ use skep_proto::{Error, Result};
 
 use super::stored;
 use crate::json::fields_at;
-use crate::text;
+use crate::str_at;
 
 pub(super) const KIND: &str = "ResourceQuota";
 
@@ -37,7 +37,7 @@ fn hard_limits(object: &Value) -> impl Iterator<Item = (&str, Option<Quota>, &Va
     })
 }
 
-fn is_cpu(quota: Quota) -> bool {
+fn is_cpu_resource(quota: Quota) -> bool {
     matches!(quota, Quota::ReservedCpu | Quota::LimitCpu)
 }
 
@@ -47,11 +47,11 @@ fn parse_limit(key: &str, quota: Quota, value: &Value) -> Result<i64> {
     let why = "must be a non-negative quantity";
     let number = number.ok_or_else(|| Error::invalid(format!("spec.hard[{key}]"), why))?;
     #[allow(clippy::cast_possible_truncation)] // saturates
-    Ok((number * if is_cpu(quota) { 1e9 } else { 1.0 }).round() as i64)
+    Ok((number * if is_cpu_resource(quota) { 1e9 } else { 1.0 }).round() as i64)
 }
 
 fn format_amount(quota: Quota, amount: i64) -> String {
-    if is_cpu(quota) && amount % 1_000_000_000 != 0 {
+    if is_cpu_resource(quota) && amount % 1_000_000_000 != 0 {
         return format!("{}m", amount / 1_000_000);
     }
     quota
@@ -62,7 +62,7 @@ fn format_amount(quota: Quota, amount: i64) -> String {
 
 /// Returns the grant after an object went from `old` to `new`, beside `others`: the lowest limit
 /// counts, and a quota that none of the versions names stays as it is.
-fn grant_with_quota_change(
+fn apply_quota_change(
     mut grant: StackGrant,
     old: Option<&Value>,
     new: Option<&Value>,
@@ -91,7 +91,7 @@ pub(super) async fn sync_quota_to_grant(
 ) -> Result<Vec<String>> {
     let name = old
         .or(new)
-        .map_or("", |object| text(object, "/metadata/name"));
+        .map_or("", |object| str_at(object, "/metadata/name"));
     let mut scopes = ["/spec/scopes/0", "/spec/scopeSelector"].into_iter();
     if scopes.any(|pointer| new.is_some_and(|new| new.pointer(pointer).is_some())) {
         let why = "are not supported: a quota applies to the whole namespace";
@@ -100,17 +100,17 @@ pub(super) async fn sync_quota_to_grant(
     let others = stored::list_objects(client, Some(KIND), Some(space)).await?;
     let others = others.into_iter().map(|kept| kept.record.object);
     let others: Vec<Value> = others
-        .filter(|other| text(other, "/metadata/name") != name)
+        .filter(|other| str_at(other, "/metadata/name") != name)
         .collect();
-    let present = client.cluster().await?.grant(space);
+    let present = client.cluster().await?.stack_grant(space);
     let verb = Verb::SetGrant(SetGrant {
-        grant: Some(grant_with_quota_change(present.clone(), old, new, &others)?),
+        grant: Some(apply_quota_change(present.clone(), old, new, &others)?),
         replaces: Some(present),
     });
     let mut warnings = Vec::new();
     if !is_dry {
         warnings = client.write(verb).await?.warnings;
-    } else if let Some(refused) = client.refused_write(verb).await? {
+    } else if let Some(refused) = client.write_permission_error(verb).await? {
         return Err(refused);
     }
     let limits = new.into_iter().flat_map(hard_limits);
@@ -160,7 +160,7 @@ mod tests {
             limit_nano_cpus: Some(7),
             ..StackGrant::default()
         };
-        let grant = grant_with_quota_change(by_hand, None, Some(&first), &others).unwrap();
+        let grant = apply_quota_change(by_hand, None, Some(&first), &others).unwrap();
         let limits = |grant: &StackGrant| Quota::ALL.map(|quota| quota.limit(grant));
         assert_eq!(
             limits(&grant),
@@ -170,11 +170,11 @@ mod tests {
             quota_status(&first, &(grant.clone(), vec![0; 5]))["status"]["hard"],
             json!({"pods": "4", "cpu": "1500m", "limits.memory": "1Gi"})
         );
-        let deleted = grant_with_quota_change(grant, Some(&first), None, &others).unwrap();
+        let deleted = apply_quota_change(grant, Some(&first), None, &others).unwrap();
         assert_eq!(limits(&deleted), [Some(4), None, None, Some(7), None]);
         let bad = object(json!({"pods": "many"}));
         assert_eq!(
-            grant_with_quota_change(deleted, None, Some(&bad), &[])
+            apply_quota_change(deleted, None, Some(&bad), &[])
                 .unwrap_err()
                 .field,
             "spec.hard[pods]"

@@ -9,10 +9,10 @@ use hyper::{Method, Request};
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::failure::Failure;
+use crate::failure::StatusError;
 use crate::json::items_at;
 use crate::kinds::Kind;
-use crate::{DEPTH_MAX, is_within, wire};
+use crate::{DEPTH_MAX, is_within_depth, wire};
 
 /// Maximum size of a body, bytes, as in Kubernetes.
 pub(super) const BODY_BYTES_MAX: usize = 3 << 20;
@@ -27,24 +27,24 @@ const REFUSED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Object that a request is about, for its errors.
 #[derive(Debug, Clone)]
-pub(super) struct Target {
+pub(super) struct RequestTarget {
     pub kind: &'static Kind,
     pub space: String,
     pub name: String,
 }
 
-impl Target {
-    pub fn not_found(&self) -> Failure {
-        Failure::not_found(self.kind, &self.name)
+impl RequestTarget {
+    pub fn not_found_error(&self) -> StatusError {
+        StatusError::not_found(self.kind, &self.name)
     }
 
-    pub fn conflict(&self) -> Failure {
-        Failure::conflict(self.kind, &self.name)
+    pub fn conflict_error(&self) -> StatusError {
+        StatusError::conflict(self.kind, &self.name)
     }
 
     /// Returns the error about a field.
-    pub fn invalid(&self, field: &str, why: &str) -> Failure {
-        Failure::invalid(self.kind, &self.name, field, why)
+    pub fn invalid_field_error(&self, field: &str, why: &str) -> StatusError {
+        StatusError::invalid(self.kind, &self.name, field, why)
     }
 }
 
@@ -60,7 +60,7 @@ pub(super) struct ApiRequest {
 
 impl ApiRequest {
     /// Reads the request with its body.
-    pub async fn read(request: Request<Incoming>) -> Result<Self, Failure> {
+    pub async fn read(request: Request<Incoming>) -> Result<Self, StatusError> {
         let (head, body) = request.into_parts();
         // Such a client sends the body only if it is asked for it.
         let is_awaited = head.headers.contains_key(EXPECT);
@@ -77,7 +77,7 @@ impl ApiRequest {
     }
 
     /// Refuses options that nobody knows: with a misspelt dry run, a client would write.
-    fn check_options(&self) -> Result<(), Failure> {
+    fn check_options(&self) -> Result<(), StatusError> {
         for (name, known) in [
             ("dryRun", &["All"][..]),
             ("fieldValidation", &["Ignore", "Strict", "Warn"]),
@@ -145,11 +145,11 @@ impl ApiRequest {
     }
 
     /// Parses a parameter that is a number; `None` if it is absent.
-    pub fn integer_param(&self, name: &str) -> Result<Option<u64>, Failure> {
+    pub fn integer_param(&self, name: &str) -> Result<Option<u64>, StatusError> {
         match self.query_param(name) {
             "" => Ok(None),
             text => text.parse().map(Some).map_err(|_| {
-                Failure::bad_request(format!(
+                StatusError::bad_request(format!(
                     "{name}: expected a non-negative integer, got {text:?}"
                 ))
             }),
@@ -162,7 +162,7 @@ impl ApiRequest {
     }
 
     /// Whether the write is a dry run by its parameters or by the `DeleteOptions` in its body.
-    pub fn is_dry_run_with_options(&self, options: &Value) -> Result<bool, Failure> {
+    pub fn is_dry_run_with_options(&self, options: &Value) -> Result<bool, StatusError> {
         let given = items_at(options, "/dryRun").as_slice();
         let texts = given.iter().map(|value| value.as_str().unwrap_or_default());
         check_option_values("dryRun", texts, &["All"])?;
@@ -197,21 +197,21 @@ impl ApiRequest {
 
     /// Parses the body, which is JSON, protobuf or YAML. An empty one is null. It is refused if it is too
     /// deep, because what is stored of it could not be read again.
-    pub fn body_object(&self) -> Result<Value, Failure> {
+    pub fn body_object(&self) -> Result<Value, StatusError> {
         let object = self.parse_body()?;
-        if is_within(&object, DEPTH_MAX) {
+        if is_within_depth(&object, DEPTH_MAX) {
             return Ok(object);
         }
         let message = format!("the request body is nested deeper than {DEPTH_MAX} levels");
-        Err(Failure::bad_request(message))
+        Err(StatusError::bad_request(message))
     }
 
-    fn parse_body(&self) -> Result<Value, Failure> {
+    fn parse_body(&self) -> Result<Value, StatusError> {
         if self.body.is_empty() {
             return Ok(Value::Null);
         }
         let bad = |error: &dyn std::fmt::Display| {
-            Failure::bad_request(format!(
+            StatusError::bad_request(format!(
                 "the body of the request was in an unknown format: {error}"
             ))
         };
@@ -241,24 +241,24 @@ pub(super) fn check_option_values<'a>(
     option: &str,
     mut values: impl Iterator<Item = &'a str>,
     known: &[&str],
-) -> Result<(), Failure> {
+) -> Result<(), StatusError> {
     let Some(other) = values.find(|value| !known.contains(value)) else {
         return Ok(());
     };
     let known: Vec<String> = known.iter().map(|value| format!("{value:?}")).collect();
     let known = known.join(", ");
     let message = format!("{option}: Unsupported value: {other:?}: supported values: {known}");
-    Err(Failure::new(422, "Invalid", message))
+    Err(StatusError::new(422, "Invalid", message))
 }
 
-async fn read_body(mut body: Incoming, is_awaited: bool) -> Result<Vec<u8>, Failure> {
+async fn read_body(mut body: Incoming, is_awaited: bool) -> Result<Vec<u8>, StatusError> {
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let mut bytes = Vec::new();
     if announced <= BODY_BYTES_MAX {
         let read = async {
             while let Some(frame) = body.frame().await {
                 let frame = frame.map_err(|e| {
-                    Failure::bad_request(format!("failed to read the request body: {e}"))
+                    StatusError::bad_request(format!("failed to read the request body: {e}"))
                 })?;
                 bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
                 if bytes.len() > BODY_BYTES_MAX {
@@ -274,14 +274,14 @@ async fn read_body(mut body: Incoming, is_awaited: bool) -> Result<Vec<u8>, Fail
             Err(_) => {
                 let message =
                     format!("Timeout: the request body was not received within {BODY_TIMEOUT:?}");
-                return Err(Failure::new(504, "Timeout", message));
+                return Err(StatusError::new(504, "Timeout", message));
             }
         }
     }
     if !is_awaited {
         tokio::spawn(discard_body(body));
     }
-    Err(Failure::too_large(BODY_BYTES_MAX))
+    Err(StatusError::too_large(BODY_BYTES_MAX))
 }
 
 /// Reads the beginning of a refused body while its client is answered.

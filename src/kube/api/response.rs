@@ -18,15 +18,15 @@ use skep_proto::access::bytes_with_guard;
 use skep_proto::{Code, Error};
 
 use super::limits::{Reservation, too_many_requests};
-use super::request::{ApiRequest, Target};
-use crate::failure::Failure;
+use super::request::{ApiRequest, RequestTarget};
+use crate::failure::StatusError;
 use crate::gzip::gzip;
-use crate::json::or_if_empty;
+use crate::json::non_empty_or;
 
 /// HTTP response, complete or streamed.
 pub(super) type HttpResponse = Response<Body>;
 /// Response, or the error to answer with.
-pub(super) type ApiResult = Result<HttpResponse, Failure>;
+pub(super) type ApiResult = Result<HttpResponse, StatusError>;
 
 /// Minimum size of a list that is compressed, bytes, as in Kubernetes.
 const PACKED_BYTES_MIN: usize = 128 << 10;
@@ -94,7 +94,7 @@ pub(super) fn list_response(
     let codings = call.header(ACCEPT_ENCODING);
     // In a large swarm, a list may fit only if it is compressed.
     if should_compress(call.header(HOST), codings)
-        || (accepts_gzip(codings) && !room.resize(body.len()))
+        || (accepts_gzip(codings) && !room.try_resize(body.len()))
     {
         body = gzip(&body);
         let headers = answer.headers_mut();
@@ -108,9 +108,9 @@ pub(super) fn list_response(
             body.len(),
             room.client_limit()
         );
-        return Err(Failure::new(406, "NotAcceptable", message));
+        return Err(StatusError::new(406, "NotAcceptable", message));
     }
-    if !room.resize(body.len()) {
+    if !room.try_resize(body.len()) {
         let why =
             "the response buffer is full because clients have not read earlier list responses";
         return Err(too_many_requests(why));
@@ -141,8 +141,8 @@ pub(super) fn streaming_response(
 }
 
 /// Returns the response to an error.
-pub(super) fn error_response(failure: &Failure) -> HttpResponse {
-    let mut answer = json_response(failure.code, &failure.status());
+pub(super) fn error_response(failure: &StatusError) -> HttpResponse {
+    let mut answer = json_response(failure.code, &failure.to_status_object());
     let headers = answer.headers_mut();
     if failure.code == 413 {
         // The rest of the request is not read, so no other one can follow it.
@@ -174,7 +174,7 @@ pub(super) fn add_warnings(mut answer: HttpResponse, warnings: &[String]) -> Htt
 }
 
 /// Converts a manager's error on an object.
-pub(super) fn to_object_api_error(error: Error, about: &Target) -> Failure {
+pub(super) fn to_object_api_error(error: Error, about: &RequestTarget) -> StatusError {
     let name = about.name.as_str();
     let is_workload = error.object.starts_with("service ");
     let translated = skep_client::terms::Terminology::Kube.translate_error(&error);
@@ -184,36 +184,36 @@ pub(super) fn to_object_api_error(error: Error, about: &Target) -> Failure {
         hint => format!("{} ({hint})", error.message),
     };
     match error.code() {
-        Code::NotFound => Failure::not_found(about.kind, name),
-        Code::Exists => Failure::exists(about.kind, name),
-        Code::OutOfSequence => Failure::conflict(about.kind, name),
+        Code::NotFound => StatusError::not_found(about.kind, name),
+        Code::Exists => StatusError::already_exists(about.kind, name),
+        Code::OutOfSequence => StatusError::conflict(about.kind, name),
         Code::Invalid | Code::Ambiguous | Code::Precondition | Code::Unsupported => {
             // Without a field, older versions of kubectl print no reason at all.
-            let place = or_if_empty(&error.field, &error.object);
-            Failure::invalid(about.kind, name, place, &why)
+            let place = non_empty_or(&error.field, &error.object);
+            StatusError::invalid(about.kind, name, place, &why)
         }
         _ => to_api_error(&error),
     }
 }
 
 /// Converts a manager's error that is not about one object.
-pub(super) fn to_api_error(error: &Error) -> Failure {
+pub(super) fn to_api_error(error: &Error) -> StatusError {
     let said = match error.hint.as_str() {
         "" => error.to_string(),
         hint => format!("{error} ({hint})"),
     };
     match error.code() {
-        Code::Permission => Failure::new(403, "Forbidden", said),
-        Code::Exhausted => Failure::new(429, "TooManyRequests", said),
-        Code::Timeout => Failure::new(504, "Timeout", said),
-        Code::Unavailable => Failure::new(503, "ServiceUnavailable", said),
-        Code::NotManager => Failure::new(
+        Code::Permission => StatusError::new(403, "Forbidden", said),
+        Code::Exhausted => StatusError::new(429, "TooManyRequests", said),
+        Code::Timeout => StatusError::new(504, "Timeout", said),
+        Code::Unavailable => StatusError::new(503, "ServiceUnavailable", said),
+        Code::NotManager => StatusError::new(
             503,
             "ServiceUnavailable",
             "this host is not a swarm manager: connect to a manager, or run skep swarm init",
         ),
-        Code::Internal => Failure::new(500, "InternalError", said),
-        _ => Failure::new(422, "Invalid", said),
+        Code::Internal => StatusError::new(500, "InternalError", said),
+        _ => StatusError::new(422, "Invalid", said),
     }
 }
 

@@ -17,7 +17,7 @@ use super::request::ApiRequest;
 use super::response::{ApiResult, json_response, to_api_error};
 use crate::json::object_without_nulls;
 use crate::kinds::{KINDS, Kind};
-use crate::{patch, text};
+use crate::{patch, str_at};
 
 /// Kind of a request that asks for the client's own rights.
 pub(super) const KIND: &str = "SelfSubjectAccessReview";
@@ -45,7 +45,7 @@ pub(super) async fn handle_access_review(client: &Client, call: &ApiRequest) -> 
         ("allowed", json!(refused.is_none())),
         ("reason", json!(refused)),
     ]);
-    patch::merge(&mut review, &json!({ "status": status }));
+    patch::json_merge_patch(&mut review, &json!({ "status": status }));
     Ok(json_response(201, &review))
 }
 
@@ -53,21 +53,21 @@ pub(super) async fn handle_access_review(client: &Client, call: &ApiRequest) -> 
 async fn denial_reason(client: &Client, deed: SwarmAction) -> Result<Option<String>> {
     let refused = match deed {
         // Refuses a client whose context is revoked.
-        SwarmAction::Read => client.mark().await.map(|_| None),
+        SwarmAction::Read => client.state_version().await.map(|_| None),
         SwarmAction::ReadSecret(verb) => {
-            let refused = client.refused_write(verb).await?;
+            let refused = client.write_permission_error(verb).await?;
             let why = "Secrets can only be read by operators, and by deployers within their scope";
             return Ok(refused.map(|_| why.to_owned()));
         }
-        SwarmAction::Write(verb) => client.refused_write(verb).await,
-        SwarmAction::Reach(what) => client.refused_reach(what).await,
+        SwarmAction::Write(verb) => client.write_permission_error(verb).await,
+        SwarmAction::Reach(what) => client.container_access_error(what).await,
     };
     Ok(refused?.map(|error| error.message))
 }
 
 /// Returns what a request with these attributes does.
 fn action_for_attributes(asked: &Value) -> SwarmAction {
-    let get = |field: &str| text(asked, &format!("/{field}"));
+    let get = |field: &str| str_at(asked, &format!("/{field}"));
     let (space, name) = (get("namespace"), get("name"));
     let is_read = ["get", "list", "watch"].contains(&get("verb"));
     let resource = get("resource");

@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use skep_client::Client;
 use skep_client::engine::Engine;
-use skep_proto::transport::{Caller, OnBehalfOf};
+use skep_proto::transport::{Caller, DelegatedCaller};
 use tonic::service::Routes;
 
 use super::limits::{CapacityPool, Limits, Reservation};
 use super::list::ListCache;
-use super::request::Target;
+use super::request::RequestTarget;
 use super::response::to_object_api_error;
-use super::state::State;
+use super::state::SwarmObjects;
 
-use crate::failure::Failure;
+use crate::failure::StatusError;
 
 /// Name of this API in the audit log.
 const AUDIT_NAME: &str = "kubernetes";
@@ -56,7 +56,7 @@ impl Router {
     /// Returns the API as an authenticated caller sees it; `None` stands for the daemon itself.
     pub fn for_caller(
         &self,
-        mut behalf: Option<OnBehalfOf>,
+        mut behalf: Option<DelegatedCaller>,
         daemon: Routes,
         engine: Engine,
     ) -> Arc<Self> {
@@ -72,7 +72,7 @@ impl Router {
                 Caller::Local | Caller::Unknown(_) => format!("local {}", behalf.origin.user),
             };
         }
-        let client = Client::in_process_for(behalf, daemon, self.client.timeout());
+        let client = Client::in_process_on_behalf_of(behalf, daemon, self.client.timeout());
         self.for_client(Arc::new(client), engine, identity)
     }
 
@@ -81,8 +81,11 @@ impl Router {
     }
 
     /// Reads the part of the swarm that an object is made of.
-    pub(super) async fn read_state(&self, about: &Target) -> Result<State, Failure> {
-        let read = State::read(&self.client, about.kind.kind, &about.space, &about.name);
+    pub(super) async fn read_state(
+        &self,
+        about: &RequestTarget,
+    ) -> Result<SwarmObjects, StatusError> {
+        let read = SwarmObjects::read(&self.client, about.kind.kind, &about.space, &about.name);
         Box::pin(read)
             .await
             .map_err(|e| to_object_api_error(e, about))

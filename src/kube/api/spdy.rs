@@ -10,8 +10,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use crate::socket::{self, Message, Reader};
-use crate::spdy::{self, Connection, Event, OpenedStream, Reason};
+use crate::socket::{self, Message, MessageReader};
+use crate::spdy::{self, Connection, Event, OpenedStream, ResetReason};
 
 /// Maximum concurrent streams of a connection; further ones are refused.
 const STREAMS_MAX: usize = 512;
@@ -35,7 +35,7 @@ struct FrameWriter {
 impl FrameWriter {
     async fn send(&self, frames: &[u8]) -> Result<()> {
         if self.is_tunnel {
-            self.write(&socket::binary(frames)).await
+            self.write(&socket::binary_frame(frames)).await
         } else {
             self.write(frames).await
         }
@@ -79,13 +79,13 @@ pub(super) struct StreamSender {
 
 impl StreamSender {
     pub async fn send(&self, data: &[u8]) -> Result<()> {
-        let frames = spdy::data(self.stream, data, false);
+        let frames = spdy::data_frames(self.stream, data, false);
         self.outlet.send(&frames).await
     }
 
     /// Closes the server's side of the stream.
-    pub async fn end(&self) -> Result<()> {
-        let frames = spdy::data(self.stream, &[], true);
+    pub async fn close(&self) -> Result<()> {
+        let frames = spdy::data_frames(self.stream, &[], true);
         self.outlet.send(&frames).await
     }
 }
@@ -102,7 +102,7 @@ pub(super) struct Session {
     buffer: Vec<u8>,
     is_open: bool,
     /// Puts together the WebSocket messages of a tunnel.
-    messages: Option<Reader>,
+    messages: Option<MessageReader>,
     connection: Connection,
     streams: BTreeMap<u32, StreamQueue>,
     outlet: Arc<FrameWriter>,
@@ -119,7 +119,7 @@ impl Session {
             from: Box::new(from),
             buffer: vec![0; BUFFER_BYTES],
             is_open: true,
-            messages: is_tunnel.then(Reader::default),
+            messages: is_tunnel.then(MessageReader::default),
             connection: Connection::default(),
             streams: BTreeMap::new(),
             outlet: Arc::new(FrameWriter {
@@ -132,7 +132,7 @@ impl Session {
     /// Returns the next stream that the client opens; `None` when it ends the connection.
     pub async fn next_stream(&mut self) -> Result<Option<Stream>> {
         loop {
-            let event = self.connection.event();
+            let event = self.connection.next_event();
             match event.map_err(|malformed| Error::invalid("frame", malformed.to_string()))? {
                 Some(Event::Opened(opened)) => {
                     if let Some(stream) = self.open_stream(opened).await? {
@@ -151,7 +151,7 @@ impl Session {
                 }
                 Some(Event::Ping(number)) => {
                     if number % 2 == 1 {
-                        self.outlet.send(&spdy::ping(number)).await?;
+                        self.outlet.send(&spdy::ping_frame(number)).await?;
                     }
                 }
                 // Kubernetes' clients have given up all streams before.
@@ -176,11 +176,11 @@ impl Session {
     async fn open_stream(&mut self, opened: OpenedStream) -> Result<Option<Stream>> {
         self.streams.retain(|_, queue| !queue.data.is_closed());
         if self.streams.len() >= STREAMS_MAX {
-            let refusal = spdy::reset(opened.stream, Reason::Refused);
+            let refusal = spdy::reset_frame(opened.stream, ResetReason::Refused);
             self.outlet.send(&refusal).await?;
             return Ok(None);
         }
-        let reply = self.connection.accept(opened.stream);
+        let reply = self.connection.accept_stream(opened.stream);
         self.outlet.send(&reply).await?;
         let (data, from) = mpsc::channel(WAITING_MAX);
         if opened.is_last {
@@ -230,7 +230,7 @@ impl Session {
                 }
                 Err(_) => {
                     is_asked = true;
-                    self.outlet.send(&spdy::ping(PING)).await?;
+                    self.outlet.send(&spdy::ping_frame(PING)).await?;
                 }
             }
         };
@@ -242,11 +242,11 @@ impl Session {
         };
         messages.feed(bytes);
         loop {
-            let message = messages.message();
+            let message = messages.next_message();
             match message.map_err(|malformed| Error::invalid("message", malformed.to_string()))? {
                 None => return Ok(()),
                 Some(Message::Data(data)) => self.connection.feed(&data),
-                Some(Message::Ping(data)) => self.outlet.write(&socket::pong(&data)).await?,
+                Some(Message::Ping(data)) => self.outlet.write(&socket::pong_frame(&data)).await?,
                 Some(Message::Close) => self.is_open = false,
             }
         }
@@ -264,7 +264,7 @@ async fn push_chunk(queue: &StreamQueue, piece: Option<Bytes>, outlet: &FrameWri
                 return Ok(());
             }
             // Fails if the client is gone, which nobody would see otherwise.
-            () = tokio::time::sleep(QUIET) => outlet.send(&spdy::ping(PING)).await?,
+            () = tokio::time::sleep(QUIET) => outlet.send(&spdy::ping_frame(PING)).await?,
         }
     }
 }
@@ -303,9 +303,9 @@ mod tests {
         let mut session = Session::new(server, false);
         let sent = [
             opening(1),
-            spdy::data(1, b"hello", true),
-            spdy::ping(1),
-            spdy::reset(1, Reason::Cancelled),
+            spdy::data_frames(1, b"hello", true),
+            spdy::ping_frame(1),
+            spdy::reset_frame(1, ResetReason::Cancelled),
             opening(3),
         ];
         client.write_all(&sent.concat()).await.unwrap();
@@ -316,7 +316,7 @@ mod tests {
         assert_eq!(stream.from.next().await, None);
         assert!(stream.gone.is_cancelled());
         stream.to.send(b"bye").await.unwrap();
-        stream.to.end().await.unwrap();
+        stream.to.close().await.unwrap();
 
         let reply = frame(&mut client).await;
         assert_eq!(reply.0, [0x80, 3, 0, 2, 0]);

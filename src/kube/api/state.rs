@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use skep_client::{Client, term};
+use skep_client::{Client, filter_term};
 use skep_proto::id::{NodeId, ServiceId};
 use skep_proto::names::STACK_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Kind, LoadRequest, LoadResponse, Network, Node, Service, Task};
 use skep_proto::{Code, Result};
 
-use super::claims::{CLAIM, TEMPLATE, Volumes};
+use super::claims::{CLAIM, TEMPLATE, VolumeIndex};
 use super::stored::{self, StoredObject};
 use super::{names, quota};
 use crate::kinds;
@@ -26,7 +26,7 @@ const OBJECT_BYTES: usize = 1 << 10;
 
 /// Objects of the swarm, read one kind after the other.
 #[derive(Debug, Default)]
-pub(super) struct State {
+pub(super) struct SwarmObjects {
     /// World version that all of it has at least.
     pub version: u64,
     /// When it was read, by the clock of this host, Unix ns.
@@ -35,7 +35,7 @@ pub(super) struct State {
     pub tasks: BTreeMap<ServiceId, Vec<Task>>,
     pub nodes: BTreeMap<NodeId, Node>,
     pub kept: Vec<StoredObject>,
-    pub volumes: Volumes,
+    pub volumes: VolumeIndex,
     /// Id of the ingress network, whose addresses are no service's own.
     pub ingress: String,
     /// Resource use of nodes and tasks.
@@ -91,7 +91,7 @@ pub(super) fn backing_swarm_kinds(kind: &str) -> Vec<Kind> {
     needed.map(|(_, source)| source).collect()
 }
 
-impl State {
+impl SwarmObjects {
     /// Returns about how much memory it takes, without kept objects, bytes.
     pub fn estimated_bytes(&self) -> usize {
         // Decoded, fields take about twice as much.
@@ -110,7 +110,7 @@ impl State {
     /// `name`, only what is needed for that object, as far as it can be told.
     pub async fn read(client: &Client, kind: &str, space: &str, name: &str) -> Result<Self> {
         // First, because what is read later may only be newer.
-        let version = client.mark().await?.version;
+        let version = client.state_version().await?.version;
         Self::read_at_min_version(version, client, kind, space, name).await
     }
 
@@ -138,8 +138,8 @@ impl State {
             // A Job may also be a run of a CronJob.
             if !is_one || (kind == "Job" && state.services.is_empty()) {
                 state.services = match kind {
-                    "Namespace" => client.services_in_brief(namespace_filter(name)).await?,
-                    "ServiceAccount" => client.services_in_brief(namespace_filter(space)).await?,
+                    "Namespace" => client.service_summaries(namespace_filter(name)).await?,
+                    "ServiceAccount" => client.service_summaries(namespace_filter(space)).await?,
                     _ => list_services(client, space).await?,
                 };
             }
@@ -161,7 +161,7 @@ impl State {
             state.nodes = nodes.map(|node| (NodeId::from(node.id()), node)).collect();
         }
         if needs(RequiredData::Volumes) {
-            state.volumes = Volumes::read(client, &state.nodes).await?;
+            state.volumes = VolumeIndex::read(client, &state.nodes).await?;
         }
         if needs(RequiredData::Networks) {
             let networks = client.networks(Vec::new()).await?;
@@ -173,7 +173,7 @@ impl State {
                 without_tasks: !needs(RequiredData::Tasks),
                 ..LoadRequest::default()
             };
-            state.load = client.load(request).await?;
+            state.load = client.resource_usage(request).await?;
         }
         if needs(RequiredData::Stored) {
             state.kept = state.read_stored_objects(client, kind, space, name).await?;
@@ -181,11 +181,11 @@ impl State {
         if kind == quota::KIND && !state.kept.is_empty() {
             let cluster = client.cluster().await?;
             for kept in &state.kept {
-                let space = crate::text(&kept.record.object, "/metadata/namespace");
+                let space = crate::str_at(&kept.record.object, "/metadata/namespace");
                 let used = Box::pin(client.quota_usage(space)).await?;
                 state
                     .grants
-                    .insert(space.to_owned(), (cluster.grant(space), used));
+                    .insert(space.to_owned(), (cluster.stack_grant(space), used));
             }
         }
         Ok(state)
@@ -223,7 +223,8 @@ impl State {
             let found = stored::get_object(client, kind, space, name).await?;
             // A workload's published ports are a Service of its name unless another one selects it.
             let has_ports = |service: &Service| {
-                names::namespaced_name(service) == (space, name) && !service.published().is_empty()
+                names::namespaced_name(service) == (space, name)
+                    && !service.published_ports().is_empty()
             };
             if found.is_some() || kind != "Service" || !self.services.iter().any(has_ports) {
                 return Ok(found.into_iter().collect());
@@ -239,7 +240,10 @@ async fn list_tasks(client: &Client, services: &[Service]) -> Result<Vec<Task>> 
         return Ok(Vec::new());
     }
     if services.len() <= SERVICES_MAX {
-        let terms = services.iter().map(|s| term("service", s.id())).collect();
+        let terms = services
+            .iter()
+            .map(|s| filter_term("service", s.id()))
+            .collect();
         match client.tasks(terms).await {
             // One of them was removed meanwhile.
             Err(error) if error.code() == Code::NotFound => {}
@@ -264,7 +268,7 @@ async fn find_service(client: &Client, name: &str) -> Result<Vec<Service>> {
 fn namespace_filter(space: &str) -> Vec<FilterTerm> {
     match space {
         "" | names::DEFAULT => Vec::new(),
-        space => vec![term("label", &format!("{STACK_LABEL}={space}"))],
+        space => vec![filter_term("label", &format!("{STACK_LABEL}={space}"))],
     }
 }
 

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Map, Value, json};
 
-use crate::text;
-use skep_client::{Client, term};
+use crate::str_at;
+use skep_client::{Client, filter_term};
 use skep_proto::kube::KubeKey;
-use skep_proto::kube::label_form::{self, KubeSelection};
+use skep_proto::kube::label_form::{self, KubeObjectSelector};
 #[cfg(test)]
 pub(super) use skep_proto::names::KUBE_OBJECT_LABEL as OBJECT;
 use skep_proto::objects::{Identified, SecretOrConfig};
@@ -126,11 +126,11 @@ fn config_name(kind: &str, space: &str, name: &str) -> String {
 }
 
 /// Returns the key that an object has according to its JSON.
-fn key_from_json(object: &Value) -> KubeKey<'_> {
+fn object_key_from_json(object: &Value) -> KubeKey<'_> {
     KubeKey {
-        kind: text(object, "/kind"),
-        namespace: text(object, "/metadata/namespace"),
-        name: text(object, "/metadata/name"),
+        kind: str_at(object, "/kind"),
+        namespace: str_at(object, "/metadata/namespace"),
+        name: str_at(object, "/metadata/name"),
     }
 }
 
@@ -152,8 +152,11 @@ async fn list_keys(
     kind: Option<&str>,
     namespace: Option<&str>,
 ) -> Result<Vec<KubeObject>> {
-    let filters = KubeSelection { kind, namespace }.to_filters();
-    let filters = filters.iter().map(|label| term("label", label)).collect();
+    let filters = KubeObjectSelector { kind, namespace }.to_filters();
+    let filters = filters
+        .iter()
+        .map(|label| filter_term("label", label))
+        .collect();
     let listed = client.list(Kind::Config, filters).await?.into_iter();
     Ok(listed
         .filter_map(|found| to_kube_object(found.object?))
@@ -173,7 +176,7 @@ async fn read_records(client: &Client, listed: Vec<KubeObject>) -> Result<Vec<St
 /// Reads the object of a config; `None` if it does not exist, or not any more.
 async fn read_config(client: &Client, reference: &str) -> Result<Option<StoredObject>> {
     match client.get(Kind::Config, reference).await {
-        Ok(found) => Ok(found.object.and_then(from_config)),
+        Ok(found) => Ok(found.object.and_then(object_from_config)),
         Err(error) if error.code() == Code::NotFound => Ok(None),
         Err(error) => Err(error),
     }
@@ -269,11 +272,11 @@ pub(super) fn collect_strings<'a>(value: &'a Value, words: &mut BTreeSet<&'a str
 
 /// Returns the object that a config stands for. Its key and its config's name have to agree with its
 /// record, because the key decides who may write it, and it is found by the name.
-fn from_config(config: object::Object) -> Option<StoredObject> {
+fn object_from_config(config: object::Object) -> Option<StoredObject> {
     let stored = to_kube_object(config)?;
     let mut record = ObjectRecord::parse(&stored.record)?;
     record.volumes = volume_sources(&stored);
-    let key = key_from_json(&record.object);
+    let key = object_key_from_json(&record.object);
     let is_consistent = stored.key().is_same_object(key)
         && backing_config_name(&stored) == config_name(key.kind, key.namespace, key.name);
     is_consistent.then(|| StoredObject {
@@ -288,7 +291,7 @@ pub(super) async fn save_object(
     record: &ObjectRecord,
     before: Option<&StoredObject>,
 ) -> Result<Meta> {
-    let key = key_from_json(&record.object);
+    let key = object_key_from_json(&record.object);
     let volumes = (!record.volumes.is_empty()).then(|| json!(record.volumes).to_string());
     let spec = FileSpec {
         name: config_name(key.kind, key.namespace, key.name),
@@ -373,12 +376,12 @@ mod tests {
                 ..Config::default()
             })
         };
-        assert!(from_config(config("key", "bank", Some("key"))).is_some());
-        let earlier = from_config(config("key", "bank", None));
+        assert!(object_from_config(config("key", "bank", Some("key"))).is_some());
+        let earlier = object_from_config(config("key", "bank", None));
         assert!(earlier.is_some(), "of an earlier version");
-        assert!(from_config(config("key", "shop", Some("key"))).is_none());
-        assert!(from_config(config("key", "bank", Some("tmp-x"))).is_none());
-        assert!(from_config(config("other", "bank", Some("key"))).is_none());
+        assert!(object_from_config(config("key", "shop", Some("key"))).is_none());
+        assert!(object_from_config(config("key", "bank", Some("tmp-x"))).is_none());
+        assert!(object_from_config(config("other", "bank", Some("key"))).is_none());
     }
 
     #[test]

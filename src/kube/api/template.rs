@@ -2,11 +2,11 @@
 //! through Kubernetes' API. It has the usual fields only.
 
 use serde_json::{Value, json};
-use skep_proto::image::followed_tag;
+use skep_proto::image::tracked_tag;
 use skep_proto::v1::{CompanionKind, ContainerSpec, ResourceRequirements, Resources, TaskSpec};
 
-use crate::json::{non_empty, object_without_nulls, set_field};
-use crate::text;
+use crate::json::{null_if_empty, object_without_nulls, set_field};
+use crate::str_at;
 
 /// Returns an image's name without its digest.
 pub(super) fn strip_digest(name: &str) -> &str {
@@ -22,11 +22,11 @@ pub(super) fn sync_images(template: &mut Value, task: &TaskSpec) {
             let own = match (list, index) {
                 ("containers", 0) => task.container.as_ref(),
                 _ => task
-                    .companion(text(container, "/name"))
+                    .companion(str_at(container, "/name"))
                     .and_then(|companion| companion.container.as_ref()),
             };
             let now = own.map_or("", |own| strip_digest(&own.image));
-            let is_other = !now.is_empty() && strip_digest(text(container, "/image")) != now;
+            let is_other = !now.is_empty() && strip_digest(str_at(container, "/image")) != now;
             if is_other {
                 set_field(container, "image", now);
             }
@@ -35,7 +35,7 @@ pub(super) fn sync_images(template: &mut Value, task: &TaskSpec) {
 }
 
 /// Returns the template, whose first container and label `app` have the workload's name.
-pub(super) fn from_task_spec(name: &str, task: &TaskSpec, restart: &str) -> Value {
+pub(super) fn pod_template_from_task_spec(name: &str, task: &TaskSpec, restart: &str) -> Value {
     let main = task.container.clone().unwrap_or_default();
     let mut containers = vec![container_object(name, &main, task.resources)];
     let mut init = Vec::new();
@@ -49,7 +49,7 @@ pub(super) fn from_task_spec(name: &str, task: &TaskSpec, restart: &str) -> Valu
     }
     let spec = object_without_nulls([
         ("containers", json!(containers)),
-        ("initContainers", non_empty(init)),
+        ("initContainers", null_if_empty(init)),
         ("restartPolicy", json!(restart)),
     ]);
     json!({"metadata": {"labels": {"app": name}}, "spec": spec})
@@ -74,7 +74,7 @@ fn container_object(
     let requests = resource_quantities(&resources.reservations.unwrap_or_default());
     let resources = object_without_nulls([("limits", limits), ("requests", requests)]);
     // Without a tag beside it, the digest may be what its author chose.
-    let image = match followed_tag(container) {
+    let image = match tracked_tag(container) {
         Some(_) => strip_digest(&container.image),
         None => container.image.as_str(),
     };
@@ -82,10 +82,10 @@ fn container_object(
     object_without_nulls([
         ("name", json!(name)),
         ("image", json!(image)),
-        ("command", non_empty(container.command.clone())),
-        ("args", non_empty(container.args.clone())),
-        ("env", non_empty(env)),
-        ("workingDir", non_empty(container.dir.as_str())),
+        ("command", null_if_empty(container.command.clone())),
+        ("args", null_if_empty(container.args.clone())),
+        ("env", null_if_empty(env)),
+        ("workingDir", null_if_empty(container.dir.as_str())),
         ("resources", resources),
         ("stdin", json!(is_set(container.open_stdin))),
         ("tty", json!(is_set(container.tty))),
@@ -95,7 +95,7 @@ fn container_object(
 /// Returns amounts of CPU and memory; null if there are none.
 pub(super) fn resource_quantities(resources: &Resources) -> Value {
     let (cpus, bytes) = (resources.nano_cpus, resources.memory_bytes);
-    non_empty(object_without_nulls([
+    null_if_empty(object_without_nulls([
         ("cpu", json!((cpus > 0).then(|| format_cpu(cpus)))),
         ("memory", json!((bytes > 0).then(|| bytes.to_string()))),
     ]))

@@ -28,9 +28,9 @@ use super::response::{self, ApiResult, to_api_error};
 use super::router::Router;
 use super::state::backing_swarm_kinds;
 use super::workload::Workload;
-use crate::failure::Failure;
+use crate::failure::StatusError;
 use crate::json::{object_key, set_field};
-use crate::text;
+use crate::str_at;
 use last_state::LastKnownObjects;
 
 /// Default and maximum duration of a watch; clients then start the next one.
@@ -80,7 +80,7 @@ pub(super) async fn start_watch(
 ) -> ApiResult {
     let limits = router.limits();
     let mut own = router.new_reservation(&limits.watches);
-    if !own.resize(1) {
+    if !own.try_resize(1) {
         let why = "too many watches are open on this host or for this client";
         return Err(too_many_requests(why));
     }
@@ -91,13 +91,13 @@ pub(super) async fn start_watch(
         (_, text) => {
             let version = text.parse().map_err(|_| {
                 let why = format!("Invalid value: {text:?}");
-                Failure::invalid(place.kind, "", "resourceVersion", &why)
+                StatusError::invalid(place.kind, "", "resourceVersion", &why)
             })?;
             match router.list_cache().cached_snapshot(&selected.key, version) {
                 Some(known) => known,
                 // As an event, after which clients list again.
                 None => {
-                    let expired = Failure::expired(version).status();
+                    let expired = StatusError::resource_version_expired(version).to_status_object();
                     let lines = stream::iter([encode_event("ERROR", &expired)]);
                     return Ok(response::streaming_response("application/json", lines));
                 }
@@ -114,7 +114,7 @@ pub(super) async fn start_watch(
         ..WatchRequest::default()
     };
     // Subscribes before the first read, so that no change is missed.
-    let events = router.client().watch(request).await;
+    let events = router.client().watch_events(request).await;
     let events = events.map_err(|e| to_api_error(&e))?;
     let watch = Watch {
         router: router.clone(),
@@ -140,7 +140,7 @@ pub(super) async fn start_watch(
             Ok(Some(lines)) => Some((lines, Some(watch))),
             Ok(None) => None,
             Err(error) => {
-                let status = to_api_error(&error).status();
+                let status = to_api_error(&error).to_status_object();
                 Some((encode_event("ERROR", &status), None))
             }
         }
@@ -170,7 +170,7 @@ impl Watch {
                 while let Some(Ok(Some(_))) = self.events.message().now_or_never() {}
             }
             // Before the turn, because it fails without a quorum.
-            let version = self.router.client().mark().await?.version;
+            let version = self.router.client().state_version().await?.version;
             let is_polled = self.sources.contains(&Kind::Volume);
             if is_polled && self.version.replace(version) == Some(version) {
                 self.next_change = Some(Instant::now() + POLL);
@@ -206,9 +206,9 @@ impl Watch {
                 let left = u64::try_from(at_ns.saturating_sub(state.read_at_ns));
                 Instant::now() + Duration::from_nanos(left.unwrap_or_default()).min(DURATION_MAX)
             });
-        let items = self.selected.objects(&state);
+        let items = self.selected.matching_objects(&state);
         let now = build_snapshot(&items);
-        if !self.room.resize(estimate_snapshot_size(&now)) {
+        if !self.room.try_resize(estimate_snapshot_size(&now)) {
             let why = "the watches on this host have reached their memory limit";
             return Err(Error::new(Code::Exhausted, why)
                 .hint("narrow the watch with a selector or a namespace, or use another manager"));
@@ -220,7 +220,7 @@ impl Watch {
             let kind = match self.known.get(&key) {
                 Some(old) if Some(old.digest) == digest => continue,
                 // Another object of the same name: the old one is gone.
-                Some(old) if text(&old.to_stub_object(), UID) != text(item, UID) => {
+                Some(old) if str_at(&old.to_stub_object(), UID) != str_at(item, UID) => {
                     let old = self.last_known_object(&key, old);
                     self.write_event("DELETED", &old, &mut out);
                     "ADDED"

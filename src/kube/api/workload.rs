@@ -5,11 +5,11 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{Concurrency, Service, Task, TaskSpec};
 
-use super::state::State;
+use super::state::SwarmObjects;
 use super::stored::ObjectRecord;
 use super::{names, template};
-use crate::json::{non_empty, object_without_nulls, value_at};
-use crate::text;
+use crate::json::{null_if_empty, object_without_nulls, value_at};
+use crate::str_at;
 
 /// Annotation with the number of a Deployment's template.
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
@@ -46,7 +46,7 @@ impl<'a> Workload<'a> {
         });
         let record =
             record.unwrap_or_else(|| ObjectRecord::new(object_from_service(service, name)));
-        let kind = text(&record.object, "/kind");
+        let kind = str_at(&record.object, "/kind");
         let kind = KINDS.iter().copied().find(|known| *known == kind);
         Self {
             service,
@@ -63,13 +63,13 @@ impl<'a> Workload<'a> {
     }
 
     /// Returns all task records of the service.
-    pub fn tasks<'s>(&self, state: &'s State) -> &'s [Task] {
+    pub fn tasks<'s>(&self, state: &'s SwarmObjects) -> &'s [Task] {
         let tasks = state.tasks.get(self.service.id());
         tasks.map_or(&[], Vec::as_slice)
     }
 
     /// Returns the World version at which the service or one of its tasks last changed.
-    pub fn version(&self, state: &State) -> u64 {
+    pub fn version(&self, state: &SwarmObjects) -> u64 {
         let tasks = self.tasks(state).iter();
         let versions = tasks.map(|task| task.meta().status_version);
         let own = self.service.meta();
@@ -84,7 +84,7 @@ pub(super) fn is_paused(object: &Value) -> bool {
 
 /// Returns the pod template of an object; a Pod is its own.
 pub(super) fn get_pod_template(object: &Value) -> &Value {
-    value_at(object, pod_template_pointer(text(object, "/kind")))
+    value_at(object, pod_template_pointer(str_at(object, "/kind")))
 }
 
 /// Returns where objects of a kind have their pod template.
@@ -110,11 +110,11 @@ fn workload_kind(service: &Service) -> &'static str {
 
 /// Takes over the number of replicas and the images from the service.
 fn sync_from_service(object: &mut Value, service: &Service) {
-    let has_replicas = matches!(text(object, "/kind"), "Deployment" | "StatefulSet");
+    let has_replicas = matches!(str_at(object, "/kind"), "Deployment" | "StatefulSet");
     if has_replicas && let Some(Value::Object(spec)) = object.get_mut("spec") {
         spec.insert("replicas".to_owned(), json!(service.replicas()));
     }
-    let pointer = pod_template_pointer(text(object, "/kind"));
+    let pointer = pod_template_pointer(str_at(object, "/kind"));
     let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
     if let (Some(template), Some(task)) = (object.pointer_mut(pointer), task) {
         template::sync_images(template, task);
@@ -127,8 +127,11 @@ fn object_from_service(service: &Service, name: &str) -> Value {
     let task: TaskSpec = spec.task.clone().unwrap_or_default();
     let kind = workload_kind(service);
     let is_job = matches!(kind, "Job" | "CronJob");
-    let template =
-        template::from_task_spec(name, &task, if is_job { "OnFailure" } else { "Always" });
+    let template = template::pod_template_from_task_spec(
+        name,
+        &task,
+        if is_job { "OnFailure" } else { "Always" },
+    );
     let labels = spec.labels.iter();
     let labels = labels.filter(|(key, _)| !key.starts_with("com.docker."));
     let labels: serde_json::Map<_, _> = labels.map(|(k, v)| (k.clone(), json!(v))).collect();
@@ -150,7 +153,7 @@ fn object_from_service(service: &Service, name: &str) -> Value {
             };
             object_without_nulls([
                 ("schedule", json!(schedule.cron)),
-                ("timeZone", non_empty(schedule.timezone.as_str())),
+                ("timeZone", null_if_empty(schedule.timezone.as_str())),
                 ("suspend", json!(schedule.suspended)),
                 ("concurrencyPolicy", json!(concurrency)),
                 ("jobTemplate", json!({"spec": job()})),

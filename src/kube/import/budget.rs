@@ -26,7 +26,7 @@ impl<'a> ByteBudget<'a> {
     }
 
     /// Takes the bytes of what is about to be added.
-    pub fn take(&self, bytes: usize) -> Result<()> {
+    pub fn consume(&self, bytes: usize) -> Result<()> {
         let left = self.left.get().checked_sub(bytes).ok_or_else(|| {
             let message = format!(
                 "the variables, arguments, labels and mounts exceed {BYTES_MAX} bytes after \

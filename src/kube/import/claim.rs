@@ -98,7 +98,7 @@ impl VolumeOwner {
     }
 
     /// Whether both are the same, or one is a claim that has its name from the other.
-    fn is_same_or_derived(&self, other: &Self) -> bool {
+    fn is_same_or_derived_claim(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Claim(claim), template @ Self::Template { .. })
             | (template @ Self::Template { .. }, Self::Claim(claim)) => {
@@ -249,7 +249,7 @@ impl ClaimBindings {
             VolumeNameSuffix::EachPod => vec![between(VolumeNameSuffix::Number(0), end)],
         };
         let mut owners = overlapping.into_iter().flatten().flat_map(|(_, all)| all);
-        owners.find(|other| !owner.is_same_or_derived(other))
+        owners.find(|other| !owner.is_same_or_derived_claim(other))
     }
 
     /// Returns the source of an owner's whole volume, and chooses one if it has none. A template takes

@@ -10,7 +10,7 @@ use skep_proto::v1::{
 use super::Importer;
 use super::pod::PodContext;
 use super::types::{Container, Probe, Resources, Security};
-use crate::json::or_if_empty;
+use crate::json::non_empty_or;
 
 impl Importer {
     /// Converts a container to a task that has only this one. `spec` has the settings of its pod.
@@ -30,7 +30,7 @@ impl Importer {
         }
         let labels = meta.labels.iter();
         let length = labels.clone().map(|(k, v)| k.len() + v.len()).sum();
-        common.allowance.take(length)?;
+        common.allowance.consume(length)?;
         spec.labels = labels.map(|(k, v)| (k.clone(), v.to_string())).collect();
         let environment = self.convert_environment(common, container)?;
         let mut words = |words: &[ScalarString]| -> Result<Vec<String>> {
@@ -199,7 +199,7 @@ impl Importer {
         let test_of = |probe: &Probe| match (&probe.exec, &probe.http_get, &probe.tcp_socket) {
             (Some(exec), ..) => Some(probe::exec_check(&exec.command)),
             (_, Some(get), _) => port(&get.port)
-                .map(|port| probe::http_check(or_if_empty(&get.scheme, "http"), port, &get.path)),
+                .map(|port| probe::http_check(non_empty_or(&get.scheme, "http"), port, &get.path)),
             (_, _, Some(socket)) => port(&socket.port).map(probe::tcp_check),
             _ => None,
         };

@@ -17,16 +17,16 @@ const FILE_NAME_LEN_MAX: usize = 64;
 const HASH_LEN: usize = 12;
 
 /// Contents of a ConfigMap or Secret, by key.
-pub type Contents = BTreeMap<String, Vec<u8>>;
+pub type DataByKey = BTreeMap<String, Vec<u8>>;
 
 /// Whether it is a ConfigMap or a Secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum DataObjectKind {
     Config,
     Secret,
 }
 
-impl Kind {
+impl DataObjectKind {
     /// Returns the name of the kind in Kubernetes.
     pub fn kind_name(self) -> &'static str {
         match self {
@@ -39,19 +39,19 @@ impl Kind {
 /// All ConfigMaps and Secrets of a manifest.
 #[derive(Debug, Default)]
 pub struct ConfigMapSecretStore {
-    kept: BTreeMap<(Kind, String), Rc<Contents>>,
-    used: BTreeSet<(Kind, String)>,
+    kept: BTreeMap<(DataObjectKind, String), Rc<DataByKey>>,
+    used: BTreeSet<(DataObjectKind, String)>,
 }
 
 impl ConfigMapSecretStore {
     /// Stores the contents of a ConfigMap or Secret.
     pub fn insert(&mut self, kind: &str, who: &str, data: Data) -> Result<()> {
         let kind = match kind {
-            "Secret" => Kind::Secret,
-            _ => Kind::Config,
+            "Secret" => DataObjectKind::Secret,
+            _ => DataObjectKind::Config,
         };
-        let mut contents = Contents::new();
-        let is_encoded = kind == Kind::Secret;
+        let mut contents = DataByKey::new();
+        let is_encoded = kind == DataObjectKind::Secret;
         for (key, value) in data.data {
             let value = if is_encoded {
                 decode_base64(who, &key, &value)?
@@ -72,7 +72,7 @@ impl ConfigMapSecretStore {
     }
 
     /// Returns the contents of a ConfigMap or Secret, and marks it as used.
-    pub fn get(&mut self, kind: Kind, name: &str) -> Option<Rc<Contents>> {
+    pub fn get(&mut self, kind: DataObjectKind, name: &str) -> Option<Rc<DataByKey>> {
         let key = (kind, name.to_owned());
         let found = self.kept.get(&key)?.clone();
         self.used.insert(key);

@@ -3,16 +3,16 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use skep_compose::import::file::Text;
+use skep_compose::import::file::EscapedString;
 use skep_compose::import::units;
 use skep_proto::Result;
 
 use super::Importer;
 use super::budget::ByteBudget;
-use super::data::Kind;
+use super::data::DataObjectKind;
 use super::pod::PodContext;
 use super::types::{Container, KeyRef, Meta, Source, StringMap, Variables};
-use crate::json::or_if_empty;
+use crate::json::non_empty_or;
 
 /// Value of a variable.
 #[derive(Debug, Clone)]
@@ -20,7 +20,7 @@ struct Variable {
     /// Form in a spec, which is a Go template.
     value: String,
     /// Form in a stack file, which may also refer to variables that are set on deploy.
-    text: Text,
+    text: EscapedString,
     /// Literal value, if that is known before the container runs.
     plain: Option<String>,
 }
@@ -67,9 +67,9 @@ impl<'a> Environment<'a> {
     }
 
     /// Returns the variables whose values are completed on deploy.
-    pub fn deploy_time_variables(&self) -> BTreeMap<String, Text> {
+    pub fn deploy_time_variables(&self) -> BTreeMap<String, EscapedString> {
         let known = self.known.iter();
-        let open = known.filter(|(_, v)| v.text != Text::from(&v.value));
+        let open = known.filter(|(_, v)| v.text != EscapedString::from(&v.value));
         open.map(|(name, v)| (name.clone(), v.text.clone()))
             .collect()
     }
@@ -91,7 +91,7 @@ impl<'a> Environment<'a> {
                     }
                 }
             };
-            self.allowance.take(next.len())?;
+            self.allowance.consume(next.len())?;
             out.push_str(&next);
         }
         Ok((out, unknown))
@@ -111,10 +111,10 @@ impl<'a> Environment<'a> {
                     None => Cow::Owned(Variable::from_literal(&format!("$({name})"))),
                 },
             };
-            self.allowance.take(next.text.as_str().len())?;
+            self.allowance.consume(next.text.as_str().len())?;
             made.plain = made.plain.zip(next.plain.as_deref()).map(|(a, b)| a + b);
             made.value.push_str(&next.value);
-            made.text = made.text.followed_by(&next.text);
+            made.text = made.text.concat_with(&next.text);
         }
         Ok(made)
     }
@@ -172,7 +172,7 @@ impl Importer {
                 Some(source) => {
                     let found = self.convert_value_from(who, pod, &variable.name, source);
                     let text = found.as_ref().map_or("", |found| found.text.as_str());
-                    common.allowance.take(text.len())?;
+                    common.allowance.consume(text.len())?;
                     found
                 }
             };
@@ -197,8 +197,8 @@ impl Importer {
         into: &mut Environment<'_>,
     ) -> Result<()> {
         let found = [
-            (Kind::Config, &from.config_map_ref),
-            (Kind::Secret, &from.secret_ref),
+            (DataObjectKind::Config, &from.config_map_ref),
+            (DataObjectKind::Secret, &from.secret_ref),
         ];
         for (kind, named) in found {
             let Some(named) = named else { continue };
@@ -215,7 +215,7 @@ impl Importer {
             };
             for (key, value) in &*contents {
                 let length = from.prefix.len() + key.len() + value.len();
-                into.allowance.take(length)?;
+                into.allowance.consume(length)?;
                 let name = format!("{}{key}", from.prefix);
                 let value = Variable::from_literal(&String::from_utf8_lossy(value));
                 into.set(&name, value);
@@ -244,8 +244,8 @@ impl Importer {
             return made;
         }
         let (kind, key) = match (&from.config_map_key_ref, &from.secret_key_ref) {
-            (Some(key), _) => (Kind::Config, key),
-            (_, Some(key)) => (Kind::Secret, key),
+            (Some(key), _) => (DataObjectKind::Config, key),
+            (_, Some(key)) => (DataObjectKind::Secret, key),
             _ => return None,
         };
         self.resolve_key_ref(who, name, kind, key)
@@ -255,7 +255,7 @@ impl Importer {
         &mut self,
         who: &str,
         name: &str,
-        kind: Kind,
+        kind: DataObjectKind,
         key: &KeyRef,
     ) -> Option<Variable> {
         let contents = self.shelf.get(kind, &key.name);
@@ -268,7 +268,7 @@ impl Importer {
         if *key.optional {
             return None;
         }
-        let text = Text::variable(name);
+        let text = EscapedString::variable_reference(name);
         let remark = format!(
             "{} {} has no {} in the file: give it as {} when you deploy",
             kind.kind_name(),
@@ -283,8 +283,8 @@ impl Importer {
         })
     }
 
-    fn warn_secret_in_env(&mut self, who: &str, kind: Kind) {
-        if kind == Kind::Secret {
+    fn warn_secret_in_env(&mut self, who: &str, kind: DataObjectKind) {
+        if kind == DataObjectKind::Secret {
             let text = "environment has secrets in it, which skep service inspect shows: as files \
                         (secrets:) nobody sees them";
             self.remarks.add(who, text);
@@ -307,7 +307,7 @@ fn resolve_field_ref(pod: &Meta, path: &str) -> Option<Variable> {
         "metadata.name" => Variable::from_template("{{.Task.Name}}"),
         "metadata.uid" => Variable::from_template("{{.Task.ID}}"),
         "spec.nodeName" => Variable::from_template("{{.Node.Hostname}}"),
-        "metadata.namespace" => Variable::from_literal(or_if_empty(&pod.namespace, "default")),
+        "metadata.namespace" => Variable::from_literal(non_empty_or(&pod.namespace, "default")),
         _ => return None,
     })
 }

@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 
 use super::types::StringMap;
 use super::{ConvertedWorkload, Importer};
-use crate::by_label::ByLabel;
-use crate::selector::Labels;
+use crate::by_label::LabelIndex;
+use crate::selector::LabelSelector;
 
 /// Places of workloads in [`Importer::made`].
 pub struct WorkloadIndex {
-    by_label: ByLabel<usize>,
+    by_label: LabelIndex<usize>,
     /// By kind and name.
     by_name: BTreeMap<(String, String), usize>,
 }
 
 impl WorkloadIndex {
     fn new(made: &[ConvertedWorkload]) -> Self {
-        let (mut by_label, mut by_name) = (ByLabel::default(), BTreeMap::new());
+        let (mut by_label, mut by_name) = (LabelIndex::default(), BTreeMap::new());
         for (place, workload) in made.iter().enumerate() {
             by_label.add(label_pairs(&workload.labels), place);
             let name = (workload.kind.clone(), workload.name.clone());
@@ -43,7 +43,7 @@ impl Importer {
         let index = self
             .index
             .get_or_insert_with(|| WorkloadIndex::new(&self.made));
-        let wanted: Labels = label_pairs(labels).collect();
+        let wanted: LabelSelector = label_pairs(labels).collect();
         let near = index.by_label.candidates(&wanted).copied();
         let found = near.filter(|place| self.made.get(*place).is_some_and(&fits));
         found.take(most).collect()

@@ -19,18 +19,18 @@ mod workload;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use skep_compose::import::remarks::Remarks;
+use skep_compose::import::remarks::ImportWarnings;
 use skep_compose::import::specs::ImportedStack;
-use skep_compose::import::{Imported, read};
+use skep_compose::import::{ImportOutput, read};
 use skep_proto::names::KUBE_DEFAULT_SPACE;
 use skep_proto::{Error, Result};
 
 use crate::json::{display_name, value_at};
-use crate::{selector, text};
+use crate::{selector, str_at};
 use data::ConfigMapSecretStore;
 use types::{ContainerPort, Meta, StringMap};
 pub use unsupported_keys::UNSUPPORTED_KEYS;
-use unsupported_keys::advice_for_kind;
+use unsupported_keys::unsupported_kind_hint;
 
 /// Maximum nesting depth of `List` objects.
 const DEPTH_MAX: usize = 8;
@@ -67,7 +67,7 @@ struct ConvertedWorkload {
 #[derive(Default)]
 struct Importer {
     stack: ImportedStack,
-    remarks: Remarks,
+    remarks: ImportWarnings,
     /// First value that no service can run with.
     invalid: Option<Error>,
     objects: read::ObjectReader,
@@ -90,7 +90,7 @@ struct Importer {
 }
 
 /// Converts a manifest to a stack.
-pub fn import(manifest: &str) -> Result<Imported> {
+pub fn import(manifest: &str) -> Result<ImportOutput> {
     let documents = read::parse_documents(manifest).map_err(|error| {
         if manifest.contains("{{") {
             error.hint("render the templates first: helm template … | skep import kube -")
@@ -111,13 +111,13 @@ pub fn import(manifest: &str) -> Result<Imported> {
 }
 
 /// Converts one workload, with the objects around it, to a part of its namespace's stack file.
-pub fn import_for_api(objects: Vec<Value>) -> Result<Imported> {
+pub fn import_for_api(objects: Vec<Value>) -> Result<ImportOutput> {
     convert(true, objects).map(Importer::into_result)
 }
 
 /// Converts one workload, with the objects around it, to specs. An invalid value is an error here,
 /// while a stack file has a remark on it, because its user can still edit it.
-pub(crate) fn convert_to_specs(objects: Vec<Value>) -> Result<(ImportedStack, Remarks)> {
+pub(crate) fn convert_to_specs(objects: Vec<Value>) -> Result<(ImportedStack, ImportWarnings)> {
     let import = convert(true, objects)?;
     import
         .invalid
@@ -137,7 +137,7 @@ fn convert(is_partial: bool, mut objects: Vec<Value>) -> Result<Importer> {
         kind if WORKLOADS.contains(&kind) => 1,
         _ => 2,
     };
-    objects.sort_by_key(|object| rank(text(object, "/kind")));
+    objects.sort_by_key(|object| rank(str_at(object, "/kind")));
     for object in &objects {
         import.convert_object(object)?;
     }
@@ -146,7 +146,7 @@ fn convert(is_partial: bool, mut objects: Vec<Value>) -> Result<Importer> {
 }
 
 fn flatten_lists(document: Value, objects: &mut Vec<Value>, depth: usize) -> Result<()> {
-    let kind = text(&document, "/kind");
+    let kind = str_at(&document, "/kind");
     if kind.is_empty() {
         return Err(Error::invalid(
             "FILE",
@@ -169,8 +169,8 @@ fn flatten_lists(document: Value, objects: &mut Vec<Value>, depth: usize) -> Res
 }
 
 impl Importer {
-    fn into_result(self) -> Imported {
-        Imported::new(&self.stack, self.remarks)
+    fn into_result(self) -> ImportOutput {
+        ImportOutput::new(&self.stack, self.remarks)
     }
 
     /// Reports an invalid value; `text` names its field.
@@ -182,7 +182,7 @@ impl Importer {
 
     /// Names the stack after the objects' namespace.
     fn set_stack_name(&mut self, objects: &[Value]) {
-        let spaces = objects.iter().map(|o| text(o, "/metadata/namespace"));
+        let spaces = objects.iter().map(|o| str_at(o, "/metadata/namespace"));
         let spaces: BTreeSet<&str> = spaces.filter(|s| !s.is_empty()).collect();
         let mut names = spaces.iter();
         match (names.next(), names.next()) {
@@ -202,7 +202,7 @@ impl Importer {
     }
 
     fn convert_object(&mut self, object: &Value) -> Result<()> {
-        let kind = text(object, "/kind");
+        let kind = str_at(object, "/kind");
         let who = display_name(object);
         if WORKLOADS.contains(&kind) && self.is_skipped_hook(&who, object) {
             return Ok(());
@@ -249,8 +249,10 @@ impl Importer {
                 self.remarks.add(&who, text);
             }
             kind => {
-                self.remarks
-                    .add(&who, format!("is left out: {}", advice_for_kind(kind)));
+                self.remarks.add(
+                    &who,
+                    format!("is left out: {}", unsupported_kind_hint(kind)),
+                );
             }
         }
         Ok(())
@@ -258,7 +260,7 @@ impl Importer {
 
     /// Whether a Helm hook runs only at other times than an install or upgrade.
     fn is_skipped_hook(&mut self, who: &str, object: &Value) -> bool {
-        let when = text(object, "/metadata/annotations/helm.sh~1hook");
+        let when = str_at(object, "/metadata/annotations/helm.sh~1hook");
         if when.is_empty() {
             return false;
         }

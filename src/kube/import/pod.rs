@@ -42,7 +42,7 @@ impl Importer {
     ) -> Result<String> {
         let spec = &pod.spec;
         self.report_annotations(who, &pod.metadata);
-        let main = units::unused_name(&self.stack.containers, name);
+        let main = units::unique_sanitized_name(&self.stack.containers, name);
         let mut base = self.pod_level_container_spec(who, pod);
         service.task().placement = Some(self.convert_placement(who, pod, &main));
         if *spec.host_network {
@@ -83,7 +83,7 @@ impl Importer {
         let beside = beside.iter().zip(repeat(false));
         let before = spec.init_containers.iter().zip(repeat(true));
         for (container, is_first) in before.chain(beside) {
-            common.allowance.take(shared.groups.len())?;
+            common.allowance.consume(shared.groups.len())?;
             // An init container that always restarts is a sidecar.
             let is_init = is_first && *container.restart_policy != *"Always";
             if is_first && !is_init {
@@ -94,7 +94,7 @@ impl Importer {
                 self.remarks.add(who, text);
             }
             let key = format!("{name}-{}", container.name);
-            let key = units::unused_name(&self.stack.containers, &key);
+            let key = units::unique_sanitized_name(&self.stack.containers, &key);
             let own = self.convert_container(&common, container, &key, shared.clone())?;
             self.publish_host_ports(&common, container, &mut service);
             if own.gpus.is_some() {
@@ -149,7 +149,7 @@ impl Importer {
         };
         for alias in &spec.host_aliases {
             for name in &alias.hostnames {
-                match parse::host_entry(&format!("{name}={}", alias.ip)) {
+                match parse::parse_host_entry(&format!("{name}={}", alias.ip)) {
                     Ok(entry) => base.hosts.push(entry.0),
                     Err(_) => {
                         let why = "expected a host name and an IP address";

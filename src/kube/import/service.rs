@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use skep_compose::import::specs::ImportedStack;
 use skep_compose::import::units;
 use skep_compose::parse;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{EndpointMode, PortMode, Scaling};
 
 use super::rollout::resolve_int_or_percent;
 use super::types::{Autoscaler, Budget, Service, ServicePort, StringMap};
 use super::{ConvertedWorkload, Importer};
-use crate::json::or_if_empty;
+use crate::json::non_empty_or;
 
 /// Beginning of an alias that leads to the tasks, also if the service has an address.
 const TASKS: &str = "tasks.";
@@ -38,7 +38,7 @@ fn port_owners(stack: &ImportedStack) -> PortOwners {
 
 /// Returns a port's protocol in lower case; an empty one is TCP.
 fn normalize_protocol(word: &str) -> String {
-    or_if_empty(word, "tcp").to_ascii_lowercase()
+    non_empty_or(word, "tcp").to_ascii_lowercase()
 }
 
 impl ConvertedWorkload {
@@ -174,7 +174,7 @@ impl Importer {
             Some(_) => {}
             None => {
                 self.leads.insert(place, rule.clone());
-                match parse::port(&rule) {
+                match parse::parse_port_spec(&rule) {
                     _ if number == wanted => {}
                     Ok(ports) => service.endpoint().virtual_ports.extend(ports),
                     Err(_) => {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use skep_compose::import::field_use::Field;
+use skep_compose::import::field_use::TrackedField;
 use skep_compose::import::read::ScalarString;
 
 /// Defines structs of manifests; absent fields have their defaults.
@@ -28,8 +28,8 @@ objects! {
         name: ScalarString,
         generate_name: ScalarString,
         namespace: ScalarString,
-        labels: Field<StringMap>,
-        annotations: Field<StringMap>,
+        labels: TrackedField<StringMap>,
+        annotations: TrackedField<StringMap>,
     }
 
     // ---- Workloads ----
@@ -41,21 +41,21 @@ objects! {
 
     // Fields of all kinds of workloads; each kind has some of them.
     WorkloadSpec {
-        replicas: Field<Option<u64>>,
-        min_ready_seconds: Field<i64>,
-        progress_deadline_seconds: Field<Option<i64>>,
+        replicas: TrackedField<Option<u64>>,
+        min_ready_seconds: TrackedField<i64>,
+        progress_deadline_seconds: TrackedField<Option<i64>>,
         strategy: Strategy,
         update_strategy: Strategy,
         service_name: ScalarString,
         volume_claim_templates: Vec<Claim>,
-        completions: Field<Option<u64>>,
-        parallelism: Field<Option<u64>>,
-        backoff_limit: Field<Option<u64>>,
-        suspend: Field<bool>,
+        completions: TrackedField<Option<u64>>,
+        parallelism: TrackedField<Option<u64>>,
+        backoff_limit: TrackedField<Option<u64>>,
+        suspend: TrackedField<bool>,
         schedule: ScalarString,
         time_zone: ScalarString,
         concurrency_policy: ScalarString,
-        successful_jobs_history_limit: Field<Option<u64>>,
+        successful_jobs_history_limit: TrackedField<Option<u64>>,
         job_template: Option<Box<Template>>,
         template: Pod,
     }
@@ -79,31 +79,31 @@ objects! {
     PodSpec {
         containers: Vec<Container>,
         init_containers: Vec<Container>,
-        volumes: Vec<Field<Volume>>,
+        volumes: Vec<TrackedField<Volume>>,
         restart_policy: ScalarString,
-        termination_grace_period_seconds: Field<Option<i64>>,
+        termination_grace_period_seconds: TrackedField<Option<i64>>,
         node_selector: StringMap,
         node_name: ScalarString,
         affinity: Affinity,
         topology_spread_constraints: Vec<Spread>,
         security_context: PodSecurity,
         hostname: ScalarString,
-        host_network: Field<bool>,
+        host_network: TrackedField<bool>,
         host_aliases: Vec<HostAlias>,
         dns_config: Dns,
     }
 
-    Named { name: ScalarString, optional: Field<bool>, }
+    Named { name: ScalarString, optional: TrackedField<bool>, }
     HostAlias { ip: ScalarString, hostnames: Vec<ScalarString>, }
     Dns { nameservers: Vec<ScalarString>, searches: Vec<ScalarString>, options: Vec<Pair>, }
     Pair { name: ScalarString, value: Option<ScalarString>, }
 
     PodSecurity {
-        run_as_user: Field<Option<i64>>,
-        run_as_group: Field<Option<i64>>,
-        run_as_non_root: Field<Option<bool>>,
-        fs_group: Field<Option<i64>>,
-        supplemental_groups: Field<Vec<i64>>,
+        run_as_user: TrackedField<Option<i64>>,
+        run_as_group: TrackedField<Option<i64>>,
+        run_as_non_root: TrackedField<Option<bool>>,
+        fs_group: TrackedField<Option<i64>>,
+        supplemental_groups: TrackedField<Vec<i64>>,
         sysctls: Vec<Pair>,
         seccomp_profile: Profile,
     }
@@ -124,13 +124,13 @@ objects! {
         ports: Vec<ContainerPort>,
         resources: Resources,
         volume_mounts: Vec<VolumeMount>,
-        liveness_probe: Field<Option<Probe>>,
-        readiness_probe: Field<Option<Probe>>,
-        startup_probe: Field<Option<Probe>>,
+        liveness_probe: TrackedField<Option<Probe>>,
+        readiness_probe: TrackedField<Option<Probe>>,
+        startup_probe: TrackedField<Option<Probe>>,
         security_context: Security,
         restart_policy: ScalarString,
-        stdin: Field<bool>,
-        tty: Field<bool>,
+        stdin: TrackedField<bool>,
+        tty: TrackedField<bool>,
     }
 
     Variable { name: ScalarString, value: ScalarString, value_from: Option<Source>, }
@@ -141,14 +141,14 @@ objects! {
         field_ref: Option<FieldRef>,
     }
 
-    KeyRef { name: ScalarString, key: ScalarString, optional: Field<bool>, }
+    KeyRef { name: ScalarString, key: ScalarString, optional: TrackedField<bool>, }
     FieldRef { field_path: ScalarString, }
     Variables { prefix: ScalarString, config_map_ref: Option<Named>, secret_ref: Option<Named>, }
 
     ContainerPort {
         name: ScalarString,
-        container_port: Field<u16>,
-        host_port: Field<Option<u16>>,
+        container_port: TrackedField<u16>,
+        host_port: TrackedField<Option<u16>>,
         #[serde(rename = "hostIP")]
         host_ip: ScalarString,
         protocol: ScalarString,
@@ -160,7 +160,7 @@ objects! {
         name: ScalarString,
         mount_path: ScalarString,
         sub_path: ScalarString,
-        read_only: Field<bool>,
+        read_only: TrackedField<bool>,
         mount_propagation: ScalarString,
     }
 
@@ -168,10 +168,10 @@ objects! {
         exec: Option<Exec>,
         http_get: Option<Get>,
         tcp_socket: Option<Socket>,
-        initial_delay_seconds: Field<i64>,
-        period_seconds: Field<Option<i64>>,
-        timeout_seconds: Field<Option<i64>>,
-        failure_threshold: Field<Option<i64>>,
+        initial_delay_seconds: TrackedField<i64>,
+        period_seconds: TrackedField<Option<i64>>,
+        timeout_seconds: TrackedField<Option<i64>>,
+        failure_threshold: TrackedField<Option<i64>>,
     }
 
     Exec { command: Vec<ScalarString>, }
@@ -179,12 +179,12 @@ objects! {
     Socket { port: ScalarString, }
 
     Security {
-        run_as_user: Field<Option<i64>>,
-        run_as_group: Field<Option<i64>>,
-        run_as_non_root: Field<Option<bool>>,
-        privileged: Field<bool>,
-        read_only_root_filesystem: Field<bool>,
-        allow_privilege_escalation: Field<Option<bool>>,
+        run_as_user: TrackedField<Option<i64>>,
+        run_as_group: TrackedField<Option<i64>>,
+        run_as_non_root: TrackedField<Option<bool>>,
+        privileged: TrackedField<bool>,
+        read_only_root_filesystem: TrackedField<bool>,
+        allow_privilege_escalation: TrackedField<Option<bool>>,
         capabilities: Capabilities,
         seccomp_profile: Profile,
     }
@@ -212,8 +212,8 @@ objects! {
         kind: ScalarString,
     }
 
-    ClaimRef { claim_name: ScalarString, read_only: Field<bool>, }
-    Nfs { server: ScalarString, path: ScalarString, read_only: Field<bool>, }
+    ClaimRef { claim_name: ScalarString, read_only: TrackedField<bool>, }
+    Nfs { server: ScalarString, path: ScalarString, read_only: TrackedField<bool>, }
 
     // A ConfigMap sets `name`; a Secret sets `secretName`, except in `projected`, where it sets
     // `name`.
@@ -221,12 +221,12 @@ objects! {
         name: ScalarString,
         secret_name: ScalarString,
         items: Vec<Item>,
-        default_mode: Field<Option<u32>>,
-        optional: Field<bool>,
+        default_mode: TrackedField<Option<u32>>,
+        optional: TrackedField<bool>,
     }
 
-    Item { key: ScalarString, path: ScalarString, mode: Field<Option<u32>>, }
-    Projected { sources: Vec<ProjectedSource>, default_mode: Field<Option<u32>>, }
+    Item { key: ScalarString, path: ScalarString, mode: TrackedField<Option<u32>>, }
+    Projected { sources: Vec<ProjectedSource>, default_mode: TrackedField<Option<u32>>, }
     ProjectedSource { config_map: Option<Projection>, secret: Option<Projection>, }
 
     // ---- Placement ----
@@ -247,13 +247,13 @@ objects! {
         required: Vec<AffinityTerm>,
     }
 
-    AffinityTerm { label_selector: Field<Selector>, topology_key: ScalarString, }
+    AffinityTerm { label_selector: TrackedField<Selector>, topology_key: ScalarString, }
     Selector { match_labels: StringMap, match_expressions: Vec<Expression>, }
     Spread { topology_key: ScalarString, when_unsatisfiable: ScalarString, }
 
     // ---- Around workloads ----
 
-    Service { metadata: Meta, spec: Field<ServiceSpec>, }
+    Service { metadata: Meta, spec: TrackedField<ServiceSpec>, }
 
     ServiceSpec {
         #[serde(rename = "type")]
@@ -266,9 +266,9 @@ objects! {
     }
 
     ServicePort {
-        port: Field<u16>,
+        port: TrackedField<u16>,
         target_port: Option<ScalarString>,
-        node_port: Field<Option<u16>>,
+        node_port: TrackedField<Option<u16>>,
         protocol: ScalarString,
     }
 
@@ -280,12 +280,12 @@ objects! {
         string_data: StringMap,
     }
 
-    Autoscaler { metadata: Meta, spec: Field<AutoscalerSpec>, }
+    Autoscaler { metadata: Meta, spec: TrackedField<AutoscalerSpec>, }
     AutoscalerSpec {
         scale_target_ref: TargetRef,
-        min_replicas: Field<Option<u64>>,
-        max_replicas: Field<u64>,
-        metrics: Field<Vec<Metric>>,
+        min_replicas: TrackedField<Option<u64>>,
+        max_replicas: TrackedField<u64>,
+        metrics: TrackedField<Vec<Metric>>,
         behavior: Behavior,
     }
     Behavior { scale_down: ScalingRules, scale_up: ScalingRules, }
@@ -295,7 +295,7 @@ objects! {
     MetricTarget { r#type: ScalarString, average_utilization: Option<u64>, }
     TargetRef { kind: ScalarString, name: ScalarString, }
 
-    Budget { metadata: Meta, spec: Field<BudgetSpec>, }
+    Budget { metadata: Meta, spec: TrackedField<BudgetSpec>, }
     BudgetSpec {
         selector: Selector,
         min_available: Option<ScalarString>,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use skep_compose::import::field_use::Field;
+use skep_compose::import::field_use::TrackedField;
 use skep_compose::import::units;
 use skep_proto::names::{ACCESS_LABEL, EPHEMERAL_LABEL, KUBE_DEFAULT_SPACE};
 use skep_proto::v1::{ContainerSpec, FileReference, Mount, MountType, VolumeKind};
@@ -11,11 +11,11 @@ use skep_proto::{Error, Result};
 
 use super::Importer;
 use super::claim::{self, ClaimBindings, VolumeOwner};
-use super::data::{self, Kind};
+use super::data::{self, DataObjectKind};
 use super::pod::PodContext;
 use super::types::{Container, Item, PodSpec, Projection, Volume, VolumeMount};
-use crate::json::{items_at, or_if_empty};
-use crate::text;
+use crate::json::{items_at, non_empty_or};
+use crate::str_at;
 
 /// Number of bytes of a mounted file that count as one byte of its workload. The service's spec has only
 /// the file's name, but the import may keep a copy of the file for each mount.
@@ -26,7 +26,7 @@ pub struct PodVolumes<'a> {
     workload: &'a str,
     /// Whether the workload has a pod on every node.
     is_global: bool,
-    known: BTreeMap<&'a str, &'a Field<Volume>>,
+    known: BTreeMap<&'a str, &'a TrackedField<Volume>>,
     /// Names of volume claim templates, which give each task a volume of its own.
     claims: BTreeSet<&'a str>,
     /// Number of mounts by volume and folder; an empty folder is the whole volume.
@@ -72,7 +72,7 @@ impl<'a> PodVolumes<'a> {
     }
 
     /// Returns the pod's volumes that no container mounts.
-    pub fn unmounted_volumes(&self) -> impl Iterator<Item = (&'a str, &'a Field<Volume>)> {
+    pub fn unmounted_volumes(&self) -> impl Iterator<Item = (&'a str, &'a TrackedField<Volume>)> {
         let mounted: BTreeSet<&str> = self.folders.keys().map(|(name, _)| *name).collect();
         let known = self.known.iter().map(|(name, volume)| (*name, *volume));
         known.filter(move |(name, _)| !mounted.contains(name))
@@ -131,13 +131,13 @@ impl Importer {
         for object in objects {
             for template in items_at(object, "/spec/volumeClaimTemplates") {
                 let owner = VolumeOwner::Template {
-                    set: text(object, "/metadata/name").to_owned(),
-                    name: text(template, "/metadata/name").to_owned(),
+                    set: str_at(object, "/metadata/name").to_owned(),
+                    name: str_at(template, "/metadata/name").to_owned(),
                 };
                 // A longer name is refused later, and would be copied for each template.
-                if units::check_name_length("", text(object, "/metadata/name")).is_ok() {
+                if units::check_name_length("", str_at(object, "/metadata/name")).is_ok() {
                     let (_, bindings) =
-                        self.namespace_bindings(text(object, "/metadata/namespace"));
+                        self.namespace_bindings(str_at(object, "/metadata/namespace"));
                     bindings.bind(&owner, |_| true);
                 }
             }
@@ -147,7 +147,7 @@ impl Importer {
     /// Returns the key of the volume that `identity` describes.
     fn volume_key(&mut self, wanted: &str, identity: String) -> String {
         let key = self.volume_keys.entry(identity);
-        let key = key.or_insert_with(|| units::unused_name(&self.stack.volumes, wanted));
+        let key = key.or_insert_with(|| units::unique_sanitized_name(&self.stack.volumes, wanted));
         key.clone()
     }
 
@@ -158,7 +158,7 @@ impl Importer {
         owner: &VolumeOwner,
         mount: &VolumeMount,
     ) -> Result<Mount> {
-        common.allowance.take(owner.name().len())?;
+        common.allowance.consume(owner.name().len())?;
         let (space, bindings) = self.namespace_bindings(&common.pod.metadata.namespace);
         let source = bindings.bind(owner, |_| true).ok_or_else(|| {
             let why = format!("the claims {}-N belong to other workloads", owner.name());
@@ -224,7 +224,7 @@ impl Importer {
         &mut self,
         common: &PodContext<'_>,
         mount: &VolumeMount,
-        volume: &Field<Volume>,
+        volume: &TrackedField<Volume>,
         spec: &mut ContainerSpec,
     ) -> Result<()> {
         let who = common.who;
@@ -245,7 +245,9 @@ impl Importer {
             made.read_only |= *claim.read_only;
             made
         } else if let Some(nfs) = &volume.nfs {
-            common.allowance.take(nfs.server.len() + nfs.path.len())?;
+            common
+                .allowance
+                .consume(nfs.server.len() + nfs.path.len())?;
             let mode = if *nfs.read_only { "ro" } else { "rw" };
             let path = join_path(&nfs.path, mount_sub_path(mount));
             let options = [
@@ -263,7 +265,7 @@ impl Importer {
             self.stack.volumes.entry(key.clone()).or_insert(volume);
             new_mount(MountType::Volume, key, mount)
         } else if let Some(path) = &volume.host_path {
-            common.allowance.take(path.path.len())?;
+            common.allowance.consume(path.path.len())?;
             let source = join_path(&path.path, mount_sub_path(mount));
             let mut made = new_mount(MountType::Bind, source, mount);
             made.create_mountpoint = *path.kind == *"DirectoryOrCreate";
@@ -324,21 +326,41 @@ impl Importer {
         &mut self,
         common: &PodContext<'_>,
         mount: &VolumeMount,
-        volume: &Field<Volume>,
+        volume: &TrackedField<Volume>,
         spec: &mut ContainerSpec,
     ) -> Result<()> {
         // Omits the volume from the report, because the remarks below cover it.
         volume.mark_handled();
         // Files from ConfigMaps and Secrets are read-only in any case.
         mount.read_only.mark_handled();
-        let mut sources: Vec<(Kind, &Projection, Option<u32>)> = Vec::new();
-        sources.extend(volume.config_map.iter().map(|p| (Kind::Config, p, None)));
-        sources.extend(volume.secret.iter().map(|p| (Kind::Secret, p, None)));
+        let mut sources: Vec<(DataObjectKind, &Projection, Option<u32>)> = Vec::new();
+        sources.extend(
+            volume
+                .config_map
+                .iter()
+                .map(|p| (DataObjectKind::Config, p, None)),
+        );
+        sources.extend(
+            volume
+                .secret
+                .iter()
+                .map(|p| (DataObjectKind::Secret, p, None)),
+        );
         if let Some(projected) = &volume.projected {
             let mode = *projected.default_mode;
             for source in &projected.sources {
-                sources.extend(source.config_map.iter().map(|p| (Kind::Config, p, mode)));
-                sources.extend(source.secret.iter().map(|p| (Kind::Secret, p, mode)));
+                sources.extend(
+                    source
+                        .config_map
+                        .iter()
+                        .map(|p| (DataObjectKind::Config, p, mode)),
+                );
+                sources.extend(
+                    source
+                        .secret
+                        .iter()
+                        .map(|p| (DataObjectKind::Secret, p, mode)),
+                );
             }
         }
         if sources.is_empty() {
@@ -349,7 +371,7 @@ impl Importer {
             );
             self.remarks.add(common.who, text);
         }
-        common.allowance.take(sources.len())?;
+        common.allowance.consume(sources.len())?;
         for (kind, projection, mode) in sources {
             self.mount_projection(common, mount, kind, projection, mode, spec)?;
         }
@@ -360,7 +382,7 @@ impl Importer {
         &mut self,
         common: &PodContext<'_>,
         mount: &VolumeMount,
-        kind: Kind,
+        kind: DataObjectKind,
         of: &Projection,
         mode: Option<u32>,
         spec: &mut ContainerSpec,
@@ -386,7 +408,7 @@ impl Importer {
             0 => contents.len(),
             listed => listed,
         };
-        common.allowance.take(count)?;
+        common.allowance.consume(count)?;
         let whole = |key: &String| Item {
             key: key.clone().into(),
             path: key.clone().into(),
@@ -412,28 +434,34 @@ impl Importer {
                 continue;
             };
             let length = target.len() + data.len() / MOUNTED_PER_BYTE;
-            common.allowance.take(length)?;
+            common.allowance.consume(length)?;
             let source = self.add_config_or_secret(kind, name, &item.key, data);
             let bits = item.mode.or(*of.default_mode).or(mode);
             let reference = FileReference {
-                target: or_if_empty(&target, &source).to_owned(),
+                target: non_empty_or(&target, &source).to_owned(),
                 name: source,
                 mode: bits.unwrap_or_default() & 0o7777,
                 ..FileReference::default()
             };
             match kind {
-                Kind::Config => spec.configs.push(reference),
-                Kind::Secret => spec.secrets.push(reference),
+                DataObjectKind::Config => spec.configs.push(reference),
+                DataObjectKind::Secret => spec.secrets.push(reference),
             }
         }
         Ok(())
     }
 
     /// Adds a config or secret to the stack, and returns its key there.
-    fn add_config_or_secret(&mut self, kind: Kind, object: &str, key: &str, data: &[u8]) -> String {
+    fn add_config_or_secret(
+        &mut self,
+        kind: DataObjectKind,
+        object: &str,
+        key: &str,
+        data: &[u8],
+    ) -> String {
         let (contents, word) = match kind {
-            Kind::Config => (&mut self.stack.configs, "config"),
-            Kind::Secret => (&mut self.stack.secrets, "secret"),
+            DataObjectKind::Config => (&mut self.stack.configs, "config"),
+            DataObjectKind::Secret => (&mut self.stack.secrets, "secret"),
         };
         let text = std::str::from_utf8(data).ok();
         let stored = text.map(|text| if text.is_empty() { "\n" } else { text });

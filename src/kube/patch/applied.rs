@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::{Refused, merge_key_value, strategic, string_set};
-use crate::schema::{self, Field, Shape, Type};
+use super::{PatchError, merge_key_value, strategic_merge, string_set};
+use crate::schema::{self, Cardinality, Field, Type};
 
 /// Applies `wanted`, the whole of a manager's wishes, to an object of the schema's `message`.
 /// `before` is what the same manager applied last; null if it never did.
-pub fn apply(
+pub fn server_side_apply(
     message: &str,
     target: &mut Value,
     before: &Value,
     wanted: &Value,
-) -> Result<(), Refused> {
+) -> Result<(), PatchError> {
     remove_dropped_fields(message, target, before, wanted);
-    strategic(message, target, wanted)
+    strategic_merge(message, target, wanted)
 }
 
 /// Removes the fields of `before` that are not in `wanted`.
@@ -33,15 +33,15 @@ fn remove_dropped_fields(message: &str, target: &mut Value, before: &Value, want
         let Some(target) = fields.get_mut(name) else {
             continue;
         };
-        match schema::field(message, name).map(|f: &Field| (f.shape, f.of, f.merge_key)) {
-            Some((Shape::One, Type::Message(inner), _)) => {
+        match schema::find_field(message, name).map(|f: &Field| (f.shape, f.of, f.merge_key)) {
+            Some((Cardinality::One, Type::Message(inner), _)) => {
                 remove_dropped_fields(inner, target, old, new)
             }
-            Some((Shape::Map, ..)) => remove_dropped_fields("", target, old, new),
-            Some((Shape::List, Type::Message(inner), Some(key))) => {
+            Some((Cardinality::Map, ..)) => remove_dropped_fields("", target, old, new),
+            Some((Cardinality::List, Type::Message(inner), Some(key))) => {
                 remove_dropped_items(inner, key, target, old, new);
             }
-            Some((Shape::List, _, Some(_))) => {
+            Some((Cardinality::List, _, Some(_))) => {
                 if let (Value::Array(items), Value::Array(old), Value::Array(new)) =
                     (target, old, new)
                 {
@@ -117,10 +117,10 @@ mod tests {
                 "spec": {"template": {"spec": {"containers": [{"name": "other"}]}}},
             });
             let mut straight = others.clone();
-            apply("Deployment", &mut straight, &Value::Null, &second).unwrap();
+            server_side_apply("Deployment", &mut straight, &Value::Null, &second).unwrap();
             let mut around = others;
-            apply("Deployment", &mut around, &Value::Null, &first).unwrap();
-            apply("Deployment", &mut around, &first, &second).unwrap();
+            server_side_apply("Deployment", &mut around, &Value::Null, &first).unwrap();
+            server_side_apply("Deployment", &mut around, &first, &second).unwrap();
             // Items that were there before keep their places.
             for object in [&mut straight, &mut around] {
                 let list = object.pointer_mut("/spec/template/spec/containers").unwrap();
@@ -153,7 +153,7 @@ mod tests {
             "spec": spec(json!({"name": "web", "image": "web:2",
                 "env": [{"name": "B", "value": "1"}]})),
         });
-        apply("Deployment", &mut live, &before, &wanted).unwrap();
+        server_side_apply("Deployment", &mut live, &before, &wanted).unwrap();
         let env = json!([{"name": "B", "value": "1"}, {"name": "C", "value": "2"}]);
         let mut whole = spec(json!({"name": "web", "image": "web:2", "env": env}));
         whole["replicas"] = json!(3);
@@ -169,13 +169,13 @@ mod tests {
         let before = spec(&[json!({"port": 53, "name": "dns"})]);
         let mut live = spec(&both);
         let wanted = spec(&[json!({"port": 53})]);
-        apply("Service", &mut live, &before, &wanted).unwrap();
+        server_side_apply("Service", &mut live, &before, &wanted).unwrap();
         let first = json!({"port": 53, "protocol": "TCP"});
         assert_eq!(live, spec(&[first, port("UDP")]));
 
         let mut live = spec(&both);
         let wanted = spec(&[json!({"port": 80})]);
-        apply("Service", &mut live, &before, &wanted).unwrap();
+        server_side_apply("Service", &mut live, &before, &wanted).unwrap();
         assert_eq!(live, wanted);
     }
 
@@ -183,7 +183,7 @@ mod tests {
     fn the_first_apply_only_merges() {
         let mut live = json!({"spec": {"replicas": 1}});
         let wanted = json!({"spec": {"paused": true}});
-        apply("Deployment", &mut live, &Value::Null, &wanted).unwrap();
+        server_side_apply("Deployment", &mut live, &Value::Null, &wanted).unwrap();
         assert_eq!(live, json!({"spec": {"replicas": 1, "paused": true}}));
     }
 }

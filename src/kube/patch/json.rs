@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use super::Refused;
+use super::PatchError;
 use crate::DEPTH_MAX;
-use crate::is_within;
+use crate::is_within_depth;
 
 /// Maximum operations of a patch.
 pub(super) const OPERATIONS_MAX: usize = 1_000;
@@ -23,10 +23,10 @@ struct PatchBudget {
 }
 
 impl PatchBudget {
-    fn count_copied_bytes(&mut self, value: &Value) -> Result<(), Refused> {
+    fn count_copied_bytes(&mut self, value: &Value) -> Result<(), PatchError> {
         self.carried_bytes += value.to_string().len();
         if self.carried_bytes > CARRIED_BYTES_MAX {
-            return Err(Refused(format!(
+            return Err(PatchError(format!(
                 "the patch copies or moves more than {} MiB; split it into several patches",
                 CARRIED_BYTES_MAX >> 20
             )));
@@ -34,10 +34,10 @@ impl PatchBudget {
         Ok(())
     }
 
-    fn count_shifted_items(&mut self, path: &str, items: usize) -> Result<(), Refused> {
+    fn count_shifted_items(&mut self, path: &str, items: usize) -> Result<(), PatchError> {
         self.shifted += items;
         if self.shifted > SHIFTED_MAX {
-            return Err(Refused(format!(
+            return Err(PatchError(format!(
                 "{path}: the patch inserts or removes too many items in long lists; replace the \
                  whole list instead"
             )));
@@ -47,14 +47,14 @@ impl PatchBudget {
 }
 
 /// Applies the operations in order. If one fails, `target` is unspecified.
-pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
+pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), PatchError> {
     let Value::Array(operations) = patch else {
-        return Err(Refused(
+        return Err(PatchError(
             "a JSON patch must be a list of operations".to_owned(),
         ));
     };
     if operations.len() > OPERATIONS_MAX {
-        return Err(Refused(format!(
+        return Err(PatchError(format!(
             "the patch has {} operations; at most {OPERATIONS_MAX} are allowed",
             operations.len()
         )));
@@ -63,12 +63,12 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
     for operation in operations {
         let text = |name: &str| operation.get(name).and_then(Value::as_str);
         let need = |name: &str| {
-            text(name).ok_or_else(|| Refused(format!("a patch operation has no {name} field")))
+            text(name).ok_or_else(|| PatchError(format!("a patch operation has no {name} field")))
         };
         let path = need("path")?;
         let value = || {
             let value = operation.get("value").cloned();
-            value.ok_or_else(|| Refused(format!("{path}: the operation has no value")))
+            value.ok_or_else(|| PatchError(format!("{path}: the operation has no value")))
         };
         match need("op")? {
             "add" => add_at_path(target, path, value()?, &mut used)?,
@@ -80,7 +80,7 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
             }
             "test" => {
                 if *value_at_path_mut(target, path)? != value()? {
-                    return Err(Refused(format!(
+                    return Err(PatchError(format!(
                         "{path}: test failed: the value does not match"
                     )));
                 }
@@ -88,7 +88,7 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
             "move" => {
                 let from = need("from")?;
                 if path.starts_with(&format!("{from}/")) {
-                    return Err(Refused(format!("{from} cannot be moved into itself")));
+                    return Err(PatchError(format!("{from} cannot be moved into itself")));
                 }
                 let moved = remove_at_path(target, from, &mut used)?;
                 used.count_copied_bytes(&moved)?;
@@ -100,27 +100,29 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
                 add_at_path(target, path, value, &mut used)?;
             }
             other => {
-                return Err(Refused(format!("{other:?} is not a JSON patch operation")));
+                return Err(PatchError(format!(
+                    "{other:?} is not a JSON patch operation"
+                )));
             }
         }
     }
     Ok(())
 }
 
-fn path_not_found(path: &str) -> Refused {
-    Refused(format!("{path}: path not found"))
+fn path_not_found(path: &str) -> PatchError {
+    PatchError(format!("{path}: path not found"))
 }
 
-fn value_at_path_mut<'a>(target: &'a mut Value, path: &str) -> Result<&'a mut Value, Refused> {
+fn value_at_path_mut<'a>(target: &'a mut Value, path: &str) -> Result<&'a mut Value, PatchError> {
     target.pointer_mut(path).ok_or_else(|| path_not_found(path))
 }
 
 /// Refuses a value that would make the document too deep: functions on it recurse, and copies into
 /// copies would double its depth with each operation.
-fn check_depth(path: &str, value: &Value) -> Result<(), Refused> {
+fn check_depth(path: &str, value: &Value) -> Result<(), PatchError> {
     match DEPTH_MAX.checked_sub(path.matches('/').count()) {
-        Some(levels) if is_within(value, levels) => Ok(()),
-        _ => Err(Refused(format!(
+        Some(levels) if is_within_depth(value, levels) => Ok(()),
+        _ => Err(PatchError(format!(
             "{path}: the value would be nested deeper than {DEPTH_MAX} levels"
         ))),
     }
@@ -130,7 +132,7 @@ fn check_depth(path: &str, value: &Value) -> Result<(), Refused> {
 fn split_parent<'a>(
     target: &'a mut Value,
     path: &str,
-) -> Result<Option<(&'a mut Value, String)>, Refused> {
+) -> Result<Option<(&'a mut Value, String)>, PatchError> {
     if path.is_empty() {
         return Ok(None);
     }
@@ -144,7 +146,7 @@ fn add_at_path(
     path: &str,
     value: Value,
     used: &mut PatchBudget,
-) -> Result<(), Refused> {
+) -> Result<(), PatchError> {
     check_depth(path, &value)?;
     match split_parent(target, path)? {
         None => *target = value,
@@ -167,7 +169,7 @@ fn remove_at_path(
     target: &mut Value,
     path: &str,
     used: &mut PatchBudget,
-) -> Result<Value, Refused> {
+) -> Result<Value, PatchError> {
     match split_parent(target, path)? {
         None => Ok(target.take()),
         Some((Value::Object(fields), last)) => {
@@ -191,7 +193,7 @@ mod tests {
 
     use super::*;
 
-    fn patched(patch: &Value) -> Result<Value, Refused> {
+    fn patched(patch: &Value) -> Result<Value, PatchError> {
         let mut target = json!({"a": [1, 2], "b/c": {"d": 1}});
         json_patch(&mut target, patch)?;
         Ok(target)
@@ -264,7 +266,7 @@ mod tests {
             )
         };
         let deep = patched(&patch(6)).unwrap();
-        assert!(is_within(&deep, 65) && !is_within(&deep, 64));
+        assert!(is_within_depth(&deep, 65) && !is_within_depth(&deep, 64));
         assert!(patched(&patch(7)).unwrap_err().0.contains("nested deeper"));
     }
 

@@ -9,19 +9,19 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-pub use applied::apply;
+pub use applied::server_side_apply;
 pub use diff::diff;
 pub use json::json_patch;
-pub use strategic::strategic;
+pub use strategic::strategic_merge;
 
 /// Why a patch cannot be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Refused(pub String);
+pub struct PatchError(pub String);
 
 /// Applies a JSON merge patch (RFC 7386): null removes a field, objects are merged, and everything
 /// else replaces the old value.
-pub fn merge(target: &mut Value, patch: &Value) {
+pub fn json_merge_patch(target: &mut Value, patch: &Value) {
     let Value::Object(changes) = patch else {
         target.clone_from(patch);
         return;
@@ -80,9 +80,9 @@ pub(crate) mod tests {
         #[test]
         fn a_repeated_merge_changes_nothing(target in document(), patch in document()) {
             let mut once = target;
-            merge(&mut once, &patch);
+            json_merge_patch(&mut once, &patch);
             let mut twice = once.clone();
-            merge(&mut twice, &patch);
+            json_merge_patch(&mut twice, &patch);
             prop_assert_eq!(twice, once);
         }
     }
@@ -90,7 +90,7 @@ pub(crate) mod tests {
     #[test]
     fn a_merge_patch_merges_objects_and_replaces_the_rest() {
         let mut target = json!({"a": {"b": 1, "c": 2}, "d": [1, 2], "e": "x"});
-        merge(
+        json_merge_patch(
             &mut target,
             &json!({"a": {"b": null, "f": {"g": null}}, "d": [3], "e": {"h": 1}}),
         );

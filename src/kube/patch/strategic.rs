@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use super::{Refused, ensure_object, merge, merge_key_value, string_set};
-use crate::schema::{self, Field, Shape, Type};
+use super::{PatchError, ensure_object, json_merge_patch, merge_key_value, string_set};
+use crate::schema::{self, Cardinality, Field, Type};
 
 const ORDER: &str = "$setElementOrder/";
 const DELETE_ITEMS: &str = "$deleteFromPrimitiveList/";
@@ -15,9 +15,9 @@ const DELETE_ITEMS: &str = "$deleteFromPrimitiveList/";
 const SAME_MAX: usize = 20;
 
 /// Applies a strategic merge patch to an object of the schema's `message`.
-pub fn strategic(message: &str, target: &mut Value, patch: &Value) -> Result<(), Refused> {
+pub fn strategic_merge(message: &str, target: &mut Value, patch: &Value) -> Result<(), PatchError> {
     let Value::Object(changes) = patch else {
-        return Err(Refused(
+        return Err(PatchError(
             "a strategic merge patch must be an object".to_owned(),
         ));
     };
@@ -31,7 +31,7 @@ pub fn strategic(message: &str, target: &mut Value, patch: &Value) -> Result<(),
             return Ok(());
         }
         Some("merge") | None => {}
-        Some(other) => return Err(Refused(format!("$patch: unknown directive {other:?}"))),
+        Some(other) => return Err(PatchError(format!("$patch: unknown directive {other:?}"))),
     }
     if let Some(Value::Array(kept)) = changes.get("$retainKeys") {
         let kept: BTreeSet<&str> = kept.iter().filter_map(Value::as_str).collect();
@@ -48,12 +48,12 @@ pub fn strategic(message: &str, target: &mut Value, patch: &Value) -> Result<(),
             fields.remove(name);
         } else if !name.starts_with('$') {
             let target = fields.entry(name).or_insert(Value::Null);
-            merge_field(schema::field(message, name), name, target, change)?;
+            merge_field(schema::find_field(message, name), name, target, change)?;
         }
     }
     for (name, order) in changes {
         if let (Some(list), Value::Array(order)) = (name.strip_prefix(ORDER), order)
-            && let Some(field) = schema::field(message, list)
+            && let Some(field) = schema::find_field(message, list)
             && let Some(Value::Array(items)) = fields.get_mut(list)
         {
             apply_element_order(items, order, field.merge_key.unwrap_or_default());
@@ -68,15 +68,15 @@ fn merge_field(
     name: &str,
     target: &mut Value,
     change: &Value,
-) -> Result<(), Refused> {
+) -> Result<(), PatchError> {
     match (field.map(|f| (f.shape, f.of, f.merge_key)), change) {
-        (Some((Shape::One, Type::Message(inner), _)), Value::Object(_)) => {
-            strategic(inner, target, change)
+        (Some((Cardinality::One, Type::Message(inner), _)), Value::Object(_)) => {
+            strategic_merge(inner, target, change)
         }
-        (Some((Shape::List, Type::Message(inner), Some(key))), Value::Array(changes)) => {
+        (Some((Cardinality::List, Type::Message(inner), Some(key))), Value::Array(changes)) => {
             merge_items(inner, key, name, target, changes)
         }
-        (Some((Shape::List, _, Some(_))), Value::Array(new)) => {
+        (Some((Cardinality::List, _, Some(_))), Value::Array(new)) => {
             let old = target.as_array_mut().map(std::mem::take);
             let mut all = old.unwrap_or_default();
             let mut known = string_set(&all);
@@ -85,7 +85,7 @@ fn merge_field(
             Ok(())
         }
         _ => {
-            merge(target, change);
+            json_merge_patch(target, change);
             Ok(())
         }
     }
@@ -106,7 +106,7 @@ fn merge_items(
     name: &str,
     target: &mut Value,
     changes: &[Value],
-) -> Result<(), Refused> {
+) -> Result<(), PatchError> {
     let old = target.as_array_mut().map(std::mem::take);
     let mut old = old.unwrap_or_default();
     let directive =
@@ -128,11 +128,11 @@ fn merge_items(
         }
         let value = change.get(key).filter(|value| !value.is_null());
         let value = value
-            .ok_or_else(|| Refused(format!("{name}: an item is missing its merge key {key}")))?;
+            .ok_or_else(|| PatchError(format!("{name}: an item is missing its merge key {key}")))?;
         let same = known.entry(value.to_string()).or_default();
         same.changes += 1;
         if same.changes > SAME_MAX {
-            return Err(Refused(format!(
+            return Err(PatchError(format!(
                 "{name}: more than {SAME_MAX} items have the {key} {value}"
             )));
         }
@@ -146,10 +146,10 @@ fn merge_items(
         }
         let first = same.places.first();
         match first.and_then(|place| all.get_mut(*place)?.as_mut()) {
-            Some(item) => strategic(message, item, change)?,
+            Some(item) => strategic_merge(message, item, change)?,
             None => {
                 let mut item = Value::Object(Map::new());
-                strategic(message, &mut item, change)?;
+                strategic_merge(message, &mut item, change)?;
                 same.places.push(all.len());
                 all.push(Some(item));
             }
@@ -200,7 +200,7 @@ mod tests {
                 ]}},
             },
         });
-        strategic("Deployment", &mut target, patch).unwrap();
+        strategic_merge("Deployment", &mut target, patch).unwrap();
         target
     }
 
@@ -259,7 +259,7 @@ mod tests {
             let both = json!([{"port": 53, "protocol": "TCP"}, {"port": 53, "protocol": "UDP"}]);
             let mut target = json!({"spec": {"ports": both}});
             let patch = json!({"spec": {"ports": [change]}});
-            strategic("Service", &mut target, &patch).unwrap();
+            strategic_merge("Service", &mut target, &patch).unwrap();
             target["spec"]["ports"].clone()
         };
         assert_eq!(
@@ -272,7 +272,7 @@ mod tests {
     #[test]
     fn changes_per_item_are_limited() {
         let patch = |changes| json!({"spec": {"ports": vec![json!({"port": 53}); changes]}});
-        let patched = |changes| strategic("Service", &mut json!({}), &patch(changes));
+        let patched = |changes| strategic_merge("Service", &mut json!({}), &patch(changes));
         assert_eq!(patched(SAME_MAX), Ok(()));
         let refused = patched(SAME_MAX + 1).unwrap_err();
         assert!(refused.0.contains("the port 53"), "{refused}");
@@ -296,7 +296,7 @@ mod tests {
     fn an_item_without_its_key_is_refused() {
         let mut target = json!({});
         let patch = json!({"spec": {"ports": [{"name": "http"}]}});
-        let refused = strategic("Service", &mut target, &patch).unwrap_err();
+        let refused = strategic_merge("Service", &mut target, &patch).unwrap_err();
         assert!(
             refused.0.contains("missing its merge key port"),
             "{refused}"
@@ -312,9 +312,9 @@ mod tests {
                 names.iter().map(|name| json!({"name": name, "image": image})).collect();
             let whole = json!({"spec": {"template": {"spec": {"containers": list}}}});
             let mut target = json!({});
-            strategic("Deployment", &mut target, &whole).unwrap();
+            strategic_merge("Deployment", &mut target, &whole).unwrap();
             prop_assert_eq!(&target, &whole);
-            strategic("Deployment", &mut target, &whole).unwrap();
+            strategic_merge("Deployment", &mut target, &whole).unwrap();
             prop_assert_eq!(target, whole);
         }
     }

@@ -3,7 +3,7 @@
 
 use flate2::{Decompress, FlushDecompress, Status};
 
-use super::Malformed;
+use super::FrameError;
 
 /// Maximum inflated size of a header block, bytes.
 const BLOCK_BYTES_MAX: usize = 64 << 10;
@@ -50,7 +50,7 @@ impl Default for Inflater {
 
 impl Inflater {
     /// Inflates the next header block. It has to end with a flush, as SPDY demands.
-    pub fn inflate_block(&mut self, mut input: &[u8]) -> Result<Vec<u8>, Malformed> {
+    pub fn inflate_block(&mut self, mut input: &[u8]) -> Result<Vec<u8>, FrameError> {
         let stream = &mut self.0;
         // `decompress_vec` stops at the capacity, so one more byte reveals a longer block.
         let mut block = Vec::with_capacity(BLOCK_BYTES_MAX + 1);
@@ -74,11 +74,11 @@ impl Inflater {
     }
 }
 
-const UNKNOWN_DICTIONARY: Malformed =
-    Malformed("the SPDY headers use an unknown compression dictionary");
-const ENDED: Malformed = Malformed("the compressed SPDY header stream ended unexpectedly");
-const CORRUPT: Malformed = Malformed("failed to decompress the SPDY headers");
-const TOO_LONG: Malformed = Malformed("the SPDY headers are too long");
+const UNKNOWN_DICTIONARY: FrameError =
+    FrameError("the SPDY headers use an unknown compression dictionary");
+const ENDED: FrameError = FrameError("the compressed SPDY header stream ended unexpectedly");
+const CORRUPT: FrameError = FrameError("failed to decompress the SPDY headers");
+const TOO_LONG: FrameError = FrameError("the SPDY headers are too long");
 
 #[cfg(test)]
 mod tests {

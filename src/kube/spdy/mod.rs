@@ -74,11 +74,11 @@ impl OpenedStream {
 /// Why the bytes of a client are not SPDY.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Malformed(&'static str);
+pub struct FrameError(&'static str);
 
 /// Why a stream is reset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reason {
+pub enum ResetReason {
     /// It was not begun, so that the client may try again.
     Refused = 3,
     /// Nobody needs it any more.
@@ -122,7 +122,7 @@ impl Connection {
     }
 
     /// Returns the next message; `None` while it is incomplete.
-    pub fn event(&mut self) -> Result<Option<Event>, Malformed> {
+    pub fn next_event(&mut self) -> Result<Option<Event>, FrameError> {
         loop {
             if let Some(body) = self.body.take() {
                 return Ok(self.read_data_frame(body));
@@ -146,10 +146,10 @@ impl Connection {
                 continue;
             }
             if [a, b] != [0x80, 3] {
-                return Err(Malformed("not a SPDY/3 frame"));
+                return Err(FrameError("not a SPDY/3 frame"));
             }
             if length > CONTROL_BYTES_MAX {
-                return Err(Malformed("the SPDY frame is too long"));
+                return Err(FrameError("the SPDY frame is too long"));
             }
             let end = HEAD_BYTES + length;
             let Some(frame) = self.unread_bytes().get(HEAD_BYTES..end).map(<[u8]>::to_vec) else {
@@ -191,7 +191,7 @@ impl Connection {
         kind: u16,
         is_last: bool,
         frame: &[u8],
-    ) -> Result<Option<Event>, Malformed> {
+    ) -> Result<Option<Event>, FrameError> {
         if IGNORED.contains(&kind) {
             return Ok(None);
         }
@@ -201,7 +201,7 @@ impl Connection {
         Ok(Some(match kind {
             OPEN => {
                 if number % 2 == 0 || number <= self.latest {
-                    return Err(Malformed(
+                    return Err(FrameError(
                         "invalid or reused stream id on the SPDY connection",
                     ));
                 }
@@ -227,12 +227,12 @@ impl Connection {
             RESET => Event::Reset(number),
             PING => Event::Ping(whole),
             GO_AWAY => Event::GoAway,
-            _ => return Err(Malformed("unknown frame type on the SPDY connection")),
+            _ => return Err(FrameError("unknown frame type on the SPDY connection")),
         }))
     }
 
     /// Returns the frame that accepts a stream. To be sent in the order of the calls.
-    pub fn accept(&mut self, stream: u32) -> Vec<u8> {
+    pub fn accept_stream(&mut self, stream: u32) -> Vec<u8> {
         let head = if self.has_replied {
             &[]
         } else {
@@ -243,17 +243,17 @@ impl Connection {
     }
 }
 
-const SHORT: Malformed = Malformed("the SPDY frame is too short");
+const SHORT: FrameError = FrameError("the SPDY frame is too short");
 
 /// Splits a number off the front.
-fn split_u32(bytes: &[u8]) -> Result<(u32, &[u8]), Malformed> {
+fn split_u32(bytes: &[u8]) -> Result<(u32, &[u8]), FrameError> {
     let (number, rest) = bytes.split_first_chunk().ok_or(SHORT)?;
     Ok((u32::from_be_bytes(*number), rest))
 }
 
 /// Parses an inflated header block: a count, then names and values, each after its length.
-fn parse_headers(block: &[u8]) -> Result<Vec<(String, String)>, Malformed> {
-    fn split_string(block: &[u8]) -> Result<(String, &[u8]), Malformed> {
+fn parse_headers(block: &[u8]) -> Result<Vec<(String, String)>, FrameError> {
+    fn split_string(block: &[u8]) -> Result<(String, &[u8]), FrameError> {
         let (length, rest) = split_u32(block)?;
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         let (text, rest) = rest.split_at_checked(length).ok_or(SHORT)?;
@@ -286,7 +286,7 @@ fn control_frame(kind: u16, parts: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Returns the frames with data of a stream; `is_last` closes the server's side of it.
-pub fn data(stream: u32, data: &[u8], is_last: bool) -> Vec<u8> {
+pub fn data_frames(stream: u32, data: &[u8], is_last: bool) -> Vec<u8> {
     let stream = stream.to_be_bytes();
     let mut out = Vec::new();
     for piece in data.chunks(PIECE_BYTES) {
@@ -299,7 +299,7 @@ pub fn data(stream: u32, data: &[u8], is_last: bool) -> Vec<u8> {
 }
 
 /// Returns the frame that ends both sides of a stream at once.
-pub fn reset(stream: u32, reason: Reason) -> Vec<u8> {
+pub fn reset_frame(stream: u32, reason: ResetReason) -> Vec<u8> {
     control_frame(
         RESET,
         &[&stream.to_be_bytes(), &(reason as u32).to_be_bytes()],
@@ -307,7 +307,7 @@ pub fn reset(stream: u32, reason: Reason) -> Vec<u8> {
 }
 
 /// Returns a ping. The client answers even numbers, and expects its own odd ones back.
-pub fn ping(number: u32) -> Vec<u8> {
+pub fn ping_frame(number: u32) -> Vec<u8> {
     control_frame(PING, &[&number.to_be_bytes()])
 }
 

@@ -20,13 +20,13 @@ fn open(stream: u32, headers: &[(&str, &str)], is_first: bool) -> Vec<u8> {
 }
 
 /// Reads everything in pieces of this length; data that arrives in parts is put together.
-fn events(bytes: &[u8], piece: usize) -> (Vec<Event>, Result<(), Malformed>) {
+fn events(bytes: &[u8], piece: usize) -> (Vec<Event>, Result<(), FrameError>) {
     let mut connection = Connection::default();
     let mut all: Vec<Event> = Vec::new();
     for piece in bytes.chunks(piece) {
         connection.feed(piece);
         loop {
-            match connection.event() {
+            match connection.next_event() {
                 Ok(None) => break,
                 Err(malformed) => return (all, Err(malformed)),
                 Ok(Some(Event::Data {
@@ -59,12 +59,12 @@ fn events(bytes: &[u8], piece: usize) -> (Vec<Event>, Result<(), Malformed>) {
 fn streams_are_opened_used_and_closed() {
     let bytes = [
         open(1, &[("streamtype", "error"), ("Port", "80")], true),
-        data(1, b"", true),
+        data_frames(1, b"", true),
         open(3, &[], false),
-        ping(7),
+        ping_frame(7),
         control_frame(9, &[&[0; 8]]),
-        data(3, &[5; 70_000], true),
-        reset(3, Reason::Cancelled),
+        data_frames(3, &[5; 70_000], true),
+        reset_frame(3, Reason::Cancelled),
         control_frame(GO_AWAY, &[&[0; 8]]),
     ]
     .concat();
@@ -93,18 +93,18 @@ fn streams_are_opened_used_and_closed() {
 
 #[test]
 fn bytes_stay_buffered_until_more_arrive() {
-    let frame = data(1, b"ab", false);
+    let frame = data_frames(1, b"ab", false);
     let mut connection = Connection::default();
-    connection.feed(&[&frame[..], &ping(1), &frame, &frame[..3]].concat());
+    connection.feed(&[&frame[..], &ping_frame(1), &frame, &frame[..3]].concat());
     let length = connection.bytes.len();
     for _ in 0..3 {
-        assert!(connection.event().unwrap().is_some());
+        assert!(connection.next_event().unwrap().is_some());
     }
-    assert_eq!(connection.event(), Ok(None));
+    assert_eq!(connection.next_event(), Ok(None));
     assert_eq!(connection.bytes.len(), length);
     connection.feed(&frame[3..]);
     assert_eq!(connection.bytes, frame);
-    assert!(connection.event().unwrap().is_some());
+    assert!(connection.next_event().unwrap().is_some());
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn replies_have_headers_that_can_be_inflated() {
     let mut connection = Connection::default();
     let mut inflater = Inflater::default();
     for stream in [1, 3, 5] {
-        let reply = connection.accept(stream);
+        let reply = connection.accept_stream(stream);
         assert_eq!(reply[..4], [0x80, 3, 0, 2]);
         assert_eq!(reply[7] as usize, reply.len() - HEAD_BYTES);
         assert_eq!(reply[8..12], stream.to_be_bytes());
@@ -143,7 +143,7 @@ proptest! {
         sent in prop::collection::vec((0..3_u32, prop::collection::vec(any::<u8>(), 0..40)), 0..12),
         piece in 1..50_usize,
     ) {
-        let frames = sent.iter().flat_map(|(stream, bytes)| data(stream * 2 + 1, bytes, false));
+        let frames = sent.iter().flat_map(|(stream, bytes)| data_frames(stream * 2 + 1, bytes, false));
         let (got, end) = events(&frames.collect::<Vec<u8>>(), piece);
         prop_assert_eq!(end, Ok(()));
         for number in 0..3 {

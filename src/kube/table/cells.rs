@@ -5,8 +5,8 @@ use std::borrow::Borrow;
 use serde_json::{Value, json};
 
 use super::{format_age, format_duration, text_or_none};
-use crate::json::{fields_at, items_at, or_if_empty, value_at};
-use crate::{at, text};
+use crate::json::{fields_at, items_at, non_empty_or, value_at};
+use crate::{lookup_pointer, str_at};
 
 /// Maximum addresses or ports in a cell.
 const SHOWN_MAX: usize = 3;
@@ -15,13 +15,13 @@ pub(super) fn number_at(object: &Value, pointer: &str) -> i64 {
     value_at(object, pointer).as_i64().unwrap_or_default()
 }
 
-pub(super) fn length_at(object: &Value, pointer: &str) -> usize {
+pub(super) fn array_len_at(object: &Value, pointer: &str) -> usize {
     items_at(object, pointer).count()
 }
 
 /// Returns a number or a percentage, or `N/A`.
 pub(super) fn format_amount(object: &Value, pointer: &str) -> String {
-    match at(object, pointer) {
+    match lookup_pointer(object, pointer) {
         Some(Value::String(text)) => text.clone(),
         Some(Value::Number(number)) => number.to_string(),
         _ => "N/A".to_owned(),
@@ -30,7 +30,7 @@ pub(super) fn format_amount(object: &Value, pointer: &str) -> String {
 
 /// Returns `True` or `False`.
 pub(super) fn format_bool(object: &Value, pointer: &str) -> &'static str {
-    match at(object, pointer) {
+    match lookup_pointer(object, pointer) {
         Some(Value::Bool(true)) => "True",
         _ => "False",
     }
@@ -44,7 +44,7 @@ pub(super) fn ready_replicas(object: &Value) -> String {
 
 /// Returns a map as `a=b,c=d`, or `<none>`.
 pub(super) fn format_pairs(object: &Value, pointer: &str) -> String {
-    let pair = |(key, value): (&String, &Value)| format!("{key}={}", text(value, ""));
+    let pair = |(key, value): (&String, &Value)| format!("{key}={}", str_at(value, ""));
     join_or_none(fields_at(object, pointer).map(pair), ",")
 }
 
@@ -67,7 +67,7 @@ fn app_and_sidecar_statuses(pod: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn is_sidecar(container: &Value) -> bool {
-    text(container, "/restartPolicy") == "Always"
+    str_at(container, "/restartPolicy") == "Always"
 }
 
 fn is_ready(status: &Value) -> bool {
@@ -77,19 +77,19 @@ fn is_ready(status: &Value) -> bool {
 pub(super) fn format_ready_containers(pod: &Value) -> String {
     let ready = app_and_sidecar_statuses(pod).filter(|status| is_ready(status));
     let init = items_at(pod, "/spec/initContainers").filter(|container| is_sidecar(container));
-    let wanted = length_at(pod, "/spec/containers") + init.count();
+    let wanted = array_len_at(pod, "/spec/containers") + init.count();
     let all = app_and_sidecar_statuses(pod).count().max(wanted);
     format!("{}/{all}", ready.count())
 }
 
 fn status_reason(status: &Value) -> &str {
-    let waiting = text(status, "/state/waiting/reason");
-    or_if_empty(waiting, text(status, "/state/terminated/reason"))
+    let waiting = str_at(status, "/state/waiting/reason");
+    non_empty_or(waiting, str_at(status, "/state/terminated/reason"))
 }
 
 /// Returns how far the init containers are, such as `Init:0/2`; `None` once they are done.
 fn init_progress(pod: &Value) -> Option<String> {
-    let total = length_at(pod, "/spec/initContainers");
+    let total = array_len_at(pod, "/spec/initContainers");
     let all =
         items_at(pod, "/status/initContainerStatuses").zip(items_at(pod, "/spec/initContainers"));
     let (done, (status, _)) = all
@@ -103,20 +103,20 @@ fn init_progress(pod: &Value) -> Option<String> {
 
 /// Returns the reason why a container does not run, or the pod's phase.
 pub(super) fn pod_status(pod: &Value) -> String {
-    if !text(pod, "/metadata/deletionTimestamp").is_empty() {
+    if !str_at(pod, "/metadata/deletionTimestamp").is_empty() {
         return "Terminating".to_owned();
     }
-    let phase = text(pod, "/status/phase");
+    let phase = str_at(pod, "/status/phase");
     if phase == "Pending"
         && let Some(progress) = init_progress(pod)
     {
         return progress;
     }
-    let runs = |status: &Value| at(status, "/state/running").is_some();
+    let runs = |status: &Value| lookup_pointer(status, "/state/running").is_some();
     let is_up = app_and_sidecar_statuses(pod).any(runs);
     let reasons = app_and_sidecar_statuses(pod).map(status_reason);
     let reason = reasons
-        .chain([text(pod, "/status/reason")])
+        .chain([str_at(pod, "/status/reason")])
         // A container that is done does not end the others.
         .find(|reason| !(reason.is_empty() || is_up && *reason == "Completed"));
     reason.unwrap_or(phase).to_owned()
@@ -128,10 +128,10 @@ pub(super) fn restart_count(pod: &Value) -> String {
 }
 
 pub(super) fn external_ip(service: &Value) -> String {
-    if text(service, "/spec/type") == "ExternalName" {
+    if str_at(service, "/spec/type") == "ExternalName" {
         return text_or_none(service, "/spec/externalName");
     }
-    let ingress = items_at(service, "/status/loadBalancer/ingress").map(|i| text(i, "/ip"));
+    let ingress = items_at(service, "/status/loadBalancer/ingress").map(|i| str_at(i, "/ip"));
     let fixed = items_at(service, "/spec/externalIPs").filter_map(Value::as_str);
     join_or_none(ingress.chain(fixed), ",")
 }
@@ -139,7 +139,7 @@ pub(super) fn external_ip(service: &Value) -> String {
 /// Returns `80:31009/TCP` for a port with a node port, else `80/TCP`.
 pub(super) fn service_ports(service: &Value) -> String {
     let ports = items_at(service, "/spec/ports").map(|port| {
-        let protocol = or_if_empty(text(port, "/protocol"), "TCP");
+        let protocol = non_empty_or(str_at(port, "/protocol"), "TCP");
         match (number_at(port, "/port"), number_at(port, "/nodePort")) {
             (port, 0) => format!("{port}/{protocol}"),
             (port, node) => format!("{port}:{node}/{protocol}"),
@@ -156,8 +156,8 @@ pub(super) fn entry_count(object: &Value) -> usize {
 /// Returns the status of a condition; empty if there is none.
 fn condition_status<'a>(object: &'a Value, wanted: &str) -> &'a str {
     let mut all = items_at(object, "/status/conditions");
-    let found = all.find(|c| text(c, "/type") == wanted);
-    found.map_or("", |c| text(c, "/status"))
+    let found = all.find(|c| str_at(c, "/type") == wanted);
+    found.map_or("", |c| str_at(c, "/status"))
 }
 
 pub(super) fn node_status(node: &Value) -> String {
@@ -166,7 +166,7 @@ pub(super) fn node_status(node: &Value) -> String {
         "False" => "NotReady",
         _ => "Unknown",
     };
-    match at(node, "/spec/unschedulable") {
+    match lookup_pointer(node, "/spec/unschedulable") {
         Some(Value::Bool(true)) => format!("{ready},SchedulingDisabled"),
         _ => ready.to_owned(),
     }
@@ -180,8 +180,8 @@ pub(super) fn node_roles(node: &Value) -> String {
 
 pub(super) fn node_address(node: &Value, kind: &str) -> String {
     let mut all = items_at(node, "/status/addresses");
-    let found = all.find(|a| text(a, "/type") == kind);
-    found.map_or_else(|| "<none>".to_owned(), |a| text(a, "/address").to_owned())
+    let found = all.find(|a| str_at(a, "/type") == kind);
+    found.map_or_else(|| "<none>".to_owned(), |a| str_at(a, "/address").to_owned())
 }
 
 pub(super) fn job_status(job: &Value) -> &'static str {
@@ -195,13 +195,13 @@ pub(super) fn job_status(job: &Value) -> &'static str {
 }
 
 pub(super) fn format_completions(job: &Value) -> String {
-    let wanted = at(job, "/spec/completions").and_then(Value::as_i64);
+    let wanted = lookup_pointer(job, "/spec/completions").and_then(Value::as_i64);
     let succeeded = number_at(job, "/status/succeeded");
     format!("{succeeded}/{}", wanted.unwrap_or(1))
 }
 
 pub(super) fn job_duration(job: &Value, now: i64) -> String {
-    let time = |name| text(job, name).parse::<jiff::Timestamp>().ok();
+    let time = |name| str_at(job, name).parse::<jiff::Timestamp>().ok();
     let end = time("/status/completionTime").map_or(now, |end| end.as_second());
     time("/status/startTime").map_or_else(String::new, |start| {
         format_duration(end - start.as_second())
@@ -209,7 +209,7 @@ pub(super) fn job_duration(job: &Value, now: i64) -> String {
 }
 
 pub(super) fn format_last_schedule(job: &Value, now: i64) -> String {
-    match text(job, "/status/lastScheduleTime") {
+    match str_at(job, "/status/lastScheduleTime") {
         "" => "<none>".to_owned(),
         at => format_age(at, now),
     }
@@ -226,7 +226,7 @@ fn join_truncated(mut all: impl Iterator<Item = String>) -> String {
 
 /// Returns the ready addresses of Endpoints, each with each of its ports.
 pub(super) fn format_endpoints(object: &Value) -> String {
-    if length_at(object, "/subsets") == 0 {
+    if array_len_at(object, "/subsets") == 0 {
         return "<none>".to_owned();
     }
     join_truncated(items_at(object, "/subsets").flat_map(|subset| {
@@ -236,7 +236,7 @@ pub(super) fn format_endpoints(object: &Value) -> String {
             ports.push(String::new());
         }
         ports.into_iter().flat_map(move |port| {
-            let addresses = items_at(subset, "/addresses").map(|addr| text(addr, "/ip"));
+            let addresses = items_at(subset, "/addresses").map(|addr| str_at(addr, "/ip"));
             addresses.map(move |ip| {
                 if ip.contains(':') && !port.is_empty() {
                     format!("[{ip}]{port}")
@@ -250,14 +250,14 @@ pub(super) fn format_endpoints(object: &Value) -> String {
 
 pub(super) fn endpoint_slice_ports(slice: &Value) -> String {
     let ports = items_at(slice, "/ports").map(|port| number_at(port, "/port").to_string());
-    or_if_empty(&join_truncated(ports), "<unset>").to_owned()
+    non_empty_or(&join_truncated(ports), "<unset>").to_owned()
 }
 
 pub(super) fn endpoint_slice_addresses(slice: &Value) -> String {
     let addresses =
         items_at(slice, "/endpoints").flat_map(|endpoint| items_at(endpoint, "/addresses"));
     let addresses = addresses.filter_map(Value::as_str).map(str::to_owned);
-    or_if_empty(&join_truncated(addresses), "<unset>").to_owned()
+    non_empty_or(&join_truncated(addresses), "<unset>").to_owned()
 }
 
 /// Returns the short forms of a claim's access modes, such as `RWO`.
@@ -277,11 +277,11 @@ pub(super) fn access_modes(claim: &Value) -> String {
 pub(super) fn autoscaler_targets(scaler: &Value) -> String {
     let metrics = items_at(scaler, "/spec/metrics").enumerate();
     let metrics = metrics.map(|(at, metric)| {
-        let name = text(metric, "/resource/name");
+        let name = str_at(metric, "/resource/name");
         if name.is_empty() {
             return "<unknown type>".to_owned();
         }
-        let percent = |value: &Value, pointer: &str| match crate::at(value, pointer) {
+        let percent = |value: &Value, pointer: &str| match crate::lookup_pointer(value, pointer) {
             Some(Value::Number(percent)) => Some(format!("{percent}%")),
             _ => None,
         };
@@ -289,8 +289,8 @@ pub(super) fn autoscaler_targets(scaler: &Value) -> String {
         let now = percent(scaler, &now).unwrap_or_else(|| "<unknown>".to_owned());
         let wanted = percent(metric, "/resource/target/averageUtilization");
         let wanted = wanted.unwrap_or_else(|| {
-            let amount = text(metric, "/resource/target/averageValue");
-            or_if_empty(amount, "<auto>").to_owned()
+            let amount = str_at(metric, "/resource/target/averageValue");
+            non_empty_or(amount, "<auto>").to_owned()
         });
         format!("{name}: {now}/{wanted}")
     });
@@ -299,13 +299,13 @@ pub(super) fn autoscaler_targets(scaler: &Value) -> String {
 
 /// Returns the hosts of an Ingress; `*` stands for all.
 pub(super) fn ingress_hosts(ingress: &Value) -> String {
-    let hosts = items_at(ingress, "/spec/rules").map(|rule| text(rule, "/host"));
+    let hosts = items_at(ingress, "/spec/rules").map(|rule| str_at(rule, "/host"));
     let hosts: Vec<&str> = hosts.filter(|host| !host.is_empty()).collect();
-    or_if_empty(&hosts.join(","), "*").to_owned()
+    non_empty_or(&hosts.join(","), "*").to_owned()
 }
 
 pub(super) fn ingress_ports(ingress: &Value) -> &'static str {
-    match length_at(ingress, "/spec/tls") {
+    match array_len_at(ingress, "/spec/tls") {
         0 => "80",
         _ => "80, 443",
     }
@@ -318,7 +318,7 @@ pub(super) fn quota_usage(object: &Value, of_limits: bool) -> String {
     let cells = selected.map(|(key, limit)| {
         let used = value_at(object, "/status/used").get(key);
         let used = used.and_then(Value::as_str).unwrap_or("0");
-        format!("{key}: {used}/{}", text(limit, ""))
+        format!("{key}: {used}/{}", str_at(limit, ""))
     });
     cells.collect::<Vec<_>>().join(", ")
 }
@@ -326,20 +326,20 @@ pub(super) fn quota_usage(object: &Value, of_limits: bool) -> String {
 /// Returns `KIND/NAME` of the object that a field refers to.
 pub(super) fn format_object_reference(object: &Value, pointer: &str) -> String {
     let target = value_at(object, pointer);
-    format!("{}/{}", text(target, "/kind"), text(target, "/name"))
+    format!("{}/{}", str_at(target, "/kind"), str_at(target, "/name"))
 }
 
 pub(super) fn format_controller(object: &Value) -> String {
-    lowercase_reference(value_at(object, "/metadata/ownerReferences/0"))
+    format_lowercase_object_ref(value_at(object, "/metadata/ownerReferences/0"))
 }
 
-pub(super) fn involved_object(event: &Value) -> String {
-    lowercase_reference(value_at(event, "/involvedObject"))
+pub(super) fn format_involved_object(event: &Value) -> String {
+    format_lowercase_object_ref(value_at(event, "/involvedObject"))
 }
 
-fn lowercase_reference(target: &Value) -> String {
-    let kind = text(target, "/kind").to_lowercase();
-    format!("{kind}/{}", text(target, "/name"))
+fn format_lowercase_object_ref(target: &Value) -> String {
+    let kind = str_at(target, "/kind").to_lowercase();
+    format!("{kind}/{}", str_at(target, "/name"))
 }
 
 /// Joins texts; `<none>` if there are none.

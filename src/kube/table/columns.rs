@@ -205,7 +205,7 @@ const ALL: &[(&str, &[Column])] = &[
             ),
             number_column(
                 "Active",
-                Custom(|o, _| json!(length_at(o, "/status/active"))),
+                Custom(|o, _| json!(array_len_at(o, "/status/active"))),
             ),
             column(
                 "Last Schedule",
@@ -314,7 +314,7 @@ const ALL: &[(&str, &[Column])] = &[
             column("Last Seen", Age("/lastTimestamp")),
             column("Type", Text("/type")),
             column("Reason", Text("/reason")),
-            column("Object", Format(involved_object)),
+            column("Object", Format(format_involved_object)),
             wide_column("Subobject", Text("/involvedObject/fieldPath")),
             wide_column("Source", Text("/source/component")),
             column("Message", Text("/message")),

@@ -4,7 +4,7 @@ mod draw;
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use ratatui::style::Style;
-use skep_client::Changes;
+use skep_client::ChangedObjects;
 use skep_proto::v1::{LoadRequest, LoadResponse};
 
 use super::columns::{Field, Row};
@@ -22,7 +22,7 @@ const TABS: [&str; 3] = ["Services", "Hosts", "Tasks"];
 #[derive(Debug)]
 pub(super) enum ScreenUpdate {
     Name(String),
-    Changes(Changes),
+    Changes(ChangedObjects),
     /// Load of all services and hosts.
     Load(LoadResponse),
     /// Load of the visible tasks.

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use skep::backup::{Identity, Input, Opener};
+use skep::backup::{BackupInput, DecryptionKey, Identity};
 use skep_proto::backup::Item;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::object::Object as Kept;
 use skep_proto::v1::{Meta, Object, Role};
 
@@ -24,10 +24,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// Returns every object in a backup, by kind and id, without what a restore has to change.
 fn objects(file: &str, key: &Identity) -> BTreeMap<String, Object> {
-    let opener = Opener::Identities(vec![key.clone()]);
-    let input = Input::open(Path::new(file)).unwrap();
+    let opener = DecryptionKey::Identities(vec![key.clone()]);
+    let input = BackupInput::open(Path::new(file)).unwrap();
     let mut objects = BTreeMap::new();
-    let content = input.content(Some(&opener)).unwrap();
+    let content = input.decrypt(Some(&opener)).unwrap();
     let read = content.for_each_item(|item| {
         if let Item::Object(object) = item {
             let kind = object.kind().unwrap();
@@ -176,12 +176,12 @@ fn restore_on_another_host_stops_no_container() {
 
     let restore = ["swarm", "restore", file.as_str(), "--identity"];
     let other = Identity::generate().unwrap();
-    let wrong = write(folder.path(), "wrong", other.secret().as_bytes());
+    let wrong = write(folder.path(), "wrong", other.to_secret_string().as_bytes());
     lab.skep(new, &[&restore[..], &[wrong.as_str()]].concat())
         .expect_refusal(1, &["not encrypted for", &file]);
     assert!(lab.ok(new, &["info"]).contains("inactive"));
 
-    let identity = write(folder.path(), "key", key.secret().as_bytes());
+    let identity = write(folder.path(), "key", key.to_secret_string().as_bytes());
     let start = Instant::now();
     let address = lab.ip(new);
     let flags = [identity.as_str(), "--advertise-addr", &address];

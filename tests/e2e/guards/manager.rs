@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use skep_proto::Result;
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::dispatch_client::DispatchClient;
 use skep_proto::v1::{
@@ -63,13 +63,13 @@ impl<'a> Manager<'a> {
 
     /// Connects to the cluster's port.
     pub async fn connect(&self, credentials: &Credentials) -> Channel {
-        let trust = Trust::Credentials(credentials.clone());
+        let trust = ClientTlsMode::Credentials(credentials.clone());
         dial(&self.addr, &trust, &patient()).await.unwrap()
     }
 
     /// Connects to the port for images and volumes.
     pub async fn connect_as_peer(&self, credentials: &Credentials) -> Channel {
-        let trust = Trust::Credentials(credentials.clone());
+        let trust = ClientTlsMode::Credentials(credentials.clone());
         let addr = format!("{}:7946", self.lab.ip(1));
         dial(&addr, &trust, &patient()).await.unwrap()
     }

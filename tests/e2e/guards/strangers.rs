@@ -5,7 +5,7 @@ use std::fs::File;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use nix::sched::{CloneFlags, setns};
-use skep_proto::transport::{Trust, dial};
+use skep_proto::transport::{ClientTlsMode, dial};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::identity_client::IdentityClient;
 use skep_proto::v1::{IssueRequest, Kind, RootCertificateRequest, WriteRequest};
@@ -20,7 +20,7 @@ const CALLS: usize = 8;
 const CONNECTIONS: usize = 530;
 
 pub async fn large_messages_are_not_read(manager: &Manager<'_>) {
-    let connect = async || dial(&manager.addr, &Trust::Nobody, &patient()).await;
+    let connect = async || dial(&manager.addr, &ClientTlsMode::Nobody, &patient()).await;
     let text = "x".repeat(LARGE_BYTES);
     let writes = async || {
         let channel = connect().await.unwrap();
@@ -68,7 +68,7 @@ pub async fn open_connections_keep_nobody_out(manager: &Manager<'_>) {
     manager.daemon.stays_small(what, silent).await;
 
     let idle = async {
-        let connect = async |_| dial(&manager.addr, &Trust::Nobody, &patient()).await;
+        let connect = async |_| dial(&manager.addr, &ClientTlsMode::Nobody, &patient()).await;
         let open = stream::iter(0..CONNECTIONS).map(connect).buffered(16);
         let open: Vec<_> = open.map(Result::unwrap).collect().await;
         others_are_answered(manager).await;
@@ -94,7 +94,7 @@ async fn others_are_answered(manager: &Manager<'_>) {
             setns(space, CloneFlags::CLONE_NEWNET).unwrap();
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             runtime.enable_all().build().unwrap().block_on(async {
-                let channel = dial("127.0.0.1:2377", &Trust::Nobody, &patient()).await;
+                let channel = dial("127.0.0.1:2377", &ClientTlsMode::Nobody, &patient()).await;
                 let mut identity = IdentityClient::new(channel.unwrap());
                 let _ = tell.send(identity.root_certificate(RootCertificateRequest {}).await);
             });

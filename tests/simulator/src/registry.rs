@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use futures_util::stream::BoxStream;
-use skep_proto::transport::{AcceptOptions, Credentials, accept_on};
+use skep_proto::transport::{AcceptOptions, Credentials, accept_by_role_on_listener};
 use skep_proto::v1::image_peer_server::{ImagePeer, ImagePeerServer};
 use skep_proto::v1::{PartChunk, ResolveImageRequest, ResolvedImage, TakenImage};
 use skep_proto::{Error, Result, host};
@@ -41,7 +41,7 @@ pub fn serve(host: usize, credentials: Credentials, board: SharedHandle) -> Resu
     let listener = host::listen(SocketAddr::new(ip(host), REGISTRY_PORT));
     let listener = listener.map_err(|error| Error::internal(error.to_string()))?;
     let options = AcceptOptions::default();
-    let accepted = accept_on(listener, credentials, options, Handle::current());
+    let accepted = accept_by_role_on_listener(listener, credentials, options, Handle::current());
     tokio::spawn(async move {
         // The listener ends with any of its streams.
         let _others = (accepted.members, accepted.strangers);

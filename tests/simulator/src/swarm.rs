@@ -109,7 +109,7 @@ impl Swarm {
     }
 
     pub fn leader(&self) -> Option<usize> {
-        let leads = |host: &&Host| host.manager().is_some_and(|manager| manager.leads());
+        let leads = |host: &&Host| host.manager().is_some_and(|manager| manager.is_leader());
         self.hosts.iter().find(leads).map(|host| host.index)
     }
 

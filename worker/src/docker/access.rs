@@ -54,7 +54,7 @@ pub fn requested_permissions(body: &ContainerCreateBody) -> Vec<(String, VolumeP
 
 /// Gives access to the volumes, which exist as soon as their container does. Returns what could not be
 /// done.
-pub async fn apply_permissions(
+pub async fn apply_permissions_to_volumes(
     client: &Client,
     volumes: Vec<(String, VolumePermissions)>,
 ) -> Vec<String> {
@@ -75,7 +75,7 @@ async fn apply_volume_permissions(
     access: VolumePermissions,
 ) -> Result<()> {
     let ask = |docker: bollard::Docker| async move { docker.inspect_volume(name).await };
-    let volume = client.call(ASK_TIMEOUT, ask).await?;
+    let volume = client.call_with_timeout(ASK_TIMEOUT, ask).await?;
     // Other drivers have rights of their own, and options may lead to a folder of the host.
     if volume.driver != "local" || !volume.options.is_empty() {
         return Ok(());

@@ -3,7 +3,7 @@
 use bollard::models::{DeviceMapping, DeviceRequest};
 use skep_proto::v1::{ContainerSpec, Device, Privileges, ResourceLimits, app_armor, seccomp};
 
-use super::engine::{API_1_44, Engine};
+use super::engine::{API_1_44, TargetEngine};
 use crate::runtime::{Result, RuntimeError};
 
 /// Returns the engine's security options (`--security-opt`).
@@ -52,7 +52,7 @@ pub fn security_options(privileges: Option<&Privileges>) -> Result<Option<Vec<St
 
 /// Converts the container's devices to the engine's API: those given by path, and by CDI name.
 pub fn convert_devices(
-    engine: Engine<'_>,
+    engine: TargetEngine<'_>,
     container: &ContainerSpec,
 ) -> Result<(Vec<DeviceMapping>, Option<DeviceRequest>)> {
     let is_path = |device: &&Device| device.source.starts_with('/');

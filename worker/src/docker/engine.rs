@@ -33,7 +33,7 @@ pub fn supports_cdi(api: (usize, usize), spec_dirs: Option<&[String]>) -> bool {
 
 /// Engine that a container is created for.
 #[derive(Debug, Clone, Copy)]
-pub struct Engine<'a> {
+pub struct TargetEngine<'a> {
     /// Architecture of the host, as the kernel names it.
     pub architecture: &'a str,
     /// Version of the engine's API.
@@ -42,7 +42,7 @@ pub struct Engine<'a> {
     pub hostname: &'a str,
 }
 
-impl Engine<'_> {
+impl TargetEngine<'_> {
     /// Whether the engine supports the features of `since`.
     pub fn supports(self, since: MinEngineVersion) -> bool {
         self.api >= since.api

@@ -17,7 +17,7 @@ pub async fn has_restarted_since(client: &Client, finished_at: Option<&str>) -> 
     };
     let inspect =
         |docker: bollard::Docker| async move { docker.inspect_network(BRIDGE, None).await };
-    let bridge = client.call(ASK_TIMEOUT, inspect).await.ok();
+    let bridge = client.call_with_timeout(ASK_TIMEOUT, inspect).await.ok();
     let created_ns = bridge.and_then(|network| parse_time(&network.created?));
     created_ns.is_some_and(|created_ns| finished_ns < created_ns)
 }

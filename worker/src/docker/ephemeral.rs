@@ -18,7 +18,7 @@ pub async fn remove_unused_volumes(client: &Client) -> Result<()> {
         .filters(&filters)
         .build();
     let list = |docker: bollard::Docker| async move { docker.list_volumes(Some(options)).await };
-    let found = client.call(engine::ASK_TIMEOUT, list).await?;
+    let found = client.call_with_timeout(engine::ASK_TIMEOUT, list).await?;
     for volume in found.volumes.unwrap_or_default() {
         // Refused if a container has begun to use it meanwhile.
         if let Err(error) = engine::remove(client, &volume.name, false).await {

@@ -10,7 +10,7 @@ use skep_proto::v1::TaskState;
 use super::{DockerRuntime, ephemeral};
 use crate::engine::{ASK_TIMEOUT, LABEL_CLUSTER, LABEL_TASK, all_containers_options};
 use crate::runtime::{Result, Runtime};
-use crate::task::StatusBoard;
+use crate::task::TaskStatusTracker;
 
 impl DockerRuntime {
     /// Removes the containers that mount a volume, provided that all belong to ended tasks.
@@ -35,14 +35,14 @@ impl DockerRuntime {
             try_join_all(removals).await?;
             ephemeral::remove_unused_volumes(&self.client).await?;
         }
-        self.pins.release_orphaned(&self.client).await;
+        self.pins.unmount_orphaned(&self.client).await;
         Ok(())
     }
 }
 
 /// Whether the container is a stopped one of Skep that no task is going to start. A task that the
 /// board lacks was removed, or belonged to this host as an earlier node.
-fn is_ended_task_container(container: &ContainerSummary, board: &StatusBoard) -> bool {
+fn is_ended_task_container(container: &ContainerSummary, board: &TaskStatusTracker) -> bool {
     let is_stopped = matches!(
         container.state,
         Some(State::CREATED | State::EXITED | State::DEAD)
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn only_stopped_containers_of_ended_tasks_are_history() {
-        let board = StatusBoard::default();
+        let board = TaskStatusTracker::default();
         for (id, state) in [("ready", TaskState::Ready), ("ended", TaskState::Failed)] {
             let mut status = TaskStatus::default();
             status.set_state(state);

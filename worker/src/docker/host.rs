@@ -9,7 +9,7 @@ use nix::sys::statvfs::statvfs;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
 
-use crate::runtime::{Phase, View};
+use crate::runtime::{ContainerDetails, ContainerPhase};
 
 /// Timeout for measuring the disk.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,8 +54,8 @@ impl EngineHost {
     }
 
     /// Learns from an inspected container whether the engine's processes are visible.
-    pub fn detect_pid_visibility(&self, view: &View) {
-        if view.phase == Phase::Running && !self.found.load(Ordering::Relaxed) {
+    pub fn detect_pid_visibility(&self, view: &ContainerDetails) {
+        if view.phase == ContainerPhase::Running && !self.found.load(Ordering::Relaxed) {
             match is_in_container(&view.id, view.pid) {
                 Some(true) => self.found.store(true, Ordering::Relaxed),
                 _ => self.missed.store(true, Ordering::Relaxed),
@@ -91,11 +91,11 @@ mod tests {
         assert_eq!(host.is_process_alive("no-container", own), Some(false));
         assert_eq!(host.is_process_alive("no-container", i64::MAX), Some(false));
         assert_eq!(host.is_process_alive("no-container", 0), None);
-        host.detect_pid_visibility(&View {
+        host.detect_pid_visibility(&ContainerDetails {
             id: "no-container".into(),
-            phase: Phase::Running,
+            phase: ContainerPhase::Running,
             pid: own,
-            ..View::default()
+            ..ContainerDetails::default()
         });
         assert_eq!(host.is_process_alive("no-container", i64::MAX), None);
     }

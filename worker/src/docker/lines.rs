@@ -11,14 +11,14 @@ use percent_encoding::percent_decode_str;
 use skep_proto::v1::LogStream;
 
 use crate::engine::Client;
-use crate::runtime::{Line, LogOptions, Result};
+use crate::runtime::{ContainerLogLine, LogOptions, Result};
 
 /// Reads the log lines of `container` that `options` select.
 pub async fn read_logs(
     client: &std::sync::Arc<Client>,
     container: &str,
     options: LogOptions,
-) -> Result<BoxStream<'static, Result<Line>>> {
+) -> Result<BoxStream<'static, Result<ContainerLogLine>>> {
     let mut docker = client.docker().await?;
     if options.details {
         docker = docker.with_request_modifier(add_details_param);
@@ -56,7 +56,7 @@ fn add_details_param(mut request: bollard::BollardRequest) -> bollard::BollardRe
     request
 }
 
-fn parse_line(output: LogOutput, with_details: bool) -> Line {
+fn parse_line(output: LogOutput, with_details: bool) -> ContainerLogLine {
     let (stream, message) = match output {
         LogOutput::StdErr { message } => (LogStream::Stderr, message),
         LogOutput::StdOut { message }
@@ -69,7 +69,7 @@ fn parse_line(output: LogOutput, with_details: bool) -> Line {
     } else {
         (BTreeMap::new(), data)
     };
-    Line {
+    ContainerLogLine {
         stream,
         at_ns,
         data,

@@ -39,25 +39,26 @@ use skep_proto::v1::{Assignment, ContainerSpec, EngineDescription, Plugin, Resou
 use tokio::sync::Semaphore;
 use tokio_stream::wrappers::BroadcastStream;
 
-use self::engine::Engine;
+use self::engine::TargetEngine;
 use self::engine_restart::has_restarted_since;
 use self::events::convert_event;
 use self::host::EngineHost;
-use self::pin::SubpathPins;
-use self::probe::Probes;
+use self::pin::SubpathBindMounts;
+use self::probe::HealthProbes;
 use self::pull::ActivePulls;
 use crate::engine::{
     ACT_TIMEOUT, ASK_TIMEOUT, Client, LABEL_CLUSTER, LABEL_NODE, all_containers_options,
-    recent_events,
+    event_stream_options,
 };
 use crate::images::{self, ImageDistributor};
-use crate::network::{Bridges, Joined, Networks};
-use crate::runtime::reached::Contact;
+use crate::network::{BridgeNetworks, NetworkEndpoint, Networks};
+use crate::runtime::reached::ContainerStreams;
 use crate::runtime::{
-    Created, EngineFacts, Event, FileMount, Line, Listed, LogOptions, Owner, Phase, Progress,
-    Result, Runtime, RuntimeError, View, container_name, container_spec,
+    ContainerDetails, ContainerLogLine, ContainerOwner, ContainerPhase, CreatedContainer,
+    EngineInfo, Event, FileMount, ListedContainer, LogOptions, PullProgressCallback, Result,
+    Runtime, RuntimeError, container_name, container_spec,
 };
-use crate::task::StatusBoard;
+use crate::task::TaskStatusTracker;
 use crate::volumes::VolumeTransfers;
 
 /// Engine's error text for an address that another container still holds.
@@ -77,10 +78,10 @@ const STOPS_MAX: usize = 1024;
 #[derive(Debug)]
 pub struct DockerRuntime {
     client: Arc<Client>,
-    owner: Owner,
+    owner: ContainerOwner,
     architecture: String,
     /// Swarm networks on this host; `None`: containers join the engine's own networks.
-    bridges: Option<Arc<Bridges>>,
+    bridges: Option<Arc<BridgeNetworks>>,
     pulls: ActivePulls,
     /// Other nodes, which are asked for images before registries.
     pub(crate) images: Option<Arc<ImageDistributor>>,
@@ -90,10 +91,10 @@ pub struct DockerRuntime {
     acts: Semaphore,
     stops: Semaphore,
     /// Health checks that are made from outside the containers.
-    probes: Probes,
+    probes: HealthProbes,
     /// Statuses of this node's tasks, so that ended ones are removed with a volume that they mount.
-    pub(crate) board: Option<Arc<StatusBoard>>,
-    pins: SubpathPins,
+    pub(crate) board: Option<Arc<TaskStatusTracker>>,
+    pins: SubpathBindMounts,
     /// Socket that tasks get in place of the engine's; `None`: they get the engine's.
     pub(crate) task_socket: Option<PathBuf>,
     host: EngineHost,
@@ -103,7 +104,7 @@ impl DockerRuntime {
     /// Creates the runtime for the engine on `socket` (`unix:///run/docker.sock`, or a path),
     /// which need not exist yet. `operations_max`: maximum concurrent creates, starts and
     /// removes.
-    pub fn new(socket: &str, owner: Owner, operations_max: usize) -> Self {
+    pub fn new(socket: &str, owner: ContainerOwner, operations_max: usize) -> Self {
         Self {
             client: Arc::new(Client::new(socket)),
             owner,
@@ -114,9 +115,9 @@ impl DockerRuntime {
             peers: None,
             acts: Semaphore::new(operations_max.max(1)),
             stops: Semaphore::new(STOPS_MAX),
-            probes: Probes::default(),
+            probes: HealthProbes::default(),
             board: None,
-            pins: SubpathPins::default(),
+            pins: SubpathBindMounts::default(),
             task_socket: None,
             host: EngineHost::default(),
         }
@@ -124,15 +125,18 @@ impl DockerRuntime {
 
     /// Connects containers to the swarm's networks, as bridges of this engine.
     #[must_use]
-    pub(crate) fn with_networks(mut self, networks: Arc<Networks>) -> (Self, Arc<Bridges>) {
-        let bridges = Bridges::new(self.client.clone(), networks, self.owner.clone());
+    pub(crate) fn with_networks(mut self, networks: Arc<Networks>) -> (Self, Arc<BridgeNetworks>) {
+        let bridges = BridgeNetworks::new(self.client.clone(), networks, self.owner.clone());
         let bridges = Arc::new(bridges);
         self.bridges = Some(bridges.clone());
         (self, bridges)
     }
 
     /// Returns the networks that a task's container joins; none: the engine's default one.
-    async fn networks_for(&self, assignment: &Assignment) -> Result<Vec<Joined>> {
+    async fn task_network_endpoints(
+        &self,
+        assignment: &Assignment,
+    ) -> Result<Vec<NetworkEndpoint>> {
         let mut joined = match &self.bridges {
             Some(bridges) => bridges.prepare_for_task(assignment).await?,
             None => Vec::new(),
@@ -175,7 +179,7 @@ impl DockerRuntime {
     }
 
     /// Adds the node and a remedy to the error of a missing bind source.
-    fn explain_missing_source(&self, error: RuntimeError) -> RuntimeError {
+    fn explain_missing_bind_source(&self, error: RuntimeError) -> RuntimeError {
         let RuntimeError::Refused(message) = &error else {
             return error;
         };
@@ -201,7 +205,7 @@ impl Runtime for DockerRuntime {
         true
     }
 
-    async fn describe(&self) -> Result<EngineFacts> {
+    async fn describe(&self) -> Result<EngineInfo> {
         let info = self.client.info(ASK_TIMEOUT).await?;
         let api = self.client.api_version().await?;
         self.host.set_data_root(info.docker_root_dir);
@@ -227,7 +231,7 @@ impl Runtime for DockerRuntime {
         };
         let discovered = info.discovered_devices.into_iter().flatten();
         let cdi = discovered.filter(|d| d.source.as_deref() == Some("cdi"));
-        Ok(EngineFacts {
+        Ok(EngineInfo {
             cdi: engine::supports_cdi(api, info.cdi_spec_dirs.as_deref()),
             nvidia: info.runtimes.is_some_and(|r| r.contains_key("nvidia")),
             engine: EngineDescription {
@@ -246,19 +250,25 @@ impl Runtime for DockerRuntime {
 
     async fn ping(&self) -> Result<()> {
         let ping = |docker: bollard::Docker| async move { docker.ping().await };
-        self.client.call(ASK_TIMEOUT, ping).await.map(drop)
+        self.client
+            .call_with_timeout(ASK_TIMEOUT, ping)
+            .await
+            .map(drop)
     }
 
-    async fn list(&self) -> Result<Vec<Listed>> {
+    async fn list(&self) -> Result<Vec<ListedContainer>> {
         let options = all_containers_options(&self.own_container_filters());
         let found = self.client.list_containers(ASK_TIMEOUT, options).await?;
-        Ok(found.into_iter().filter_map(view::from_summary).collect())
+        Ok(found
+            .into_iter()
+            .filter_map(view::convert_container_summary)
+            .collect())
     }
 
-    async fn inspect(&self, container: &str) -> Result<Option<View>> {
+    async fn inspect(&self, container: &str) -> Result<Option<ContainerDetails>> {
         let inspected = match self.client.inspect_container(container).await {
             Err(RuntimeError::NotFound(_)) => {
-                self.pins.release_orphaned(&self.client).await;
+                self.pins.unmount_orphaned(&self.client).await;
                 return Ok(None);
             }
             inspected => inspected?,
@@ -268,18 +278,19 @@ impl Runtime for DockerRuntime {
         let labels = inspected.config.as_ref().and_then(|c| c.labels.as_ref());
         let check = labels.and_then(|labels| labels.get(probe::LABEL_CHECK).cloned());
         let is_paused = state.and_then(|s| s.paused) == Some(true);
-        let mut seen = view::from_inspected(inspected);
+        let mut seen = view::convert_inspect_response(inspected);
         if let Some(view) = &mut seen {
             self.host.detect_pid_visibility(view);
-            self.probes.apply_to_view(view, check.as_deref(), is_paused);
-            if view.phase == Phase::Exited {
+            self.probes
+                .update_container_health(view, check.as_deref(), is_paused);
+            if view.phase == ContainerPhase::Exited {
                 view.with_engine = has_restarted_since(&self.client, finished_at.as_deref()).await;
             }
         }
         Ok(seen)
     }
 
-    async fn pull(&self, assignment: &Assignment, progress: Progress) -> Result<()> {
+    async fn pull(&self, assignment: &Assignment, progress: PullProgressCallback) -> Result<()> {
         let container = container_spec(assignment)
             .ok_or_else(|| RuntimeError::Refused("the task does not specify an image".into()))?;
         let (image, auth) = (&container.image, &container.registry_auth);
@@ -310,8 +321,12 @@ impl Runtime for DockerRuntime {
         (!resolver::has_resolv_conf_mount(assignment)).then(|| config.to_resolv_conf())
     }
 
-    async fn create(&self, assignment: &Assignment, files: &[FileMount]) -> Result<Created> {
-        let engine = Engine {
+    async fn create(
+        &self,
+        assignment: &Assignment,
+        files: &[FileMount],
+    ) -> Result<CreatedContainer> {
+        let engine = TargetEngine {
             architecture: &self.architecture,
             api: self.client.api_version().await?,
             hostname: &self.owner.hostname(),
@@ -324,13 +339,13 @@ impl Runtime for DockerRuntime {
         }
         let expected = named_volumes::prepare_volumes(&self.client, assignment, &mut body).await?;
         let settings = self.client.settings().await?;
-        settings.mount_files(&mut body, files)?;
+        settings.add_file_mounts(&mut body, files)?;
         if let Some(config) = resolver::ResolverConfig::for_task_with_ndots(assignment) {
-            config.hide_ndots_from_engine(&mut body);
+            config.set_dns_options_without_ndots(&mut body);
         }
-        spec::set_first_network(&mut body, &self.networks_for(assignment).await?);
+        spec::set_primary_network(&mut body, &self.task_network_endpoints(assignment).await?);
         if let (Some(images), Some(container)) = (&self.images, container_spec(assignment)) {
-            body.image = Some(images.engine_reference(container).await?);
+            body.image = Some(images.local_image_reference(container).await?);
         }
         let rotated = settings.enable_log_rotation(&self.client, &self.owner.node_id, &mut body);
         notes.extend(rotated.await?);
@@ -344,14 +359,14 @@ impl Runtime for DockerRuntime {
         let create = |docker: bollard::Docker| async move {
             docker.create_container(Some(options), body).await
         };
-        let created = self.client.call(ACT_TIMEOUT, create).await;
-        let created = created.map_err(|error| self.explain_missing_source(error))?;
+        let created = self.client.call_with_timeout(ACT_TIMEOUT, create).await;
+        let created = created.map_err(|error| self.explain_missing_bind_source(error))?;
         drop(turn);
         self.verify_volumes(&created.id, assignment, expected)
             .await?;
         notes.extend(created.warnings);
-        notes.extend(access::apply_permissions(&self.client, accesses).await);
-        Ok(Created {
+        notes.extend(access::apply_permissions_to_volumes(&self.client, accesses).await);
+        Ok(CreatedContainer {
             id: created.id,
             notes,
         })
@@ -362,16 +377,20 @@ impl Runtime for DockerRuntime {
         let bridges = bridges.filter(|_| !assignment.addresses.is_empty());
         if let Some(bridges) = bridges {
             // Old engines accept only one network at creation, so the others follow here.
-            let further = self.networks_for(assignment).await?.into_iter().skip(1);
-            bridges.join(id, further.collect()).await?;
+            let further = self
+                .task_network_endpoints(assignment)
+                .await?
+                .into_iter()
+                .skip(1);
+            bridges.connect_networks(id, further.collect()).await?;
         }
-        self.pin_subpaths(id, assignment).await?;
+        self.bind_mount_subpaths(id, assignment).await?;
         let give_up_at = Instant::now() + LET_GO_TIMEOUT;
         loop {
             let _turn = acquire_permit(&self.acts).await?;
             let start =
                 |docker: bollard::Docker| async move { docker.start_container(id, None).await };
-            match self.client.call(ACT_TIMEOUT, start).await {
+            match self.client.call_with_timeout(ACT_TIMEOUT, start).await {
                 // The previous task has ended, and the engine is about to release its IP address.
                 Err(RuntimeError::Refused(why))
                     if why.contains(IN_USE) && Instant::now() < give_up_at => {}
@@ -381,14 +400,15 @@ impl Runtime for DockerRuntime {
             tokio::time::sleep(LET_GO_POLL).await;
         }
         match bridges {
-            Some(bridges) => bridges.started().await,
+            Some(bridges) => bridges.on_container_started().await,
             None => Ok(()),
         }
     }
 
     async fn listens(&self, container: &str, assignment: &Assignment) {
         let bridges = self.bridges.as_ref();
-        let Some(limit) = bridges.and_then(|bridges| bridges.held_for(assignment)) else {
+        let Some(limit) = bridges.and_then(|bridges| bridges.connection_hold_timeout(assignment))
+        else {
             return;
         };
         if let Ok(Some(view)) = self.inspect(container).await {
@@ -407,7 +427,7 @@ impl Runtime for DockerRuntime {
         let _turn = acquire_permit(&self.stops).await?;
         let stop =
             |docker: bollard::Docker| async move { docker.stop_container(id, Some(options)).await };
-        self.client.call(deadline, stop).await
+        self.client.call_with_timeout(deadline, stop).await
     }
 
     async fn remove(&self, id: &str) -> Result<()> {
@@ -419,8 +439,8 @@ impl Runtime for DockerRuntime {
         let remove = |docker: bollard::Docker| async move {
             docker.remove_container(id, Some(options)).await
         };
-        let answer = self.client.call(ACT_TIMEOUT, remove).await;
-        self.pins.release_orphaned(&self.client).await;
+        let answer = self.client.call_with_timeout(ACT_TIMEOUT, remove).await;
+        self.pins.unmount_orphaned(&self.client).await;
         match answer {
             Ok(()) | Err(RuntimeError::NotFound(_)) => Ok(()),
             Err(error) => Err(error),
@@ -439,7 +459,7 @@ impl Runtime for DockerRuntime {
         filters.insert("type", vec!["container".to_owned()]);
         let actions = ["die", "oom", "destroy", "health_status"];
         filters.insert("event", actions.map(str::to_owned).to_vec());
-        let options = recent_events(&filters);
+        let options = event_stream_options(&filters);
         let events = docker
             .events(Some(options))
             .take_while(|event| std::future::ready(event.is_ok()))
@@ -458,15 +478,15 @@ impl Runtime for DockerRuntime {
         &self,
         container: &str,
         options: LogOptions,
-    ) -> Result<BoxStream<'static, Result<Line>>> {
+    ) -> Result<BoxStream<'static, Result<ContainerLogLine>>> {
         lines::read_logs(&self.client, container, options).await
     }
 
-    async fn reach(&self, container: &str, what: What) -> Result<Contact> {
+    async fn reach(&self, container: &str, what: What) -> Result<ContainerStreams> {
         reach::open_connection(&self.client, container, what).await
     }
 
-    async fn volumes(&self, what: What) -> Result<Contact> {
+    async fn volumes(&self, what: What) -> Result<ContainerStreams> {
         match &what {
             What::Engine(_) => return reach::connect_engine(&self.client).await,
             What::RemoveVolume(asked) => self.remove_ended_containers(&asked.name).await?,

@@ -8,7 +8,7 @@ use bollard::models::{
 };
 use skep_proto::v1::{ContainerSpec, Mount as MountSpec, MountType};
 
-use super::engine::{API_1_42, API_1_44, Engine};
+use super::engine::{API_1_42, API_1_44, TargetEngine};
 use crate::runtime::template::{Context, expand};
 use crate::runtime::{Result, RuntimeError};
 
@@ -27,7 +27,7 @@ pub struct Mounts {
 /// Converts the container's mounts to the formats that this engine supports.
 pub fn convert_mounts(
     context: Context<'_>,
-    engine: Engine<'_>,
+    engine: TargetEngine<'_>,
     container: &ContainerSpec,
 ) -> Result<Mounts> {
     let mut all = Mounts::default();
@@ -104,7 +104,7 @@ impl MountPaths {
         }
     }
 
-    fn into_bind(self, at: &str, engine: Engine<'_>, spec: &MountSpec) -> Result<Mount> {
+    fn into_bind(self, at: &str, engine: TargetEngine<'_>, spec: &MountSpec) -> Result<Mount> {
         require_recursion_support(at, engine, spec)?;
         let propagation = spec.propagation.parse::<Propagation>().ok();
         let some = |set: bool| set.then_some(true);
@@ -121,7 +121,12 @@ impl MountPaths {
         })
     }
 
-    fn into_legacy_bind(self, at: &str, engine: Engine<'_>, spec: &MountSpec) -> Result<String> {
+    fn into_legacy_bind(
+        self,
+        at: &str,
+        engine: TargetEngine<'_>,
+        spec: &MountSpec,
+    ) -> Result<String> {
         if spec.non_recursive || self.source.contains(':') || self.target.contains(':') {
             engine.require_version(API_1_42, &format!("{at}: bind-create-src"))?;
         }
@@ -173,7 +178,7 @@ impl MountPaths {
 }
 
 /// Fails if a bind mount sets how its submounts are protected, and the engine is too old for that.
-fn require_recursion_support(at: &str, engine: Engine<'_>, spec: &MountSpec) -> Result<()> {
+fn require_recursion_support(at: &str, engine: TargetEngine<'_>, spec: &MountSpec) -> Result<()> {
     if spec.read_only_non_recursive {
         engine.require_version(API_1_44, &format!("{at}: bind-recursive=writable"))?;
     }

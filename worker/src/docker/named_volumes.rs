@@ -45,7 +45,7 @@ pub async fn prepare_volumes(
         let Some(name) = volume_name(mount).map(str::to_owned) else {
             continue;
         };
-        let id = engine::new_copy_id();
+        let id = engine::new_volume_copy_id();
         if let Some(volume) = found.get(name.as_str()) {
             check_driver_matches(mount, volume)?;
             expected.0.push((name, id.clone()));

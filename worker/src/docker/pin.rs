@@ -31,7 +31,7 @@ const PIN: &str = "pin";
 const HANDLE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 
 /// Returns the path of the pin `name` for the volume that the engine keeps in `folder`.
-pub fn pin_path(folder: &Path, name: &str) -> PathBuf {
+pub fn subpath_mount_point(folder: &Path, name: &str) -> PathBuf {
     folder.join(PINS).join(name).join(PIN)
 }
 
@@ -85,9 +85,9 @@ fn create_dir_with_same_owner(parent: &OwnedFd, name: &str, model: &Stat) -> io:
 }
 
 /// Pins an open file or folder, in place of an earlier pin at this path.
-pub fn mount_pin(file: OwnedFd, pin: &Path) -> io::Result<()> {
+pub fn bind_mount_subpath(file: OwnedFd, pin: &Path) -> io::Result<()> {
     let folder = pin.parent().ok_or(io::ErrorKind::InvalidInput)?;
-    release_pin(folder);
+    unmount_subpath(folder);
     fs::create_dir_all(folder)?;
     let (tmpfs, options) = (Some("tmpfs"), Some("mode=0711,size=4k"));
     nix::mount::mount(tmpfs, folder, tmpfs, MsFlags::empty(), options)?;
@@ -101,11 +101,11 @@ pub fn mount_pin(file: OwnedFd, pin: &Path) -> io::Result<()> {
         nix::mount::mount(Some(source.as_str()), pin, none, MsFlags::MS_BIND, none)?;
         io::Result::Ok(())
     };
-    bind().inspect_err(|_| release_pin(folder))
+    bind().inspect_err(|_| unmount_subpath(folder))
 }
 
 /// Unmounts the tmpfs of a pin and removes its folder. Never deletes recursively.
-fn release_pin(folder: &Path) {
+fn unmount_subpath(folder: &Path) {
     let _ = umount2(folder, MntFlags::MNT_DETACH);
     let _ = fs::remove_dir(folder.join(PIN));
     let _ = fs::remove_dir(folder);
@@ -133,29 +133,29 @@ impl Drop for PlaceholderDir {
 
 /// The pins on this host. Each lasts as long as its container, whose files can be copied at any time.
 #[derive(Debug, Default)]
-pub struct SubpathPins {
+pub struct SubpathBindMounts {
     /// Whether the last sweep left none, and none was added since.
     are_none: AtomicBool,
 }
 
-impl SubpathPins {
+impl SubpathBindMounts {
     /// Records that a pin was added.
-    pub fn mark_added(&self) {
+    pub fn record_new_mount(&self) {
         self.are_none.store(false, Ordering::SeqCst);
     }
 
     /// Releases the pins whose containers are gone.
-    pub async fn release_orphaned(&self, client: &Client) {
+    pub async fn unmount_orphaned(&self, client: &Client) {
         if self.are_none.swap(true, Ordering::SeqCst) {
             return;
         }
         // Read before the containers, because a container is older than its pins.
         let table = fs::read("/proc/self/mounts").unwrap_or_default();
-        let folders = parse_pin_mounts(&String::from_utf8_lossy(&table));
+        let folders = parse_subpath_mount_points(&String::from_utf8_lossy(&table));
         if folders.is_empty() {
             return;
         }
-        self.mark_added();
+        self.record_new_mount();
         let options = ListContainersOptionsBuilder::default().all(true).build();
         let Ok(containers) = client.list_containers(ASK_TIMEOUT, options).await else {
             return;
@@ -168,14 +168,14 @@ impl SubpathPins {
         let sources: Vec<PathBuf> = mounts.filter_map(|m| Some(m.source?.into())).collect();
         for folder in folders {
             if folder.starts_with(&root) && !sources.contains(&folder.join(PIN)) {
-                release_pin(&folder);
+                unmount_subpath(&folder);
             }
         }
     }
 }
 
 /// Returns the tmpfs folders of the pins in a mount table.
-fn parse_pin_mounts(table: &str) -> Vec<PathBuf> {
+fn parse_subpath_mount_points(table: &str) -> Vec<PathBuf> {
     let points = table.lines().filter_map(|line| line.split(' ').nth(1));
     let points = points.map(|point| PathBuf::from(point.replace("\\040", " ")));
     let is_pin = |point: &PathBuf| point.parent().is_some_and(|pins| pins.ends_with(PINS));
@@ -228,6 +228,6 @@ mod tests {
 tmpfs /my\\040disk/v/.skep-pins/db.1.t.0 tmpfs rw 0 0
 /dev/vda /my\\040disk/v/.skep-pins/db.1.t.0/pin ext4 rw 0 0";
         let folder = Path::new("/my disk/v/.skep-pins/db.1.t.0");
-        assert_eq!(parse_pin_mounts(table), [folder]);
+        assert_eq!(parse_subpath_mount_points(table), [folder]);
     }
 }

@@ -18,7 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::port;
 use crate::clock::duration_from_ns;
-use crate::runtime::{Health, Phase, View};
+use crate::runtime::{ContainerDetails, ContainerPhase, Health};
 
 /// Label of a container with its check.
 pub const LABEL_CHECK: &str = "io.skep.health";
@@ -69,7 +69,7 @@ impl PortCheck {
     }
 
     /// Returns the value of the container's label.
-    pub fn label(&self) -> String {
+    pub fn to_label_value(&self) -> String {
         serde_json::to_string(self).unwrap_or_default()
     }
 
@@ -153,23 +153,23 @@ impl CheckHistory {
 }
 
 /// Newest result with the output of a failure.
-type LatestResult = Arc<Mutex<(Health, String)>>;
+type LatestProbeResult = Arc<Mutex<(Health, String)>>;
 
 #[derive(Debug)]
 struct Probe {
     pid: i64,
-    latest: LatestResult,
+    latest: LatestProbeResult,
     work: AbortOnDropHandle<()>,
 }
 
 /// Running checks by the ids of their containers.
 #[derive(Debug)]
-pub struct Probes {
+pub struct HealthProbes {
     running: Mutex<HashMap<String, Probe>>,
     changes: broadcast::Sender<String>,
 }
 
-impl Default for Probes {
+impl Default for HealthProbes {
     fn default() -> Self {
         Self {
             running: Mutex::default(),
@@ -178,7 +178,7 @@ impl Default for Probes {
     }
 }
 
-impl Probes {
+impl HealthProbes {
     /// Subscribes to the ids of tasks whose health changes.
     pub fn subscribe_to_changes(&self) -> broadcast::Receiver<String> {
         self.changes.subscribe()
@@ -186,21 +186,26 @@ impl Probes {
 
     /// Adds the result of the check in `label` to the view of its container. Begins the check if
     /// the container runs, and ends it if it has exited.
-    pub fn apply_to_view(&self, view: &mut View, label: Option<&str>, is_paused: bool) {
+    pub fn update_container_health(
+        &self,
+        view: &mut ContainerDetails,
+        label: Option<&str>,
+        is_paused: bool,
+    ) {
         let Some(check) = label.and_then(|label| serde_json::from_str::<PortCheck>(label).ok())
         else {
             return;
         };
         let mut running = self.running.lock();
         running.retain(|_, probe| !probe.work.is_finished());
-        if view.phase != Phase::Running {
+        if view.phase != ContainerPhase::Running {
             running.remove(&view.id);
             return;
         }
         let known = running.get(&view.id).filter(|probe| probe.pid == view.pid);
         let latest = known.map(|probe| probe.latest.clone());
         let latest = latest.unwrap_or_else(|| {
-            let latest = LatestResult::new(Mutex::new((Health::Starting, String::new())));
+            let latest = LatestProbeResult::new(Mutex::new((Health::Starting, String::new())));
             let (task_id, changes) = (view.task_id.clone(), self.changes.clone());
             let work = run_checks(check, view.pid, latest.clone(), task_id, changes);
             let probe = Probe {
@@ -224,7 +229,7 @@ impl Probes {
 async fn run_checks(
     check: PortCheck,
     pid: i64,
-    latest: LatestResult,
+    latest: LatestProbeResult,
     task_id: String,
     changes: broadcast::Sender<String>,
 ) {
@@ -268,7 +273,7 @@ mod tests {
         let http = check(&["HTTP", "80", "/health"]).unwrap();
         assert_eq!((http.port, http.retries), (80, 3));
         assert_eq!(
-            serde_json::from_str::<PortCheck>(&http.label()).unwrap(),
+            serde_json::from_str::<PortCheck>(&http.to_label_value()).unwrap(),
             http,
             "after a restart"
         );

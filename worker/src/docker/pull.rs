@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::engine::{Client, parse_credentials};
 use crate::publish::send_if_changed;
-use crate::runtime::{Progress, Result, RuntimeError};
+use crate::runtime::{PullProgressCallback, Result, RuntimeError};
 
 /// Longest time without progress, unless the pull waits for the engine's other downloads.
 const STALL_MAX: Duration = Duration::from_secs(60);
@@ -56,7 +56,7 @@ impl ActivePulls {
         client: &Arc<Client>,
         image: &str,
         auth: &str,
-        progress: Progress,
+        progress: PullProgressCallback,
     ) -> Result<()> {
         let credentials = parse_credentials(auth)?;
         let mut state = self.join_or_start(client, image, auth, credentials);
@@ -141,7 +141,7 @@ async fn pull_with_fallback_auth(
     if !is_access_denied(why) {
         return first;
     }
-    match registry::credentials_for(path, image).await {
+    match registry::credentials_for_image(path, image).await {
         Ok(Some(header)) => pull_once(client, image, parse_credentials(&header)?, state).await,
         Ok(None) => first,
         Err(error) => Err(RuntimeError::Refused(format!(

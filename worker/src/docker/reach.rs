@@ -17,7 +17,7 @@ use tokio::io::{duplex, split};
 
 use super::{connectivity, port};
 use crate::engine::{Client, raw_api};
-use crate::runtime::reached::Contact;
+use crate::runtime::reached::ContainerStreams;
 use crate::runtime::{Result, RuntimeError};
 
 /// Longest wait for the exit of a command whose output has ended.
@@ -29,7 +29,11 @@ const FILE_BUFFER_BYTES: usize = 64 << 10;
 const PATH_STAT: &str = "x-docker-container-path-stat";
 
 /// Opens the connection that `what` describes into a container.
-pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) -> Result<Contact> {
+pub async fn open_connection(
+    client: &Arc<Client>,
+    container: &str,
+    what: What,
+) -> Result<ContainerStreams> {
     match what {
         What::Exec(exec) => exec_command(client, container, exec).await,
         What::Attach(attach) => attach_streams(client, container, attach.stdin).await,
@@ -37,12 +41,14 @@ pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) 
             let target = archive_url(container, &files.path);
             let answer = match client.request(Method::HEAD, &target).await {
                 // The path does not exist, so the answer is empty.
-                Err(RuntimeError::Refused(_)) => return Ok(Contact::from_output(stream::empty())),
+                Err(RuntimeError::Refused(_)) => {
+                    return Ok(ContainerStreams::from_output(stream::empty()));
+                }
                 answer => answer?,
             };
             let stat = answer.headers().get(PATH_STAT);
             let stat = stat.and_then(|value| STANDARD.decode(value).ok());
-            Ok(Contact::from_data(stat.unwrap_or_default().into()))
+            Ok(ContainerStreams::from_data(stat.unwrap_or_default().into()))
         }
         What::ReadFiles(files) => {
             stream_get_response(client, &archive_url(container, &files.path)).await
@@ -64,7 +70,7 @@ pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) 
             let ports = state.pointer("/Config/ExposedPorts");
             let ports = ports.and_then(Value::as_object).into_iter().flatten();
             let lines: String = ports.map(|(port, _)| format!("{port}\n")).collect();
-            Ok(Contact::from_data(lines.into()))
+            Ok(ContainerStreams::from_data(lines.into()))
         }
         What::Port(port) => {
             let number = u16::try_from(port.number).ok().filter(|port| *port > 0);
@@ -72,12 +78,12 @@ pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) 
                 .ok_or_else(|| RuntimeError::Refused(format!("invalid port {}", port.number)))?;
             let pid = container_pid(client, container).await?;
             let (from, to) = port::connect(pid, number).await?.into_split();
-            Ok(Contact::from_output(raw_api::stream_raw_output(from)).with_input(to))
+            Ok(ContainerStreams::from_output(raw_api::stream_raw_output(from)).with_input(to))
         }
         What::Ways(ways) => {
             let pid = container_pid(client, container).await?;
             let tried = connectivity::run_connectivity_checks(pid, ways.ways).await?;
-            Ok(Contact::from_data(tried.encode_to_vec().into()))
+            Ok(ContainerStreams::from_data(tried.encode_to_vec().into()))
         }
         What::Engine(_)
         | What::ListVolumes(_)
@@ -94,9 +100,9 @@ pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) 
 }
 
 /// Connects to the engine's socket.
-pub async fn connect_engine(client: &Client) -> Result<Contact> {
+pub async fn connect_engine(client: &Client) -> Result<ContainerStreams> {
     let (from, to) = client.connect().await?.into_split();
-    Ok(Contact::from_output(raw_api::stream_raw_output(from)).with_input(to))
+    Ok(ContainerStreams::from_output(raw_api::stream_raw_output(from)).with_input(to))
 }
 
 fn archive_url(container: &str, path: &str) -> String {
@@ -104,13 +110,13 @@ fn archive_url(container: &str, path: &str) -> String {
     format!("/containers/{container}/archive?path={path}")
 }
 
-async fn stream_get_response(client: &Client, target: &str) -> Result<Contact> {
+async fn stream_get_response(client: &Client, target: &str) -> Result<ContainerStreams> {
     let body = client.request(Method::GET, target).await?.into_body();
-    Ok(Contact::from_output(raw_api::stream_body(body)))
+    Ok(ContainerStreams::from_output(raw_api::stream_body(body)))
 }
 
 /// Unpacks the tar archive that the client sends into the folder `path`.
-fn upload_archive(client: &Arc<Client>, container: &str, path: &str) -> Contact {
+fn upload_archive(client: &Arc<Client>, container: &str, path: &str) -> ContainerStreams {
     let (near, far) = duplex(FILE_BUFFER_BYTES);
     let target = format!("{}&noOverwriteDirNonDir=true", archive_url(container, path));
     let client = client.clone();
@@ -118,10 +124,14 @@ fn upload_archive(client: &Arc<Client>, container: &str, path: &str) -> Contact 
     let done =
         stream::once(async move { client.upload(&target, raw_api::body_from_reader(far)).await });
     let output = done.filter_map(|answer| async { answer.err().map(Err) });
-    Contact::from_output(output).with_input(near)
+    ContainerStreams::from_output(output).with_input(near)
 }
 
-async fn exec_command(client: &Arc<Client>, container: &str, exec: ExecCommand) -> Result<Contact> {
+async fn exec_command(
+    client: &Arc<Client>,
+    container: &str,
+    exec: ExecCommand,
+) -> Result<ContainerStreams> {
     let tty = exec.tty;
     let wanted = json!({
         "AttachStdin": exec.stdin,
@@ -148,7 +158,7 @@ async fn exec_command(client: &Arc<Client>, container: &str, exec: ExecCommand) 
         resize(size).await;
     }
     let (client, id) = (client.clone(), id.to_owned());
-    Ok(Contact {
+    Ok(ContainerStreams {
         resize,
         exit: Box::pin(async move { exec_exit_code(&client, &id).await }),
         ..wrap_upgraded_connection(line, tty, exec.stdin)
@@ -174,7 +184,11 @@ async fn exec_exit_code(client: &Client, id: &str) -> Result<i32> {
     code.unwrap_or(Ok(0))
 }
 
-async fn attach_streams(client: &Arc<Client>, container: &str, stdin: bool) -> Result<Contact> {
+async fn attach_streams(
+    client: &Arc<Client>,
+    container: &str,
+    stdin: bool,
+) -> Result<ContainerStreams> {
     let state = inspect_container_json(client, container).await?;
     let is = |field: &str| state.pointer(field).and_then(Value::as_bool) == Some(true);
     let tty = is("/Config/Tty");
@@ -192,7 +206,7 @@ async fn attach_streams(client: &Arc<Client>, container: &str, stdin: bool) -> R
     let line = client.upgrade_connection(&target, json!({})).await?;
     let resize = terminal_resizer(client, format!("/containers/{container}/resize"));
     let (client, container) = (client.clone(), container.to_owned());
-    Ok(Contact {
+    Ok(ContainerStreams {
         resize,
         exit: Box::pin(async move {
             let state = inspect_container_json(&client, &container).await?;
@@ -217,9 +231,9 @@ async fn container_pid(client: &Client, container: &str) -> Result<i64> {
 
 /// Returns the contact over an upgraded connection. Without `stdin` the client's input is discarded,
 /// and the write half is never shut down, since the engine would take the connection for closed.
-fn wrap_upgraded_connection(line: Upgraded, tty: bool, stdin: bool) -> Contact {
+fn wrap_upgraded_connection(line: Upgraded, tty: bool, stdin: bool) -> ContainerStreams {
     let (from, to) = split(TokioIo::new(line));
-    let mut contact = Contact::from_output(raw_api::stream_output(from, !tty));
+    let mut contact = ContainerStreams::from_output(raw_api::stream_output(from, !tty));
     contact.tty = tty;
     if stdin {
         contact.input = Box::new(to);

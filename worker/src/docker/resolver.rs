@@ -73,7 +73,7 @@ impl ResolverConfig {
     }
 
     /// Replaces the options that the engine gets.
-    pub fn hide_ndots_from_engine(mut self, body: &mut ContainerCreateBody) {
+    pub fn set_dns_options_without_ndots(mut self, body: &mut ContainerCreateBody) {
         self.options.retain(|option| !is_ndots_option(option));
         if self.options.is_empty() {
             self.options.push(NEUTRAL.to_owned());
@@ -107,7 +107,7 @@ mod tests {
 
     fn engine_options(config: ResolverConfig) -> Vec<String> {
         let mut body = ContainerCreateBody::default();
-        config.hide_ndots_from_engine(&mut body);
+        config.set_dns_options_without_ndots(&mut body);
         body.host_config.unwrap().dns_options.unwrap()
     }
 

@@ -8,20 +8,20 @@ use bollard::models::{
     HostConfigLogConfig, NetworkingConfig, PortBinding, PortMap, ResourcesUlimits,
 };
 use skep_proto::companions;
-use skep_proto::names::{GPU_KIND, INPUT_ONCE_LABEL, Words};
+use skep_proto::names::{GPU_KIND, INPUT_ONCE_LABEL, NamedEnum};
 use skep_proto::v1::{
     Assignment, ContainerSpec, EndpointSpec, HealthCheck, PortMode, ResourceLimits,
 };
 
 use super::confine::{convert_devices, memory_swap_limit, security_options};
-use super::engine::{API_1_44, Engine};
+use super::engine::{API_1_44, TargetEngine};
 use super::mounts::convert_mounts;
 use super::probe::{LABEL_CHECK, PortCheck};
 use crate::engine::{LABEL_CLUSTER, LABEL_COMPANION, LABEL_GENERATION, LABEL_NODE, LABEL_TASK};
 use crate::generic;
-use crate::network::Joined;
+use crate::network::NetworkEndpoint;
 use crate::runtime::template::{self, Context, expand};
-use crate::runtime::{Owner, Result, RuntimeError, task_name, task_name_without_id};
+use crate::runtime::{ContainerOwner, Result, RuntimeError, task_name, task_name_without_id};
 
 /// Beginning of a network mode that names a container, whose network namespace is joined.
 pub const OF_CONTAINER: &str = "container:";
@@ -38,8 +38,8 @@ pub struct CreateContainerRequest {
 /// Returns the create request for an assignment, or an error if its spec cannot run here.
 pub fn build_create_request(
     assignment: &Assignment,
-    owner: &Owner,
-    engine: Engine<'_>,
+    owner: &ContainerOwner,
+    engine: TargetEngine<'_>,
 ) -> Result<CreateContainerRequest> {
     let spec = assignment.spec.as_ref();
     let container = spec.and_then(|s| s.container.as_ref()).ok_or_else(|| {
@@ -101,14 +101,14 @@ pub fn build_create_request(
 
 /// Returns the engine's own networks that a task requests, and the container whose network
 /// namespace a sidecar joins.
-pub fn engine_networks(assignment: &Assignment) -> impl Iterator<Item = Joined> {
+pub fn engine_networks(assignment: &Assignment) -> impl Iterator<Item = NetworkEndpoint> {
     let spec = assignment.spec.iter();
     let asked = spec.flat_map(|spec| &spec.networks);
     let own = asked.filter(|a| {
         ["host", "bridge", "none"].contains(&a.network.as_str())
             || a.network.starts_with(OF_CONTAINER)
     });
-    own.map(|attachment| Joined {
+    own.map(|attachment| NetworkEndpoint {
         network: attachment.network.clone(),
         settings: EndpointSettings::default(),
         gateway: String::new(),
@@ -116,7 +116,7 @@ pub fn engine_networks(assignment: &Assignment) -> impl Iterator<Item = Joined> 
 }
 
 /// Connects the container to the first of its networks; it joins the others before it starts.
-pub fn set_first_network(body: &mut ContainerCreateBody, joined: &[Joined]) {
+pub fn set_primary_network(body: &mut ContainerCreateBody, joined: &[NetworkEndpoint]) {
     let Some(first) = joined.first() else { return };
     let (network, settings) = (&first.network, &first.settings);
     let host = body.host_config.get_or_insert_default();
@@ -156,11 +156,11 @@ fn non_empty_list(items: &[String]) -> Option<Vec<String>> {
 
 fn container_labels(
     assignment: &Assignment,
-    owner: &Owner,
+    owner: &ContainerOwner,
     container: &ContainerSpec,
 ) -> HashMap<String, String> {
     let mut labels: HashMap<String, String> = container.labels.clone().into_iter().collect();
-    let (task_id, companion) = companions::split(&assignment.task_id);
+    let (task_id, companion) = companions::split_reference(&assignment.task_id);
     let ours = [
         ("com.docker.swarm.task", String::new()),
         (LABEL_TASK, task_id.to_owned()),
@@ -177,7 +177,7 @@ fn container_labels(
     ];
     labels.extend(ours.map(|(key, value)| (key.to_owned(), value)));
     if let Some(check) = container.health.as_ref().and_then(PortCheck::from_spec) {
-        labels.insert(LABEL_CHECK.to_owned(), check.label());
+        labels.insert(LABEL_CHECK.to_owned(), check.to_label_value());
     }
     if !companion.is_empty() {
         labels.insert(LABEL_COMPANION.to_owned(), companion.to_owned());
@@ -197,7 +197,7 @@ fn expand_environment(context: Context<'_>, env: &[String]) -> Result<Vec<String
 }
 
 /// Returns the engine's device requests for the GPUs assigned to the task.
-fn gpu_requests(engine: Engine<'_>, assignment: &Assignment) -> Result<Vec<DeviceRequest>> {
+fn gpu_requests(engine: TargetEngine<'_>, assignment: &Assignment) -> Result<Vec<DeviceRequest>> {
     if assignment.spec.as_ref().is_none_or(|s| s.gpus.is_none()) {
         return Ok(Vec::new());
     }
@@ -221,7 +221,11 @@ fn gpu_requests(engine: Engine<'_>, assignment: &Assignment) -> Result<Vec<Devic
     Ok(requests)
 }
 
-fn health_config(check: &HealthCheck, engine: Engine<'_>, notes: &mut Vec<String>) -> HealthConfig {
+fn health_config(
+    check: &HealthCheck,
+    engine: TargetEngine<'_>,
+    notes: &mut Vec<String>,
+) -> HealthConfig {
     if PortCheck::from_spec(check).is_some() {
         // Made from outside, so the image's own check is switched off.
         return HealthConfig {

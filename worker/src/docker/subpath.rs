@@ -12,7 +12,7 @@ use bollard::models::{
 };
 use skep_proto::v1::Assignment;
 
-use super::engine::{API_1_45, Engine};
+use super::engine::{API_1_45, TargetEngine};
 use super::pin::{self, PlaceholderDir};
 use super::{DockerRuntime, access, mounts, named_volumes};
 use crate::engine::{ACT_TIMEOUT, Client, HIDDEN};
@@ -58,7 +58,7 @@ impl Subpath {
         let name = format!("{}.{index}", container_name(assignment));
         Some(Self {
             volume: volume.name.clone(),
-            pin: pin::pin_path(root.parent().filter(|_| is_plain)?, &name),
+            pin: pin::subpath_mount_point(root.parent().filter(|_| is_plain)?, &name),
             root,
             path: path.to_owned(),
         })
@@ -87,7 +87,7 @@ fn requested_subpath(mount: &Mount) -> Option<(&str, &str)> {
 /// engine. The placeholders have to exist until the container is created.
 pub async fn prepare_subpath_mounts(
     client: &Client,
-    engine: Engine<'_>,
+    engine: TargetEngine<'_>,
     assignment: &Assignment,
     body: &mut ContainerCreateBody,
 ) -> Result<Vec<PlaceholderDir>> {
@@ -108,7 +108,10 @@ pub async fn prepare_subpath_mounts(
         // First, because the folder inherits from the volume's root.
         let mut own = accesses.clone();
         own.retain(|(volume, _)| volume == name);
-        if let Some(why) = access::apply_permissions(client, own).await.pop() {
+        if let Some(why) = access::apply_permissions_to_volumes(client, own)
+            .await
+            .pop()
+        {
             return Err(RuntimeError::Refused(why));
         }
         if engine.supports(API_1_45) {
@@ -137,7 +140,7 @@ async fn create_volume(client: &Client, mount: &Mount) -> Result<Volume> {
         ..VolumeCreateRequest::default()
     };
     let create = |docker: bollard::Docker| async move { docker.create_volume(request).await };
-    client.call(ACT_TIMEOUT, create).await
+    client.call_with_timeout(ACT_TIMEOUT, create).await
 }
 
 /// Replaces a mount by a bind mount of its pin, and adds the whole volume at a masked path.
@@ -170,7 +173,11 @@ fn replace_with_bind_mount(host: &mut HostConfig, index: usize, pin: &Path) {
 impl DockerRuntime {
     /// Creates and pins the folders of a container that is about to start. The volume's content may
     /// have been replaced since the container was created.
-    pub(super) async fn pin_subpaths(&self, id: &str, assignment: &Assignment) -> Result<()> {
+    pub(super) async fn bind_mount_subpaths(
+        &self,
+        id: &str,
+        assignment: &Assignment,
+    ) -> Result<()> {
         let has_subpath = |mount: &skep_proto::v1::Mount| !mount.volume_subpath.is_empty();
         let Some(spec) = container_spec(assignment).filter(|c| c.mounts.iter().any(has_subpath))
         else {
@@ -194,8 +201,8 @@ impl DockerRuntime {
             };
             let is_bound = |mount: &Mount| mount.source.as_deref() == subpath.pin.to_str();
             if created.iter().any(is_bound) {
-                let pinned = subpath.open(pin::mount_pin).await;
-                self.pins.mark_added();
+                let pinned = subpath.open(pin::bind_mount_subpath).await;
+                self.pins.record_new_mount();
                 pinned?;
             } else {
                 subpath.open(|_, _| Ok(())).await?;
@@ -208,7 +215,7 @@ impl DockerRuntime {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::visible_mount_target;
+    use crate::engine::mount_target_in_container;
 
     #[test]
     fn an_old_engine_gets_a_bind_and_the_masked_volume() {
@@ -238,8 +245,8 @@ mod tests {
         );
         let hidden = whole.target.as_deref().unwrap();
         assert_eq!(hidden, "/.skep/0/var/lib/db");
-        assert_eq!(visible_mount_target(hidden), "/var/lib/db");
-        assert_eq!(visible_mount_target("/.skeptic/a/b"), "/.skeptic/a/b");
+        assert_eq!(mount_target_in_container(hidden), "/var/lib/db");
+        assert_eq!(mount_target_in_container("/.skeptic/a/b"), "/.skeptic/a/b");
         let masked = host.masked_paths.unwrap();
         assert!(masked.contains(&HIDDEN.into()) && masked.contains(&"/proc/kcore".into()));
     }

@@ -1,4 +1,4 @@
-//! Converts the engine's description of a container to a [`View`].
+//! Converts the engine's description of a container to a [`ContainerDetails`].
 
 use std::collections::HashMap;
 
@@ -7,23 +7,23 @@ use bollard::models::{
     ContainerSummaryStateEnum, HealthStatusEnum, PortMap,
 };
 use skep_proto::companions;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{PortConfig, PortMode, PortProtocol};
 
 use crate::engine::{LABEL_COMPANION, LABEL_TASK};
-use crate::runtime::{Health, Listed, Phase, View};
+use crate::runtime::{ContainerDetails, ContainerPhase, Health, ListedContainer};
 
 /// Maximum bytes of a health check's output in a status.
 const HEALTH_OUTPUT_BYTES_MAX: usize = 512;
 
 /// Converts an inspected container; `None` if it is being removed.
-pub fn from_inspected(inspected: ContainerInspectResponse) -> Option<View> {
+pub fn convert_inspect_response(inspected: ContainerInspectResponse) -> Option<ContainerDetails> {
     let state = inspected.state.unwrap_or_default();
     let phase = convert_phase(&state)?;
     let mut labels = inspected.config.and_then(|c| c.labels).unwrap_or_default();
     let (health, health_output) = convert_health(&state);
     let bindings = inspected.network_settings.and_then(|n| n.ports);
-    Some(View {
+    Some(ContainerDetails {
         id: inspected.id.unwrap_or_default(),
         task_id: task_id_from_labels(&mut labels).unwrap_or_default(),
         phase,
@@ -34,21 +34,21 @@ pub fn from_inspected(inspected: ContainerInspectResponse) -> Option<View> {
         oom_killed: state.oom_killed.unwrap_or_default(),
         error: state.error.unwrap_or_default(),
         ports: convert_port_map(bindings.unwrap_or_default()),
-        ..View::default()
+        ..ContainerDetails::default()
     })
 }
 
 /// Converts a listed container; `None` if it is being removed or belongs to no task.
-pub fn from_summary(summary: ContainerSummary) -> Option<Listed> {
+pub fn convert_container_summary(summary: ContainerSummary) -> Option<ListedContainer> {
     use ContainerSummaryStateEnum as S;
     let phase = match summary.state? {
         S::EMPTY | S::REMOVING => return None,
-        S::CREATED => Phase::Created,
-        S::RUNNING | S::PAUSED | S::RESTARTING | S::STOPPING => Phase::Running,
+        S::CREATED => ContainerPhase::Created,
+        S::RUNNING | S::PAUSED | S::RESTARTING | S::STOPPING => ContainerPhase::Running,
         // A dead container was not removed completely, so its removal must be retried.
-        S::EXITED | S::DEAD => Phase::Exited,
+        S::EXITED | S::DEAD => ContainerPhase::Exited,
     };
-    Some(Listed {
+    Some(ListedContainer {
         id: summary.id?,
         task_id: task_id_from_labels(&mut summary.labels?)?,
         phase,
@@ -59,16 +59,16 @@ pub fn from_summary(summary: ContainerSummary) -> Option<Listed> {
 pub fn task_id_from_labels(labels: &mut HashMap<String, String>) -> Option<String> {
     let task_id = labels.remove(LABEL_TASK)?;
     let companion = labels.remove(LABEL_COMPANION).unwrap_or_default();
-    Some(companions::reference(&task_id, &companion))
+    Some(companions::format_reference(&task_id, &companion))
 }
 
-fn convert_phase(state: &ContainerState) -> Option<Phase> {
+fn convert_phase(state: &ContainerState) -> Option<ContainerPhase> {
     use ContainerStateStatusEnum as S;
     match state.status? {
         S::EMPTY | S::REMOVING => None,
-        S::CREATED => Some(Phase::Created),
-        S::RUNNING | S::PAUSED | S::RESTARTING | S::STOPPING => Some(Phase::Running),
-        S::EXITED | S::DEAD => Some(Phase::Exited),
+        S::CREATED => Some(ContainerPhase::Created),
+        S::RUNNING | S::PAUSED | S::RESTARTING | S::STOPPING => Some(ContainerPhase::Running),
+        S::EXITED | S::DEAD => Some(ContainerPhase::Exited),
     }
 }
 
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn an_unhealthy_container_shows_its_last_failed_probe() {
-        let view = from_inspected(inspected(
+        let view = convert_inspect_response(inspected(
             r#"{"Id":"c","Config":{"Labels":{"com.docker.swarm.task.id":"t"}},
                 "State":{"Status":"running","Pid":9,"Health":{"Status":"unhealthy","Log":[
                   {"ExitCode":1,"Output":"old"},{"ExitCode":1,"Output":" connection refused\n"},
@@ -140,7 +140,7 @@ mod tests {
         ))
         .unwrap();
         assert_eq!((view.task_id.as_str(), view.pid), ("t", 9));
-        assert_eq!(view.phase, Phase::Running);
+        assert_eq!(view.phase, ContainerPhase::Running);
         assert_eq!(view.health, Health::Unhealthy);
         assert_eq!(view.health_output, "connection refused");
         assert_eq!(view.ports.len(), 1);
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn companion_is_distinguished_by_its_label() {
-        let view = from_inspected(inspected(
+        let view = convert_inspect_response(inspected(
             r#"{"Id":"c","State":{"Status":"running"},"Config":{"Labels":{
                 "com.docker.swarm.task.id":"t","io.skep.companion":"proxy"}}}"#,
         ));
@@ -159,10 +159,14 @@ mod tests {
     #[test]
     fn container_being_removed_counts_as_absent() {
         assert_eq!(
-            from_inspected(inspected(r#"{"State":{"Status":"removing"}}"#)),
+            convert_inspect_response(inspected(r#"{"State":{"Status":"removing"}}"#)),
             None
         );
-        let dead = from_inspected(inspected(r#"{"State":{"Status":"dead"}}"#)).unwrap();
-        assert_eq!(dead.phase, Phase::Exited, "its removal is tried again");
+        let dead = convert_inspect_response(inspected(r#"{"State":{"Status":"dead"}}"#)).unwrap();
+        assert_eq!(
+            dead.phase,
+            ContainerPhase::Exited,
+            "its removal is tried again"
+        );
     }
 }

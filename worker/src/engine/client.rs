@@ -130,7 +130,7 @@ impl Client {
     }
 
     /// Makes one call to the engine, with `deadline` as its timeout.
-    pub async fn call<T, F, Fut>(&self, deadline: Duration, call: F) -> Result<T>
+    pub async fn call_with_timeout<T, F, Fut>(&self, deadline: Duration, call: F) -> Result<T>
     where
         F: FnOnce(Docker) -> Fut,
         Fut: Future<Output = Result<T, bollard::errors::Error>>,
@@ -151,7 +151,7 @@ impl Client {
     /// Returns the engine's description of itself.
     pub async fn info(&self, deadline: Duration) -> Result<SystemInfo> {
         let ask = |docker: Docker| async move { docker.info().await };
-        self.call(deadline, ask).await
+        self.call_with_timeout(deadline, ask).await
     }
 
     /// Lists the containers that `options` select.
@@ -161,13 +161,13 @@ impl Client {
         options: ListContainersOptions,
     ) -> Result<Vec<ContainerSummary>> {
         let ask = |docker: Docker| async move { docker.list_containers(Some(options)).await };
-        self.call(deadline, ask).await
+        self.call_with_timeout(deadline, ask).await
     }
 
     /// Returns the engine's description of the container with this name or id.
     pub async fn inspect_container(&self, container: &str) -> Result<ContainerInspectResponse> {
         let ask = |docker: Docker| async move { docker.inspect_container(container, None).await };
-        self.call(ASK_TIMEOUT, ask).await
+        self.call_with_timeout(ASK_TIMEOUT, ask).await
     }
 
     /// Converts an engine's error to its meaning for a task.

@@ -39,7 +39,7 @@ pub const LABEL_NODE: &str = "com.docker.swarm.node.id";
 pub const HIDDEN: &str = "/.skep";
 
 /// Returns the target at which a container sees a volume that is mounted at `destination`.
-pub fn visible_mount_target(destination: &str) -> &str {
+pub fn mount_target_in_container(destination: &str) -> &str {
     let below = destination.strip_prefix(HIDDEN);
     let below = below.and_then(|rest| rest.strip_prefix('/'));
     let target = below.and_then(|rest| rest.get(rest.find('/')?..));
@@ -48,7 +48,9 @@ pub fn visible_mount_target(destination: &str) -> &str {
 
 /// Selects the events that match `filters`, from a second ago. The subscription is sent only when
 /// its stream is first polled, and no event before that may be missed.
-pub fn recent_events(filters: &HashMap<&str, Vec<impl Into<String> + Clone>>) -> EventsOptions {
+pub fn event_stream_options(
+    filters: &HashMap<&str, Vec<impl Into<String> + Clone>>,
+) -> EventsOptions {
     let since_s = crate::clock::now_ns() / 1_000_000_000 - 1;
     let options = EventsOptionsBuilder::default().since(&since_s.to_string());
     options.filters(filters).build()

@@ -18,7 +18,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::net::UnixStream;
 
 use super::Client;
-use crate::runtime::reached::Piece;
+use crate::runtime::reached::OutputChunk;
 use crate::runtime::{Result, RuntimeError};
 
 /// Body of an HTTP request to the engine.
@@ -147,10 +147,10 @@ async fn read_body(body: Incoming) -> Bytes {
 }
 
 /// Streams the body of a response.
-pub fn stream_body(body: Incoming) -> BoxStream<'static, Result<Piece>> {
+pub fn stream_body(body: Incoming) -> BoxStream<'static, Result<OutputChunk>> {
     stream::try_unfold(body.into_data_stream(), |mut chunks| async move {
         let next = chunks.next().await.transpose();
-        next.map(|data| data.map(|data| (Piece::stdout(data), chunks)))
+        next.map(|data| data.map(|data| (OutputChunk::stdout(data), chunks)))
             .map_err(|error| {
                 RuntimeError::Unavailable(format!("lost the connection to the engine: {error}"))
             })
@@ -161,7 +161,7 @@ pub fn stream_body(body: Incoming) -> BoxStream<'static, Result<Piece>> {
 /// Streams the output of a terminal or a port.
 pub fn stream_raw_output(
     from: impl AsyncRead + Send + Unpin + 'static,
-) -> BoxStream<'static, Result<Piece>> {
+) -> BoxStream<'static, Result<OutputChunk>> {
     stream_output(from, false)
 }
 
@@ -170,7 +170,7 @@ pub fn stream_raw_output(
 pub fn stream_output<R: AsyncRead + Send + Unpin + 'static>(
     from: R,
     frames: bool,
-) -> BoxStream<'static, Result<Piece>> {
+) -> BoxStream<'static, Result<OutputChunk>> {
     let from = BufReader::with_capacity(PIECE_BYTES_MAX, from);
     let left = if frames { 0 } else { usize::MAX };
     stream::unfold((from, left, false), move |state| async move {
@@ -192,7 +192,7 @@ pub fn stream_output<R: AsyncRead + Send + Unpin + 'static>(
         if frames {
             left = left.saturating_sub(data.len());
         }
-        Some((Ok(Piece { stderr, data }), (from, left, stderr)))
+        Some((Ok(OutputChunk { stderr, data }), (from, left, stderr)))
     })
     .boxed()
 }
@@ -214,7 +214,7 @@ mod tests {
 
     use super::*;
 
-    async fn said(mut from: BoxStream<'static, Result<Piece>>) -> (String, String) {
+    async fn said(mut from: BoxStream<'static, Result<OutputChunk>>) -> (String, String) {
         let (mut out, mut err) = (Vec::new(), Vec::new());
         while let Some(piece) = from.next().await {
             let piece = piece.unwrap();

@@ -57,12 +57,16 @@ impl From<SystemInfo> for Settings {
 impl Settings {
     /// Adds a task's files as bind mounts, with the owner and label that this engine's containers need.
     /// The files have to be newly written, because their owners are shifted.
-    pub fn mount_files(&self, body: &mut ContainerCreateBody, files: &[FileMount]) -> Result<()> {
+    pub fn add_file_mounts(
+        &self,
+        body: &mut ContainerCreateBody,
+        files: &[FileMount],
+    ) -> Result<()> {
         let host = body.host_config.get_or_insert_default();
         let may_write = host.readonly_rootfs != Some(true);
         for FileMount { source, target } in files {
             if let Some(root) = self.remapped_root {
-                remap_owner(Path::new(source), root).map_err(|error| {
+                chown_for_userns_remap(Path::new(source), root).map_err(|error| {
                     RuntimeError::Refused(format!(
                         "cannot chown {target} to the engine's --userns-remap user: {error}"
                     ))
@@ -123,7 +127,7 @@ impl Settings {
 
 /// Shifts a file's owner into the engine's range of ids, and lets its root reach the file. The task's
 /// folder stays closed to all other users.
-fn remap_owner(file: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
+fn chown_for_userns_remap(file: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
     let found = fs::metadata(file)?;
     let too_large = || io::Error::other("the remapped uid or gid is too large");
     let owner = uid.checked_add(found.uid()).ok_or_else(too_large)?;
@@ -151,7 +155,7 @@ async fn has_default_log_limit(
     let name = name.as_str();
     let remove = || {
         let options = RemoveContainerOptionsBuilder::default().v(true).build();
-        client.call(ACT_TIMEOUT, |docker| async move {
+        client.call_with_timeout(ACT_TIMEOUT, |docker| async move {
             docker.remove_container(name, Some(options)).await
         })
     };
@@ -169,7 +173,7 @@ async fn has_default_log_limit(
     let options = CreateContainerOptionsBuilder::default().name(name).build();
     let create =
         |docker: bollard::Docker| async move { docker.create_container(Some(options), body).await };
-    client.call(ACT_TIMEOUT, create).await?;
+    client.call_with_timeout(ACT_TIMEOUT, create).await?;
     let found = client.inspect_container(name).await;
     let _ = remove().await;
     let log = found?.host_config.and_then(|host| host.log_config);
@@ -208,7 +212,7 @@ mod tests {
         let mounted = |security: &[&str]| {
             let mut body = ContainerCreateBody::default();
             let settings = settings(security, "/var/lib/docker", JSON_FILE);
-            settings.mount_files(&mut body, &files).unwrap();
+            settings.add_file_mounts(&mut body, &files).unwrap();
             body.host_config.unwrap()
         };
         assert_eq!(mounted(&[]).mounts.unwrap()[0].read_only, Some(true));

@@ -40,7 +40,7 @@ struct TemplateData {
     env: BTreeMap<String, String>,
 }
 
-impl template::Contents for TemplateData {
+impl template::ContentSource for TemplateData {
     fn secret(&self, target: &str) -> Option<Vec<u8>> {
         self.secrets.get(target).map(|file| file.data.clone())
     }

@@ -37,7 +37,7 @@ impl TmpfsDir {
     }
 
     /// Returns the folder's path.
-    pub fn folder(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.folder
     }
 
@@ -56,7 +56,7 @@ impl TmpfsDir {
             let result = mount_with(preferred).or_else(|_| mount_with(fallback));
             // Without the privilege to mount, a folder on an existing tmpfs suffices.
             if let Err(error) = result
-                && !is_in_memory(&self.folder)?
+                && !is_on_tmpfs(&self.folder)?
             {
                 return Err(io::Error::other(format!("cannot mount a tmpfs: {error}")));
             }
@@ -115,7 +115,7 @@ impl TmpfsDir {
         for entry in entries.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             let (task_id, companion) = name.split_once(SEPARATOR).unwrap_or((&name, ""));
-            let id = companions::reference(task_id, companion);
+            let id = companions::format_reference(task_id, companion);
             if known.contains(task_id) {
                 placed.insert(id);
             } else {
@@ -143,7 +143,7 @@ impl TmpfsDir {
             name.bytes()
                 .all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
         };
-        let (task, companion) = companions::split(task_id);
+        let (task, companion) = companions::split_reference(task_id);
         if !task.is_empty() && is_sound(task) && is_sound(companion) {
             Ok(self.folder.join(match companion {
                 "" => task.to_owned(),
@@ -156,7 +156,7 @@ impl TmpfsDir {
     }
 }
 
-fn is_in_memory(folder: &Path) -> io::Result<bool> {
+fn is_on_tmpfs(folder: &Path) -> io::Result<bool> {
     Ok(statfs(folder)?.filesystem_type() == TMPFS_MAGIC)
 }
 
@@ -166,5 +166,5 @@ fn is_tmpfs_mount(folder: &Path) -> io::Result<bool> {
         return Ok(false);
     };
     let apart = fs::metadata(folder)?.dev() != fs::metadata(parent)?.dev();
-    Ok(apart && is_in_memory(folder)?)
+    Ok(apart && is_on_tmpfs(folder)?)
 }

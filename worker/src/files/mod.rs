@@ -16,20 +16,20 @@ use self::contents::FileContents;
 use self::memory::TmpfsDir;
 use crate::runtime::template::Context;
 use crate::runtime::{
-    FileMount, Owner, RESOLV_CONF, RESOLV_CONF_NAME, Result, RuntimeError, container_spec,
+    ContainerOwner, FileMount, RESOLV_CONF, RESOLV_CONF_NAME, Result, RuntimeError, container_spec,
 };
 
 /// All secrets and configs of this worker.
 #[derive(Debug)]
 pub struct SecretsAndConfigs {
-    owner: Owner,
+    owner: ContainerOwner,
     architecture: String,
     memory: TmpfsDir,
-    inner: Mutex<Inner>,
+    inner: Mutex<SecretsAndConfigsState>,
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct SecretsAndConfigsState {
     held: FileRefCounts,
     contents: FileContents,
     /// Whether a leader has sent its full state, so that a secret or config missing here does not
@@ -42,16 +42,16 @@ struct Inner {
 impl SecretsAndConfigs {
     /// Starts without contents; tasks' secrets and configs are written below `folder`. Removes
     /// those of tasks that are not `known`, left by an earlier run.
-    pub fn new(folder: PathBuf, owner: Owner, known: &BTreeSet<String>) -> Self {
+    pub fn new(folder: PathBuf, owner: ContainerOwner, known: &BTreeSet<String>) -> Self {
         let memory = TmpfsDir::new(folder);
         let placed = memory.remove_unknown_tasks(known);
         Self {
             owner,
             architecture: crate::platform::architecture(),
             memory,
-            inner: Mutex::new(Inner {
+            inner: Mutex::new(SecretsAndConfigsState {
                 placed,
-                ..Inner::default()
+                ..SecretsAndConfigsState::default()
             }),
         }
     }
@@ -141,7 +141,7 @@ impl SecretsAndConfigs {
         let unusable = |error: std::io::Error| {
             RuntimeError::Refused(format!(
                 "cannot store secrets and configs in memory at {}: {error}",
-                self.memory.folder().display()
+                self.memory.path().display()
             ))
         };
         self.memory.ensure_mounted().map_err(unusable)?;
@@ -159,7 +159,7 @@ impl SecretsAndConfigs {
 
     /// Removes all secrets and configs from this host, because it leaves the swarm.
     pub fn remove_all(&self) {
-        *self.inner.lock() = Inner::default();
+        *self.inner.lock() = SecretsAndConfigsState::default();
         self.memory.unmount();
     }
 }

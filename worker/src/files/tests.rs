@@ -19,7 +19,7 @@ impl Host {
     }
 
     fn files(folder: &tempfile::TempDir, known: &BTreeSet<String>) -> SecretsAndConfigs {
-        let owner = Owner {
+        let owner = ContainerOwner {
             cluster_id: "c".into(),
             node_id: "n1".into(),
             hostname: "host-a".into(),

@@ -52,7 +52,7 @@ fn io_error<'a>(what: &'a str, path: &'a Path) -> impl Fn(io::Error) -> Error + 
 }
 
 /// Returns the directory of the certificates below `data_dir`.
-pub fn directory(data_dir: &Path) -> PathBuf {
+pub fn certificate_dir(data_dir: &Path) -> PathBuf {
     data_dir.join(DIRECTORY)
 }
 
@@ -71,18 +71,18 @@ impl CertificateFiles {
 
     /// Saves all files like [`Self::save`], with the private key encrypted with `wrap`, if given.
     pub(super) fn save_wrapped(&self, data_dir: &Path, wrap: Option<&Key>) -> Result<()> {
-        let directory = directory(data_dir);
+        let directory = certificate_dir(data_dir);
         ensure_directory(&directory)?;
         // Roots first, because additional roots do no harm with the old certificate, and the new
         // one may need them. Key and certificate share one file, so that one rename replaces both.
-        replace(&directory.join(ROOT), &self.root_pem, CERT_MODE)?;
+        replace_atomically(&directory.join(ROOT), &self.root_pem, CERT_MODE)?;
         let key_pem = match wrap {
             Some(wrap) => key_wrap::encrypt_private_key(&self.key_pem, wrap)?,
             None => self.key_pem.clone(),
         };
         let both = [key_pem, self.cert_pem.clone()].concat();
-        replace(&directory.join(KEY), &both, KEY_MODE)?;
-        replace(&directory.join(CERT), &self.cert_pem, CERT_MODE)?;
+        replace_atomically(&directory.join(KEY), &both, KEY_MODE)?;
+        replace_atomically(&directory.join(CERT), &self.cert_pem, CERT_MODE)?;
         sync_directory(&directory)
     }
 
@@ -98,7 +98,7 @@ impl CertificateFiles {
         data_dir: &Path,
         wraps: &[Key],
     ) -> Result<Option<(Self, Option<Key>)>> {
-        let directory = directory(data_dir);
+        let directory = certificate_dir(data_dir);
         let key = directory.join(KEY);
         let both = match fs::read(&key) {
             Ok(both) => both,
@@ -135,7 +135,7 @@ impl CertificateFiles {
 
     /// Deletes the files, after the host has left its swarm.
     pub fn remove(data_dir: &Path) -> Result<()> {
-        let directory = directory(data_dir);
+        let directory = certificate_dir(data_dir);
         ignore_missing(fs::remove_dir_all(&directory)).map_err(io_error("remove", &directory))
     }
 }
@@ -182,7 +182,7 @@ fn restrict_permissions(path: &Path, mode: u32) -> Result<()> {
 
 /// Replaces a file atomically: it has all of the old or all of the new content, even after a power
 /// failure.
-pub fn replace(path: &Path, content: &[u8], mode: u32) -> Result<()> {
+pub fn replace_atomically(path: &Path, content: &[u8], mode: u32) -> Result<()> {
     let temporary = path.with_extension("new");
     let write = || -> io::Result<()> {
         ignore_missing(fs::remove_file(&temporary))?;
@@ -239,7 +239,7 @@ pub(crate) mod tests {
         let read = CertificateFiles::load(dir.path()).unwrap().unwrap();
         assert_eq!(read, new);
         let mode = |p: PathBuf| fs::metadata(p).unwrap().permissions().mode() & 0o777;
-        let certificates = directory(dir.path());
+        let certificates = certificate_dir(dir.path());
         assert_eq!(mode(certificates.join(KEY)), KEY_MODE);
         assert_eq!(mode(certificates.clone()), DIRECTORY_MODE);
         CertificateFiles::remove(dir.path()).unwrap();
@@ -250,7 +250,7 @@ pub(crate) mod tests {
     fn loose_key_permissions_are_fixed() {
         let dir = tempfile::tempdir().unwrap();
         sample("n1").save(dir.path()).unwrap();
-        let key = directory(dir.path()).join(KEY);
+        let key = certificate_dir(dir.path()).join(KEY);
         fs::set_permissions(&key, Permissions::from_mode(0o644)).unwrap();
         CertificateFiles::load(dir.path()).unwrap();
         assert_eq!(
@@ -264,7 +264,7 @@ pub(crate) mod tests {
         let dir = tempfile::tempdir().unwrap();
         let files = sample("n1");
         files.save(dir.path()).unwrap();
-        let certificates = directory(dir.path());
+        let certificates = certificate_dir(dir.path());
         fs::write(certificates.join(KEY), b"rubbish").unwrap();
         let error = CertificateFiles::load(dir.path()).unwrap_err();
         assert!(error.message.contains(KEY), "{error}");

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use skep_proto::token::{JoinToken, root_digest};
-use skep_proto::transport::{DialOptions, Trust, dial, with_port};
+use skep_proto::transport::{ClientTlsMode, DialOptions, dial, with_default_port};
 use skep_proto::v1::identity_client::IdentityClient;
 use skep_proto::v1::{
     Availability, IssueRequest, IssueResponse, ManagerPeer, NodeDescription, Role,
@@ -24,7 +24,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Result of joining a swarm.
 #[derive(Debug, Clone)]
-pub struct Joined {
+pub struct JoinOutcome {
     /// Id of the new node.
     pub node_id: String,
     /// Id of the swarm.
@@ -48,7 +48,7 @@ pub async fn join(
     availability: Availability,
     description: NodeDescription,
     deadline: Instant,
-) -> Result<Joined> {
+) -> Result<JoinOutcome> {
     if remote_addrs.is_empty() {
         return Err(
             Error::invalid("remote_addrs", "must include a manager address")
@@ -65,7 +65,8 @@ pub async fn join(
         description: Some(description),
     };
     let addrs = remote_addrs.iter();
-    let mut managers: Vec<JoinAttempt> = addrs.map(|addr| (with_port(addr), None)).collect();
+    let mut managers: Vec<JoinAttempt> =
+        addrs.map(|addr| (with_default_port(addr), None)).collect();
     let may_retry = |error: &Option<Error>| error.as_ref().is_none_or(is_transient);
     let mut pause = PAUSE;
     loop {
@@ -119,7 +120,7 @@ async fn request_certificate(
     let root_pem = fetch_root_certificate(addr, digest, &options, CALL_TIMEOUT.min(left()))
         .await
         .map_err(JoinFailure::Address)?;
-    let channel = dial(addr, &Trust::Root(root_pem), &options)
+    let channel = dial(addr, &ClientTlsMode::Root(root_pem), &options)
         .await
         .map_err(JoinFailure::Address)?;
     let mut call = tonic::Request::new(request.clone());
@@ -142,7 +143,7 @@ async fn fetch_root_certificate(
     timeout: Duration,
 ) -> Result<Vec<u8>> {
     // The server is not authenticated yet, so the request is empty and the answer is verified.
-    let channel = dial(addr, &Trust::Nobody, options).await?;
+    let channel = dial(addr, &ClientTlsMode::Nobody, options).await?;
     let mut client = IdentityClient::new(channel);
     let call = client.root_certificate(RootCertificateRequest {});
     let response = tokio::time::timeout(timeout, call).await;
@@ -168,9 +169,9 @@ fn timeout_error() -> Error {
     Error::new(Code::Timeout, why)
 }
 
-fn complete_join(key: &KeyAndCsr, response: IssueResponse) -> Result<Joined> {
+fn complete_join(key: &KeyAndCsr, response: IssueResponse) -> Result<JoinOutcome> {
     let files = key.to_certificate_files(&response)?;
-    Ok(Joined {
+    Ok(JoinOutcome {
         role: response.role(),
         node_id: response.node_id,
         cluster_id: response.cluster_id,

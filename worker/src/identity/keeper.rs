@@ -13,7 +13,7 @@ use super::files::CertificateFiles;
 /// Loads and saves the certificate files, and remembers the key that wraps the private key. One
 /// per data directory, shared.
 #[derive(Debug)]
-pub struct Keeper {
+pub struct CertificateStore {
     data_dir: PathBuf,
     wrap: Mutex<KeyWrapState>,
 }
@@ -26,7 +26,7 @@ struct KeyWrapState {
     on_disk: Option<Key>,
 }
 
-impl Keeper {
+impl CertificateStore {
     /// Creates a keeper for the certificates below `data_dir`.
     pub fn new(data_dir: PathBuf) -> Arc<Self> {
         Arc::new(Self {
@@ -59,7 +59,7 @@ impl Keeper {
     /// Sets the wrapping key and rewrites the private key on disk with it; `None` means plaintext.
     ///
     /// Returns true if a plaintext key on disk was wrapped; it was exposed and should be replaced.
-    pub fn wrap_with(&self, wanted: Option<&Key>) -> Result<bool> {
+    pub fn set_wrapping_key(&self, wanted: Option<&Key>) -> Result<bool> {
         let mut wrap = self.wrap.lock();
         let known: Vec<Key> = wrap.on_disk.iter().chain(&wrap.wanted).cloned().collect();
         let Some((files, on_disk)) = CertificateFiles::load_wrapped(&self.data_dir, &known)? else {
@@ -76,34 +76,34 @@ impl Keeper {
 
     /// Forgets the wrapping keys, after the node has left its swarm. The next private key is saved
     /// as plaintext unless [`Self::wrap_with`] sets a new one.
-    pub fn forget(&self) {
+    pub fn clear_wrapping_keys(&self) {
         *self.wrap.lock() = KeyWrapState::default();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::files::{directory, tests::sample};
+    use super::super::files::{certificate_dir, tests::sample};
     use super::*;
 
     fn on_disk(dir: &tempfile::TempDir) -> String {
-        let path = directory(dir.path()).join("swarm-node.key");
+        let path = certificate_dir(dir.path()).join("swarm-node.key");
         std::fs::read_to_string(path).unwrap()
     }
 
     #[test]
     fn private_key_is_wrapped_and_unwrapped_in_place() {
         let dir = tempfile::tempdir().unwrap();
-        let keeper = Keeper::new(dir.path().to_owned());
+        let keeper = CertificateStore::new(dir.path().to_owned());
         let (first, second) = (Key::generate().unwrap(), Key::generate().unwrap());
         // Without a private key on disk, the wrapping key is only remembered.
-        assert!(!keeper.wrap_with(Some(&first)).unwrap());
-        keeper.wrap_with(None).unwrap();
+        assert!(!keeper.set_wrapping_key(Some(&first)).unwrap());
+        keeper.set_wrapping_key(None).unwrap();
         let files = sample("n1");
         keeper.save(&files).unwrap();
         assert!(on_disk(&dir).contains("PRIVATE KEY"));
 
-        assert!(keeper.wrap_with(Some(&first)).unwrap());
+        assert!(keeper.set_wrapping_key(Some(&first)).unwrap());
         let locked = on_disk(&dir);
         assert!(!locked.contains("PRIVATE KEY"), "{locked}");
         assert!(locked.contains("BEGIN CERTIFICATE"));
@@ -111,26 +111,26 @@ mod tests {
         let renewed = sample("n2");
         keeper.save(&renewed).unwrap();
         assert!(!on_disk(&dir).contains("PRIVATE KEY"));
-        assert!(!keeper.wrap_with(Some(&second)).unwrap());
+        assert!(!keeper.set_wrapping_key(Some(&second)).unwrap());
 
-        let again = Keeper::new(dir.path().to_owned());
+        let again = CertificateStore::new(dir.path().to_owned());
         let error = again.load(std::slice::from_ref(&first)).unwrap_err();
         assert!(error.message.contains("swarm-node.key"), "{error}");
         assert!(error.hint.contains("backup"));
         let both = [first, second];
         assert_eq!(again.load(&both).unwrap(), Some(renewed.clone()));
-        again.wrap_with(None).unwrap();
+        again.set_wrapping_key(None).unwrap();
         assert_eq!(CertificateFiles::load(dir.path()).unwrap(), Some(renewed));
     }
 
     #[test]
     fn a_wrapped_key_that_was_changed_is_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let keeper = Keeper::new(dir.path().to_owned());
+        let keeper = CertificateStore::new(dir.path().to_owned());
         let key = Key::generate().unwrap();
-        keeper.wrap_with(Some(&key)).unwrap();
+        keeper.set_wrapping_key(Some(&key)).unwrap();
         keeper.save(&sample("n1")).unwrap();
-        let path = directory(dir.path()).join("swarm-node.key");
+        let path = certificate_dir(dir.path()).join("swarm-node.key");
         let text = on_disk(&dir);
         let at = text.find("KEY-----").unwrap() + 100;
         let other = if text.as_bytes()[at] == b'A' {

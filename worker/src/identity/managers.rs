@@ -6,7 +6,7 @@ use tokio::sync::watch;
 
 /// Addresses of managers: all those at which a session is sought, too.
 #[derive(Debug, Clone)]
-pub struct Managers {
+pub struct ManagerAddresses {
     /// Managers as the last leader listed them.
     pub listed: watch::Receiver<Vec<ManagerPeer>>,
     /// Addresses (`host:port`) that the operator gave. A name among them may still lead to the swarm
@@ -14,7 +14,7 @@ pub struct Managers {
     pub given: Vec<String>,
 }
 
-impl From<watch::Receiver<Vec<ManagerPeer>>> for Managers {
+impl From<watch::Receiver<Vec<ManagerPeer>>> for ManagerAddresses {
     fn from(listed: watch::Receiver<Vec<ManagerPeer>>) -> Self {
         Self {
             listed,
@@ -23,7 +23,7 @@ impl From<watch::Receiver<Vec<ManagerPeer>>> for Managers {
     }
 }
 
-impl Managers {
+impl ManagerAddresses {
     /// Returns each address once, in the order in which to ask. It is random among equals, so that the
     /// nodes of a swarm ask different managers. `was_off`: the certificate expired before it was renewed.
     pub(super) fn addrs_to_try(&self, was_off: bool) -> Vec<String> {
@@ -58,7 +58,7 @@ mod tests {
             ..ManagerPeer::default()
         };
         let (_sender, listed) = watch::channel(vec![peer("a:1"), peer("b:1")]);
-        let managers = Managers {
+        let managers = ManagerAddresses {
             listed,
             given: vec!["name:1".to_owned()],
         };
@@ -67,7 +67,7 @@ mod tests {
         assert_eq!(managers.addrs_to_try(true)[0], "name:1");
 
         let given = vec!["b:1".to_owned()];
-        let known = Managers { given, ..managers };
+        let known = ManagerAddresses { given, ..managers };
         assert_eq!(
             known.addrs_to_try(true),
             ["b:1", "a:1"],

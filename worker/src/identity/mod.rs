@@ -12,7 +12,7 @@ mod renew;
 mod request;
 
 pub use files::CertificateFiles;
-pub use join::{Joined, join};
-pub use keeper::Keeper;
-pub use managers::Managers;
-pub use renew::{Own, Renewer};
+pub use join::{JoinOutcome, join};
+pub use keeper::CertificateStore;
+pub use managers::ManagerAddresses;
+pub use renew::{LocalIssuer, Renewer};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use skep_proto::token::root_digest;
 use skep_proto::transport::{
-    CERT_BACKDATE_NS, Credentials, DialOptions, PeerRole, Trust, dial, validity_ns,
+    CERT_BACKDATE_NS, ClientTlsMode, Credentials, DialOptions, PeerRole, dial, validity_ns,
 };
 use skep_proto::v1::identity_client::IdentityClient;
 use skep_proto::v1::{IssueResponse, RenewExpiredRequest, RenewRequest, Role};
@@ -15,8 +15,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::keeper::Keeper;
-use super::managers::Managers;
+use super::keeper::CertificateStore;
+use super::managers::ManagerAddresses;
 use super::request::KeyAndCsr;
 use crate::clock::{duration_from_ns, now_ns};
 use crate::publish::send_if_changed;
@@ -40,7 +40,7 @@ type RenewalRequest = (u64, Option<Role>);
 
 /// Issues a certificate on this host for a signing request (PEM), if a manager runs here that may.
 /// The duration is how long the managers have been asked in vain.
-pub type Own = Arc<dyn Fn(&[u8], Duration) -> Option<Result<IssueResponse>> + Send + Sync>;
+pub type LocalIssuer = Arc<dyn Fn(&[u8], Duration) -> Option<Result<IssueResponse>> + Send + Sync>;
 
 /// Handle of the Tokio task that renews the certificate; it ends on its shutdown token.
 #[derive(Debug)]
@@ -56,11 +56,11 @@ impl Renewer {
     /// `managers` that answers.
     pub fn start(
         credentials: Credentials,
-        keeper: Arc<Keeper>,
-        managers: impl Into<Managers>,
+        keeper: Arc<CertificateStore>,
+        managers: impl Into<ManagerAddresses>,
         shutdown: CancellationToken,
     ) -> Self {
-        let own: Own = Arc::new(|_, _| None);
+        let own: LocalIssuer = Arc::new(|_, _| None);
         Self::start_with(credentials, keeper, managers, own, shutdown)
     }
 
@@ -68,9 +68,9 @@ impl Renewer {
     /// is asked.
     pub fn start_with(
         credentials: Credentials,
-        keeper: Arc<Keeper>,
-        managers: impl Into<Managers>,
-        own: Own,
+        keeper: Arc<CertificateStore>,
+        managers: impl Into<ManagerAddresses>,
+        own: LocalIssuer,
         shutdown: CancellationToken,
     ) -> Self {
         let (role_sender, role) = watch::channel(certificate_role(&credentials));
@@ -113,12 +113,12 @@ impl Renewer {
     }
 
     /// Returns why the last attempt failed; `None` after one that succeeded.
-    pub fn trouble(&self) -> watch::Receiver<Option<Error>> {
+    pub fn watch_error(&self) -> watch::Receiver<Option<Error>> {
         self.trouble.clone()
     }
 
     /// Waits for the Tokio task to end after its shutdown.
-    pub async fn ended(self) {
+    pub async fn wait_for_shutdown(self) {
         let _ = self.task.await;
     }
 }
@@ -146,9 +146,9 @@ fn renew_at_ns(not_before_ns: i64, not_after_ns: i64, at: f64) -> i64 {
 
 struct RenewalLoop {
     credentials: Credentials,
-    keeper: Arc<Keeper>,
-    managers: Managers,
-    own: Own,
+    keeper: Arc<CertificateStore>,
+    managers: ManagerAddresses,
+    own: LocalIssuer,
     role: watch::Sender<Role>,
     trouble: watch::Sender<Option<Error>>,
     /// Digest of the roots that this process last saved with a certificate. The files alone do not
@@ -328,7 +328,7 @@ impl RenewalLoop {
             // The certificate opens no connection any more, so its key signs the request.
             let signature = self.credentials.sign_renewal(&csr_pem);
             let signature = signature.map_err(|e| Error::internal(e.to_string()))?;
-            let trust = Trust::Root(self.credentials.root_pem());
+            let trust = ClientTlsMode::Root(self.credentials.root_pem());
             let mut client = IdentityClient::new(dial(addr, &trust, &options).await?);
             let mut request = tonic::Request::new(RenewExpiredRequest {
                 csr_pem,
@@ -338,7 +338,7 @@ impl RenewalLoop {
             request.set_timeout(CALL_TIMEOUT);
             tokio::time::timeout(CALL_TIMEOUT, client.renew_expired(request)).await
         } else {
-            let trust = Trust::Credentials(self.credentials.clone());
+            let trust = ClientTlsMode::Credentials(self.credentials.clone());
             let mut client = IdentityClient::new(dial(addr, &trust, &options).await?);
             let mut request = tonic::Request::new(RenewRequest {
                 csr_pem,

@@ -131,7 +131,7 @@ impl ImageCollector {
             let remove = |docker: bollard::Docker| async move {
                 docker.remove_image(&name, Some(options), None).await
             };
-            match self.client.call(REMOVE_TIMEOUT, remove).await {
+            match self.client.call_with_timeout(REMOVE_TIMEOUT, remove).await {
                 Ok(_) | Err(RuntimeError::NoSuchImage(_)) => {}
                 Err(error) => return Err(error),
             }

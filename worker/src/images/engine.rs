@@ -11,7 +11,7 @@ use bollard::query_parameters::{
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use skep_archive::Bounded;
+use skep_archive::BoundedTarReader;
 use skep_proto::image::is_reference;
 use skep_proto::v1::HeldImage;
 use tokio::sync::mpsc;
@@ -40,7 +40,7 @@ pub async fn inspect(client: &Client, reference: &str) -> Result<Option<ImageIns
         return Err(RuntimeError::Refused(why));
     }
     let ask = |docker: bollard::Docker| async move { docker.inspect_image(reference).await };
-    match client.call(ASK_TIMEOUT, ask).await {
+    match client.call_with_timeout(ASK_TIMEOUT, ask).await {
         Err(RuntimeError::NoSuchImage(_)) => Ok(None),
         found => found.map(Some),
     }
@@ -63,7 +63,7 @@ pub async fn list_images(client: &Client, reference: &str) -> Result<Vec<HeldIma
     };
     let options = ListImagesOptionsBuilder::default().build();
     let ask = |docker: bollard::Docker| async move { docker.list_images(Some(options)).await };
-    let images = client.call(ASK_TIMEOUT, ask).await?;
+    let images = client.call_with_timeout(ASK_TIMEOUT, ask).await?;
     let named = |names: Vec<String>| -> Vec<String> {
         let is_name = |name: &String| !name.starts_with("<none>");
         names.into_iter().filter(is_name).collect()
@@ -93,7 +93,7 @@ pub async fn tag_image(client: &Client, id: &Digest, name: &str) -> Result<()> {
         .build();
     let id = id.to_string();
     let ask = |docker: bollard::Docker| async move { docker.tag_image(&id, Some(options)).await };
-    client.call(ASK_TIMEOUT, ask).await
+    client.call_with_timeout(ASK_TIMEOUT, ask).await
 }
 
 /// Splits a name into repository and tag; `None` for a digest or an id, which are no tags.
@@ -113,12 +113,12 @@ fn split_repo_and_tag(name: &str) -> Option<(&str, &str)> {
 pub async fn count_shared_layers(client: &Client, layers: &[Digest]) -> Result<usize> {
     let options = ListImagesOptionsBuilder::default().all(true).build();
     let ask = |docker: bollard::Docker| async move { docker.list_images(Some(options)).await };
-    let images = client.call(ASK_TIMEOUT, ask).await?;
+    let images = client.call_with_timeout(ASK_TIMEOUT, ask).await?;
     let ids: Vec<String> = images.into_iter().map(|i| i.id).collect();
     let counts = stream::iter(ids.into_iter().take(LOOKED_AT_MAX)).map(|id| async move {
         // An image removed in the meantime shares no layers.
         let image = inspect(client, &id).await.ok().flatten();
-        let image = image.filter(|image| !is_in_containerd(image));
+        let image = image.filter(|image| !uses_containerd_store(image));
         let held = image.and_then(|i| i.root_fs?.layers).unwrap_or_default();
         let pairs = layers.iter().zip(&held);
         pairs
@@ -133,7 +133,7 @@ pub async fn count_shared_layers(client: &Client, layers: &[Digest]) -> Result<u
 
 /// Whether the engine keeps the image in the containerd image store, where its id is the digest
 /// that a registry would have for it.
-pub fn is_in_containerd(image: &ImageInspect) -> bool {
+pub fn uses_containerd_store(image: &ImageInspect) -> bool {
     let id = image.id.as_deref().unwrap_or_default();
     let mut digests = image.repo_digests.iter().flatten();
     image.descriptor.is_some() || digests.any(|digest| digest.rsplit('@').next() == Some(id))
@@ -146,7 +146,7 @@ pub async fn export_image(client: &Client, ids: [Digest; 2], spool: Arc<Spool>) 
     let Some(image) = inspect(client, &id.to_string()).await? else {
         return Err(RuntimeError::NoSuchImage(format!("no such image: {id}")));
     };
-    let in_containerd = is_in_containerd(&image);
+    let in_containerd = uses_containerd_store(&image);
     let layers = image.root_fs.and_then(|r| r.layers).unwrap_or_default();
     let mut wanted = BTreeSet::from([id.clone()]);
     if !in_containerd {
@@ -201,7 +201,7 @@ fn extract_blobs(
     spool: &Spool,
 ) -> io::Result<BTreeSet<Digest>> {
     let rest = Bytes::new();
-    let mut archive = tar::Archive::new(Bounded::new(ChunkReader { chunks, rest }));
+    let mut archive = tar::Archive::new(BoundedTarReader::new(ChunkReader { chunks, rest }));
     for entry in archive.entries()? {
         let mut entry = entry?;
         if !entry.header().entry_type().is_file() {
@@ -213,7 +213,7 @@ fn extract_blobs(
             Ok(digest) if wanted.remove(&digest) || is_blob => {
                 spool.commit_temp_file(&path, &digest, entry.size())?;
                 for image in images {
-                    spool.link_to_image(&digest, image);
+                    spool.link_blob_to_image(&digest, image);
                 }
             }
             Ok(_) => std::fs::remove_file(&path)?,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial_lazy};
 use skep_proto::v1::image_peer_client::ImagePeerClient;
 use skep_proto::v1::{ImageSource, ReadPartRequest};
 use skep_proto::{Code, Error};
@@ -131,7 +131,7 @@ async fn try_fetch(
     progress: &watch::Sender<Progress>,
 ) -> Result<(), ImageFetchError> {
     let refused = |why: String| RuntimeError::Refused(format!("image {id}: {why}"));
-    let mut image = fetch_description(means, id, sources).await?;
+    let mut image = fetch_manifests_and_config(means, id, sources).await?;
     if native && !image.supports_architecture(&architecture()) {
         let other = &image.architecture;
         let why = format!("image {id} is for another architecture: {other}");
@@ -156,7 +156,7 @@ async fn try_fetch(
         }
         let (part, claim) = means.spool.claim_blob(layer);
         for image in [id, &config.0] {
-            means.spool.link_to_image(layer, image);
+            means.spool.link_blob_to_image(layer, image);
         }
         claims.extend(claim.map(|claim| (layer.clone(), claim)));
         parts.insert(layer.clone(), part);
@@ -218,7 +218,7 @@ async fn try_fetch(
 }
 
 /// Reads the image's manifests and configuration, from other nodes if necessary.
-async fn fetch_description(
+async fn fetch_manifests_and_config(
     means: &FetchContext,
     id: &Digest,
     sources: &SourceNodes,
@@ -232,7 +232,7 @@ async fn fetch_description(
             Some(data) => data,
             None => {
                 let (part, claim) = means.spool.claim_blob(&digest);
-                means.spool.link_to_image(&digest, id);
+                means.spool.link_blob_to_image(&digest, id);
                 if let Some(claim) = claim {
                     let obtained = sources.download_blob(id, &digest, 0, claim, CONFIG_BYTES_MAX);
                     obtained.await?;
@@ -242,7 +242,7 @@ async fn fetch_description(
             }
         };
         next = image
-            .add_document(digest, data, &machine)
+            .add_manifest_or_config(digest, data, &machine)
             .map_err(refused)?;
     }
     Ok(image)
@@ -250,9 +250,9 @@ async fn fetch_description(
 
 /// Records the other ids of an image that was just exported, because other nodes may know it by one
 /// of them.
-pub async fn record_aliases(means: &FetchContext, engine_id: &Digest) {
+pub async fn record_image_id_aliases(means: &FetchContext, engine_id: &Digest) {
     let nobody = SourceNodes(Vec::new());
-    if let Ok(image) = fetch_description(means, engine_id, &nobody).await {
+    if let Ok(image) = fetch_manifests_and_config(means, engine_id, &nobody).await {
         means.ids.record_image(&image, engine_id);
     }
 }
@@ -305,7 +305,7 @@ impl SourceNodes {
                 node_id: Some(source.node_id.clone()),
                 ..DialOptions::default()
             };
-            let trust = Trust::Credentials(credentials.clone());
+            let trust = ClientTlsMode::Credentials(credentials.clone());
             SourceNode {
                 hostname: source.hostname.clone(),
                 relay: source.relay,
@@ -327,7 +327,7 @@ impl SourceNodes {
     /// Returns the sources in the order in which to try them for blob number `at`. Relays come
     /// first, so that a holder sends the image only once. Holders are rotated, so that several send
     /// in parallel.
-    fn order_for_blob(&self, at: usize) -> Vec<&SourceNode> {
+    fn in_download_order(&self, at: usize) -> Vec<&SourceNode> {
         let (relays, mut holders): (Vec<&SourceNode>, Vec<&SourceNode>) =
             self.0.iter().partition(|source| source.relay);
         let turn = at.checked_rem(holders.len()).unwrap_or(0);
@@ -358,7 +358,7 @@ impl SourceNodes {
         loop {
             let mut reasons = Vec::new();
             let mut may_come = false;
-            for source in self.order_for_blob(at) {
+            for source in self.in_download_order(at) {
                 let before = writer.bytes_written();
                 let came =
                     download_from_node(source.client.clone(), (id, digest), &mut writer, most)
@@ -482,7 +482,7 @@ mod tests {
             ),
         };
         let names = |sources: &SourceNodes, at| -> Vec<String> {
-            let order = sources.order_for_blob(at).into_iter();
+            let order = sources.in_download_order(at).into_iter();
             order.map(|s| s.hostname.clone()).collect()
         };
         let mut sources = SourceNodes(vec![source("a", false), source("b", false)]);

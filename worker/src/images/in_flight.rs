@@ -36,7 +36,7 @@ impl InFlightTransfers {
 
     /// Subscribes to the fetch or export of this image; `start` begins one if none is in progress.
     /// It is cancelled when the last subscriber is gone.
-    pub fn join<F, Fut>(&self, id: &Digest, start: F) -> watch::Receiver<Progress>
+    pub fn join_or_start<F, Fut>(&self, id: &Digest, start: F) -> watch::Receiver<Progress>
     where
         F: FnOnce(Sender) -> Fut,
         Fut: Future<Output = Result<()>> + Send + 'static,

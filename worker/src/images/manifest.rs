@@ -76,7 +76,7 @@ pub struct ImageDescription {
 impl ImageDescription {
     /// Reads the next document. Returns the digest of the one that follows; `None` after the last.
     /// `machine` is the kernel's name (`uname -m`) for the architecture that runs the image.
-    pub fn add_document(
+    pub fn add_manifest_or_config(
         &mut self,
         digest: Digest,
         data: Bytes,
@@ -230,7 +230,7 @@ mod tests {
         let mut next = Some(id.clone());
         while let Some(digest) = next {
             let (_, data) = all.iter().find(|(d, _)| *d == digest).unwrap();
-            next = image.add_document(digest, data.clone(), machine)?;
+            next = image.add_manifest_or_config(digest, data.clone(), machine)?;
         }
         Ok(image)
     }
@@ -312,7 +312,7 @@ mod tests {
             ));
             let mut image = ImageDescription::default();
             assert_eq!(
-                image.add_document(digest, data, "x86_64"),
+                image.add_manifest_or_config(digest, data, "x86_64"),
                 Ok(None),
                 "{settings}"
             );
@@ -331,7 +331,12 @@ mod tests {
         ] {
             let (digest, data) = named(bad);
             let mut image = ImageDescription::default();
-            assert!(image.add_document(digest, data, "x86_64").is_err(), "{bad}");
+            assert!(
+                image
+                    .add_manifest_or_config(digest, data, "x86_64")
+                    .is_err(),
+                "{bad}"
+            );
         }
     }
 }

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use skep_proto::Error;
-use skep_proto::transport::{Credentials, Peer, Trust, dial_lazy, listen};
+use skep_proto::transport::{ClientTlsMode, Credentials, Peer, dial_lazy, listen};
 use skep_proto::v1::images_client::ImagesClient;
 use skep_proto::v1::{
     ContainerSpec, HeldImage, ImageSource, ImageSources, LocateImageRequest, ManagerPeer,
@@ -42,7 +42,7 @@ use self::digest::Digest;
 use self::fetch::FetchContext;
 use self::ids::ImageIdAliases;
 use self::in_flight::{InFlightTransfers, Progress, wait_for_result};
-use self::permit::ReadPermits;
+use self::permit::ImageReadPermissions;
 use self::spool::Spool;
 use crate::engine::Client;
 use crate::runtime::{Result, RuntimeError};
@@ -67,7 +67,7 @@ pub struct ClusterView {
 
 impl ClusterView {
     /// Whether there is a manager to ask. Just after the worker's start, waits for the first one.
-    async fn has_manager(&self) -> bool {
+    async fn knows_any_manager(&self) -> bool {
         if !self.managers.borrow().is_empty() {
             return true;
         }
@@ -83,7 +83,7 @@ pub struct ImageDistributor {
     means: FetchContext,
     fetches: InFlightTransfers,
     exports: InFlightTransfers,
-    permits: ReadPermits,
+    permits: ImageReadPermissions,
     hostname: String,
     heard: OnceLock<ClusterView>,
     /// Garbage collector of unused images, if enabled.
@@ -119,7 +119,7 @@ impl ImageDistributor {
             },
             fetches: InFlightTransfers::default(),
             exports: InFlightTransfers::default(),
-            permits: ReadPermits::default(),
+            permits: ImageReadPermissions::default(),
             hostname,
             heard: OnceLock::new(),
             collector,
@@ -255,7 +255,7 @@ impl ImageDistributor {
     ) -> watch::Receiver<Progress> {
         let means = self.means.clone();
         let heard = self.heard.get().cloned();
-        self.fetches.join(id, |progress| {
+        self.fetches.join_or_start(id, |progress| {
             let id = id.clone();
             async move {
                 let sources = match sources {
@@ -272,7 +272,7 @@ impl ImageDistributor {
 
     /// Returns the reference by which the engine finds exactly the container's image: its name if
     /// that refers to this image, otherwise the id.
-    pub async fn engine_reference(&self, container: &ContainerSpec) -> Result<String> {
+    pub async fn local_image_reference(&self, container: &ContainerSpec) -> Result<String> {
         let FetchContext { client, ids, .. } = &self.means;
         let name = &container.image;
         let found = engine::inspect(client, name).await?;
@@ -357,7 +357,7 @@ async fn query_managers<T, F: Future<Output = Result<Response<T>, Status>>>(
     let mut addrs: Vec<String> = managers.into_iter().map(|m| m.addr).collect();
     addrs.retain(|addr| Some(addr) != leader.as_ref());
     for addr in leader.into_iter().chain(addrs) {
-        let trust = Trust::Credentials(credentials.clone());
+        let trust = ClientTlsMode::Credentials(credentials.clone());
         let client = ImagesClient::new(dial_lazy(&addr, &trust, &dial_options()));
         match tokio::time::timeout(ASK_TIMEOUT, ask(client)).await {
             Ok(Ok(answer)) => return Some(answer.into_inner()),

@@ -29,7 +29,7 @@ pub enum BlobSource {
 
 impl ImageDistributor {
     /// Chooses the source of the blob for the node `reader`.
-    pub(super) fn choose_source(
+    pub(super) fn choose_blob_source(
         &self,
         id: &Digest,
         digest: &Digest,
@@ -45,7 +45,7 @@ impl ImageDistributor {
                 Error::unavailable(format!("cannot write image blob {digest}: {e}"))
             })?;
         }
-        let spooled = spool.find_in_image(&all, digest);
+        let spooled = spool.find_image_blob(&all, digest);
         if let Some(part) = spooled.filter(|part| part.is_complete()) {
             return Ok(BlobSource::Ready(part));
         }
@@ -76,7 +76,7 @@ impl ImageDistributor {
                     part = spool.wait_for_blob(&all, digest, |_| true) => return Ok(part),
                     _ = known => {}
                 }
-                if let Some(part) = spool.find_in_image(&all, digest) {
+                if let Some(part) = spool.find_image_blob(&all, digest) {
                     return Ok(part);
                 }
                 if self.fetches.subscribe(id).is_some() {
@@ -92,7 +92,7 @@ impl ImageDistributor {
             exported = wait_for_result(export, |_| {}) => exported,
         };
         // The blob may also be arriving for another image that contains it.
-        match (spool.find_in_image(&ids.all_ids(id), digest), exported) {
+        match (spool.find_image_blob(&ids.all_ids(id), digest), exported) {
             (Some(part), _) if part.is_complete() || self.can_peer_wait_for_download(reader) => {
                 Ok(part)
             }
@@ -109,7 +109,7 @@ impl ImageDistributor {
     /// Exports the image into the spool, or joins an export in progress.
     fn export_to_spool(&self, id: &Digest) -> watch::Receiver<Progress> {
         let (means, exported) = (self.means.clone(), id.clone());
-        self.exports.join(id, |open| async move {
+        self.exports.join_or_start(id, |open| async move {
             // Keeps the export running to its end, although each reader waits only for its own
             // blob.
             let _reader = open.subscribe();
@@ -119,7 +119,7 @@ impl ImageDistributor {
             };
             let ids = [engine_id.clone(), exported];
             engine::export_image(&means.client, ids, means.spool.clone()).await?;
-            fetch::record_aliases(&means, &engine_id).await;
+            fetch::record_image_id_aliases(&means, &engine_id).await;
             Ok(())
         })
     }

@@ -22,9 +22,9 @@ const PERMITS_MAX: usize = 4_096;
 
 /// Expiry of each read permission, by reading node and image id.
 #[derive(Debug, Default)]
-pub struct ReadPermits(Mutex<BTreeMap<(NodeId, Digest), Instant>>);
+pub struct ImageReadPermissions(Mutex<BTreeMap<(NodeId, Digest), Instant>>);
 
-impl ReadPermits {
+impl ImageReadPermissions {
     fn is_granted(&self, reader: &str, id: &Digest, now: Instant) -> bool {
         let permits = self.0.lock();
         let until = permits.get(&(NodeId::from(reader), id.clone()));
@@ -68,7 +68,7 @@ impl ImageDistributor {
         // Asks managers until one agrees, because only the one that pushes an image knows of it.
         let heard = self.heard.get().cloned();
         let has_manager = match &heard {
-            Some(heard) => heard.has_manager().await,
+            Some(heard) => heard.knows_any_manager().await,
             None => false,
         };
         if !has_manager {
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn permit_is_for_one_reader_and_image_and_expires() {
         let id = |digit: &str| Digest::parse(&format!("sha256:{}", digit.repeat(64))).unwrap();
-        let (permits, now) = (ReadPermits::default(), Instant::now());
+        let (permits, now) = (ImageReadPermissions::default(), Instant::now());
         permits.grant("a", &id("1"), now);
         assert!(permits.is_granted("a", &id("1"), now));
         assert!(!permits.is_granted("b", &id("1"), now));

@@ -29,7 +29,7 @@ pub async fn resolve_image(
     let mut resolved = image.as_ref().map(resolve_locally).unwrap_or_default();
     let aliases = means.ids.other_ids(&resolved.image_id);
     resolved.other_ids.extend(aliases);
-    let in_containerd = image.as_ref().is_some_and(engine::is_in_containerd);
+    let in_containerd = image.as_ref().is_some_and(engine::uses_containerd_store);
     let mut digests = image.and_then(|i| i.repo_digests).unwrap_or_default();
     let name = reference.split('@').next().unwrap_or(reference);
     // An image without a digest for that repository was only tagged with its name, never pulled

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::stream::{BoxStream, StreamExt};
 use skep_proto::access::AccessLayer;
-use skep_proto::response_queue::{Writer, queue};
-use skep_proto::transport::{AcceptOptions, PeerRole, accept_with, caller};
+use skep_proto::response_queue::{Writer, response_channel};
+use skep_proto::transport::{AcceptOptions, PeerRole, accept_with_options, caller};
 use skep_proto::v1::image_peer_server::{ImagePeer, ImagePeerServer};
 use skep_proto::v1::{
     HeldRequest, LocateImageRequest, NodeImages, PartChunk, ReadPartRequest, ResolveImageRequest,
@@ -49,7 +49,7 @@ pub async fn serve(images: Arc<ImageDistributor>, peers: &VolumeTransfers, liste
         stranger_timeout: Duration::from_secs(1),
         ..AcceptOptions::default()
     };
-    let incoming = accept_with(listener, images.means.credentials.clone(), options);
+    let incoming = accept_with_options(listener, images.means.credentials.clone(), options);
     let own = images.clone();
     let access = AccessLayer::new(move |peer| own.check_peer(peer));
     let volumes = peers.server(images.means.client.clone());
@@ -79,7 +79,7 @@ impl ImagePeerService {
     /// Admits nodes with one of `roles`; returns the node's id.
     fn authorise_peer<T>(&self, request: &Request<T>, roles: &[PeerRole]) -> Result<String> {
         let caller = caller(request)?;
-        Ok(caller.require(roles)?.node_id.clone())
+        Ok(caller.require_role(roles)?.node_id.clone())
     }
 
     /// Admits current managers only, because a certificate outlives a demotion and a removal, and
@@ -121,7 +121,7 @@ impl ImagePeer for ImagePeerService {
             let text = format!("this node is already sending {READS_MAX} image blobs");
             Error::new(skep_proto::Code::Exhausted, text)
         })?;
-        let (chunks, answer) = queue(WAITING_MAX, PAUSE_MAX);
+        let (chunks, answer) = response_channel(WAITING_MAX, PAUSE_MAX);
         let images = self.images.clone();
         tokio::spawn(async move {
             let _place = place;
@@ -165,7 +165,7 @@ impl ImagePeer for ImagePeerService {
         let id = parse_digest("image_id", &asked.image_id)?;
         let client = self.images.means.client.clone();
         let has_it = self.images.means.ids.local_id(&client, &id).await;
-        let (news, answer) = queue(WAITING_MAX, PAUSE_MAX);
+        let (news, answer) = response_channel(WAITING_MAX, PAUSE_MAX);
         let is_missing = has_it.map_err(to_status)?.is_none();
         let (sources, query) = (Some(asked.sources), LocateImageRequest::default());
         let flight = is_missing.then(|| self.images.fetch(&id, false, sources, query));
@@ -210,7 +210,7 @@ async fn send_blob(
     chunks: &ChunkSender,
 ) -> Result<(), Status> {
     with_keepalives(images.authorise_read(reader, id), false, chunks).await?;
-    let offer = images.choose_source(id, digest, reader)?;
+    let offer = images.choose_blob_source(id, digest, reader)?;
     let held = matches!(offer, BlobSource::Export(_));
     let readable = images.wait_until_readable(offer, id, digest, reader);
     let part = with_keepalives(readable, held, chunks).await?;

@@ -173,7 +173,7 @@ impl Spool {
     }
 
     /// Records that the image contains the blob.
-    pub fn link_to_image(&self, digest: &Digest, image: &Digest) {
+    pub fn link_blob_to_image(&self, digest: &Digest, image: &Digest) {
         if let Some(entry) = self.parts.lock().get_mut(digest)
             && entry.images.insert(image.clone())
         {
@@ -182,7 +182,7 @@ impl Spool {
     }
 
     /// Returns the blob's spool file, if an image with one of these ids contains the blob.
-    pub fn find_in_image(
+    pub fn find_image_blob(
         &self,
         ids: &BTreeSet<Digest>,
         digest: &Digest,
@@ -202,7 +202,7 @@ impl Spool {
     ) -> Arc<SpooledBlob> {
         let mut added = self.added.subscribe();
         loop {
-            if let Some(part) = self.find_in_image(ids, digest).filter(|part| fits(part)) {
+            if let Some(part) = self.find_image_blob(ids, digest).filter(|part| fits(part)) {
                 return part;
             }
             if added.changed().await.is_err() {

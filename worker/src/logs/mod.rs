@@ -13,7 +13,7 @@ use skep_proto::v1::LogSubscription;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::runtime::Runtime;
-use crate::task::StatusBoard;
+use crate::task::TaskStatusTracker;
 
 pub use publish::{Client, create_log_client};
 
@@ -49,14 +49,14 @@ impl LogPublishers {
     /// Starts without log subscriptions; reads logs from `runtime`.
     pub fn new<R: Runtime>(
         runtime: Arc<R>,
-        board: Arc<StatusBoard>,
+        board: Arc<TaskStatusTracker>,
         credentials: Credentials,
     ) -> Self {
         let trust = credentials.clone();
         let start = move |addr: &str, subscription: LogSubscription| {
             let (runtime, board) = (runtime.clone(), board.clone());
             let client = publish::create_log_client(addr, &trust);
-            let publisher = publish::publish(runtime, board, client, subscription);
+            let publisher = publish::publish_logs(runtime, board, client, subscription);
             AbortOnDropHandle::new(tokio::spawn(publisher))
         };
         Self {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
-use skep_proto::turns::MergeOrder;
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial_lazy};
+use skep_proto::turns::TimestampMerger;
 use skep_proto::v1::dispatch_client::DispatchClient;
 use skep_proto::v1::{LogLine, LogSubscription, LogsPublished, TaskState};
 use tokio::sync::mpsc;
@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use crate::runtime::{Line, LogOptions, Result, Runtime, RuntimeError};
-use crate::task::StatusBoard;
+use crate::runtime::{ContainerLogLine, LogOptions, Result, Runtime, RuntimeError};
+use crate::task::TaskStatusTracker;
 
 /// Maximum queued messages to the manager; beyond it the engine's logs are not read (backpressure).
 const MESSAGES_MAX: usize = 8;
@@ -54,14 +54,14 @@ pub type Client = DispatchClient<Channel>;
 /// Creates a client with its own connection to the manager at `addr`, dialled at the first
 /// call.
 pub fn create_log_client(addr: &str, credentials: &Credentials) -> Client {
-    let trust = Trust::Credentials(credentials.clone());
+    let trust = ClientTlsMode::Credentials(credentials.clone());
     DispatchClient::new(dial_lazy(addr, &trust, &DialOptions::default()))
 }
 
 /// Sends log lines until all are sent, or nobody reads them.
-pub async fn publish<R: Runtime>(
+pub async fn publish_logs<R: Runtime>(
     runtime: Arc<R>,
-    board: Arc<StatusBoard>,
+    board: Arc<TaskStatusTracker>,
     mut client: Client,
     subscription: LogSubscription,
 ) {
@@ -97,14 +97,16 @@ pub async fn reject_subscription(mut client: Client, id: String, why: String) {
 
 async fn stream_logs<R: Runtime>(
     runtime: Arc<R>,
-    board: Arc<StatusBoard>,
+    board: Arc<TaskStatusTracker>,
     messages: Sender,
     subscription: LogSubscription,
 ) {
     let (lines, mut received) = mpsc::channel::<std::result::Result<LogLine, String>>(LINES_MAX);
-    let turns = Arc::new(MergeOrder::new(subscription.follow.then_some(ORDER_WAIT)));
+    let turns = Arc::new(TimestampMerger::new(
+        subscription.follow.then_some(ORDER_WAIT),
+    ));
     for task_id in &subscription.task_ids {
-        turns.join(task_id);
+        turns.add_source(task_id);
     }
     let mut readers = JoinSet::new();
     for task_id in subscription.task_ids.clone() {
@@ -121,7 +123,7 @@ async fn stream_logs<R: Runtime>(
         readers.spawn(async move {
             let read =
                 read_task_logs(runtime.as_ref(), &board, &task_id, options, &turns, &lines).await;
-            turns.leave(&task_id);
+            turns.remove_source(&task_id);
             match read {
                 // A task record may outlive its container, whose logs are then gone.
                 Ok(()) | Err(RuntimeError::NotFound(_)) => {}
@@ -202,10 +204,10 @@ async fn send_batch(messages: &Sender, message: &mut LogsPublished, bytes: &mut 
 
 async fn read_task_logs<R: Runtime>(
     runtime: &R,
-    board: &StatusBoard,
+    board: &TaskStatusTracker,
     task_id: &str,
     options: LogOptions,
-    turns: &MergeOrder,
+    turns: &TimestampMerger,
     lines: &mpsc::Sender<std::result::Result<LogLine, String>>,
 ) -> Result<()> {
     let Some(container) = find_container(board, task_id, options.follow).await else {
@@ -230,13 +232,13 @@ async fn read_task_logs<R: Runtime>(
             details: line.details,
         };
         if line.at_ns > until_ns || follow {
-            until_ns = turns.wait(task_id, line.at_ns).await;
+            until_ns = turns.wait_for_turn(task_id, line.at_ns).await;
         }
         if lines.send(Ok(line)).await.is_err() {
             return Ok(());
         }
         if follow {
-            turns.done(task_id);
+            turns.end_turn(task_id);
         }
     }
 }
@@ -245,9 +247,9 @@ async fn read_task_logs<R: Runtime>(
 /// containers wait for this one.
 async fn next_line<R: Runtime>(
     runtime: &R,
-    lines: &mut BoxStream<'static, Result<Line>>,
+    lines: &mut BoxStream<'static, Result<ContainerLogLine>>,
     quiet: Duration,
-) -> Result<Option<Result<Line>>> {
+) -> Result<Option<Result<ContainerLogLine>>> {
     for _ in 0..QUIETS_MAX {
         if let Ok(line) = tokio::time::timeout(quiet, lines.next()).await {
             return Ok(line);
@@ -262,7 +264,7 @@ async fn next_line<R: Runtime>(
 }
 
 /// Returns the task's container; with `follow`, waits until it is started.
-async fn find_container(board: &StatusBoard, task_id: &str, follow: bool) -> Option<String> {
+async fn find_container(board: &TaskStatusTracker, task_id: &str, follow: bool) -> Option<String> {
     loop {
         let (container, state) = board.container_and_state(task_id)?;
         if state >= TaskState::Starting {
@@ -308,11 +310,11 @@ mod tests {
     use skep_proto::v1::TaskStatus;
 
     use super::*;
-    use crate::runtime::simulated::{Behaviour, Simulated};
+    use crate::runtime::simulated::{Behaviour, SimulatedRuntime};
 
     #[tokio::test]
     async fn removed_container_is_not_a_log_gap() {
-        let board = Arc::new(StatusBoard::default());
+        let board = Arc::new(TaskStatusTracker::default());
         let ended = TaskStatus {
             state: TaskState::Complete.into(),
             ..TaskStatus::default()
@@ -323,7 +325,7 @@ mod tests {
             ..LogSubscription::default()
         };
         let (messages, mut sent) = mpsc::channel(MESSAGES_MAX);
-        let runtime = Arc::new(Simulated::new(Behaviour::default()));
+        let runtime = Arc::new(SimulatedRuntime::new(Behaviour::default()));
         let options = LogOptions::default();
         let missing = runtime.logs("removed", options).await.err().unwrap();
         assert!(matches!(missing, RuntimeError::NotFound(_)), "{missing}");
@@ -351,7 +353,7 @@ mod tests {
             (lives, "has sent no log data"),
             (hangs, "is not responding"),
         ] {
-            let runtime = Simulated::new(behaviour);
+            let runtime = SimulatedRuntime::new(behaviour);
             let read = async { next_line(&runtime, &mut silent(), moment).await };
             let read = tokio::time::timeout(Duration::from_secs(20), read).await;
             let error = read.expect("it is given up").unwrap_err().to_string();

@@ -12,7 +12,7 @@ use crate::runtime::{container_name, container_spec};
 
 /// Names of a task, its container and its service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Named {
+pub struct TaskMetadata {
     /// Name of the task's container: `web.3.<task id>`.
     pub container: String,
     /// Image of the task's container.
@@ -25,7 +25,7 @@ pub struct Named {
     pub stack: String,
 }
 
-impl From<&Assignment> for Named {
+impl From<&Assignment> for TaskMetadata {
     fn from(assignment: &Assignment) -> Self {
         let container = container_spec(assignment);
         let stack = assignment.service_labels.get(STACK_LABEL);
@@ -41,7 +41,7 @@ impl From<&Assignment> for Named {
 
 /// Names of all tasks on this host, by task id.
 #[derive(Debug, Default)]
-pub struct TaskLabels(RwLock<BTreeMap<TaskId, Arc<Named>>>);
+pub struct TaskLabels(RwLock<BTreeMap<TaskId, Arc<TaskMetadata>>>);
 
 impl TaskLabels {
     /// Adds the names of tasks that were restored after a restart.
@@ -63,7 +63,7 @@ impl TaskLabels {
     }
 
     /// Returns a task's names.
-    pub fn names_for(&self, task_id: &str) -> Option<Arc<Named>> {
+    pub fn metadata_for_task(&self, task_id: &str) -> Option<Arc<TaskMetadata>> {
         self.0.read().get(task_id).cloned()
     }
 }

@@ -25,13 +25,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::cgroup::{Cgroup, CgroupMounts, FileReader};
-pub use self::labels::{Named, TaskLabels};
+pub use self::labels::{TaskLabels, TaskMetadata};
 use self::traffic::TrafficMeter;
 use crate::network::Networks;
 use crate::network::tables::Tables;
 use crate::runtime::simulated::SimulatedMetrics;
-use crate::runtime::{Meter, Runtime};
-use crate::task::StatusBoard;
+use crate::runtime::{MetricsSource, Runtime};
+use crate::task::TaskStatusTracker;
 
 /// Shortest interval between two load readings.
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
@@ -46,7 +46,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// Recent load readings of this host.
 #[derive(Debug)]
-pub struct Loads {
+pub struct RecentLoads {
     /// Random number that distinguishes this run of the agent.
     run: u64,
     start: Instant,
@@ -58,7 +58,7 @@ pub struct Loads {
     kept: Mutex<VecDeque<Arc<LoadReading>>>,
 }
 
-impl Default for Loads {
+impl Default for RecentLoads {
     fn default() -> Self {
         Self {
             run: rand::random(),
@@ -71,15 +71,15 @@ impl Default for Loads {
     }
 }
 
-impl Loads {
+impl RecentLoads {
     /// Sets the interval between load readings from the heartbeat period that the leader asks for.
-    pub fn follow(&self, heartbeat_period: Duration) {
+    pub fn set_heartbeat_period(&self, heartbeat_period: Duration) {
         let interval = heartbeat_period.saturating_mul(HEARTBEATS);
         self.interval.send_replace(interval.max(INTERVAL_MIN));
     }
 
     /// Subscribes to new load readings.
-    pub fn taken(&self) -> watch::Receiver<u64> {
+    pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.taken.subscribe()
     }
 
@@ -90,7 +90,7 @@ impl Loads {
 
     /// Returns the readings after number `sent`, as far as they are kept and fit into one message,
     /// and the number of the newest.
-    pub fn since(&self, sent: u64) -> Option<(LoadBatch, u64)> {
+    pub fn readings_since(&self, sent: u64) -> Option<(LoadBatch, u64)> {
         let now_ns = self.now_ns();
         let kept = self.kept.lock();
         let taken = *self.taken.borrow();
@@ -127,10 +127,10 @@ impl Loads {
 }
 
 /// Takes load readings until the Tokio task is aborted. `folder` is on the disk to measure.
-pub async fn run<R: Runtime>(
-    loads: Arc<Loads>,
+pub async fn run_sampler<R: Runtime>(
+    loads: Arc<RecentLoads>,
     runtime: Arc<R>,
-    board: Arc<StatusBoard>,
+    board: Arc<TaskStatusTracker>,
     networks: Arc<Networks>,
     folder: PathBuf,
 ) {
@@ -143,15 +143,16 @@ pub async fn run<R: Runtime>(
         let tasks = running_containers(board.all_reports());
         let tables = networks.tables().borrow().clone();
         let mut reading = match runtime.meter() {
-            Meter::Simulated(simulated) => LoadReading {
+            MetricsSource::Simulated(simulated) => LoadReading {
                 count: Some(ConnectionCount {
                     forwarded: traffic::active_scale_to_zero_services(&tables).collect(),
                     ..ConnectionCount::default()
                 }),
                 ..simulated.read(&tasks, loads.start.elapsed())
             },
-            Meter::Kernel => {
-                let is_applied = networks.report().borrow().revision >= tables.revision;
+            MetricsSource::Kernel => {
+                let is_applied =
+                    networks.subscribe_to_report().borrow().revision >= tables.revision;
                 // Reads on a blocking thread, because the kernel may sum the counters of many CPUs.
                 let read = skep_proto::host::spawn_blocking(move || {
                     let reading = kernel.read_usage(&tasks, &tables, is_applied);
@@ -196,7 +197,7 @@ fn running_containers(reports: Vec<TaskReport>) -> Vec<RunningContainer> {
         for (name, container) in std::iter::once((String::new(), status.container)).chain(others) {
             let container = container.filter(|container| container.pid > 0);
             running.extend(container.map(|container| RunningContainer {
-                task_id: companions::reference(&report.task_id, &name),
+                task_id: companions::format_reference(&report.task_id, &name),
                 container_id: container.container_id,
                 pid: container.pid,
             }));

@@ -12,18 +12,18 @@ fn reading(at_ns: u64, tasks: usize) -> LoadReading {
     }
 }
 
-fn times(loads: &Loads, sent: u64) -> Vec<u64> {
-    let batch = loads.since(sent).map(|(batch, _)| batch.readings);
+fn times(loads: &RecentLoads, sent: u64) -> Vec<u64> {
+    let batch = loads.readings_since(sent).map(|(batch, _)| batch.readings);
     let readings = batch.unwrap_or_default().into_iter();
     readings.map(|reading| reading.at_ns).collect()
 }
 
 #[test]
 fn readings_are_sent_once_and_resent_to_a_new_leader() {
-    let loads = Loads::default();
-    assert!(loads.since(0).is_none());
+    let loads = RecentLoads::default();
+    assert!(loads.readings_since(0).is_none());
     (1..=3).for_each(|at| loads.push_reading(reading(at, 1)));
-    let (batch, newest) = loads.since(0).unwrap();
+    let (batch, newest) = loads.readings_since(0).unwrap();
     assert_eq!((batch.readings.len(), newest), (3, 3));
     assert!(batch.readings[0].age_ns > 0);
     loads.push_reading(reading(4, 1));
@@ -34,11 +34,11 @@ fn readings_are_sent_once_and_resent_to_a_new_leader() {
 
 #[test]
 fn reading_history_is_bounded_and_shrinks_with_more_tasks() {
-    let loads = Loads::default();
+    let loads = RecentLoads::default();
     (1..=100).for_each(|at| loads.push_reading(reading(at, 1)));
     assert_eq!(times(&loads, 0).len(), READINGS_MAX);
     assert_eq!(times(&loads, 98), [99, 100]);
-    let loads = Loads::default();
+    let loads = RecentLoads::default();
     (1..=9).for_each(|at| loads.push_reading(reading(at, TASKS_MAX / 2)));
     assert_eq!(times(&loads, 0), [8, 9]);
     loads.push_reading(reading(10, TASKS_MAX * 2));
@@ -47,7 +47,7 @@ fn reading_history_is_bounded_and_shrinks_with_more_tasks() {
 
 #[test]
 fn a_batch_fits_into_a_message() {
-    let loads = Loads::default();
+    let loads = RecentLoads::default();
     let large = |at| {
         let mut reading = reading(at, 0);
         reading.tasks.push(TaskLoad {
@@ -62,10 +62,10 @@ fn a_batch_fits_into_a_message() {
 
 #[test]
 fn the_interval_follows_the_heartbeats() {
-    let loads = Loads::default();
-    loads.follow(Duration::from_millis(500));
+    let loads = RecentLoads::default();
+    loads.set_heartbeat_period(Duration::from_millis(500));
     assert_eq!(*loads.interval.borrow(), INTERVAL_MIN);
-    loads.follow(Duration::from_secs(3));
+    loads.set_heartbeat_period(Duration::from_secs(3));
     assert_eq!(*loads.interval.borrow(), Duration::from_secs(30));
 }
 

@@ -11,7 +11,9 @@ use skep_proto::id::ServiceId;
 use skep_proto::v1::{ConnectionCount, TrafficLoad};
 
 use crate::network::tables::Tables;
-use crate::network::{Asked, each_connection, nested_attribute, protocol_number, reply_source};
+use crate::network::{
+    OriginalDestination, for_each_connection, nested_attribute, protocol_number, reply_source,
+};
 
 /// Netlink attribute types of a connection (`linux/netfilter/nfnetlink_conntrack.h`).
 const PROTOCOL_STATE: u16 = 4;
@@ -117,7 +119,7 @@ struct Connection {
 
 impl Connection {
     fn parse(attributes: &[u8]) -> Option<Self> {
-        let asked = Asked::parse(attributes)?;
+        let asked = OriginalDestination::parse(attributes)?;
         let state = nested_attribute(attributes, &[PROTOCOL_STATE, TCP, TCP_STATE]);
         let state = state.and_then(|state| state.first());
         let bytes = |counters| {
@@ -247,7 +249,7 @@ impl TrafficMeter {
         }
         if self.rest_until.is_none_or(|until| until <= start) {
             let mut connections = Vec::new();
-            let listed = each_connection(|all| {
+            let listed = for_each_connection(|all| {
                 let connection = Connection::parse(all);
                 connections.extend(connection.filter(|c| self.addresses.service_for(c).is_some()));
             });

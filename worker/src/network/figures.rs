@@ -44,15 +44,15 @@ fn generate_services(network: &str, from: u16, to: u16) -> Vec<Backends> {
 }
 
 /// Applies a change of the network tables; returns the milliseconds until the kernel has it.
-fn measure_change(host: &Host, change: NetworkTables) -> f64 {
+fn time_table_update(host: &Host, change: NetworkTables) -> f64 {
     let revision = change.revision;
     let start = Instant::now();
     host.networks.apply_change(change).unwrap();
-    while host.networks.report().borrow().revision < revision {
+    while host.networks.subscribe_to_report().borrow().revision < revision {
         assert!(
             start.elapsed() < Duration::from_secs(120),
             "{:?}",
-            host.networks.report()
+            host.networks.subscribe_to_report()
         );
         std::thread::sleep(Duration::from_micros(200));
     }
@@ -75,7 +75,7 @@ fn measure_single_updates(host: &Host, revision: &mut u64) -> Vec<f64> {
     (0..CHANGES)
         .map(|_| {
             *revision += 1;
-            measure_change(host, change(*revision))
+            time_table_update(host, change(*revision))
         })
         .collect()
 }
@@ -110,11 +110,11 @@ fn bench_large_tables() {
         }],
         ..NetworkTables::default()
     };
-    measure_change(&host, first);
+    time_table_update(&host, first);
     let mut revision = 1;
     let few = measure_single_updates(&host, &mut revision);
     revision += 1;
-    let all = measure_change(
+    let all = time_table_update(
         &host,
         NetworkTables {
             revision,

@@ -185,7 +185,7 @@ impl Host {
     fn tell(&self, tables: &NetworkTables) {
         self.networks.apply_change(tables.clone()).unwrap();
         eventually("the kernel has the tables", || {
-            let report = self.networks.report().borrow().clone();
+            let report = self.networks.subscribe_to_report().borrow().clone();
             (report.revision >= tables.revision)
                 .then_some(())
                 .ok_or(report)
@@ -516,7 +516,7 @@ fn drift_is_repaired_and_daemon_restart_is_seamless() {
     assert_eq!(swarm.client.ask(&server), None);
     eventually("it is repaired", || {
         swarm.client.ask(&server).ok_or("no answer")?;
-        let report = third.networks.report().borrow().clone();
+        let report = third.networks.subscribe_to_report().borrow().clone();
         (report.repaired > 10)
             .then_some(())
             .ok_or("it does not say so")
@@ -530,7 +530,7 @@ fn drift_is_repaired_and_daemon_restart_is_seamless() {
     let third = &swarm.hosts[2];
     third.tell(&tables);
     assert_eq!(
-        third.networks.report().borrow().repaired,
+        third.networks.subscribe_to_report().borrow().repaired,
         0,
         "all was as it should be"
     );

@@ -36,13 +36,13 @@ use skep_proto::v1::{
 };
 use tokio::sync::watch;
 
-pub use docker::attached::describe;
-pub use docker::{Bridges, Joined};
+pub use docker::attached::publish_attached_containers;
+pub use docker::{BridgeNetworks, NetworkEndpoint};
 pub(crate) use hold::packet::internet_checksum;
 pub use ipv6::has_ipv6;
-pub use kernel::conntrack::{Asked, attribute, each_connection};
-pub use kernel::own_addrs::{is_of_engine, own_addresses};
-pub use reconciler::{follow, leave};
+pub use kernel::conntrack::{OriginalDestination, find_attribute, for_each_connection};
+pub use kernel::own_addrs::{is_engine_device, own_addresses};
+pub use reconciler::{run_reconciler, tear_down_networks};
 pub use wireguard::Keys;
 
 pub(crate) use self::kernel::conntrack::{nested_attribute, netlink_dump, reply_source};
@@ -51,9 +51,9 @@ pub(crate) use self::plan::service::protocol_number;
 
 use self::kernel::ipv6;
 use self::names::relay::RelayRegistry;
-use self::names::{Faults, Nameservers};
+use self::names::{ListenerErrors, Nameservers};
 use self::plan::{family, items};
-use self::tables::{Held, Tables};
+use self::tables::{SharedTables, Tables};
 use crate::store::Journal;
 
 /// Timeout of each wait for a network to become ready; the error then says why it is not.
@@ -64,7 +64,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct Networks {
     node_id: NodeId,
-    held: Held,
+    held: SharedTables,
     journal: OnceLock<Arc<Journal>>,
     report: watch::Sender<NetworkReport>,
     /// Upstream DNS servers of containers, for names that their networks do not know.
@@ -76,7 +76,7 @@ pub struct Networks {
     /// Why the engine cannot be on the swarm's networks.
     engine_fault: watch::Sender<Option<String>>,
     /// Failures of the networks' DNS servers.
-    pub unanswered: watch::Sender<Faults>,
+    pub unanswered: watch::Sender<ListenerErrors>,
     /// Reasons why the engine could not create networks, by network id.
     unmade: watch::Sender<BTreeMap<String, String>>,
     /// Hosts that do not answer probes through the tunnel.
@@ -122,7 +122,7 @@ impl Networks {
     /// Applies a leader's change to the network tables; the error says what was invalid.
     pub fn apply_change(&self, mut change: NetworkTables) -> Result<(), String> {
         if !ipv6::has_ipv6() {
-            ipv6::strip_addresses(&mut change);
+            ipv6::remove_ipv6_addresses(&mut change);
         }
         let holding = change.backends.iter_mut();
         let holding = holding.filter(|service| service.hold_ns > 0);
@@ -139,7 +139,7 @@ impl Networks {
 
     /// Restores the network tables that an earlier run of the agent journalled, and journals
     /// further changes.
-    pub fn remember(&self, journal: Arc<Journal>, changes: Vec<NetworkTables>) {
+    pub fn restore_from_journal(&self, journal: Arc<Journal>, changes: Vec<NetworkTables>) {
         for change in changes {
             if let Err(why) = self.held.apply_change(change) {
                 tracing::warn!(%why, "ignored invalid network tables saved on disk");
@@ -165,7 +165,7 @@ impl Networks {
     }
 
     /// Subscribes to the revision of the network tables in the kernel, and to this host's faults.
-    pub fn report(&self) -> watch::Receiver<NetworkReport> {
+    pub fn subscribe_to_report(&self) -> watch::Receiver<NetworkReport> {
         self.report.subscribe()
     }
 
@@ -173,7 +173,7 @@ impl Networks {
     async fn container_mtu(&self, network: &HostNetwork) -> Result<u32, String> {
         let tables = self.tables().borrow().clone();
         let found = kernel::ObservedState::read().await?;
-        let with_ipv6 = family::Family::V6.subnet_of(network).is_some();
+        let with_ipv6 = family::Family::V6.subnet_and_gateway(network).is_some();
         let mtu = found.container_mtu(&self.new_planner().local_host(&tables), with_ipv6);
         let least = if with_ipv6 { ipv6::MTU_MIN } else { 0 };
         Ok(if network.encrypted {
@@ -203,7 +203,7 @@ impl Networks {
         let network = network.ok_or_else(|| {
             format!("network {network_id} has not been received from a manager yet")
         })?;
-        let mut report = self.report();
+        let mut report = self.subscribe_to_report();
         let done = report.wait_for(|report| report.revision >= revision);
         if let Ok(Ok(_)) = tokio::time::timeout(READY_TIMEOUT, done).await {
             let encryption = self.encryption.borrow().clone().unwrap_or_default();

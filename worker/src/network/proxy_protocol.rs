@@ -27,8 +27,8 @@ use crate::network::hold::packet::octets;
 use crate::network::kernel::ipv6;
 use crate::network::plan::balance::sticky_task_index;
 use crate::network::plan::chains::ANNOUNCER_PORT;
-use crate::network::plan::differences;
-use crate::network::plan::items::{ProxyBackend, ServiceView};
+use crate::network::plan::diff_maps;
+use crate::network::plan::items::{ProxyBackend, ServiceOnNetwork};
 use crate::network::tables::{Key, Tables};
 
 /// Maximum proxied connections. Further ones wait in the kernel, which refuses them in the end.
@@ -70,8 +70,8 @@ pub async fn run(networks: Arc<Networks>) {
         let now = tables.borrow_and_update().clone();
         let is_wanted = {
             let mut ways = shared.ways.write();
-            for (key, ..) in differences(&known.backends, &now.backends) {
-                let served = ServiceView::from_tables(&now, key);
+            for (key, ..) in diff_maps(&known.backends, &now.backends) {
+                let served = ServiceOnNetwork::from_tables(&now, key);
                 let ports = served.map(|served| served.proxied_ports(&networks.node_id));
                 match ports.filter(|ports| !ports.is_empty()) {
                     Some(ports) => {
@@ -249,7 +249,7 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     use super::*;
-    use crate::network::plan::balance::Target;
+    use crate::network::plan::balance::BackendTarget;
 
     #[tokio::test]
     async fn an_open_connection_keeps_no_list_of_tasks() {
@@ -258,7 +258,7 @@ mod tests {
             TcpListener::bind("127.0.0.1:0").await.unwrap(),
         ];
         let at = service.local_addr().unwrap();
-        let target = Target {
+        let target = BackendTarget {
             task_id: "t1".to_owned(),
             addr: at.ip(),
             port: Some(at.port()),

@@ -17,7 +17,7 @@ use crate::network::plan::items::bridge_name;
 use crate::network::plan::routes::TUNNEL;
 use crate::network::plan::{FirewallMarks, KernelState, Planner};
 use crate::network::tables::Tables;
-use crate::network::{Bridges, Networks, hold, probes, proxy_protocol, wireguard};
+use crate::network::{BridgeNetworks, Networks, hold, probes, proxy_protocol, wireguard};
 use crate::publish::send_if_changed;
 
 /// Interval between full reconciliations when no notification arrives.
@@ -42,13 +42,13 @@ const UNFORGOTTEN: &str = "cannot delete stale conntrack entries: clients that r
      services that have changed";
 
 /// Reconciles networks until the Tokio task is aborted. The kernel's state stays.
-pub async fn follow(networks: Arc<Networks>, bridges: Arc<Bridges>) {
+pub async fn run_reconciler(networks: Arc<Networks>, bridges: Arc<BridgeNetworks>) {
     tokio::join!(
         reconcile_loop(&networks),
         probes::run(networks.clone()),
         proxy_protocol::run(networks.clone()),
         hold::run(networks.clone()),
-        bridges.keep_clean(),
+        bridges.maintain_networks(),
         bridges.watch_containers(),
         bridges.watch_container_starts()
     );
@@ -170,9 +170,9 @@ async fn wait_for_external_change(notices: Option<&ChangeMonitor>) -> std::io::R
 }
 
 /// Removes everything that the swarm's networks have left on this host.
-pub async fn leave(bridges: &Bridges, folder: &Path) {
+pub async fn tear_down_networks(bridges: &BridgeNetworks, folder: &Path) {
     wireguard::delete_keys(folder);
-    if let Err(error) = bridges.leave().await {
+    if let Err(error) = bridges.remove_all_networks().await {
         tracing::warn!(%error, "cannot remove all networks from the engine");
     }
     if let Err(error) = kernel::clear_state().await {
@@ -218,8 +218,8 @@ impl Reconciler {
         let mut is_done = false;
         if is_small {
             let (mut old, mut new) = self.planner.plan_changes(&self.applied, now);
-            ipv6::drop_missing_bridges(&mut old);
-            ipv6::drop_missing_bridges(&mut new);
+            ipv6::drop_neighbours_of_missing_bridges(&mut old);
+            ipv6::drop_neighbours_of_missing_bridges(&mut new);
             let changed = kernel::apply_diff(&old, &new).await;
             // Also after a failure, because the rules may have been applied before it.
             self.stale.opened.add_from_diff(&old.rules, &new.rules);
@@ -235,7 +235,7 @@ impl Reconciler {
                 self.is_untidy = true;
             }
         }
-        self.faults = self.planner.faults(now);
+        self.faults = self.planner.configuration_errors(now);
         self.faults.extend(self.networks.encryption_errors(now));
         self.faults.extend(hold::log::missing_support_error());
         if !is_done && let Err(error) = self.repair_drift(now).await {
@@ -295,7 +295,7 @@ impl Reconciler {
         let here = self.planner.local_host(now);
         found.configure_devices(&here).await?;
         let mut want = self.planner.full_state(now);
-        ipv6::drop_missing_bridges(&mut want);
+        ipv6::drop_neighbours_of_missing_bridges(&mut want);
         let are_there = found.rules.is_some();
         let has = KernelState {
             rules: found.rules.unwrap_or_default(),
@@ -309,7 +309,8 @@ impl Reconciler {
         }
         // The firewall comes last, so that one that does not answer delays nothing else.
         let mut networks = now.networks.values();
-        let ingress = networks.find(|n| n.ingress && now.services_on(&n.id).next().is_some());
+        let ingress =
+            networks.find(|n| n.ingress && now.services_on_network(&n.id).next().is_some());
         let ingress = ingress.map(|network| bridge_name(&network.id));
         let admitted = firewall::add_exceptions(ingress.as_deref()).await;
         if is_news {

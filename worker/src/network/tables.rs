@@ -28,7 +28,7 @@ pub struct Tables {
     /// Networks by id.
     pub networks: OrdMap<String, Arc<HostNetwork>>,
     /// Services with their tasks, by network and service.
-    pub backends: OrdMap<Key, Group>,
+    pub backends: OrdMap<Key, ServiceTasks>,
     /// Every host, this one included, by node id.
     pub peers: OrdMap<String, Arc<Peer>>,
     endpoints: usize,
@@ -36,7 +36,7 @@ pub struct Tables {
 
 /// A service on one network.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Group {
+pub struct ServiceTasks {
     /// The service without its endpoints.
     pub service: Arc<Backends>,
     /// Tasks of the service, by id.
@@ -56,7 +56,10 @@ impl Tables {
             next.data_path_port = change.data_path_port;
         }
         for id in change.remove_networks {
-            let gone: Vec<Key> = next.services_on(&id).map(|(key, _)| key.clone()).collect();
+            let gone: Vec<Key> = next
+                .services_on_network(&id)
+                .map(|(key, _)| key.clone())
+                .collect();
             for key in gone {
                 next.remove_service(&key);
             }
@@ -66,7 +69,7 @@ impl Tables {
             next.networks.insert(network.id.clone(), Arc::new(network));
         }
         for key in change.remove_backends {
-            next.remove_service(&to_key(key));
+            next.remove_service(&to_service_key(key));
         }
         for backends in change.backends {
             next.put_service(backends)?;
@@ -93,7 +96,7 @@ impl Tables {
     }
 
     /// Returns the network tables as one full message, as a leader sends it.
-    pub fn whole(&self) -> NetworkTables {
+    pub fn to_snapshot(&self) -> NetworkTables {
         let backends = self.backends.values().map(|group| Backends {
             endpoints: group.tasks.values().map(|task| (**task).clone()).collect(),
             ..(*group.service).clone()
@@ -110,7 +113,10 @@ impl Tables {
     }
 
     /// Returns the services on a network.
-    pub fn services_on(&self, network_id: &str) -> impl Iterator<Item = (&Key, &Group)> {
+    pub fn services_on_network(
+        &self,
+        network_id: &str,
+    ) -> impl Iterator<Item = (&Key, &ServiceTasks)> {
         let network_id = network_id.to_owned();
         self.backends
             .range((network_id.clone(), String::new())..)
@@ -118,7 +124,7 @@ impl Tables {
     }
 
     fn put_service(&mut self, mut service: Backends) -> Result<(), String> {
-        let Some(key) = service.key.clone().map(to_key) else {
+        let Some(key) = service.key.clone().map(to_service_key) else {
             let name = &service.service_name;
             return Err(format!(
                 "no network specified for the tasks of service {name}"
@@ -135,26 +141,26 @@ impl Tables {
         service.partial = false;
         self.endpoints += tasks.len();
         let service = Arc::new(service);
-        self.backends.insert(key, Group { service, tasks });
+        self.backends.insert(key, ServiceTasks { service, tasks });
         Ok(())
     }
 
-    fn remove_service(&mut self, key: &Key) -> Option<Group> {
+    fn remove_service(&mut self, key: &Key) -> Option<ServiceTasks> {
         let group = self.backends.remove(key)?;
         self.endpoints -= group.tasks.len();
         Some(group)
     }
 }
 
-fn to_key(key: BackendsKey) -> Key {
+fn to_service_key(key: BackendsKey) -> Key {
     (key.network_id, key.service_id)
 }
 
 /// Latest network tables, and notification of their changes.
 #[derive(Debug, Default)]
-pub struct Held(watch::Sender<Tables>);
+pub struct SharedTables(watch::Sender<Tables>);
 
-impl Held {
+impl SharedTables {
     /// Applies a leader's change to the network tables; see [`Tables::apply_change`].
     pub fn apply_change(&self, change: NetworkTables) -> Result<(), String> {
         let mut answer = Ok(());
@@ -230,7 +236,7 @@ mod tests {
 
     fn services(tables: &Tables, network: &str) -> Vec<String> {
         tables
-            .services_on(network)
+            .services_on_network(network)
             .map(|((_, id), _)| id.clone())
             .collect()
     }
@@ -322,7 +328,7 @@ mod tests {
         assert_eq!(tables, fresh, "whatever was there before");
         let mut again = Tables::default();
         tables.apply_change(full()).unwrap();
-        again.apply_change(tables.whole()).unwrap();
+        again.apply_change(tables.to_snapshot()).unwrap();
         assert_eq!(tables, again);
     }
 
@@ -341,7 +347,7 @@ mod tests {
 
     #[test]
     fn rejected_update_changes_nothing() {
-        let held = Held::default();
+        let held = SharedTables::default();
         held.apply_change(full()).unwrap();
         let mut watch = held.watch();
         let before = watch.borrow_and_update().clone();

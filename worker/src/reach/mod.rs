@@ -16,8 +16,8 @@ use skep_proto::v1::{ReachOrder, TaskState};
 use tokio::sync::Semaphore;
 
 use crate::runtime::Runtime;
-use crate::runtime::reached::Contact;
-use crate::task::StatusBoard;
+use crate::runtime::reached::ContainerStreams;
+use crate::task::TaskStatusTracker;
 
 /// Maximum concurrent connections into containers per host.
 const REACHED_MAX: usize = 128;
@@ -38,7 +38,7 @@ impl ContainerAccess {
     /// Gives access to the containers of `runtime`, which `board` lists by task.
     pub fn new<R: Runtime>(
         runtime: Arc<R>,
-        board: Arc<StatusBoard>,
+        board: Arc<TaskStatusTracker>,
         credentials: Credentials,
     ) -> Self {
         let room = Arc::new(Semaphore::new(REACHED_MAX));
@@ -63,10 +63,10 @@ impl ContainerAccess {
 /// Connects to the container of the requested task, or returns why that is impossible.
 async fn connect_to_target<R: Runtime>(
     runtime: &R,
-    board: &StatusBoard,
+    board: &TaskStatusTracker,
     order: &ReachOrder,
     has_permit: bool,
-) -> Result<Contact, String> {
+) -> Result<ContainerStreams, String> {
     if !has_permit {
         return Err(format!(
             "this host already has {REACHED_MAX} container connections open; close some and retry"
@@ -97,7 +97,7 @@ async fn connect_to_target<R: Runtime>(
         .container_and_state(&order.task_id)
         .ok_or("the task no longer exists on its node")?;
     if state != TaskState::Running {
-        return Err(match companions::split(&order.task_id).1 {
+        return Err(match companions::split_reference(&order.task_id).1 {
             "" => "the task is no longer running".to_owned(),
             companion => format!("the task's container {companion} is not running"),
         });

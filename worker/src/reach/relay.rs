@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use crate::logs::Client;
-use crate::runtime::reached::Contact;
+use crate::runtime::reached::ContainerStreams;
 
 /// Capacity of the queue to the leader; beyond it the container's output is not read
 /// (backpressure).
@@ -27,7 +27,7 @@ type Sender = mpsc::Sender<ReachResponse>;
 pub async fn relay_connection(
     mut client: Client,
     id: String,
-    contact: impl Future<Output = Result<Contact, String>>,
+    contact: impl Future<Output = Result<ContainerStreams, String>>,
 ) {
     let (out, responses) = mpsc::channel(MESSAGES_MAX);
     let first = ReachResponse {
@@ -64,10 +64,10 @@ pub async fn relay_connection(
                 () = out.closed() => None,
             }
         }
-        Err(error) => Some(error_to_end_message(&error)),
+        Err(error) => Some(build_error_response(&error)),
     };
     if let Some(end) = end {
-        let _ = send_item(&out, Item::End(end)).await;
+        let _ = send_response(&out, Item::End(end)).await;
         // The connection closes once the message is delivered.
         let _ = tokio::time::timeout(END_TIMEOUT, out.closed()).await;
     }
@@ -89,11 +89,11 @@ async fn open_both_ends<A, B>(
 
 /// Copies data until the end; returns the last message, or `None` if the client has disconnected.
 async fn copy_streams(
-    contact: Contact,
+    contact: ContainerStreams,
     requests: Streaming<ReachRequest>,
     out: &Sender,
 ) -> Option<ReachEnd> {
-    let Contact {
+    let ContainerStreams {
         tty,
         input,
         mut output,
@@ -104,16 +104,16 @@ async fn copy_streams(
         tty,
         ..Reached::default()
     };
-    send_item(out, Item::Reached(reached)).await?;
+    send_response(out, Item::Reached(reached)).await?;
     let inbound = forward_input(requests, input, resize);
     let outbound = async {
         while let Some(piece) = output.next().await {
             match piece {
                 Ok(piece) => {
                     let (stderr, data) = (piece.stderr, piece.data);
-                    send_item(out, Item::Data(ReachData { stderr, data })).await?;
+                    send_response(out, Item::Data(ReachData { stderr, data })).await?;
                 }
-                Err(error) => return Some(error_to_end_message(&error)),
+                Err(error) => return Some(build_error_response(&error)),
             }
         }
         Some(match exit.await {
@@ -121,7 +121,7 @@ async fn copy_streams(
                 exit_code,
                 error: String::new(),
             },
-            Err(error) => error_to_end_message(&error),
+            Err(error) => build_error_response(&error),
         })
     };
     tokio::select! {
@@ -130,14 +130,14 @@ async fn copy_streams(
     }
 }
 
-fn error_to_end_message(error: &impl ToString) -> ReachEnd {
+fn build_error_response(error: &impl ToString) -> ReachEnd {
     ReachEnd {
         exit_code: 0,
         error: error.to_string(),
     }
 }
 
-async fn send_item(out: &Sender, item: Item) -> Option<()> {
+async fn send_response(out: &Sender, item: Item) -> Option<()> {
     let response = ReachResponse {
         id: String::new(),
         item: Some(item),

@@ -17,7 +17,7 @@ use skep_proto::v1::{
 };
 
 pub use crate::compat::runtime::*;
-pub use simulated::Simulated;
+pub use simulated::SimulatedRuntime;
 
 /// Path of the resolver's configuration, on hosts and in containers.
 pub(crate) const RESOLV_CONF: &str = "/etc/resolv.conf";
@@ -26,7 +26,7 @@ pub(crate) const RESOLV_CONF_NAME: &str = "resolv.conf";
 
 /// Cluster and node that containers belong to, for their labels and for templates.
 #[derive(Debug, Clone, Default)]
-pub struct Owner {
+pub struct ContainerOwner {
     /// Id of the cluster.
     pub cluster_id: String,
     /// Id of this node.
@@ -35,7 +35,7 @@ pub struct Owner {
     pub hostname: String,
 }
 
-impl Owner {
+impl ContainerOwner {
     /// Returns this node's current hostname.
     pub fn hostname(&self) -> String {
         crate::hostname(&self.hostname)
@@ -53,7 +53,7 @@ pub struct FileMount {
 
 /// State of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Phase {
+pub enum ContainerPhase {
     /// Created, never started.
     #[default]
     Created,
@@ -79,13 +79,13 @@ pub enum Health {
 
 /// Container as its engine reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct View {
+pub struct ContainerDetails {
     /// Container id.
     pub id: String,
     /// Task id from the labels, or `TASK/NAME` for a companion.
     pub task_id: String,
     /// State of the container.
-    pub phase: Phase,
+    pub phase: ContainerPhase,
     /// Result of the health check.
     pub health: Health,
     /// Output of the last failed probe.
@@ -108,25 +108,25 @@ pub struct View {
 
 /// Container in a listing, with just enough to detect a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedContainer {
     /// Container id.
     pub id: String,
     /// Task id from the labels, or `TASK/NAME` for a companion.
     pub task_id: String,
     /// State of the container.
-    pub phase: Phase,
+    pub phase: ContainerPhase,
 }
 
 /// Container that was just created.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Created {
+pub struct CreatedContainer {
     /// Container id.
     pub id: String,
     /// Warnings about the spec, such as options that the engine does not support.
     pub notes: Vec<String>,
 }
 
-impl From<&str> for Created {
+impl From<&str> for CreatedContainer {
     fn from(id: &str) -> Self {
         Self {
             id: id.to_owned(),
@@ -154,7 +154,7 @@ pub enum Event {
 
 /// Properties of an engine and its host.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct EngineFacts {
+pub struct EngineInfo {
     /// Version, labels and plugins.
     pub engine: EngineDescription,
     /// Total CPUs and memory.
@@ -207,7 +207,7 @@ pub struct LogOptions {
 
 /// Log line of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Line {
+pub struct ContainerLogLine {
     /// Standard output or standard error.
     pub stream: LogStream,
     /// Time of the line, Unix nanoseconds; 0 if the engine gave none.
@@ -220,7 +220,7 @@ pub struct Line {
 
 /// Source of measurements of the containers' resource use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Meter {
+pub enum MetricsSource {
     /// Counters in the kernel of this host.
     Kernel,
     /// No source, because resource use is simulated like the containers.
@@ -228,7 +228,7 @@ pub enum Meter {
 }
 
 /// Callback for the progress of a pull, as text.
-pub type Progress = Box<dyn Fn(String) + Send + Sync>;
+pub type PullProgressCallback = Box<dyn Fn(String) + Send + Sync>;
 
 /// Runs containers. Every call has its own timeout and can safely be retried.
 pub trait Runtime: Send + Sync + 'static {
@@ -238,22 +238,25 @@ pub trait Runtime: Send + Sync + 'static {
     }
 
     /// Describes the engine and its host.
-    fn describe(&self) -> impl Future<Output = Result<EngineFacts>> + Send;
+    fn describe(&self) -> impl Future<Output = Result<EngineInfo>> + Send;
 
     /// Checks that the engine responds.
     fn ping(&self) -> impl Future<Output = Result<()>> + Send;
 
     /// Lists the containers of this node of the cluster, in any state.
-    fn list(&self) -> impl Future<Output = Result<Vec<Listed>>> + Send;
+    fn list(&self) -> impl Future<Output = Result<Vec<ListedContainer>>> + Send;
 
     /// Returns the container with this name or id; `None` if it does not exist.
-    fn inspect(&self, container: &str) -> impl Future<Output = Result<Option<View>>> + Send;
+    fn inspect(
+        &self,
+        container: &str,
+    ) -> impl Future<Output = Result<Option<ContainerDetails>>> + Send;
 
     /// Pulls the image of an assignment.
     fn pull(
         &self,
         assignment: &Assignment,
-        progress: Progress,
+        progress: PullProgressCallback,
     ) -> impl Future<Output = Result<()>> + Send;
 
     /// Returns the resolv.conf to mount among an assignment's files; `None`: the runtime provides it.
@@ -267,7 +270,7 @@ pub trait Runtime: Send + Sync + 'static {
         &self,
         assignment: &Assignment,
         files: &[FileMount],
-    ) -> impl Future<Output = Result<Created>> + Send;
+    ) -> impl Future<Output = Result<CreatedContainer>> + Send;
 
     /// Starts the container of an assignment; succeeds if it is already running.
     fn start(&self, id: &str, assignment: &Assignment) -> impl Future<Output = Result<()>> + Send;
@@ -302,17 +305,20 @@ pub trait Runtime: Send + Sync + 'static {
         &self,
         container: &str,
         options: LogOptions,
-    ) -> impl Future<Output = Result<BoxStream<'static, Result<Line>>>> + Send;
+    ) -> impl Future<Output = Result<BoxStream<'static, Result<ContainerLogLine>>>> + Send;
 
     /// Opens a connection into a running container (exec, attach, files, ports).
     fn reach(
         &self,
         container: &str,
         what: What,
-    ) -> impl Future<Output = Result<reached::Contact>> + Send;
+    ) -> impl Future<Output = Result<reached::ContainerStreams>> + Send;
 
     /// Opens a stream for the host's volumes: lists or removes them, reads or writes one.
-    fn volumes(&self, _what: What) -> impl Future<Output = Result<reached::Contact>> + Send {
+    fn volumes(
+        &self,
+        _what: What,
+    ) -> impl Future<Output = Result<reached::ContainerStreams>> + Send {
         let error = format!("the {} does not support volumes", self.name());
         std::future::ready(Err(RuntimeError::Refused(error)))
     }
@@ -332,8 +338,8 @@ pub trait Runtime: Send + Sync + 'static {
     }
 
     /// Returns the source of measurements of the containers' resource use.
-    fn meter(&self) -> Meter {
-        Meter::Kernel
+    fn meter(&self) -> MetricsSource {
+        MetricsSource::Kernel
     }
 
     /// Returns the runtime's name for messages: `Docker Engine on unix:///run/docker.sock`.
@@ -349,7 +355,7 @@ pub(crate) fn container_spec(assignment: &Assignment) -> Option<&ContainerSpec> 
 /// companion follows: `web.3.<task id>.proxy`.
 pub fn container_name(assignment: &Assignment) -> String {
     let name = task_name(assignment);
-    match companions::split(&assignment.task_id).1 {
+    match companions::split_reference(&assignment.task_id).1 {
         "" => name,
         companion => format!("{name}.{companion}"),
     }
@@ -357,7 +363,7 @@ pub fn container_name(assignment: &Assignment) -> String {
 
 /// Returns the name of the task, which its main container has.
 pub(crate) fn task_name(assignment: &Assignment) -> String {
-    let (task_id, _) = companions::split(&assignment.task_id);
+    let (task_id, _) = companions::split_reference(&assignment.task_id);
     format!("{}.{task_id}", task_name_without_id(assignment))
 }
 

@@ -9,23 +9,23 @@ use tokio::io::{AsyncWrite, sink};
 use super::Result;
 
 /// Bidirectional connection to a command, a file or a port in a container.
-pub struct Contact {
+pub struct ContainerStreams {
     /// Whether the output is a terminal's, without a separate standard error.
     pub tty: bool,
     /// Accepts the client's input; its shutdown marks the end of the input.
     pub input: Box<dyn AsyncWrite + Send + Unpin>,
     /// Output data, read no faster than the client consumes it (backpressure).
-    pub output: BoxStream<'static, Result<Piece>>,
+    pub output: BoxStream<'static, Result<OutputChunk>>,
     /// Resizes the terminal.
     pub resize: Box<dyn Fn(TerminalSize) -> BoxFuture<'static, ()> + Send + Sync>,
     /// Exit code; to be awaited after the end of the output.
     pub exit: BoxFuture<'static, Result<i32>>,
 }
 
-impl Contact {
+impl ContainerStreams {
     /// Creates a connection whose whole output is `data`.
     pub(crate) fn from_data(data: Bytes) -> Self {
-        Self::from_output(futures_util::stream::iter([Ok(Piece::stdout(data))]))
+        Self::from_output(futures_util::stream::iter([Ok(OutputChunk::stdout(data))]))
     }
 
     /// Replaces the writer that accepts the client's input.
@@ -35,7 +35,7 @@ impl Contact {
     }
 
     /// Creates a connection that has only output, and exit code 0.
-    pub fn from_output(output: impl Stream<Item = Result<Piece>> + Send + 'static) -> Self {
+    pub fn from_output(output: impl Stream<Item = Result<OutputChunk>> + Send + 'static) -> Self {
         Self {
             tty: false,
             input: Box::new(sink()),
@@ -46,7 +46,7 @@ impl Contact {
     }
 }
 
-impl std::fmt::Debug for Contact {
+impl std::fmt::Debug for ContainerStreams {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Contact").finish_non_exhaustive()
     }
@@ -54,14 +54,14 @@ impl std::fmt::Debug for Contact {
 
 /// Chunk of a container's output data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Piece {
+pub struct OutputChunk {
     /// Whether the container wrote it to standard error.
     pub stderr: bool,
     /// Output data, at most 64 KiB.
     pub data: Bytes,
 }
 
-impl Piece {
+impl OutputChunk {
     /// Creates a chunk of standard output.
     pub(crate) fn stdout(data: Bytes) -> Self {
         let stderr = false;

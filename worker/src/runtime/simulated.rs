@@ -14,10 +14,11 @@ use skep_proto::v1::{Assignment, EngineDescription, LogStream, Resources};
 use tokio::sync::broadcast;
 use tokio_stream::wrappers::BroadcastStream;
 
-use super::reached::Contact;
+use super::reached::ContainerStreams;
 use super::{
-    Created, EngineFacts, Event, FileMount, Health, Line, Listed, LogOptions, Meter, Phase,
-    Progress, Result, Runtime, RuntimeError, View, container_name, container_spec,
+    ContainerDetails, ContainerLogLine, ContainerPhase, CreatedContainer, EngineInfo, Event,
+    FileMount, Health, ListedContainer, LogOptions, MetricsSource, PullProgressCallback, Result,
+    Runtime, RuntimeError, container_name, container_spec,
 };
 
 /// Capacity of the event queue; a subscriber that misses events has to inspect every container.
@@ -36,7 +37,7 @@ pub struct Behaviour {
     pub resources: Resources,
     /// Whether the engine does not respond.
     pub is_down: bool,
-    /// Whether containers have a health check, whose result [`Simulated::set_health`] sets.
+    /// Whether containers have a health check, whose result [`SimulatedRuntime::set_health`] sets.
     pub with_health: bool,
     /// Images that neither exist on this host nor can be pulled.
     pub images_missing: Vec<String>,
@@ -66,13 +67,13 @@ impl Default for Behaviour {
 struct EngineState {
     behaviour: Behaviour,
     /// Containers by name.
-    containers: BTreeMap<String, View>,
+    containers: BTreeMap<String, ContainerDetails>,
     created: u64,
 }
 
 impl EngineState {
     /// Returns the name and the state of the container with this name or id.
-    fn find_container(&mut self, reference: &str) -> Option<(String, &mut View)> {
+    fn find_container(&mut self, reference: &str) -> Option<(String, &mut ContainerDetails)> {
         let name = if self.containers.contains_key(reference) {
             reference.to_owned()
         } else {
@@ -86,12 +87,12 @@ impl EngineState {
 
 /// Simulated engine. Clones share its state.
 #[derive(Debug, Clone)]
-pub struct Simulated {
+pub struct SimulatedRuntime {
     engine: Arc<Mutex<EngineState>>,
     events: broadcast::Sender<Event>,
 }
 
-impl Simulated {
+impl SimulatedRuntime {
     /// Creates a simulated engine with no containers.
     pub fn new(behaviour: Behaviour) -> Self {
         let engine = EngineState {
@@ -110,19 +111,19 @@ impl Simulated {
     }
 
     /// Returns the engine's containers by name.
-    pub fn containers(&self) -> BTreeMap<String, View> {
+    pub fn containers(&self) -> BTreeMap<String, ContainerDetails> {
         self.engine.lock().containers.clone()
     }
 
     /// Returns the number of containers ever created.
-    pub fn created(&self) -> u64 {
+    pub fn created_count(&self) -> u64 {
         self.engine.lock().created
     }
 
     /// Makes the task's container exit by itself.
-    pub fn exit(&self, task_id: &str, exit_code: i32) {
+    pub fn simulate_exit(&self, task_id: &str, exit_code: i32) {
         self.update_task_container(task_id, |view| {
-            view.phase = Phase::Exited;
+            view.phase = ContainerPhase::Exited;
             view.exit_code = exit_code;
             view.pid = 0;
         });
@@ -134,7 +135,7 @@ impl Simulated {
     }
 
     /// Removes the task's container, as if by hand.
-    pub fn lose(&self, task_id: &str) {
+    pub fn delete_container(&self, task_id: &str) {
         self.engine
             .lock()
             .containers
@@ -145,13 +146,13 @@ impl Simulated {
     /// Makes every container exit, as when a host reboots.
     pub fn kill_all(&self) {
         for view in self.engine.lock().containers.values_mut() {
-            view.phase = Phase::Exited;
+            view.phase = ContainerPhase::Exited;
             view.exit_code = 137;
             view.with_engine = true;
         }
     }
 
-    fn update_task_container(&self, task_id: &str, change: impl FnOnce(&mut View)) {
+    fn update_task_container(&self, task_id: &str, change: impl FnOnce(&mut ContainerDetails)) {
         let mut engine = self.engine.lock();
         let mut views = engine.containers.values_mut();
         if let Some(view) = views.find(|v| v.task_id == task_id) {
@@ -172,7 +173,11 @@ impl Simulated {
         Ok(engine)
     }
 
-    fn with_container<T>(&self, reference: &str, change: impl FnOnce(&mut View) -> T) -> Result<T> {
+    fn with_container<T>(
+        &self,
+        reference: &str,
+        change: impl FnOnce(&mut ContainerDetails) -> T,
+    ) -> Result<T> {
         let mut engine = self.lock_if_available()?;
         let missing = || RuntimeError::NotFound(format!("no such container: {reference}"));
         let (_, view) = engine.find_container(reference).ok_or_else(missing)?;
@@ -191,10 +196,10 @@ pub struct SimulatedMetrics {
     pub memory_bytes: u64,
 }
 
-impl Runtime for Simulated {
-    async fn describe(&self) -> Result<EngineFacts> {
+impl Runtime for SimulatedRuntime {
+    async fn describe(&self) -> Result<EngineInfo> {
         let engine = self.lock_if_available()?;
-        Ok(EngineFacts {
+        Ok(EngineInfo {
             engine: EngineDescription {
                 version: "simulated".into(),
                 ..EngineDescription::default()
@@ -209,8 +214,8 @@ impl Runtime for Simulated {
         self.lock_if_available().map(|_| ())
     }
 
-    async fn list(&self) -> Result<Vec<Listed>> {
-        let listed = |view: &View| Listed {
+    async fn list(&self) -> Result<Vec<ListedContainer>> {
+        let listed = |view: &ContainerDetails| ListedContainer {
             id: view.id.clone(),
             task_id: view.task_id.clone(),
             phase: view.phase,
@@ -219,13 +224,13 @@ impl Runtime for Simulated {
         Ok(engine.containers.values().map(listed).collect())
     }
 
-    async fn inspect(&self, container: &str) -> Result<Option<View>> {
+    async fn inspect(&self, container: &str) -> Result<Option<ContainerDetails>> {
         let mut engine = self.lock_if_available()?;
         let found = engine.find_container(container);
         Ok(found.map(|(_, view)| view.clone()))
     }
 
-    async fn pull(&self, assignment: &Assignment, progress: Progress) -> Result<()> {
+    async fn pull(&self, assignment: &Assignment, progress: PullProgressCallback) -> Result<()> {
         let image = image_name(assignment);
         progress(format!("pulling {image}"));
         let engine = self.lock_if_available()?;
@@ -235,7 +240,11 @@ impl Runtime for Simulated {
         Ok(())
     }
 
-    async fn create(&self, assignment: &Assignment, _files: &[FileMount]) -> Result<Created> {
+    async fn create(
+        &self,
+        assignment: &Assignment,
+        _files: &[FileMount],
+    ) -> Result<CreatedContainer> {
         let wait = self.lock_if_available()?.behaviour.create;
         tokio::time::sleep(wait).await;
         let mut engine = self.lock_if_available()?;
@@ -249,13 +258,13 @@ impl Runtime for Simulated {
         }
         engine.created += 1;
         let id = format!("simulated-{}", engine.created);
-        let view = View {
+        let view = ContainerDetails {
             id: id.clone(),
             task_id: assignment.task_id.clone(),
-            ..View::default()
+            ..ContainerDetails::default()
         };
         engine.containers.insert(name, view);
-        Ok(Created::from(id.as_str()))
+        Ok(CreatedContainer::from(id.as_str()))
     }
 
     async fn start(&self, id: &str, _assignment: &Assignment) -> Result<()> {
@@ -265,7 +274,7 @@ impl Runtime for Simulated {
         };
         tokio::time::sleep(wait).await;
         self.with_container(id, |view| {
-            view.phase = Phase::Running;
+            view.phase = ContainerPhase::Running;
             view.pid = 4242;
             if with_health {
                 view.health = Health::Starting;
@@ -277,8 +286,8 @@ impl Runtime for Simulated {
         let wait = self.lock_if_available()?.behaviour.stop;
         tokio::time::sleep(wait).await;
         self.with_container(id, |view| {
-            if view.phase == Phase::Running {
-                view.phase = Phase::Exited;
+            if view.phase == ContainerPhase::Running {
+                view.phase = ContainerPhase::Exited;
                 view.exit_code = 143;
                 view.pid = 0;
             }
@@ -307,9 +316,9 @@ impl Runtime for Simulated {
         &self,
         container: &str,
         _options: LogOptions,
-    ) -> Result<BoxStream<'static, Result<Line>>> {
+    ) -> Result<BoxStream<'static, Result<ContainerLogLine>>> {
         let view = self.with_container(container, |view| view.clone())?;
-        let line = Line {
+        let line = ContainerLogLine {
             stream: LogStream::Stdout,
             at_ns: crate::clock::now_ns(),
             data: Bytes::from(format!("{} says hello\n", view.id)),
@@ -318,7 +327,7 @@ impl Runtime for Simulated {
         Ok(futures_util::stream::iter([Ok(line)]).boxed())
     }
 
-    async fn reach(&self, container: &str, what: What) -> Result<Contact> {
+    async fn reach(&self, container: &str, what: What) -> Result<ContainerStreams> {
         self.with_container(container, |_| ())?;
         Err(RuntimeError::Refused(format!(
             "a simulated container does not support {what:?}"
@@ -326,23 +335,23 @@ impl Runtime for Simulated {
     }
 
     fn is_alive(&self, id: &str, _pid: i64) -> Option<bool> {
-        let runs = |view: &View| view.id == id && view.phase == Phase::Running;
+        let runs = |view: &ContainerDetails| view.id == id && view.phase == ContainerPhase::Running;
         Some(self.engine.lock().containers.values().any(runs))
     }
 
     fn kill(&self, id: &str, _pid: i64) {
         let mut engine = self.engine.lock();
         for view in engine.containers.values_mut().filter(|view| view.id == id) {
-            view.phase = Phase::Exited;
+            view.phase = ContainerPhase::Exited;
             view.exit_code = 137;
         }
     }
 
-    fn meter(&self) -> Meter {
+    fn meter(&self) -> MetricsSource {
         let behaviour = &self.engine.lock().behaviour;
         let whole = |number: i64| u64::try_from(number).unwrap_or(0);
         let cpus = whole(behaviour.resources.nano_cpus) / 1_000_000_000;
-        Meter::Simulated(SimulatedMetrics {
+        MetricsSource::Simulated(SimulatedMetrics {
             seed: behaviour.load_seed,
             cpus: u32::try_from(cpus).unwrap_or(u32::MAX),
             memory_bytes: whole(behaviour.resources.memory_bytes),

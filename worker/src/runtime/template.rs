@@ -5,7 +5,7 @@ use skep_proto::companions;
 use skep_proto::template::{self, TemplateContext};
 use skep_proto::v1::Assignment;
 
-use super::{Owner, RuntimeError, task_name};
+use super::{ContainerOwner, RuntimeError, task_name};
 
 /// Task and node that the placeholders of a template refer to.
 #[derive(Debug, Clone, Copy)]
@@ -13,7 +13,7 @@ pub struct Context<'a> {
     /// Assignment of the task.
     pub assignment: &'a Assignment,
     /// Identity of the node, and of its cluster.
-    pub owner: &'a Owner,
+    pub owner: &'a ContainerOwner,
     /// Architecture of the node, as the kernel names it.
     pub architecture: &'a str,
 }
@@ -30,7 +30,7 @@ impl Context<'_> {
             hostname: self.owner.hostname(),
             architecture: self.architecture.to_owned(),
             os: std::env::consts::OS.to_owned(),
-            task_id: companions::split(&task.task_id).0.to_owned(),
+            task_id: companions::split_reference(&task.task_id).0.to_owned(),
             task_name: task_name(task),
             slot: match task.slot {
                 0 => task.node_id.clone(),
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     fn check(slot: u64, text: &str) -> Result<String, String> {
-        let owner = Owner {
+        let owner = ContainerOwner {
             cluster_id: "c".into(),
             node_id: "n1".into(),
             hostname: "host-a".into(),
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn overlong_hostname_is_truncated_with_a_note() {
-        let owner = Owner::default();
+        let owner = ContainerOwner::default();
         let assignment = Assignment {
             task_id: "t".repeat(25),
             service_name: "warehouse".into(),

@@ -35,7 +35,7 @@ impl IdentityClaim {
     }
 
     /// Returns a hello with the fields about this process.
-    pub(super) fn to_hello(&self) -> Hello {
+    pub(super) fn to_hello_message(&self) -> Hello {
         Hello {
             instance: self.instance,
             age_ns: i64::try_from(self.began.elapsed().as_nanos()).unwrap_or(i64::MAX),

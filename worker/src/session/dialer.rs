@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial_lazy};
 use tonic::transport::Channel;
 
 /// Returns the timeouts and keepalives of a worker's connections. Keepalives are rare, because each
@@ -52,7 +52,7 @@ impl Dialer {
         self.channels
             .entry(addr.to_owned())
             .or_insert_with(|| {
-                let trust = Trust::Credentials(self.credentials.clone());
+                let trust = ClientTlsMode::Credentials(self.credentials.clone());
                 dial_lazy(addr, &trust, &dial_options())
             })
             .clone()

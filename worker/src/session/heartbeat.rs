@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_proto::transport::{Credentials, Trust, dial};
+use skep_proto::transport::{ClientTlsMode, Credentials, dial};
 use skep_proto::v1::Heartbeat;
 use skep_proto::v1::dispatch_client::DispatchClient;
 use tokio::sync::{mpsc, watch};
@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::dialer;
 use crate::clock::{duration_from_ns, uptime_ns};
-use crate::config::Heartbeats;
+use crate::config::HeartbeatMode;
 use crate::task::Lease;
 
 /// Heartbeat periods without a reply after which a leader counts as silent.
@@ -49,7 +49,7 @@ fn clamp_period(period_ns: i64) -> Duration {
 
 /// Sends heartbeats to one manager at a time, until it is dropped.
 #[derive(Debug)]
-pub struct Heartbeater {
+pub struct HeartbeatSender {
     /// `None` with a thread, which ends by itself when its sender is gone.
     _task: Option<AbortOnDropHandle<()>>,
     target: watch::Sender<Option<HeartbeatTarget>>,
@@ -57,17 +57,17 @@ pub struct Heartbeater {
     session: u64,
 }
 
-impl Heartbeater {
+impl HeartbeatSender {
     /// Starts without a target. Every reply renews `lease`.
     #[allow(clippy::disallowed_methods, reason = "a simulation shares its runtime")]
-    pub fn start(mode: Heartbeats, credentials: Credentials, lease: Arc<Lease>) -> Self {
+    pub fn start(mode: HeartbeatMode, credentials: Credentials, lease: Arc<Lease>) -> Self {
         let (target, targets) = watch::channel(None);
         let (lost_sender, lost) = watch::channel(None);
         let run = run(credentials, lease, targets, lost_sender);
         let mut task = None;
         match mode {
-            Heartbeats::SharedRuntime => task = Some(AbortOnDropHandle::new(tokio::spawn(run))),
-            Heartbeats::OwnThread => {
+            HeartbeatMode::SharedRuntime => task = Some(AbortOnDropHandle::new(tokio::spawn(run))),
+            HeartbeatMode::OwnThread => {
                 let thread = std::thread::Builder::new().name("heartbeats".into());
                 let spawned = thread.spawn(move || {
                     let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -220,7 +220,7 @@ async fn run_heartbeat_stream(
     sequence: &mut u64,
     patience: &mut AdaptiveTimeout,
 ) -> String {
-    let trust = Trust::Credentials(credentials.clone());
+    let trust = ClientTlsMode::Credentials(credentials.clone());
     // A leader that has just opened a session is alive, and may have many to open; one that
     // fell silent may hang, and gets a shorter timeout.
     let mut options = dialer::dial_options();

@@ -21,17 +21,17 @@ use tokio_util::sync::CancellationToken;
 pub use self::claim::IdentityClaim;
 use self::dialer::Dialer;
 pub use self::dialer::dial_options;
-use self::heartbeat::Heartbeater;
+use self::heartbeat::HeartbeatSender;
 use self::leader_search::LeaderSearch;
-use crate::config::Heartbeats;
+use crate::config::HeartbeatMode;
 use crate::files::SecretsAndConfigs;
 use crate::logs::LogPublishers;
-use crate::measure::Loads;
+use crate::measure::RecentLoads;
 use crate::network::Networks;
 use crate::publish::send_if_changed;
 use crate::reach::ContainerAccess;
 use crate::store::{KnownManagers, Store};
-use crate::task::{Lease, StatusBoard, TasksHandle};
+use crate::task::{Lease, TaskStatusTracker, TasksHandle};
 
 /// State of the session, for the worker's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub struct SessionState {
 /// Client side of a worker's session with the leader, with the components that use it.
 pub struct Session {
     /// Newest task statuses, to be reported to the leader.
-    pub board: Arc<StatusBoard>,
+    pub board: Arc<TaskStatusTracker>,
     /// Receives the assignments from the leader.
     pub tasks: TasksHandle,
     /// Renewed by the leader's answers.
@@ -60,7 +60,7 @@ pub struct Session {
     /// Receives the network tables, and reports how far the kernel has applied them.
     pub networks: Arc<Networks>,
     /// Measured load of this host and its tasks.
-    pub loads: Arc<Loads>,
+    pub loads: Arc<RecentLoads>,
     /// Stores the known managers on disk.
     pub store: Arc<Store>,
     /// Description of this node.
@@ -93,7 +93,7 @@ pub struct Session {
 
 impl Session {
     /// Runs sessions until the Tokio task is aborted, or the leader knows that this host leaves.
-    pub async fn run(mut self, mode: Heartbeats) {
+    pub async fn run(mut self, mode: HeartbeatMode) {
         let mut known = KnownManagers {
             managers: self.managers.borrow().clone(),
             leader: self.leader.clone(),
@@ -104,7 +104,7 @@ impl Session {
         };
         let mut dialer = Dialer::new(self.credentials.clone());
         let mut heartbeater =
-            Heartbeater::start(mode, self.credentials.clone(), self.lease.clone());
+            HeartbeatSender::start(mode, self.credentials.clone(), self.lease.clone());
         let mut brief = 0_u8;
         let mut period = Duration::ZERO;
         loop {
@@ -116,7 +116,7 @@ impl Session {
                 () = leaving.cancelled() => return,
             };
             period = opened.heartbeat_period();
-            self.loads.follow(period);
+            self.loads.set_heartbeat_period(period);
             known.leader = opened.addr.clone();
             known.term = opened.term;
             self.state.send_replace(SessionState {

@@ -6,7 +6,7 @@ use skep_proto::v1::{Assignments, TaskPlace, TaskReport, TaskState, TaskStatus};
 use crate::store::KnownManagers;
 
 /// Adds their places to reports on live tasks; `place` looks one up.
-pub(super) fn with_placements(
+pub(super) fn add_task_placements(
     mut reports: Vec<TaskReport>,
     place: impl Fn(&str) -> Option<TaskPlace>,
 ) -> Vec<TaskReport> {
@@ -154,7 +154,7 @@ mod tests {
                 ..TaskPlace::default()
             })
         };
-        let placed = with_placements(reports, place);
+        let placed = add_task_placements(reports, place);
         assert_eq!(placed[0].place, place("a"));
         assert_eq!(placed[1].place, None);
     }

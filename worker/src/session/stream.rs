@@ -23,9 +23,9 @@ use tonic::transport::Channel;
 use super::Session;
 use super::claim::DUPLICATE;
 use super::dialer::Dialer;
-use super::heartbeat::Heartbeater;
+use super::heartbeat::HeartbeatSender;
 use super::leader_search::{LeaderSearch, SessionRefusal};
-use super::restored::{update_unknown_tasks, with_placements};
+use super::restored::{add_task_placements, update_unknown_tasks};
 use crate::clock::uptime_ns;
 use crate::store::KnownManagers;
 
@@ -90,7 +90,7 @@ impl Session {
         dialer: &mut Dialer,
         mut seek: LeaderSearch,
         known: &mut KnownManagers,
-        heartbeater: &Heartbeater,
+        heartbeater: &HeartbeatSender,
     ) -> OpenSession {
         dialer.retain(|addr| seek.is_candidate(addr));
         let start = Instant::now();
@@ -218,10 +218,12 @@ impl Session {
         let sent_ns = uptime_ns();
         let hello = Hello {
             description: Some(description.clone()),
-            tasks: with_placements(self.board.all_reports(), |id| self.store.task_placement(id)),
+            tasks: add_task_placements(self.board.all_reports(), |id| {
+                self.store.task_placement(id)
+            }),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             term: self.state.borrow().term,
-            ..self.claim.to_hello()
+            ..self.claim.to_hello_message()
         };
         let message = Some(Up::Hello(hello));
         let _ = up.send(WorkerMessage { message }).await;
@@ -268,7 +270,7 @@ impl Session {
         &mut self,
         opened: OpenSession,
         known: &mut KnownManagers,
-        heartbeater: &mut Heartbeater,
+        heartbeater: &mut HeartbeatSender,
     ) -> String {
         let period = opened.heartbeat_period();
         let OpenSession {
@@ -295,11 +297,11 @@ impl Session {
             self.description.mark_changed();
         }
         self.board.start_session();
-        let mut report = self.networks.report();
+        let mut report = self.networks.subscribe_to_report();
         // This leader has not received the network report yet.
         report.mark_changed();
         // A new leader gets all recent load readings together with the next one.
-        let (mut measured, mut loads_sent) = (self.loads.taken(), 0);
+        let (mut measured, mut loads_sent) = (self.loads.subscribe(), 0);
         let mut holding = self.networks.waiting.subscribe();
         let mut sequence = 0;
         let mut is_complete = false;
@@ -372,7 +374,7 @@ impl Session {
                     // Load readings are sent only while the queue is empty, so that no status waits
                     // for them. A slow leader gets them later, as far as they are kept.
                     if up.capacity() == UP_MAX
-                        && let Some((batch, newest)) = self.loads.since(loads_sent)
+                        && let Some((batch, newest)) = self.loads.readings_since(loads_sent)
                         && up.try_send(WorkerMessage { message: Some(Up::Load(batch)) }).is_ok()
                     {
                         loads_sent = newest;
@@ -468,7 +470,7 @@ fn metadata_text<'a>(status: &'a tonic::Status, key: &str) -> Option<&'a str> {
 
 /// Waits for task statuses to send and for room in the queue; `None` if the connection is closed.
 async fn wait_for_statuses<'a>(
-    board: &crate::task::StatusBoard,
+    board: &crate::task::TaskStatusTracker,
     up: &'a mpsc::Sender<WorkerMessage>,
 ) -> Option<mpsc::Permit<'a, WorkerMessage>> {
     board.wait_for_batch().await;

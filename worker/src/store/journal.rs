@@ -252,7 +252,7 @@ mod tests {
         }
 
         fn flush(&mut self) {
-            let snapshot = || self.2.borrow().clone().whole();
+            let snapshot = || self.2.borrow().clone().to_snapshot();
             self.3 = self.1.flush(snapshot, self.3).unwrap();
         }
 

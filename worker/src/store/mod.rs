@@ -20,7 +20,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prost::Message;
 use skep_proto::Error;
-use skep_proto::format::{self, Format};
+use skep_proto::format::{self, DataDirFormat};
 use skep_proto::host;
 use skep_proto::id::TaskId;
 use skep_proto::v1::{Assignment, ManagerPeer, TaskPlace, TaskSpec, TaskStatus};
@@ -30,7 +30,7 @@ pub(crate) use self::files::{create_private_dir, ignore_missing};
 pub use self::journal::Journal;
 
 /// Format of the folder. Format 1: a file for each task in `tasks`, `managers` and `networks`.
-const FORMAT: Format = Format {
+const FORMAT: DataDirFormat = DataDirFormat {
     name: "worker",
     steps: &[],
 };

@@ -34,7 +34,7 @@ struct StatusEntry {
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct TaskStatusState {
     entries: BTreeMap<TaskId, StatusEntry>,
     /// Containers of companions with their states, by `TASK/NAME`. Their statuses are a part of the
     /// task's.
@@ -44,12 +44,12 @@ struct Inner {
 
 /// Newest statuses of all tasks of a host.
 #[derive(Debug, Default)]
-pub struct StatusBoard {
-    inner: Mutex<Inner>,
+pub struct TaskStatusTracker {
+    inner: Mutex<TaskStatusState>,
     changed: Notify,
 }
 
-impl StatusBoard {
+impl TaskStatusTracker {
     /// Sets a task's newest status, and the name or id of its container.
     pub fn publish_status(&self, task_id: &str, status: &TaskStatus, container: &str) {
         let mut inner = self.inner.lock();
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn only_the_newest_status_is_sent_and_only_once() {
-        let board = StatusBoard::default();
+        let board = TaskStatusTracker::default();
         board.publish_status("t", &status(TaskState::Accepted), "c");
         board.publish_status("t", &status(TaskState::Preparing), "c");
         assert_eq!(states(&board.take_batch(1)), [TaskState::Preparing]);
@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn unacknowledged_statuses_are_resent_on_a_new_session() {
-        let board = StatusBoard::default();
+        let board = TaskStatusTracker::default();
         board.publish_status("a", &status(TaskState::Running), "c");
         board.publish_status("b", &status(TaskState::Running), "c");
         assert_eq!(board.take_batch(1).len(), 2);
@@ -260,7 +260,7 @@ mod tests {
 
     #[test]
     fn stale_session_ack_does_not_settle_newer_statuses() {
-        let board = StatusBoard::default();
+        let board = TaskStatusTracker::default();
         board.publish_status("a", &status(TaskState::Running), "c");
         board.take_batch(1);
         board.start_session();
@@ -270,7 +270,7 @@ mod tests {
 
     #[tokio::test]
     async fn progress_is_batched_and_key_states_are_sent_promptly() {
-        let board = StatusBoard::default();
+        let board = TaskStatusTracker::default();
         board.publish_status("a", &status(TaskState::Preparing), "c");
         let start = tokio::time::Instant::now();
         board.wait_for_batch().await;

@@ -26,7 +26,7 @@ const KILLED: i32 = 137;
 
 /// A companion's place in its task, and how often it was started again.
 #[derive(Debug, Clone, Default)]
-pub struct CompanionRole {
+pub struct CompanionContainer {
     name: String,
     kind: CompanionKind,
     /// Position among the companions of the spec.
@@ -42,9 +42,9 @@ pub struct CompanionRole {
     has_run: bool,
 }
 
-impl CompanionRole {
+impl CompanionContainer {
     /// Returns the role with what the task's last status says of it.
-    pub fn with_status(self, status: &TaskStatus) -> Self {
+    pub fn restore_from_status(self, status: &TaskStatus) -> Self {
         let restarts = status.companion(&self.name).map_or(0, |c| c.restarts);
         Self {
             restarts,
@@ -69,7 +69,7 @@ impl CompanionRole {
     }
 
     /// Returns the position among the companions of the task's spec.
-    pub fn position(&self) -> usize {
+    pub fn index_in_spec(&self) -> usize {
         self.position
     }
 
@@ -87,15 +87,15 @@ impl CompanionRole {
 }
 
 /// Returns the companions of a task, each with its assignment as if it were a task of its own.
-pub fn companion_assignments(task: &Assignment) -> Vec<(CompanionRole, Assignment)> {
+pub fn companion_assignments(task: &Assignment) -> Vec<(CompanionContainer, Assignment)> {
     let spec = task.spec.iter();
     let companions = spec.flat_map(|spec| &spec.companions).enumerate();
     let member = |(position, companion): (usize, &Companion)| {
-        let role = CompanionRole {
+        let role = CompanionContainer {
             name: companion.name.clone(),
             kind: companion.kind(),
             position,
-            ..CompanionRole::default()
+            ..CompanionContainer::default()
         };
         (role, companion_assignment(task, companion))
     };
@@ -122,7 +122,7 @@ fn companion_assignment(task: &Assignment, companion: &Companion) -> Assignment 
         }
     };
     Assignment {
-        task_id: companions::reference(&task.task_id, &companion.name),
+        task_id: companions::format_reference(&task.task_id, &companion.name),
         // A task is stopped at its main container, whose end stops the others.
         desired: task.desired().min(TaskState::Running).into(),
         spec: Some(TaskSpec {
@@ -143,7 +143,7 @@ fn companion_assignment(task: &Assignment, companion: &Companion) -> Assignment 
 /// in the order of the spec. Returns when the next sidecar starts again.
 pub fn coordinate_companions(
     main: &mut TaskMachine,
-    members: &mut [(&mut TaskMachine, &mut CompanionRole)],
+    members: &mut [(&mut TaskMachine, &mut CompanionContainer)],
     now_ns: i64,
 ) -> Option<i64> {
     if main.has_ended() {
@@ -195,7 +195,7 @@ pub fn coordinate_companions(
 }
 
 /// Whether a companion keeps the main container from starting.
-fn blocks_main_container(machine: &TaskMachine, role: &CompanionRole) -> bool {
+fn blocks_main_container(machine: &TaskMachine, role: &CompanionContainer) -> bool {
     let state = machine.status().state();
     state > TaskState::Running && !(role.is_init() && state == TaskState::Complete)
 }
@@ -205,7 +205,7 @@ fn blocks_main_container(machine: &TaskMachine, role: &CompanionRole) -> bool {
 fn restart_sidecar(
     main: &TaskMachine,
     machine: &mut TaskMachine,
-    role: &mut CompanionRole,
+    role: &mut CompanionContainer,
     now_ns: i64,
 ) -> Option<i64> {
     let spec = main.assignment().and_then(|a| a.spec.as_ref());
@@ -256,7 +256,7 @@ fn restart_sidecar(
 /// Returns the status of a task from those of its containers.
 pub fn combined_status(
     main: &TaskMachine,
-    members: &[(&TaskMachine, &CompanionRole)],
+    members: &[(&TaskMachine, &CompanionContainer)],
 ) -> TaskStatus {
     let mut status = main.status().clone();
     let statuses = members.iter().map(|(m, role)| companion_status(m, role));
@@ -297,7 +297,7 @@ pub fn combined_status(
         }
         TaskState::Ready => {
             let is_unmade = |own: &TaskStatus| own.state() < TaskState::Ready;
-            let is_busy = |own: &TaskStatus, role: &CompanionRole| {
+            let is_busy = |own: &TaskStatus, role: &CompanionContainer| {
                 role.is_init()
                     && own.state() >= TaskState::Starting
                     && own.state() != TaskState::Complete
@@ -312,7 +312,7 @@ pub fn combined_status(
     status
 }
 
-fn is_stopped_sidecar(own: &TaskStatus, role: &CompanionRole) -> bool {
+fn is_stopped_sidecar(own: &TaskStatus, role: &CompanionContainer) -> bool {
     !role.is_init() && own.state() > TaskState::Running
 }
 
@@ -334,7 +334,7 @@ fn strip_task_prefix(error: &str) -> &str {
     error.strip_prefix("task: ").unwrap_or(error)
 }
 
-fn companion_status(machine: &TaskMachine, role: &CompanionRole) -> CompanionStatus {
+fn companion_status(machine: &TaskMachine, role: &CompanionContainer) -> CompanionStatus {
     let own = machine.status().clone();
     CompanionStatus {
         name: role.name.clone(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 
-use crate::runtime::{LogOptions, Phase, Runtime, View};
+use crate::runtime::{ContainerDetails, ContainerPhase, LogOptions, Runtime};
 
 /// Maximum characters of the log line in an error.
 const CHARS_MAX: usize = 160;
@@ -16,9 +16,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sets `last_line` of a container that failed without a cause known to the engine. Left empty
 /// if the logging driver does not support reading.
-pub async fn attach_last_log_line<R: Runtime>(runtime: &R, view: &mut View) {
+pub async fn attach_last_log_line<R: Runtime>(runtime: &R, view: &mut ContainerDetails) {
     let says_why = !view.error.is_empty() || view.oom_killed || view.with_engine;
-    if view.phase != Phase::Exited || view.exit_code == 0 || says_why {
+    if view.phase != ContainerPhase::Exited || view.exit_code == 0 || says_why {
         return;
     }
     let options = LogOptions {

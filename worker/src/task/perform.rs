@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use super::machine::{Operation, Outcome};
 use super::set::TaskLoopInput;
 use crate::files::SecretsAndConfigs;
-use crate::runtime::{Created, Result, Runtime, RuntimeError, container_spec};
+use crate::runtime::{CreatedContainer, Result, Runtime, RuntimeError, container_spec};
 
 /// Runs the operation on the container `reference`. The progress of a pull goes to `inputs`.
 pub async fn perform_operation<R: Runtime>(
@@ -50,7 +50,7 @@ async fn create_container<R: Runtime>(
     runtime: &R,
     files: Arc<SecretsAndConfigs>,
     assignment: &Assignment,
-) -> Result<Created> {
+) -> Result<CreatedContainer> {
     let has_files = container_spec(assignment).is_some_and(|c| c.files().next().is_some());
     let resolv_conf = runtime.resolv_conf(assignment);
     if !has_files && resolv_conf.is_none() {

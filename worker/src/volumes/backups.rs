@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{ChunkWriter, PIECE_BYTES_MAX, PIECES_MAX, disk};
-use crate::runtime::reached::{Contact, Piece};
+use crate::runtime::reached::{ContainerStreams, OutputChunk};
 use crate::runtime::{Result, RuntimeError};
 
 /// First line of a file in the format of age.
@@ -24,7 +24,7 @@ const ENCRYPTED: &[u8] = b"age-encryption.org/v1\n";
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Streams the file of a volume's scheduled backup.
-pub async fn stream_backup(asked: ReadBackup) -> Result<Contact> {
+pub async fn stream_backup(asked: ReadBackup) -> Result<ContainerStreams> {
     let path = PathBuf::from(&asked.path);
     let failed = move |error: io::Error| RuntimeError::Refused(format!("{}: {error}", asked.path));
     let file = disk::run_with_timeout(move || open_backup_file(&path))
@@ -34,13 +34,13 @@ pub async fn stream_backup(asked: ReadBackup) -> Result<Contact> {
     tokio::spawn(async move {
         let mut file = io::BufReader::with_capacity(PIECE_BYTES_MAX, file);
         let mut gather = ChunkWriter(out.clone());
-        let sent = disk::run(move || io::copy(&mut file, &mut gather)).await;
+        let sent = disk::run_blocking(move || io::copy(&mut file, &mut gather)).await;
         if let Err(error) = sent.and_then(|sent| sent.map_err(failed)) {
             // An error means that nobody reads any more.
             let _ = out.send(Err(error)).await;
         }
     });
-    Ok(Contact::from_output(ReceiverStream::new(pieces)))
+    Ok(ContainerStreams::from_output(ReceiverStream::new(pieces)))
 }
 
 /// Opens a regular file that is named as a volume's scheduled backup and is encrypted, and no other.
@@ -63,7 +63,7 @@ fn open_backup_file(path: &Path) -> io::Result<File> {
 }
 
 /// Answers with the reason why backups cannot go to the destination; with nothing if none is found.
-pub async fn check_destination(asked: TryBackupDestination) -> Contact {
+pub async fn check_destination(asked: TryBackupDestination) -> ContainerStreams {
     let reason = if asked.directory.is_empty() {
         let tried = tokio::time::timeout(TRIAL_TIMEOUT, check_command(&asked.command));
         tried.await.unwrap_or_default()
@@ -76,8 +76,8 @@ pub async fn check_destination(asked: TryBackupDestination) -> Contact {
         };
         tried.await.unwrap_or_else(late)
     };
-    let output = reason.map(|text| Ok(Piece::stdout(text.into())));
-    Contact::from_output(stream::iter(output))
+    let output = reason.map(|text| Ok(OutputChunk::stdout(text.into())));
+    ContainerStreams::from_output(stream::iter(output))
 }
 
 async fn check_directory(directory: String) -> Option<String> {
@@ -99,19 +99,20 @@ async fn check_directory(directory: String) -> Option<String> {
 
 /// Checks a command's syntax, and that its first program exists. Runs nothing of it.
 async fn check_command(command: &str) -> Option<String> {
-    if !sh_succeeds(&["-n", "-c", command]).await? {
+    if !shell_command_succeeds(&["-n", "-c", command]).await? {
         return Some("the command has a shell syntax error".to_owned());
     }
     let program = command.split_whitespace().next()?;
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_./-".contains(c);
     // With a parenthesis, the word may name a function that the command defines.
     let is_program = program.chars().all(is_plain) && !command.contains('(');
-    let is_missing = is_program && !sh_succeeds(&["-c", "command -v -- \"$0\"", program]).await?;
+    let is_missing =
+        is_program && !shell_command_succeeds(&["-c", "command -v -- \"$0\"", program]).await?;
     is_missing.then(|| format!("program {program} not found"))
 }
 
 /// Returns whether `sh` succeeds with these arguments; `None` if it cannot be started.
-async fn sh_succeeds(args: &[&str]) -> Option<bool> {
+async fn shell_command_succeeds(args: &[&str]) -> Option<bool> {
     let mut sh = Command::new("sh");
     sh.args(args).kill_on_drop(true).stdin(Stdio::null());
     let status = sh.stdout(Stdio::null()).stderr(Stdio::null()).status();
@@ -124,7 +125,7 @@ mod tests {
 
     use super::*;
 
-    async fn whole(contact: Contact) -> Vec<u8> {
+    async fn whole(contact: ContainerStreams) -> Vec<u8> {
         let pieces = contact.output.map(|piece| piece.unwrap().data.to_vec());
         pieces.concat().await
     }

@@ -18,7 +18,9 @@ const LOOK_TIMEOUT: Duration = Duration::from_secs(20);
 static THREADS: Semaphore = Semaphore::const_new(THREADS_MAX);
 
 /// Runs `work` on a thread that may wait for a disk, for as long as it takes.
-pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+pub async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T> {
     run_in_pool(&THREADS, work).await
 }
 

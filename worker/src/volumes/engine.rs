@@ -10,7 +10,7 @@ use bollard::query_parameters::{
 use skep_proto::v1::{Volume, VolumeUse};
 use skep_proto::volumes::COPY_LABEL;
 
-use crate::engine::{Client, LABEL_TASK, visible_mount_target};
+use crate::engine::{Client, LABEL_TASK, mount_target_in_container};
 use crate::runtime::{Result, RuntimeError};
 
 /// Timeout of a query.
@@ -24,7 +24,7 @@ const MISSING: &str = "no such volume";
 pub async fn list_all(client: &Client) -> Result<bollard::models::VolumeListResponse> {
     let all = None::<ListVolumesOptions>;
     let ask = |docker: bollard::Docker| async move { docker.list_volumes(all).await };
-    client.call(ASK_TIMEOUT, ask).await
+    client.call_with_timeout(ASK_TIMEOUT, ask).await
 }
 
 /// Lists the volumes, or those with this name: one or none.
@@ -55,7 +55,7 @@ pub async fn list(client: &Client, name: &str) -> Result<Vec<Volume>> {
 /// Returns the engine's description of a volume; `None` if it does not exist.
 pub async fn inspect(client: &Client, name: &str) -> Result<Option<bollard::models::Volume>> {
     let ask = |docker: bollard::Docker| async move { docker.inspect_volume(name).await };
-    match client.call(ASK_TIMEOUT, ask).await {
+    match client.call_with_timeout(ASK_TIMEOUT, ask).await {
         Err(error) if is_no_such_volume(&error) => Ok(None),
         found => found.map(Some),
     }
@@ -95,7 +95,8 @@ fn container_volume_uses(container: ContainerSummary) -> Vec<(String, VolumeUse)
     mounts
         .filter(|mount| mount.typ.as_deref() == Some("volume"))
         .filter_map(|mount| {
-            let target = visible_mount_target(&mount.destination.unwrap_or_default()).to_owned();
+            let target =
+                mount_target_in_container(&mount.destination.unwrap_or_default()).to_owned();
             let used = VolumeUse {
                 target,
                 ..used.clone()
@@ -106,14 +107,14 @@ fn container_volume_uses(container: ContainerSummary) -> Vec<(String, VolumeUse)
 }
 
 /// Returns the value of [`COPY_LABEL`] for a new volume.
-pub fn new_copy_id() -> String {
+pub fn new_volume_copy_id() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
 /// Creates a volume of the driver `local`, as a new copy; succeeds if it exists.
 pub async fn create(client: &Client, name: &str, labels: &BTreeMap<String, String>) -> Result<()> {
     let mut labels: HashMap<String, String> = labels.clone().into_iter().collect();
-    labels.insert(COPY_LABEL.to_owned(), new_copy_id());
+    labels.insert(COPY_LABEL.to_owned(), new_volume_copy_id());
     let wanted = VolumeCreateRequest {
         name: Some(name.to_owned()),
         driver: Some("local".to_owned()),
@@ -121,14 +122,14 @@ pub async fn create(client: &Client, name: &str, labels: &BTreeMap<String, Strin
         ..VolumeCreateRequest::default()
     };
     let ask = |docker: bollard::Docker| async move { docker.create_volume(wanted).await };
-    client.call(ASK_TIMEOUT, ask).await.map(|_| ())
+    client.call_with_timeout(ASK_TIMEOUT, ask).await.map(|_| ())
 }
 
 /// Removes a volume that no container uses. `force`: succeeds if it does not exist.
 pub async fn remove(client: &Client, name: &str, force: bool) -> Result<()> {
     let options = Some(RemoveVolumeOptionsBuilder::default().build());
     let ask = |docker: bollard::Docker| async move { docker.remove_volume(name, options).await };
-    match client.call(REMOVE_TIMEOUT, ask).await {
+    match client.call_with_timeout(REMOVE_TIMEOUT, ask).await {
         Err(error) if force && is_no_such_volume(&error) => Ok(()),
         Err(error) if is_no_such_volume(&error) => {
             Err(RuntimeError::NotFound(format!("no such volume: {name}")))

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use prost::Message;
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial_lazy};
 use skep_proto::v1::volume_peer_client::VolumePeerClient;
 use skep_proto::v1::{FetchVolume, FetchedVolume, ReadOfferedVolume, VolumeChunk, WriteVolume};
 use skep_proto::{Code, Error};
@@ -22,7 +22,7 @@ use tonic::transport::Channel;
 
 use super::{PIECES_MAX, last_checkpoint, restore_from_archive};
 use crate::engine::Client;
-use crate::runtime::reached::{Contact, Piece};
+use crate::runtime::reached::{ContainerStreams, OutputChunk};
 use crate::runtime::{Result, RuntimeError};
 
 /// Timeout for the connection. Behind a firewall nothing answers, and a manager waits to carry the
@@ -41,7 +41,7 @@ pub async fn fetch(
     client: &Arc<Client>,
     credentials: &Credentials,
     asked: FetchVolume,
-) -> Result<Contact> {
+) -> Result<ContainerStreams> {
     let write = asked.write.clone().unwrap_or_default();
     let since = match last_checkpoint(client, &write).await? {
         Some(mark) if !asked.anew => mark,
@@ -54,7 +54,7 @@ pub async fn fetch(
     let (peer, chunks) = open_stream(credentials, &asked, since)
         .await
         .map_err(|error| RuntimeError::Unavailable(error.message))?;
-    let first = Ok(to_chunk(&fetched));
+    let first = Ok(encode_progress(&fetched));
     let (news, told) = mpsc::channel(PIECES_MAX);
     let arriving = IncomingArchive {
         runtime: Handle::current(),
@@ -77,7 +77,7 @@ pub async fn fetch(
         let _ = news.send(last).await;
     });
     let output = stream::iter([first]).chain(ReceiverStream::new(told));
-    Ok(Contact::from_output(output))
+    Ok(ContainerStreams::from_output(output))
 }
 
 async fn open_stream(
@@ -91,7 +91,7 @@ async fn open_stream(
         node_id: Some(asked.node_id.clone()),
         ..DialOptions::default()
     };
-    let trust = Trust::Credentials(credentials.clone());
+    let trust = ClientTlsMode::Credentials(credentials.clone());
     let mut peer = VolumePeerClient::new(dial_lazy(&asked.addr, &trust, &options));
     let request = ReadOfferedVolume {
         offer: asked.offer.clone(),
@@ -106,8 +106,8 @@ async fn open_stream(
     Ok((peer, chunks))
 }
 
-fn to_chunk(fetched: &FetchedVolume) -> Piece {
-    Piece::stdout(fetched.encode_to_vec().into())
+fn encode_progress(fetched: &FetchedVolume) -> OutputChunk {
+    OutputChunk::stdout(fetched.encode_to_vec().into())
 }
 
 /// The archive, read by a thread that may wait.
@@ -121,14 +121,14 @@ struct IncomingArchive {
     /// Why nothing more comes before the archive's end.
     failure: Option<Error>,
     /// Messages to the manager. Closed when nobody waits for the volume any more.
-    news: mpsc::Sender<Result<Piece>>,
+    news: mpsc::Sender<Result<OutputChunk>>,
     fetched: FetchedVolume,
     told_at: Instant,
 }
 
 impl IncomingArchive {
     /// Unpacks the archive. Returns the last message to the manager.
-    fn unpack(mut self, client: &Client, write: &WriteVolume) -> Result<Piece> {
+    fn unpack(mut self, client: &Client, write: &WriteVolume) -> Result<OutputChunk> {
         let runtime = self.runtime.clone();
         let unpacked = restore_from_archive(client, &runtime, write, &mut self);
         match self.failure {
@@ -136,7 +136,7 @@ impl IncomingArchive {
             Some(error) => return Err(RuntimeError::Refused(error.message)),
             None => unpacked.map_err(RuntimeError::Refused)?,
         }
-        Ok(to_chunk(&self.fetched))
+        Ok(encode_progress(&self.fetched))
     }
 
     /// Returns the next data; nothing at the end.
@@ -157,7 +157,7 @@ impl IncomingArchive {
             if self.told_at.elapsed() > TELL_INTERVAL {
                 self.told_at = Instant::now();
                 // Skipped if the manager is slow; the next one says more.
-                let _ = self.news.try_send(Ok(to_chunk(&self.fetched)));
+                let _ = self.news.try_send(Ok(encode_progress(&self.fetched)));
             }
             if !data.is_empty() {
                 return Ok(data);

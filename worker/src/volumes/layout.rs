@@ -73,9 +73,9 @@ impl CopyPass {
 
 /// Folder of a volume of the driver `local`, without options.
 #[derive(Debug)]
-pub struct VolumeFolder(PathBuf);
+pub struct VolumeDir(PathBuf);
 
-impl VolumeFolder {
+impl VolumeDir {
     /// Returns the folder of a volume; fails for volumes that another driver keeps, or that are
     /// mounted from elsewhere.
     pub fn for_volume(volume: &Volume) -> Result<Self, String> {
@@ -144,7 +144,7 @@ impl VolumeFolder {
 /// New content for a volume. It is deleted unless it is [committed](Self::commit).
 #[derive(Debug)]
 pub struct ContentReplacement {
-    place: VolumeFolder,
+    place: VolumeDir,
     /// Holds the lock.
     folder: File,
 }

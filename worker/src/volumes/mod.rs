@@ -43,12 +43,12 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use self::head::ArchiveHeader;
-use self::layout::{ContentReplacement, CopyPass, VolumeFolder};
+use self::layout::{ContentReplacement, CopyPass, VolumeDir};
 use self::mark::Checkpoint;
 pub use self::serve::VolumeTransfers;
 use self::unpack::UnpackDirs;
 use crate::engine::Client;
-use crate::runtime::reached::{Contact, Piece};
+use crate::runtime::reached::{ContainerStreams, OutputChunk};
 use crate::runtime::{Result, RuntimeError};
 
 /// Error text of a pass that depends on an earlier one with other files.
@@ -67,7 +67,7 @@ pub async fn handle_request(
     client: &Arc<Client>,
     peers: Option<&VolumeTransfers>,
     what: What,
-) -> Result<Contact> {
+) -> Result<ContainerStreams> {
     let peers = || {
         let text = "this node accepts no connections from other nodes: see skep daemon --peer-port";
         peers.ok_or_else(|| RuntimeError::Refused(text.to_owned()))
@@ -82,9 +82,9 @@ pub async fn handle_request(
             // In chunks, because a message of the stream has a maximum size.
             let pieces: Vec<_> = data
                 .chunks(PIECE_BYTES_MAX)
-                .map(|data| Ok(Piece::stdout(Bytes::copy_from_slice(data))))
+                .map(|data| Ok(OutputChunk::stdout(Bytes::copy_from_slice(data))))
                 .collect();
-            Ok(Contact::from_output(stream::iter(pieces)))
+            Ok(ContainerStreams::from_output(stream::iter(pieces)))
         }
         What::RemoveVolume(asked) => {
             let client = client.clone();
@@ -92,13 +92,13 @@ pub async fn handle_request(
             let remove = async move { engine::remove(&client, &asked.name, asked.force).await };
             let failed =
                 stream::once(remove).filter_map(|removed| async { removed.err().map(Err) });
-            Ok(Contact::from_output(failed))
+            Ok(ContainerStreams::from_output(failed))
         }
         What::ReadVolume(asked) => read_volume(client, asked).await,
         What::WriteVolume(asked) => write_volume(client, asked).await,
         What::ReadBackup(asked) => backups::stream_backup(asked).await,
         What::TryBackupDestination(asked) => Ok(backups::check_destination(asked).await),
-        What::OfferVolume(asked) => Ok(peers()?.offer_volume(asked)),
+        What::OfferVolume(asked) => Ok(peers()?.authorise_transfer(asked)),
         What::FetchVolume(asked) => fetch::fetch(client, &peers()?.credentials, asked).await,
         _ => Err(RuntimeError::Refused(
             "this request must target a task, not a node".to_owned(),
@@ -136,7 +136,7 @@ fn ensure_not_in_use(volume: &Volume) -> Result<(), String> {
     }
 }
 
-async fn read_volume(client: &Arc<Client>, asked: ReadVolume) -> Result<Contact> {
+async fn read_volume(client: &Arc<Client>, asked: ReadVolume) -> Result<ContainerStreams> {
     let volume = require_volume(client, &asked.name).await?;
     if asked.still {
         ensure_not_in_use(&volume).map_err(RuntimeError::Refused)?;
@@ -152,7 +152,8 @@ async fn read_volume(client: &Arc<Client>, asked: ReadVolume) -> Result<Contact>
     tokio::spawn(async move {
         let gather = ChunkWriter(out.clone());
         let pass = asked.clone();
-        let packed = disk::run(move || write_volume_archive(&volume, root, &pass, gather)).await;
+        let packed =
+            disk::run_blocking(move || write_volume_archive(&volume, root, &pass, gather)).await;
         let packed = match packed {
             Ok(packed) => packed.map_err(|error| error_chain(&error)),
             Err(error) => Err(error.to_string()),
@@ -170,7 +171,7 @@ async fn read_volume(client: &Arc<Client>, asked: ReadVolume) -> Result<Contact>
         };
         let last = match ended {
             Ok(0) => return,
-            Ok(changed) => Ok(Piece {
+            Ok(changed) => Ok(OutputChunk {
                 stderr: true,
                 data: format!("{changed} files changed while being read").into(),
             }),
@@ -179,7 +180,7 @@ async fn read_volume(client: &Arc<Client>, asked: ReadVolume) -> Result<Contact>
         // An error means that nobody reads any more.
         let _ = out.send(last).await;
     });
-    Ok(Contact::from_output(ReceiverStream::new(pieces)))
+    Ok(ContainerStreams::from_output(ReceiverStream::new(pieces)))
 }
 
 /// Writes the volume's archive. Returns how many files changed meanwhile.
@@ -192,7 +193,7 @@ fn write_volume_archive(
     let mut head = ArchiveHeader::new(&volume.name, volume.labels.clone());
     head.labels.remove(COPY_LABEL);
     head.still = asked.still;
-    let mark = match VolumeFolder::for_volume(volume) {
+    let mark = match VolumeDir::for_volume(volume) {
         Ok(place) if asked.pass => Checkpoint::begin(&place.checkpoint_path())?,
         _ => None,
     };
@@ -215,7 +216,7 @@ async fn last_checkpoint(client: &Client, asked: &WriteVolume) -> Result<Option<
         return Ok(is_copy.then(String::new));
     };
     ensure_not_in_use(&volume).map_err(RuntimeError::Refused)?;
-    let place = VolumeFolder::for_volume(&volume).map_err(RuntimeError::Refused)?;
+    let place = VolumeDir::for_volume(&volume).map_err(RuntimeError::Refused)?;
     if !is_copy {
         return Ok(None);
     }
@@ -232,9 +233,9 @@ async fn last_checkpoint(client: &Client, asked: &WriteVolume) -> Result<Option<
     })
 }
 
-async fn write_volume(client: &Arc<Client>, asked: WriteVolume) -> Result<Contact> {
+async fn write_volume(client: &Arc<Client>, asked: WriteVolume) -> Result<ContainerStreams> {
     let first = last_checkpoint(client, &asked).await?;
-    let first = first.map(|mark| Piece::stdout(mark.into()));
+    let first = first.map(|mark| OutputChunk::stdout(mark.into()));
     let (near, far) = duplex(BUFFER_BYTES);
     let client = client.clone();
     let done = stream::once(async move {
@@ -252,7 +253,7 @@ async fn write_volume(client: &Arc<Client>, asked: WriteVolume) -> Result<Contac
     // Success has no data.
     let done = done.filter_map(|written| async { written.err().map(Err) });
     let output = stream::iter(first.map(Ok)).chain(done);
-    Ok(Contact::from_output(output).with_input(near))
+    Ok(ContainerStreams::from_output(output).with_input(near))
 }
 
 /// Replaces the volume's content by that of an archive.
@@ -271,7 +272,7 @@ fn restore_from_archive(
     let head = unpack::unpack(input, |head| {
         let made = engine::create(client, &asked.name, &head.labels);
         runtime.block_on(made).map_err(|error| error.to_string())?;
-        let place = VolumeFolder::for_volume(&present()?)?;
+        let place = VolumeDir::for_volume(&present()?)?;
         let since = place.last_checkpoint(&asked.copy).unwrap_or_default();
         if !head.since.is_empty() && (asked.copy.is_empty() || head.since != since) {
             return Err(
@@ -296,12 +297,12 @@ fn restore_from_archive(
 }
 
 /// Writer that sends each write as a chunk.
-struct ChunkWriter(mpsc::Sender<Result<Piece>>);
+struct ChunkWriter(mpsc::Sender<Result<OutputChunk>>);
 
 impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let bytes = bytes.get(..PIECE_BYTES_MAX).unwrap_or(bytes);
-        let piece = Piece::stdout(Bytes::copy_from_slice(bytes));
+        let piece = OutputChunk::stdout(Bytes::copy_from_slice(bytes));
         let sent = self.0.blocking_send(Ok(piece));
         sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
         Ok(bytes.len())

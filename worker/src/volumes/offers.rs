@@ -15,10 +15,10 @@ const HOLDS: Duration = Duration::from_secs(60);
 
 /// Offers that nobody has read yet, by their ids. There are no more than connections of managers.
 #[derive(Debug, Default)]
-pub struct TransferOffers(Mutex<BTreeMap<String, TransferOffer>>);
+pub struct TransferGrants(Mutex<BTreeMap<String, TransferGrant>>);
 
 #[derive(Debug)]
-struct TransferOffer {
+struct TransferGrant {
     read: ReadVolume,
     /// Id of the node that may read the volume.
     reader: NodeId,
@@ -28,32 +28,32 @@ struct TransferOffer {
 
 /// An offer. Dropping it withdraws it, and ends the reading.
 #[derive(Debug)]
-pub struct OfferGuard {
+pub struct TransferGrantGuard {
     /// Names the offer. It is of no use to other nodes than the reader.
     pub id: String,
-    offers: Arc<TransferOffers>,
+    offers: Arc<TransferGrants>,
     _withdraws: DropGuard,
 }
 
-impl Drop for OfferGuard {
+impl Drop for TransferGrantGuard {
     fn drop(&mut self) {
         self.offers.0.lock().remove(&self.id);
     }
 }
 
-impl TransferOffers {
+impl TransferGrants {
     /// Offers a volume until the returned value is dropped.
-    pub fn create(self: &Arc<Self>, asked: OfferVolume, now: Instant) -> OfferGuard {
+    pub fn create(self: &Arc<Self>, asked: OfferVolume, now: Instant) -> TransferGrantGuard {
         let id = format!("{:032x}", rand::random::<u128>());
         let withdrawn = CancellationToken::new();
-        let offer = TransferOffer {
+        let offer = TransferGrant {
             read: asked.read.unwrap_or_default(),
             reader: asked.reader.into(),
             until: now + HOLDS,
             withdrawn: withdrawn.clone(),
         };
         self.0.lock().insert(id.clone(), offer);
-        OfferGuard {
+        TransferGrantGuard {
             id,
             offers: self.clone(),
             _withdraws: withdrawn.drop_guard(),
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn offer_is_for_one_node_and_one_read_and_expires() {
-        let (offers, now) = (Arc::new(TransferOffers::default()), Instant::now());
+        let (offers, now) = (Arc::new(TransferGrants::default()), Instant::now());
         let make = || {
             let read = ReadVolume {
                 name: "data".into(),

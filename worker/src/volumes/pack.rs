@@ -285,12 +285,12 @@ impl<W: Write> Packer<W> {
     /// The archive library refuses long paths that are not UTF-8.
     fn set_name_field(&mut self, field: &mut [u8], path: &Path, long: EntryType) -> io::Result<()> {
         let bytes = path.as_os_str().as_bytes();
-        copy_into_field(field, bytes);
+        copy_into_header_field(field, bytes);
         if bytes.len() <= field.len() {
             return Ok(());
         }
         let mut header = Header::new_gnu();
-        copy_into_field(&mut header.as_old_mut().name, LONG_NAME);
+        copy_into_header_field(&mut header.as_old_mut().name, LONG_NAME);
         self.write_extension(header, long, &[bytes, b"\0"].concat())
     }
 
@@ -312,7 +312,7 @@ impl<W: Write> Packer<W> {
 }
 
 /// Copies as much of `bytes` as fits into a header's field.
-fn copy_into_field(field: &mut [u8], bytes: &[u8]) {
+fn copy_into_header_field(field: &mut [u8], bytes: &[u8]) {
     for (to, from) in field.iter_mut().zip(bytes) {
         *to = *from;
     }

@@ -14,12 +14,13 @@ use prost::Message;
 use skep_proto::names::EPHEMERAL_LABEL;
 use skep_proto::v1::{NodeDescription, ReportedVolume, ReportedVolumes};
 use skep_proto::volumes::{
-    COPY_LABEL, NAME_BYTES_MAX, REPORTED_BYTES_MAX, REPORTED_MAX, UNLABELLED_PREFIX, is_shared,
+    COPY_LABEL, NAME_BYTES_MAX, REPORTED_BYTES_MAX, REPORTED_MAX, UNLABELLED_PREFIX,
+    is_shared_storage,
 };
 use tokio::sync::watch;
 
 use super::engine::{ASK_TIMEOUT, list_all};
-use crate::engine::{Client, recent_events};
+use crate::engine::{Client, event_stream_options};
 use crate::runtime::Result;
 
 /// How long the start of a worker waits for the first report.
@@ -46,7 +47,7 @@ pub async fn initial_report(client: &Client) -> Option<ReportedVolumes> {
 }
 
 /// Keeps the volumes in `description` up to date, until the Tokio task is aborted.
-pub async fn run(client: Arc<Client>, description: watch::Sender<NodeDescription>) {
+pub async fn report_volumes(client: Arc<Client>, description: watch::Sender<NodeDescription>) {
     let publish = |volumes: Option<ReportedVolumes>| {
         description.send_if_modified(|held| replace(&mut held.volumes, volumes) != held.volumes);
     };
@@ -65,7 +66,7 @@ async fn watch_volumes(client: &Client, publish: impl Fn(Option<ReportedVolumes>
         ("type", vec!["volume"]),
         ("event", vec!["create", "destroy", "prune"]),
     ]);
-    let options = recent_events(&filters);
+    let options = event_stream_options(&filters);
     let events = client.docker().await?.events(Some(options));
     let events = events.take_while(|event| std::future::ready(event.is_ok()));
     let mut events = events.boxed().fuse();
@@ -120,7 +121,7 @@ fn build_report(mut volumes: Vec<Volume>, engine_id: &str) -> ReportedVolumes {
         let id = copy_id_label(&volume).cloned();
         let reported = ReportedVolume {
             id: id.unwrap_or_else(|| format!("{UNLABELLED_PREFIX}{engine_id}")),
-            shared: is_shared(&volume.driver, &volume.options.into_iter().collect()),
+            shared: is_shared_storage(&volume.driver, &volume.options.into_iter().collect()),
             name: volume.name,
         };
         bytes += reported.encoded_len() + ENTRY_BYTES;

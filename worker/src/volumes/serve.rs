@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use skep_proto::Error;
-use skep_proto::response_queue::{Writer, queue};
+use skep_proto::response_queue::{Writer, response_channel};
 use skep_proto::transport::{Credentials, PeerRole, caller};
 use skep_proto::v1::volume_peer_server::{VolumePeer, VolumePeerServer};
 use skep_proto::v1::{OfferVolume, ReadOfferedVolume, ReadVolume, VolumeChunk};
 use tonic::{Request, Response, Status};
 
 use super::PIECES_MAX;
-use super::offers::TransferOffers;
+use super::offers::TransferGrants;
 use crate::engine::{Client, to_peer_error};
 use crate::runtime::Result as RuntimeResult;
-use crate::runtime::reached::{Contact, Piece};
+use crate::runtime::reached::{ContainerStreams, OutputChunk};
 
 /// Interval of keep-alives to a reader while files without changes are passed over.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -29,7 +29,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(900);
 /// Gives volumes to other nodes and gets them from there, as managers say.
 pub struct VolumeTransfers {
     pub(super) credentials: Credentials,
-    offers: Arc<TransferOffers>,
+    offers: Arc<TransferGrants>,
 }
 
 impl std::fmt::Debug for VolumeTransfers {
@@ -54,14 +54,14 @@ impl VolumeTransfers {
     }
 
     /// Offers a volume for as long as the manager keeps the stream open.
-    pub(super) fn offer_volume(&self, asked: OfferVolume) -> Contact {
+    pub(super) fn authorise_transfer(&self, asked: OfferVolume) -> ContainerStreams {
         let held = self.offers.create(asked, Instant::now());
-        let id = Ok(Piece::stdout(held.id.clone().into()));
+        let id = Ok(OutputChunk::stdout(held.id.clone().into()));
         let kept = stream::once(async move {
             let _held = held;
             std::future::pending().await
         });
-        Contact::from_output(stream::iter([id]).chain(kept))
+        ContainerStreams::from_output(stream::iter([id]).chain(kept))
     }
 }
 
@@ -70,7 +70,7 @@ type ChunkSender = Writer<Result<VolumeChunk, Status>>;
 /// Gives the volumes of this host's engine to the nodes that they are offered to.
 pub struct VolumePeerService {
     pub client: Arc<Client>,
-    pub offers: Arc<TransferOffers>,
+    pub offers: Arc<TransferGrants>,
 }
 
 #[tonic::async_trait]
@@ -83,7 +83,7 @@ impl VolumePeer for VolumePeerService {
     ) -> Result<Response<Self::ReadStream>, Status> {
         let caller = caller(&request)?;
         let roles = [PeerRole::Worker, PeerRole::Manager];
-        let reader = &caller.require(&roles)?.node_id;
+        let reader = &caller.require_role(&roles)?.node_id;
         let asked = request.get_ref();
         let offered = self.offers.take(&asked.offer, reader, Instant::now());
         let (read, withdrawn) = offered.ok_or_else(|| {
@@ -103,7 +103,7 @@ impl VolumePeer for VolumePeerService {
         let contact = super::read_volume(&self.client, read)
             .await
             .map_err(to_peer_error)?;
-        let (chunks, answer) = queue(PIECES_MAX, PAUSE_MAX);
+        let (chunks, answer) = response_channel(PIECES_MAX, PAUSE_MAX);
         let is_whole = Arc::new(AtomicBool::new(false));
         let end = fail_if_incomplete(is_whole.clone());
         tokio::spawn(async move {
@@ -135,7 +135,7 @@ fn fail_if_incomplete(
 
 /// Sends the volume's data, and the error if reading it fails. Returns false if the reader has stopped.
 async fn send_volume_data(
-    mut pieces: BoxStream<'static, RuntimeResult<Piece>>,
+    mut pieces: BoxStream<'static, RuntimeResult<OutputChunk>>,
     chunks: &ChunkSender,
 ) -> bool {
     loop {
@@ -169,9 +169,9 @@ mod tests {
         let volume = open.clone();
         let pieces = stream::repeat_with(move || {
             let _open = &volume;
-            Ok(Piece::stdout(Bytes::from_static(b"data")))
+            Ok(OutputChunk::stdout(Bytes::from_static(b"data")))
         });
-        let (chunks, mut unread) = queue(PIECES_MAX, Duration::from_millis(10));
+        let (chunks, mut unread) = response_channel(PIECES_MAX, Duration::from_millis(10));
         let sent = send_volume_data(pieces.boxed(), &chunks);
         let sent = tokio::time::timeout(Duration::from_secs(30), sent).await;
         assert!(!sent.expect("a reader is not waited for forever"));

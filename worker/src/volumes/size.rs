@@ -65,7 +65,7 @@ async fn run_with_watchdog(
         WalkProgress(Arc::downgrade(&has_advanced)),
         folder.to_owned(),
     );
-    let mut walked = pin!(disk::run(move || {
+    let mut walked = pin!(disk::run_blocking(move || {
         let size = walk(&progress);
         // A step first, or a folder that is given up just now would stay in the set.
         progress.report_progress();

@@ -382,12 +382,12 @@ fn content_is_replaced_atomically() {
         names.sort();
         names
     };
-    let replacing = VolumeFolder::for_volume(&volume)
+    let replacing = VolumeDir::for_volume(&volume)
         .unwrap()
         .begin_replace()
         .unwrap();
     fs::write(replacing.new_content_path().join("new"), "2").unwrap();
-    let busy = VolumeFolder::for_volume(&volume)
+    let busy = VolumeDir::for_volume(&volume)
         .unwrap()
         .begin_replace()
         .unwrap_err();
@@ -399,13 +399,11 @@ fn content_is_replaced_atomically() {
     );
 
     assert_eq!(
-        VolumeFolder::for_volume(&volume)
-            .unwrap()
-            .last_checkpoint("c"),
+        VolumeDir::for_volume(&volume).unwrap().last_checkpoint("c"),
         None,
         "it is somebody else's"
     );
-    let replacing = VolumeFolder::for_volume(&volume)
+    let replacing = VolumeDir::for_volume(&volume)
         .unwrap()
         .begin_replace()
         .unwrap();
@@ -418,18 +416,18 @@ fn content_is_replaced_atomically() {
     replacing.commit(Some(pass(true))).unwrap();
     assert_eq!(names(&data), ["new"]);
     let copied = |copy| {
-        VolumeFolder::for_volume(&volume)
+        VolumeDir::for_volume(&volume)
             .unwrap()
             .last_checkpoint(copy)
     };
     assert_eq!((copied("c").as_deref(), copied("d")), (Some("mark"), None));
-    let replacing = VolumeFolder::for_volume(&volume)
+    let replacing = VolumeDir::for_volume(&volume)
         .unwrap()
         .begin_replace()
         .unwrap();
     replacing.commit(Some(pass(false))).unwrap();
     assert_eq!(copied("d").as_deref(), Some(""), "it was given up");
-    VolumeFolder::for_volume(&volume)
+    VolumeDir::for_volume(&volume)
         .unwrap()
         .begin_replace()
         .unwrap()
@@ -441,7 +439,7 @@ fn content_is_replaced_atomically() {
         options: [("type".to_owned(), "nfs".to_owned())].into(),
         ..volume
     };
-    assert!(VolumeFolder::for_volume(&remote).is_err());
+    assert!(VolumeDir::for_volume(&remote).is_err());
     assert!(
         layout::content_path(&remote)
             .unwrap_err()

@@ -9,7 +9,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
-use skep_archive::Bounded;
+use skep_archive::BoundedTarReader;
 use tar::{Archive, Entry, EntryType};
 
 use super::attributes::Attributes;
@@ -34,7 +34,7 @@ pub fn unpack(
     let damaged = |why: String| format!("the backup is damaged or incomplete: {why}");
     let broken = |error: io::Error| damaged(error_chain(&error));
     let archive = zstd::Decoder::new(archive).map_err(broken)?;
-    let mut archive = Archive::new(Bounded::new(ArchiveReader(archive)));
+    let mut archive = Archive::new(BoundedTarReader::new(ArchiveReader(archive)));
     archive.set_preserve_mtime(false);
     let mut entries = archive.entries().map_err(broken)?;
     let first = entries.next().ok_or("the backup is empty")?;
@@ -146,7 +146,7 @@ impl Unpacker {
             }
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 if attributes.same.is_some() {
-                    return self.link_from_earlier_pass(&attributes, path, &place);
+                    return self.hard_link_unchanged_file(&attributes, path, &place);
                 }
                 entry.unpack(&place)?;
             }
@@ -175,7 +175,7 @@ impl Unpacker {
     }
 
     /// Takes over a file from the earlier pass, with its attributes, which are unchanged too.
-    fn link_from_earlier_pass(
+    fn hard_link_unchanged_file(
         &self,
         attributes: &Attributes,
         path: &Path,

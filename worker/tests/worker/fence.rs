@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use super::*;
 use skep_worker::runtime::simulated::Behaviour;
-use skep_worker::runtime::{Phase, Simulated};
+use skep_worker::runtime::{ContainerPhase, SimulatedRuntime};
 
 const FENCE_AFTER: Duration = Duration::from_secs(3);
 
@@ -19,14 +19,14 @@ fn guarded(assignment: Assignment) -> Assignment {
 #[tokio::test(flavor = "multi_thread")]
 async fn fence_stops_tasks_on_leader_loss_but_not_on_restart() {
     let (pki, folder) = (Pki::new(), tempfile::tempdir().unwrap());
-    let engine = Simulated::new(Behaviour::default());
+    let engine = SimulatedRuntime::new(Behaviour::default());
     let lead = |addr, term| Leader::start(pki.credentials("m", PeerRole::Manager), addr, term);
     let mut leader = lead("127.0.0.1:0", 1);
     let addr = leader.addr.clone();
     let start = async || {
         let credentials = pki.credentials(NODE, PeerRole::Worker);
         let config = WorkerConfig::new(folder.path(), "a", "", credentials, vec![addr.clone()]);
-        let started = Worker::start_on(config, Arc::new(engine.clone())).await;
+        let started = Worker::start_with_runtime(config, Arc::new(engine.clone())).await;
         started.unwrap()
     };
     let phase = |name: &str| engine.containers()[&format!("web.1.{name}")].phase;
@@ -63,7 +63,7 @@ async fn fence_stops_tasks_on_leader_loss_but_not_on_restart() {
     worker.stop(Duration::from_secs(5)).await.unwrap();
     let worker = start().await;
     until("the containers stop", || async {
-        [phase("db"), phase("db.proxy")] == [Phase::Exited; 2]
+        [phase("db"), phase("db.proxy")] == [ContainerPhase::Exited; 2]
     })
     .await;
     assert!(lost.elapsed() > FENCE_AFTER / 3, "{:?}", lost.elapsed());
@@ -78,7 +78,12 @@ async fn fence_stops_tasks_on_leader_loss_but_not_on_restart() {
         assert!(error.starts_with("fenced: "), "{id}: {error}");
     }
     let phases = ["db", "db.proxy", "next", "plain"].map(phase);
-    let expected = [Phase::Exited, Phase::Exited, Phase::Created, Phase::Running];
+    let expected = [
+        ContainerPhase::Exited,
+        ContainerPhase::Exited,
+        ContainerPhase::Created,
+        ContainerPhase::Running,
+    ];
     assert_eq!(phases, expected);
     worker.stop(Duration::from_secs(5)).await.unwrap();
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use skep_proto::transport::{Credentials, DialOptions, PeerRole, Trust, accept, dial_lazy};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, PeerRole, accept, dial_lazy};
 use skep_proto::v1::image_peer_client::ImagePeerClient;
 use skep_proto::v1::image_peer_server::{ImagePeer, ImagePeerServer};
 use tokio::sync::mpsc;
@@ -175,7 +175,7 @@ fn peer(worker: &Worker, credentials: Credentials) -> ImagePeerClient<Channel> {
         node_id: Some(NODE.to_owned()),
         ..DialOptions::default()
     };
-    let trust = Trust::Credentials(credentials);
+    let trust = ClientTlsMode::Credentials(credentials);
     ImagePeerClient::new(dial_lazy(&format!("127.0.0.1:{port}"), &trust, &options))
 }
 

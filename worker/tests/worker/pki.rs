@@ -28,11 +28,11 @@ impl Pki {
     }
 
     pub fn credentials(&self, node_id: &str, role: PeerRole) -> Credentials {
-        let names = vec![role.unit().to_owned(), node_id.to_owned()];
+        let names = vec![role.organizational_unit().to_owned(), node_id.to_owned()];
         let mut params = CertificateParams::new(names).unwrap();
         let name = &mut params.distinguished_name;
         name.push(DnType::CommonName, node_id);
-        name.push(DnType::OrganizationalUnitName, role.unit());
+        name.push(DnType::OrganizationalUnitName, role.organizational_unit());
         name.push(DnType::OrganizationName, "cluster-1");
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ClientAuth,

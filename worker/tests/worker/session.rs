@@ -5,12 +5,12 @@ use std::time::Instant;
 
 use super::*;
 use skep_proto::v1::leader_message::Message as Down;
-use skep_worker::runtime::Simulated;
+use skep_worker::runtime::SimulatedRuntime;
 use skep_worker::runtime::simulated::Behaviour;
 
 struct Swarm {
     pki: Pki,
-    engine: Simulated,
+    engine: SimulatedRuntime,
     folder: tempfile::TempDir,
 }
 
@@ -18,7 +18,7 @@ impl Swarm {
     fn new() -> Self {
         Self {
             pki: Pki::new(),
-            engine: Simulated::new(Behaviour::default()),
+            engine: SimulatedRuntime::new(Behaviour::default()),
             folder: tempfile::tempdir().unwrap(),
         }
     }
@@ -35,7 +35,7 @@ impl Swarm {
             self.pki.credentials(NODE, PeerRole::Worker),
             managers.iter().map(|m| m.addr.clone()).collect(),
         );
-        Worker::start_on(config, Arc::new(self.engine.clone()))
+        Worker::start_with_runtime(config, Arc::new(self.engine.clone()))
             .await
             .unwrap()
     }
@@ -81,7 +81,7 @@ async fn leader_failover_is_fast_and_stops_no_container() {
         worker.status().connected_to.as_deref() == Some(&b.addr)
     })
     .await;
-    assert_eq!(swarm.engine.created(), 1);
+    assert_eq!(swarm.engine.created_count(), 1);
     assert_eq!(worker.status().term, 2);
     worker.stop(Duration::from_secs(5)).await.unwrap();
 }
@@ -220,7 +220,7 @@ async fn heartbeats_continue_while_the_runtime_is_stuck() {
         vec![a.addr.clone()],
     );
     let engine = Arc::new(swarm.engine.clone());
-    let worker = runtime.spawn(async { Worker::start_on(config, engine).await.unwrap() });
+    let worker = runtime.spawn(async { Worker::start_with_runtime(config, engine).await.unwrap() });
     let worker = worker.await.unwrap();
     a.until("heartbeats", |seen| seen.heartbeats > 3).await;
     let (release, wait) = std::sync::mpsc::channel::<()>();
@@ -268,8 +268,11 @@ async fn removed_node_is_notified() {
     let swarm = Swarm::new();
     let a = swarm.leader("a", "127.0.0.1:0", 1);
     let worker = swarm.worker(&[&a]).await;
-    let mut notices = worker.notices().unwrap();
-    assert!(worker.notices().is_none(), "there is one receiver");
+    let mut notices = worker.take_notice_receiver().unwrap();
+    assert!(
+        worker.take_notice_receiver().is_none(),
+        "there is one receiver"
+    );
     a.until("a session", |seen| seen.sessions == 1).await;
     a.send(Down::Notice(Notice {
         kind: notice::Kind::Removed.into(),
@@ -300,8 +303,8 @@ async fn many_simulated_workers_share_a_process() {
                 vec![leader.addr.clone()],
             )
         };
-        let engine = Arc::new(Simulated::new(Behaviour::default()));
-        workers.push(Worker::start_on(config, engine).await.unwrap());
+        let engine = Arc::new(SimulatedRuntime::new(Behaviour::default()));
+        workers.push(Worker::start_with_runtime(config, engine).await.unwrap());
     }
     until("all run", || async {
         workers.iter().all(|w| w.status().tasks_running == 1)

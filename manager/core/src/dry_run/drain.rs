@@ -5,7 +5,7 @@ use skep_proto::v1::{
     Availability, NodeState, PlanResponse, PlannedVolume, WriteRequest, volume_move::Stage,
 };
 
-use super::Foresee;
+use super::SimulateFn;
 use crate::resolve::node_name;
 use crate::state::volume::{owning_service, volumes_with_current_copy_on};
 use crate::state::{Nanos, Seed, World};
@@ -16,7 +16,7 @@ pub(super) fn plan_node_change(
     request: &WriteRequest,
     now: Nanos,
     seed: Seed,
-    foresee: Foresee,
+    foresee: SimulateFn,
 ) -> Result<PlanResponse> {
     let execution = verbs::execute(world, request, now, seed)?;
     let id = &execution.response.id;

@@ -19,23 +19,23 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use crate::planner::{Forecast, dependency_wait_message};
+use crate::planner::{SimulationResult, dependency_wait_message};
 use crate::state::{Nanos, Seed, SlotKey, World};
 use crate::{redact, resolve, verbs};
 
 /// Function that simulates changes to the service with this id.
-pub type Foresee = fn(&World, &[Change], &str, Nanos, Seed) -> Forecast;
+pub type SimulateFn = fn(&World, &[Change], &str, Nanos, Seed) -> SimulationResult;
 
 /// Maximum tasks listed in a dry run; a warning counts the others.
 const TASKS_SHOWN_MAX: usize = 10_000;
 
 /// Returns what `request` would do to the swarm.
-pub fn plan(
+pub fn plan_write_request(
     world: &World,
     request: &WriteRequest,
     now: Nanos,
     seed: Seed,
-    foresee: Foresee,
+    foresee: SimulateFn,
 ) -> Result<PlanResponse> {
     if let Some(Verb::UpdateNode(_)) = &request.verb {
         return drain::plan_node_change(world, request, now, seed, foresee);
@@ -78,7 +78,7 @@ pub fn plan(
         ..PlanResponse::default()
     };
     let redacted = |mut service: Service| {
-        redact::service(&mut service);
+        redact::redact_service_credentials(&mut service);
         service
     };
     response.before = before.map(Arc::unwrap_or_clone).map(redacted);
@@ -111,7 +111,12 @@ fn live_tasks_by_slot(world: &World, id: &str) -> BTreeMap<SlotKey, Arc<Task>> {
     by_slot
 }
 
-fn add_task_actions(world: &World, forecast: &Forecast, id: &str, response: &mut PlanResponse) {
+fn add_task_actions(
+    world: &World,
+    forecast: &SimulationResult,
+    id: &str,
+    response: &mut PlanResponse,
+) {
     let is_job = response.after.as_ref().is_some_and(Service::is_job);
     // A finished job has no live tasks, so for jobs the state right after the write is shown.
     let end = if is_job {
@@ -166,7 +171,7 @@ fn add_task_actions(world: &World, forecast: &Forecast, id: &str, response: &mut
 }
 
 /// Collects the reasons why tasks would stay unplaced, without duplicates.
-fn add_unschedulable_reasons(forecast: &Forecast, id: &str, response: &mut PlanResponse) {
+fn add_unschedulable_reasons(forecast: &SimulationResult, id: &str, response: &mut PlanResponse) {
     let seen = &mut response.verdicts;
     for task in forecast.last.tasks_of_service(id) {
         // Skips tasks that only wait for services that have to start before theirs.

@@ -5,7 +5,7 @@ use skep_proto::v1::{
 };
 
 use super::*;
-use crate::planner::foresee;
+use crate::planner::simulate_changes;
 use crate::state::Seed;
 use crate::testing::{SECOND, Swarm, host, node, spec};
 
@@ -42,12 +42,19 @@ fn planned(swarm: &Swarm, verb: Verb) -> PlanResponse {
         verb: Some(verb),
         ..WriteRequest::default()
     };
-    plan(&swarm.world, &request, swarm.now + 1, Seed(5), foresee).unwrap()
+    plan_write_request(
+        &swarm.world,
+        &request,
+        swarm.now + 1,
+        Seed(5),
+        simulate_changes,
+    )
+    .unwrap()
 }
 
 /// Applies the planner's decisions, with workers that carry out all of them.
 fn run(swarm: &mut Swarm) {
-    let seen = foresee(
+    let seen = simulate_changes(
         &swarm.world,
         &[],
         swarm.service("web").id(),
@@ -223,7 +230,8 @@ fn dry_run_returns_the_write_error() {
             verb: Some(verb),
             ..WriteRequest::default()
         };
-        plan(&swarm.world, &request, swarm.now, Seed(1), foresee).unwrap_err()
+        plan_write_request(&swarm.world, &request, swarm.now, Seed(1), simulate_changes)
+            .unwrap_err()
     };
     let missing = ask(Verb::ScaleService(ScaleService {
         service: "gone".into(),

@@ -9,7 +9,7 @@ use crate::text::format_duration;
 pub(super) fn swarm_backup_problem(world: &World, now: Nanos) -> Option<Problem> {
     let status = world.cluster()?.backup.as_ref()?;
     let late = || {
-        let late = backup::overdue_ns(status, now)?;
+        let late = backup::overdue_by_ns(status, now)?;
         let what = format!("the next backup is overdue by {}", format_duration(late));
         Some((what, vec![newest_backup_note(status, now)]))
     };

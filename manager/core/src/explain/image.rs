@@ -1,6 +1,6 @@
 //! Explains what became of the tag that a service follows.
 
-use skep_proto::image::followed_tag;
+use skep_proto::image::tracked_tag;
 use skep_proto::v1::{Service, update_status::State};
 
 use crate::planner::follow_image::{current_digest, has_image_failed};
@@ -16,7 +16,7 @@ pub(super) fn image_auto_update_notes(service: &Service, now: Nanos) -> Vec<Stri
     let Some((spec, container)) = spec.and_then(|spec| Some((spec, spec.container()?))) else {
         return Vec::new();
     };
-    let Some(tag) = followed_tag(container) else {
+    let Some(tag) = tracked_tag(container) else {
         let (image, name) = (&container.image, service.name());
         return vec![format!(
             "image {image} came from a manager's engine, so there is no tag to follow; to resolve \

@@ -99,7 +99,7 @@ fn permanent_failure_note(world: &World, service: &Service, now: Nanos) -> Optio
             && !may_retry(service, t, now)
     };
     let task = world.tasks_of_service(service.id()).find(failed)?;
-    job::run(service, iteration)?;
+    job::find_run(service, iteration)?;
     let (name, outcome) = (task.short_name(), describe_outcome(task));
     Some(format!("{name} is {outcome} and will not be retried"))
 }

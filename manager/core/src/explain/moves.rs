@@ -6,7 +6,7 @@ use std::cell::OnceCell;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, NodeState, Service, Task, TaskState};
 
-use crate::planner::Because;
+use crate::planner::TaskActionCause;
 use crate::planner::depart::{
     can_overlap_with_replacement, defers_replacement, eviction_reason, max_unavailable_replicas,
     must_stop_before_replacement,
@@ -34,7 +34,7 @@ pub(super) fn task_move_note(
     let records = slot_tasks_oldest_first(world, &SlotKey::for_task(task));
     let next = records.iter().rfind(|t| t.is_live() && t.id() != task.id());
     let why = match because {
-        Because::Rebalanced => task.verdict.as_ref().map_or_else(
+        TaskActionCause::Rebalanced => task.verdict.as_ref().map_or_else(
             || "is being moved".to_owned(),
             |verdict| verdict.summary.clone(),
         ),

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, Explanation, Node, NodeState, Problem, Task, TaskState};
 
 use super::note::{NAMED_MAX, Note, plain_note};
 use super::volume::notes_for_node;
-use crate::planner::absent::{current_observation_period, down_since, mass_outage_size};
+use crate::planner::absent::{absence_tracking_period, mass_outage_size, node_down_since};
 use crate::planner::settings::{is_down_worker, node_removal_timeout};
 use crate::state::node::{LEADER_IN_DOUBT, reported_newer_term};
-use crate::state::service::has_homes;
+use crate::state::service::pins_slots_to_nodes;
 use crate::state::volume::volumes_with_current_copy_on;
 use crate::state::{Nanos, World};
 use crate::text::{
@@ -102,14 +102,14 @@ pub(super) fn node_notes(world: &World, live: &[Arc<Task>], now: Nanos) -> Vec<N
         let name = node_display_name(node);
         Some(plain_note(match node.state() {
             NodeState::Ready => format!("{name}: {}", engine_fault(node)?),
-            _ => format!("{name} {}", uncertain_state_note(node, now)?),
+            _ => format!("{name} {}", unknown_node_state_note(node, now)?),
         }))
     });
     notes.collect()
 }
 
 /// Returns a note on a node whose state is uncertain.
-pub(super) fn uncertain_state_note(node: &Node, now: Nanos) -> Option<String> {
+pub(super) fn unknown_node_state_note(node: &Node, now: Nanos) -> Option<String> {
     let since = node.status.as_ref().map_or(now, |s| s.since_ns);
     let ago = format_duration(now.saturating_sub(since));
     match node.state() {
@@ -124,7 +124,7 @@ pub(super) fn uncertain_state_note(node: &Node, now: Nanos) -> Option<String> {
         NodeState::Suspect => Some(format!(
             "lost its connection {ago} ago: its tasks are left alone until it is back or down"
         )),
-        NodeState::Unknown if node.is_awaited() => Some(format!(
+        NodeState::Unknown if node.is_awaiting_reconnect() => Some(format!(
             "has not connected since the swarm was restored {ago} ago: its tasks are left alone. \
              Run `skep swarm rejoin ADDRESS` on that host to point it at a manager, or `skep node \
              rm --force` here if it is gone for good"
@@ -188,7 +188,7 @@ pub(super) fn node_problem(node: &Node, now: Nanos) -> Option<Problem> {
             format!("has been down for {ago}: it is not responding to the managers")
         }
         NodeState::Ready => describe_faults(node)?,
-        NodeState::Suspect | NodeState::Unknown => uncertain_state_note(node, now)?,
+        NodeState::Suspect | NodeState::Unknown => unknown_node_state_note(node, now)?,
     };
     Some(Problem {
         about: format!("node {}", node_display_name(node)),
@@ -240,9 +240,9 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
         return vec![note, remove_hint];
     }
     let from = cluster
-        .and_then(|cluster| current_observation_period(cluster, now))
+        .and_then(|cluster| absence_tracking_period(cluster, now))
         .map_or(now, |watch| watch.since_ns);
-    let seen = now.saturating_sub(down_since(node).max(from));
+    let seen = now.saturating_sub(node_down_since(node).max(from));
     let left = format_duration(limit.saturating_sub(seen));
     vec![format!(
         "the node will be removed from the swarm in {left} unless it reconnects"
@@ -251,7 +251,9 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
 
 /// Returns the slots whose volumes are on the node, each with its service's name.
 fn slots_pinned_to_node(world: &World, node_id: &str) -> Vec<(String, u64)> {
-    let services = world.services().filter(|service| has_homes(service));
+    let services = world
+        .services()
+        .filter(|service| pins_slots_to_nodes(service));
     let slots = services.flat_map(|service| {
         let here = service.homes.iter().filter(|h| h.node_id == node_id);
         here.map(|home| (service.name().to_owned(), home.slot))

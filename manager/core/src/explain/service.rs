@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 use std::sync::Arc;
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Explanation, NodeState, Service, Task, TaskState, update_status::State};
 
@@ -19,7 +19,7 @@ use crate::planner::fit::probe::SchedulabilityChecker;
 use crate::planner::order;
 use crate::planner::restart_policy::{current_restart_policy, may_restart};
 use crate::planner::task_records::{occupies_slot, slot_tasks_oldest_first};
-use crate::state::service::sleep::{self, is_asleep};
+use crate::state::service::sleep::{self, is_scaled_to_zero};
 use crate::state::update_phase::is_awaiting_promotion;
 use crate::state::{Nanos, SECOND_NS, World, update_phase};
 use crate::text::{count_u64, format_duration};
@@ -97,18 +97,18 @@ pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos)
     let live = live_tasks(world, service);
     let sum = summarise_service(world, service, &live);
     let mut texts = update_progress_notes(service, &live);
-    texts.extend(stopped_note(service));
+    texts.extend(stopped_service_note(service));
     if service.is_on_standby() {
         let text = "the service is on standby, so its tasks do not start; start them with skep \
                     import takeover";
         texts.push(text.to_owned());
     }
-    texts.extend(held_slot_notes(service, now));
+    texts.extend(locked_slot_notes(service, now));
     texts.extend(image::image_auto_update_notes(service, now));
     texts.extend(autoscaling_note(service, now));
     texts.extend(volume_backups::volume_backup_notes(world, service, now));
     texts.extend(wake_failure_note(service, now));
-    if is_asleep(service) {
+    if is_scaled_to_zero(service) {
         texts.push("the next connection to the service starts a task".to_owned());
     }
     texts.extend(exhausted_quota_notes(world, service));
@@ -138,7 +138,7 @@ pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos)
     }
 }
 
-fn stopped_note(service: &Service) -> Option<String> {
+fn stopped_service_note(service: &Service) -> Option<String> {
     let what = if service.is_job() {
         "the job has no running tasks"
     } else {
@@ -279,7 +279,7 @@ pub(super) fn wake_failure_note(service: &Service, now: Nanos) -> Option<String>
 }
 
 /// Explains why slots have no task.
-pub(super) fn held_slot_notes(service: &Service, now: Nanos) -> impl Iterator<Item = String> {
+pub(super) fn locked_slot_notes(service: &Service, now: Nanos) -> impl Iterator<Item = String> {
     let held = service.holds.iter().filter(move |h| h.until_ns > now);
     held.map(move |hold| {
         let seconds = (hold.until_ns.saturating_sub(now) / SECOND_NS).saturating_add(1);

@@ -10,9 +10,9 @@ use skep_proto::v1::{Problem, Service, ServiceSpec};
 use super::backups::describe_failure;
 use super::note::NAMED_MAX;
 use crate::planner::fit::is_eligible_node;
-use crate::planner::volume_backups::{SlotVolume, all, service_volumes};
-use crate::state::backup::schedule;
-use crate::state::service::{SLOT_BACKUPS_MAX, slot_backups};
+use crate::planner::volume_backups::{SlotVolume, service_volumes, volumes_to_back_up};
+use crate::state::backup::cluster_backup_schedule;
+use crate::state::service::{SLOT_BACKUPS_MAX, count_backed_up_volumes};
 use crate::state::{Nanos, SlotKey, World};
 use crate::text::join_names;
 
@@ -22,7 +22,11 @@ pub(crate) const REMEDY: &str = "skep swarm update --backup-schedule \"0 3 * * *
 
 /// Whether the swarm has no place for backups, although they are asked for.
 fn lacks_destination(world: &World, is_wanted: bool) -> bool {
-    is_wanted && world.cluster().and_then(|found| schedule(found)).is_none()
+    is_wanted
+        && world
+            .cluster()
+            .and_then(|found| cluster_backup_schedule(found))
+            .is_none()
 }
 
 /// Returns the warning for who asks for backups that nothing will write; `None` if they are written.
@@ -38,9 +42,9 @@ pub(crate) fn missing_destination_warning(world: &World, spec: &ServiceSpec) -> 
 
 /// Returns the warning for who asks for more backups than a service can have, with its nodes as they are
 /// now; `None` if it can have them.
-pub(crate) fn over_limit_warning(world: &World, spec: &ServiceSpec) -> Option<String> {
-    let on = |nodes: usize| slot_backups(spec).saturating_mul(nodes);
-    let mut asked = slot_backups(spec);
+pub(crate) fn backup_limit_warning(world: &World, spec: &ServiceSpec) -> Option<String> {
+    let on = |nodes: usize| count_backed_up_volumes(spec).saturating_mul(nodes);
+    let mut asked = count_backed_up_volumes(spec);
     if spec.is_global() && on(world.node_count()) > SLOT_BACKUPS_MAX {
         let service = Service {
             spec: Some(spec.clone()),
@@ -51,7 +55,7 @@ pub(crate) fn over_limit_warning(world: &World, spec: &ServiceSpec) -> Option<St
             .filter(|node| is_eligible_node(world, &service, node));
         asked = on(nodes.count());
     }
-    over_limit_message(spec, asked.saturating_sub(SLOT_BACKUPS_MAX))
+    backup_limit_message(spec, asked.saturating_sub(SLOT_BACKUPS_MAX))
 }
 
 /// Returns how many volumes of a service are not backed up because it has too many slots.
@@ -62,14 +66,14 @@ fn skipped_volume_count(world: &World, service: &Service) -> usize {
         return 0;
     }
     let wanted = world.tasks_of_service(service.id());
-    let slots = wanted.filter(|task| task.wants_to_run());
+    let slots = wanted.filter(|task| task.should_run());
     let slots: BTreeSet<SlotKey> = slots.map(|task| SlotKey::for_task(task)).collect();
     let asked = slots.len().saturating_mul(service.volume_backups.len());
     asked.saturating_sub(planned)
 }
 
 /// Says that so many volumes of a service are not backed up because it has too many; `None` if all are.
-fn over_limit_message(spec: &ServiceSpec, left_out: usize) -> Option<String> {
+fn backup_limit_message(spec: &ServiceSpec, left_out: usize) -> Option<String> {
     let remedy = if spec.is_global() {
         "split the nodes across several services, using constraints"
     } else {
@@ -84,8 +88,8 @@ fn over_limit_message(spec: &ServiceSpec, left_out: usize) -> Option<String> {
     })
 }
 
-fn current_over_limit_message(world: &World, service: &Service) -> Option<String> {
-    over_limit_message(service.spec.as_ref()?, skipped_volume_count(world, service))
+fn backup_limit_message_for_service(world: &World, service: &Service) -> Option<String> {
+    backup_limit_message(service.spec.as_ref()?, skipped_volume_count(world, service))
 }
 
 /// Returns the problems of the swarm's volume backups, one for each reason.
@@ -104,7 +108,7 @@ pub(super) fn volume_backup_problems(world: &World, now: Nanos) -> Vec<Problem> 
         }];
     }
     let mut failed = BTreeMap::<&str, Vec<SlotVolume<'_>>>::new();
-    for volume in all(world) {
+    for volume in volumes_to_back_up(world) {
         if let Some(last) = &volume.status.failed {
             failed.entry(&last.error).or_default().push(volume);
         }
@@ -118,7 +122,7 @@ pub(super) fn volume_backup_problems(world: &World, now: Nanos) -> Vec<Problem> 
     let too_many = world.services().filter_map(|service| {
         Some(Problem {
             about: "backups of volumes".to_owned(),
-            what: current_over_limit_message(world, service)?,
+            what: backup_limit_message_for_service(world, service)?,
             notes: Vec::new(),
         })
     });
@@ -148,6 +152,6 @@ pub(super) fn volume_backup_notes(
         };
         Some(format!("backups of volume {}: {text}", of.volume))
     });
-    said.chain(current_over_limit_message(world, service))
+    said.chain(backup_limit_message_for_service(world, service))
         .collect()
 }

@@ -13,13 +13,13 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, NodeState, Watch};
 
 use super::dirty::TimerTarget;
-use super::draft::Draft;
+use super::draft::PlanDraft;
 use super::settings::{is_down_worker, node_removal_timeout};
-use super::{Planner, Reason};
+use super::{DecisionReason, Planner};
 use crate::state::change::put;
 use crate::state::node::LEFT;
 use crate::state::node_removal::removal_changes;
-use crate::state::service::has_homes;
+use crate::state::service::pins_slots_to_nodes;
 use crate::state::volume::volumes_with_current_copy_on;
 use crate::state::{Nanos, SECOND_NS, World};
 use crate::text::{format_duration, node_display_name};
@@ -32,12 +32,12 @@ const GAP_NS_MAX: Nanos = 2 * NOTE_EVERY_NS;
 /// Nodes that went down within this time were lost at once.
 const AT_ONCE_NS: Nanos = 10 * MINUTE_NS;
 
-pub(crate) fn down_since(node: &Node) -> Nanos {
+pub(crate) fn node_down_since(node: &Node) -> Nanos {
     node.status.as_ref().map_or(0, |status| status.since_ns)
 }
 
 /// Returns the last note, unless a gap has followed it.
-pub(crate) fn current_observation_period(cluster: &Cluster, now: Nanos) -> Option<&Watch> {
+pub(crate) fn absence_tracking_period(cluster: &Cluster, now: Nanos) -> Option<&Watch> {
     let watch = cluster.watch.as_ref()?;
     let gap = now.saturating_sub(watch.at_ns);
     (0..=GAP_NS_MAX).contains(&gap).then_some(watch)
@@ -51,7 +51,7 @@ pub(crate) fn mass_outage_size(world: &World) -> usize {
         node.state() == NodeState::Down && said != LEFT
     };
     let lost = world.nodes().filter(is_lost);
-    let mut times: Vec<Nanos> = lost.map(|n| down_since(n)).collect();
+    let mut times: Vec<Nanos> = lost.map(|n| node_down_since(n)).collect();
     times.sort_unstable();
     let within = |first: &Nanos| {
         let end = first.saturating_add(AT_ONCE_NS);
@@ -66,7 +66,7 @@ pub(crate) fn mass_outage_size(world: &World) -> usize {
 
 impl Planner {
     /// Removes the workers that are gone for good.
-    pub(super) fn remove_absent_nodes(&mut self, draft: &mut Draft) {
+    pub(super) fn remove_absent_nodes(&mut self, draft: &mut PlanDraft) {
         self.dirty.cancel_timer(&TimerTarget::Absent);
         let now = draft.now;
         let (Some(limit), Some(cluster)) = (
@@ -80,7 +80,7 @@ impl Planner {
         if absent.is_empty() {
             return;
         }
-        let from = match current_observation_period(cluster, now) {
+        let from = match absence_tracking_period(cluster, now) {
             Some(watch) if now < watch.at_ns.saturating_add(NOTE_EVERY_NS) => {
                 let next = watch.at_ns.saturating_add(NOTE_EVERY_NS);
                 return self.dirty.set_timer(next, TimerTarget::Absent);
@@ -89,11 +89,14 @@ impl Planner {
             _ => now,
         };
         // The nodes that have the only volumes of a slot.
-        let pinned = draft.world.services().filter(|service| has_homes(service));
+        let pinned = draft
+            .world
+            .services()
+            .filter(|service| pins_slots_to_nodes(service));
         let homes = pinned.flat_map(|service| &service.homes);
         let homes: BTreeSet<&str> = homes.map(|home| home.node_id.as_str()).collect();
         let is_due = |node: &&Arc<Node>| {
-            let seen = now.saturating_sub(down_since(node).max(from));
+            let seen = now.saturating_sub(node_down_since(node).max(from));
             seen >= limit
                 && !homes.contains(node.id())
                 && volumes_with_current_copy_on(&draft.world, node.id())
@@ -107,7 +110,7 @@ impl Planner {
                 self.dirty.absent = true;
                 return;
             }
-            let down = format_duration(now.saturating_sub(down_since(node)));
+            let down = format_duration(now.saturating_sub(node_down_since(node)));
             let limit = format_duration(limit);
             let why =
                 format!("it was down for {down}, and this swarm removes workers after {limit}");
@@ -115,7 +118,9 @@ impl Planner {
                 self.observe(&draft.apply_change(change));
             }
             let node = node_display_name(node);
-            draft.reasons.push(Reason::NodeForgotten { node, why });
+            draft
+                .reasons
+                .push(DecisionReason::NodeForgotten { node, why });
         }
         let Some(cluster) = draft.world.cluster() else {
             return;

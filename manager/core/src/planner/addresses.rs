@@ -16,16 +16,16 @@ use skep_proto::v1::{
 };
 
 use super::Planner;
-use super::draft::Draft;
-use super::fit::filter::Requirements;
+use super::draft::PlanDraft;
+use super::fit::filter::TaskRequirements;
 use super::fit::networks::{
-    dynamically_addressed_networks, free_static_address, no_address_verdict, task_networks,
+    available_static_address, dynamically_addressed_networks, no_address_verdict, task_networks,
 };
 use super::fit::usage::host_port_key;
 use super::lookup::current_task_spec;
 use super::schedule::TaskGroup;
 use crate::state::network::{
-    AddressRange, attached, attached_to, dual_stack_addrs, has_ingress_port,
+    AddressRange, dual_stack_addrs, has_ingress_port, service_network_ids, task_network_ids,
 };
 use crate::state::node::is_listening_on;
 use crate::state::service::CHOSEN_PORTS;
@@ -88,7 +88,7 @@ pub(super) fn has_address_on(addresses: &[NetworkAddress], network_id: &str) -> 
 /// Whether a task of a service has an address on a network.
 pub(super) fn has_task_on_network(world: &World, service_id: &str, network_id: &str) -> bool {
     let mut tasks = world.tasks_of_service(service_id);
-    tasks.any(|task| has_address_on(task.held_addresses(), network_id))
+    tasks.any(|task| has_address_on(task.allocated_addresses(), network_id))
 }
 
 /// Returns the virtual address that the user chose for the service on a network.
@@ -104,13 +104,15 @@ impl Planner {
     pub(super) fn allocate_addresses(
         &mut self,
         world: &World,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         slot: u64,
     ) -> Option<Vec<NetworkAddress>> {
         let address = |id: &str| match wants.chosen.get(id) {
-            Some(chosen) => {
-                static_address(world, id, &free_static_address(world, chosen, slot).ok()?)
-            }
+            Some(chosen) => static_address(
+                world,
+                id,
+                &available_static_address(world, chosen, slot).ok()?,
+            ),
             None => self.addresses.next_free_address(world, id),
         };
         task_networks(world, wants).map(address).collect()
@@ -121,7 +123,7 @@ impl Planner {
     pub(super) fn address_shortage(
         &mut self,
         world: &World,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         tasks: usize,
         now: Nanos,
     ) -> Option<(usize, Verdict)> {
@@ -170,7 +172,7 @@ impl Planner {
 
     /// Retries all tasks and services that wait for an address after some were released, and
     /// deletes removed networks with no address in use. Returns whether anything was marked dirty.
-    pub(super) fn handle_released_addresses(&mut self, draft: &mut Draft) -> bool {
+    pub(super) fn handle_released_addresses(&mut self, draft: &mut PlanDraft) -> bool {
         for group in std::mem::take(&mut self.addresses.waiting_groups) {
             self.queue.retry_group(&group);
         }
@@ -191,7 +193,7 @@ impl Planner {
                 let service = draft.world.service(service);
                 service.is_some_and(|s| s.virtual_addresses.iter().any(|a| a.network_id == id))
             };
-            for service in draft.world.services_on(&id).filter(on_it) {
+            for service in draft.world.services_on_network(&id).filter(on_it) {
                 self.dirty.services.insert(service.into());
                 marked = true;
             }
@@ -205,7 +207,7 @@ impl Planner {
 
     /// Allocates a service's virtual addresses and published
     /// ports, and releases those that it does not need.
-    pub(super) fn reconcile_endpoint(&mut self, draft: &mut Draft, service_id: &str) {
+    pub(super) fn reconcile_endpoint(&mut self, draft: &mut PlanDraft, service_id: &str) {
         let Some(service) = draft.world.service(service_id) else {
             return;
         };
@@ -249,12 +251,12 @@ fn vip_networks(world: &World, service: &Service) -> BTreeSet<String> {
         return BTreeSet::new();
     }
     let through = |wanted: bool| world.ingress().filter(|_| wanted).map(|n| n.id());
-    let mut on: BTreeSet<&str> = attached(spec)
+    let mut on: BTreeSet<&str> = service_network_ids(spec)
         .chain(through(has_ingress_port(endpoint)))
         .collect();
     if is_updating(service) {
         for template in &service.templates {
-            let older = template.task.iter().flat_map(attached_to);
+            let older = template.task.iter().flat_map(task_network_ids);
             let older = older.chain(through(has_ingress_port(template.endpoint.as_ref())));
             on.extend(older.filter(|id| has_address_on(&service.virtual_addresses, id)));
         }
@@ -298,7 +300,7 @@ fn assign_ports(world: &World, service: &Service) -> Vec<PortConfig> {
             let is_own = |other: &Arc<Service>| other.id() == service.id();
             let is_listening = |node: &Arc<Node>| is_listening_on(node, port.protocol(), *n);
             !own.contains(&key)
-                && world.publishers(key).all(is_own)
+                && world.services_publishing_port(key).all(is_own)
                 && !world.nodes().any(is_listening)
         };
         let untried = untried.entry(port.protocol).or_insert(CHOSEN_PORTS);

@@ -8,16 +8,16 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState};
 
 use super::disconnect::should_keep_original_task;
-use super::draft::Draft;
-use super::fit::filter::Requirements;
-use super::fit::is_outdated;
+use super::draft::PlanDraft;
+use super::fit::filter::TaskRequirements;
+use super::fit::is_task_outdated;
 use super::lookup::{is_active_node, node_name_or};
 use super::task_records::occupies_slot;
-use super::{Because, Planner, Reason, volumes};
+use super::{DecisionReason, Planner, TaskActionCause, volumes};
 use crate::state::SlotKey;
 
 impl Planner {
-    pub(super) fn readopt_task(&mut self, draft: &mut Draft, key: &SlotKey) {
+    pub(super) fn readopt_task(&mut self, draft: &mut PlanDraft, key: &SlotKey) {
         if self.dirty.returned.is_empty() {
             return;
         }
@@ -25,7 +25,7 @@ impl Planner {
             return;
         };
         let records = draft.slot_tasks(key);
-        let wants = Requirements::new(&service, service.template_version);
+        let wants = TaskRequirements::new(&service, service.template_version);
         let came_back = |task: &&Arc<Task>| {
             task.desired() == TaskState::Shutdown
                 && occupies_slot(&service, task)
@@ -35,7 +35,7 @@ impl Planner {
                     .world
                     .node(&task.node_id)
                     .is_some_and(|n| is_active_node(n))
-                && !is_outdated(&draft.world, &service, &wants, task)
+                && !is_task_outdated(&draft.world, &service, &wants, task)
                 && volumes::volume_stop_reason(&draft.world, task).is_none()
         };
         let Some(old) = records.iter().rfind(came_back) else {
@@ -50,7 +50,7 @@ impl Planner {
                 TaskState::Running => TaskState::Shutdown,
                 _ => TaskState::Remove,
             };
-            self.stop_task(draft, task, kept, Because::Superseded);
+            self.stop_task(draft, task, kept, TaskActionCause::Superseded);
         }
         self.patch_task(draft, old.id(), |patch| {
             patch.set_desired(TaskState::Running)
@@ -58,6 +58,6 @@ impl Planner {
         self.reconcile_slot_volumes(draft, &service, key);
         let task = old.short_name();
         let node = node_name_or(&draft.world, &old.node_id, "");
-        draft.reasons.push(Reason::Adopted { task, node });
+        draft.reasons.push(DecisionReason::Adopted { task, node });
     }
 }

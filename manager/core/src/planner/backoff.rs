@@ -25,7 +25,7 @@ const TRY_NS_MAX: Nanos = 15 * SECOND_NS;
 
 /// Whether a task ended before it ran, because its image or container could
 /// not be obtained or started, or its dependencies were not met in time. `ran_ns`: how long it ran, if that is known.
-pub(super) fn never_ran(task: &Task, ran_ns: Option<Nanos>) -> bool {
+pub(super) fn failed_before_running(task: &Task, ran_ns: Option<Nanos>) -> bool {
     let container = task.status.as_ref().and_then(|s| s.container.as_ref());
     match task.state() {
         TaskState::Rejected => true,

@@ -10,11 +10,11 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, Node, NodeState, Service, Task, TaskState, UpdateOrder};
 
 use super::dirty::TimerTarget;
-use super::draft::Draft;
+use super::draft::PlanDraft;
 use super::restart_policy::{current_restart_policy, may_restart};
 use super::task_records::{NewTask, age_sort_key, exited_without_stop_request, occupies_slot};
 use super::template_choice::template_for_restart;
-use super::{Because, Planner, disconnect, home, volumes};
+use super::{Planner, TaskActionCause, disconnect, home, volumes};
 use crate::state::service::addresses::has_static_addrs;
 use crate::state::{Nanos, SECOND_NS, SlotKey, World};
 
@@ -54,7 +54,7 @@ fn drains_gracefully(world: &World, service: &Service, task: &Task) -> bool {
 /// Whether `task` runs on a drained node only until its
 /// successor is prepared, and stops before that one starts.
 pub(crate) fn must_stop_before_replacement(world: &World, service: &Service, task: &Task) -> bool {
-    eviction_reason(world, service, task) == Some(Because::NodeDrained)
+    eviction_reason(world, service, task) == Some(TaskActionCause::NodeDrained)
         && !can_overlap_with_replacement(world, service, task)
 }
 
@@ -70,18 +70,22 @@ pub(super) fn is_marked_for_move(task: &Task) -> bool {
 }
 
 /// Returns why a running task is to leave its node gracefully; `None` when it stays.
-pub(crate) fn eviction_reason(world: &World, service: &Service, task: &Task) -> Option<Because> {
+pub(crate) fn eviction_reason(
+    world: &World,
+    service: &Service,
+    task: &Task,
+) -> Option<TaskActionCause> {
     if !task.is_live() || task.state() != TaskState::Running {
         return None;
     }
     if is_marked_for_move(task) {
-        return Some(Because::Rebalanced);
+        return Some(TaskActionCause::Rebalanced);
     }
     let node = world.node(&task.node_id)?;
     let drained = node.availability() == Availability::Drain
         && drains_gracefully(world, service, task)
         && !volumes::is_waiting_for_volume_move(world, task);
-    drained.then_some(Because::NodeDrained)
+    drained.then_some(TaskActionCause::NodeDrained)
 }
 
 /// Whether `task` is not replaced at once although its node is drained or
@@ -150,7 +154,7 @@ impl SlotEviction {
 
 impl Planner {
     /// Creates successors for tasks that have to leave their nodes, as many as the budget allows.
-    pub(super) fn start_graceful_evictions(&mut self, draft: &mut Draft, service: &Service) {
+    pub(super) fn start_graceful_evictions(&mut self, draft: &mut PlanDraft, service: &Service) {
         let Some(fleet) = self.slot_indexes.get(&service.id().into()) else {
             return;
         };
@@ -171,7 +175,7 @@ impl Planner {
             let Some((task, because)) = records.iter().find_map(leaving) else {
                 continue;
             };
-            let first = because == Because::Rebalanced
+            let first = because == TaskActionCause::Rebalanced
                 || can_overlap_with_replacement(&draft.world, service, &task);
             if !first {
                 if budget.is_some_and(|most| missing >= most) {
@@ -194,9 +198,9 @@ impl Planner {
     /// prepared, or cannot be. Returns why, if it stopped the task.
     pub(super) fn stop_drained_task(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         key: &SlotKey,
-    ) -> Option<Because> {
+    ) -> Option<TaskActionCause> {
         let service = draft.service(&key.service_id)?;
         let records = draft.slot_tasks(key);
         let task = records
@@ -215,13 +219,18 @@ impl Planner {
             self.dirty.set_timer(until, TimerTarget::Slot(key.clone()));
             return None;
         }
-        self.stop_task(draft, task, TaskState::Shutdown, Because::NodeDrained);
-        Some(Because::NodeDrained)
+        self.stop_task(
+            draft,
+            task,
+            TaskState::Shutdown,
+            TaskActionCause::NodeDrained,
+        );
+        Some(TaskActionCause::NodeDrained)
     }
 
     /// Cancels a rebalancing move if the new task fits on no
     /// node, or fails, because the old task can stay where it is.
-    pub(super) fn cancel_failed_move(&mut self, draft: &mut Draft, key: &SlotKey) {
+    pub(super) fn cancel_failed_move(&mut self, draft: &mut PlanDraft, key: &SlotKey) {
         let records = draft.slot_tasks(key);
         let Some(task) = records.iter().find(|t| is_marked_for_move(t)).cloned() else {
             return;
@@ -241,7 +250,7 @@ impl Planner {
             return;
         }
         if next.is_live() {
-            self.stop_task(draft, &next, TaskState::Remove, Because::Superseded);
+            self.stop_task(draft, &next, TaskState::Remove, TaskActionCause::Superseded);
         }
         self.patch_task(draft, task.id(), |patch| patch.clear_verdict = true);
     }

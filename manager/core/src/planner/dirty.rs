@@ -7,14 +7,16 @@ use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, NodeState, Service, Task, TaskState};
 
-use super::hold::{slots_with_changed_holds, slots_with_holds};
+use super::hold::{slots_with_changed_locks, slots_with_locks};
 use super::lookup::status_applied_at;
 use super::settings::{
     configured_history_limit, is_down_worker, node_removal_timeout, rebalance_settings,
 };
 use crate::state::service::{is_singleton, sleep};
-use crate::state::volume::{changed_volume_names, current_node_id, same_except_volumes};
-use crate::state::{Applied, Changed, Id, Nanos, SlotKey, World, backup, update_phase};
+use crate::state::volume::{changed_volume_names, current_node_id, nodes_equal_ignoring_volumes};
+use crate::state::{
+    AppliedTransaction, Id, Nanos, ObjectChange, SlotKey, World, backup, update_phase,
+};
 
 /// Object that is re-evaluated when its timer is due.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,7 +84,7 @@ impl DirtySet {
             nodes: down.map(|n| n.id().into()).collect(),
             placing: world.nodes().map(|n| n.id().into()).collect(),
             changed_services: world.services().map(|s| s.id().into()).collect(),
-            slots: world.services().flat_map(|s| slots_with_holds(s)).collect(),
+            slots: world.services().flat_map(|s| slots_with_locks(s)).collect(),
             volumes: world.volumes().map(|v| v.name.clone()).collect(),
             addresses_released: true,
             absent: true,
@@ -96,24 +98,24 @@ impl DirtySet {
         dirty
     }
 
-    pub fn observe(&mut self, applied: &Applied) {
+    pub fn observe(&mut self, applied: &AppliedTransaction) {
         for changed in &applied.changed {
             match changed {
-                Changed::Cluster(before, after) => {
+                ObjectChange::Cluster(before, after) => {
                     self.observe_cluster(before.as_deref(), after.as_deref());
                 }
-                Changed::Node(before, after) => {
+                ObjectChange::Node(before, after) => {
                     self.observe_node(before.as_deref(), after.as_deref())
                 }
-                Changed::Service(before, after) => {
+                ObjectChange::Service(before, after) => {
                     self.observe_service(before.as_deref(), after.as_deref());
                 }
-                Changed::Task(before, after) => {
+                ObjectChange::Task(before, after) => {
                     self.observe_task(before.as_deref(), after.as_deref())
                 }
                 // Services refer to secrets and configs in their specs, whose changes are observed.
-                Changed::Secret(..) | Changed::Config(..) => {}
-                Changed::Volume(before, after) => {
+                ObjectChange::Secret(..) | ObjectChange::Config(..) => {}
+                ObjectChange::Volume(before, after) => {
                     let name = changed.key().1;
                     self.volumes.insert(name.to_owned());
                     if before.as_deref().and_then(current_node_id)
@@ -122,7 +124,7 @@ impl DirtySet {
                         self.relocated.insert(name.to_owned());
                     }
                 }
-                Changed::Network(..) => self.addresses_released = true,
+                ObjectChange::Network(..) => self.addresses_released = true,
             }
         }
     }
@@ -136,7 +138,7 @@ impl DirtySet {
         let forgets = |c: Option<&Cluster>| node_removal_timeout(c.and_then(|c| c.spec.as_ref()));
         self.absent |= forgets(before) != forgets(after);
         let evens = rebalance_settings;
-        let backs_up = |c: Option<&Cluster>| c.and_then(backup::schedule).is_some();
+        let backs_up = |c: Option<&Cluster>| c.and_then(backup::cluster_backup_schedule).is_some();
         if limit(before) != limit(after)
             || placing(before) != placing(after)
             || evens(before) != evens(after)
@@ -177,7 +179,7 @@ impl DirtySet {
             !before.virtual_addresses.is_empty() && before.virtual_addresses != now
         });
         if let (Some(before), Some(after)) = (before, after) {
-            self.slots.extend(slots_with_changed_holds(before, after));
+            self.slots.extend(slots_with_changed_locks(before, after));
         }
         let began = update_phase::started_at;
         let task = |s: &'_ Service| s.spec.as_ref().map(|spec| spec.task.clone());
@@ -202,8 +204,8 @@ impl DirtySet {
     }
 
     fn observe_task(&mut self, before: Option<&Task>, after: Option<&Task>) {
-        self.addresses_released |= before.is_some_and(|t| !t.held_addresses().is_empty())
-            && after.is_none_or(|t| t.held_addresses().is_empty());
+        self.addresses_released |= before.is_some_and(|t| !t.allocated_addresses().is_empty())
+            && after.is_none_or(|t| t.allocated_addresses().is_empty());
         // A task never changes its slot.
         if let Some(task) = after.or(before) {
             self.slots.insert(SlotKey::for_task(task));
@@ -287,7 +289,12 @@ fn slot_settings_unchanged(before: &Service, after: &Service) -> bool {
         runs.map(|r| (r.iteration, r.ended_at_ns == 0)).collect()
     };
     let waits_for = |s: &Service| s.spec.as_ref().map(|s| s.depends_on.clone());
-    let sleeps = |s: &Service| (sleep::is_asleep(s), sleep::last_scaled_to_zero_at(s));
+    let sleeps = |s: &Service| {
+        (
+            sleep::is_scaled_to_zero(s),
+            sleep::last_scaled_to_zero_at(s),
+        )
+    };
     before.is_stopped() == after.is_stopped()
         && sleeps(before) == sleeps(after)
         && before.is_on_standby() == after.is_on_standby()
@@ -313,7 +320,7 @@ fn placement_inputs_unchanged(before: &Node, after: &Node) -> bool {
     before.state() == after.state()
         && before.spec == after.spec
         && before.role == after.role
-        && same_except_volumes(before, after)
+        && nodes_equal_ignoring_volumes(before, after)
         && lists_all(before) == lists_all(after)
         && addr(before) == addr(after)
 }

@@ -3,7 +3,7 @@
 
 use skep_proto::v1::{DisconnectPolicy, Node, Service, Task, TaskState, WhenBack};
 
-use super::lookup::went_down_at;
+use super::lookup::node_down_time;
 use crate::state::Nanos;
 
 fn disconnect_policy(service: &Service) -> Option<DisconnectPolicy> {
@@ -19,7 +19,7 @@ pub(crate) enum ReplacementTime {
 
 /// Returns when tasks on `node` are replaced; `None` while it is not down.
 pub(crate) fn replacement_time(service: &Service, node: &Node) -> Option<ReplacementTime> {
-    let down_at = went_down_at(node)?;
+    let down_at = node_down_time(node)?;
     let policy = disconnect_policy(service).unwrap_or_default();
     if policy.never_replace {
         return Some(ReplacementTime::Never);

@@ -12,18 +12,20 @@ use skep_proto::v1::{Change, ClusterSpec, Kind, Service, Task, TaskPatch, change
 
 use super::read_cache::ReadCache;
 use super::task_records;
-use super::{CHANGES_MAX, Reason};
+use super::{CHANGES_MAX, DecisionReason};
 use crate::state::change::{put, remove};
-use crate::state::{Applied, ById, Changed, Id, Nanos, SERVICE_BYTES_MAX, Seed, SlotKey, World};
+use crate::state::{
+    AppliedTransaction, Id, IdMap, Nanos, ObjectChange, SERVICE_BYTES_MAX, Seed, SlotKey, World,
+};
 
 /// Planned changes, and the replicated state with them applied.
-pub(super) struct Draft {
+pub(super) struct PlanDraft {
     pub world: World,
     pub now: Nanos,
     pub seed: Seed,
     /// State version that the decision will have; new task templates are numbered by it.
     pub version: u64,
-    pub reasons: Vec<Reason>,
+    pub reasons: Vec<DecisionReason>,
     /// Failed tasks of updates that are not in the services' statuses yet, by service id.
     pub failures: BTreeMap<ServiceId, UpdateFailures>,
     /// Changes in the order made; `None` where a later one undid an earlier one.
@@ -38,7 +40,7 @@ pub(super) struct Draft {
 /// Index of each object's change, by id. Tasks have their own map, because most changes are theirs.
 #[derive(Default)]
 struct ChangeIndex {
-    tasks: ById<usize>,
+    tasks: IdMap<usize>,
     others: BTreeMap<(Kind, Id), usize>,
 }
 
@@ -74,7 +76,7 @@ enum PlannedChange {
     Task(Id),
 }
 
-impl Draft {
+impl PlanDraft {
     pub fn new(world: &World, now: Nanos, seed: Seed) -> Self {
         Self {
             version: world.version() + 1,
@@ -111,14 +113,14 @@ impl Draft {
     pub fn new_task_id(&mut self) -> String {
         loop {
             self.tasks_made += 1;
-            let id = self.seed.id_of_task(self.version, self.tasks_made);
+            let id = self.seed.generate_task_id(self.version, self.tasks_made);
             if self.world.task(&id).is_none() {
                 return id;
             }
         }
     }
 
-    pub fn put_task(&mut self, task: Task) -> Applied {
+    pub fn put_task(&mut self, task: Task) -> AppliedTransaction {
         let id = Id::from(task.id());
         let key = (Kind::Task, id.clone());
         let applied = self.world.apply_task(task, self.now);
@@ -129,15 +131,15 @@ impl Draft {
 
     /// Changes a service. One that would fit into no log entry stays as it is: it could never be
     /// committed, and the leader would decide the same again and again.
-    pub fn put_service(&mut self, service: Service) -> Applied {
+    pub fn put_service(&mut self, service: Service) -> AppliedTransaction {
         let bytes = service.encoded_len();
         if bytes > SERVICE_BYTES_MAX {
             let service = service.name().to_owned();
-            let reason = Reason::TooLarge { service, bytes };
+            let reason = DecisionReason::TooLarge { service, bytes };
             if !self.reasons.contains(&reason) {
                 self.reasons.push(reason);
             }
-            return Applied::default();
+            return AppliedTransaction::default();
         }
         let key = (Kind::Service, Id::from(service.id()));
         let put = put(service);
@@ -147,7 +149,7 @@ impl Draft {
     }
 
     /// Applies a patch to a task, merged into an earlier patch of the same task.
-    pub fn patch_task(&mut self, patch: TaskPatch) -> Applied {
+    pub fn patch_task(&mut self, patch: TaskPatch) -> AppliedTransaction {
         let key = (Kind::Task, Id::from(patch.id.as_str()));
         let applied = self.world.apply_patch(&patch, self.now);
         self.recent.get_mut().observe(&applied);
@@ -163,7 +165,7 @@ impl Draft {
 
     /// Removes an object that is no task: a secret or config revision, or a network, that nothing uses
     /// any more, or a node.
-    pub fn remove_object(&mut self, kind: Kind, id: &str) -> Applied {
+    pub fn remove_object(&mut self, kind: Kind, id: &str) -> AppliedTransaction {
         let key = (kind, Id::from(id));
         let change = remove(kind, id);
         let applied = self.apply_to_world(&change);
@@ -172,7 +174,7 @@ impl Draft {
     }
 
     /// Applies a change as a verb makes it.
-    pub fn apply_change(&mut self, change: Change) -> Applied {
+    pub fn apply_change(&mut self, change: Change) -> AppliedTransaction {
         match change.change {
             Some(change::Change::Task(patch)) => self.patch_task(*patch),
             Some(change::Change::Remove(removal)) => {
@@ -181,7 +183,7 @@ impl Draft {
             other => {
                 let change = Change { change: other };
                 let applied = self.apply_to_world(&change);
-                let key = applied.changed.first().map(Changed::key);
+                let key = applied.changed.first().map(ObjectChange::key);
                 if let Some((kind, id)) = key {
                     self.record_change((kind, id.into()), PlannedChange::Change(change));
                 }
@@ -190,7 +192,7 @@ impl Draft {
         }
     }
 
-    pub fn remove_task(&mut self, id: &str) -> Applied {
+    pub fn remove_task(&mut self, id: &str) -> AppliedTransaction {
         let removal = remove(Kind::Task, id);
         let applied = self.apply_to_world(&removal);
         let key = (Kind::Task, Id::from(id));
@@ -202,7 +204,7 @@ impl Draft {
         applied
     }
 
-    pub fn finish(self) -> (Vec<Change>, Vec<Reason>) {
+    pub fn finish(self) -> (Vec<Change>, Vec<DecisionReason>) {
         let Self { world, changes, .. } = self;
         let made = |planned: &Option<PlannedChange>| match planned {
             Some(PlannedChange::Task(id)) => world.task(id).cloned(),
@@ -240,7 +242,7 @@ impl Draft {
         self.changes.push(Some(planned));
     }
 
-    fn apply_to_world(&mut self, change: &Change) -> Applied {
+    fn apply_to_world(&mut self, change: &Change) -> AppliedTransaction {
         let applied = self.world.apply_change(change, self.now);
         self.recent.get_mut().observe(&applied);
         applied

@@ -12,15 +12,15 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, SlotHome, SwarmVolume, Task, TaskState};
 
 use super::Planner;
-use super::draft::Draft;
+use super::draft::PlanDraft;
 use super::lookup::is_down_or_gone;
 use crate::state::World;
-use crate::state::service::has_homes;
+use crate::state::service::pins_slots_to_nodes;
 use crate::state::volume::current_node_id;
 
 /// Returns the home node of a slot, which has its volume.
 pub(super) fn slot_home_node(service: &Service, slot: u64) -> Option<&str> {
-    if service.homes.is_empty() || !has_homes(service) {
+    if service.homes.is_empty() || !pins_slots_to_nodes(service) {
         return None;
     }
     let at = service.homes.binary_search_by_key(&slot, |h| h.slot).ok()?;
@@ -61,7 +61,7 @@ pub(super) fn home_node_from_tasks(world: &World, records: &[Arc<Task>]) -> Opti
 
 impl Planner {
     /// Marks the services with a home node that was removed, so that they drop it.
-    pub(super) fn mark_services_pinned_to_node(&mut self, draft: &Draft, node_id: &str) {
+    pub(super) fn mark_services_pinned_to_node(&mut self, draft: &PlanDraft, node_id: &str) {
         if draft.world.node(node_id).is_some() {
             return;
         }
@@ -72,8 +72,8 @@ impl Planner {
     }
 
     /// Stores the home nodes of a service's slots, and drops those of removed slots and nodes.
-    pub(super) fn record_home_nodes(&mut self, draft: &mut Draft, service: &Service) {
-        let keeps = has_homes(service);
+    pub(super) fn record_home_nodes(&mut self, draft: &mut PlanDraft, service: &Service) {
+        let keeps = pins_slots_to_nodes(service);
         if !keeps && service.homes.is_empty() {
             return;
         }

@@ -36,7 +36,7 @@ pub(crate) fn is_down_or_gone(world: &World, id: &str) -> bool {
 }
 
 /// Returns when the node went down; `None` if it is not down.
-pub(crate) fn went_down_at(node: &Node) -> Option<Nanos> {
+pub(crate) fn node_down_time(node: &Node) -> Option<Nanos> {
     let status = node.status.as_ref()?;
     (status.state() == NodeState::Down).then_some(status.since_ns)
 }

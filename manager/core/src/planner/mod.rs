@@ -64,22 +64,22 @@ use std::collections::BTreeSet;
 use skep_proto::id::ServiceId;
 use skep_proto::v1::Change;
 
-use crate::state::{Applied, ById, Nanos, World};
+use crate::state::{AppliedTransaction, IdMap, Nanos, World};
 use addresses::AddressAllocator;
 use dirty::DirtySet;
 use fit::affinity::Affinities;
-use fit::usage::Usage;
+use fit::usage::ClusterUsage;
 use jobs::RunsByJob;
-use order::StartOrder;
+use order::DependencyTracker;
 use schedule::{CachedRequirements, NodeIndex, NodeReservations, PendingQueue};
 use slot_index::SlotIndexes;
 
 pub use crate::compat::planner::*;
 pub use fit::probe::node_rejection_reason;
-pub use foresee::{Forecast, foresee};
+pub use foresee::{SimulationResult, simulate_changes};
 pub use home::with_slot_home_node;
 pub use order::{dependency_wait_message, has_waiting_dependents};
-pub use reason::{Because, Reason};
+pub use reason::{DecisionReason, TaskActionCause};
 
 /// Maximum changes per decision, which keeps a log entry below 2 MB. If there
 /// are more, `wake_at` is `now`, so that the next decision follows at once.
@@ -90,18 +90,18 @@ pub const CHANGES_MAX: usize = 4_000;
 pub struct Planner {
     dirty: DirtySet,
     slot_indexes: SlotIndexes,
-    usage: Usage,
+    usage: ClusterUsage,
     queue: PendingQueue,
     nodes: NodeIndex,
     affinities: Affinities,
     reservations: NodeReservations,
     addresses: AddressAllocator,
     /// Cached placement requirements of each service's tasks.
-    wants: ById<Vec<CachedRequirements>>,
+    wants: IdMap<Vec<CachedRequirements>>,
     /// Ids of the global services.
     globals: BTreeSet<ServiceId>,
     jobs: RunsByJob,
-    order: StartOrder,
+    order: DependencyTracker,
     /// Services whose tasks may be unevenly spread; tracked only while rebalancing is on.
     uneven: BTreeSet<ServiceId>,
     /// Subset of `uneven` whose moves found no node with room; retried when resources are freed.
@@ -112,13 +112,13 @@ pub struct Planner {
 
 /// Result of [`Planner::decide`]: what to commit, when to decide again, and why.
 #[derive(Debug, Clone, Default)]
-pub struct Decision {
+pub struct PlannerOutput {
     /// Changes to commit as one transaction, in this order.
     pub changes: Vec<Change>,
     /// Time of the next decision if nothing changes before; never before `now`.
     pub wake_at: Option<Nanos>,
     /// Reasons for the changes, for the log.
-    pub reasons: Vec<Reason>,
+    pub reasons: Vec<DecisionReason>,
 }
 
 impl Planner {
@@ -131,7 +131,7 @@ impl Planner {
     }
 
     /// Marks what a transaction changed. Idempotent; the cost is proportional to the changes.
-    pub fn observe(&mut self, applied: &Applied) {
+    pub fn observe(&mut self, applied: &AppliedTransaction) {
         self.dirty.observe(applied);
     }
 }

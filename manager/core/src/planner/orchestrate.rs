@@ -6,13 +6,13 @@ use skep_proto::v1::Service;
 
 use super::Planner;
 use super::dirty::TimerTarget;
-use super::draft::Draft;
+use super::draft::PlanDraft;
 use super::reap::without_unused_templates;
-use crate::state::file::unreferenced;
+use crate::state::file::unreferenced_revisions;
 
 impl Planner {
     /// Takes the steps for one service.
-    pub(super) fn orchestrate_service(&mut self, draft: &mut Draft, service_id: &str) {
+    pub(super) fn orchestrate_service(&mut self, draft: &mut PlanDraft, service_id: &str) {
         self.dirty
             .cancel_timer(&TimerTarget::Service(service_id.into()));
         self.clear_wake_failure(draft, service_id);
@@ -33,23 +33,23 @@ impl Planner {
         // A job has no rolling update; that of a stopped service waits until it is started.
         if !service.is_job() && !service.is_stopped() {
             self.advance_update(draft, &service);
-            self.run_step_if_settled(draft, service_id, Self::record_home_nodes);
-            self.run_step_if_settled(draft, service_id, Self::start_graceful_evictions);
-            self.run_step_if_settled(draft, service_id, Self::rebalance_service);
+            self.run_step_unless_slots_dirty(draft, service_id, Self::record_home_nodes);
+            self.run_step_unless_slots_dirty(draft, service_id, Self::start_graceful_evictions);
+            self.run_step_unless_slots_dirty(draft, service_id, Self::rebalance_service);
         } else if draft.world.supports_volumes() {
-            self.run_step_if_settled(draft, service_id, Self::record_home_nodes);
+            self.run_step_unless_slots_dirty(draft, service_id, Self::record_home_nodes);
         }
         self.reconcile_endpoint(draft, service_id);
         self.plan_volume_backups(draft, service_id);
-        self.run_step_if_settled(draft, service_id, Self::drop_unused_templates);
+        self.run_step_unless_slots_dirty(draft, service_id, Self::drop_unused_templates);
     }
 
     /// Takes a step with the service as it is now, unless an earlier step has left slots to evaluate.
-    fn run_step_if_settled(
+    fn run_step_unless_slots_dirty(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service_id: &str,
-        step: impl FnOnce(&mut Self, &mut Draft, &Service),
+        step: impl FnOnce(&mut Self, &mut PlanDraft, &Service),
     ) {
         if self.dirty.slots.is_empty()
             && let Some(service) = draft.service(service_id)
@@ -59,13 +59,13 @@ impl Planner {
     }
 
     /// Drops the templates that no task record refers to, and the files that only they used.
-    fn drop_unused_templates(&mut self, draft: &mut Draft, service: &Service) {
+    fn drop_unused_templates(&mut self, draft: &mut PlanDraft, service: &Service) {
         let index = self.slot_indexes.get(&service.id().into());
         let Some(trimmed) = index.and_then(|i| without_unused_templates(service, &i.templates))
         else {
             return;
         };
-        let removals = unreferenced(&draft.world, [(service, Some(&trimmed))], None);
+        let removals = unreferenced_revisions(&draft.world, [(service, Some(&trimmed))], None);
         self.observe(&draft.put_service(trimmed));
         for removal in removals {
             draft.remove_object(removal.kind(), &removal.id);

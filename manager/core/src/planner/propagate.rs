@@ -8,7 +8,7 @@ use skep_proto::v1::{Node, Resources, Task, TaskState};
 
 use super::Planner;
 use super::dirty::TimerTarget;
-use super::draft::Draft;
+use super::draft::PlanDraft;
 use super::fit::generic::{AllocationsByKind, adjust_allocated_resources, is_still_available};
 use super::lookup::is_active_node;
 use super::settings::rebalance_settings;
@@ -19,7 +19,7 @@ use crate::state::SlotKey;
 impl Planner {
     /// Handles a service that was created, changed or removed:
     /// marks all its slots dirty, and updates the indexes.
-    pub(super) fn handle_service_change(&mut self, draft: &mut Draft, service_id: &str) {
+    pub(super) fn handle_service_change(&mut self, draft: &mut PlanDraft, service_id: &str) {
         let slots = draft.world.slots_of_service(service_id);
         self.dirty.slots.extend(slots.cloned());
         for freed in self.affinities.sync_service(&draft.world, service_id) {
@@ -56,7 +56,7 @@ impl Planner {
 
     /// Handles a node that was added, changed or removed: marks the slots of its
     /// tasks dirty, and the slots that global services have or should have on it.
-    pub(super) fn handle_node_change(&mut self, draft: &mut Draft, node_id: &str) {
+    pub(super) fn handle_node_change(&mut self, draft: &mut PlanDraft, node_id: &str) {
         self.dirty.cancel_timer(&TimerTarget::Node(node_id.into()));
         let tasks: Vec<Arc<Task>> = draft.world.tasks_on_node(node_id).cloned().collect();
         let own = tasks.iter().map(|t| SlotKey::for_task(t));
@@ -83,7 +83,12 @@ impl Planner {
 
     /// Returns the tasks that may not stay on the node, because it does not
     /// meet their requirements or has less than their reservations add up to.
-    fn tasks_to_evict(&mut self, draft: &Draft, node: &Node, tasks: &[Arc<Task>]) -> Vec<TaskId> {
+    fn tasks_to_evict(
+        &mut self,
+        draft: &PlanDraft,
+        node: &Node,
+        tasks: &[Arc<Task>],
+    ) -> Vec<TaskId> {
         let live = tasks.iter().filter(|t| t.slot != 0 && t.is_live());
         let mut live: Vec<&Arc<Task>> = live.collect();
         live.sort_by_key(|t| t.meta().created_at_ns);
@@ -96,7 +101,7 @@ impl Planner {
                 continue;
             };
             let wants = self.cached_requirements(service, task.template_version);
-            let reserved = task.reserved();
+            let reserved = task.reserved_resources();
             let cpus = used.nano_cpus.saturating_add(reserved.nano_cpus);
             let memory = used.memory_bytes.saturating_add(reserved.memory_bytes);
             let too_much = (reserved.nano_cpus > 0 && cpus > capacity.nano_cpus)

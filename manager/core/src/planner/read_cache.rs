@@ -7,7 +7,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task};
 
 use super::task_records::{age_sort_key, slot_tasks_oldest_first};
-use crate::state::{Applied, Changed, SlotKey, World};
+use crate::state::{AppliedTransaction, ObjectChange, SlotKey, World};
 
 /// The last service and the last slot that were read.
 #[derive(Default)]
@@ -37,11 +37,13 @@ impl ReadCache {
     }
 
     /// Updates the cache. Has to be called with every change of the state that is read through it.
-    pub fn observe(&mut self, applied: &Applied) {
+    pub fn observe(&mut self, applied: &AppliedTransaction) {
         for changed in &applied.changed {
             match changed {
-                Changed::Task(before, after) => self.observe_task(before.as_ref(), after.as_ref()),
-                Changed::Service(..) => self.service = None,
+                ObjectChange::Task(before, after) => {
+                    self.observe_task(before.as_ref(), after.as_ref())
+                }
+                ObjectChange::Service(..) => self.service = None,
                 _ => {}
             }
         }

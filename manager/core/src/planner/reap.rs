@@ -7,25 +7,25 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task, TaskState};
 
-use super::draft::Draft;
+use super::draft::PlanDraft;
 use super::settings::effective_history_limit;
 use super::task_records::{is_finished, is_from_earlier_epoch};
-use super::{Planner, Reason, hold};
-use crate::state::service::sleep::is_asleep;
+use super::{DecisionReason, Planner, hold};
+use crate::state::service::sleep::is_scaled_to_zero;
 use crate::state::{SlotKey, World};
 
 /// Whether the task record is from before its service was stopped or asleep, and the service runs
 /// again with fewer slots.
 fn is_leftover_task(world: &World, task: &Task) -> bool {
     world.service(&task.service_id).is_some_and(|s| {
-        let runs = !s.is_stopped() && !is_asleep(s);
+        let runs = !s.is_stopped() && !is_scaled_to_zero(s);
         task.slot > s.replicas() && runs && is_from_earlier_epoch(s, task) && is_finished(task)
     })
 }
 
 /// Whether a task record is of no use, not even as history.
-pub(super) fn is_obsolete(world: &World, task: &Task) -> bool {
-    let never_placed = !task.wants_to_run() && task.state() < TaskState::Assigned;
+pub(super) fn is_task_record_obsolete(world: &World, task: &Task) -> bool {
+    let never_placed = !task.should_run() && task.state() < TaskState::Assigned;
     let node_gone = !task.node_id.is_empty() && world.node(&task.node_id).is_none();
     let removed = task.desired() == TaskState::Remove && (is_finished(task) || node_gone);
     // A global service has no slot on a removed node.
@@ -34,10 +34,11 @@ pub(super) fn is_obsolete(world: &World, task: &Task) -> bool {
 
 impl Planner {
     /// Deletes the task records that the slot does not need.
-    pub(super) fn reap_slot(&mut self, draft: &mut Draft, key: &SlotKey) {
+    pub(super) fn reap_slot(&mut self, draft: &mut PlanDraft, key: &SlotKey) {
         let mut kept: Vec<Arc<Task>> = Vec::new();
         for task in draft.slot_tasks(key) {
-            if is_obsolete(&draft.world, &task) || is_leftover_task(&draft.world, &task) {
+            if is_task_record_obsolete(&draft.world, &task) || is_leftover_task(&draft.world, &task)
+            {
                 self.delete_task_record(draft, &task);
             } else {
                 kept.push(task);
@@ -51,7 +52,7 @@ impl Planner {
         let is_held = |task: &Arc<Task>| {
             service
                 .iter()
-                .any(|s| hold::is_task_older_than_hold(s, task))
+                .any(|s| hold::task_predates_slot_lock(s, task))
         };
         // That of a held slot also says where the next task goes on, until that one has a node.
         let mut newest = kept.iter().rev().take(limit.max(1).saturating_add(1));
@@ -59,16 +60,16 @@ impl Planner {
         let limit = limit.max(1).saturating_add(usize::from(goes_on));
         let mut excess = kept.len().saturating_sub(limit);
         for task in &kept {
-            if excess > 0 && is_finished(task) && !task.wants_to_run() {
+            if excess > 0 && is_finished(task) && !task.should_run() {
                 self.delete_task_record(draft, task);
                 excess -= 1;
             }
         }
     }
 
-    pub(super) fn delete_task_record(&mut self, draft: &mut Draft, task: &Task) {
+    pub(super) fn delete_task_record(&mut self, draft: &mut PlanDraft, task: &Task) {
         self.observe(&draft.remove_task(task.id()));
-        draft.reasons.push(Reason::Forgotten {
+        draft.reasons.push(DecisionReason::Forgotten {
             task: task.short_name(),
             state: task.state(),
         });

@@ -3,18 +3,18 @@
 
 use std::fmt;
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::TaskState;
 
 /// One decision, and its cause.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reason {
+pub enum DecisionReason {
     /// A task was created because its slot had none.
     Created {
         /// Name of the task, such as `web.3`.
         task: String,
         /// Cause of the creation.
-        because: Because,
+        because: TaskActionCause,
     },
     /// A task got its node.
     Placed {
@@ -42,7 +42,7 @@ pub enum Reason {
         /// Name of the task, such as `web.3`.
         task: String,
         /// Cause of the stop.
-        because: Because,
+        because: TaskActionCause,
     },
     /// A task whose node came back keeps its slot, and its replacement is removed.
     Adopted {
@@ -101,7 +101,7 @@ pub enum Reason {
 
 /// Cause for creating or stopping a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Because {
+pub enum TaskActionCause {
     /// The service needs more tasks.
     Scale,
     /// The service needs fewer tasks.
@@ -142,7 +142,7 @@ pub enum Because {
     Rebalanced,
 }
 
-impl fmt::Display for Because {
+impl fmt::Display for TaskActionCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Scale => "the service needs more tasks",
@@ -168,7 +168,7 @@ impl fmt::Display for Because {
     }
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for DecisionReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Created { task, because } => write!(f, "{task} created: {because}"),
@@ -183,7 +183,7 @@ impl fmt::Display for Reason {
             Self::Started { task } => write!(f, "{task} may start"),
             Self::Stopped {
                 task,
-                because: Because::Ended(state),
+                because: TaskActionCause::Ended(state),
             } => {
                 write!(f, "{task} ended: {}", state.word())
             }

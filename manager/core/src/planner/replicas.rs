@@ -7,18 +7,18 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{RestartPolicy, Service, Task, TaskState};
 
 use super::backoff::is_recovering_from_failure;
-use super::draft::Draft;
+use super::draft::PlanDraft;
 use super::restart_policy::current_restart_policy;
 use super::task_records::{NewTask, slot_key};
 use super::template_choice::template_for_new_slot;
-use super::{Because, Planner};
+use super::{Planner, TaskActionCause};
 use crate::state::SlotKey;
 use crate::state::service::addresses::has_static_addrs;
-use crate::state::service::has_homes;
+use crate::state::service::pins_slots_to_nodes;
 
 impl Planner {
     /// Creates or removes slots until the service has one per replica.
-    pub(super) fn scale_service(&mut self, draft: &mut Draft, service: &Arc<Service>) {
+    pub(super) fn scale_service(&mut self, draft: &mut PlanDraft, service: &Arc<Service>) {
         let fleet = self.slot_indexes.get_or_default(&service.id().into());
         let occupied = u64::try_from(fleet.occupied).unwrap_or(u64::MAX);
         let replicas = if service.is_stopped() {
@@ -38,7 +38,7 @@ impl Planner {
                 let key = slot_key(service.id(), slot);
                 let desired = Self::initial_desired_state(draft, service, &key);
                 let template = template_for_new_slot(&draft.world, service);
-                let new = NewTask::new(template, desired, Because::Scale);
+                let new = NewTask::new(template, desired, TaskActionCause::Scale);
                 self.create_task(draft, service, &key, new);
             }
         } else if occupied > replicas {
@@ -46,7 +46,7 @@ impl Planner {
             let key = |slot| slot_key(service.id(), slot);
             let keys: Vec<SlotKey> = fleet.occupied_slot_numbers().map(key).collect();
             let are_chosen = service.spec.as_ref().is_some_and(has_static_addrs);
-            let has_own_data = has_homes(service) && draft.world.supports_volumes();
+            let has_own_data = pins_slots_to_nodes(service) && draft.world.supports_volumes();
             let victims = if are_chosen || has_own_data {
                 // The chosen addresses belong to the lowest slots, so these are kept. So are their
                 // volumes, because these are the slots that come back after a stop.
@@ -59,7 +59,7 @@ impl Planner {
                     self.dirty.services.insert(service.id().into());
                     return;
                 }
-                self.remove_slot(draft, &key, Because::ScaleDown);
+                self.remove_slot(draft, &key, TaskActionCause::ScaleDown);
             }
         }
     }
@@ -69,7 +69,7 @@ impl Planner {
 /// one task, then from the nodes with the most tasks of the service. Among these, tasks that do not
 /// run or have just failed come before healthy ones, and high slot numbers before low ones.
 fn slots_to_remove(
-    draft: &Draft,
+    draft: &PlanDraft,
     policy: &RestartPolicy,
     keys: Vec<SlotKey>,
     keep: usize,

@@ -13,14 +13,16 @@ use super::depart::{
 };
 use super::dirty::TimerTarget;
 use super::disconnect::{ReplacementTime, has_delayed_replacement, replacement_time};
-use super::draft::Draft;
-use super::fit::filter::Requirements;
-use super::fit::{is_outdated, should_slot_have_task};
+use super::draft::PlanDraft;
+use super::fit::filter::TaskRequirements;
+use super::fit::{is_task_outdated, should_slot_have_task};
 use super::lookup::template_spec;
-use super::restart_policy::{current_restart_policy, ended_at, may_restart, next_restart_history};
+use super::restart_policy::{
+    current_restart_policy, may_restart, next_restart_history, task_end_time,
+};
 use super::task_records::{NewTask, exited_without_stop_request, occupies_slot};
 use super::template_choice::{template_for_new_slot, template_for_restart};
-use super::{Because, Planner, Reason, backoff, update};
+use super::{DecisionReason, Planner, TaskActionCause, backoff, update};
 use crate::state::{Nanos, SECOND_NS, SlotKey};
 
 /// Minimum time that a successor waits for a task that
@@ -51,41 +53,45 @@ pub(super) fn task_loss_reason(
     node: Option<&Node>,
     service: &Service,
     unfit: bool,
-) -> Option<Because> {
+) -> Option<TaskActionCause> {
     if task.state() == TaskState::Orphaned {
-        return Some(Because::NodeGone);
+        return Some(TaskActionCause::NodeGone);
     }
     if task.is_terminal() {
-        return Some(Because::Ended(task.state()));
+        return Some(TaskActionCause::Ended(task.state()));
     }
     if task.node_id.is_empty() {
         return None;
     }
     let Some(node) = node else {
-        return Some(Because::NodeGone);
+        return Some(TaskActionCause::NodeGone);
     };
     if node.availability() == Availability::Drain {
-        return Some(Because::NodeDrained);
+        return Some(TaskActionCause::NodeDrained);
     }
     if node.state() == NodeState::Down {
-        return Some(Because::NodeDown);
+        return Some(TaskActionCause::NodeDown);
     }
     let is_fit = || {
-        let wants = Requirements::new(service, task.template_version);
+        let wants = TaskRequirements::new(service, task.template_version);
         let forbidden = task.is_placed() && wants.check_permissions(node).is_err();
         wants.check_constraints(node).is_ok() && !forbidden
     };
     // Replicated tasks were checked when the node changed, and `unfit` has the result.
-    (unfit || (task.slot == 0 && !is_fit())).then_some(Because::NodeUnfit)
+    (unfit || (task.slot == 0 && !is_fit())).then_some(TaskActionCause::NodeUnfit)
 }
 
 impl Planner {
     /// Tells tasks that ended or lost their node to stop. Returns the reason for the newest one.
-    pub(super) fn stop_lost_tasks(&mut self, draft: &mut Draft, key: &SlotKey) -> Option<Because> {
+    pub(super) fn stop_lost_tasks(
+        &mut self,
+        draft: &mut PlanDraft,
+        key: &SlotKey,
+    ) -> Option<TaskActionCause> {
         let mut newest = None;
         for task in draft.slot_tasks(key) {
             let service = draft.service(&key.service_id)?;
-            if !task.wants_to_run() {
+            if !task.should_run() {
                 continue;
             }
             let node = draft.world.node(&task.node_id).cloned();
@@ -102,11 +108,11 @@ impl Planner {
                 continue;
             };
             newest = Some(because);
-            if let Because::Ended(_) = because {
+            if let TaskActionCause::Ended(_) = because {
                 let since = self.dirty.ran_since.get(task.id()).copied();
                 update::count_failure(draft, &service, &task, since);
             }
-            if because == Because::NodeUnfit {
+            if because == TaskActionCause::NodeUnfit {
                 self.record_constraint_rejection(draft, &task);
             }
             self.stop_task(draft, &task, TaskState::Shutdown, because);
@@ -115,7 +121,7 @@ impl Planner {
     }
 
     /// Records why the task has to stop. Its state is unchanged until the node has stopped it.
-    fn record_constraint_rejection(&mut self, draft: &mut Draft, task: &Task) {
+    fn record_constraint_rejection(&mut self, draft: &mut PlanDraft, task: &Task) {
         let status = TaskStatus {
             message: "task rejected by constraint enforcer".to_owned(),
             error: "assigned node no longer meets constraints".to_owned(),
@@ -127,15 +133,15 @@ impl Planner {
     /// Returns how long a task that has just ended ran, if it did.
     pub(super) fn run_time_ns(&self, task: &Task) -> Option<Nanos> {
         let since = self.dirty.ran_since.get(task.id())?;
-        Some(ended_at(task)?.saturating_sub(*since))
+        Some(task_end_time(task)?.saturating_sub(*since))
     }
 
     /// Creates another task in a slot without an up-to-date one.
     pub(super) fn restart_slot(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         key: &SlotKey,
-        ended: Option<Because>,
+        ended: Option<TaskActionCause>,
     ) {
         let Some(service) = draft.service(&key.service_id) else {
             return;
@@ -149,7 +155,7 @@ impl Planner {
             if key.slot == 0 && service.current_template().is_some() {
                 let desired = Self::initial_desired_state(draft, &service, key);
                 let template = template_for_new_slot(&draft.world, &service);
-                let new = NewTask::new(template, desired, Because::NodeJoined);
+                let new = NewTask::new(template, desired, TaskActionCause::NodeJoined);
                 self.create_task(draft, &service, key, new);
             }
             return;
@@ -159,8 +165,9 @@ impl Planner {
         }
         let wants = self.cached_requirements(&service, service.template_version);
         let outdated = |task: &Task| {
-            is_outdated(&draft.world, &service, &wants, task)
-                || eviction_reason(&draft.world, &service, task) == Some(Because::NodeDrained)
+            is_task_outdated(&draft.world, &service, &wants, task)
+                || eviction_reason(&draft.world, &service, task)
+                    == Some(TaskActionCause::NodeDrained)
         };
         if records.iter().any(|t| t.is_live() && !outdated(t)) {
             return;
@@ -183,19 +190,23 @@ impl Planner {
             return;
         }
         let ended = if self.dirty.preempted.remove(last.id()) {
-            Some(Because::Preempted)
+            Some(TaskActionCause::Preempted)
         } else {
             ended
         };
         let because = ended.unwrap_or(match last.state() {
-            state if by_itself => Because::Ended(state),
-            _ if key.slot == 0 => Because::NodeJoined,
-            _ => Because::Scale,
+            state if by_itself => TaskActionCause::Ended(state),
+            _ if key.slot == 0 => TaskActionCause::NodeJoined,
+            _ => TaskActionCause::Scale,
         });
         let moved = matches!(
             because,
-            Because::NodeDrained | Because::NodeUnfit | Because::NodeJoined | Because::Preempted
-        ) || (because == Because::NodeDown && has_delayed_replacement(&service));
+            TaskActionCause::NodeDrained
+                | TaskActionCause::NodeUnfit
+                | TaskActionCause::NodeJoined
+                | TaskActionCause::Preempted
+        ) || (because == TaskActionCause::NodeDown
+            && has_delayed_replacement(&service));
         let node = draft.world.node(&last.node_id);
         let drained = node.is_some_and(|n| n.availability() == Availability::Drain);
         let ran_ns = self.run_time_ns(last);
@@ -211,7 +222,7 @@ impl Planner {
         } else {
             backoff::base_delay_ns(&policy)
         };
-        let from = ended_at(last)
+        let from = task_end_time(last)
             .filter(|at| by_itself && *at <= draft.now)
             .unwrap_or(draft.now);
         // The restart delay is for the task template that failed, not a newer one that may fix it.
@@ -223,7 +234,7 @@ impl Planner {
     }
 
     /// Starts a prepared task once its delay is over and the previous one has stopped.
-    pub(super) fn start_prepared_task(&mut self, draft: &mut Draft, key: &SlotKey) {
+    pub(super) fn start_prepared_task(&mut self, draft: &mut PlanDraft, key: &SlotKey) {
         let Some(service) = draft.service(&key.service_id) else {
             return;
         };
@@ -242,7 +253,7 @@ impl Planner {
                 continue;
             }
             let holds_up = |other: &&std::sync::Arc<Task>| {
-                other.id() != task.id() && Self::is_stopping(draft, other)
+                other.id() != task.id() && Self::is_task_stopping(draft, other)
             };
             let held_up = records.iter().filter(holds_up);
             let deadlines = held_up.map(|t| predecessor_stop_deadline(&service, task, t));
@@ -259,7 +270,7 @@ impl Planner {
                 patch.start_at_ns = Some(0);
             });
             let task = task.short_name();
-            draft.reasons.push(Reason::Started { task });
+            draft.reasons.push(DecisionReason::Started { task });
         }
     }
 }

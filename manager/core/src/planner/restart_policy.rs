@@ -40,12 +40,12 @@ fn count_restart_attempts(policy: &RestartPolicy, task: &Task, now: Nanos) -> u6
     if policy.window_ns <= 0 {
         return history.count;
     }
-    let ended = ended_at(task).unwrap_or(now);
+    let ended = task_end_time(task).unwrap_or(now);
     let since = ended.saturating_sub(policy.window_ns);
     u64::try_from(history.at_ns.iter().filter(|at| **at > since).count()).unwrap_or(u64::MAX)
 }
 
-pub(super) fn ended_at(task: &Task) -> Option<Nanos> {
+pub(super) fn task_end_time(task: &Task) -> Option<Nanos> {
     let status = task.status.as_ref()?;
     task.is_terminal().then_some(status.applied_at_ns)
 }
@@ -62,7 +62,7 @@ pub(super) fn next_restart_history(
     if !counts {
         return history;
     }
-    if backoff::never_ran(task, ran_ns) {
+    if backoff::failed_before_running(task, ran_ns) {
         history.unstarted = history.unstarted.saturating_add(1);
     } else {
         history.unstarted = 0;
@@ -89,7 +89,7 @@ pub(super) fn plan_restart(
     ran_ns: Option<Nanos>,
     now: Nanos,
 ) -> (Nanos, RestartHistory) {
-    let from = ended_at(last).filter(|at| by_itself && *at <= now);
+    let from = task_end_time(last).filter(|at| by_itself && *at <= now);
     let history = next_restart_history(policy, last, by_itself, ran_ns, now);
     let delay = if by_itself {
         backoff::next_start_delay_ns(policy, &history)

@@ -2,7 +2,7 @@
 
 use skep_proto::v1::{Cluster, ClusterSpec, Node, NodeState, Rebalance, Role};
 
-use crate::state::node::wanted_role;
+use crate::state::node::next_certificate_role;
 use crate::state::{Nanos, World};
 
 /// Returns how long a worker may be down before it is removed; `None`: for ever.
@@ -13,7 +13,7 @@ pub(crate) fn node_removal_timeout(spec: Option<&ClusterSpec>) -> Option<Nanos> 
 
 /// Whether the node is a worker that is down, and so may be gone for good.
 pub(crate) fn is_down_worker(node: &Node) -> bool {
-    node.state() == NodeState::Down && wanted_role(node) == Role::Worker
+    node.state() == NodeState::Down && next_certificate_role(node) == Role::Worker
 }
 
 /// Default number of task records kept per slot, the live one included.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, TaskState};
 
-use super::draft::Draft;
-use super::{Because, Planner};
+use super::draft::PlanDraft;
+use super::{Planner, TaskActionCause};
 use crate::state::SlotKey;
 use crate::state::service::sleep;
 
@@ -15,7 +15,7 @@ impl Planner {
     /// Stops the slot's tasks from before the service went to sleep, and keeps their records.
     pub(super) fn stop_idle_service_tasks(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Service,
         key: &SlotKey,
     ) {
@@ -24,16 +24,26 @@ impl Planner {
             return;
         }
         for task in draft.slot_tasks(key) {
-            if task.wants_to_run() && task.meta().created_at_ns < slept_at {
-                self.stop_task(draft, &task, TaskState::Shutdown, Because::ScaleDown);
+            if task.should_run() && task.meta().created_at_ns < slept_at {
+                self.stop_task(
+                    draft,
+                    &task,
+                    TaskState::Shutdown,
+                    TaskActionCause::ScaleDown,
+                );
             }
         }
     }
 
     /// Wakes the service with this name if it sleeps, because tasks of `dependent` wait for it.
-    pub(super) fn wake_dependency(&mut self, draft: &mut Draft, name: &str, dependent: &Service) {
+    pub(super) fn wake_dependency(
+        &mut self,
+        draft: &mut PlanDraft,
+        name: &str,
+        dependent: &Service,
+    ) {
         let found = draft.world.service_named(name);
-        let Some(service) = found.filter(|service| sleep::is_asleep(service)) else {
+        let Some(service) = found.filter(|service| sleep::is_scaled_to_zero(service)) else {
             return;
         };
         let mut service = Service::clone(service);
@@ -44,7 +54,7 @@ impl Planner {
     }
 
     /// Drops the failure of a service's last start once it is awake again.
-    pub(super) fn clear_wake_failure(&mut self, draft: &mut Draft, service_id: &str) {
+    pub(super) fn clear_wake_failure(&mut self, draft: &mut PlanDraft, service_id: &str) {
         let has_failed = |s: &Service| s.sleep.iter().any(|sleep| !sleep.failure.is_empty());
         let service = draft.service(service_id);
         let Some(service) = service.filter(|s| has_failed(s) && s.replicas() > 0) else {

@@ -8,12 +8,12 @@ use skep_proto::v1::{Meta, Node, Service, Task, TaskPatch, TaskState};
 
 use super::depart::{defers_replacement, eviction_reason, uses_start_first};
 use super::dirty::TimerTarget;
-use super::draft::Draft;
-use super::fit::is_outdated;
-use super::lookup::{is_active_node, is_down_or_gone, went_down_at};
+use super::draft::PlanDraft;
+use super::fit::is_task_outdated;
+use super::lookup::{is_active_node, is_down_or_gone, node_down_time};
 use super::order::PENDING;
-use super::task_records::{NewTask, new_status, occupies_slot};
-use super::{Because, Planner, Reason, hold, volumes};
+use super::task_records::{NewTask, new_task_status, occupies_slot};
+use super::{DecisionReason, Planner, TaskActionCause, hold, volumes};
 use crate::state::{Nanos, SECOND_NS, SlotKey};
 
 /// Time after which the tasks of a node that stays down count as lost.
@@ -21,12 +21,12 @@ const DOWN_NS_MAX: Nanos = 24 * 3_600 * SECOND_NS;
 
 /// Returns when the tasks of a node that is down count as lost.
 pub(super) fn orphan_deadline(node: &Node) -> Option<Nanos> {
-    Some(went_down_at(node)?.saturating_add(DOWN_NS_MAX))
+    Some(node_down_time(node)?.saturating_add(DOWN_NS_MAX))
 }
 
 impl Planner {
     /// Applies all rules to one slot.
-    pub(super) fn reconcile_slot(&mut self, draft: &mut Draft, key: &SlotKey) {
+    pub(super) fn reconcile_slot(&mut self, draft: &mut PlanDraft, key: &SlotKey) {
         self.apply_slot_rules(draft, key);
         // One evaluation reaches a fixed point, so the slot's mark from its own changes is dropped.
         // Debug builds check this.
@@ -43,7 +43,7 @@ impl Planner {
         }
     }
 
-    fn apply_slot_rules(&mut self, draft: &mut Draft, key: &SlotKey) {
+    fn apply_slot_rules(&mut self, draft: &mut PlanDraft, key: &SlotKey) {
         self.dirty.cancel_timer(&TimerTarget::Slot(key.clone()));
         let service = draft.service(&key.service_id);
         if let Some(service) = &service {
@@ -51,20 +51,20 @@ impl Planner {
         }
         let before = draft.slot_tasks(key);
         if let (Some(service), [task]) = (&service, before.as_slice())
-            && self.needs_no_action(draft, service, task)
+            && self.is_slot_converged(draft, service, task)
         {
             self.update_summary_from_tasks(draft, key, &before);
             return;
         }
         self.mark_orphans(draft, key);
         match &service {
-            None => self.remove_slot(draft, key, Because::ServiceRemoved),
+            None => self.remove_slot(draft, key, TaskActionCause::ServiceRemoved),
             Some(service) if service.is_job() => self.reconcile_job_slot(draft, service, key),
             Some(service) if service.is_stopped() => {
-                self.shut_down_slot_tasks(draft, key, Because::Stopped)
+                self.shut_down_slot_tasks(draft, key, TaskActionCause::Stopped)
             }
-            Some(service) if hold::hold_deadline(service, key, draft.now).is_some() => {
-                self.shut_down_slot_tasks(draft, key, Because::Held);
+            Some(service) if hold::slot_lock_expiry(service, key, draft.now).is_some() => {
+                self.shut_down_slot_tasks(draft, key, TaskActionCause::Held);
             }
             Some(service) => self.keep_slot_running(draft, service, key),
         }
@@ -76,7 +76,7 @@ impl Planner {
     }
 
     /// Takes the steps for a slot that should have a running task.
-    fn keep_slot_running(&mut self, draft: &mut Draft, service: &Service, key: &SlotKey) {
+    fn keep_slot_running(&mut self, draft: &mut PlanDraft, service: &Service, key: &SlotKey) {
         self.stop_idle_service_tasks(draft, service, key);
         let lost = self.stop_lost_tasks(draft, key);
         self.readopt_task(draft, key);
@@ -90,7 +90,7 @@ impl Planner {
 
     /// Whether no rule applies to `task`, the only one of its
     /// slot. This is the fast path for almost all evaluations.
-    fn needs_no_action(&self, draft: &Draft, service: &Service, task: &Task) -> bool {
+    fn is_slot_converged(&self, draft: &PlanDraft, service: &Service, task: &Task) -> bool {
         let node_is_well =
             |id: &str| id.is_empty() || draft.world.node(id).is_some_and(|n| is_active_node(n));
         task.slot != 0
@@ -103,7 +103,12 @@ impl Planner {
     }
 
     /// Stops all tasks of the slot, and has their records removed.
-    pub(super) fn remove_slot(&mut self, draft: &mut Draft, key: &SlotKey, because: Because) {
+    pub(super) fn remove_slot(
+        &mut self,
+        draft: &mut PlanDraft,
+        key: &SlotKey,
+        because: TaskActionCause,
+    ) {
         for task in draft.slot_tasks(key) {
             if task.desired() != TaskState::Remove {
                 self.stop_task(draft, &task, TaskState::Remove, because);
@@ -112,9 +117,14 @@ impl Planner {
     }
 
     /// Stops all tasks of the slot, but keeps their records.
-    fn shut_down_slot_tasks(&mut self, draft: &mut Draft, key: &SlotKey, because: Because) {
+    fn shut_down_slot_tasks(
+        &mut self,
+        draft: &mut PlanDraft,
+        key: &SlotKey,
+        because: TaskActionCause,
+    ) {
         for task in draft.slot_tasks(key) {
-            if task.wants_to_run() {
+            if task.should_run() {
                 self.stop_task(draft, &task, TaskState::Shutdown, because);
             }
         }
@@ -123,7 +133,7 @@ impl Planner {
     /// Changes the task with this id by the fields that `fill` sets.
     pub(super) fn patch_task(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         id: &str,
         fill: impl FnOnce(&mut TaskPatch),
     ) {
@@ -138,14 +148,14 @@ impl Planner {
     /// Tells a task to stop, with its record kept (SHUTDOWN) or removed (REMOVE).
     pub(super) fn stop_task(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         task: &Task,
         desired: TaskState,
-        because: Because,
+        because: TaskActionCause,
     ) {
         self.patch_task(draft, task.id(), |patch| patch.set_desired(desired));
-        if !task.is_terminal() || because == Because::Ended(task.state()) {
-            draft.reasons.push(Reason::Stopped {
+        if !task.is_terminal() || because == TaskActionCause::Ended(task.state()) {
+            draft.reasons.push(DecisionReason::Stopped {
                 task: task.short_name(),
                 because,
             });
@@ -155,7 +165,7 @@ impl Planner {
     /// Creates a task for the slot, which gets its node later in the same decision.
     pub(super) fn create_task(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Service,
         key: &SlotKey,
         new: NewTask,
@@ -174,14 +184,14 @@ impl Planner {
             start_at_ns: new.start_at_ns,
             job_iteration: new.job_iteration,
             restarts: Some(new.restarts),
-            status: Some(new_status(TaskState::Pending, PENDING, draft.now)),
+            status: Some(new_task_status(TaskState::Pending, PENDING, draft.now)),
             ..Task::default()
         };
         if service.is_on_standby() {
             task.set_desired(TaskState::Ready);
         }
         volumes::prepare_task(&draft.world, service, &mut task, draft.now);
-        draft.reasons.push(Reason::Created {
+        draft.reasons.push(DecisionReason::Created {
             task: task.short_name(),
             because: new.because,
         });
@@ -190,7 +200,7 @@ impl Planner {
 
     /// Marks tasks as orphaned if their node was removed, or has
     /// been down for a day, because their real state is unknown.
-    fn mark_orphans(&mut self, draft: &mut Draft, key: &SlotKey) {
+    fn mark_orphans(&mut self, draft: &mut PlanDraft, key: &SlotKey) {
         for task in draft.slot_tasks(key) {
             if task.is_terminal() || task.node_id.is_empty() {
                 continue;
@@ -222,7 +232,7 @@ impl Planner {
     /// Stops surplus tasks of the slot. Keeps the best up-to-date task and,
     /// until that runs, the best one that has to be replaced: one with an
     /// older template or, failing that, one that has to leave its node.
-    fn stop_surplus_tasks(&mut self, draft: &mut Draft, key: &SlotKey) {
+    fn stop_surplus_tasks(&mut self, draft: &mut PlanDraft, key: &SlotKey) {
         let live = draft.live_tasks(key);
         if live.len() < 2 {
             return;
@@ -233,7 +243,7 @@ impl Planner {
         let wants = self.cached_requirements(&service, service.template_version);
         let rank = |task: &Task| match eviction_reason(&draft.world, &service, task) {
             Some(_) => 2,
-            None if is_outdated(&draft.world, &service, &wants, task) => 1,
+            None if is_task_outdated(&draft.world, &service, &wants, task) => 1,
             None => 0,
         };
         let ranked: Vec<(i32, Arc<Task>)> = live.into_iter().map(|t| (rank(&t), t)).collect();
@@ -255,16 +265,16 @@ impl Planner {
             let stays = is(&new) || (is(&old) && !new_runs);
             if !stays {
                 let because = eviction_reason(&draft.world, &service, task);
-                let because = because.unwrap_or(Because::Superseded);
+                let because = because.unwrap_or(TaskActionCause::Superseded);
                 self.stop_task(draft, task, TaskState::Shutdown, because);
             }
         }
     }
 
     /// Whether a task was told to stop, and may still run.
-    pub(super) fn is_stopping(draft: &Draft, task: &Task) -> bool {
+    pub(super) fn is_task_stopping(draft: &PlanDraft, task: &Task) -> bool {
         // A node that is down may never report that the task has stopped.
-        !task.wants_to_run()
+        !task.should_run()
             && task.state() >= TaskState::Assigned
             && !task.is_terminal()
             && !is_down_or_gone(&draft.world, &task.node_id)
@@ -273,11 +283,11 @@ impl Planner {
     /// Returns the desired state of the first task in a slot. It is `Ready`
     /// while an earlier task is still stopping, so that two never run at once.
     pub(super) fn initial_desired_state(
-        draft: &Draft,
+        draft: &PlanDraft,
         service: &Service,
         key: &SlotKey,
     ) -> TaskState {
-        let stopping = |t: &Arc<Task>| Self::is_stopping(draft, t);
+        let stopping = |t: &Arc<Task>| Self::is_task_stopping(draft, t);
         if !uses_start_first(service) && draft.slot_tasks(key).iter().any(stopping) {
             TaskState::Ready
         } else {

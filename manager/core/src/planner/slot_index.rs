@@ -10,16 +10,16 @@ use skep_proto::v1::{NodeState, Service, Task, TaskState};
 
 use super::depart::SlotEviction;
 use super::dirty::TimerTarget;
-use super::draft::Draft;
-use super::fit::filter::Requirements;
-use super::fit::{is_outdated, should_slot_have_task};
+use super::draft::PlanDraft;
+use super::fit::filter::TaskRequirements;
+use super::fit::{is_task_outdated, should_slot_have_task};
 use super::home::home_node_from_tasks;
 use super::lookup::status_applied_at;
 use super::settings::rebalance_settings;
 use super::task_records::{exited_without_stop_request, occupies_slot};
 use super::{Planner, disconnect, hold, home, volumes};
-use crate::state::service::has_homes;
-use crate::state::{ById, Id, Nanos, SlotKey, update_phase};
+use crate::state::service::pins_slots_to_nodes;
+use crate::state::{Id, IdMap, Nanos, SlotKey, update_phase};
 
 /// Summary of one slot's tasks, for scaling and rolling updates.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,7 +36,7 @@ struct SlotSummary {
 
 impl SlotSummary {
     /// Returns the slot's membership in the sets of [`SlotIndex`], in the order of `recount`.
-    fn membership_flags(&self) -> [bool; 5] {
+    fn index_set_flags(&self) -> [bool; 5] {
         [
             self.turn == SlotUpdateState::Outdated,
             self.turn == SlotUpdateState::Unreachable,
@@ -90,7 +90,7 @@ pub(super) struct SlotIndex {
 }
 
 /// Slot index of every service, by service id.
-pub(super) type SlotIndexes = ById<SlotIndex>;
+pub(super) type SlotIndexes = IdMap<SlotIndex>;
 
 impl SlotIndex {
     /// Returns the numbers of the slots that count as replicas, in order.
@@ -133,7 +133,7 @@ impl SlotIndex {
         };
         self.occupied = adjust(self.occupied, |s| s.occupied);
         self.up = adjust(self.up, |s| s.leave.up);
-        let marks = |of: Option<&SlotSummary>| of.map_or([false; 5], SlotSummary::membership_flags);
+        let marks = |of: Option<&SlotSummary>| of.map_or([false; 5], SlotSummary::index_set_flags);
         let sets = [
             &mut self.outdated,
             &mut self.unreachable,
@@ -188,14 +188,14 @@ impl SlotIndex {
 
 impl Planner {
     /// Updates the summary of a slot.
-    pub(super) fn update_slot_summary(&mut self, draft: &Draft, key: &SlotKey) {
+    pub(super) fn update_slot_summary(&mut self, draft: &PlanDraft, key: &SlotKey) {
         self.update_summary_from_tasks(draft, key, &draft.slot_tasks(key));
     }
 
     /// Updates the summary of a slot from its task records.
     pub(super) fn update_summary_from_tasks(
         &mut self,
-        draft: &Draft,
+        draft: &PlanDraft,
         key: &SlotKey,
         records: &[Arc<Task>],
     ) {
@@ -203,7 +203,7 @@ impl Planner {
         // A hold occupies its slot, so the summary is outdated when it ends.
         let held_until = service
             .as_ref()
-            .and_then(|service| hold::hold_deadline(service, key, draft.now));
+            .and_then(|service| hold::slot_lock_expiry(service, key, draft.now));
         if let Some(until) = held_until {
             self.dirty.set_timer(until, TimerTarget::Slot(key.clone()));
         }
@@ -234,9 +234,9 @@ impl Planner {
 }
 
 fn build_summary(
-    draft: &Draft,
+    draft: &PlanDraft,
     service: &Service,
-    wants: &Requirements,
+    wants: &TaskRequirements,
     key: &SlotKey,
     records: &[Arc<Task>],
 ) -> SlotSummary {
@@ -245,20 +245,20 @@ fn build_summary(
     templates.dedup();
     SlotSummary {
         occupied: records.iter().any(|t| occupies_slot(service, t))
-            || hold::hold_deadline(service, key, draft.now).is_some(),
+            || hold::slot_lock_expiry(service, key, draft.now).is_some(),
         turn: slot_update_state(draft, service, wants, key, records),
         templates,
         leave: SlotEviction::for_slot(&draft.world, service, records),
-        settled: has_homes(service)
+        settled: pins_slots_to_nodes(service)
             .then(|| home_node_from_tasks(&draft.world, records))
             .flatten(),
     }
 }
 
 fn slot_update_state(
-    draft: &Draft,
+    draft: &PlanDraft,
     service: &Service,
-    wants: &Requirements,
+    wants: &TaskRequirements,
     key: &SlotKey,
     records: &[Arc<Task>],
 ) -> SlotUpdateState {
@@ -266,7 +266,7 @@ fn slot_update_state(
     if service.is_job() {
         return SlotUpdateState::Current;
     }
-    let outdated = |task: &Task| is_outdated(&draft.world, service, wants, task);
+    let outdated = |task: &Task| is_task_outdated(&draft.world, service, wants, task);
     if let Some(began) = update_phase::started_at(service) {
         // If the previous task template came back to the slot, only later tasks count for its turn.
         let older = |t: &Arc<Task>| t.template_version != service.template_version;
@@ -280,7 +280,7 @@ fn slot_update_state(
         let at = |t: &Arc<Task>| status_applied_at(t);
         // If the task was stopped before it ran, because its node was lost, the turn goes on.
         let through = |t: &&Arc<Task>| {
-            exited_without_stop_request(t) || (t.state() == TaskState::Running && t.wants_to_run())
+            exited_without_stop_request(t) || (t.state() == TaskState::Running && t.should_run())
         };
         if let Some(done) = records.iter().filter(made).filter(through).map(at).min() {
             return SlotUpdateState::Done(done);

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task, Verdict};
 
-use super::draft::Draft;
-use super::fit::filter::Requirements;
-use super::fit::networks::{address_in_use_verdict, find_address_in_use, full_networks};
+use super::draft::PlanDraft;
+use super::fit::filter::TaskRequirements;
+use super::fit::networks::{address_in_use_verdict, exhausted_networks, find_address_in_use};
 use super::schedule::TaskGroup;
 use super::{Planner, addresses};
 
@@ -17,9 +17,9 @@ impl Planner {
     /// free. The others are retried when addresses are released.
     pub(super) fn tasks_with_free_addresses(
         &mut self,
-        draft: &Draft,
+        draft: &PlanDraft,
         group: &TaskGroup,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         mut tasks: Vec<Arc<Task>>,
     ) -> Vec<Arc<Task>> {
         if wants.chosen.is_empty() {
@@ -37,8 +37,8 @@ impl Planner {
     /// Records on tasks why they wait for chosen addresses. Returns the tasks that need not wait.
     pub(super) fn mark_tasks_waiting_for_address(
         &mut self,
-        draft: &mut Draft,
-        wants: &Requirements,
+        draft: &mut PlanDraft,
+        wants: &TaskRequirements,
         tasks: Vec<Arc<Task>>,
     ) -> Vec<Arc<Task>> {
         if wants.chosen.is_empty() {
@@ -58,9 +58,9 @@ impl Planner {
     /// addresses of the service on full networks where it has no tasks yet.
     pub(super) fn release_vips_and_check_shortage(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Service,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         tasks: usize,
     ) -> Option<(usize, Verdict)> {
         let short = self.address_shortage(&draft.world, wants, tasks, draft.now)?;
@@ -73,8 +73,13 @@ impl Planner {
 
     /// Releases the service's virtual address on a full network where none
     /// of its tasks has an address, so that its first task can take it.
-    fn release_unused_vips(&mut self, draft: &mut Draft, service: &Service, wants: &Requirements) {
-        let full = full_networks(&draft.world, wants);
+    fn release_unused_vips(
+        &mut self,
+        draft: &mut PlanDraft,
+        service: &Service,
+        wants: &TaskRequirements,
+    ) {
+        let full = exhausted_networks(&draft.world, wants);
         let mut makes_way: Vec<String> = full.map(str::to_owned).collect();
         makes_way.retain(|id| {
             addresses::static_vip_on(service, id).is_none()

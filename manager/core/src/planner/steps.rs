@@ -7,8 +7,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::Task;
 
 use super::backoff::must_wait_before_scheduling;
-use super::draft::Draft;
-use super::{Decision, Planner};
+use super::draft::PlanDraft;
+use super::{Planner, PlannerOutput};
 use crate::state::{Id, Nanos, Seed, World};
 
 /// Maximum steps per decision. Reached only if two rules undo each other;
@@ -20,8 +20,8 @@ impl Planner {
     /// that are due. Idempotent: once the changes are applied (observing them
     /// is optional), the same call at the same `now` returns none, unless
     /// [`CHANGES_MAX`](super::CHANGES_MAX) cut the result short. In that case `wake_at` is `now`.
-    pub fn decide(&mut self, world: &World, now: Nanos, seed: Seed) -> Decision {
-        let mut draft = Draft::new(world, now, seed);
+    pub fn decide(&mut self, world: &World, now: Nanos, seed: Seed) -> PlannerOutput {
+        let mut draft = PlanDraft::new(world, now, seed);
         self.dirty.fire_timers(now);
         let is_complete = self.run_all_steps(&mut draft);
         // If the decision was cut short, failures may be counted but not stored yet. They would be lost
@@ -34,7 +34,7 @@ impl Planner {
             Some(now)
         };
         let (changes, reasons) = draft.finish();
-        Decision {
+        PlannerOutput {
             changes,
             wake_at,
             reasons,
@@ -43,7 +43,7 @@ impl Planner {
 
     /// Takes the first step that has work; returns `false` if none has. The list starts over after
     /// each step, so a step sees only objects that the steps above it have settled.
-    fn run_next_step(&mut self, draft: &mut Draft) -> bool {
+    fn run_next_step(&mut self, draft: &mut PlanDraft) -> bool {
         if take(&mut self.dirty.all) {
             let ids = draft.world.services().map(|s| ServiceId::from(s.id()));
             self.dirty.changed_services.extend(ids);
@@ -74,7 +74,7 @@ impl Planner {
     }
 
     /// Takes steps until none has work; returns `false` if a limit is reached first.
-    fn run_all_steps(&mut self, draft: &mut Draft) -> bool {
+    fn run_all_steps(&mut self, draft: &mut PlanDraft) -> bool {
         for _ in 0..STEPS_PER_DECISION_MAX {
             if draft.is_full() {
                 return false;
@@ -86,13 +86,13 @@ impl Planner {
         false
     }
 
-    pub(super) fn sync_task(&mut self, draft: &Draft, id: &Id) {
+    pub(super) fn sync_task(&mut self, draft: &PlanDraft, id: &Id) {
         self.sync_task_record(draft, id, draft.world.task(id).map(|task| &**task));
     }
 
     /// Updates resource usage, start order and queue for a task; `None` when its record was
     /// deleted.
-    pub(super) fn sync_task_record(&mut self, draft: &Draft, id: &Id, task: Option<&Task>) {
+    pub(super) fn sync_task_record(&mut self, draft: &PlanDraft, id: &Id, task: Option<&Task>) {
         self.usage.sync_task(id, task, draft.now);
         let held = self.order.sync_task(&draft.world, id, task)
             || task.is_some_and(must_wait_before_scheduling);

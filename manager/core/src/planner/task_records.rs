@@ -5,7 +5,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{RestartHistory, Service, Task, TaskState, TaskStatus};
 
-use super::{Because, hold};
+use super::{TaskActionCause, hold};
 use crate::state::service::sleep;
 use crate::state::{Nanos, SlotKey, World};
 
@@ -34,7 +34,7 @@ pub(super) fn exited_without_stop_request(task: &Task) -> bool {
 /// nor does one from before its service was stopped or the slot was held, which is kept as
 /// history only.
 pub(crate) fn occupies_slot(service: &Service, task: &Task) -> bool {
-    is_in_current_epoch(service, task) && !hold::is_task_older_than_hold(service, task)
+    is_in_current_epoch(service, task) && !hold::task_predates_slot_lock(service, task)
 }
 
 /// Whether the task belongs to its service's present life: since it was created or last started.
@@ -62,14 +62,14 @@ pub(super) struct NewTask {
     pub desired: TaskState,
     pub start_at_ns: Nanos,
     pub restarts: RestartHistory,
-    pub because: Because,
+    pub because: TaskActionCause,
     /// Number of the task's run; 0 if the service is no job.
     pub job_iteration: u64,
 }
 
 impl NewTask {
     /// Returns the values of a task without a restart history, which may start at once.
-    pub fn new(template: u64, desired: TaskState, because: Because) -> Self {
+    pub fn new(template: u64, desired: TaskState, because: TaskActionCause) -> Self {
         Self {
             template,
             desired,
@@ -82,7 +82,7 @@ impl NewTask {
 
     /// Returns the values of a slot's first task in a run of a job.
     pub fn for_run(service: &Service, iteration: u64) -> Self {
-        let because = Because::Run(iteration);
+        let because = TaskActionCause::Run(iteration);
         Self {
             job_iteration: iteration,
             ..Self::new(service.template_version, TaskState::Complete, because)
@@ -91,7 +91,7 @@ impl NewTask {
 }
 
 /// Returns a status that the planner, and not a node, gives to a task.
-pub(super) fn new_status(state: TaskState, message: &str, now: Nanos) -> TaskStatus {
+pub(super) fn new_task_status(state: TaskState, message: &str, now: Nanos) -> TaskStatus {
     TaskStatus {
         state: state.into(),
         at_ns: now,
@@ -116,5 +116,5 @@ pub(crate) fn slot_key(service_id: &str, slot: u64) -> SlotKey {
 
 /// Whether the task has ended, or will never start.
 pub(super) fn is_finished(task: &Task) -> bool {
-    task.is_terminal() || (!task.wants_to_run() && task.state() < TaskState::Assigned)
+    task.is_terminal() || (!task.should_run() && task.state() < TaskState::Assigned)
 }

@@ -5,8 +5,8 @@
 use skep_proto::v1::{Service, Task, Template, UpdateStatus, update_status::State};
 
 use super::task_records::exited_without_stop_request;
-use crate::state::service::replaces_tasks;
-use crate::state::update_phase::{is_in_canary_phase, is_paused, state};
+use crate::state::service::requires_task_replacement;
+use crate::state::update_phase::{is_in_canary_phase, is_paused, update_state};
 use crate::state::{World, file};
 
 /// Returns the task template that the update replaces.
@@ -15,7 +15,7 @@ fn previous_template(service: &Service) -> Option<u64> {
     let is_its = |t: &&Template| {
         let old = (previous.task.as_ref(), previous.endpoint.as_ref());
         t.version != service.template_version
-            && !replaces_tasks(old, (t.task.as_ref(), t.endpoint.as_ref()))
+            && !requires_task_replacement(old, (t.task.as_ref(), t.endpoint.as_ref()))
     };
     service.templates.iter().rfind(is_its).map(|t| t.version)
 }
@@ -30,7 +30,7 @@ pub(super) fn startable_previous_template(world: &World, service: &Service) -> O
 /// Whether the update is paused because too many of its tasks failed.
 fn is_paused_by_failures(service: &Service) -> bool {
     let by_operator = |s: &UpdateStatus| s.by_operator;
-    state(service) == Some(State::Paused)
+    update_state(service) == Some(State::Paused)
         && !service.update_status.as_ref().is_some_and(by_operator)
 }
 

@@ -3,7 +3,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Availability, Global, Kind, NodeSpec, NodeState, Placement, Replicated, RestartPolicy, Service,

@@ -6,18 +6,18 @@ use std::collections::BTreeMap;
 use skep_proto::Result;
 use skep_proto::id::{NodeId, ServiceId};
 use skep_proto::kube::label_form;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     Cluster, Event, FilterTerm, Kind, Network, Node, NodeSpec, Role, Service, Task, event::Action,
 };
 
 use super::filter::FilterTerms;
-use crate::planner::follow_image::has_caused_update;
+use crate::planner::follow_image::is_auto_update_in_progress;
 use crate::resolve;
 use crate::state::service::job;
-use crate::state::volume::same_except_volumes;
-use crate::state::{Applied, Changed, Nanos, World, update_phase};
+use crate::state::volume::nodes_equal_ignoring_volumes;
+use crate::state::{AppliedTransaction, Nanos, ObjectChange, World, update_phase};
 
 type Attributes = BTreeMap<String, String>;
 
@@ -83,12 +83,12 @@ impl EventFilter {
 
     /// Returns the next event of a transaction that passes the filter. `position` is that of the
     /// next change to look at, and is moved past the event's.
-    pub fn next_event(&self, applied: &Applied, position: &mut usize) -> Option<Event> {
+    pub fn next_event(&self, applied: &AppliedTransaction, position: &mut usize) -> Option<Event> {
         while let Some(changed) = applied.changed.get(*position) {
             *position += 1;
-            if self.concerns(changed)
+            if self.matches_change_kind(changed)
                 && let Some(happened) = event_for_change(applied, changed)
-                && self.wants(&happened)
+                && self.matches_event(&happened)
             {
                 return Some(happened.event);
             }
@@ -97,7 +97,7 @@ impl EventFilter {
     }
 
     /// Whether the change is of a kind that passes the filter. Cheap, as it needs no event.
-    pub fn concerns(&self, changed: &Changed) -> bool {
+    pub fn matches_change_kind(&self, changed: &ObjectChange) -> bool {
         self.matches_kind(changed.key().0)
     }
 
@@ -107,7 +107,7 @@ impl EventFilter {
     }
 
     /// Whether the event passes the filter.
-    pub fn wants(&self, happened: &FilterableEvent) -> bool {
+    pub fn matches_event(&self, happened: &FilterableEvent) -> bool {
         let event = &happened.event;
         let name = event.attributes.get("name");
         let is = |ids: &[String], id: &str, kind: Kind| {
@@ -127,36 +127,41 @@ impl EventFilter {
 }
 
 /// Returns the events of one transaction.
-pub fn events(applied: &Applied) -> impl Iterator<Item = FilterableEvent> + '_ {
+pub fn transaction_events(
+    applied: &AppliedTransaction,
+) -> impl Iterator<Item = FilterableEvent> + '_ {
     let changed = applied.changed.iter();
     changed.filter_map(|changed| event_for_change(applied, changed))
 }
 
 /// Returns the events of one transaction except task events, which are many and soon outdated.
-pub fn lasting_events(applied: &Applied) -> impl Iterator<Item = FilterableEvent> + '_ {
+pub fn non_task_events(applied: &AppliedTransaction) -> impl Iterator<Item = FilterableEvent> + '_ {
     let changed = applied.changed.iter();
-    let lasting = changed.filter(|changed| !matches!(changed, Changed::Task(..)));
+    let lasting = changed.filter(|changed| !matches!(changed, ObjectChange::Task(..)));
     lasting.filter_map(|changed| event_for_change(applied, changed))
 }
 
-fn event_for_change(applied: &Applied, changed: &Changed) -> Option<FilterableEvent> {
+fn event_for_change(
+    applied: &AppliedTransaction,
+    changed: &ObjectChange,
+) -> Option<FilterableEvent> {
     let mut happened = match changed {
-        Changed::Cluster(before, after) => cluster_event(before.as_deref(), after.as_deref()),
-        Changed::Node(before, after) => node_event(before.as_deref(), after.as_deref()),
-        Changed::Service(before, after) => service_event(before.as_deref(), after.as_deref()),
-        Changed::Task(before, after) => task_event(before.as_deref(), after.as_deref()),
-        Changed::Secret(before, after) => {
+        ObjectChange::Cluster(before, after) => cluster_event(before.as_deref(), after.as_deref()),
+        ObjectChange::Node(before, after) => node_event(before.as_deref(), after.as_deref()),
+        ObjectChange::Service(before, after) => service_event(before.as_deref(), after.as_deref()),
+        ObjectChange::Task(before, after) => task_event(before.as_deref(), after.as_deref()),
+        ObjectChange::Secret(before, after) => {
             secret_or_config_event(before.as_deref(), after.as_deref())
         }
-        Changed::Config(before, after) => {
+        ObjectChange::Config(before, after) => {
             secret_or_config_event(before.as_deref(), after.as_deref())
         }
-        Changed::Network(before, after) => network_event(before.as_deref(), after.as_deref()),
+        ObjectChange::Network(before, after) => network_event(before.as_deref(), after.as_deref()),
         // Docker's clients take events of this type for their engine's.
-        Changed::Volume(..) => None,
+        ObjectChange::Volume(..) => None,
     }?;
     let (kind, id) = changed.key();
-    if let Changed::Node(Some(_), None) = changed
+    if let ObjectChange::Node(Some(_), None) = changed
         && let Some(why) = auto_removal_reason(applied, id)
     {
         happened.event.attributes.insert("reason".to_owned(), why);
@@ -169,9 +174,9 @@ fn event_for_change(applied: &Applied, changed: &Changed) -> Option<FilterableEv
 }
 
 /// Returns why the swarm removed a node by itself; `None` if a person did.
-fn auto_removal_reason(applied: &Applied, node_id: &str) -> Option<String> {
+fn auto_removal_reason(applied: &AppliedTransaction, node_id: &str) -> Option<String> {
     let clusters = applied.changed.iter().filter_map(|changed| match changed {
-        Changed::Cluster(_, after) => after.as_deref(),
+        ObjectChange::Cluster(_, after) => after.as_deref(),
         _ => None,
     });
     let mut removed = clusters.flat_map(|cluster| &cluster.removed_nodes);
@@ -273,7 +278,7 @@ fn node_event(before: Option<&Node>, after: Option<&Node>) -> Option<FilterableE
         let (before, after) = (old.state().word(), node.state().word());
         add_changed_attribute(&mut attributes, "state", before, after);
         let same = old.spec == node.spec
-            && same_except_volumes(old, node)
+            && nodes_equal_ignoring_volumes(old, node)
             && old.manager == node.manager
             && old.role == node.role;
         if same && attributes.is_empty() {
@@ -327,7 +332,7 @@ fn service_event(before: Option<&Service>, after: Option<&Service>) -> Option<Fi
             let container = s.spec.as_ref().and_then(|spec| spec.container());
             container.map_or("", |c| c.image.as_str()).to_owned()
         };
-        let update = |s: &Service| update_phase::state(s).map_or("", Words::word);
+        let update = |s: &Service| update_phase::update_state(s).map_or("", NamedEnum::word);
         add_changed_attribute(&mut attributes, "image", image(old), image(service));
         add_changed_attribute(
             &mut attributes,
@@ -345,7 +350,10 @@ fn service_event(before: Option<&Service>, after: Option<&Service>) -> Option<Fi
         }
         // A digest is also recorded when an operator's update is taken back.
         let followed = |s: &Service| {
-            let image = s.followed_image.as_ref().filter(|_| has_caused_update(s));
+            let image = s
+                .followed_image
+                .as_ref()
+                .filter(|_| is_auto_update_in_progress(s));
             image.map_or_else(String::new, |image| image.digest.clone())
         };
         let digest = followed(service);

@@ -22,7 +22,7 @@ struct FilterValues {
 impl FilterTerms {
     /// Parses filter terms. Fails on a key that is not in `known`, and past [`filters`]' limits.
     pub fn new(terms: &[FilterTerm], known: &[&str]) -> Result<Self> {
-        filters::check(terms)?;
+        filters::check_limits(terms)?;
         let mut by_key: BTreeMap<String, FilterValues> = BTreeMap::new();
         for (i, term) in terms.iter().enumerate() {
             if !known.contains(&term.key.as_str()) {

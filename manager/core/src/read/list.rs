@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_proto::id::{NodeId, ServiceId};
-use skep_proto::kube::label_form::{self, KubeSelection};
-use skep_proto::names::Words;
+use skep_proto::kube::label_form::{self, KubeObjectSelector};
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     Config, GetRequest, Kind, ListRequest, ListResponse, Network, Node, NodeSpec, Object, Role,
@@ -13,17 +13,17 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::View;
+use super::LiveManagerStatus;
 use super::brief::to_service_summary;
 use super::filter::FilterTerms;
 use crate::state::World;
-use crate::state::network::in_use;
+use crate::state::network::network_ids_in_use;
 use crate::{redact, resolve};
 
 const SELF: &str = "self";
 
 /// Returns the object that `request` refers to.
-pub fn get(world: &World, view: &View, request: &GetRequest) -> Result<Object> {
+pub fn get(world: &World, view: &LiveManagerStatus, request: &GetRequest) -> Result<Object> {
     let reference = request.reference.as_str();
     Ok(match request.kind() {
         Kind::Cluster => view.to_response_object((**require_cluster(world)?).clone()),
@@ -42,17 +42,25 @@ pub fn get(world: &World, view: &View, request: &GetRequest) -> Result<Object> {
 }
 
 /// Returns the object if its version in `world` is still the one given in `request`.
-pub fn get_at_version(world: &World, view: &View, request: &GetRequest) -> Option<Object> {
+pub fn get_at_version(
+    world: &World,
+    view: &LiveManagerStatus,
+    request: &GetRequest,
+) -> Option<Object> {
     if request.version == 0 {
         return None;
     }
     let object = get(world, view, request).ok()?;
-    let version = object.identified()?.meta().version;
+    let version = object.as_identified()?.meta().version;
     (version == request.version).then_some(object)
 }
 
 /// Lists the objects of one kind that match the filters, ordered by id.
-pub fn list(world: &World, view: &View, request: &ListRequest) -> Result<ListResponse> {
+pub fn list(
+    world: &World,
+    view: &LiveManagerStatus,
+    request: &ListRequest,
+) -> Result<ListResponse> {
     let objects: Vec<Object> = match request.kind() {
         Kind::Cluster => {
             FilterTerms::new(&request.filters, &[])?;
@@ -81,7 +89,7 @@ pub fn list(world: &World, view: &View, request: &ListRequest) -> Result<ListRes
                 .filter(|s| matches_secret_or_config(&terms, s.as_ref()));
             let secrets = secrets.map(|s| Secret {
                 meta: s.meta.clone(),
-                spec: s.spec.as_ref().map(redact::without_data),
+                spec: s.spec.as_ref().map(redact::spec_without_data),
                 revision: s.revision,
                 superseded_by: s.superseded_by.clone(),
             });
@@ -119,7 +127,11 @@ fn require_cluster(world: &World) -> Result<&Arc<skep_proto::v1::Cluster>> {
     })
 }
 
-fn resolve_node<'a>(world: &'a World, view: &View, reference: &str) -> Result<&'a Arc<Node>> {
+fn resolve_node<'a>(
+    world: &'a World,
+    view: &LiveManagerStatus,
+    reference: &str,
+) -> Result<&'a Arc<Node>> {
     let reference = if reference == SELF {
         &view.self_node_id
     } else {
@@ -170,11 +182,11 @@ fn list_configs(world: &World, request: &ListRequest) -> Result<Vec<Object>> {
         .filter(|c| matches_secret_or_config(&terms, c.as_ref()));
     let configs = configs.map(|c| Config {
         meta: c.meta.clone(),
-        spec: c.spec.as_ref().map(redact::without_data),
+        spec: c.spec.as_ref().map(redact::spec_without_data),
         revision: c.revision,
         superseded_by: c.superseded_by.clone(),
     });
-    let kube = KubeSelection::from_filters(terms.values("label"))
+    let kube = KubeObjectSelector::from_filters(terms.values("label"))
         .into_iter()
         .flat_map(|selection| world.kube_objects(selection))
         .map(|object| label_form::to_config_without_data(object))
@@ -192,7 +204,7 @@ fn filter_networks<'a>(world: &'a World, request: &ListRequest) -> Result<Vec<&'
     terms.check_allowed_values("dangling", &["true", "false", "1", "0"])?;
     let used = match terms.values("dangling") {
         [] => BTreeSet::new(),
-        _ => in_use(world),
+        _ => network_ids_in_use(world),
     };
     let fits = |network: &&Arc<Network>| {
         let spec = network.spec.as_ref();
@@ -220,7 +232,7 @@ fn filter_services<'a>(
     terms.check_allowed_values("mode", &modes)?;
     terms.check_allowed_values("runtime", RUNTIMES)?;
     Ok(world.services().filter(move |service| {
-        let mode = service.spec.as_ref().map_or("", |s| s.mode_word());
+        let mode = service.spec.as_ref().map_or("", |s| s.mode_name());
         terms.matches_prefix("id", service.id())
             && terms.matches_prefix("name", service.name())
             && terms.matches_service_labels(Some(service))
@@ -237,7 +249,7 @@ fn is_container_runtime(runtime: &str) -> bool {
 
 fn filter_tasks<'a>(
     world: &'a World,
-    view: &View,
+    view: &LiveManagerStatus,
     request: &ListRequest,
 ) -> Result<Vec<&'a Arc<Task>>> {
     let terms = FilterTerms::new(
@@ -349,13 +361,15 @@ mod tests {
                 reference: "one".to_owned(),
                 ..GetRequest::default()
             };
-            let mut whole = get(&swarm.world, &View::default(), &wanted).unwrap();
+            let mut whole = get(&swarm.world, &LiveManagerStatus::default(), &wanted).unwrap();
             data(&mut whole).clear();
             let all = ListRequest {
                 kind: kind.into(),
                 ..ListRequest::default()
             };
-            let mut listed = list(&swarm.world, &View::default(), &all).unwrap().objects;
+            let mut listed = list(&swarm.world, &LiveManagerStatus::default(), &all)
+                .unwrap()
+                .objects;
             assert_eq!(listed, [whole]);
             assert_eq!(data(&mut listed[0]).capacity(), 0);
         }

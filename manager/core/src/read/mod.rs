@@ -9,7 +9,7 @@ pub(crate) mod filter;
 mod list;
 pub mod volumes;
 
-pub use event::{EventFilter, FilterableEvent, events, lasting_events, leader_events};
+pub use event::{EventFilter, FilterableEvent, leader_events, non_task_events, transaction_events};
 pub use list::{get, get_at_version, list};
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use crate::redact;
 
 /// Observations that are not in the replicated state, and are added to manager nodes in responses.
 #[derive(Debug, Clone, Default)]
-pub struct View {
+pub struct LiveManagerStatus {
     /// Id of the node that a client means by `self`.
     pub self_node_id: String,
     /// The leader's Raft id, if a leader is known.
@@ -34,18 +34,18 @@ pub struct View {
     pub levels: BTreeMap<u64, u32>,
 }
 
-impl View {
+impl LiveManagerStatus {
     /// Returns the object as callers may see it: without secrets, and with the observed state.
     pub fn to_response_object(&self, object: impl Into<Object>) -> Object {
-        let mut object = redact::object(object.into());
+        let mut object = redact::redact_object_secrets(object.into());
         if let Some(object::Object::Node(node)) = &mut object.object {
-            self.node(node);
+            self.add_manager_status(node);
         }
         object
     }
 
     /// Adds leadership and reachability to a manager node.
-    pub fn node(&self, node: &mut Node) {
+    pub fn add_manager_status(&self, node: &mut Node) {
         if let Some(manager) = &mut node.manager {
             manager.leader = self.leader == Some(manager.raft_id);
             manager.term = if manager.leader { self.term } else { 0 };

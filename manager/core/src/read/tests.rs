@@ -5,9 +5,11 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::*;
 
-use super::{EventFilter, View, events, get, get_at_version, leader_events, list};
+use super::{
+    EventFilter, LiveManagerStatus, get, get_at_version, leader_events, list, transaction_events,
+};
 use crate::resolve;
-use crate::state::Applied;
+use crate::state::AppliedTransaction;
 use crate::testing::{NODE, Swarm, container, create, spec};
 
 fn swarm() -> Swarm {
@@ -43,8 +45,8 @@ impl Named for ServiceSpec {
     }
 }
 
-fn view() -> View {
-    View {
+fn view() -> LiveManagerStatus {
+    LiveManagerStatus {
         self_node_id: NODE.to_owned(),
         leader: Some(7),
         term: 3,
@@ -283,10 +285,10 @@ fn stale_state_serves_a_read_of_a_version_it_holds() {
 /// Applies a write and returns its events.
 fn events_of(swarm: &mut Swarm, verb: Verb) -> Vec<Event> {
     let applied = applied_by(swarm, verb);
-    events(&applied).map(|h| h.event).collect()
+    transaction_events(&applied).map(|h| h.event).collect()
 }
 
-fn applied_by(swarm: &mut Swarm, verb: Verb) -> Applied {
+fn applied_by(swarm: &mut Swarm, verb: Verb) -> AppliedTransaction {
     let request = WriteRequest {
         verb: Some(verb),
         ..WriteRequest::default()
@@ -341,7 +343,7 @@ fn brief_list_has_row_fields_and_omits_large_ones() {
             spec.mode,
             spec.container().unwrap().image.clone(),
             spec.labels.get(stack).cloned(),
-            service.published().to_vec(),
+            service.published_ports().to_vec(),
         )
     };
     assert_eq!(row(&brief), row(&whole));
@@ -445,11 +447,15 @@ fn events_are_built_lazily_for_requested_kinds_only() {
         force: true,
     });
     let applied = applied_by(&mut swarm, verb);
-    let tasks = applied.changed.iter().filter(|c| all.concerns(c)).count()
+    let tasks = applied
+        .changed
+        .iter()
+        .filter(|c| all.matches_change_kind(c))
+        .count()
         - applied
             .changed
             .iter()
-            .filter(|c| without_tasks.concerns(c))
+            .filter(|c| without_tasks.matches_change_kind(c))
             .count();
     assert_eq!(tasks, 2);
     let mut position = 0;

@@ -14,7 +14,7 @@ use super::filter::FilterTerms;
 pub use crate::compat::read_volumes::*;
 use crate::planner::volume_backups;
 use crate::state::World;
-use crate::state::service::{has_homes, is_per_slot, volume_name_on_node};
+use crate::state::service::{is_per_slot, pins_slots_to_nodes, volume_name_on_node};
 use crate::state::volume::owning_service;
 
 /// Label that Docker Engine 23 and later set on volumes without a name of their own.
@@ -46,7 +46,7 @@ impl VolumeFilter {
     }
 
     /// Whether the volume, with its services and slots, is selected.
-    pub fn fits(&self, volume: &Volume) -> bool {
+    pub fn matches_volume(&self, volume: &Volume) -> bool {
         let terms = &self.0;
         let is = |key: &str, holds: bool| {
             terms.matches_any(key, |wanted| holds == matches!(wanted, "true" | "1"))
@@ -74,7 +74,7 @@ fn is_retained(volume: &Volume) -> bool {
 }
 
 /// Returns the state of the service that a volume belongs to.
-fn owner_state(world: &World, volume: &SwarmVolume) -> VolumeOwner {
+fn owning_service_state(world: &World, volume: &SwarmVolume) -> VolumeOwner {
     if world
         .tasks_mounting_volume(&volume.name)
         .any(|t| t.is_live())
@@ -91,7 +91,7 @@ fn owner_state(world: &World, volume: &SwarmVolume) -> VolumeOwner {
 
 fn annotate_from_record(world: &World, volume: &mut Volume) {
     if let Some(record) = world.volume(&volume.name) {
-        volume.set_owner(owner_state(world, record));
+        volume.set_owner(owning_service_state(world, record));
         volume.record = Some(SwarmVolume::clone(record));
     }
 }
@@ -133,9 +133,12 @@ fn is_anonymous(volume: &Volume) -> bool {
 }
 
 /// Returns the volumes on a node that are slots' own, by name, whether or not a task runs there.
-pub fn slot_volumes_on(world: &World, node: &Node) -> BTreeMap<String, VolumeUse> {
+pub fn slot_volumes_on_node(world: &World, node: &Node) -> BTreeMap<String, VolumeUse> {
     let mut found = BTreeMap::new();
-    for service in world.services().filter(|service| has_homes(service)) {
+    for service in world
+        .services()
+        .filter(|service| pins_slots_to_nodes(service))
+    {
         let here = service.homes.iter().filter(|h| h.node_id == node.id());
         for home in here {
             found.extend(slot_volumes(service, home.slot, node));
@@ -194,9 +197,9 @@ fn mount_usage(
 }
 
 /// Adds the services and slots, the records and the scheduled backups to the volumes that a node reports.
-pub fn annotate(world: &World, node: &Node, volumes: &mut [Volume]) {
+pub fn annotate_volumes(world: &World, node: &Node, volumes: &mut [Volume]) {
     let mut expected: BTreeMap<String, Vec<VolumeUse>> = BTreeMap::new();
-    let of_slots = slot_volumes_on(world, node).into_iter();
+    let of_slots = slot_volumes_on_node(world, node).into_iter();
     for (name, used) in of_slots.chain(task_volumes(world, node)) {
         expected.entry(name).or_default().push(used);
     }
@@ -241,7 +244,7 @@ mod tests {
                 key: key.into(),
                 value: value.into(),
             };
-            VolumeFilter::new(&[term]).map(|filter| filter.fits(&volume))
+            VolumeFilter::new(&[term]).map(|filter| filter.matches_volume(&volume))
         };
         for (key, value, expected) in [
             ("name", "data", true),
@@ -297,7 +300,7 @@ mod tests {
             volume(&format!("{name}-3"), "gone"),
             volume("other", "t2"),
         ];
-        annotate(&swarm.world, &swarm.node(NODE), &mut volumes);
+        annotate_volumes(&swarm.world, &swarm.node(NODE), &mut volumes);
         let slots = |volume: &Volume| -> Vec<u64> {
             let uses = volume
                 .uses
@@ -333,7 +336,7 @@ mod tests {
             running: true,
             ..VolumeUse::default()
         });
-        annotate(&swarm.world, &swarm.node(NODE), &mut volumes);
+        annotate_volumes(&swarm.world, &swarm.node(NODE), &mut volumes);
         let uses = volumes[0].uses.iter();
         let uses: Vec<_> = uses.map(|used| (used.slot, used.running)).collect();
         assert_eq!(uses, [(1, true), (2, false)]);

@@ -28,7 +28,7 @@ mod variables;
 mod write_action;
 
 use skep_proto::kube::{KubeKey, label_form};
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::write_request::Verb;
@@ -82,7 +82,7 @@ pub struct ContextIdentity<'a> {
 
 impl Rights {
     /// Returns the rights of an administrator.
-    pub fn full() -> Self {
+    pub fn unrestricted() -> Self {
         Self {
             role: ContextRole::Administrator,
             stacks: Vec::new(),
@@ -111,7 +111,7 @@ impl Rights {
                 .hint("an administrator of the swarm can create a new one"));
         }
         if holder.role == ContextRole::Administrator {
-            return Ok(Self::full());
+            return Ok(Self::unrestricted());
         }
         let message = format!("this manager has no record of the context {name} yet");
         let hint = "try again in a moment; if the swarm was restored from an older backup, an \
@@ -122,12 +122,12 @@ impl Rights {
     }
 
     /// Whether everything is allowed.
-    pub fn is_full(&self) -> bool {
+    pub fn is_unrestricted(&self) -> bool {
         self.role == ContextRole::Administrator
     }
 
     /// Refuses `action` to roles below `least`.
-    pub fn require(&self, least: ContextRole, action: &str) -> Result<()> {
+    pub fn require_role(&self, least: ContextRole, action: &str) -> Result<()> {
         if self.role >= least {
             return Ok(());
         }
@@ -148,7 +148,7 @@ impl Rights {
         verb: &Verb,
         simulate: impl FnOnce() -> Option<Vec<Change>>,
     ) -> Result<()> {
-        if self.is_full() {
+        if self.is_unrestricted() {
             return Ok(());
         }
         self.check_role(world, verb)?;
@@ -167,14 +167,14 @@ impl Rights {
     /// Refuses a write that the role does not allow, and names the least role that would.
     pub fn check_role(&self, world: &World, verb: &Verb) -> Result<()> {
         let deed = WriteAction::from_verb(world, verb);
-        if deed.least == ContextRole::Unspecified && !self.is_full() {
+        if deed.least == ContextRole::Unspecified && !self.is_unrestricted() {
             return Err(Error::permission("only managers may send this request"));
         }
         let is_short = self.role < deed.least && deed.least == ContextRole::Deployer;
         if is_short && outcome::requires_operator_role(world, verb) {
-            return self.require(ContextRole::Operator, deed.action);
+            return self.require_role(ContextRole::Operator, deed.action);
         }
-        self.require(deed.least, deed.action)
+        self.require_role(deed.least, deed.action)
     }
 
     /// Whether the command lines of a task's processes may be shown. They may contain its secrets.
@@ -205,7 +205,7 @@ impl Rights {
     /// Refuses a connection to a container that the role does not allow.
     pub fn check_container_access(&self, what: Option<&What>) -> Result<()> {
         let (least, action, _) = describe_container_access(what);
-        self.require(least, action)
+        self.require_role(least, action)
     }
 
     /// Refuses to show the content of a Secret of Kubernetes, which is read as a config. Deployers
@@ -220,7 +220,7 @@ impl Rights {
         if !is_secret || self.role >= ContextRole::Operator {
             return Ok(());
         }
-        self.require(ContextRole::Deployer, "reading secrets")?;
+        self.require_role(ContextRole::Deployer, "reading secrets")?;
         self.check_config_scope(config)
     }
 
@@ -242,7 +242,7 @@ impl Rights {
     }
 
     fn redact_cluster(&self, cluster: &mut Cluster) {
-        if self.is_full() {
+        if self.is_unrestricted() {
             return;
         }
         cluster.join_tokens = None;

@@ -13,7 +13,7 @@ use super::Rights;
 use super::rules::{self, ProposedSpec};
 use super::table::{FIELDS, FieldAccessTable, NEEDS_OPERATOR};
 use crate::state::file;
-use crate::state::{Changed, World};
+use crate::state::{ObjectChange, World};
 
 /// The states before and after a write, and who makes it.
 struct WriteAuthorizer<'a> {
@@ -77,10 +77,10 @@ pub(super) fn requires_operator_role(world: &World, verb: &Verb) -> bool {
 }
 
 impl WriteAuthorizer<'_> {
-    fn check_change(&self, changed: &Changed) -> Result<()> {
+    fn check_change(&self, changed: &ObjectChange) -> Result<()> {
         let (rights, world) = (self.rights, self.before);
         match changed {
-            Changed::Service(old, new) => {
+            ObjectChange::Service(old, new) => {
                 old.iter()
                     .try_for_each(|old| rights.check_service_scope(old))?;
                 let Some(new) = new else { return Ok(()) };
@@ -91,26 +91,26 @@ impl WriteAuthorizer<'_> {
                     error
                 })
             }
-            Changed::Task(old, new) => old.iter().chain(new).try_for_each(|task| {
+            ObjectChange::Task(old, new) => old.iter().chain(new).try_for_each(|task| {
                 let service = world.service(&task.service_id);
                 let service = service.or(self.after.service(&task.service_id));
                 service.map_or(Ok(()), |service| rights.check_service_scope(service))
             }),
-            Changed::Secret(old, new) => {
+            ObjectChange::Secret(old, new) => {
                 self.check_secret_or_config(Kind::Secret, old.as_deref(), new.as_deref())
             }
-            Changed::Config(old, new) => {
+            ObjectChange::Config(old, new) => {
                 self.check_secret_or_config(Kind::Config, old.as_deref(), new.as_deref())
             }
-            Changed::Network(Some(old), _) => {
+            ObjectChange::Network(Some(old), _) => {
                 rights.check_scope("network", old.name(), old.owner_stack())
             }
-            Changed::Network(None, new) => new.iter().try_for_each(|new| {
+            ObjectChange::Network(None, new) => new.iter().try_for_each(|new| {
                 let about = format!("network {}", new.name());
                 self.check_network(new).map_err(|error| error.on(about))
             }),
-            Changed::Volume(..) => rights.check_volume_scope(world, changed.key().1),
-            Changed::Cluster(..) | Changed::Node(..) => Err(Error::permission(
+            ObjectChange::Volume(..) => rights.check_volume_scope(world, changed.key().1),
+            ObjectChange::Cluster(..) | ObjectChange::Node(..) => Err(Error::permission(
                 "a deployer cannot change nodes or the swarm",
             )
             .hint(NEEDS_OPERATOR)),
@@ -165,14 +165,15 @@ impl WriteAuthorizer<'_> {
             );
             let gaps = |service: &Service| unmet_quota_requirement(quota, service);
             if let Some(gap) = gaps(new) {
-                let tasks = |service: &Service| Quota::Replicas.used_by(service, nodes);
+                let tasks = |service: &Service| Quota::Replicas.max_usage(service, nodes);
                 if old.is_none_or(|old| gaps(old).is_none() || tasks(new) > tasks(old)) {
                     return Err(Error::permission(format!("{rule} requires that {gap}")).hint(format!(
                         "an administrator can lift the quota: skep stack grant {stack} --{name} any"
                     )));
                 }
             }
-            let grows = quota.used_by(new, nodes) > old.map_or(0, |old| quota.used_by(old, nodes));
+            let grows =
+                quota.max_usage(new, nodes) > old.map_or(0, |old| quota.max_usage(old, nodes));
             let total = self.after.quota_used(owner, quota);
             if grows && total > limit {
                 let total = quota.format_quantity(total);
@@ -224,7 +225,7 @@ impl WriteAuthorizer<'_> {
             return Ok(());
         }
         // New content reaches the services that use the file, now or with their next update.
-        for service in world.services_keeping(old.id()) {
+        for service in world.services_retaining_file(old.id()) {
             if file::spec_refers_to(service.spec.as_ref(), old.id()) {
                 rights.check_service_scope(service)?;
                 let about = format!("service {}", service.name());

@@ -5,7 +5,7 @@ use prost::Message;
 use prost_reflect::{DynamicMessage, Value};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng};
-use skep_proto::kube::label_form::KubeSelection;
+use skep_proto::kube::label_form::KubeObjectSelector;
 use skep_proto::names::{
     KUBE_LABEL, KUBE_NAME_LABEL, KUBE_OBJECT_LABEL, KUBE_SPACE_LABEL, STACK_LABEL,
 };
@@ -16,8 +16,8 @@ use super::table::{FIELDS, FieldAccess, FieldAccessTable};
 use super::tests::{each_of, of_stack, rights};
 use super::*;
 use crate::descriptors::POOL;
-use crate::read::{self, View};
-use crate::state::{Changed, Seed};
+use crate::read::{self, LiveManagerStatus};
+use crate::state::{ObjectChange, Seed};
 use crate::testing::{Swarm, create, node, spec};
 use crate::verbs;
 
@@ -74,7 +74,7 @@ fn escapes(spec: &ServiceSpec) -> Vec<&'static str> {
     let is_applied = |(_, _, edit): &&Escape| {
         let mut again = spec.clone();
         edit(&mut again);
-        crate::state::service::canonical(&again) == *spec
+        crate::state::service::canonical_service_spec(&again) == *spec
     };
     ESCAPES
         .iter()
@@ -253,26 +253,26 @@ fn stack_of(labels: &std::collections::BTreeMap<String, String>) -> &str {
 }
 
 /// Returns what is wrong with a change that the deployer of `own` has made.
-fn offence(world: &World, after: &World, changed: &Changed, own: &str) -> Option<String> {
+fn offence(world: &World, after: &World, changed: &ObjectChange, own: &str) -> Option<String> {
     let labels: Vec<_> = match changed {
-        Changed::Service(a, b) => a
+        ObjectChange::Service(a, b) => a
             .iter()
             .chain(b)
             .flat_map(|s| &s.spec)
             .map(|s| &s.labels)
             .collect(),
-        Changed::Network(a, b) => a
+        ObjectChange::Network(a, b) => a
             .iter()
             .chain(b)
             .flat_map(|n| &n.spec)
             .map(|n| &n.labels)
             .collect(),
         // Old revisions go with their last reference.
-        Changed::Secret(Some(old), None) if !old.superseded_by.is_empty() => return None,
-        Changed::Config(Some(old), None) if !old.superseded_by.is_empty() => return None,
-        Changed::Secret(a, b) => a.iter().chain(b).map(|s| &s.file().labels).collect(),
-        Changed::Config(a, b) => a.iter().chain(b).map(|c| &c.file().labels).collect(),
-        Changed::Task(a, b) => {
+        ObjectChange::Secret(Some(old), None) if !old.superseded_by.is_empty() => return None,
+        ObjectChange::Config(Some(old), None) if !old.superseded_by.is_empty() => return None,
+        ObjectChange::Secret(a, b) => a.iter().chain(b).map(|s| &s.file().labels).collect(),
+        ObjectChange::Config(a, b) => a.iter().chain(b).map(|c| &c.file().labels).collect(),
+        ObjectChange::Task(a, b) => {
             let services = a
                 .iter()
                 .chain(b)
@@ -284,7 +284,7 @@ fn offence(world: &World, after: &World, changed: &Changed, own: &str) -> Option
     if labels.iter().any(|labels| stack_of(labels) != own) {
         return Some(format!("changed {:?} of another stack", changed.key()));
     }
-    let Changed::Service(old, Some(new)) = changed else {
+    let ObjectChange::Service(old, Some(new)) = changed else {
         return None;
     };
     let (old, spec) = (
@@ -344,7 +344,7 @@ fn offence(world: &World, after: &World, changed: &Changed, own: &str) -> Option
 fn leak(world: &World, rights: &Rights, own: &str) -> Option<String> {
     let services = world.services().map(|s| (Kind::Service, s.id()));
     let secrets = world.secrets().map(|s| (Kind::Secret, s.id()));
-    let configs = world.kube_objects(KubeSelection::default());
+    let configs = world.kube_objects(KubeObjectSelector::default());
     let mut all = services
         .chain(secrets)
         .chain(configs.map(|c| (Kind::Config, c.id())));
@@ -354,7 +354,7 @@ fn leak(world: &World, rights: &Rights, own: &str) -> Option<String> {
             reference: id.to_owned(),
             version: 0,
         };
-        let mut object = read::get(world, &View::default(), &request).ok()?;
+        let mut object = read::get(world, &LiveManagerStatus::default(), &request).ok()?;
         rights.check_read(&object).ok()?;
         rights.redact_object(&mut object);
         let answer = String::from_utf8_lossy(&object.encode_to_vec()).into_owned();
@@ -390,10 +390,10 @@ fn run(seed: u64, table: &FieldAccessTable<'_>) -> std::result::Result<usize, St
         let executed = caller
             .check_role(&world, verb)
             .and_then(|()| verbs::execute(&world, &request, swarm.now, Seed(step as u64 + 100)));
-        let Ok(verbs::Execution { changes, .. }) = executed else {
+        let Ok(verbs::ExecutedWrite { changes, .. }) = executed else {
             continue;
         };
-        if !caller.is_full() {
+        if !caller.is_unrestricted() {
             if outcome::check_deployer_changes(&caller, table, &world, &changes).is_err() {
                 continue;
             }

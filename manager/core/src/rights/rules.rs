@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ipnet::IpNet;
 use skep_proto::grants::StackOwned;
 use skep_proto::kube::label_form;
-use skep_proto::names::{FORM_LABEL, INPUT_ONCE_LABEL, STACK_LABEL, STANDBY_LABEL, Words};
+use skep_proto::names::{FORM_LABEL, INPUT_ONCE_LABEL, NamedEnum, STACK_LABEL, STANDBY_LABEL};
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     LogDriver, MountType, Network, NetworkAttachment, NetworkSpec, PortConfig, PortProtocol,

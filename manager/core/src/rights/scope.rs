@@ -2,7 +2,7 @@
 
 use skep_proto::grants::{StackOwned, stack_from_config_labels, stack_from_labels};
 use skep_proto::kube::label_form;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Config, FileSpec, Kind, Service};
@@ -11,7 +11,7 @@ use skep_proto::{Error, Result};
 use super::{Rights, kube};
 use crate::resolve;
 use crate::state::World;
-use crate::state::owner::is_named_after;
+use crate::state::owner::has_stack_prefix;
 
 /// Refuses a request whose target is outside the scope, even if it would change nothing.
 pub(super) fn check_target_in_scope(rights: &Rights, world: &World, verb: &Verb) -> Result<()> {
@@ -74,7 +74,7 @@ impl Rights {
     /// Whether an existing object of this name and owner is in the scope.
     pub(super) fn is_in_scope(&self, name: &str, owner: &str) -> bool {
         self.covers_stack(owner)
-            || (self.covers_name(name) && (owner.is_empty() || is_named_after(name, owner)))
+            || (self.covers_name(name) && (owner.is_empty() || has_stack_prefix(name, owner)))
     }
 
     /// Refuses an existing object that is not in the scope.
@@ -163,9 +163,9 @@ impl Rights {
         name: &str,
         own: &str,
     ) -> Option<&'a str> {
-        let stacks = world.stacks().filter(|stack| is_named_after(name, stack));
+        let stacks = world.stacks().filter(|stack| has_stack_prefix(name, stack));
         let longest = stacks.max_by_key(|stack| (stack.len(), self.covers_stack(stack)))?;
-        let is_own = is_named_after(name, own) && own.len() >= longest.len();
+        let is_own = has_stack_prefix(name, own) && own.len() >= longest.len();
         (!is_own && !self.is_in_scope(name, longest)).then_some(longest)
     }
 
@@ -178,7 +178,7 @@ impl Rights {
             return self.check_scope("volume", source, owner);
         }
         let name = start.unwrap_or(source);
-        let own = self.stacks.iter().filter(|s| is_named_after(name, s));
+        let own = self.stacks.iter().filter(|s| has_stack_prefix(name, s));
         let own = own.max_by_key(|s| s.len()).map_or("", String::as_str);
         let foreign = self
             .out_of_scope_stack_for_name(world, name, own)

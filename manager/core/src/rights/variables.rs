@@ -56,10 +56,12 @@ pub(super) fn env_secret_names(spec: &ServiceSpec) -> Vec<String> {
     let space = spec.labels.get(STACK_LABEL);
     let space = space.map_or(KUBE_DEFAULT_SPACE, String::as_str);
     let names = pod_containers(&pod).flat_map(|container| {
-        let whole =
-            array_items(container, "envFrom").map(|from| string_at(from, "/secretRef/name"));
+        let whole = array_items(container, "envFrom")
+            .map(|from| string_at_pointer(from, "/secretRef/name"));
         let single = array_items(container, "env");
-        whole.chain(single.map(|variable| string_at(variable, "/valueFrom/secretKeyRef/name")))
+        whole.chain(
+            single.map(|variable| string_at_pointer(variable, "/valueFrom/secretKeyRef/name")),
+        )
     });
     let names = names.filter(|name| !name.is_empty());
     names.map(|name| format!("Secret {space}/{name}")).collect()
@@ -79,7 +81,9 @@ pub(super) fn referenced_secrets(spec: &ServiceSpec) -> BTreeSet<String> {
                     "/secret/name",
                     "/secret/secretName",
                 ];
-                let found = places.into_iter().map(|place| string_at(value, place));
+                let found = places
+                    .into_iter()
+                    .map(|place| string_at_pointer(value, place));
                 names.extend(found.filter(|name| !name.is_empty()).map(str::to_owned));
                 fields
                     .values()
@@ -104,7 +108,8 @@ fn redact_spec(spec: &mut ServiceSpec) {
         redact_container(container, array_items(&pod, "containers").next());
     }
     for companion in &mut task.companions {
-        let written = pod_containers(&pod).find(|c| string_at(c, "/name") == companion.name);
+        let written =
+            pod_containers(&pod).find(|c| string_at_pointer(c, "/name") == companion.name);
         if let Some(container) = &mut companion.container {
             redact_container(container, written);
         }
@@ -166,12 +171,12 @@ impl<'a> EnvSources<'a> {
             ..Self::default()
         };
         for variable in array_items(container, "env") {
-            let name = string_at(variable, "/name");
+            let name = string_at_pointer(variable, "/name");
             if has_field(variable, "/valueFrom") {
                 if has_field(variable, "/valueFrom/secretKeyRef") {
                     sources.secret.insert(name);
                 }
-            } else if variable_references(string_at(variable, "/value"))
+            } else if variable_references(string_at_pointer(variable, "/value"))
                 .any(|name| sources.may_contain_secret(name))
             {
                 sources.secret.insert(name);
@@ -211,7 +216,7 @@ fn array_items<'a>(value: &'a Value, list: &'static str) -> impl Iterator<Item =
     list.into_iter().flatten()
 }
 
-fn string_at<'a>(value: &'a Value, pointer: &str) -> &'a str {
+fn string_at_pointer<'a>(value: &'a Value, pointer: &str) -> &'a str {
     let found = value.pointer(pointer).and_then(Value::as_str);
     found.unwrap_or_default()
 }

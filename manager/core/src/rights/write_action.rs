@@ -210,11 +210,11 @@ fn describe_cluster_update(world: &World, verb: &UpdateCluster) -> (ContextRole,
     if verb.rotate_unlock_key {
         return (Administrator, "swarm unlock-key --rotate");
     }
-    let Some(new) = verb.spec.as_ref().map(cluster::canonical) else {
+    let Some(new) = verb.spec.as_ref().map(cluster::canonical_cluster_spec) else {
         return (Operator, "swarm update");
     };
     let old = world.cluster().and_then(|found| found.spec.as_ref());
-    let old = cluster::canonical(&old.cloned().unwrap_or_default());
+    let old = cluster::canonical_cluster_spec(&old.cloned().unwrap_or_default());
     if new.autolock != old.autolock {
         return (Administrator, "swarm update --autolock");
     }

@@ -11,17 +11,17 @@ use skep_proto::v1::{
 
 use super::World;
 use super::id::Id;
-use super::table::Row;
+use super::table::TableRow;
 
 /// Effects of one transaction, for components that follow the replicated state.
 #[derive(Debug, Clone, Default)]
-pub struct Applied {
+pub struct AppliedTransaction {
     /// The state's version after the transaction.
     pub version: u64,
     /// Time of the transaction, by the proposer's clock.
     pub at_ns: i64,
     /// Changed objects, in the order of the changes.
-    pub changed: Vec<Changed>,
+    pub changed: Vec<ObjectChange>,
     /// Ids of requests whose responses were stored, to answer retries.
     pub remembered: Vec<String>,
     /// Ids of requests whose stored responses were evicted to make room.
@@ -32,7 +32,7 @@ pub struct Applied {
 ///
 /// Has a variant for each kind of [`Object`] and grows with it, so match it with a wildcard arm.
 #[derive(Debug, Clone)]
-pub enum Changed {
+pub enum ObjectChange {
     /// The cluster object before and after the change.
     Cluster(Option<Arc<Cluster>>, Option<Arc<Cluster>>),
     /// A node before and after the change.
@@ -51,7 +51,7 @@ pub enum Changed {
     Volume(Option<Arc<SwarmVolume>>, Option<Arc<SwarmVolume>>),
 }
 
-impl Changed {
+impl ObjectChange {
     /// Returns the kind and id of the changed object.
     pub fn key(&self) -> (Kind, &str) {
         fn changed_object_id<'a, T: Identified>(
@@ -91,7 +91,7 @@ impl World {
     /// Applies a transaction. Deterministic: the same state and transaction give the same result on
     /// every manager. Changes of a missing object are ignored, because an earlier transaction
     /// removed it.
-    pub fn apply(&mut self, transaction: &Transaction) -> Applied {
+    pub fn apply(&mut self, transaction: &Transaction) -> AppliedTransaction {
         let mut applied = self.begin_transaction(transaction.at_ns);
         for change in &transaction.changes {
             self.apply_and_record(change, &mut applied);
@@ -106,7 +106,7 @@ impl World {
     }
 
     /// Applies a transaction that consists of this change only.
-    pub fn apply_change(&mut self, change: &Change, at_ns: i64) -> Applied {
+    pub fn apply_change(&mut self, change: &Change, at_ns: i64) -> AppliedTransaction {
         let mut applied = self.begin_transaction(at_ns);
         self.apply_and_record(change, &mut applied);
         applied.version = self.version;
@@ -114,7 +114,7 @@ impl World {
     }
 
     /// Applies a transaction that only stores this task, without copying it.
-    pub fn apply_task(&mut self, task: Task, at_ns: i64) -> Applied {
+    pub fn apply_task(&mut self, task: Task, at_ns: i64) -> AppliedTransaction {
         let mut applied = self.begin_transaction(at_ns);
         applied.changed.push(self.bump_version(task, at_ns));
         applied.version = self.version;
@@ -122,7 +122,7 @@ impl World {
     }
 
     /// Applies a transaction that consists of this task patch only.
-    pub fn apply_patch(&mut self, patch: &TaskPatch, at_ns: i64) -> Applied {
+    pub fn apply_patch(&mut self, patch: &TaskPatch, at_ns: i64) -> AppliedTransaction {
         let mut applied = self.begin_transaction(at_ns);
         let changed = self.patch_task(patch, at_ns);
         applied.changed.extend(changed);
@@ -130,15 +130,15 @@ impl World {
         applied
     }
 
-    fn begin_transaction(&mut self, at_ns: i64) -> Applied {
+    fn begin_transaction(&mut self, at_ns: i64) -> AppliedTransaction {
         self.version += 1;
-        Applied {
+        AppliedTransaction {
             at_ns,
-            ..Applied::default()
+            ..AppliedTransaction::default()
         }
     }
 
-    fn apply_and_record(&mut self, change: &Change, applied: &mut Applied) {
+    fn apply_and_record(&mut self, change: &Change, applied: &mut AppliedTransaction) {
         if let Some(change::Change::Shift(shift)) = &change.change {
             let shifted = self.shift_timestamps(shift.by_ns, applied.at_ns);
             applied.changed.extend(shifted);
@@ -150,7 +150,7 @@ impl World {
         applied.changed.extend(changed);
     }
 
-    fn apply_to_tables(&mut self, change: &Change, at_ns: i64) -> Option<Changed> {
+    fn apply_to_tables(&mut self, change: &Change, at_ns: i64) -> Option<ObjectChange> {
         match change.change.as_ref()? {
             change::Change::Put(object) => self.apply_put(object, at_ns),
             change::Change::Remove(removal) => self.apply_remove(removal),
@@ -167,7 +167,7 @@ impl World {
 
     /// Marks a secret or config as superseded when a new revision takes over its name. Done
     /// here so that the transaction need not repeat the old revision, which may be large.
-    fn supersede_old_revision(&mut self, change: &Change, at_ns: i64) -> Option<Changed> {
+    fn supersede_old_revision(&mut self, change: &Change, at_ns: i64) -> Option<ObjectChange> {
         let change::Change::Put(object) = change.change.as_ref()? else {
             return None;
         };
@@ -184,13 +184,13 @@ impl World {
         }
     }
 
-    fn mark_superseded<T: Row>(
+    fn mark_superseded<T: TableRow>(
         &mut self,
         before: &Arc<T>,
         by: &str,
         at_ns: i64,
         superseded_by: fn(&mut T) -> &mut String,
-    ) -> Option<Changed> {
+    ) -> Option<ObjectChange> {
         if before.id() == by {
             return None;
         }
@@ -200,7 +200,7 @@ impl World {
         Some(self.upsert_object(old))
     }
 
-    fn apply_put(&mut self, object: &Object, at_ns: i64) -> Option<Changed> {
+    fn apply_put(&mut self, object: &Object, at_ns: i64) -> Option<ObjectChange> {
         use object::Object as O;
         Some(match object.object.as_ref()? {
             O::Cluster(new) => self.bump_version(new.clone(), at_ns),
@@ -219,7 +219,7 @@ impl World {
         })
     }
 
-    fn bump_version<T: Row>(&mut self, mut new: T, at_ns: i64) -> Changed {
+    fn bump_version<T: TableRow>(&mut self, mut new: T, at_ns: i64) -> ObjectChange {
         let held = T::find_by_id(self, new.id());
         let before = held.as_deref();
         let is_renewed = before.is_some_and(|b| new.meta().version > b.meta().version);
@@ -256,7 +256,7 @@ impl World {
         }
     }
 
-    fn apply_remove(&mut self, removal: &Removal) -> Option<Changed> {
+    fn apply_remove(&mut self, removal: &Removal) -> Option<ObjectChange> {
         match removal.kind() {
             Kind::Node => self.remove_object::<Node>(&removal.id),
             Kind::Service => self.remove_object::<Service>(&removal.id),
@@ -269,7 +269,7 @@ impl World {
         }
     }
 
-    fn patch_task(&mut self, patch: &TaskPatch, at_ns: i64) -> Option<Changed> {
+    fn patch_task(&mut self, patch: &TaskPatch, at_ns: i64) -> Option<ObjectChange> {
         let version = self.version;
         let place = self.tasks.get_mut(&Id::from(patch.id.as_str()))?;
         let mut task = Task::clone(place);
@@ -294,10 +294,10 @@ impl World {
         let after = Arc::new(task);
         let before = std::mem::replace(place, after.clone());
         self.index.reindex_task(Some(&before), Some(&after));
-        Some(Changed::Task(Some(before), Some(after)))
+        Some(ObjectChange::Task(Some(before), Some(after)))
     }
 
-    fn patch_node(&mut self, patch: &NodePatch, at_ns: i64) -> Option<Changed> {
+    fn patch_node(&mut self, patch: &NodePatch, at_ns: i64) -> Option<ObjectChange> {
         let mut node = (**self.nodes.get(&Id::from(patch.id.as_str()))?).clone();
         touch_meta(&mut node.meta, self.version, at_ns);
         assign_if_some(&mut node.role, patch.role);

@@ -11,7 +11,7 @@ use skep_proto::v1::{BackupOutcome, BackupSchedule, BackupStatus, Cluster};
 use skep_proto::{Error, Result, bech32};
 
 use super::service::KEEP_MAX;
-use super::service::job::{canonicalize_cron, parse_timetable};
+use super::service::job::{canonicalize_cron, parse_cron_schedule};
 use super::{Nanos, SECOND_NS, check};
 
 pub use crate::compat::state_backup::*;
@@ -41,11 +41,11 @@ pub fn validate(field: &str, schedule: &BackupSchedule) -> Result<()> {
              value and no other backup flags";
         return Err(Error::invalid(format!("{field}.cron"), message).hint(hint));
     }
-    parse_timetable(field, &schedule.cron, &schedule.timezone)?;
+    parse_cron_schedule(field, &schedule.cron, &schedule.timezone)?;
     validate_recipients(&format!("{field}.recipients"), &schedule.recipients)?;
-    check::valid_text(&format!("{field}.command"), &schedule.command)?;
+    check::check_text(&format!("{field}.command"), &schedule.command)?;
     let at = format!("{field}.directory");
-    check::valid_text(&at, &schedule.directory)?;
+    check::check_text(&at, &schedule.directory)?;
     match (schedule.directory.as_str(), schedule.command.trim()) {
         ("", "") => Err(
             Error::invalid(at, "is missing: backups need a destination").hint(
@@ -66,7 +66,7 @@ pub fn validate(field: &str, schedule: &BackupSchedule) -> Result<()> {
         .hint("use the full path on the managers, starting with /")),
         (_, "") => {
             let keep = schedule.keep.unwrap_or(1);
-            check::in_range(&format!("{field}.keep"), keep, 1, KEEP_MAX)
+            check::check_in_range(&format!("{field}.keep"), keep, 1, KEEP_MAX)
         }
         _ => Err(check::conflict_error(
             &at,
@@ -83,7 +83,7 @@ fn validate_recipients(field: &str, keys: &[String]) -> Result<()> {
         let message = "is empty: backups need a public key to encrypt to";
         return Err(Error::invalid(field, message).hint(hint));
     }
-    check::max_count(field, "keys", keys.len(), RECIPIENTS_MAX)?;
+    check::check_max_count(field, "keys", keys.len(), RECIPIENTS_MAX)?;
     let is_key = |text: &String| {
         let bytes = bech32::decode("age", text.trim());
         bytes.is_some_and(|bytes| bytes.len() == KEY_BYTES)
@@ -100,7 +100,7 @@ fn validate_recipients(field: &str, keys: &[String]) -> Result<()> {
 }
 
 /// Returns the schedule as it is stored.
-pub fn canonical(schedule: &BackupSchedule) -> BackupSchedule {
+pub fn canonical_schedule(schedule: &BackupSchedule) -> BackupSchedule {
     let mut stored = schedule.clone();
     canonicalize_cron(&mut stored.cron, &mut stored.timezone);
     for key in &mut stored.recipients {
@@ -113,23 +113,23 @@ pub fn canonical(schedule: &BackupSchedule) -> BackupSchedule {
 }
 
 /// Returns the schedule of the swarm's backups, which also says where those of volumes go.
-pub fn schedule(cluster: &Cluster) -> Option<&BackupSchedule> {
+pub fn cluster_backup_schedule(cluster: &Cluster) -> Option<&BackupSchedule> {
     cluster.spec.as_ref().and_then(|spec| spec.backup.as_ref())
 }
 
 fn next_due_after(schedule: &BackupSchedule, after: Nanos) -> Nanos {
-    next_due(&schedule.cron, &schedule.timezone, after)
+    next_due_time(&schedule.cron, &schedule.timezone, after)
 }
 
 /// Returns the first due time after another time; 0 if there is none.
-pub fn next_due(cron: &str, timezone: &str, after: Nanos) -> Nanos {
-    let timetable = parse_timetable("", cron, timezone).ok();
+pub fn next_due_time(cron: &str, timezone: &str, after: Nanos) -> Nanos {
+    let timetable = parse_cron_schedule("", cron, timezone).ok();
     timetable.and_then(|times| times.next(after)).unwrap_or(0)
 }
 
 /// Plans the next backup after the schedule `before` was replaced by that of `cluster`.
 pub fn reschedule(cluster: &mut Cluster, before: Option<&BackupSchedule>, now: Nanos) {
-    let Some(new) = schedule(cluster).cloned() else {
+    let Some(new) = cluster_backup_schedule(cluster).cloned() else {
         cluster.backup = None;
         return;
     };
@@ -149,7 +149,7 @@ pub fn reschedule(cluster: &mut Cluster, before: Option<&BackupSchedule>, now: N
 /// Computes the next due time again after a correction of the clock, unless a backup is owed.
 /// `now` is the corrected time, `by` the correction.
 pub(super) fn shift_schedule(cluster: &mut Cluster, by: Nanos, now: Nanos) {
-    let Some(schedule) = schedule(cluster).cloned() else {
+    let Some(schedule) = cluster_backup_schedule(cluster).cloned() else {
         return;
     };
     if let Some(status) = &mut cluster.backup {
@@ -174,37 +174,42 @@ pub(super) fn shift_due_time(
 
 /// Returns when the next backup begins: at its due time, or after the pause that follows a failure.
 /// `None` without a schedule.
-pub fn begins_at(cluster: &Cluster) -> Option<Nanos> {
-    schedule(cluster)?;
-    next_try(cluster.backup.as_ref()?)
+pub fn next_backup_at(cluster: &Cluster) -> Option<Nanos> {
+    cluster_backup_schedule(cluster)?;
+    next_attempt_at(cluster.backup.as_ref()?)
 }
 
 /// Returns when the next backup begins by its status alone; `None` if none is planned.
-pub fn next_try(status: &BackupStatus) -> Option<Nanos> {
+pub fn next_attempt_at(status: &BackupStatus) -> Option<Nanos> {
     (status.due_at_ns != 0).then(|| status.due_at_ns.max(status.retry_at_ns))
 }
 
 /// Returns for how long the next backup has been overdue; `None` if it is not.
-pub fn overdue_ns(status: &BackupStatus, now: Nanos) -> Option<Nanos> {
+pub fn overdue_by_ns(status: &BackupStatus, now: Nanos) -> Option<Nanos> {
     let late = now.saturating_sub(status.due_at_ns);
     (status.due_at_ns != 0 && late > OVERDUE_NS).then_some(late)
 }
 
 /// Records the outcome of the backup that was due at `due_at_ns`. If another manager has completed
 /// that one, or there are new settings since, only a success counts.
-pub fn record(cluster: &mut Cluster, due_at_ns: Nanos, outcome: BackupOutcome, now: Nanos) {
-    let Some(schedule) = schedule(cluster).cloned() else {
+pub fn record_backup_outcome(
+    cluster: &mut Cluster,
+    due_at_ns: Nanos,
+    outcome: BackupOutcome,
+    now: Nanos,
+) {
+    let Some(schedule) = cluster_backup_schedule(cluster).cloned() else {
         return;
     };
     let status = cluster.backup.get_or_insert_default();
-    record_in(status, due_at_ns, outcome, now, |after| {
+    record_outcome_in_status(status, due_at_ns, outcome, now, |after| {
         next_due_after(&schedule, after)
     });
 }
 
 /// Records an outcome in a status, as [`record`] does. `next` returns the first due time after
 /// another time.
-pub fn record_in(
+pub fn record_outcome_in_status(
     status: &mut BackupStatus,
     due_at_ns: Nanos,
     outcome: BackupOutcome,

@@ -12,15 +12,15 @@ use super::id::Id;
 
 /// Maps ids to values.
 #[derive(Clone)]
-pub struct ById<T>(HashTable<(Id, T)>);
+pub struct IdMap<T>(HashTable<(Id, T)>);
 
-impl<T> Default for ById<T> {
+impl<T> Default for IdMap<T> {
     fn default() -> Self {
         Self(HashTable::new())
     }
 }
 
-impl<T> fmt::Debug for ById<T> {
+impl<T> fmt::Debug for IdMap<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} by id", self.0.len())
     }
@@ -30,7 +30,7 @@ fn hash(id: &Id) -> u64 {
     FxBuildHasher.hash_one(id)
 }
 
-impl<T> ById<T> {
+impl<T> IdMap<T> {
     /// Returns the value for this id.
     pub fn get(&self, id: &Id) -> Option<&T> {
         let found = self.0.find(hash(id), |(of, _)| of == id);
@@ -74,7 +74,7 @@ impl<T> ById<T> {
     }
 }
 
-impl<T: Default> ById<T> {
+impl<T: Default> IdMap<T> {
     /// Returns the value for this id, inserting the default if it has none.
     pub fn get_or_default(&mut self, id: &Id) -> &mut T {
         let entry = self
@@ -98,7 +98,7 @@ mod tests {
         fn behaves_like_an_ordered_map(
             steps in prop::collection::vec(("[a-c]{0,3}|[a-b]{31}", prop::option::of(0u8..9)), 0..80),
         ) {
-            let (mut here, mut there) = (ById::default(), BTreeMap::new());
+            let (mut here, mut there) = (IdMap::default(), BTreeMap::new());
             for (id, value) in steps {
                 let id = Id::from(id.as_str());
                 let (was, is) = match value {

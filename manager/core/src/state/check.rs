@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use skep_proto::error::TEXT_BYTES_MAX;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::{Error, Result};
 
 use super::{Nanos, SECOND_NS};
@@ -36,7 +36,7 @@ pub(crate) fn required<T>(field: &str, value: Option<T>) -> Result<T> {
 }
 
 /// Checks how many entries, bytes or other `units` a field has.
-pub(crate) fn max_count(field: &str, units: &str, has: usize, max: usize) -> Result<()> {
+pub(crate) fn check_max_count(field: &str, units: &str, has: usize, max: usize) -> Result<()> {
     if has > max {
         let message = format!("has {has} {units}; at most {max} are allowed");
         return Err(Error::invalid(field, message));
@@ -45,7 +45,7 @@ pub(crate) fn max_count(field: &str, units: &str, has: usize, max: usize) -> Res
 }
 
 /// Checks a number against its maximum.
-pub(crate) fn at_most(field: &str, value: u64, max: u64) -> Result<()> {
+pub(crate) fn check_at_most(field: &str, value: u64, max: u64) -> Result<()> {
     if value > max {
         let message = format!("must be at most {max}, got {value}");
         return Err(Error::invalid(field, message));
@@ -54,7 +54,7 @@ pub(crate) fn at_most(field: &str, value: u64, max: u64) -> Result<()> {
 }
 
 /// Checks that a number is between `min` and `max`, both included.
-pub(super) fn in_range<T: Copy + Ord + Display>(
+pub(super) fn check_in_range<T: Copy + Ord + Display>(
     field: &str,
     value: T,
     min: T,
@@ -68,7 +68,7 @@ pub(super) fn in_range<T: Copy + Ord + Display>(
 }
 
 /// Checks permission bits, which include the sticky and set-id bits.
-pub(super) fn file_mode(field: &str, mode: u32) -> Result<()> {
+pub(super) fn check_file_mode(field: &str, mode: u32) -> Result<()> {
     if mode > 0o7777 {
         let message = format!("{mode:o} has bits outside the permission mask 7777");
         return Err(Error::invalid(field, message));
@@ -77,7 +77,7 @@ pub(super) fn file_mode(field: &str, mode: u32) -> Result<()> {
 }
 
 /// Parses an enum value from a request.
-pub(super) fn parse_enum<E: Words + TryFrom<i32>>(field: &str, value: i32) -> Result<E> {
+pub(super) fn parse_enum<E: NamedEnum + TryFrom<i32>>(field: &str, value: i32) -> Result<E> {
     E::try_from(value).map_err(|_| {
         Error::invalid(field, format!("unsupported value {value}"))
             .hint(format!("valid values: {}", E::all_words()))
@@ -85,7 +85,7 @@ pub(super) fn parse_enum<E: Words + TryFrom<i32>>(field: &str, value: i32) -> Re
 }
 
 /// Checks a string: no NUL, and of bounded length.
-pub(crate) fn valid_text(field: &str, value: &str) -> Result<()> {
+pub(crate) fn check_text(field: &str, value: &str) -> Result<()> {
     if value.contains('\0') {
         return Err(Error::invalid(field, "contains a NUL character"));
     }
@@ -96,8 +96,8 @@ pub(crate) fn valid_text(field: &str, value: &str) -> Result<()> {
 }
 
 /// Checks a string that must not be empty or contain whitespace or control characters.
-pub(crate) fn no_whitespace(field: &str, value: &str) -> Result<()> {
-    valid_text(field, value)?;
+pub(crate) fn check_no_whitespace(field: &str, value: &str) -> Result<()> {
+    check_text(field, value)?;
     if value.is_empty() {
         return Err(Error::invalid(field, "is empty"));
     }
@@ -109,7 +109,7 @@ pub(crate) fn no_whitespace(field: &str, value: &str) -> Result<()> {
 }
 
 /// Checks a duration: neither negative nor longer than a year.
-pub(super) fn valid_duration(field: &str, value: Nanos) -> Result<()> {
+pub(super) fn check_duration(field: &str, value: Nanos) -> Result<()> {
     if value < 0 {
         return Err(Error::invalid(field, "must not be negative"));
     }
@@ -121,8 +121,8 @@ pub(super) fn valid_duration(field: &str, value: Nanos) -> Result<()> {
 }
 
 /// Checks a duration that is 0 (the default) or at least `least_ns`.
-pub(super) fn duration_at_least(field: &str, value: Nanos, least_ns: Nanos) -> Result<()> {
-    valid_duration(field, value)?;
+pub(super) fn check_min_duration(field: &str, value: Nanos, least_ns: Nanos) -> Result<()> {
+    check_duration(field, value)?;
     if value != 0 && value < least_ns {
         let message = format!(
             "must be 0 or at least {} ms, got {value} ns",
@@ -134,8 +134,8 @@ pub(super) fn duration_at_least(field: &str, value: Nanos, least_ns: Nanos) -> R
 }
 
 /// Checks labels, whose keys must fit the form `key=value`.
-pub(super) fn valid_labels(field: &str, labels: &BTreeMap<String, String>) -> Result<()> {
-    max_count(field, "labels", labels.len(), LABELS_MAX)?;
+pub(super) fn check_label_keys(field: &str, labels: &BTreeMap<String, String>) -> Result<()> {
+    check_max_count(field, "labels", labels.len(), LABELS_MAX)?;
     for (key, value) in labels {
         let at = format!("{field}[{key:?}]");
         if key.is_empty() {
@@ -145,14 +145,14 @@ pub(super) fn valid_labels(field: &str, labels: &BTreeMap<String, String>) -> Re
             let message = "a label key must not contain = or control characters";
             return Err(Error::invalid(at, message));
         }
-        valid_text(&at, key)?;
-        valid_text(&at, value)?;
+        check_text(&at, key)?;
+        check_text(&at, value)?;
     }
     Ok(())
 }
 
 /// Checks a DNS label, which Swarm requires as a service's name.
-pub(crate) fn dns_name(field: &str, value: &str) -> Result<()> {
+pub(crate) fn check_dns_name(field: &str, value: &str) -> Result<()> {
     let hint =
         "use at most 63 letters, digits, - and _, starting and ending with a letter or digit";
     if value.is_empty() {
@@ -178,8 +178,8 @@ pub(crate) fn dns_name(field: &str, value: &str) -> Result<()> {
 }
 
 /// Checks an absolute path without `..`.
-pub(super) fn absolute_path(field: &str, value: &str) -> Result<()> {
-    valid_text(field, value)?;
+pub(super) fn check_absolute_path(field: &str, value: &str) -> Result<()> {
+    check_text(field, value)?;
     if !value.starts_with('/') {
         let message = format!("{value:?} is not an absolute path");
         return Err(Error::invalid(field, message));

@@ -41,7 +41,7 @@ pub const TASK_HISTORY_LIMIT_MAX: i64 = 1_000;
 
 /// Returns the value that `Node.cert_trust` has when a node trusts exactly the current roots; empty
 /// before there is a root.
-pub fn trust_digest(cluster: &Cluster) -> String {
+pub fn trusted_roots_digest(cluster: &Cluster) -> String {
     let root = cluster.root_ca.as_ref();
     root.map_or_else(String::new, RootCa::trust_digest)
 }
@@ -55,7 +55,7 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
         );
         return Err(Error::invalid("name", message).hint(format!("keep the name {NAME:?}")));
     }
-    check::valid_labels("labels", &spec.labels)?;
+    check::check_label_keys("labels", &spec.labels)?;
     if let Some(limit) = spec.task_history_limit
         && limit > TASK_HISTORY_LIMIT_MAX
     {
@@ -75,14 +75,14 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
     }
     check::parse_enum::<PlacementStrategy>("strategy", spec.strategy)?;
     if let Some(expiry) = spec.node_cert_expiry_ns {
-        check::valid_duration("node_cert_expiry_ns", expiry)?;
+        check::check_duration("node_cert_expiry_ns", expiry)?;
         if expiry < NODE_CERT_EXPIRY_NS_MIN {
             let message = "minimum certificate expiry time is: 1h0m0s";
             return Err(Error::invalid("node_cert_expiry_ns", message));
         }
     }
     let forget_after = spec.forget_nodes_after_ns;
-    check::valid_duration("forget_nodes_after_ns", forget_after)?;
+    check::check_duration("forget_nodes_after_ns", forget_after)?;
     if (1..FORGET_NODES_AFTER_NS_MIN).contains(&forget_after) {
         return Err(Error::invalid(
             "forget_nodes_after_ns",
@@ -101,7 +101,7 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
 
 fn validate_rebalance(rebalance: &Rebalance) -> Result<()> {
     if let Some(cool_down) = rebalance.cool_down_ns {
-        check::valid_duration("rebalance.cool_down_ns", cool_down)?;
+        check::check_duration("rebalance.cool_down_ns", cool_down)?;
         if cool_down < REBALANCE_COOL_DOWN_NS_MIN {
             let message = format!("must be at least 1 s, got {cool_down} ns");
             return Err(Error::invalid("rebalance.cool_down_ns", message));
@@ -119,7 +119,7 @@ fn validate_rebalance(rebalance: &Rebalance) -> Result<()> {
 
 /// Returns the spec as it is stored: named, and with all defaults filled in, so that other
 /// defaults in later versions change nothing for a running swarm.
-pub fn canonical(spec: &ClusterSpec) -> ClusterSpec {
+pub fn canonical_cluster_spec(spec: &ClusterSpec) -> ClusterSpec {
     let mut spec = spec.clone();
     NAME.clone_into(&mut spec.name);
     spec.task_history_limit
@@ -134,7 +134,7 @@ pub fn canonical(spec: &ClusterSpec) -> ClusterSpec {
     }
     spec.subnet_bits = nonzero_or(spec.subnet_bits, network::SUBNET_BITS_DEFAULT);
     spec.data_path_port = nonzero_or(spec.data_path_port, network::DATA_PATH_PORT_DEFAULT);
-    spec.backup = spec.backup.as_ref().map(backup::canonical);
+    spec.backup = spec.backup.as_ref().map(backup::canonical_schedule);
     spec
 }
 
@@ -151,7 +151,7 @@ pub fn keep_immutable_fields(old: &ClusterSpec, new: &mut ClusterSpec) -> Result
     }
     new.subnet_bits = nonzero_or(new.subnet_bits, old.subnet_bits);
     new.data_path_port = nonzero_or(new.data_path_port, old.data_path_port);
-    let (old, new) = (canonical(old), canonical(new));
+    let (old, new) = (canonical_cluster_spec(old), canonical_cluster_spec(new));
     let changed = [
         ("address_pools", old.address_pools != new.address_pools),
         ("subnet_bits", old.subnet_bits != new.subnet_bits),
@@ -205,7 +205,7 @@ pub fn node_cert_expiry_ns(cluster: &Cluster) -> Nanos {
 }
 
 /// Whether `node_id` was removed and its certificate must be refused.
-pub fn is_removed(cluster: &Cluster, node_id: &str) -> bool {
+pub fn is_node_removed(cluster: &Cluster, node_id: &str) -> bool {
     cluster.removed_nodes.iter().any(|r| r.node_id == node_id)
 }
 
@@ -221,7 +221,7 @@ pub fn join_token(field: &str, digest: &str, secret: &str) -> Result<String> {
 }
 
 /// Returns the join token for a role, if there are tokens.
-pub fn token_of(cluster: &Cluster, role: Role) -> Option<&str> {
+pub fn join_token_for_role(cluster: &Cluster, role: Role) -> Option<&str> {
     let tokens = cluster.join_tokens.as_ref()?;
     Some(match role {
         Role::Worker => &tokens.worker,
@@ -370,9 +370,9 @@ mod tests {
 
     #[test]
     fn canonicalisation_is_idempotent() {
-        let once = canonical(&ClusterSpec::default());
+        let once = canonical_cluster_spec(&ClusterSpec::default());
         assert_eq!(once.name, NAME);
-        assert_eq!(canonical(&once), once);
+        assert_eq!(canonical_cluster_spec(&once), once);
         assert_eq!(validate(&once), Ok(()));
     }
 

@@ -7,7 +7,7 @@ use prost::Message;
 use skep_proto::v1::{EngineDescription, GenericResource, NodeDescription, ReportedVolumes};
 use skep_proto::{Error, Result, volumes};
 
-use super::network::attached;
+use super::network::service_network_ids;
 use super::{World, check};
 pub use crate::compat::state_description::*;
 
@@ -34,7 +34,7 @@ const KEY_BYTES: usize = 32;
 /// a network; any other value that a working node cannot report is an error.
 pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<NodeDescription> {
     let at = |field: &str| format!("description.{field}");
-    check::max_count("description", "bytes", said.encoded_len(), BYTES_MAX)?;
+    check::check_max_count("description", "bytes", said.encoded_len(), BYTES_MAX)?;
     check_name(&at("hostname"), &said.hostname, HOSTNAME_LEN_MAX)?;
     check_name(&at("skep_version"), &said.skep_version, NAME_LEN_MAX)?;
     if let Some(platform) = &said.platform {
@@ -49,7 +49,7 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
     if let Some(engine) = &said.engine {
         check_engine(&at("engine"), engine)?;
     }
-    check::max_count(&at("addrs"), "addresses", said.addrs.len(), ADDRS_MAX)?;
+    check::check_max_count(&at("addrs"), "addresses", said.addrs.len(), ADDRS_MAX)?;
     for addr in &said.addrs {
         check_host_addr(&at("addrs"), addr)?;
     }
@@ -68,7 +68,7 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
             }
         }
         let bytes = encryption.error.len();
-        check::max_count(&at("encryption.error"), "bytes", bytes, REASON_LEN_MAX)?;
+        check::check_max_count(&at("encryption.error"), "bytes", bytes, REASON_LEN_MAX)?;
     }
     let mut accepted = said.clone();
     if !world.supports_volumes() {
@@ -80,7 +80,7 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
     if let Some(used) = &mut accepted.host_use {
         check_names(&at("host_use.routes"), "routes", &used.routes)?;
         for ports in [&mut used.tcp_ports, &mut used.udp_ports] {
-            check::max_count(&at("host_use"), "ports", ports.len(), ENTRIES_MAX)?;
+            check::check_max_count(&at("host_use"), "ports", ports.len(), ENTRIES_MAX)?;
             ports.sort_unstable();
         }
     }
@@ -96,7 +96,7 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
 }
 
 fn check_volumes(at: &str, reported: &ReportedVolumes) -> Result<()> {
-    check::max_count(at, "volumes", reported.volumes.len(), volumes::REPORTED_MAX)?;
+    check::check_max_count(at, "volumes", reported.volumes.len(), volumes::REPORTED_MAX)?;
     for volume in &reported.volumes {
         check_name(at, &volume.name, volumes::NAME_BYTES_MAX)?;
         check_name(at, &volume.id, NAME_LEN_MAX)?;
@@ -107,11 +107,11 @@ fn check_volumes(at: &str, reported: &ReportedVolumes) -> Result<()> {
 fn check_engine(at: &str, engine: &EngineDescription) -> Result<()> {
     check_name(&format!("{at}.version"), &engine.version, NAME_LEN_MAX)?;
     let error = &engine.error;
-    check::max_count(&format!("{at}.error"), "bytes", error.len(), REASON_LEN_MAX)?;
+    check::check_max_count(&format!("{at}.error"), "bytes", error.len(), REASON_LEN_MAX)?;
     let labels = format!("{at}.labels");
-    check::max_count(&labels, "labels", engine.labels.len(), ENTRIES_MAX)?;
+    check::check_max_count(&labels, "labels", engine.labels.len(), ENTRIES_MAX)?;
     let plugins = format!("{at}.plugins");
-    check::max_count(&plugins, "plugins", engine.plugins.len(), ENTRIES_MAX)?;
+    check::check_max_count(&plugins, "plugins", engine.plugins.len(), ENTRIES_MAX)?;
     for plugin in &engine.plugins {
         check_name(&plugins, &plugin.r#type, NAME_LEN_MAX)?;
         check_name(&plugins, &plugin.name, NAME_LEN_MAX)?;
@@ -120,7 +120,7 @@ fn check_engine(at: &str, engine: &EngineDescription) -> Result<()> {
 }
 
 fn check_names(field: &str, units: &str, names: &[String]) -> Result<()> {
-    check::max_count(field, units, names.len(), ENTRIES_MAX)?;
+    check::check_max_count(field, units, names.len(), ENTRIES_MAX)?;
     let check = |name: &String| check_name(field, name, NAME_LEN_MAX);
     names.iter().try_for_each(check)
 }
@@ -128,7 +128,7 @@ fn check_names(field: &str, units: &str, names: &[String]) -> Result<()> {
 fn check_generic_resources(at: &str, resources: &[GenericResource]) -> Result<()> {
     let names = resources.iter().map(|resource| resource.names.len());
     let entries = resources.len() + names.sum::<usize>();
-    check::max_count(at, "entries", entries, ENTRIES_MAX)?;
+    check::check_max_count(at, "entries", entries, ENTRIES_MAX)?;
     for resource in resources {
         check_name(at, &resource.kind, NAME_LEN_MAX)?;
         check_resource_quantity(at, resource.count)?;
@@ -138,7 +138,7 @@ fn check_generic_resources(at: &str, resources: &[GenericResource]) -> Result<()
 }
 
 fn check_name(field: &str, value: &str, max: usize) -> Result<()> {
-    check::max_count(field, "bytes", value.len(), max)?;
+    check::check_max_count(field, "bytes", value.len(), max)?;
     if value.chars().any(char::is_control) {
         return Err(Error::invalid(field, "contains a control character"));
     }

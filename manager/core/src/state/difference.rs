@@ -6,11 +6,11 @@ use imbl::OrdMap;
 use skep_proto::v1::KubeObject;
 
 use super::kube::kube_object_as_config;
-use super::{Changed, Id, World};
+use super::{Id, ObjectChange, World};
 
 impl World {
     /// Returns the changes that lead from `before` to this state, in every table.
-    pub fn changes_since(&self, before: &Self) -> Vec<Changed> {
+    pub fn changes_since(&self, before: &Self) -> Vec<ObjectChange> {
         // No `..` here, so that a new table does not compile until it is compared.
         let Self {
             cluster,
@@ -29,22 +29,33 @@ impl World {
         } = self;
         let mut changed = Vec::new();
         if before.cluster != *cluster {
-            changed.push(Changed::Cluster(before.cluster.clone(), cluster.clone()));
+            changed.push(ObjectChange::Cluster(
+                before.cluster.clone(),
+                cluster.clone(),
+            ));
         }
-        changed.extend(diff_table(&before.nodes, nodes, Changed::Node));
-        changed.extend(diff_table(&before.secrets, secrets, Changed::Secret));
-        changed.extend(diff_table(&before.configs, configs, Changed::Config));
+        changed.extend(diff_table(&before.nodes, nodes, ObjectChange::Node));
+        changed.extend(diff_table(&before.secrets, secrets, ObjectChange::Secret));
+        changed.extend(diff_table(&before.configs, configs, ObjectChange::Config));
         let as_configs = |old: Option<Arc<KubeObject>>, new: Option<Arc<KubeObject>>| {
-            Changed::Config(
+            ObjectChange::Config(
                 old.as_ref().map(kube_object_as_config),
                 new.as_ref().map(kube_object_as_config),
             )
         };
         changed.extend(diff_table(&before.kube_objects, kube_objects, as_configs));
-        changed.extend(diff_table(&before.networks, networks, Changed::Network));
-        changed.extend(diff_table(&before.volumes, volumes, Changed::Volume));
-        changed.extend(diff_table(&before.services, services, Changed::Service));
-        changed.extend(diff_table(&before.tasks, tasks, Changed::Task));
+        changed.extend(diff_table(
+            &before.networks,
+            networks,
+            ObjectChange::Network,
+        ));
+        changed.extend(diff_table(&before.volumes, volumes, ObjectChange::Volume));
+        changed.extend(diff_table(
+            &before.services,
+            services,
+            ObjectChange::Service,
+        ));
+        changed.extend(diff_table(&before.tasks, tasks, ObjectChange::Task));
         changed
     }
 }
@@ -52,8 +63,8 @@ impl World {
 fn diff_table<T: PartialEq>(
     before: &OrdMap<Id, Arc<T>>,
     after: &OrdMap<Id, Arc<T>>,
-    change: impl Fn(Option<Arc<T>>, Option<Arc<T>>) -> Changed,
-) -> Vec<Changed> {
+    change: impl Fn(Option<Arc<T>>, Option<Arc<T>>) -> ObjectChange,
+) -> Vec<ObjectChange> {
     let removed = before.keys().filter(|id| !after.contains_key(*id));
     removed
         .chain(after.keys())

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     ContainerSpec, FileReference, FileSpec, Kind, Removal, Service, ServiceSpec, TaskSpec,
@@ -41,7 +41,7 @@ pub fn parse_kind(value: i32) -> Result<Kind> {
 pub fn validate(kind: Kind, spec: &FileSpec) -> Result<()> {
     validate_name("spec.name", &spec.name)?;
     validate_labels(spec)?;
-    let max = bytes_max(kind);
+    let max = max_data_size(kind);
     let bytes = spec.data.len();
     if bytes == 0 || bytes >= max {
         let message = format!(
@@ -52,7 +52,7 @@ pub fn validate(kind: Kind, spec: &FileSpec) -> Result<()> {
     }
     match spec.templating.as_str() {
         "" => Ok(()),
-        TEMPLATING => template::check_file(&spec.data).map_err(|fault| {
+        TEMPLATING => template::validate_file(&spec.data).map_err(|fault| {
             Error::invalid("spec.data", fault.to_string())
                 .hint("without --template-driver the data is used verbatim")
         }),
@@ -66,7 +66,7 @@ pub fn validate(kind: Kind, spec: &FileSpec) -> Result<()> {
 
 /// Validates labels.
 pub fn validate_labels(spec: &FileSpec) -> Result<()> {
-    check::valid_labels("spec.labels", &spec.labels)?;
+    check::check_label_keys("spec.labels", &spec.labels)?;
     let bytes: usize = spec.labels.iter().map(|(k, v)| k.len() + v.len()).sum();
     if bytes > LABELS_BYTES_MAX {
         let message = format!("must total at most {LABELS_BYTES_MAX} bytes, got {bytes}");
@@ -76,7 +76,7 @@ pub fn validate_labels(spec: &FileSpec) -> Result<()> {
 }
 
 /// Returns the size limit of the data, in bytes (exclusive).
-pub fn bytes_max(kind: Kind) -> usize {
+pub fn max_data_size(kind: Kind) -> usize {
     if kind == Kind::Secret {
         SECRET_BYTES_MAX
     } else {
@@ -99,7 +99,7 @@ fn validate_name(field: &str, name: &str) -> Result<()> {
 }
 
 /// Returns the ids of the secrets and configs that `spec` refers to.
-pub fn used_by(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+pub fn ids_referenced_by_spec(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     spec.containers()
         .flat_map(ContainerSpec::files)
         .map(|file| file.id.as_str())
@@ -107,12 +107,12 @@ pub fn used_by(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
 
 /// Whether `spec` refers to the secret or config with this id.
 pub(crate) fn spec_refers_to(spec: Option<&ServiceSpec>, id: &str) -> bool {
-    spec.is_some_and(|spec| used_by(spec).any(|used| used == id))
+    spec.is_some_and(|spec| ids_referenced_by_spec(spec).any(|used| used == id))
 }
 
 /// Returns the ids of all secrets and configs that a service may still need: for its spec,
 /// for a rollback to the previous one, and for tasks of older templates.
-pub fn kept_by(service: &Service) -> BTreeSet<&str> {
+pub fn ids_retained_by_service(service: &Service) -> BTreeSet<&str> {
     let specs = service.spec.iter().chain(&service.previous_spec);
     let templates = service
         .templates
@@ -120,7 +120,10 @@ pub fn kept_by(service: &Service) -> BTreeSet<&str> {
         .flat_map(|t| t.task.iter().flat_map(TaskSpec::containers))
         .flat_map(ContainerSpec::files)
         .map(|file| file.id.as_str());
-    specs.flat_map(used_by).chain(templates).collect()
+    specs
+        .flat_map(ids_referenced_by_spec)
+        .chain(templates)
+        .collect()
 }
 
 /// Returns the first reference in `spec` whose secret or config was removed.
@@ -129,14 +132,14 @@ pub fn first_missing_reference<'a>(
     spec: &'a ServiceSpec,
 ) -> Option<&'a FileReference> {
     let mut files = spec.containers().flat_map(ContainerSpec::files);
-    files.find(|file| by_id(world, &file.id).is_none())
+    files.find(|file| secret_or_config_by_id(world, &file.id).is_none())
 }
 
 /// Returns the names of services that would need the secret or
 /// config again if their update in progress failed and rolled back.
-pub fn services_needing_for_rollback(world: &World, id: &str) -> BTreeSet<String> {
+pub fn services_with_rollback_reference(world: &World, id: &str) -> BTreeSet<String> {
     world
-        .services_keeping(id)
+        .services_retaining_file(id)
         .filter(|service| {
             may_roll_back(service) && spec_refers_to(service.previous_spec.as_ref(), id)
         })
@@ -145,16 +148,16 @@ pub fn services_needing_for_rollback(world: &World, id: &str) -> BTreeSet<String
 }
 
 /// Returns the names of services whose current spec refers to the secret or config.
-pub fn users(world: &World, id: &str) -> BTreeSet<String> {
+pub fn referencing_services(world: &World, id: &str) -> BTreeSet<String> {
     world
-        .services_keeping(id)
+        .services_retaining_file(id)
         .filter(|service| spec_refers_to(service.spec.as_ref(), id))
         .map(|service| service.name().to_owned())
         .collect()
 }
 
 /// Returns the secret or config with this id.
-pub fn by_id(world: &World, id: &str) -> Option<(Kind, File)> {
+pub fn secret_or_config_by_id(world: &World, id: &str) -> Option<(Kind, File)> {
     let secret = world.secret(id).map(|s| (Kind::Secret, s.clone() as File));
     secret.or_else(|| {
         world
@@ -188,7 +191,7 @@ pub fn revisions(world: &World, kind: Kind, name: &str) -> Vec<File> {
 /// Returns the superseded revisions that lose their last reference when each service in `changes`
 /// goes from its first state to its second (`None` if it is removed). `renewed`: a revision that
 /// is about to be superseded, and is returned as well if nothing refers to it any more.
-pub fn unreferenced<'a>(
+pub fn unreferenced_revisions<'a>(
     world: &World,
     changes: impl IntoIterator<Item = (&'a Service, Option<&'a Service>)>,
     renewed: Option<&str>,
@@ -198,18 +201,18 @@ pub fn unreferenced<'a>(
     let mut changing: BTreeSet<&str> = BTreeSet::new();
     for (before, after) in changes {
         changing.insert(before.id());
-        dropped.extend(kept_by(before));
-        kept.extend(after.into_iter().flat_map(kept_by));
+        dropped.extend(ids_retained_by_service(before));
+        kept.extend(after.into_iter().flat_map(ids_retained_by_service));
     }
     let others = |id: &str| {
-        let mut keeping = world.services_keeping(id);
+        let mut keeping = world.services_retaining_file(id);
         keeping.any(|service| !changing.contains(service.id()))
     };
     dropped
         .into_iter()
         .filter(|id| !kept.contains(id))
         .filter_map(|id| {
-            let (kind, file) = by_id(world, id)?;
+            let (kind, file) = secret_or_config_by_id(world, id)?;
             let superseded = !file.superseded_by().is_empty() || renewed == Some(id);
             (superseded && !others(id)).then(|| Removal {
                 kind: kind.into(),

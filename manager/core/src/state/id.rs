@@ -186,8 +186,9 @@ mod tests {
     #[test]
     fn task_ids_sort_in_creation_order() {
         let made = [(1, 2), (1, 35), (1, 36), (2, 0), (1 << 20, 1), (1 << 30, 0)];
-        let ids = made
-            .map(|(version, n)| Id::from(crate::state::Seed(n).id_of_task(version, n).as_str()));
+        let ids = made.map(|(version, n)| {
+            Id::from(crate::state::Seed(n).generate_task_id(version, n).as_str())
+        });
         assert!(ids.is_sorted(), "{ids:?}");
     }
 }

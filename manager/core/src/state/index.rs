@@ -13,9 +13,9 @@ use skep_proto::v1::{
     Cluster, Config, KubeObject, Network, NetworkAddress, Node, Secret, Service, SwarmVolume, Task,
 };
 
-use super::file::kept_by;
+use super::file::ids_retained_by_service;
 use super::id::Id;
-use super::network::Addresses;
+use super::network::AddressBitmap;
 use super::network::attached::AttachmentIndex;
 use super::network::static_addresses;
 use super::service::{PublishedPort, owned_ports};
@@ -40,7 +40,7 @@ pub(super) struct Index {
     /// Removed networks that wait for their last tasks.
     pub removed_networks: OrdSet<Id>,
     /// Allocated addresses of tasks and services.
-    pub addresses: Addresses,
+    pub addresses: AddressBitmap,
     /// Service or task that each allocated IPv4 address belongs to.
     pub holders: OrdMap<u32, Id>,
     /// Standalone containers on attachable networks.
@@ -165,7 +165,12 @@ impl Index {
                 .insert(service.name().to_lowercase(), service.id().into());
         }
         let kept = |service: Option<&'_ Arc<Service>>| {
-            service.map(|s| kept_by(s).into_iter().map(str::to_owned).collect())
+            service.map(|s| {
+                ids_retained_by_service(s)
+                    .into_iter()
+                    .map(str::to_owned)
+                    .collect()
+            })
         };
         let old: BTreeSet<String> = kept(before).unwrap_or_default();
         let new: BTreeSet<String> = kept(after).unwrap_or_default();
@@ -346,8 +351,8 @@ impl Index {
     }
 
     pub fn reindex_task(&mut self, before: Option<&Arc<Task>>, after: Option<&Arc<Task>>) {
-        let old = before.map_or(&[][..], |t| t.held_addresses());
-        let new = after.map_or(&[][..], |t| t.held_addresses());
+        let old = before.map_or(&[][..], |t| t.allocated_addresses());
+        let new = after.map_or(&[][..], |t| t.allocated_addresses());
         if let Some(task) = after.or(before)
             && old != new
         {

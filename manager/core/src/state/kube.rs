@@ -13,12 +13,12 @@ mod tests;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use skep_proto::kube::label_form::{self, KubeSelection};
+use skep_proto::kube::label_form::{self, KubeObjectSelector};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Config, KubeObject, Meta, Object};
 
-use super::table::Row;
-use super::{Changed, Id, World};
+use super::table::TableRow;
+use super::{Id, ObjectChange, World};
 
 /// Level of the state from which the typed form is stored.
 pub(crate) const LEVEL: u32 = 3;
@@ -42,7 +42,7 @@ impl World {
     /// Iterates over the selected objects of Kubernetes' API, superseded ones included.
     pub(crate) fn kube_objects<'a>(
         &'a self,
-        selection: KubeSelection<'a>,
+        selection: KubeObjectSelector<'a>,
     ) -> impl Iterator<Item = &'a Arc<KubeObject>> {
         let groups = self.index.kube_objects_by_kind.iter();
         groups
@@ -86,7 +86,7 @@ pub(super) fn kube_object_as_config(object: &Arc<KubeObject>) -> Arc<Config> {
 }
 
 /// A config is stored in one of two tables, and an update of its labels may move it to the other.
-impl Row for Config {
+impl TableRow for Config {
     fn find_by_id<'a>(world: &'a World, id: &str) -> Option<Cow<'a, Self>> {
         let config = world.config(id).map(|config| Cow::Borrowed(&**config));
         config.or_else(|| Some(Cow::Owned(label_form::to_config(world.kube_object(id)?))))
@@ -122,7 +122,7 @@ impl Row for Config {
         self.spec == other.spec
     }
 
-    fn to_change_event(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> Changed {
-        Changed::Config(before, after)
+    fn to_change_event(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> ObjectChange {
+        ObjectChange::Config(before, after)
     }
 }

@@ -34,8 +34,8 @@ pub(crate) mod volume;
 pub(crate) mod volume_move;
 mod world;
 
-pub use apply::{Applied, Changed};
-pub use by_id::ById;
+pub use apply::{AppliedTransaction, ObjectChange};
+pub use by_id::IdMap;
 pub use id::Id;
 pub use index::SlotKey;
 pub use seed::Seed;

@@ -25,9 +25,9 @@ pub fn reported_newer_term(node: &Node) -> Option<u64> {
 /// Validates a node's spec.
 pub fn validate(spec: &NodeSpec) -> Result<()> {
     if !spec.name.is_empty() {
-        check::dns_name("name", &spec.name)?;
+        check::check_dns_name("name", &spec.name)?;
     }
-    check::valid_labels("labels", &spec.labels)?;
+    check::check_label_keys("labels", &spec.labels)?;
     check::parse_enum::<Role>("role", spec.role)?;
     check::parse_enum::<Availability>("availability", spec.availability)?;
     Ok(())
@@ -35,7 +35,7 @@ pub fn validate(spec: &NodeSpec) -> Result<()> {
 
 /// Returns the role for the next certificate of `node`. A manager that is being demoted
 /// keeps its role until it has left the Raft group, because it could not leave without it.
-pub fn wanted_role(node: &Node) -> Role {
+pub fn next_certificate_role(node: &Node) -> Role {
     if node.manager.is_some() {
         return Role::Manager;
     }

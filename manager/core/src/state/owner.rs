@@ -11,7 +11,7 @@ use super::World;
 const LEVEL: u32 = 3;
 
 /// Whether `name` has the form `STACK_…`, in any case.
-pub(crate) fn is_named_after(name: &str, stack: &str) -> bool {
+pub(crate) fn has_stack_prefix(name: &str, stack: &str) -> bool {
     let parts = name.split_at_checked(stack.len());
     !stack.is_empty()
         && parts
@@ -34,7 +34,9 @@ impl World {
 
     /// Returns the grant of an owner.
     pub(crate) fn stack_grant(&self, owner: &str) -> StackGrant {
-        self.cluster().map(|c| c.grant(owner)).unwrap_or_default()
+        self.cluster()
+            .map(|c| c.stack_grant(owner))
+            .unwrap_or_default()
     }
 
     /// Iterates over the services that the grant of an owner covers.
@@ -51,7 +53,7 @@ impl World {
     /// Returns how much of a quota the services of an owner take.
     pub(crate) fn quota_used(&self, owner: &str, quota: Quota) -> i64 {
         let services = self.services_owned_by(owner).map(AsRef::as_ref);
-        quota.total(services, self.node_count())
+        quota.total_usage(services, self.node_count())
     }
 
     /// Iterates over the stacks that have services, a grant or a deployer; some more than once.

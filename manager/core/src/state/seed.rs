@@ -48,7 +48,7 @@ impl Seed {
     /// Returns the id of the `number`th task that the replicated state's `version` creates. Its
     /// prefix is random, as in any id; its suffix keeps tasks that were created together next to
     /// each other in tables.
-    pub fn id_of_task(self, version: u64, number: u64) -> String {
+    pub fn generate_task_id(self, version: u64, number: u64) -> String {
         let mut id = self.id("task", &number.to_string());
         id.truncate(ID_LEN - MADE_LEN.0 - MADE_LEN.1);
         push_base36(&mut id, version, MADE_LEN.0);
@@ -84,7 +84,7 @@ mod tests {
         assert_ne!(seed.id("task", "a.1"), seed.id("task", "a.2"));
         assert_ne!(seed.id("task", "a.1"), Seed(8).id("task", "a.1"));
         assert_eq!(seed.id("task", "a.1").len(), ID_LEN);
-        assert_eq!(seed.id_of_task(1, 2).len(), ID_LEN);
-        assert_ne!(seed.id_of_task(1, 2), Seed(8).id_of_task(1, 2));
+        assert_eq!(seed.generate_task_id(1, 2).len(), ID_LEN);
+        assert_ne!(seed.generate_task_id(1, 2), Seed(8).generate_task_id(1, 2));
     }
 }

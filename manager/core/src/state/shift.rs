@@ -12,10 +12,10 @@ use skep_proto::v1::{
     TaskStatus,
 };
 
-use super::apply::Changed;
+use super::apply::ObjectChange;
 use super::backup;
 use super::service::job;
-use super::table::Row;
+use super::table::TableRow;
 use super::{Nanos, World};
 
 /// Shifts one timestamp, unless it is 0, which means none.
@@ -76,7 +76,7 @@ fn shift_service(service: &mut Service, by: Nanos, now: Nanos) {
     }
     for of in &mut service.volume_backups {
         let settings = of.settings.clone().unwrap_or_default();
-        let next = |after| backup::next_due(&settings.cron, &settings.timezone, after);
+        let next = |after| backup::next_due_time(&settings.cron, &settings.timezone, after);
         for status in of.slots.iter_mut().filter_map(|slot| slot.status.as_mut()) {
             backup::shift_due_time(status, by, now, next);
             shift_backup_status(status, by);
@@ -131,7 +131,7 @@ fn shift_task_status(status: &mut TaskStatus, by: Nanos, now: Nanos) {
 
 impl World {
     /// Shifts all timestamps by `by`; `now` is the corrected time.
-    pub(super) fn shift_timestamps(&mut self, by: Nanos, now: Nanos) -> Vec<Changed> {
+    pub(super) fn shift_timestamps(&mut self, by: Nanos, now: Nanos) -> Vec<ObjectChange> {
         let mut changed = Vec::new();
         let clusters: Vec<Arc<Cluster>> = self.cluster().cloned().into_iter().collect();
         let nodes: Vec<Arc<Node>> = self.nodes().cloned().collect();
@@ -152,12 +152,12 @@ impl World {
         changed
     }
 
-    fn shift_objects<T: Row>(
+    fn shift_objects<T: TableRow>(
         &mut self,
         all: Vec<Arc<T>>,
         by: Nanos,
         rest: impl Fn(&mut T),
-        changed: &mut Vec<Changed>,
+        changed: &mut Vec<ObjectChange>,
     ) {
         for old in all {
             let mut new = Arc::unwrap_or_clone(old);

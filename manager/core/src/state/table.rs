@@ -7,11 +7,11 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Meta, Network, Node, Secret, Service, SwarmVolume, Task};
 
 use super::World;
-use super::apply::Changed;
+use super::apply::ObjectChange;
 use super::id::Id;
 
 /// An object type that has a table.
-pub(super) trait Row: Identified + Clone {
+pub(super) trait TableRow: Identified + Clone {
     /// Returns the object with this id.
     fn find_by_id<'a>(world: &'a World, id: &str) -> Option<Cow<'a, Self>>;
 
@@ -25,7 +25,7 @@ pub(super) trait Row: Identified + Clone {
     fn same_spec(&self, other: &Self) -> bool;
 
     /// Describes the change for components that follow the replicated state.
-    fn to_change_event(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> Changed;
+    fn to_change_event(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> ObjectChange;
 }
 
 macro_rules! row {
@@ -33,7 +33,7 @@ macro_rules! row {
         row!($type as $type in $table, indexed by $index, $same_spec);
     };
     ($type:ident as $variant:ident in $table:ident, indexed by $index:ident, $same_spec:expr) => {
-        impl Row for $type {
+        impl TableRow for $type {
             fn find_by_id<'a>(world: &'a World, id: &str) -> Option<Cow<'a, Self>> {
                 world.$table.get(&Id::from(id)).map(|row| Cow::Borrowed(&**row))
             }
@@ -56,8 +56,8 @@ macro_rules! row {
                 same(self, other)
             }
 
-            fn to_change_event(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> Changed {
-                Changed::$variant(before, after)
+            fn to_change_event(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> ObjectChange {
+                ObjectChange::$variant(before, after)
             }
         }
     };
@@ -73,7 +73,7 @@ row!(Network in networks, indexed by reindex_network, |a, b| a.spec == b.spec);
 row!(SwarmVolume as Volume in volumes, indexed by reindex_volume, |_, _| true);
 
 /// There is only one cluster object, so its id is ignored.
-impl Row for Cluster {
+impl TableRow for Cluster {
     fn find_by_id<'a>(world: &'a World, _: &str) -> Option<Cow<'a, Self>> {
         world.cluster.as_deref().map(Cow::Borrowed)
     }
@@ -94,21 +94,21 @@ impl Row for Cluster {
         self.spec == other.spec
     }
 
-    fn to_change_event(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> Changed {
-        Changed::Cluster(before, after)
+    fn to_change_event(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> ObjectChange {
+        ObjectChange::Cluster(before, after)
     }
 }
 
 impl World {
     /// Inserts an object, or replaces the one with its id.
-    pub(super) fn upsert_object<T: Row>(&mut self, new: T) -> Changed {
+    pub(super) fn upsert_object<T: TableRow>(&mut self, new: T) -> ObjectChange {
         let new = Arc::new(new);
         let before = T::replace_in_table(self, new.id(), Some(new.clone()));
         T::to_change_event(before, Some(new))
     }
 
     /// Removes an object. Returns `None` if there is none with this id.
-    pub(super) fn remove_object<T: Row>(&mut self, id: &str) -> Option<Changed> {
+    pub(super) fn remove_object<T: TableRow>(&mut self, id: &str) -> Option<ObjectChange> {
         let before = T::replace_in_table(self, id, None)?;
         Some(T::to_change_event(Some(before), None))
     }

@@ -4,7 +4,7 @@ use skep_proto::v1::{Service, ServiceSpec, UpdateConfig, UpdateStatus, update_st
 
 use super::Nanos;
 
-pub(crate) fn state(service: &Service) -> Option<State> {
+pub(crate) fn update_state(service: &Service) -> Option<State> {
     service.update_status.as_ref().map(UpdateStatus::state)
 }
 
@@ -20,24 +20,27 @@ pub(crate) fn started_at(service: &Service) -> Option<Nanos> {
 
 /// Whether the update is paused, and has to be resumed by an operator.
 pub(crate) fn is_paused(service: &Service) -> bool {
-    matches!(state(service), Some(State::Paused | State::RollbackPaused))
+    matches!(
+        update_state(service),
+        Some(State::Paused | State::RollbackPaused)
+    )
 }
 
 /// Whether the canaries are updated, and the other slots wait for their promotion.
 pub(crate) fn is_awaiting_promotion(service: &Service) -> bool {
-    state(service) == Some(State::Canary)
+    update_state(service) == Some(State::Canary)
 }
 
 /// Returns the settings of the current update or rollback.
 pub(crate) fn active_config(service: &Service) -> UpdateConfig {
     let back = matches!(
-        state(service),
+        update_state(service),
         Some(State::RollbackStarted | State::RollbackPaused)
     );
     let spec = service.spec.as_ref();
     let config = spec.and_then(|s| if back { s.rollback } else { s.update });
     UpdateConfig {
-        monitor_ns: spec.map(|spec| spec.monitor_ns(config.as_ref())),
+        monitor_ns: spec.map(|spec| spec.update_monitor_period_ns(config.as_ref())),
         ..config.unwrap_or(UpdateConfig {
             parallelism: 1,
             ..UpdateConfig::default()
@@ -48,7 +51,7 @@ pub(crate) fn active_config(service: &Service) -> UpdateConfig {
 /// Whether the current update holds back all slots but its canaries.
 pub(crate) fn is_in_canary_phase(service: &Service) -> bool {
     let promoted = service.update_status.as_ref().is_some_and(|s| s.promoted);
-    match state(service) {
+    match update_state(service) {
         Some(State::Canary) => true,
         Some(State::Updating | State::Paused) => !promoted && active_config(service).canary > 0,
         _ => false,
@@ -64,7 +67,7 @@ pub(crate) fn is_updating(service: &Service) -> bool {
 /// Whether a failing update may roll back to the previous spec.
 pub(crate) fn may_roll_back(service: &Service) -> bool {
     matches!(
-        state(service),
+        update_state(service),
         Some(State::Updating | State::Paused | State::Canary)
     )
 }

@@ -9,7 +9,7 @@ use skep_proto::v1::{
     VolumeCopy, VolumeKind, volume_copy::State, volume_move::Stage,
 };
 
-use super::service::{current_volumes, is_tracked};
+use super::service::{current_volumes, is_tracked_volume};
 use super::{Id, World};
 use crate::resolve::node_name;
 
@@ -100,19 +100,19 @@ pub(crate) fn owning_service<'a>(
 }
 
 /// Whether the container has started. One that was removed while it ran has no exit code.
-pub(crate) fn container_started(container: &ContainerStatus) -> bool {
+pub(crate) fn has_container_started(container: &ContainerStatus) -> bool {
     container.pid > 0 || container.exit_code.is_some()
 }
 
 /// Whether a container of the task is known to have started, and so may have written to its volumes.
-pub(crate) fn has_started(task: &Task) -> bool {
+pub(crate) fn has_task_started(task: &Task) -> bool {
     let Some(status) = &task.status else {
         return false;
     };
     let companions = status.companions.iter().flat_map(|c| &c.container);
     let mut containers = status.container.iter().chain(companions);
     matches!(task.state(), TaskState::Running | TaskState::Complete)
-        || containers.any(container_started)
+        || containers.any(has_container_started)
 }
 
 /// Whether the volume has an unfinished move or a discarded copy.
@@ -137,7 +137,7 @@ pub(crate) fn changed_volume_names<'a>(
 
 /// Whether two descriptions of a node differ at most in its volumes, and in the ports and routes that
 /// its host uses.
-pub(crate) fn same_except_volumes(before: &Node, after: &Node) -> bool {
+pub(crate) fn nodes_equal_ignoring_volumes(before: &Node, after: &Node) -> bool {
     let rest = |node: &Node| {
         let description = node.description.clone();
         description.map(|d| NodeDescription {
@@ -173,7 +173,7 @@ impl World {
         let specs = self.services().filter_map(|service| service.spec.as_ref());
         let containers = specs.flat_map(|spec| spec.containers());
         let mut mounts = containers.flat_map(|container| &container.mounts);
-        mounts.any(is_tracked).then_some(LEVEL)
+        mounts.any(is_tracked_volume).then_some(LEVEL)
     }
 
     /// Iterates over the volumes of a task that have a record.

@@ -22,13 +22,13 @@ const ERROR_CHARS_MAX: usize = 1_000;
 
 /// A move with its volumes.
 #[derive(Debug, Clone)]
-pub(crate) struct Move {
+pub(crate) struct ActiveMove {
     pub state: VolumeMove,
     pub volumes: Vec<SwarmVolume>,
 }
 
 /// Whether no task may run with the volume, because its move is at a stage that needs it unchanged.
-pub(crate) fn is_frozen(volume: &SwarmVolume) -> bool {
+pub(crate) fn is_frozen_for_move(volume: &SwarmVolume) -> bool {
     let stage = volume.r#move.as_ref().map(VolumeMove::stage);
     matches!(
         stage,
@@ -36,7 +36,7 @@ pub(crate) fn is_frozen(volume: &SwarmVolume) -> bool {
     )
 }
 
-impl Move {
+impl ActiveMove {
     /// Loads the volumes that `state` names.
     pub fn load(world: &World, state: VolumeMove) -> Self {
         let volumes = state.volumes.iter().filter_map(|name| world.volume(name));
@@ -84,7 +84,7 @@ impl Move {
     }
 
     /// Records that the target is about to get copies.
-    pub fn begin_copies(&mut self, target: &Node) {
+    pub fn add_target_copies(&mut self, target: &Node) {
         for volume in &mut self.volumes {
             set_copy_state(volume, target, State::Incoming);
         }

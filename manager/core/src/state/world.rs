@@ -9,11 +9,11 @@ use skep_proto::v1::{
     Cluster, Config, KubeObject, Network, Node, Object, Outcome, Secret, Service, SwarmVolume, Task,
 };
 
-use super::apply::Changed;
+use super::apply::ObjectChange;
 use super::id::Id;
 use super::index::{Index, SlotKey, SlotTaskIds};
 use super::network::attached::AttachmentIndex;
-use super::network::{Addresses, DATA_PATH_PORT_DEFAULT};
+use super::network::{AddressBitmap, DATA_PATH_PORT_DEFAULT};
 use super::service::PublishedPort;
 
 /// Maximum remembered responses, which make retries idempotent. At 2,000
@@ -79,7 +79,7 @@ impl World {
     }
 
     /// Whether a node was removed, and its certificate must be refused.
-    pub fn is_removed(&self, node_id: &str) -> bool {
+    pub fn is_node_removed(&self, node_id: &str) -> bool {
         self.index.removed.contains(&Id::from(node_id))
     }
 
@@ -184,17 +184,17 @@ impl World {
     }
 
     /// Returns the allocated addresses of tasks and services, over all networks.
-    pub fn addresses(&self) -> &Addresses {
+    pub fn addresses(&self) -> &AddressBitmap {
         &self.index.addresses
     }
 
     /// Returns the service that this address was allocated to, as its virtual address.
-    pub fn service_at(&self, addr: Ipv4Addr) -> Option<&Arc<Service>> {
+    pub fn service_with_address(&self, addr: Ipv4Addr) -> Option<&Arc<Service>> {
         self.services.get(self.index.holders.get(&u32::from(addr))?)
     }
 
     /// Returns the task that this address was allocated to.
-    pub fn task_at(&self, addr: Ipv4Addr) -> Option<&Arc<Task>> {
+    pub fn task_with_address(&self, addr: Ipv4Addr) -> Option<&Arc<Task>> {
         self.tasks.get(self.index.holders.get(&u32::from(addr))?)
     }
 
@@ -204,14 +204,17 @@ impl World {
     }
 
     /// Returns the index of standalone containers on attachable networks, and of their nodes.
-    pub fn attached(&self) -> &AttachmentIndex {
+    pub fn attachment_index(&self) -> &AttachmentIndex {
         &self.index.attached
     }
 
     /// Iterates over the ids of services with an address on the network, either their own or
     /// that of a task that has not ended. A service may be removed before its tasks have
     /// ended.
-    pub fn services_on<'a>(&'a self, network_id: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    pub fn services_on_network<'a>(
+        &'a self,
+        network_id: &str,
+    ) -> impl Iterator<Item = &'a str> + use<'a> {
         let network = Id::from(network_id);
         let from = (network.clone(), Id::from(""));
         self.index
@@ -223,14 +226,17 @@ impl World {
     }
 
     /// Iterates over the services that publish a port, in either mode.
-    pub fn publishers(&self, port: PublishedPort) -> impl Iterator<Item = &Arc<Service>> {
+    pub fn services_publishing_port(
+        &self,
+        port: PublishedPort,
+    ) -> impl Iterator<Item = &Arc<Service>> {
         let ids = self.index.publishers.get(&port).into_iter().flatten();
         ids.filter_map(|id| self.services.get(id))
     }
 
     /// Iterates over the services that refer to this secret or config in their spec, their
     /// previous spec or a task template.
-    pub fn services_keeping<'a>(
+    pub fn services_retaining_file<'a>(
         &'a self,
         file_id: &str,
     ) -> impl Iterator<Item = &'a Arc<Service>> + use<'a> {
@@ -305,7 +311,7 @@ impl World {
     }
 
     /// Returns the remembered response to a request, if there is one.
-    pub fn outcome(&self, request_id: &str) -> Option<&Arc<Outcome>> {
+    pub fn cached_response(&self, request_id: &str) -> Option<&Arc<Outcome>> {
         self.outcomes.get(request_id).map(|(_, outcome)| outcome)
     }
 
@@ -330,7 +336,7 @@ impl World {
     }
 
     /// Stores an object as it is, metadata included.
-    pub(super) fn put(&mut self, object: Object) -> Option<Changed> {
+    pub(super) fn put(&mut self, object: Object) -> Option<ObjectChange> {
         use skep_proto::v1::object::Object as O;
         Some(match object.object? {
             O::Cluster(new) => self.upsert_object(new),

@@ -13,9 +13,9 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::*;
 use skep_proto::{Error, Result};
 
-use crate::planner::{Decision, Planner};
+use crate::planner::{Planner, PlannerOutput};
 use crate::state::{Nanos, Seed, World, invariants};
-use crate::verbs::{Execution, execute};
+use crate::verbs::{ExecutedWrite, execute};
 
 pub use arbitrary::writes;
 pub use fixtures::*;
@@ -33,7 +33,7 @@ pub struct Swarm {
     /// Seed of the next verb or decision, each of which increments it.
     pub seed: u64,
     /// Last decision of the planner.
-    pub last: Decision,
+    pub last: PlannerOutput,
 }
 
 impl Default for Swarm {
@@ -51,7 +51,7 @@ impl Swarm {
             world,
             now,
             seed: 1,
-            last: Decision::default(),
+            last: PlannerOutput::default(),
         }
     }
 
@@ -87,7 +87,7 @@ impl Swarm {
     }
 
     /// Executes a verb and applies its changes.
-    pub fn execute(&mut self, verb: Verb) -> Result<Execution> {
+    pub fn execute(&mut self, verb: Verb) -> Result<ExecutedWrite> {
         let request = WriteRequest {
             verb: Some(verb),
             ..WriteRequest::default()
@@ -99,14 +99,14 @@ impl Swarm {
     }
 
     /// Applies the planner's decision, which is complete and keeps the invariants.
-    pub fn decide(&mut self) -> &Decision {
+    pub fn decide(&mut self) -> &PlannerOutput {
         self.step();
         self.check();
         &self.last
     }
 
     /// Applies the planner's decision unchecked: of a large swarm, it may be only a part.
-    pub fn step(&mut self) -> &Decision {
+    pub fn step(&mut self) -> &PlannerOutput {
         let seed = self.next_seed();
         self.last = self.planner.decide(&self.world, self.now, seed);
         self.apply(self.last.changes.clone());
@@ -135,7 +135,7 @@ impl Swarm {
     }
 
     /// Returns what a new leader would decide, which has to have the same timers.
-    pub fn new_leader(&self) -> Decision {
+    pub fn new_leader(&self) -> PlannerOutput {
         let decision = Planner::new(&self.world).decide(&self.world, self.now, Seed(self.seed));
         assert_eq!(
             decision.wake_at, self.last.wake_at,

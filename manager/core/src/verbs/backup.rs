@@ -12,7 +12,7 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::cluster::require_cluster;
-use super::{Context, Execution, put, put_if_changed};
+use super::{Context, ExecutedWrite, put, put_if_changed};
 use crate::explain::volume_backups::REMEDY;
 use crate::planner::volume_backups;
 use crate::resolve;
@@ -22,29 +22,31 @@ use crate::state::{Nanos, SECOND_NS, backup, check};
 const RETRY_STOPPED_NS_MIN: Nanos = 600 * SECOND_NS;
 
 /// Makes a backup due now. The response has the swarm, or the service whose schedule it is.
-pub(super) fn trigger_backup(context: &Context<'_>, verb: &RunBackup) -> Result<Execution> {
+pub(super) fn trigger_backup(context: &Context<'_>, verb: &RunBackup) -> Result<ExecutedWrite> {
     let found = require_cluster(context)?;
-    if backup::schedule(found).is_none() {
+    if backup::cluster_backup_schedule(found).is_none() {
         return Err(Error::precondition("the swarm has no scheduled backups")
             .hint(format!("set them up: {REMEDY}")));
     }
     if verb.volume.is_empty() {
         let mut next = Arc::unwrap_or_clone(found.clone());
-        next.backup.get_or_insert_default().request(context.now);
+        next.backup
+            .get_or_insert_default()
+            .mark_requested(context.now);
         return Ok(context.respond(Kind::Cluster, found.id(), vec![put(next)], Vec::new()));
     }
     let (service, places) = volume_backups::resolve_backup_request(context.world, &verb.volume)?;
     let mut next = Service::clone(service);
     for place in &places {
         if let Some((_, status)) = volume_backup_status(&mut next, place) {
-            status.request(context.now);
+            status.mark_requested(context.now);
         }
     }
     Ok(context.respond(Kind::Service, service.id(), vec![put(next)], Vec::new()))
 }
 
 /// Records an outcome. That of a volume names its file with the directory, if it is in one.
-pub(super) fn record_outcome(context: &Context<'_>, verb: &RecordBackup) -> Result<Execution> {
+pub(super) fn record_outcome(context: &Context<'_>, verb: &RecordBackup) -> Result<ExecutedWrite> {
     let found = require_cluster(context)?;
     let mut outcome = check::required("outcome", verb.outcome.clone())?;
     let node = context.world.node(&verb.node_id);
@@ -72,7 +74,7 @@ pub(super) fn record_outcome(context: &Context<'_>, verb: &RecordBackup) -> Resu
         return Ok(context.acknowledge(&volume.service_id, changes, Vec::new()));
     }
     let mut next = Arc::unwrap_or_clone(found.clone());
-    backup::record(&mut next, verb.due_at_ns, outcome, context.now);
+    backup::record_backup_outcome(&mut next, verb.due_at_ns, outcome, context.now);
     let changes = put_if_changed(Some(found), next);
     Ok(context.acknowledge(found.id(), changes, Vec::new()))
 }
@@ -128,8 +130,8 @@ fn record_for_volume(
     let Some((settings, status)) = volume_backup_status(service, volume) else {
         return;
     };
-    backup::record_in(status, due_at_ns, outcome, context.now, |after| {
-        backup::next_due(&settings.cron, &settings.timezone, after)
+    backup::record_outcome_in_status(status, due_at_ns, outcome, context.now, |after| {
+        backup::next_due_time(&settings.cron, &settings.timezone, after)
     });
     if settings.stop && status.retry_at_ns != 0 {
         let least = context.now.saturating_add(RETRY_STOPPED_NS_MIN);

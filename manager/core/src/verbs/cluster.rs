@@ -9,15 +9,15 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, LEVEL, Result};
 
-use super::{Context, Execution, check_version, join_token, network, put, put_if_changed};
+use super::{Context, ExecutedWrite, check_version, join_token, network, put, put_if_changed};
 use crate::planner::volume_backups;
-use crate::state::cluster::trust_digest;
+use crate::state::cluster::trusted_roots_digest;
 use crate::state::{backup, check, cluster, node};
 
 const OBJECT: &str = "swarm default";
 
 /// Founds the swarm with its first transaction.
-pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Execution> {
+pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<ExecutedWrite> {
     if let Some(founded) = context.world.cluster() {
         let message = format!(
             "this swarm is already initialised: its id is {}",
@@ -41,7 +41,7 @@ pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Executio
     node::validate(&node_spec)?;
     let mut founded = Cluster {
         meta: asked.meta.clone(),
-        spec: Some(cluster::canonical(&spec)),
+        spec: Some(cluster::canonical_cluster_spec(&spec)),
         root_ca: Some(root.clone()),
         join_tokens: Some(tokens.clone()),
         level: LEVEL,
@@ -77,7 +77,7 @@ fn build_first_manager(context: &Context<'_>, first: &Node, spec: NodeSpec) -> N
 }
 
 /// Changes the spec, join tokens and unlock key, each if the request says so.
-pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Execution> {
+pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<ExecutedWrite> {
     let found = require_cluster(context)?;
     let stored = found.meta().version;
     check_version(OBJECT, "skep swarm inspect", stored, verb.version)?;
@@ -87,7 +87,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Exec
         let old = found.spec.clone().unwrap_or_default();
         cluster::keep_immutable_fields(&old, &mut spec).map_err(|e| e.on(OBJECT))?;
         cluster::validate(&spec).map_err(|e| e.on(OBJECT))?;
-        next.spec = Some(cluster::canonical(&spec));
+        next.spec = Some(cluster::canonical_cluster_spec(&spec));
         backup::reschedule(&mut next, old.backup.as_ref(), context.now);
     }
     cluster::update_unlock_key(&mut next, verb.rotate_unlock_key, &verb.unlock_key_secret)
@@ -104,7 +104,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Exec
         tokens.manager = cluster::join_token("manager_token_secret", digest, secret)?;
     }
     let mut changes = Vec::new();
-    if backup::schedule(&next) != backup::schedule(found) {
+    if backup::cluster_backup_schedule(&next) != backup::cluster_backup_schedule(found) {
         changes.extend(volume_backups::reschedule_failed_backups(context.world).map(put));
     }
     changes.extend(put_if_changed(Some(found), next));
@@ -114,7 +114,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Exec
 /// Takes one step of a root CA rotation. The first brings the new root, cross-signed by the
 /// present one; the second drops the old root once every node trusts the new one. Any other
 /// order would leave nodes that do not trust each other.
-pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Result<Execution> {
+pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Result<ExecutedWrite> {
     let found = require_cluster(context)?;
     let present = found.root_ca.clone().unwrap_or_default();
     let root = check::required("root_ca", verb.root_ca.as_ref())?;
@@ -138,7 +138,10 @@ pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Resu
 }
 
 /// Raises the state's level. Whether all managers know it is for the caller to check.
-pub(super) fn raise_schema_level(context: &Context<'_>, verb: &RaiseLevel) -> Result<Execution> {
+pub(super) fn raise_schema_level(
+    context: &Context<'_>,
+    verb: &RaiseLevel,
+) -> Result<ExecutedWrite> {
     let found = require_cluster(context)?;
     if verb.level > LEVEL {
         let message = format!(
@@ -179,7 +182,7 @@ fn check_rotation_end(context: &Context<'_>, found: &Cluster, root: &RootCa) -> 
         let message = "must be empty to finish a rotation";
         return Err(Error::invalid("root_ca.previous_pem", message).on(OBJECT));
     }
-    let trust = trust_digest(found);
+    let trust = trusted_roots_digest(found);
     let nodes = context.world.nodes();
     let behind = nodes.filter(|n| n.cert_trust != trust).count();
     if behind > 0 {

@@ -8,7 +8,7 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::cluster::require_cluster;
-use super::{Context, Execution, put};
+use super::{Context, ExecutedWrite, put};
 use crate::state::{Nanos, SECOND_NS, check};
 
 /// Maximum length of a context's name, in characters.
@@ -50,7 +50,7 @@ pub fn validate(grant: &ContextGrant) -> Result<()> {
         _ => {}
     }
     for (field, names) in [("stacks", &grant.stacks), ("prefixes", &grant.prefixes)] {
-        check::max_count(field, "entries", names.len(), SCOPE_MAX)?;
+        check::check_max_count(field, "entries", names.len(), SCOPE_MAX)?;
         let is_bad = |name: &&String| {
             name.is_empty() || name.len() > SCOPE_NAME_LEN_MAX || !name.chars().all(allowed)
         };
@@ -65,7 +65,7 @@ pub fn validate(grant: &ContextGrant) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn record_context(context: &Context<'_>, verb: &RecordContext) -> Result<Execution> {
+pub(super) fn record_context(context: &Context<'_>, verb: &RecordContext) -> Result<ExecutedWrite> {
     let grant = check::required("grant", verb.grant.as_ref())?;
     validate(grant)?;
     let about = format!("context {}", grant.name);
@@ -91,7 +91,7 @@ pub(super) fn record_context(context: &Context<'_>, verb: &RecordContext) -> Res
 
 /// Refuses all certificates of the name: the recorded ones, and those from before they were
 /// recorded.
-pub(super) fn revoke(context: &Context<'_>, verb: &RevokeContext) -> Result<Execution> {
+pub(super) fn revoke(context: &Context<'_>, verb: &RevokeContext) -> Result<ExecutedWrite> {
     let name = &verb.name;
     if name.is_empty() {
         return Err(

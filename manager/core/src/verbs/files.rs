@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_proto::grants::{grant_name, stack_from_config_labels, stack_from_labels};
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Change, Config, CreateFile, FileSpec, Kind, Meta, Object, PruneFiles, RemoveFile, Secret,
@@ -17,13 +17,13 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::update_service::replace_spec;
-use super::{Context, Execution, check_version, put, references, remove as removal};
+use super::{Context, ExecutedWrite, check_version, put, references, remove as removal};
 use crate::resolve;
 use crate::state::check;
 use crate::state::file::{self, File};
-use crate::state::service::canonical;
+use crate::state::service::canonical_service_spec;
 
-pub(super) fn create(context: &Context<'_>, verb: &CreateFile) -> Result<Execution> {
+pub(super) fn create(context: &Context<'_>, verb: &CreateFile) -> Result<ExecutedWrite> {
     let kind = file::parse_kind(verb.kind)?;
     let spec = check::required("spec", verb.spec.as_ref())?;
     let word = kind.word();
@@ -39,11 +39,11 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateFile) -> Result<Executi
             )));
     }
     let id = new_id(context, kind, &spec.name)?;
-    let changes = vec![put(to_object(kind, &id, spec.clone(), 1))];
+    let changes = vec![put(build_secret_or_config(kind, &id, spec.clone(), 1))];
     Ok(context.respond(kind, &id, changes, Vec::new()))
 }
 
-pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Execution> {
+pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<ExecutedWrite> {
     let kind = file::parse_kind(verb.kind)?;
     let word = kind.word();
     let found = resolve_file(context, kind, &verb.reference)?;
@@ -73,12 +73,17 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Executi
         check_same_stack(kind, old, &spec).map_err(|e| e.on(about.as_str()))?;
         file::validate(kind, &spec).map_err(|e| e.on(about.as_str()))?;
         let id = new_id(context, kind, &spec.name)?;
-        let new = put(to_object(kind, &id, spec, revision + 1));
+        let new = put(build_secret_or_config(kind, &id, spec, revision + 1));
         return Ok(update_services(context, verb, &found, &id, vec![new]));
     }
     let mut changes = Vec::new();
     if spec != *old {
-        changes.push(put(to_object(kind, found.id(), spec, revision)));
+        changes.push(put(build_secret_or_config(
+            kind,
+            found.id(),
+            spec,
+            revision,
+        )));
     }
     if given.data.is_empty() {
         return Ok(context.respond(kind, found.id(), changes, Vec::new()));
@@ -126,7 +131,7 @@ fn update_services(
     found: &File,
     new: &str,
     mut changes: Vec<Change>,
-) -> Execution {
+) -> ExecutedWrite {
     let kind = found.kind();
     let revisions = file::revisions(context.world, kind, found.name());
     let ids = revisions.iter().map(|r| r.id());
@@ -135,7 +140,7 @@ fn update_services(
     if !verb.keep_services {
         for service in services_using(context, &old) {
             let before = service.spec.clone().unwrap_or_default();
-            let after = canonical(&references::replace_revisions(&before, &old, new));
+            let after = canonical_service_spec(&references::replace_revisions(&before, &old, new));
             if after != before {
                 let service_after = replace_spec(context, &service, before, after);
                 moved.push((service, service_after));
@@ -150,14 +155,14 @@ fn update_services(
     changes.extend(moved.into_iter().map(|(_, after)| put(after)));
     changes.extend(unused);
     let execution = context.respond(kind, new, changes, Vec::new());
-    execution.with_related(names)
+    execution.with_related_objects(names)
 }
 
 /// Returns the services whose spec refers to one of the secrets or configs `ids`, in that order.
 fn services_using(context: &Context<'_>, ids: &[&str]) -> Vec<Arc<Service>> {
     let mut services = BTreeMap::new();
     for id in ids {
-        for service in context.world.services_keeping(id) {
+        for service in context.world.services_retaining_file(id) {
             if file::spec_refers_to(service.spec.as_ref(), id) {
                 services.insert(service.id(), service.clone());
             }
@@ -167,7 +172,7 @@ fn services_using(context: &Context<'_>, ids: &[&str]) -> Vec<Arc<Service>> {
 }
 
 /// Removes a secret or config with all its revisions, or one superseded revision by its id.
-pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Execution> {
+pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<ExecutedWrite> {
     let kind = file::parse_kind(verb.kind)?;
     let word = kind.word();
     let found = resolve_file(context, kind, &verb.reference)?;
@@ -182,12 +187,12 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
     let mut fallen_back_on = BTreeSet::new();
     let mut keepers = BTreeSet::new();
     for revision in &going {
-        users.extend(file::users(context.world, revision.id()));
-        fallen_back_on.extend(file::services_needing_for_rollback(
+        users.extend(file::referencing_services(context.world, revision.id()));
+        fallen_back_on.extend(file::services_with_rollback_reference(
             context.world,
             revision.id(),
         ));
-        let keeping = context.world.services_keeping(revision.id());
+        let keeping = context.world.services_retaining_file(revision.id());
         keepers.extend(keeping.map(|s| s.name().to_owned()));
     }
     if let Some(first) = users.first() {
@@ -235,7 +240,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
 
 /// Removes superseded revisions without references; with `all`, also secrets and configs of which
 /// no revision is referenced.
-pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Execution> {
+pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<ExecutedWrite> {
     let kind = file::parse_kind(verb.kind)?;
     let all: Vec<File> = if kind == Kind::Secret {
         let secrets = context.world.secrets();
@@ -248,7 +253,13 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Executio
         });
         configs.into_iter().map(|c| c as File).collect()
     };
-    let is_kept = |file: &File| context.world.services_keeping(file.id()).next().is_some();
+    let is_kept = |file: &File| {
+        context
+            .world
+            .services_retaining_file(file.id())
+            .next()
+            .is_some()
+    };
     let kept = all.iter().filter(|f| is_kept(f));
     let kept_names: BTreeSet<String> = kept.map(|f| f.name().to_lowercase()).collect();
     let going: Vec<&str> = all
@@ -264,7 +275,7 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Executio
         .collect();
     let changes = going.iter().map(|id| removal(kind, id)).collect();
     let execution = context.acknowledge("", changes, Vec::new());
-    Ok(execution.with_related(going.into_iter().map(str::to_owned).collect()))
+    Ok(execution.with_related_objects(going.into_iter().map(str::to_owned).collect()))
 }
 
 fn resolve_file(context: &Context<'_>, kind: Kind, reference: &str) -> Result<File> {
@@ -277,7 +288,7 @@ fn resolve_file(context: &Context<'_>, kind: Kind, reference: &str) -> Result<Fi
 
 fn new_id(context: &Context<'_>, kind: Kind, name: &str) -> Result<String> {
     let id = context.seed.id(kind.word(), name);
-    if file::by_id(context.world, &id).is_some() {
+    if file::secret_or_config_by_id(context.world, &id).is_some() {
         let message = "the id generated for the new secret or config is already in use";
         return Err(Error::internal(message).hint("try again"));
     }
@@ -294,7 +305,7 @@ fn revision_number(context: &Context<'_>, kind: Kind, id: &str) -> u64 {
     }
 }
 
-fn to_object(kind: Kind, id: &str, spec: FileSpec, revision: u64) -> Object {
+fn build_secret_or_config(kind: Kind, id: &str, spec: FileSpec, revision: u64) -> Object {
     let meta = Some(Meta {
         id: id.to_owned(),
         ..Meta::default()

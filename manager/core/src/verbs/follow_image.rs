@@ -8,19 +8,19 @@ use skep_proto::v1::{FollowImage, FollowedImage, Platform, ResolvedImage, Servic
 use skep_proto::{Error, Result};
 
 use super::service::validate_spec;
-use super::{Context, Execution, update_service};
-use crate::planner::follow_image::followed_by;
+use super::{Context, ExecutedWrite, update_service};
+use crate::planner::follow_image::tracked_tag;
 use crate::resolve;
-use crate::state::service::canonical;
+use crate::state::service::canonical_service_spec;
 
 pub(super) fn update_to_latest_image(
     context: &Context<'_>,
     verb: &FollowImage,
-) -> Result<Execution> {
+) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
     let spec = found.spec.clone().unwrap_or_default();
     let image = spec.container().map_or("", |c| c.image.as_str());
-    if followed_by(found).is_none() || image != verb.from {
+    if tracked_tag(found).is_none() || image != verb.from {
         let message = format!("service {} was changed in the meantime", found.name());
         return Err(Error::precondition(message));
     }
@@ -68,7 +68,7 @@ fn with_new_image(
         }
         spec
     };
-    let new = canonical(&with_image(&old));
+    let new = canonical_service_spec(&with_image(&old));
     validate_spec(&new)?;
     let wording = found.wording.as_deref().map(with_image).map(Box::new);
     let mut service = update_service::replace_spec(context, found, old, new);

@@ -4,13 +4,13 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{HoldSlot, Kind, Service, SlotHold, SwarmVolume, volume_copy::State};
 use skep_proto::{Error, Result};
 
-use super::{Context, Execution, home, put, put_if_changed};
+use super::{Context, ExecutedWrite, home, put, put_if_changed};
 use crate::planner::fit::probe::node_rejection_reason;
 use crate::planner::home::with_slot_home_node;
 use crate::planner::task_records::slot_key_on_node;
 use crate::resolve;
 use crate::state::change::request_task_removal;
-use crate::state::service::has_homes;
+use crate::state::service::pins_slots_to_nodes;
 use crate::state::volume::make_copy_current;
 use crate::state::{Nanos, SECOND_NS, SlotKey};
 
@@ -18,31 +18,31 @@ use crate::state::{Nanos, SECOND_NS, SlotKey};
 const FOR_NS_MAX: Nanos = 300 * SECOND_NS;
 
 /// Begins, renews or ends a hold.
-pub(super) fn hold_slot(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> {
+pub(super) fn update_slot_lock(context: &Context<'_>, verb: &HoldSlot) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
     let key = slot_key_on_node(found.id(), verb.slot, &verb.node_id);
-    let slot = SlotHoldTarget {
+    let slot = SlotLockTarget {
         name: match verb.slot {
             0 => found.name().to_owned(),
             slot => format!("{}.{slot}", found.name()),
         },
         key,
     };
-    slot.check_hold_request(context, found, verb)?;
+    slot.check_lock_request(context, found, verb)?;
     let mut service = (**found).clone();
     let place = |h: &SlotHold| h.slot == verb.slot && h.node_id == verb.node_id;
     let held = service.holds.iter().position(place);
     let current = held.map(|at| service.holds.remove(at));
     let active = current.clone().filter(|hold| hold.until_ns > context.now);
     if let Some(other) = active.as_ref().filter(|h| h.holder != verb.holder) {
-        return Err(slot.already_held_error(other, context.now));
+        return Err(slot.already_locked_error(other, context.now));
     }
     let mut patches = Vec::new();
     if verb.for_ns > 0 {
         let until_ns = context.now.saturating_add(verb.for_ns.min(FOR_NS_MAX));
         let since_ns = match &active {
             Some(hold) => hold.since_ns,
-            None if verb.renew => return Err(slot.hold_ended_error()),
+            None if verb.renew => return Err(slot.lock_expired_error()),
             None => context.now,
         };
         service.holds.push(SlotHold {
@@ -70,12 +70,12 @@ pub(super) fn hold_slot(context: &Context<'_>, verb: &HoldSlot) -> Result<Execut
             ..hold.clone()
         });
     } else if !verb.home.is_empty() {
-        return Err(slot.hold_ended_error());
+        return Err(slot.lock_expired_error());
     } else {
         service.holds.extend(current);
     }
     let holds = &mut service.holds;
-    holds.retain(|hold| is_hold_needed(context, found.id(), hold));
+    holds.retain(|hold| is_slot_lock_needed(context, found.id(), hold));
     holds.sort_by(|a, b| (a.slot, &a.node_id).cmp(&(b.slot, &b.node_id)));
     let mut changes = put_if_changed(Some(found), service);
     changes.extend(patches);
@@ -83,20 +83,20 @@ pub(super) fn hold_slot(context: &Context<'_>, verb: &HoldSlot) -> Result<Execut
 }
 
 /// Whether a hold still keeps its slot empty, or tells which records are history only.
-fn is_hold_needed(context: &Context<'_>, service_id: &str, hold: &SlotHold) -> bool {
+fn is_slot_lock_needed(context: &Context<'_>, service_id: &str, hold: &SlotHold) -> bool {
     let key = slot_key_on_node(service_id, hold.slot, &hold.node_id);
     let mut tasks = context.world.tasks_in_slot(&key);
     hold.until_ns >= context.now || tasks.any(|task| task.meta().created_at_ns < hold.since_ns)
 }
 
-struct SlotHoldTarget {
+struct SlotLockTarget {
     /// `db.1`
     name: String,
     key: SlotKey,
 }
 
-impl SlotHoldTarget {
-    fn check_hold_request(
+impl SlotLockTarget {
+    fn check_lock_request(
         &self,
         context: &Context<'_>,
         service: &Service,
@@ -119,7 +119,7 @@ impl SlotHoldTarget {
         Ok(())
     }
 
-    fn already_held_error(&self, hold: &SlotHold, now: Nanos) -> Error {
+    fn already_locked_error(&self, hold: &SlotHold, now: Nanos) -> Error {
         let seconds = hold.until_ns.saturating_sub(now) / SECOND_NS + 1;
         let name = &self.name;
         Error::precondition(format!(
@@ -130,7 +130,7 @@ impl SlotHoldTarget {
         ))
     }
 
-    fn hold_ended_error(&self) -> Error {
+    fn lock_expired_error(&self) -> Error {
         Error::precondition(format!(
             "task {} is running again: the lock on its volumes ended and the copy was aborted",
             self.name
@@ -149,7 +149,7 @@ impl SlotHoldTarget {
         let node = world
             .node(home)
             .ok_or_else(|| Error::not_found("node", home))?;
-        if !has_homes(service) {
+        if !pins_slots_to_nodes(service) {
             let message = format!("task {} has no volume of its own to move", self.name);
             return Err(Error::precondition(message));
         }

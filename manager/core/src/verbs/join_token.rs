@@ -1,6 +1,6 @@
 //! Join tokens whose nodes get labels.
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Cluster, CreateJoinToken, Kind, LabelledToken, NodeSpec, RemoveJoinToken, RootCa,
@@ -8,14 +8,14 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::cluster::require_cluster;
-use super::{Context, Execution, put_if_changed};
+use super::{Context, ExecutedWrite, put_if_changed};
 use crate::state::cluster::{self, LABELLED_TOKENS_MAX};
 use crate::state::node;
 
 const OBJECT: &str = "swarm default";
 
 /// Creates a token for a role and a set of labels, unless there is one, or replaces it.
-pub(super) fn create(context: &Context<'_>, verb: &CreateJoinToken) -> Result<Execution> {
+pub(super) fn create(context: &Context<'_>, verb: &CreateJoinToken) -> Result<ExecutedWrite> {
     let mut next = Cluster::clone(require_cluster(context)?);
     let role = verb.role().word();
     if verb.labels.is_empty() {
@@ -64,7 +64,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateJoinToken) -> Result<Ex
 }
 
 /// Removes a token. Nodes that have joined with it stay.
-pub(super) fn remove(context: &Context<'_>, verb: &RemoveJoinToken) -> Result<Execution> {
+pub(super) fn remove(context: &Context<'_>, verb: &RemoveJoinToken) -> Result<ExecutedWrite> {
     let mut next = Cluster::clone(require_cluster(context)?);
     let reference = verb.token.as_str();
     let is_it = |token: &&LabelledToken| token.id.starts_with(reference);
@@ -103,9 +103,9 @@ pub(super) fn regenerate_for_root(
 }
 
 /// Returns the execution that stores the cluster object; its response names the token.
-fn store_cluster(context: &Context<'_>, next: Cluster, token_id: &str) -> Execution {
+fn store_cluster(context: &Context<'_>, next: Cluster, token_id: &str) -> ExecutedWrite {
     let id = next.id().to_owned();
     let changes = put_if_changed(context.world.cluster(), next);
     let execution = context.respond(Kind::Cluster, &id, changes, Vec::new());
-    execution.with_related(vec![token_id.to_owned()])
+    execution.with_related_objects(vec![token_id.to_owned()])
 }

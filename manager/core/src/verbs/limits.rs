@@ -10,8 +10,8 @@ use skep_proto::{Code, Error, Result};
 use super::size_budget;
 use crate::state::World;
 use crate::state::service::{
-    HOST_PORTS_MAX, SLOT_BACKUPS_MAX, has_volume_per_slot, is_tracked, slot_backups,
-    task_port_settings,
+    HOST_PORTS_MAX, SLOT_BACKUPS_MAX, count_backed_up_volumes, has_volume_per_slot,
+    is_tracked_volume, task_port_settings,
 };
 
 /// Maximum size of one change in a request, in bytes, because an entry cannot be split within a
@@ -67,19 +67,19 @@ const LIMITS: &[SpecLimit] = &[
         "task.placement.constraints",
         500,
         "bytes in one entry",
-        |s| max_len(placement(s).flat_map(|p| &p.constraints)),
+        |s| max_len(task_placements(s).flat_map(|p| &p.constraints)),
     ),
     (
         "task.placement.affinities",
         500,
         "bytes in one topology label",
         |s| {
-            let affinities = placement(s).flat_map(|p| &p.affinities);
+            let affinities = task_placements(s).flat_map(|p| &p.affinities);
             max_len(affinities.map(|a| &a.topology))
         },
     ),
     ("task.placement.platforms", LIST_BYTES_MAX, "bytes", |s| {
-        let platforms = placement(s).flat_map(|p| &p.platforms);
+        let platforms = task_placements(s).flat_map(|p| &p.platforms);
         platforms
             .map(|p| joined_len(&[&p.os, &p.architecture]))
             .sum()
@@ -124,8 +124,9 @@ const LIMITS: &[SpecLimit] = &[
         500_000,
         "named volumes in all tasks",
         |s| {
-            let mounts =
-                sum_over_containers(s, |c| c.mounts.iter().filter(|m| is_tracked(m)).count());
+            let mounts = sum_over_containers(s, |c| {
+                c.mounts.iter().filter(|m| is_tracked_volume(m)).count()
+            });
             mounts.saturating_mul(usize::try_from(s.replicas()).unwrap_or(usize::MAX))
         },
     ),
@@ -138,7 +139,7 @@ const LIMITS: &[SpecLimit] = &[
     }),
 ];
 
-fn placement(spec: &ServiceSpec) -> impl Iterator<Item = &Placement> {
+fn task_placements(spec: &ServiceSpec) -> impl Iterator<Item = &Placement> {
     spec.task.iter().flat_map(|task| &task.placement)
 }
 
@@ -170,7 +171,7 @@ pub(super) fn check_changes(world: &World, changes: &[Change]) -> Result<()> {
     for change in changes {
         if let Some(service) = stored_service(change) {
             let before = world.service(service.id()).map(|s| &**s);
-            check_growth(before, service)?;
+            check_service_limits(before, service)?;
             check_backup_count(before, service)?;
             size_budget::check_service_fits(world, service)?;
             continue;
@@ -199,7 +200,7 @@ pub(super) fn stored_service(change: &Change) -> Option<&Service> {
 }
 
 /// Fails if a service is beyond a limit, and further than before the change.
-fn check_growth(before: Option<&Service>, service: &Service) -> Result<()> {
+fn check_service_limits(before: Option<&Service>, service: &Service) -> Result<()> {
     for (field, most, unit, measure) in LIMITS {
         // An update that is under way may go back to the previous spec.
         let largest = |service: &Service| {
@@ -224,7 +225,7 @@ fn check_backup_count(before: Option<&Service>, service: &Service) -> Result<()>
         let spec = service.spec.as_ref();
         spec.map_or(0, |spec| spec.volume_backups.len())
     };
-    let asked = service.spec.as_ref().map_or(0, slot_backups);
+    let asked = service.spec.as_ref().map_or(0, count_backed_up_volumes);
     if asked <= SLOT_BACKUPS_MAX || per_slot(service) <= before.map_or(0, per_slot) {
         return Ok(());
     }

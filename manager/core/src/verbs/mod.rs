@@ -53,16 +53,16 @@ use crate::{redact, rights};
 
 /// Result of a write operation: changes of the replicated state, and the response.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Execution {
+pub struct ExecutedWrite {
     /// Changes to apply as one transaction; empty if nothing needs to change.
     pub changes: Vec<Change>,
     /// The response to send once the changes are committed.
     pub response: WriteResponse,
 }
 
-impl Execution {
+impl ExecutedWrite {
     /// Sets the names or ids of further objects that the response lists.
-    fn with_related(mut self, related: Vec<String>) -> Self {
+    fn with_related_objects(mut self, related: Vec<String>) -> Self {
         self.response.related = related;
         self
     }
@@ -78,7 +78,12 @@ fn put_if_changed<T: PartialEq + Into<Object>>(stored: Option<&Arc<T>>, new: T) 
 
 /// Turns a write into changes of `world`, which become its next version. `now` is the
 /// proposer's clock; `seed` is fresh for each request. Nothing changes if it fails.
-pub fn execute(world: &World, request: &WriteRequest, now: Nanos, seed: Seed) -> Result<Execution> {
+pub fn execute(
+    world: &World,
+    request: &WriteRequest,
+    now: Nanos,
+    seed: Seed,
+) -> Result<ExecutedWrite> {
     let verb = request.verb.as_ref().ok_or_else(|| {
         Error::invalid(
             "verb",
@@ -97,7 +102,7 @@ pub fn execute(world: &World, request: &WriteRequest, now: Nanos, seed: Seed) ->
     if let Some(asker) = &request.asker {
         rights::authorize_changes(world, asker, &execution.changes)?;
     }
-    Ok(match updated_kind(verb) {
+    Ok(match updated_object_kind(verb) {
         Some(kind) if request.renew && !has_outdated_manager(world) => {
             with_version_bump(&context, kind, execution)
         }
@@ -131,7 +136,7 @@ fn has_outdated_manager(world: &World) -> bool {
 }
 
 /// Returns the kind of object that a write operation updates.
-fn updated_kind(verb: &Verb) -> Option<Kind> {
+fn updated_object_kind(verb: &Verb) -> Option<Kind> {
     match verb {
         Verb::UpdateService(_) => Some(Kind::Service),
         Verb::UpdateNode(_) => Some(Kind::Node),
@@ -142,14 +147,14 @@ fn updated_kind(verb: &Verb) -> Option<Kind> {
 }
 
 /// Adds a version bump of the object, if the update would leave its version as it is.
-fn with_version_bump(context: &Context<'_>, kind: Kind, execution: Execution) -> Execution {
+fn with_version_bump(context: &Context<'_>, kind: Kind, execution: ExecutedWrite) -> ExecutedWrite {
     let id = &execution.response.id;
     let version = |world| {
         let object: Object = stored_object(world, kind, id)?;
-        object.identified().map(|object| object.meta().version)
+        object.as_identified().map(|object| object.meta().version)
     };
     let before = version(context.world);
-    let after = context.world_after(&execution.changes);
+    let after = context.state_after_changes(&execution.changes);
     if before.is_none() || before != version(&after) {
         return execution;
     }
@@ -162,10 +167,10 @@ fn with_version_bump(context: &Context<'_>, kind: Kind, execution: Execution) ->
     let mut changes = execution.changes;
     changes.push(put(object));
     let renewed = context.respond(kind, id, changes, execution.response.warnings);
-    renewed.with_related(execution.response.related)
+    renewed.with_related_objects(execution.response.related)
 }
 
-fn dispatch_verb(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Execution> {
+fn dispatch_verb(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<ExecutedWrite> {
     match verb {
         Verb::CreateService(verb) => service::create(context, verb),
         Verb::UpdateService(verb) => update_service::update(context, verb, renew),
@@ -179,7 +184,7 @@ fn dispatch_verb(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Exec
         Verb::SetStopped(verb) => run_service::set_stopped(context, verb),
         Verb::SteerUpdate(verb) => steer_update::control_update(context, verb),
         Verb::RebalanceService(verb) => rebalance::rebalance(context, verb),
-        Verb::HoldSlot(verb) => hold::hold_slot(context, verb),
+        Verb::HoldSlot(verb) => hold::update_slot_lock(context, verb),
         Verb::CreateFile(verb) => files::create(context, verb),
         Verb::UpdateFile(verb) => files::update(context, verb),
         Verb::RemoveFile(verb) => files::remove(context, verb),
@@ -227,7 +232,7 @@ impl Context<'_> {
     }
 
     /// Returns the state as it is once `changes` are applied.
-    fn world_after(&self, changes: &[Change]) -> World {
+    fn state_after_changes(&self, changes: &[Change]) -> World {
         let mut after = self.world.clone();
         if !changes.is_empty() {
             after.apply(&Transaction {
@@ -246,9 +251,9 @@ impl Context<'_> {
         id: &str,
         mut changes: Vec<Change>,
         warnings: Vec<String>,
-    ) -> Execution {
+    ) -> ExecutedWrite {
         owners::record_owners(self.world, &mut changes);
-        let after = self.world_after(&changes);
+        let after = self.state_after_changes(&changes);
         let mut execution = self.acknowledge(id, changes, warnings);
         execution.response.object = response_object(&after, kind, id);
         execution.response.version = after.version();
@@ -256,9 +261,9 @@ impl Context<'_> {
     }
 
     /// Builds the response to a worker's report. Omits the changed object, which workers ignore.
-    fn acknowledge(&self, id: &str, changes: Vec<Change>, warnings: Vec<String>) -> Execution {
+    fn acknowledge(&self, id: &str, changes: Vec<Change>, warnings: Vec<String>) -> ExecutedWrite {
         let version = self.world.version() + u64::from(!changes.is_empty());
-        Execution {
+        ExecutedWrite {
             changes,
             response: WriteResponse {
                 id: id.to_owned(),

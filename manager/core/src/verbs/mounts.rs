@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use skep_proto::grants::stack_from_labels;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Mount, Service, ServiceSpec, SwarmVolume, VolumeKind};
-use skep_proto::volumes::is_shared;
+use skep_proto::volumes::is_shared_storage;
 use skep_proto::{Error, Result};
 
 use crate::planner::fit::filter::meets_placement;
 use crate::planner::settings::ignores_volume_locality;
 use crate::resolve::node_name;
 use crate::state::World;
-use crate::state::owner::is_named_after;
+use crate::state::owner::has_stack_prefix;
 use crate::state::service::{current_volumes, is_singleton, varies_by_slot};
 use crate::state::volume::{current_node_id, unavailable_reason};
 
@@ -74,7 +74,7 @@ pub(super) fn check_against_volumes(
 /// `shop_eu` and `eu_data` of `shop` would be one volume.
 fn check_owner(volume: &SwarmVolume, spec: &ServiceSpec) -> Result<()> {
     let (name, owner, stack) = (&volume.name, &volume.stack, stack_from_labels(&spec.labels));
-    if !(is_named_after(name, stack) && is_named_after(stack, owner)) {
+    if !(has_stack_prefix(name, stack) && has_stack_prefix(stack, owner)) {
         return Ok(());
     }
     Err(
@@ -96,7 +96,7 @@ fn check_driver(world: &World, volume: &SwarmVolume, mount: &Mount) -> Result<()
         && mount.volume_options == volume.options;
     // A volume that was created by hand has options that only its node knows, and checks.
     let is_unknown =
-        volume.kind() == VolumeKind::Shared && !is_shared(&volume.driver, &volume.options);
+        volume.kind() == VolumeKind::Shared && !is_shared_storage(&volume.driver, &volume.options);
     let reporting = world.nodes_reporting_volume(name);
     let mut hosts: Vec<&str> = reporting.map(|node| node_name(node)).collect();
     hosts.extend(volume.current_copy().map(|copy| copy.hostname.as_str()));

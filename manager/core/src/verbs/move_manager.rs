@@ -4,13 +4,16 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Kind, ManagerStatus, MoveManager, NodePatch};
 use skep_proto::{Code, Error, Result};
 
-use super::{Context, Execution, patch_node};
+use super::{Context, ExecutedWrite, patch_node};
 use crate::resolve;
 use crate::state::node::manager_addr;
 
 /// Stores the new address. The leader then takes it over into the Raft group, once the manager
 /// answers there.
-pub(super) fn change_manager_addr(context: &Context<'_>, verb: &MoveManager) -> Result<Execution> {
+pub(super) fn change_manager_addr(
+    context: &Context<'_>,
+    verb: &MoveManager,
+) -> Result<ExecutedWrite> {
     let found = resolve::node(context.world, &verb.node)?;
     let name = resolve::node_name(found);
     let object = format!("node {name}");

@@ -9,13 +9,13 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::{Context, Execution, put, remove as removal};
+use super::{Context, ExecutedWrite, put, remove as removal};
 use crate::read::filter::FilterTerms;
 use crate::resolve;
-use crate::state::network::{self, AddressRange, NETWORKS_MAX, NetworkUsers, attached};
+use crate::state::network::{self, AddressRange, NETWORKS_MAX, NetworkUsers, service_network_ids};
 use crate::state::{SECOND_NS, World, check};
 
-pub(super) fn create(context: &Context<'_>, verb: &CreateNetwork) -> Result<Execution> {
+pub(super) fn create(context: &Context<'_>, verb: &CreateNetwork) -> Result<ExecutedWrite> {
     let spec = check::required("spec", verb.spec.as_ref())?;
     let about = format!("network {}", spec.name);
     let warnings = network::validate(spec).map_err(|e| e.on(about.as_str()))?;
@@ -56,7 +56,7 @@ pub(super) fn initial_ingress(
     for object in [put(cluster.clone()), put(manager.clone())] {
         world.apply_change(&object, context.now);
     }
-    build_network(context, &world, &network::ingress())
+    build_network(context, &world, &network::default_ingress_spec())
 }
 
 fn build_network(context: &Context<'_>, world: &World, spec: &NetworkSpec) -> Result<Network> {
@@ -70,13 +70,13 @@ fn build_network(context: &Context<'_>, world: &World, spec: &NetworkSpec) -> Re
             id,
             ..Meta::default()
         }),
-        subnets: network::subnets(world, spec)?,
-        spec: Some(network::canonical(spec)),
+        subnets: network::allocate_subnets(world, spec)?,
+        spec: Some(network::canonical_network_spec(spec)),
         removed: false,
     })
 }
 
-pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Execution> {
+pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<ExecutedWrite> {
     let found = resolve::network(context.world, &verb.network)?;
     if found.removed {
         return Ok(context.acknowledge(found.id(), Vec::new(), Vec::new()));
@@ -110,10 +110,10 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
 /// Returns a live task on the network, if there is one.
 fn live_task_on_network<'a>(world: &'a World, network: &Network) -> Option<&'a Arc<Task>> {
     let on_it = |task: &&Arc<Task>| {
-        let mut addresses = task.held_addresses().iter();
+        let mut addresses = task.allocated_addresses().iter();
         task.is_live() && addresses.any(|a| a.network_id == network.id())
     };
-    let services = world.services_on(network.id());
+    let services = world.services_on_network(network.id());
     services
         .flat_map(|id| world.tasks_of_service(id))
         .find(on_it)
@@ -169,7 +169,7 @@ fn check_unused(found: &Network, users: &NetworkUsers) -> Result<()> {
 }
 
 /// Removes networks that no service uses now, or used before its last update.
-pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<Execution> {
+pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<ExecutedWrite> {
     let terms = FilterTerms::new(&verb.filters, &["label", "label!", "until"])?;
     let mut until = i64::MAX;
     for value in terms.values("until") {
@@ -182,7 +182,7 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<Execu
         let at = (seconds * SECOND_NS as f64) as i64;
         until = until.min(at);
     }
-    let in_use = network::in_use(context.world);
+    let in_use = network::network_ids_in_use(context.world);
     let mut pruned = Vec::new();
     for network in context.world.networks() {
         let labels = network.spec.as_ref().map(|s| &s.labels);
@@ -201,5 +201,5 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<Execu
     }
     let changes = pruned.iter().map(|n| removal_change(context.world, n));
     let execution = context.acknowledge("", changes.collect(), Vec::new());
-    Ok(execution.with_related(pruned.iter().map(|n| n.name().to_owned()).collect()))
+    Ok(execution.with_related_objects(pruned.iter().map(|n| n.name().to_owned()).collect()))
 }

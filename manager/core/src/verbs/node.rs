@@ -12,14 +12,14 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::{Context, Execution, check_version, patch_node, put_if_changed};
+use super::{Context, ExecutedWrite, check_version, patch_node, put_if_changed};
 use crate::resolve;
-use crate::state::cluster::trust_digest;
-use crate::state::node::wanted_role;
+use crate::state::cluster::trusted_roots_digest;
+use crate::state::node::next_certificate_role;
 use crate::state::{check, description, node};
 
 /// Changes a node's spec.
-pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Execution> {
+pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<ExecutedWrite> {
     let found = resolve::node(context.world, &verb.node)?;
     let name = resolve::node_name(found);
     let object = format!("node {name}");
@@ -49,7 +49,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Executi
     let mut node = Node::clone(found);
     if found.spec.as_ref() != Some(spec) {
         node.spec = Some(spec.clone());
-        if spec.role() == Role::Manager && wanted_role(found) == Role::Worker {
+        if spec.role() == Role::Manager && next_certificate_role(found) == Role::Worker {
             // Makes the node renew its certificate, even if it still has a manager's. One from
             // before a demotion is refused by managers that have not yet learned of this promotion.
             node.cert_trust.clear();
@@ -60,13 +60,13 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Executi
 }
 
 /// Registers a node. Idempotent; the spec of a known node is not changed.
-pub(super) fn register(context: &Context<'_>, verb: &RegisterNode) -> Result<Execution> {
+pub(super) fn register(context: &Context<'_>, verb: &RegisterNode) -> Result<ExecutedWrite> {
     let asked = check::required("node", verb.node.as_ref())?;
     let id = asked.id();
     node::validate_id("node.meta.id", id)?;
     let spec = asked.spec.clone().unwrap_or_default();
     node::validate(&spec)?;
-    if context.world.is_removed(id) {
+    if context.world.is_node_removed(id) {
         return Err(removed_node_error(id));
     }
     let known = context.world.node(id);
@@ -100,7 +100,10 @@ pub(super) fn register(context: &Context<'_>, verb: &RegisterNode) -> Result<Exe
 }
 
 /// Records that a node entered or left the Raft group.
-pub(super) fn set_manager_status(context: &Context<'_>, verb: &SetManager) -> Result<Execution> {
+pub(super) fn set_manager_status(
+    context: &Context<'_>,
+    verb: &SetManager,
+) -> Result<ExecutedWrite> {
     let id = &verb.node_id;
     let Some(node) = context.world.node(id) else {
         return match &verb.manager {
@@ -135,17 +138,19 @@ fn stored_manager_status(manager: ManagerStatus) -> ManagerStatus {
 pub(super) fn record_certificate(
     context: &Context<'_>,
     verb: &CertificateIssued,
-) -> Result<Execution> {
+) -> Result<ExecutedWrite> {
     let id = &verb.node_id;
     let cluster = context.world.cluster();
     let node = require_member(context, id)?;
     let object = format!("node {}", resolve::node_name(node));
     let again = "renew the certificate again";
-    if verb.trust != node.cert_trust && cluster.is_some_and(|c| trust_digest(c) != verb.trust) {
+    if verb.trust != node.cert_trust
+        && cluster.is_some_and(|c| trusted_roots_digest(c) != verb.trust)
+    {
         let message = "the trusted root CAs changed while the certificate was being issued";
         return Err(Error::precondition(message).on(object).hint(again));
     }
-    if verb.role() == Role::Manager && wanted_role(node) != Role::Manager {
+    if verb.role() == Role::Manager && next_certificate_role(node) != Role::Manager {
         let message = "the node was demoted while the certificate was being issued";
         return Err(Error::precondition(message).on(object).hint(again));
     }
@@ -164,7 +169,7 @@ pub(super) fn record_certificate(
 pub(super) fn require_member<'a>(context: &Context<'a>, id: &str) -> Result<&'a Arc<Node>> {
     match context.world.node(id) {
         Some(node) => Ok(node),
-        None if context.world.is_removed(id) => Err(removed_node_error(id)),
+        None if context.world.is_node_removed(id) => Err(removed_node_error(id)),
         None => Err(Error::not_found("node", id)),
     }
 }

@@ -13,7 +13,7 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::cluster::require_cluster;
-use super::{Context, Execution, put, put_if_changed};
+use super::{Context, ExecutedWrite, put, put_if_changed};
 use crate::resolve;
 use crate::state::service::PRIORITY_MAX;
 use crate::state::{World, check};
@@ -54,7 +54,7 @@ pub(super) fn record_owners(world: &World, changes: &mut [Change]) {
 }
 
 /// Transfers an object to a stack, or takes it out of its stack.
-pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Result<Execution> {
+pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Result<ExecutedWrite> {
     let (world, stack) = (context.world, verb.stack.as_str());
     let stack = if stack == KUBE_DEFAULT_SPACE {
         ""
@@ -62,7 +62,7 @@ pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Resu
         stack
     };
     if !stack.is_empty() {
-        check::dns_name("stack", stack)?;
+        check::check_dns_name("stack", stack)?;
     }
     let relabel = |labels: &mut BTreeMap<String, String>| {
         labels.remove(STACK_LABEL);
@@ -124,12 +124,12 @@ pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Resu
 }
 
 /// Replaces the grant of a stack. Services that exceed it keep running.
-pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execution> {
+pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<ExecutedWrite> {
     let grant = check::required("grant", verb.grant.as_ref())?;
     validate_grant(grant).map_err(|error| error.on(format!("stack {}", grant.stack)))?;
     let found = require_cluster(context)?;
     let replaced = verb.replaces.as_ref();
-    if replaced.is_some_and(|old| *old != found.grant(&grant.stack)) {
+    if replaced.is_some_and(|old| *old != found.stack_grant(&grant.stack)) {
         let message = format!(
             "the permissions granted to stack {} were modified concurrently",
             grant.stack
@@ -138,7 +138,7 @@ pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execut
     }
     let mut next = Arc::unwrap_or_clone(found.clone());
     next.grants.retain(|other| other.stack != grant.stack);
-    if *grant != next.grant(&grant.stack) {
+    if *grant != next.stack_grant(&grant.stack) {
         let at = next.grants.partition_point(|g| g.stack < grant.stack);
         next.grants.insert(at, grant.clone());
     }
@@ -165,12 +165,12 @@ pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execut
 }
 
 fn validate_grant(grant: &StackGrant) -> Result<()> {
-    check::dns_name("stack", &grant.stack)?;
+    check::check_dns_name("stack", &grant.stack)?;
     let ranges = grant.ports.as_ref().map_or(&[][..], |list| &list.ranges);
     let networks = grant.networks.as_ref().map_or(&[][..], |list| &list.names);
-    check::max_count("ports", "entries", ranges.len(), ENTRIES_MAX)?;
-    check::max_count("networks", "entries", networks.len(), ENTRIES_MAX)?;
-    check::max_count("prometheus", "entries", grant.prometheus.len(), ENTRIES_MAX)?;
+    check::check_max_count("ports", "entries", ranges.len(), ENTRIES_MAX)?;
+    check::check_max_count("networks", "entries", networks.len(), ENTRIES_MAX)?;
+    check::check_max_count("prometheus", "entries", grant.prometheus.len(), ENTRIES_MAX)?;
     for range in ranges {
         if range.first == 0 || range.first > range.last || u16::try_from(range.last).is_err() {
             let message = format!("{range} is not a port range within 1 to 65535");
@@ -178,10 +178,10 @@ fn validate_grant(grant: &StackGrant) -> Result<()> {
         }
     }
     for name in networks {
-        check::dns_name("networks", name)?;
+        check::check_dns_name("networks", name)?;
     }
     for url in &grant.prometheus {
-        check::no_whitespace("prometheus", url)?;
+        check::check_no_whitespace("prometheus", url)?;
         if !url.starts_with("http://") && !url.starts_with("https://") {
             let message = "must begin with http:// or https://";
             return Err(Error::invalid("prometheus", message));

@@ -6,13 +6,13 @@ use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Change, Kind, RebalanceService, Service};
 
-use super::{Context, Execution, patch_task};
+use super::{Context, ExecutedWrite, patch_task};
 use crate::planner::rebalance;
 use crate::resolve;
 
 /// Marks the tasks that the planner is to move. The
 /// response's warnings list them, or say why there are none.
-pub(super) fn rebalance(context: &Context<'_>, verb: &RebalanceService) -> Result<Execution> {
+pub(super) fn rebalance(context: &Context<'_>, verb: &RebalanceService) -> Result<ExecutedWrite> {
     let mut changes = Vec::new();
     let mut lines = Vec::new();
     if verb.service.is_empty() {
@@ -41,11 +41,11 @@ fn rebalance_service(
     lines: &mut Vec<String>,
 ) {
     let name = service.name();
-    if let Some(why) = rebalance::obstacle(context.world, service) {
+    if let Some(why) = rebalance::rebalance_blocker(context.world, service) {
         lines.push(format!("{name}: cannot rebalance: {why}"));
         return;
     }
-    let moves = rebalance::moves(context.world, service, most, context.now);
+    let moves = rebalance::plan_moves(context.world, service, most, context.now);
     if moves.is_empty() {
         lines.push(format!("{name}: nothing to move"));
     }
@@ -54,7 +54,7 @@ fn rebalance_service(
             "{name}: moving task {} from {} to {}",
             one.name, one.from, one.to
         ));
-        let patch = rebalance::mark(service, &one, context.now);
+        let patch = rebalance::mark_task_for_move(service, &one, context.now);
         changes.push(patch_task(patch));
     }
 }

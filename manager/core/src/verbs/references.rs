@@ -1,6 +1,6 @@
 //! Resolves a service's references to secrets, configs and networks.
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{Change, ContainerSpec, FileReference, Kind, Service, ServiceSpec, TaskSpec};
 use skep_proto::{Code, Error, Result};
@@ -141,7 +141,8 @@ fn resolve_file(
         (reference.id, reference.name) = (found.id().to_owned(), found.name().to_owned());
         return Ok(());
     }
-    let found = file::by_id(world, &reference.id).filter(|(found, _)| *found == kind);
+    let found =
+        file::secret_or_config_by_id(world, &reference.id).filter(|(found, _)| *found == kind);
     let Some((_, found)) = found else {
         let name = if reference.name.is_empty() {
             &reference.id
@@ -185,7 +186,7 @@ pub(super) fn remove_unused_revisions<'a>(
     changes: impl IntoIterator<Item = (&'a Service, Option<&'a Service>)>,
     renewed: Option<&str>,
 ) -> Vec<Change> {
-    file::unreferenced(context.world, changes, renewed)
+    file::unreferenced_revisions(context.world, changes, renewed)
         .into_iter()
         .map(|removal| remove(removal.kind(), &removal.id))
         .collect()

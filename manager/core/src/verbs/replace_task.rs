@@ -4,14 +4,14 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Kind, ReplaceTask};
 use skep_proto::{Error, Result};
 
-use super::{Context, Execution};
+use super::{Context, ExecutedWrite};
 use crate::resolve;
 use crate::state::SlotKey;
 use crate::state::change::request_task_removal;
 
 /// Has the task's slot emptied, which the planner then fills as it does a new one: at once, and
 /// without counting earlier failures.
-pub(super) fn replace(context: &Context<'_>, verb: &ReplaceTask) -> Result<Execution> {
+pub(super) fn replace(context: &Context<'_>, verb: &ReplaceTask) -> Result<ExecutedWrite> {
     let found = resolve::task(context.world, &verb.task)?;
     let name = found.short_name();
     if !found.is_live() {

@@ -5,12 +5,12 @@ use skep_proto::v1::{Concurrency, RestartService, RunService, Service, SetStoppe
 use skep_proto::{Error, Result};
 
 use super::update_service::{build_response, replace_spec};
-use super::{Context, Execution};
+use super::{Context, ExecutedWrite};
 use crate::resolve;
 use crate::state::service::job;
 
 /// Starts another run of a job.
-pub(super) fn run_job(context: &Context<'_>, verb: &RunService) -> Result<Execution> {
+pub(super) fn run_job(context: &Context<'_>, verb: &RunService) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
     let name = found.name();
     let object = format!("service {name}");
@@ -27,7 +27,7 @@ pub(super) fn run_job(context: &Context<'_>, verb: &RunService) -> Result<Execut
         return Err(stopped_error(found).on(object));
     }
     let mut service = (**found).clone();
-    let goes_on = job::open_runs(found).last().map(|r| r.iteration);
+    let goes_on = job::runs_in_progress(found).last().map(|r| r.iteration);
     match (goes_on, job::concurrency(found)) {
         (Some(run), Concurrency::Forbid) => {
             return Err(Error::precondition(format!(
@@ -39,8 +39,8 @@ pub(super) fn run_job(context: &Context<'_>, verb: &RunService) -> Result<Execut
                  unscheduled job; for a scheduled job, use --concurrency replace or allow"
             )));
         }
-        (Some(_), Concurrency::Replace) => job::abandon_runs(&mut service, context.now),
-        _ if job::open_runs(found).count() >= job::OPEN_RUNS_MAX => {
+        (Some(_), Concurrency::Replace) => job::abort_runs(&mut service, context.now),
+        _ if job::runs_in_progress(found).count() >= job::OPEN_RUNS_MAX => {
             let message = format!(
                 "{} runs of job {name} are already in progress",
                 job::OPEN_RUNS_MAX
@@ -56,7 +56,7 @@ pub(super) fn run_job(context: &Context<'_>, verb: &RunService) -> Result<Execut
 }
 
 /// Replaces every task, as an update would that changes nothing else.
-pub(super) fn restart(context: &Context<'_>, verb: &RestartService) -> Result<Execution> {
+pub(super) fn restart(context: &Context<'_>, verb: &RestartService) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
     let name = found.name();
     let object = format!("service {name}");
@@ -77,7 +77,7 @@ pub(super) fn restart(context: &Context<'_>, verb: &RestartService) -> Result<Ex
 }
 
 /// Stops a service, or starts it again with new tasks, against which earlier failures do not count.
-pub(super) fn set_stopped(context: &Context<'_>, verb: &SetStopped) -> Result<Execution> {
+pub(super) fn set_stopped(context: &Context<'_>, verb: &SetStopped) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
     let mut service = (**found).clone();
     if found.is_stopped() != verb.stopped {

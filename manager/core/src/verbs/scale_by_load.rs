@@ -8,14 +8,14 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::{Context, Execution, put};
+use super::{Context, ExecutedWrite, put};
 use crate::explain::service::no_ready_task_reason;
 use crate::resolve;
 use crate::state::service::{REPLICAS_MAX, addresses, sleep};
 
 /// Sets the number of replicas that load asks for, or takes a step towards zero. This is no update:
 /// a rollback still reverts an operator's last change, and keeps the new number.
-pub(super) fn scale(context: &Context<'_>, verb: &ScaleByLoad) -> Result<Execution> {
+pub(super) fn scale(context: &Context<'_>, verb: &ScaleByLoad) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
     if verb.waited_ns > 0 {
         return Ok(record_wake_latency(context, found, verb.waited_ns));
@@ -24,7 +24,7 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleByLoad) -> Result<Executi
         .spec
         .as_ref()
         .filter(|spec| spec.scaling.is_some() && !spec.stopped && spec.replicas() == verb.from);
-    let is_reopened = verb.step() == Step::Sleep && !sleep::is_about_to_sleep(found);
+    let is_reopened = verb.step() == Step::Sleep && !sleep::is_scaling_to_zero(found);
     if spec.is_none() || verb.replicas > REPLICAS_MAX || is_reopened {
         let message = format!("service {} was changed in the meantime", found.name());
         return Err(Error::precondition(message));
@@ -57,9 +57,11 @@ pub(super) fn wake_for_update(
     found: &Service,
     mut updated: Service,
 ) -> Service {
-    let replicas = updated.replicas().max(sleep::is_asleep(&updated).into());
+    let replicas = updated
+        .replicas()
+        .max(sleep::is_scaled_to_zero(&updated).into());
     let is_release = updated.template_version != found.template_version;
-    if !sleep::is_asleep(found) || !is_release || replicas == 0 {
+    if !sleep::is_scaled_to_zero(found) || !is_release || replicas == 0 {
         return updated;
     }
     let cause = "a task must run to verify the update";
@@ -77,7 +79,11 @@ pub(super) fn wake_for_update(
 
 /// Records how long the connection that started the first task was held. Ignores later reports of
 /// other connections.
-fn record_wake_latency(context: &Context<'_>, found: &Arc<Service>, waited_ns: i64) -> Execution {
+fn record_wake_latency(
+    context: &Context<'_>,
+    found: &Arc<Service>,
+    waited_ns: i64,
+) -> ExecutedWrite {
     let mut service = Arc::unwrap_or_clone(found.clone());
     let first = service.scaled.as_mut();
     let first = first.filter(|last| last.from == 0 && last.waited_ns == 0);

@@ -5,20 +5,20 @@ use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{CreateService, Kind, Meta, RemoveService, Service, ServiceSpec};
 use skep_proto::{Code, Error, Result};
 
-use super::{Context, Execution, mounts, put, references, remove as removal, template};
-use crate::explain::volume_backups::{missing_destination_warning, over_limit_warning};
+use super::{Context, ExecutedWrite, mounts, put, references, remove as removal, template};
+use crate::explain::volume_backups::{backup_limit_warning, missing_destination_warning};
 use crate::planner::fit::constraint::{Constraint, KEYS};
 use crate::resolve;
 use crate::state::{check, network, service};
 
 /// Creates a service. The planner creates its tasks.
-pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Execution> {
+pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<ExecutedWrite> {
     let mut spec = check::required("spec", verb.spec.clone())?;
     references::resolve(context.world, &mut spec)?;
     let mut warnings = validate_spec(&spec)?;
     warnings.extend(service::depend::check_order(context.world, &spec)?);
     warnings.extend(missing_destination_warning(context.world, &spec));
-    warnings.extend(over_limit_warning(context.world, &spec));
+    warnings.extend(backup_limit_warning(context.world, &spec));
     warnings.extend(mounts::check_against_volumes(context.world, None, &spec)?);
     service::check_ports_free(context.world, "", &spec)
         .map_err(|e| e.on(format!("service {}", spec.name)))?;
@@ -36,7 +36,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
             )));
     }
     let written = spec;
-    let mut spec = service::canonical(&written);
+    let mut spec = service::canonical_service_spec(&written);
     if let (Some(rule), Some(Mode::Replicated(now))) = (&spec.scaling, &mut spec.mode) {
         now.replicas = now.replicas.clamp(rule.min, rule.max);
     }
@@ -60,7 +60,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
 }
 
 /// Removes a service. Its name can be reused at once; the planner ends its tasks.
-pub(super) fn remove(context: &Context<'_>, verb: &RemoveService) -> Result<Execution> {
+pub(super) fn remove(context: &Context<'_>, verb: &RemoveService) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
     let id = found.id().to_owned();
     let mut changes = vec![removal(Kind::Service, &id)];

@@ -9,7 +9,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::{Change, Context, Execution, adopt_tasks, node, patch_node, patch_task};
+use super::{Change, Context, ExecutedWrite, adopt_tasks, node, patch_node, patch_task};
 use crate::state::{Nanos, World, description};
 
 /// Maximum length of the message and the error in a task's status, in bytes. Limited because the
@@ -19,7 +19,7 @@ const STATUS_TEXT_BYTES_MAX: usize = 1024;
 const STATUS_BYTES_MAX: usize = 64 << 10;
 
 /// Marks a node READY, because its session began or it sent a new description.
-pub(super) fn mark_node_ready(context: &Context<'_>, verb: &NodeSeen) -> Result<Execution> {
+pub(super) fn mark_node_ready(context: &Context<'_>, verb: &NodeSeen) -> Result<ExecutedWrite> {
     let id = &verb.node_id;
     let found = node::require_member(context, id)?;
     let stored = found.status.clone().unwrap_or_default();
@@ -42,7 +42,7 @@ pub(super) fn mark_node_ready(context: &Context<'_>, verb: &NodeSeen) -> Result<
     };
     let replaced = mark_rejoined_nodes_down(context, found, &status.addr);
     let number = match found.number {
-        0 => context.world.attached().free_number(),
+        0 => context.world.attachment_index().next_free_node_number(),
         number => number,
     };
     let accepted = |said| description::sanitize(context.world, number, said);
@@ -91,12 +91,15 @@ fn remove_task_ports(world: &World, node_id: &str, used: &mut HostUse) {
 /// as `node`, with the same hostname and from the same address.
 fn mark_rejoined_nodes_down(context: &Context<'_>, node: &Node, addr: &str) -> Vec<Change> {
     let restored_at_ns = context.world.cluster().map_or(0, |c| c.restored_at_ns);
-    if node.meta().created_at_ns < restored_at_ns || node.is_awaited() || addr.is_empty() {
+    if node.meta().created_at_ns < restored_at_ns || node.is_awaiting_reconnect() || addr.is_empty()
+    {
         return Vec::new();
     }
     let namesakes = context.world.nodes_named(node.hostname());
     namesakes
-        .filter(|old| old.is_awaited() && old.status.as_ref().is_some_and(|s| s.addr == addr))
+        .filter(|old| {
+            old.is_awaiting_reconnect() && old.status.as_ref().is_some_and(|s| s.addr == addr)
+        })
         .map(|old| {
             patch_node(NodePatch {
                 id: old.id().to_owned(),
@@ -115,7 +118,7 @@ fn mark_rejoined_nodes_down(context: &Context<'_>, node: &Node, addr: &str) -> V
 
 /// Marks nodes as lost, because their sessions broke or fell silent, or because a new leader has
 /// yet to hear from them.
-pub(super) fn mark_nodes_lost(context: &Context<'_>, verb: &NodeLost) -> Result<Execution> {
+pub(super) fn mark_nodes_lost(context: &Context<'_>, verb: &NodeLost) -> Result<ExecutedWrite> {
     let state = NodeState::try_from(verb.state)
         .ok()
         .filter(|s| *s != NodeState::Ready)
@@ -162,7 +165,10 @@ pub(super) fn mark_nodes_lost(context: &Context<'_>, verb: &NodeLost) -> Result<
 }
 
 /// Applies a batch of task statuses from one node.
-pub(super) fn report_statuses(context: &Context<'_>, verb: &ReportStatuses) -> Result<Execution> {
+pub(super) fn report_statuses(
+    context: &Context<'_>,
+    verb: &ReportStatuses,
+) -> Result<ExecutedWrite> {
     let mut warnings = Vec::new();
     let changes = status_patches(context, &verb.node_id, &verb.reports, &mut warnings);
     Ok(context.acknowledge(&verb.node_id, changes, warnings))

@@ -10,7 +10,7 @@ use skep_proto::v1::{Change, Kind, Object, Service, Template};
 use skep_proto::{Code, Error, Result};
 
 use super::limits::{CHANGE_BYTES_MAX, count_slots_with_volumes, stored_service};
-use super::{Context, Execution, put, references};
+use super::{Context, ExecutedWrite, put, references};
 use crate::state::update_phase::may_roll_back;
 use crate::state::{SERVICE_BYTES_MAX, World};
 
@@ -25,7 +25,7 @@ pub(super) const HOME_BYTES: usize = 36;
 
 /// Returns the execution. Services that are too large for the log are made smaller in it, with a warning if
 /// they cannot be rolled back then.
-pub(super) fn shrink_to_fit(context: &Context<'_>, execution: Execution) -> Execution {
+pub(super) fn shrink_to_fit(context: &Context<'_>, execution: ExecutedWrite) -> ExecutedWrite {
     let world = context.world;
     let is_too_large = |change: &Change| {
         stored_service(change).is_some_and(|service| !fits_in_log(world, service))
@@ -56,10 +56,10 @@ pub(super) fn shrink_to_fit(context: &Context<'_>, execution: Execution) -> Exec
     unused.retain(|removal| !changes.contains(removal));
     changes.extend(unused);
     if response.object.as_ref().and_then(Object::kind) != Some(Kind::Service) {
-        return Execution { changes, response };
+        return ExecutedWrite { changes, response };
     }
     let answered = context.respond(Kind::Service, &response.id, changes, response.warnings);
-    answered.with_related(response.related)
+    answered.with_related_objects(response.related)
 }
 
 /// Fails if there is no room for the service.

@@ -6,12 +6,12 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::{Context, Execution, put, update_service};
+use super::{Context, ExecutedWrite, put, update_service};
 use crate::planner::follow_image;
 use crate::resolve;
 use crate::state::Nanos;
 
-pub(super) fn control_update(context: &Context<'_>, verb: &SteerUpdate) -> Result<Execution> {
+pub(super) fn control_update(context: &Context<'_>, verb: &SteerUpdate) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
     let action = Action::try_from(verb.action)
         .map_err(|_| Error::invalid("action", format!("unknown action {}", verb.action)))?;
@@ -57,7 +57,7 @@ fn pause_update(mut status: UpdateStatus, now: Nanos) -> UpdateStatus {
         _ => (State::Paused, "update paused by its operator"),
     };
     status.by_operator = true;
-    enter_state(status, state, message, now)
+    status_with_state(status, state, message, now)
 }
 
 /// Resumes a paused update. The failures that paused it are reset.
@@ -75,7 +75,7 @@ pub(super) fn resume_update(mut status: UpdateStatus, now: Nanos) -> UpdateStatu
         }
     }
     status.by_operator = false;
-    enter_state(status, state, message, now)
+    status_with_state(status, state, message, now)
 }
 
 fn promote_canaries(mut status: UpdateStatus, now: Nanos) -> UpdateStatus {
@@ -84,10 +84,15 @@ fn promote_canaries(mut status: UpdateStatus, now: Nanos) -> UpdateStatus {
     status.failures = 0;
     status.first_failure.clear();
     let message = "update in progress: the canaries were promoted";
-    enter_state(status, State::Updating, message, now)
+    status_with_state(status, State::Updating, message, now)
 }
 
-fn enter_state(status: UpdateStatus, state: State, message: &str, now: Nanos) -> UpdateStatus {
+fn status_with_state(
+    status: UpdateStatus,
+    state: State,
+    message: &str,
+    now: Nanos,
+) -> UpdateStatus {
     UpdateStatus {
         state: state.into(),
         state_since_ns: now,

@@ -7,7 +7,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{LogDriver, Service, ServiceSpec, TaskSpec, Template};
 
 use super::Context;
-use crate::state::service::replaces_tasks;
+use crate::state::service::requires_task_replacement;
 
 /// Sets the first task template of a new service.
 pub(super) fn set_initial_template(
@@ -49,7 +49,7 @@ pub(super) fn set_current_template(
     let as_it_was = with_log_driver(spec.task.as_ref(), kept);
     let with_default = with_log_driver(spec.task.as_ref(), default_log_driver(context));
     let fits = |t: &Template, task: &Option<TaskSpec>| {
-        !replaces_tasks(
+        !requires_task_replacement(
             (t.task.as_ref(), t.endpoint.as_ref()),
             (task.as_ref(), spec.endpoint.as_ref()),
         )

@@ -12,18 +12,18 @@ use skep_proto::{Code, Error, Result};
 
 use super::service::validate_spec;
 use super::{
-    Context, Execution, check_version, home, mounts, put, references, scale_by_load, steer_update,
-    template,
+    Context, ExecutedWrite, check_version, home, mounts, put, references, scale_by_load,
+    steer_update, template,
 };
-use crate::explain::volume_backups::{missing_destination_warning, over_limit_warning};
+use crate::explain::volume_backups::{backup_limit_warning, missing_destination_warning};
 use crate::planner::follow_image;
 use crate::resolve;
 use crate::state::check;
 use crate::state::network::static_addresses;
 use crate::state::service::depend::check_order;
 use crate::state::service::{
-    REPLICAS_MAX, addresses, canonical, check_ports_free, job, keep_original_form, original_spec,
-    registry,
+    REPLICAS_MAX, addresses, canonical_service_spec, check_ports_free, job, keep_original_form,
+    original_spec, registry,
 };
 use crate::state::update_phase::is_updating;
 
@@ -36,7 +36,7 @@ pub(super) fn update(
     context: &Context<'_>,
     verb: &UpdateService,
     renew: bool,
-) -> Result<Execution> {
+) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
     let object = format!("service {}", found.name());
     let inspect = format!("skep service inspect {}", found.name());
@@ -62,7 +62,7 @@ pub(super) fn update(
     let mut warnings = validate_spec(&spec)?;
     warnings.extend(check_order(context.world, &spec)?);
     warnings.extend(missing_destination_warning(context.world, &spec));
-    warnings.extend(over_limit_warning(context.world, &spec));
+    warnings.extend(backup_limit_warning(context.world, &spec));
     let of_volumes = mounts::check_against_volumes(context.world, Some(found), &spec)?;
     if verb.reset_homes.is_empty() {
         warnings.extend(of_volumes);
@@ -78,7 +78,7 @@ pub(super) fn update(
                 .hint("create a service with the new name, then remove this one"),
         );
     }
-    if spec.mode_word() != old.mode_word() {
+    if spec.mode_name() != old.mode_name() {
         return Err(
             Error::new(Code::Unsupported, "service mode change is not allowed")
                 .at("mode")
@@ -87,11 +87,11 @@ pub(super) fn update(
         );
     }
     keep_registry_auth(&old, &mut spec, &mut warnings);
-    let meant = canonical(&spec);
+    let meant = canonical_service_spec(&spec);
     let is_changed = old != meant;
     let mut service = replace_spec(context, found, old, meant.clone());
     if is_changed {
-        service.followed_image = follow_image::preserved_image_attempt(found, &service);
+        service.followed_image = follow_image::follow_status_after_update(found, &service);
     } else if renew && !is_updating(found) {
         service.previous_spec.clone_from(&found.spec);
         service.previous_wording.clone_from(&found.wording);
@@ -109,7 +109,7 @@ pub(super) fn update(
 
 /// Sets the number of replicas, whatever else changed in between. Scaling neither ends nor
 /// resumes an update in progress, and a rollback keeps the new number.
-pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execution> {
+pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<ExecutedWrite> {
     let found = resolve::service(context.world, &verb.service)?;
     let object = format!("service {}", found.name());
     let old = found.spec.clone().unwrap_or_default();
@@ -120,7 +120,7 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
         .on(object)
         .hint("scale can only be used with replicated or replicated-job mode"));
     }
-    check::at_most("replicas", verb.replicas, REPLICAS_MAX).map_err(|e| e.on(&object))?;
+    check::check_at_most("replicas", verb.replicas, REPLICAS_MAX).map_err(|e| e.on(&object))?;
     let mode = Some(match old.mode {
         Some(Mode::ReplicatedJob(job)) => Mode::ReplicatedJob(ReplicatedJob {
             total_completions: Some(verb.replicas),
@@ -159,7 +159,7 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
             scaling.max
         )
     });
-    let warnings = warnings.chain(over_limit_warning(context.world, &spec));
+    let warnings = warnings.chain(backup_limit_warning(context.world, &spec));
     let warnings = warnings.chain(mounts::check_against_volumes(
         context.world,
         Some(found),
@@ -256,7 +256,7 @@ pub(super) fn build_response(
     context: &Context<'_>,
     found: &Service,
     service: Service,
-) -> Execution {
+) -> ExecutedWrite {
     let service = scale_by_load::wake_for_update(context, found, service);
     let changes = if service == *found {
         Vec::new()

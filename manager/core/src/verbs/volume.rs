@@ -13,14 +13,14 @@ use skep_proto::v1::{
 use skep_proto::volumes::NAME_BYTES_MAX;
 use skep_proto::{Error, Result};
 
-use super::{Context, Execution, put, put_if_changed};
+use super::{Context, ExecutedWrite, put, put_if_changed};
 use crate::planner::volumes::target::{MoveBlocker, VolumeGroup};
 use crate::resolve::{self, node_name};
 use crate::state::volume::{
-    change_copy_states, current_node_id, has_started, is_single_copy, make_copy_current,
+    change_copy_states, current_node_id, has_task_started, is_single_copy, make_copy_current,
     new_volume, owning_service, set_copy_state, unavailable_reason,
 };
-use crate::state::volume_move::Move;
+use crate::state::volume_move::ActiveMove;
 use crate::state::{World, check};
 
 /// Maximum length of the id of a move.
@@ -28,7 +28,7 @@ const MOVE_ID_LEN_MAX: usize = 64;
 /// Maximum length of the path of a backup and of its host's name together, in bytes.
 const BACKUP_BYTES_MAX: usize = 4_400;
 
-pub(super) fn change_volume(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution> {
+pub(super) fn change_volume(context: &Context<'_>, verb: &ChangeVolume) -> Result<ExecutedWrite> {
     let about = |error: Error| {
         if error.object.is_empty() {
             error.on(format!("volume {}", verb.name))
@@ -39,7 +39,7 @@ pub(super) fn change_volume(context: &Context<'_>, verb: &ChangeVolume) -> Resul
     apply_action(context, verb).map_err(about)
 }
 
-fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution> {
+fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<ExecutedWrite> {
     let (world, name) = (context.world, verb.name.as_str());
     let found = || resolve::volume(world, name);
     let mut related = Vec::new();
@@ -68,11 +68,15 @@ fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution>
     };
     let changes = put_if_changed(world.volume(name), volume);
     let execution = context.respond(Kind::Volume, name, changes, Vec::new());
-    Ok(execution.with_related(related))
+    Ok(execution.with_related_objects(related))
 }
 
 /// Returns a task that uses, or is about to use, the volume on a node that is not down.
-fn task_using_volume_on<'a>(world: &'a World, name: &str, node_id: &str) -> Option<&'a Arc<Task>> {
+fn task_using_volume_on_node<'a>(
+    world: &'a World,
+    name: &str,
+    node_id: &str,
+) -> Option<&'a Arc<Task>> {
     let node = world.node(node_id)?;
     let mut tasks = world.tasks_using_volume(name);
     tasks.find(|task| task.node_id == node_id && node.state() != NodeState::Down)
@@ -101,7 +105,7 @@ fn ensure_volume_not_in_use(world: &World, volume: &SwarmVolume) -> Result<()> {
         .node(&copy.node_id)
         .is_some_and(|n| n.state() != NodeState::Down);
     let mut tasks = world.tasks_using_volume(name);
-    match tasks.find(|task| is_up && task.node_id == copy.node_id && has_started(task)) {
+    match tasks.find(|task| is_up && task.node_id == copy.node_id && has_task_started(task)) {
         Some(task) => Err(Error::precondition(format!(
             "task {} is running on {}, the node that holds volume {name}",
             task.short_name(),
@@ -236,7 +240,7 @@ fn with_current_copy(world: &World, found: &SwarmVolume, reference: &str) -> Res
 fn adopt_copy(world: &World, name: &str, asked: &AdoptVolume) -> Result<SwarmVolume> {
     let node = resolve::node(world, &asked.node)?;
     let mut volume = existing_or_new_volume(world, name)?;
-    check::valid_text("stack", &asked.stack)?;
+    check::check_text("stack", &asked.stack)?;
     if asked.stack.len() > NAME_BYTES_MAX {
         let message = format!("has more than {NAME_BYTES_MAX} bytes");
         return Err(Error::invalid("stack", message));
@@ -312,7 +316,7 @@ fn discard_copies(
         return Err(being_moved_error(name));
     }
     let is_current = current_node_id(found) == Some(node_id);
-    let using = task_using_volume_on(world, name, node_id).filter(|task| task.is_live());
+    let using = task_using_volume_on_node(world, name, node_id).filter(|task| task.is_live());
     if let Some(task) = using.or(waiting.filter(|_| is_current)) {
         return Err(in_use(task));
     }
@@ -343,8 +347,8 @@ fn with_backup_recorded(
     found: &SwarmVolume,
     backup: &VolumeBackupFile,
 ) -> Result<SwarmVolume> {
-    check::valid_text("path", &backup.path)?;
-    check::valid_text("host", &backup.host)?;
+    check::check_text("path", &backup.path)?;
+    check::check_text("host", &backup.host)?;
     if backup.path.len() + backup.host.len() > BACKUP_BYTES_MAX {
         let message = format!("has more than {BACKUP_BYTES_MAX} bytes");
         return Err(Error::invalid("path", message));
@@ -361,7 +365,11 @@ fn with_backup_recorded(
 }
 
 /// Starts a move, unless the one with this id has started already.
-fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> Result<Execution> {
+fn start_move(
+    context: &Context<'_>,
+    name: &str,
+    asked: &MoveVolumeRequest,
+) -> Result<ExecutedWrite> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-';
     if !(1..=MOVE_ID_LEN_MAX).contains(&asked.id.len()) || !asked.id.chars().all(is_allowed) {
         let message = "must be 1 to 64 letters, digits and hyphens";
@@ -438,6 +446,6 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
         });
     }
     let state = group.start_move(asked.id.clone(), from.id(), to.id(), context.now);
-    let changes = Move::load(&world, state).into_changes(&world);
+    let changes = ActiveMove::load(&world, state).into_changes(&world);
     Ok(context.respond(Kind::Volume, name, changes, Vec::new()))
 }

@@ -9,13 +9,13 @@ use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{Change, NodePatch, ReportVolume, SwarmVolume, Task};
 use skep_proto::{Error, Result};
 
-use super::{Context, Execution, patch_node, put};
+use super::{Context, ExecutedWrite, patch_node, put};
 use crate::planner::volumes::target::{MoveBlocker, VolumeGroup};
 use crate::resolve::{self, node_name};
 use crate::state::volume::current_node_id;
-use crate::state::volume_move::Move;
+use crate::state::volume_move::ActiveMove;
 
-pub(super) fn record_report(context: &Context<'_>, verb: &ReportVolume) -> Result<Execution> {
+pub(super) fn record_report(context: &Context<'_>, verb: &ReportVolume) -> Result<ExecutedWrite> {
     let changes = match verb.event() {
         Event::Deleted => record_deletion(context, verb),
         _ => record_move_step(context, verb)?,
@@ -62,7 +62,7 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
     let state = state.ok_or_else(|| Error::precondition("the volume move has already ended"))?;
     let source = resolve::node(world, &state.from_node_id)?;
     let target = resolve::node(world, &state.to_node_id)?;
-    let mut moving = Move::load(world, state.clone());
+    let mut moving = ActiveMove::load(world, state.clone());
     moving.state.bytes = state.bytes.max(verb.bytes);
     let stays = || format!("the volume's data remains on {}", node_name(source));
     match (verb.event(), state.stage()) {
@@ -78,7 +78,7 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
                 );
                 return Err(Error::precondition(message));
             }
-            moving.begin_copies(target);
+            moving.add_target_copies(target);
         }
         (Event::Copied, Stage::Copying) => {
             let group = VolumeGroup::for_volume(world, volume);
@@ -121,7 +121,11 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
 }
 
 /// Returns why the tasks should not stop for the move yet; `None` if they may.
-fn move_delay_reason(context: &Context<'_>, moving: &Move, group: &VolumeGroup) -> Option<String> {
+fn move_delay_reason(
+    context: &Context<'_>,
+    moving: &ActiveMove,
+    group: &VolumeGroup,
+) -> Option<String> {
     let world = context.world;
     let names = moving.state.volumes.iter();
     let mut tasks = names.flat_map(|name| world.tasks_using_volume(name));

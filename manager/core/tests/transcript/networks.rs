@@ -78,7 +78,7 @@ pub fn place(world: &World, name: &str) -> String {
     let mut tasks: Vec<_> = world.tasks_of_service(service.id()).collect();
     tasks.sort_by_key(|t| (t.slot, t.meta().created_at_ns));
     for task in tasks {
-        let held = addresses(task.held_addresses());
+        let held = addresses(task.allocated_addresses());
         let line = format!(
             "  {:<8} {:<9} {held}",
             task.short_name(),

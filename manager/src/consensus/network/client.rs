@@ -31,7 +31,7 @@ use crate::consensus::convert::{
     vote_to_proto,
 };
 use crate::consensus::evidence::PeerFailureDetector;
-use crate::consensus::store::{Published, SnapshotFile};
+use crate::consensus::store::{PublishedState, SnapshotFile};
 use crate::consensus::types::{Member, RaftId, Snapshot, TypeConfig, Vote};
 
 /// Timeout for opening a stream, including a connection that may have to be dialled first.
@@ -43,16 +43,16 @@ type RpcError = RPCError<TypeConfig>;
 
 /// Factory for the clients that Raft asks for.
 #[derive(Clone)]
-pub(in crate::consensus) struct Network {
+pub(in crate::consensus) struct PeerClientFactory {
     pub(in crate::consensus) peers: Arc<PeerConnections>,
     pub(in crate::consensus) evidence: Arc<PeerFailureDetector>,
     pub(in crate::consensus) eligibility: Arc<VotingEligibility>,
-    pub(in crate::consensus) published: Arc<Published>,
+    pub(in crate::consensus) published: Arc<PublishedState>,
 }
 
 /// Client for one manager.
 pub(in crate::consensus) struct PeerClient {
-    network: Network,
+    network: PeerClientFactory,
     target: RaftId,
     addr: String,
     /// Whether the client carries log entries or heartbeats.
@@ -60,7 +60,7 @@ pub(in crate::consensus) struct PeerClient {
     beats: HeartbeatStream,
 }
 
-impl Network {
+impl PeerClientFactory {
     fn peer_client(&self, target: RaftId, member: &Member, lane: TrafficClass) -> PeerClient {
         PeerClient {
             network: self.clone(),
@@ -72,7 +72,7 @@ impl Network {
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Network {
+impl RaftNetworkFactory<TypeConfig> for PeerClientFactory {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: RaftId, node: &Member) -> PeerClient {
@@ -311,7 +311,7 @@ fn snapshot_chunks(
         let file = file.clone();
         async move {
             let offset = offset.filter(|offset| *offset < length)?;
-            let read = host::spawn_blocking(move || file.chunk(offset, CHUNK_BYTES)).await;
+            let read = host::spawn_blocking(move || file.read_chunk(offset, CHUNK_BYTES)).await;
             // An error ends the stream; the receiver notices that it got less than announced.
             let data = read
                 .ok()?

@@ -93,7 +93,7 @@ impl PeerLinkMonitor {
     /// Reads a failure detection stream to its end. Returns whether it could be opened.
     async fn read_until_closed(&self, is_news: bool) -> bool {
         let mut client = self.core.peers.control_client(self.id, &self.addr);
-        let hello = stream::iter([self.core.build_link_heartbeat()]).chain(stream::pending());
+        let hello = stream::iter([self.core.build_peer_heartbeat()]).chain(stream::pending());
         let opened = tokio::time::timeout(OPEN_TIMEOUT, async {
             let mut beats = client.link(hello).await?.into_inner();
             let first = beats.message().await?;

@@ -7,7 +7,7 @@ mod link;
 mod peers;
 mod server;
 
-pub(super) use client::Network;
+pub(super) use client::PeerClientFactory;
 #[cfg(test)]
 pub(super) use heartbeats::HeartbeatStream;
 pub(super) use link::maintain_peer_links;

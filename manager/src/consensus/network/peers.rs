@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial_lazy};
 use skep_proto::v1::raft_client::RaftClient;
 use tokio::runtime::Handle;
 use tonic::transport::Channel;
@@ -109,7 +109,7 @@ impl PeerConnections {
             user_timeout: Duration::from_secs(3),
             ..DialOptions::default()
         };
-        let trust = Trust::Credentials(self.credentials.clone());
+        let trust = ClientTlsMode::Credentials(self.credentials.clone());
         RaftClient::new(dial_lazy(addr, &trust, &options))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)

@@ -28,9 +28,9 @@ use crate::consensus::convert::{
 use crate::consensus::core::ConsensusCore;
 use crate::consensus::health::HealthProblem;
 use crate::consensus::members::MembershipChange;
-use crate::consensus::store::{SNAPSHOT_BYTES_MAX, SealedWriter, SnapshotFile};
+use crate::consensus::store::{EncryptedFileWriter, SNAPSHOT_BYTES_MAX, SnapshotFile};
 use crate::consensus::types::{RaftId, Snapshot, TypeConfig, Vote};
-use crate::identity::authorize_member;
+use crate::identity::authorize_raft_member;
 use crate::seam::RpcResult;
 
 /// How long to wait for this manager's own evidence of a failure that a caller reports.
@@ -51,7 +51,7 @@ impl RaftService {
     fn authorize_manager<T>(&self, request: &Request<T>) -> Result<Peer, Status> {
         let caller = caller(request)?;
         let world = self.0.published.world.load();
-        Ok(authorize_member(&world, &caller)?.clone())
+        Ok(authorize_raft_member(&world, &caller)?.clone())
     }
 
     /// Returns the message of a manager, if the addressee that `to` reads from it is this one.
@@ -78,14 +78,16 @@ impl RaftService {
 
     /// Whether an election may ignore the leader's valid lease, because this manager has evidence
     /// that the leader's process is gone, or the leader announced a transfer.
-    async fn may_ignore_lease(&self, request: &RaftVoteRequest) -> bool {
+    async fn may_ignore_leader_lease(&self, request: &RaftVoteRequest) -> bool {
         if !request.leadership_transfer {
             return false;
         }
         let evidence = &self.0.evidence;
         match self.0.vote_and_last_log_id().await {
             Ok((vote, _)) if vote.committed => {
-                evidence.may_ignore_lease(vote, EVIDENCE_PATIENCE).await
+                evidence
+                    .may_ignore_leader_lease(vote, EVIDENCE_PATIENCE)
+                    .await
             }
             _ => false,
         }
@@ -158,7 +160,7 @@ impl RaftRpc for RaftService {
                 let message = message?;
                 service.check_recipient(message.to)?;
                 let world = service.0.published.world.load();
-                authorize_member(&world, &caller)?;
+                authorize_raft_member(&world, &caller)?;
                 let request = append_from_proto(message)
                     .map_err(|error| Status::from(Error::invalid("append", error.to_string())))?;
                 service.reject_deposed_leader(&request.vote)?;
@@ -186,7 +188,7 @@ impl RaftRpc for RaftService {
     async fn vote(&self, request: Request<RaftVoteRequest>) -> RpcResult<RaftVoteResponse> {
         let message = self.authorize_message(request, |message| message.to)?;
         let mut vote = vote_request_from_proto(&message)?;
-        vote.leadership_transfer = self.may_ignore_lease(&message).await;
+        vote.leadership_transfer = self.may_ignore_leader_lease(&message).await;
         self.respond_to_vote(&message, self.0.raft.vote(vote)).await
     }
 
@@ -295,7 +297,7 @@ impl RaftRpc for RaftService {
         let until_theirs_ends = async move { while let Ok(Some(_)) = theirs.message().await {} };
         let mut reports = self.0.report.subscribe();
         reports.mark_changed();
-        let beat = self.0.build_link_heartbeat();
+        let beat = self.0.build_peer_heartbeat();
         let beats = futures_util::stream::unfold(reports, move |mut reports| async move {
             reports.changed().await.ok()?;
             Some((Ok(beat), reports))
@@ -378,10 +380,10 @@ impl RaftService {
             return Err(Error::invalid("snapshot.total_bytes", text).into());
         }
         let name = format!("{}.part", rand::random::<u64>());
-        let path = self.0.place.snapshots().join(name);
+        let path = self.0.place.snapshot_dir().join(name);
         let mut file = run_blocking({
             let (path, sealer) = (path.clone(), self.0.place.sealer().clone());
-            move || SealedWriter::create(&path, &sealer)
+            move || EncryptedFileWriter::create(&path, &sealer)
         })
         .await?;
         let mut received = 0;

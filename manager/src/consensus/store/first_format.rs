@@ -33,7 +33,7 @@ fn copy_dir(from: &Path, to: &Path) {
 
 fn index_by_id(objects: impl Iterator<Item = Object>) -> BTreeMap<(Kind, String), Object> {
     let key = |object: &Object| {
-        let identified = object.identified().unwrap();
+        let identified = object.as_identified().unwrap();
         (identified.kind(), identified.id().to_owned())
     };
     objects.map(|object| (key(&object), object)).collect()
@@ -63,7 +63,7 @@ async fn a_store_of_the_first_version_opens_object_by_object() {
         !raft.join("format").exists(),
         "the first version named none"
     );
-    let path = crate::keys::path(&dir.path().join("certificates"));
+    let path = crate::keys::key_file_path(&dir.path().join("certificates"));
     let Some(LoadedKeys::Open(keys)) = ManagerKeys::load(&path).unwrap() else {
         panic!("the fixture has its key");
     };
@@ -92,7 +92,7 @@ async fn a_store_of_the_first_version_opens_object_by_object() {
         .unwrap()
         .unwrap();
     assert!(at.last_log_id < log.last_log_id);
-    assert!(file.world().unwrap().cluster().is_some());
+    assert!(file.read_state().unwrap().cluster().is_some());
     let format = fs::read_to_string(raft.join("format")).unwrap();
     assert!(format.starts_with("skep manager 1 "), "{format}");
 
@@ -102,5 +102,5 @@ async fn a_store_of_the_first_version_opens_object_by_object() {
     assert_eq!(fs::read(&path).unwrap(), before);
     let place = opened.store.location().clone();
     drop(opened);
-    place.closed().await;
+    place.wait_until_closed().await;
 }

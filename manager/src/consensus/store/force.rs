@@ -12,7 +12,7 @@ use super::meta::put_vote;
 use super::{Batch, Store};
 use crate::clock::now_ns;
 use crate::consensus::types::{Entry, LeaderId, LogId, Member, RaftId, Vote};
-use crate::identity::next_safe_term;
+use crate::identity::next_unused_raft_term;
 
 /// Maximum by which a worker's report raises the term, so that a false one cannot exhaust the terms.
 const REPORTED_LEAD_MAX: u64 = 1 << 40;
@@ -39,7 +39,7 @@ impl Store {
             .max(vote.map_or(0, |vote| vote.leader_id.term));
         // Workers that have not called yet may know a newer term too.
         let known = reported.clamp(own, own.saturating_add(REPORTED_LEAD_MAX));
-        let term = next_safe_term(known, now_ns());
+        let term = next_unused_raft_term(known, now_ns());
         let group = Membership::new(vec![BTreeSet::from([me])], BTreeMap::from([(me, member)]))
             .map_err(io::Error::other)?;
         let at = LogId::new(LeaderId::new(term, me), last.map_or(0, |id| id.index + 1));

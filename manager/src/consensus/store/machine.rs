@@ -8,7 +8,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
-use skep_core::state::{Applied, World};
+use skep_core::state::{AppliedTransaction, World};
 use skep_proto::host;
 use tokio::sync::{broadcast, watch};
 
@@ -17,7 +17,7 @@ use super::state::put_changes;
 use super::{Batch, SnapshotFile, Store, snapshot};
 use crate::consensus::convert::malformed_message_error;
 use crate::consensus::types::{
-    LogId, Response, Snapshot, SnapshotMeta, StoredGroupMembership, TypeConfig,
+    ApplyResponse, LogId, Snapshot, SnapshotMeta, StoredGroupMembership, TypeConfig,
 };
 
 /// Maximum transactions that a subscriber of the change feed may lag behind.
@@ -27,16 +27,16 @@ const BATCH_MAX: usize = 256;
 
 /// Outputs of the state machine: the applied state and its changes.
 #[derive(Debug)]
-pub struct Published {
+pub struct PublishedState {
     /// Newest applied state.
     pub world: ArcSwap<World>,
     /// Change feed: every transaction, sent after the state that includes it was published.
-    pub applied: broadcast::Sender<Arc<Applied>>,
+    pub applied: broadcast::Sender<Arc<AppliedTransaction>>,
     /// Id of the last applied log entry, sent after its state was published.
     pub reached: watch::Sender<Option<LogId>>,
 }
 
-impl Default for Published {
+impl Default for PublishedState {
     fn default() -> Self {
         Self {
             world: ArcSwap::default(),
@@ -49,20 +49,20 @@ impl Default for Published {
 type LatestSnapshot = Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>;
 
 /// State machine; owned by Raft.
-pub struct Machine {
+pub struct StateMachine {
     store: Store,
-    published: Arc<Published>,
+    published: Arc<PublishedState>,
     world: World,
     /// Log position and membership that `world` corresponds to.
     at: SnapshotMeta,
     newest: LatestSnapshot,
 }
 
-impl Machine {
+impl StateMachine {
     /// Loads the replicated state from disk.
     pub(super) fn load(
         store: Store,
-        published: Arc<Published>,
+        published: Arc<PublishedState>,
         newest: Option<(SnapshotMeta, SnapshotFile)>,
     ) -> io::Result<Self> {
         let (world, at) = (store.load_state()?, store.last_applied()?);
@@ -116,7 +116,7 @@ impl Machine {
                 let _ = self.published.applied.send(applied.clone());
             }
             if let Some(responder) = responder {
-                responder.send(Response { applied });
+                responder.send(ApplyResponse { applied });
             }
         }
         Ok(())
@@ -137,7 +137,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (place, at) = (self.store.location().clone(), self.at.clone());
         let world = std::mem::take(&mut self.world);
-        let file = run_blocking(move || snapshot::write(&place, &at, &world)).await?;
+        let file = run_blocking(move || snapshot::write_snapshot(&place, &at, &world)).await?;
         let mut newest = self.newest.lock();
         let known = newest.as_ref().and_then(|(at, _)| at.last_log_id);
         if known <= self.at.last_log_id {
@@ -150,7 +150,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     }
 }
 
-impl RaftStateMachine<TypeConfig> for Machine {
+impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotFile;
     type SnapshotBuilder = SnapshotBuilder;
 
@@ -197,7 +197,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 ));
             }
             let world = store.install_snapshot(&at, &snapshot)?;
-            let file = snapshot::move_into_place(store.location(), &snapshot, &at)?;
+            let file = snapshot::commit_snapshot_file(store.location(), &snapshot, &at)?;
             Ok((world, file))
         })
         .await?;
@@ -206,10 +206,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
         *self.newest.lock() = Some((meta.clone(), file));
         self.publish_state();
         // One entry of the change feed stands for all the transactions that the snapshot skips.
-        let applied = Applied {
+        let applied = AppliedTransaction {
             version: self.world.version(),
             changed: self.world.changes_since(&before),
-            ..Applied::default()
+            ..AppliedTransaction::default()
         };
         let _ = self.published.applied.send(Arc::new(applied));
         Ok(())

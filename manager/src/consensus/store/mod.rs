@@ -47,11 +47,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use self::batch::Batch;
 use self::watermark::FlushWatermark;
 pub use log::LogStore;
-pub use machine::{Machine, Published};
+pub use machine::{PublishedState, StateMachine};
 pub(super) use open::{OpenedStore, open};
 pub(super) use restored::create_store;
-pub use sealed_file::SealedWriter;
-pub use sealer::Sealer;
+pub use sealed_file::EncryptedFileWriter;
+pub use sealer::StoreCipher;
 pub use snapshot::{SNAPSHOT_BYTES_MAX, SnapshotFile};
 
 pub use crate::compat::consensus_store::*;
@@ -115,7 +115,7 @@ pub struct StoreLocation {
     log_bytes: Arc<AtomicUsize>,
     /// Held while snapshot files are put in place and removed.
     adopting: Arc<Mutex<()>>,
-    sealer: Sealer,
+    sealer: StoreCipher,
 }
 
 impl StoreLocation {
@@ -125,17 +125,17 @@ impl StoreLocation {
     }
 
     /// Returns the snapshot folder.
-    pub fn snapshots(&self) -> PathBuf {
+    pub fn snapshot_dir(&self) -> PathBuf {
         self.dir.join("snapshots")
     }
 
     /// Returns the encryption for everything in the store.
-    pub fn sealer(&self) -> &Sealer {
+    pub fn sealer(&self) -> &StoreCipher {
         &self.sealer
     }
 
     /// Whether the log has grown enough for a new snapshot. Resets the count if so.
-    pub fn take_large_log(&self) -> bool {
+    pub fn take_snapshot_trigger(&self) -> bool {
         let large = self.log_bytes.load(Ordering::Relaxed) > LOG_BYTES_MAX;
         if large {
             self.log_bytes.store(0, Ordering::Relaxed);
@@ -145,7 +145,7 @@ impl StoreLocation {
 
     /// Waits until no handle keeps the store open. A process that exits earlier may be aborted by
     /// RocksDB's own threads.
-    pub async fn closed(&self) {
+    pub async fn wait_until_closed(&self) {
         self.closed.cancelled().await;
     }
 
@@ -194,13 +194,13 @@ impl Store {
                 broken: Arc::default(),
                 log_bytes: Arc::default(),
                 adopting: Arc::default(),
-                sealer: Sealer::new(keys),
+                sealer: StoreCipher::new(keys),
             },
         }
     }
 
     /// Returns a weak reference to the store.
-    pub fn weak(&self) -> WeakStore {
+    pub fn downgrade(&self) -> WeakStore {
         WeakStore {
             database: Arc::downgrade(&self.database),
             place: self.place.clone(),
@@ -226,14 +226,14 @@ impl Store {
 
     /// Encrypts and writes a batch without a flush. It is readable on return.
     fn write(&self, batch: Batch) -> io::Result<()> {
-        self.check_not_broken()?;
+        self.check_no_write_failure()?;
         // Held until the write is done, so that nothing is encrypted with an old key after the
         // re-encryption has finished.
         let _sealing = self.place.sealer.lock_shared();
         let batch = batch.encrypt(self)?;
         self.db()
             .write(batch)
-            .map_err(|error| self.mark_broken("write to", error))
+            .map_err(|error| self.record_write_failure("write to", error))
     }
 
     /// Decrypts the value stored under `key`.
@@ -245,11 +245,11 @@ impl Store {
     }
 
     fn flush(&self) -> io::Result<()> {
-        self.check_not_broken()?;
+        self.check_no_write_failure()?;
         let sequence = self.db().latest_sequence_number();
         self.db()
             .flush_wal(true)
-            .map_err(|error| self.mark_broken("flush", error))?;
+            .map_err(|error| self.record_write_failure("flush", error))?;
         // The writes are safe even if the watermark stays behind.
         if let Some(watermark) = &self.database.watermark
             && let Err(error) = watermark.set(sequence)
@@ -259,7 +259,7 @@ impl Store {
         Ok(())
     }
 
-    fn check_not_broken(&self) -> io::Result<()> {
+    fn check_no_write_failure(&self) -> io::Result<()> {
         if let Some(cause) = self.place.broken.get() {
             let dir = self.place.dir.display();
             let text = format!("an earlier write to {dir} failed: {cause}");
@@ -268,7 +268,7 @@ impl Store {
         Ok(())
     }
 
-    fn mark_broken(&self, verb: &str, error: rocksdb::Error) -> io::Error {
+    fn record_write_failure(&self, verb: &str, error: rocksdb::Error) -> io::Error {
         self.place.broken.get_or_init(|| error.to_string());
         self.to_io_error(verb, error)
     }

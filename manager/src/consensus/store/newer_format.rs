@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use skep_core::state::World;
 use skep_proto::{Error, LEVEL};
 
-use super::sealed_file::SealedWriter;
+use super::sealed_file::EncryptedFileWriter;
 use super::snapshot;
 use super::suite::TestDisk;
 use crate::consensus::types::SnapshotMeta;
@@ -51,7 +51,7 @@ fn a_store_of_a_newer_version_is_refused_and_not_touched() {
 #[test]
 fn keys_of_a_state_with_a_newer_level_are_refused() {
     let folder = tempfile::tempdir().unwrap();
-    let path = crate::keys::path(folder.path());
+    let path = crate::keys::key_file_path(folder.path());
     let keys = ManagerKeys::create(&path, false).unwrap();
     keys.record_schema_level(LEVEL + 1).unwrap();
     let error = ManagerKeys::load(&path).map(|_| ()).unwrap_err();
@@ -67,13 +67,14 @@ fn a_snapshot_of_a_newer_format_is_refused_and_kept() {
     let mut disk = TestDisk::new();
     let opened = disk.open().unwrap();
     let place = opened.store.location().clone();
-    let written = snapshot::write(&place, &SnapshotMeta::default(), &World::default()).unwrap();
+    let written =
+        snapshot::write_snapshot(&place, &SnapshotMeta::default(), &World::default()).unwrap();
     let length = usize::try_from(written.length()).unwrap();
-    let mut content = written.chunk(0, length).unwrap().to_vec();
+    let mut content = written.read_chunk(0, length).unwrap().to_vec();
     // What follows the format may be anything, so its sum is not looked at.
     content[7] = b'2';
-    let path = read_files(&place.snapshots()).remove(0).0;
-    let mut newer = SealedWriter::create(&path, place.sealer()).unwrap();
+    let path = read_files(&place.snapshot_dir()).remove(0).0;
+    let mut newer = EncryptedFileWriter::create(&path, place.sealer()).unwrap();
     newer.write_all(&content).unwrap();
     newer.finish().unwrap();
     drop(opened);

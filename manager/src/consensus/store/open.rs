@@ -8,13 +8,13 @@ use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode,
     LogLevel, Options,
 };
-use skep_proto::format::Format;
+use skep_proto::format::DataDirFormat;
 use skep_proto::{Error, Result};
 
 use super::flusher::Flusher;
-use super::machine::Published;
+use super::machine::PublishedState;
 use super::watermark::{self, FlushWatermark};
-use super::{FAMILIES, LogStore, Machine, Store, snapshot};
+use super::{FAMILIES, LogStore, StateMachine, Store, snapshot};
 use crate::keys::ManagerKeys;
 
 /// Size of the block cache, bytes. Small, because the state is in memory anyway.
@@ -27,7 +27,7 @@ const OPEN_FILES_MAX: i32 = 64;
 const WAL_BYTES_MAX: u64 = 16 << 20;
 
 /// Format of the folder. Format 1: the database `db` with the [`FAMILIES`], and `snapshots`.
-const FORMAT: Format = Format {
+const FORMAT: DataDirFormat = DataDirFormat {
     name: "manager",
     steps: &[],
 };
@@ -39,7 +39,7 @@ pub struct OpenedStore {
     /// The Raft log.
     pub log: LogStore,
     /// The state machine, with the state loaded.
-    pub machine: Machine,
+    pub machine: StateMachine,
     /// Whether writes are missing that this manager acknowledged, log entries or votes. Stays set
     /// across restarts until [`super::StoreLocation::clear_lost_writes`].
     pub lost_writes: bool,
@@ -55,7 +55,7 @@ pub struct OpenedStore {
 pub fn open(
     dir: &Path,
     keys: Arc<ManagerKeys>,
-    published: Arc<Published>,
+    published: Arc<PublishedState>,
     force: bool,
 ) -> Result<OpenedStore> {
     let store = open_database(dir, keys, force)?;
@@ -79,7 +79,7 @@ pub fn open(
     if lost_writes && !force {
         require_other_voters(&store)?;
     }
-    let machine = Machine::load(store.clone(), published, snapshot)
+    let machine = StateMachine::load(store.clone(), published, snapshot)
         .map_err(|error| unusable_store_error(dir, "the stored state cannot be read", &error))?;
     let flusher = Flusher::start(store.clone()).map_err(|error| {
         Error::internal(format!("cannot start the disk flushing thread: {error}"))

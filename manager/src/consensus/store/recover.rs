@@ -18,7 +18,7 @@ impl Store {
         at: &SnapshotMeta,
         snapshot: &SnapshotFile,
     ) -> io::Result<World> {
-        let world = snapshot.world()?;
+        let world = snapshot.read_state()?;
         let mut batch = Batch::default();
         put_full_state(&mut batch, &world);
         put_last_applied(&mut batch, at);

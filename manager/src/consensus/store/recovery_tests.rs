@@ -13,7 +13,7 @@ use skep_core::testing::{self as fixtures, meta, put};
 use skep_proto::v1::{Config, Kind, Network, Secret, SwarmVolume, Transaction};
 
 use super::suite::{TestDisk, append_entries, test_entries};
-use super::{Batch, Published, SnapshotFile, open, snapshot};
+use super::{Batch, PublishedState, SnapshotFile, open, snapshot};
 use crate::consensus::types::{LeaderId, LogId, Member, SnapshotMeta};
 
 /// Returns the disk of manager 1 in a group of `voters`, with 50 acknowledged entries and an
@@ -181,7 +181,7 @@ fn received(disk: &TestDisk, at: &SnapshotMeta, id: &str) -> SnapshotFile {
     let sender = tempfile::tempdir().unwrap();
     let opened = open(sender.path(), disk.keys(), Arc::default(), false).unwrap();
     let place = opened.store.location().clone();
-    let file = snapshot::write(&place, at, &world).unwrap();
+    let file = snapshot::write_snapshot(&place, at, &world).unwrap();
     drop(opened);
     while !place.is_closed() {
         std::thread::yield_now();
@@ -198,13 +198,13 @@ async fn a_crash_during_a_snapshot_installation_is_repaired() {
             let mut opened = disk.open().unwrap();
             append_entries(&mut opened.log, test_entries(0, 10)).await;
             let place = opened.store.location();
-            snapshot::write(place, &SnapshotMeta::default(), &World::default()).unwrap();
+            snapshot::write_snapshot(place, &SnapshotMeta::default(), &World::default()).unwrap();
             let file = received(&disk, &at, "a");
             if has_state {
                 opened.store.install_snapshot(&at, &file).unwrap();
             }
             if has_file {
-                snapshot::move_into_place(place, &file, &at).unwrap();
+                snapshot::commit_snapshot_file(place, &file, &at).unwrap();
             }
             drop(opened);
             disk.wait_closed();
@@ -218,7 +218,7 @@ async fn a_crash_during_a_snapshot_installation_is_repaired() {
             let to_send = opened.machine.get_current_snapshot().await.unwrap();
             let file = to_send.unwrap().snapshot;
             assert_eq!(file.verify().unwrap(), at);
-            assert!(file.world().unwrap().secret("a").is_some());
+            assert!(file.read_state().unwrap().secret("a").is_some());
         }
     }
 }
@@ -245,7 +245,7 @@ async fn a_snapshot_built_late_does_not_replace_an_installed_one() {
 #[tokio::test]
 async fn watchers_get_the_changes_of_every_table_from_a_snapshot() {
     let mut disk = TestDisk::new();
-    let published = Arc::new(Published::default());
+    let published = Arc::new(PublishedState::default());
     let mut feed = published.applied.subscribe();
     let mut opened = disk.open_with(false, published).unwrap();
     for (index, id) in [(10, "a"), (20, "b")] {

@@ -6,7 +6,7 @@ use std::io;
 use rocksdb::{
     BottommostLevelCompaction, CompactOptions, Direction, FlushOptions, IteratorMode, WriteBatch,
 };
-use skep_proto::seal::{KeyId, sealed_with};
+use skep_proto::seal::{KeyId, sealing_key_id};
 
 use super::{FAMILIES, Store, aead_associated_data, snapshot};
 
@@ -23,7 +23,7 @@ impl Store {
         let sealer = self.location().sealer();
         loop {
             let keys = sealer.keys().data_keys();
-            if keys.is_settled() {
+            if keys.is_rotation_complete() {
                 return Ok(());
             }
             let (newest, plain) = (keys.current.id(), keys.unsealed);
@@ -41,9 +41,12 @@ impl Store {
             }
             snapshot::reencrypt_all(self.location(), plain)?;
             self.flush()?;
-            self.purge_old_values()?;
+            self.compact_column_families()?;
             // Drops the older keys last, because some data is encrypted with them until now.
-            sealer.keys().settle(newest).map_err(io::Error::other)?;
+            sealer
+                .keys()
+                .finish_rotation(newest)
+                .map_err(io::Error::other)?;
             tracing::info!(
                 values = sealed,
                 "re-encrypted the Raft store with its newest key"
@@ -60,7 +63,7 @@ impl Store {
         newest: KeyId,
         plain: bool,
     ) -> io::Result<(Option<Vec<u8>>, usize)> {
-        self.check_not_broken()?;
+        self.check_no_write_failure()?;
         let sealer = self.location().sealer();
         let _alone = sealer.lock_exclusive();
         let (mut batch, mut bytes) = (WriteBatch::default(), 0);
@@ -73,7 +76,7 @@ impl Store {
                 next = Some(key.into_vec());
                 break;
             }
-            let content = match sealed_with(&value) {
+            let content = match sealing_key_id(&value) {
                 Some(id) if id == newest => continue,
                 None if plain => value.into_vec(),
                 _ => self.decrypt_value(family, &key, &value)?,
@@ -85,12 +88,12 @@ impl Store {
         let count = batch.len();
         self.db()
             .write(batch)
-            .map_err(|error| self.mark_broken("write to", error))?;
+            .map_err(|error| self.record_write_failure("write to", error))?;
         Ok((next, count))
     }
 
     /// Purges replaced and deleted values from the database files and the write-ahead log.
-    fn purge_old_values(&self) -> io::Result<()> {
+    fn compact_column_families(&self) -> io::Result<()> {
         let mut flush = FlushOptions::default();
         flush.set_wait(true);
         let mut compact = CompactOptions::default();

@@ -46,5 +46,5 @@ fn write_initial_state(store: &Store, config: &Config, term: u64, world: &World)
     store.write(batch)?;
     store.flush()?;
     // Managers that join need a snapshot, because no log leads to this state.
-    snapshot::write(store.location(), &meta, world).map(|_| ())
+    snapshot::write_snapshot(store.location(), &meta, world).map(|_| ())
 }

@@ -7,9 +7,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use skep_proto::seal::{Key, KeyId, OVERHEAD_BYTES, random};
+use skep_proto::seal::{Key, KeyId, OVERHEAD_BYTES, random_bytes};
 
-use super::Sealer;
+use super::StoreCipher;
 use crate::consensus::convert::malformed_message_error;
 
 const MARK: &[u8; 8] = b"SKEPSLD1";
@@ -40,7 +40,7 @@ pub(super) struct EncryptedFile {
 
 impl EncryptedFile {
     /// Opens the file; its content is still unverified.
-    pub fn open(path: &Path, sealer: &Sealer) -> io::Result<Self> {
+    pub fn open(path: &Path, sealer: &StoreCipher) -> io::Result<Self> {
         let wrong = |what: &str| malformed_message_error(format!("{} {what}", path.display()));
         let file = File::open(path)?;
         let sealed = file.metadata()?.len();
@@ -123,9 +123,9 @@ impl EncryptedFile {
     }
 }
 
-/// Writes an encrypted file. It is complete only after [`SealedWriter::finish`].
+/// Writes an encrypted file. It is complete only after [`EncryptedFileWriter::finish`].
 #[derive(Debug)]
-pub struct SealedWriter {
+pub struct EncryptedFileWriter {
     file: File,
     key: Key,
     id: FileId,
@@ -133,10 +133,10 @@ pub struct SealedWriter {
     content: Vec<u8>,
 }
 
-impl SealedWriter {
+impl EncryptedFileWriter {
     /// Creates the file, replacing an existing one.
-    pub fn create(path: &Path, sealer: &Sealer) -> io::Result<Self> {
-        let id = random().map_err(io::Error::other)?;
+    pub fn create(path: &Path, sealer: &StoreCipher) -> io::Result<Self> {
+        let id = random_bytes().map_err(io::Error::other)?;
         let mut file = File::create(path)?;
         file.write_all(MARK)?;
         file.write_all(&id)?;
@@ -165,7 +165,7 @@ impl SealedWriter {
     }
 }
 
-impl Write for SealedWriter {
+impl Write for EncryptedFileWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         // A full frame is held back, because it may be the last.
         if self.content.len() == FRAME_BYTES && !bytes.is_empty() {

@@ -4,19 +4,19 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
-use skep_proto::seal::{self, Key, sealed_with};
+use skep_proto::seal::{self, Key, sealing_key_id};
 
 use crate::keys::ManagerKeys;
 
 /// Encrypts with the manager's newest data key, decrypts with any. Clones share the keys.
 #[derive(Debug, Clone)]
-pub struct Sealer {
+pub struct StoreCipher {
     keys: Arc<ManagerKeys>,
     /// Read lock: ordinary writes. Write lock: re-encryption of existing data.
     reencrypting: Arc<RwLock<()>>,
 }
 
-impl Sealer {
+impl StoreCipher {
     pub(super) fn new(keys: Arc<ManagerKeys>) -> Self {
         Self {
             keys,
@@ -47,7 +47,7 @@ impl Sealer {
     /// Returns the key with which `sealed` was encrypted.
     pub(super) fn decryption_key_for(&self, sealed: &[u8]) -> Result<Key, String> {
         let keys = self.keys.data_keys();
-        let id = sealed_with(sealed).ok_or(
+        let id = sealing_key_id(sealed).ok_or(
             "is not encrypted, unlike the rest of the store: it was tampered with or damaged",
         )?;
         let key = keys.all().find(|key| key.id() == id).cloned();

@@ -49,11 +49,11 @@ fn unseal(store: &Store) {
         }
     }
     store.db().write(batch).unwrap();
-    for entry in fs::read_dir(store.location().snapshots()).unwrap() {
+    for entry in fs::read_dir(store.location().snapshot_dir()).unwrap() {
         let path = entry.unwrap().path();
         let snapshot = super::SnapshotFile::open(&path, store.location().sealer()).unwrap();
         let length = usize::try_from(snapshot.length()).unwrap();
-        fs::write(&path, snapshot.chunk(0, length).unwrap()).unwrap();
+        fs::write(&path, snapshot.read_chunk(0, length).unwrap()).unwrap();
     }
 }
 
@@ -87,7 +87,7 @@ async fn filled(disk: &mut TestDisk) -> Store {
     super::state::put_changes(&mut batch, &world, &applied);
     super::meta::put_last_applied(&mut batch, &at);
     opened.store.write(batch).unwrap();
-    snapshot::write(opened.store.location(), &at, &world).unwrap();
+    snapshot::write_snapshot(opened.store.location(), &at, &world).unwrap();
     opened.store
 }
 
@@ -105,7 +105,7 @@ async fn unsealed_store_is_sealed_on_open() {
     assert!(error.message.contains("not encrypted"), "{error}");
     assert!(!error.hint.is_empty());
     disk.wait_closed();
-    ManagerKeys::create(&crate::keys::path(disk.0.path()), true).unwrap();
+    ManagerKeys::create(&crate::keys::key_file_path(disk.0.path()), true).unwrap();
     let mut opened = disk.open().unwrap();
     assert!(!on_disk(&disk, WORD), "the word is still there");
     let world = opened.store.load_state().unwrap();
@@ -118,7 +118,7 @@ async fn unsealed_store_is_sealed_on_open() {
     let (_, file) = snapshot::find_latest(opened.store.location())
         .unwrap()
         .unwrap();
-    assert_eq!(file.world().unwrap().secrets().count(), 1);
+    assert_eq!(file.read_state().unwrap().secrets().count(), 1);
 }
 
 #[tokio::test]
@@ -174,7 +174,7 @@ async fn keys_from_another_store_are_detected() {
     let mut disk = TestDisk::new();
     drop(filled(&mut disk).await);
     disk.wait_closed();
-    ManagerKeys::create(&crate::keys::path(disk.0.path()), false).unwrap();
+    ManagerKeys::create(&crate::keys::key_file_path(disk.0.path()), false).unwrap();
     let error = disk.open().map(|_| ()).unwrap_err();
     assert!(error.message.contains("manager-keys.json"), "{error}");
     assert!(error.message.contains("same backup"), "{error}");
@@ -201,11 +201,11 @@ async fn truncated_or_modified_snapshot_is_reported() {
         ..SnapshotMeta::default()
     };
     let place = store.location();
-    let file = snapshot::write(place, &at, &world).unwrap();
+    let file = snapshot::write_snapshot(place, &at, &world).unwrap();
     assert!(file.length() > 400_000);
     assert_eq!(file.verify().unwrap(), at);
-    assert_eq!(file.world().unwrap().secrets().count(), 400);
-    let path = fs::read_dir(place.snapshots())
+    assert_eq!(file.read_state().unwrap().secrets().count(), 400);
+    let path = fs::read_dir(place.snapshot_dir())
         .unwrap()
         .next()
         .unwrap()

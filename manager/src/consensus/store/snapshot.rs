@@ -16,8 +16,8 @@ use skep_core::state::World;
 use skep_proto::Error;
 use skep_proto::v1::{RaftSnapshotHeader, Record};
 
-use super::sealed_file::{EncryptedFile, FRAME_BYTES, SealedWriter};
-use super::{Sealer, StoreLocation};
+use super::sealed_file::{EncryptedFile, EncryptedFileWriter, FRAME_BYTES};
+use super::{StoreCipher, StoreLocation};
 use crate::consensus::convert::{
     malformed_message_error, snapshot_meta_from_proto, snapshot_meta_to_proto,
 };
@@ -39,7 +39,7 @@ pub struct SnapshotFile {
 
 impl SnapshotFile {
     /// Opens a snapshot file; its content is still unverified.
-    pub fn open(path: &Path, sealer: &Sealer) -> io::Result<Self> {
+    pub fn open(path: &Path, sealer: &StoreCipher) -> io::Result<Self> {
         Ok(Self {
             path: path.to_owned(),
             file: Arc::new(EncryptedFile::open(path, sealer)?),
@@ -52,7 +52,7 @@ impl SnapshotFile {
     }
 
     /// Returns up to `length` decrypted bytes from `offset`; fewer only at the end.
-    pub fn chunk(&self, offset: u64, length: usize) -> io::Result<Bytes> {
+    pub fn read_chunk(&self, offset: u64, length: usize) -> io::Result<Bytes> {
         let left = self.length().saturating_sub(offset);
         let length = usize::try_from(left).map_or(length, |left| left.min(length));
         let mut chunk = vec![0; length];
@@ -84,7 +84,7 @@ impl SnapshotFile {
     }
 
     /// Reads the replicated state. Call [`Self::verify`] first.
-    pub fn world(&self) -> io::Result<World> {
+    pub fn read_state(&self) -> io::Result<World> {
         let (_, mut reader) = self.read_header()?;
         let mut world = World::default();
         while let Some(bytes) = read_delimited(&mut reader)? {
@@ -199,14 +199,14 @@ fn read_delimited(reader: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// Writes a snapshot of the state and makes it the newest. Blocks.
-pub fn write(
+pub fn write_snapshot(
     place: &StoreLocation,
     meta: &SnapshotMeta,
     world: &World,
 ) -> io::Result<SnapshotFile> {
     let name = format!("{}.part", snapshot_file_name(meta));
-    let unfinished = place.snapshots().join(name);
-    let mut file = SealedWriter::create(&unfinished, place.sealer())?;
+    let unfinished = place.snapshot_dir().join(name);
+    let mut file = EncryptedFileWriter::create(&unfinished, place.sealer())?;
     let mut sum = Context::new(&SHA256);
     let mut append = |bytes: &[u8]| {
         sum.update(bytes);
@@ -220,19 +220,19 @@ pub fn write(
     file.write_all(sum.finish().as_ref())?;
     file.finish()?;
     let whole = SnapshotFile::open(&unfinished, place.sealer())?;
-    move_into_place(place, &whole, meta)
+    commit_snapshot_file(place, &whole, meta)
 }
 
 /// Puts a complete, verified snapshot in place, and removes older ones. A file in this folder is
 /// renamed, unless it is encrypted with a key that is being dropped; any other is copied.
-pub fn move_into_place(
+pub fn commit_snapshot_file(
     place: &StoreLocation,
     whole: &SnapshotFile,
     meta: &SnapshotMeta,
 ) -> io::Result<SnapshotFile> {
     let _adopting = place.adopting.lock();
     let _sealing = place.sealer().lock_shared();
-    let (folder, name) = (place.snapshots(), snapshot_file_name(meta));
+    let (folder, name) = (place.snapshot_dir(), snapshot_file_name(meta));
     let path = folder.join(&name);
     let ours = whole.path.parent() == Some(folder.as_path());
     if ours && whole.file.key_id() == place.sealer().current_key().id() {
@@ -254,9 +254,9 @@ pub fn move_into_place(
 }
 
 /// Encrypts the content into a new file and atomically replaces `path`.
-fn write_encrypted(content: &mut impl Read, path: &Path, sealer: &Sealer) -> io::Result<()> {
+fn write_encrypted(content: &mut impl Read, path: &Path, sealer: &StoreCipher) -> io::Result<()> {
     let unfinished = path.with_extension("part");
-    let mut file = SealedWriter::create(&unfinished, sealer)?;
+    let mut file = EncryptedFileWriter::create(&unfinished, sealer)?;
     io::copy(content, &mut file)?;
     file.finish()?;
     fs::rename(unfinished, path)
@@ -266,7 +266,7 @@ fn write_encrypted(content: &mut impl Read, path: &Path, sealer: &Sealer) -> io:
 /// accepted if `plain`.
 pub fn reencrypt_all(place: &StoreLocation, plain: bool) -> io::Result<()> {
     let (_alone, sealer) = (place.sealer().lock_exclusive(), place.sealer());
-    let folder = place.snapshots();
+    let folder = place.snapshot_dir();
     for entry in fs::read_dir(&folder)? {
         let path = entry?.path();
         if path.extension().is_none_or(|e| e != "snapshot") {
@@ -291,7 +291,7 @@ pub fn reencrypt_all(place: &StoreLocation, plain: bool) -> io::Result<()> {
 /// Returns the newest complete snapshot of a folder. Removes unfinished files.
 pub fn find_latest(place: &StoreLocation) -> io::Result<Option<(SnapshotMeta, SnapshotFile)>> {
     let mut newest: Option<(SnapshotMeta, SnapshotFile)> = None;
-    for entry in fs::read_dir(place.snapshots())? {
+    for entry in fs::read_dir(place.snapshot_dir())? {
         let path = entry?.path();
         match path.extension().and_then(|e| e.to_str()) {
             Some("part") => fs::remove_file(&path)?,

@@ -4,7 +4,7 @@ use std::io;
 
 use prost::Message;
 use rocksdb::IteratorMode;
-use skep_core::state::{Applied, World};
+use skep_core::state::{AppliedTransaction, World};
 use skep_proto::v1::{Head, Kind, Record, Remembered, record};
 
 use super::{Batch, STATE, Store};
@@ -69,7 +69,7 @@ impl Store {
 }
 
 /// Writes the changes of one transaction; `world` is the state after it.
-pub(super) fn put_changes(batch: &mut Batch, world: &World, applied: &Applied) {
+pub(super) fn put_changes(batch: &mut Batch, world: &World, applied: &AppliedTransaction) {
     for changed in &applied.changed {
         let (kind, id) = changed.key();
         let key = object_key(kind, id);
@@ -82,7 +82,7 @@ pub(super) fn put_changes(batch: &mut Batch, world: &World, applied: &Applied) {
         }
     }
     for request_id in &applied.remembered {
-        if let Some(outcome) = world.outcome(request_id) {
+        if let Some(outcome) = world.cached_response(request_id) {
             let remembered = Remembered {
                 version: applied.version,
                 outcome: Some((**outcome).clone()),

@@ -12,7 +12,7 @@ use openraft::{EntryPayload, RaftLogReader, StorageError};
 use skep_proto::Code;
 use tempfile::TempDir;
 
-use super::{LogStore, Machine, OpenedStore, Published, StoreLocation, open};
+use super::{LogStore, OpenedStore, PublishedState, StateMachine, StoreLocation, open};
 use crate::consensus::types::{Entry, LeaderId, LogId, Proposal, TypeConfig};
 use crate::keys::{LoadedKeys, ManagerKeys};
 
@@ -33,7 +33,7 @@ impl TestDisk {
     pub fn open_with(
         &mut self,
         force: bool,
-        published: Arc<Published>,
+        published: Arc<PublishedState>,
     ) -> Result<OpenedStore, skep_proto::Error> {
         let opened = open(self.0.path(), self.keys(), published, force)?;
         self.1.push(opened.store.location().clone());
@@ -41,7 +41,7 @@ impl TestDisk {
     }
 
     pub fn keys(&self) -> Arc<ManagerKeys> {
-        let path = crate::keys::path(self.0.path());
+        let path = crate::keys::key_file_path(self.0.path());
         match ManagerKeys::load(&path).unwrap() {
             Some(LoadedKeys::Open(keys)) => keys,
             Some(LoadedKeys::Locked(_)) => panic!("the keys are unexpectedly locked"),
@@ -67,8 +67,8 @@ impl Drop for TestDisk {
     }
 }
 
-impl StoreBuilder<TypeConfig, LogStore, Machine, TestDisk> for TestStoreBuilder {
-    async fn build(&self) -> Result<(TestDisk, LogStore, Machine), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine, TestDisk> for TestStoreBuilder {
+    async fn build(&self) -> Result<(TestDisk, LogStore, StateMachine), StorageError<TypeConfig>> {
         let mut disk = TestDisk::new();
         let opened = disk.open().unwrap();
         Ok((disk, opened.log, opened.machine))

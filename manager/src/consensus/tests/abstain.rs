@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use super::{Swarm, until};
 use crate::consensus::types::RaftId;
-use crate::seam::Follow;
+use crate::seam::StateReader;
 
 /// Time for several elections.
 const ELECTIONS: Duration = Duration::from_secs(3);

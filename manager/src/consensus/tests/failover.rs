@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::{PATIENCE, Swarm, by};
 use crate::consensus::types::RaftId;
-use crate::seam::Follow;
+use crate::seam::StateReader;
 
 /// Kills the leader during writes. Returns how long writes failed, and the acknowledged names.
 async fn kill_leader_under_writes(swarm: &mut Swarm, round: usize) -> (Duration, Vec<String>) {
@@ -63,7 +63,7 @@ async fn in_flight_write_applies_at_most_once_on_failover() {
         for n in 0..50 {
             let put = super::put_node(&format!("{round}.{n}"));
             let proposed = swarm.at(leader).submit(&put, term).await.unwrap();
-            on_their_way.push(tokio::spawn(proposed.applied()));
+            on_their_way.push(tokio::spawn(proposed.wait_until_applied()));
         }
         swarm.kill(leader);
         let mut acknowledged = 0;
@@ -107,7 +107,7 @@ async fn leader_hands_over_on_graceful_shutdown() {
     let mut swarm = Swarm::with_members(3).await;
     let (old, term) = swarm.leader().await;
     swarm.write("before").await;
-    swarm.at(old).transfer_away(by()).await.unwrap();
+    swarm.at(old).transfer_leadership(by()).await.unwrap();
     // The old leader kept running until it had applied an entry of the new term.
     let reached = *swarm.at(old).core.published.reached.borrow();
     assert!(reached.unwrap().leader_id.term > term);
@@ -135,7 +135,7 @@ async fn the_leader_hands_over_when_another_manager_asks() {
 async fn ended_term_commits_nothing() {
     let swarm = Swarm::with_members(3).await;
     let (old, term) = swarm.leader().await;
-    swarm.at(old).transfer_away(by()).await.unwrap();
+    swarm.at(old).transfer_leadership(by()).await.unwrap();
     let late = swarm.at(old).propose(&super::put_node("late"), term).await;
     assert!(late.unwrap_err().is_retryable());
     let (new, new_term) = swarm.leader().await;
@@ -167,7 +167,7 @@ async fn reads_are_served_by_the_majority_leader() {
     };
     let before = confirmed(old).await;
     let old_vote = swarm.at(old).core.current_vote().await.unwrap();
-    swarm.at(old).transfer_away(by()).await.unwrap();
+    swarm.at(old).transfer_leadership(by()).await.unwrap();
     let (new, _) = swarm.leader().await;
     let other = swarm.alive.keys().find(|id| ![old, new].contains(id));
     let other = *other.unwrap();
@@ -269,7 +269,7 @@ async fn takeover_times() {
         seen.wait_for(|seen| seen.is_up(dead)).await.unwrap();
         killed.push(gap);
         let begun = Instant::now();
-        swarm.at(leader).transfer_away(by()).await.unwrap();
+        swarm.at(leader).transfer_leadership(by()).await.unwrap();
         swarm.write(&format!("handed{round}")).await;
         handed_over.push(begun.elapsed());
     }

@@ -3,14 +3,14 @@
 use futures_util::FutureExt;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
-use skep_proto::transport::{DialOptions, Trust, dial};
+use skep_proto::transport::{ClientTlsMode, DialOptions, dial};
 use skep_proto::v1::raft_client::RaftClient;
 use skep_proto::v1::{RaftHelloRequest, RaftVote, RaftVoteRequest, RemovedNode};
 use skep_proto::{Code, v1};
 
 use super::{Swarm, by, until};
 use crate::consensus::types::{PROPOSAL_BYTES_MAX, Raft};
-use crate::seam::Follow;
+use crate::seam::StateReader;
 
 fn raft(swarm: &Swarm, id: u64) -> Raft {
     swarm.at(id).core.raft.clone()
@@ -123,7 +123,7 @@ async fn only_current_managers_may_call_raft() {
     let addr = swarm.alive[&1].member.addr.clone();
     let options = DialOptions::default();
     let hello = async |node_id: &str, role: &str| {
-        let trust = Trust::Credentials(swarm.authority.credentials(node_id, role));
+        let trust = ClientTlsMode::Credentials(swarm.authority.credentials(node_id, role));
         let channel = dial(&addr, &trust, &options).await.unwrap();
         RaftClient::new(channel).hello(RaftHelloRequest {}).await
     };
@@ -155,7 +155,7 @@ async fn false_handover_claim_does_not_depose_the_leader() {
         .find(|id| *id != leader)
         .unwrap();
     let (_, last) = swarm.at(leader).core.vote_and_last_log_id().await.unwrap();
-    let trust = Trust::Credentials(swarm.authority.credentials("node3", "swarm-manager"));
+    let trust = ClientTlsMode::Credentials(swarm.authority.credentials("node3", "swarm-manager"));
     let addr = &swarm.alive[&voter].member.addr;
     let channel = dial(addr, &trust, &DialOptions::default()).await.unwrap();
     let claim = RaftVoteRequest {

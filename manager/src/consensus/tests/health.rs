@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use super::{Swarm, by, until};
 use crate::consensus::Member;
 use crate::consensus::types::RaftId;
-use crate::seam::Follow;
+use crate::seam::StateReader;
 
 impl Swarm {
     /// Adds a manager behind a firewall. While the returned switch is off, connections to the
@@ -68,7 +68,7 @@ async fn a_leader_with_a_closed_port_hands_over_and_stays_a_follower() {
         swarm.until_unhealthy(&[], "").await;
         match swarm.leader().await.0 {
             3 => break,
-            leader => swarm.at(leader).transfer_away(by()).await.unwrap(),
+            leader => swarm.at(leader).transfer_leadership(by()).await.unwrap(),
         }
         assert!(Instant::now() < deadline, "manager 3 is never chosen");
     }

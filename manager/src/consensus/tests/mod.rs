@@ -24,7 +24,7 @@ use tokio::net::TcpListener;
 use super::store::StoreLocation;
 use super::{Config, Consensus, Member, RaftId};
 use crate::keys::{LoadedKeys, ManagerKeys};
-use crate::seam::Follow;
+use crate::seam::StateReader;
 
 /// Timeout of the tests, which run beside many others on few cores.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -100,7 +100,7 @@ impl Drop for Swarm {
 
 /// Returns the keys of a store, from the file beside it.
 fn keys_in(dir: &Path) -> Arc<ManagerKeys> {
-    let path = crate::keys::path(dir);
+    let path = crate::keys::key_file_path(dir);
     match ManagerKeys::load(&path).unwrap() {
         Some(LoadedKeys::Open(keys)) => keys,
         Some(LoadedKeys::Locked(_)) => panic!("nobody locked it"),
@@ -119,7 +119,7 @@ impl Swarm {
             stores: Vec::new(),
         };
         swarm.start(1).await;
-        let found = swarm.at(1).found(founding(), by()).await.unwrap();
+        let found = swarm.at(1).bootstrap(founding(), by()).await.unwrap();
         assert_eq!(found.version, 1);
         swarm
     }

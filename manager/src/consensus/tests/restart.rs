@@ -1,7 +1,7 @@
 //! Restart tests: data that must survive on disk.
 
 use super::{Swarm, by};
-use crate::seam::Follow;
+use crate::seam::StateReader;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_survive_all_managers_crashing() {
@@ -26,7 +26,7 @@ async fn acknowledged_writes_survive_all_managers_crashing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn group_is_bootstrapped_only_once() {
     let mut swarm = Swarm::founded().await;
-    let again = swarm.at(1).found(super::founding(), by()).await;
+    let again = swarm.at(1).bootstrap(super::founding(), by()).await;
     assert!(again.unwrap_err().message.contains("part of a swarm"));
     swarm.at(1).shutdown().await.unwrap();
     swarm.kill(1);
@@ -83,7 +83,7 @@ async fn force_new_cluster_requires_existing_state() {
 async fn disk_failure_is_reported_and_others_continue() {
     let swarm = Swarm::with_members(3).await;
     let (leader, _) = swarm.leader().await;
-    let mut fatal = swarm.at(leader).fatal();
+    let mut fatal = swarm.at(leader).watch_fatal_error();
     assert!(fatal.borrow().is_none());
     swarm.at(leader).core.place.break_writes();
     let deadline = by();

@@ -6,7 +6,7 @@ use skep_proto::unlock::UnlockKey;
 use skep_proto::v1::{FileSpec, Secret};
 
 use super::{Meta, Swarm, by, keys_in, transaction};
-use crate::seam::Follow;
+use crate::seam::StateReader;
 
 /// Whether any file under `dir` holds these bytes.
 fn holds(dir: &Path, needle: &[u8]) -> Option<std::path::PathBuf> {
@@ -100,7 +100,7 @@ async fn locking_reseals_the_store_while_running() {
     let kept = swarm.at(1).core.place.sealer().keys().path().to_owned();
     let lock = UnlockKey::from_bytes(&[9; 32]).unwrap();
     let manager = swarm.at(1).core.place.sealer().clone();
-    assert!(manager.keys().lock_with(Some(&lock), 1).unwrap());
+    assert!(manager.keys().apply_unlock_key(Some(&lock), 1).unwrap());
     let (sealed, ()) = tokio::join!(swarm.at(1).reencrypt(), async {
         for n in 0..50 {
             put_secret(&swarm, &format!("meanwhile{n}"), b"x").await;
@@ -108,12 +108,12 @@ async fn locking_reseals_the_store_while_running() {
     });
     sealed.unwrap();
     let now = manager.keys().data_keys();
-    assert!(now.is_settled());
+    assert!(now.is_rotation_complete());
     assert_ne!(now.current, keys.current);
     snapshot(&swarm, 1).await;
     // From here on only the key that is now in the key file decrypts the store.
     swarm.kill(1);
-    manager.keys().lock_with(None, 2).unwrap();
+    manager.keys().apply_unlock_key(None, 2).unwrap();
     assert_eq!(keys_in(swarm.disk(1)).path(), kept);
     let opened = keys_in(swarm.disk(1)).data_keys();
     assert_eq!(

@@ -9,7 +9,7 @@ use skep_proto::{Result, companions};
 use super::ControlService;
 use crate::control::call::AuthorizedCall;
 use crate::control::pending::PendingAuditRecord;
-use crate::control::reach::{self, Requests, Responses};
+use crate::control::reach::{self, ContainerRequests, ContainerResponses};
 use crate::control::{containers, volumes};
 
 /// Options of `ps` for its usual columns, with the names of programs instead of their command lines.
@@ -21,11 +21,11 @@ impl ControlService {
         &self,
         call: &AuthorizedCall,
         reach: Reach,
-        requests: Requests,
-    ) -> Result<Responses> {
+        requests: ContainerRequests,
+    ) -> Result<ContainerResponses> {
         let world = self.authorized_linearizable_read(call).await?;
         let allowed = call.rights.check_container_access(reach.what.as_ref());
-        allowed.inspect_err(|error| self.record_forbidden_connection(call, &reach, error))?;
+        allowed.inspect_err(|error| self.audit_denied_connection(call, &reach, error))?;
         let mut pending = self.begin_connection_audit(call, &reach);
         let opened = if reach.node.is_empty() {
             self.connect_to_task(call, &world, reach, requests, &mut pending)
@@ -41,21 +41,21 @@ impl ControlService {
         call: &AuthorizedCall,
         world: &World,
         mut reach: Reach,
-        requests: Requests,
+        requests: ContainerRequests,
         pending: &mut PendingAuditRecord,
-    ) -> Result<Responses> {
-        let (reference, container) = companions::split(&reach.reference);
+    ) -> Result<ContainerResponses> {
+        let (reference, container) = companions::split_reference(&reach.reference);
         let task = reach::find_running_task(world, reference)?;
         containers::check_task_container(world, task, container)?;
-        pending.set_object(companions::reference(&task.short_name(), container));
+        pending.set_object(companions::format_reference(&task.short_name(), container));
         reach::log_container_access(world, &call.caller, task, &reach);
-        reach.reference = companions::reference(task.id(), container);
+        reach.reference = companions::format_reference(task.id(), container);
         if let Some(What::Processes(processes)) = &mut reach.what
             && !call.rights.may_see_command_lines(world, task)
         {
             WITHOUT_ARGUMENTS.clone_into(&mut processes.arguments);
         }
         let responses = self.parts.reach.reach(reach, requests, false).await?;
-        Ok(reach::annotate_with_task_names(responses, world, task))
+        Ok(reach::add_task_info_to_responses(responses, world, task))
     }
 }

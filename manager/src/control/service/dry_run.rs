@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use skep_core::dry_run::plan;
+use skep_core::dry_run::plan_write_request;
 use skep_core::state::{Seed, World};
 use skep_core::{redact, rights};
 use skep_proto::v1::check_rights_request::Deed;
@@ -103,14 +103,14 @@ impl ControlService {
         if reference.is_empty() {
             let voters = self.parts.members.voters().into_keys().collect();
             managers::add_health_to_explanation(&mut explanation, world, &voters, unhealthy);
-            explanation::set_summary_line(&mut explanation);
+            explanation::set_problem_count_headline(&mut explanation);
         }
-        let view = self.read_view();
+        let view = self.cluster_status_view();
         for node in &mut explanation.nodes {
-            view.node(node);
+            view.add_manager_status(node);
         }
         if let Some(service) = &mut explanation.service {
-            redact::service(service);
+            redact::redact_service_credentials(service);
             call.rights.redact_service(service);
         }
         Ok(explanation)
@@ -132,7 +132,8 @@ impl ControlService {
         })?;
         prepare_write(&mut write, &call, &world, &self.parts.node_id)?;
         let foresee = self.parts.foresee;
-        let plan = move || plan(&world, &write, now_ns(), Seed(rand::random()), foresee);
+        let plan =
+            move || plan_write_request(&world, &write, now_ns(), Seed(rand::random()), foresee);
         let mut planned = run_blocking(place, "plan", plan).await?;
         let deadline = call.deadline.min(Instant::now() + MEASURE_TIMEOUT);
         volumes::add_volume_sizes(&self.parts, &mut planned.volumes, deadline).await;
@@ -189,7 +190,7 @@ impl ControlService {
         for refused in &checked.refused {
             let deed = deeds.get(refused.write as usize).cloned().flatten();
             if let Some((deed, error)) = deed.zip(refused.error.as_ref()) {
-                self.record_write(&caller, deed, Err(error));
+                self.audit_write(&caller, deed, Err(error));
             }
         }
         Ok(checked)
@@ -224,7 +225,7 @@ impl ControlService {
         if asked.begins
             && let Some(Deed::Reach(reach)) = &asked.deed
         {
-            self.record_forbidden_connection(call, reach, &refused);
+            self.audit_denied_connection(call, reach, &refused);
         }
         Ok(Some(refused))
     }

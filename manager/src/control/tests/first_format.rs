@@ -10,7 +10,7 @@ use rcgen::{
 use skep_proto::backup::{Decoder, Item};
 
 use super::*;
-use crate::identity::{HostOptions, restore};
+use crate::identity::{FirstManagerOptions, restore};
 
 const BACKUP: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -30,8 +30,8 @@ async fn restored() -> Lab {
             }),
         }
     }
-    let made = restore(&head, world, HostOptions::default()).unwrap();
-    let founding = Founding {
+    let made = restore(&head, world, FirstManagerOptions::default()).unwrap();
+    let founding = BootstrappedSwarm {
         cluster_id: head.cluster_id,
         node_id: made.node_id,
         cert_pem: made.cert_pem,

@@ -3,7 +3,7 @@
 use skep_proto::transport::FORWARDED_METADATA;
 
 use super::*;
-use crate::proposer::{Propose, Proposer};
+use crate::proposer::{Proposer, TransactionCommitter};
 
 #[tokio::test]
 async fn forwarded_write_is_not_forwarded_again() {
@@ -56,8 +56,12 @@ async fn forwarded_write_is_not_forwarded_again() {
 #[tokio::test]
 async fn a_forwarded_write_is_valid_only_in_the_term_of_its_leader() {
     struct Follower;
-    impl Propose for Follower {
-        fn propose(&self, _: Transaction, _: u64) -> BoxFuture<'_, Result<Arc<Applied>>> {
+    impl TransactionCommitter for Follower {
+        fn propose(
+            &self,
+            _: Transaction,
+            _: u64,
+        ) -> BoxFuture<'_, Result<Arc<AppliedTransaction>>> {
             panic!("a follower proposes nothing")
         }
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-impl Loads for Stubs {
+impl LoadMetricsProvider for Stubs {
     fn load(&self, request: LoadRequest, _: bool) -> BoxFuture<'_, Result<LoadResponse>> {
         let services = request.services.into_iter().map(|name| Load {
             name,

@@ -12,7 +12,7 @@ use tonic::codegen::{Service as _, http};
 use tonic::service::Routes;
 
 use super::*;
-use crate::identity::issue_context;
+use crate::identity::issue_client_certificate;
 use crate::images::ImagesService;
 
 const YES: bool = true;
@@ -110,7 +110,7 @@ impl Lab {
             ..IssueOperatorRequest::default()
         };
         let world = self.memory.world();
-        let (made, grant) = issue_context(world.cluster().unwrap(), &request).unwrap();
+        let (made, grant) = issue_client_certificate(world.cluster().unwrap(), &request).unwrap();
         let record = RecordContext { grant: Some(grant) };
         let record = write(Verb::RecordContext(record));
         self.memory.commit(&record).unwrap();
@@ -202,10 +202,10 @@ async fn every_method_has_an_enforced_rule() {
             let caller = Caller::Certified(peer.clone(), ([10, 0, 0, 9], 5120).into());
             // The listener refuses what is for nodes alone, and the service decides the rest.
             let allowed = match method.who.minimum_role() {
-                None => method.who.admit(&caller).is_ok(),
+                None => method.who.check_caller(&caller).is_ok(),
                 Some(_) => {
                     served += 1;
-                    method.who.admit(&caller).unwrap();
+                    method.who.check_caller(&caller).unwrap();
                     may(&routes, method.path, peer).await
                 }
             };

@@ -10,8 +10,8 @@ use skep_proto::v1::reach::What;
 use skep_proto::v1::{Node, NodeState, Reach, ReadBackup};
 use skep_proto::{Code, Error, Result};
 
-use crate::control::parts::Parts;
-use crate::control::reach::{Responses, annotate_with_node_names};
+use crate::control::parts::ControlDependencies;
+use crate::control::reach::{ContainerResponses, add_node_info_to_responses};
 
 /// Timeout for a node to open the file.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -19,10 +19,10 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Streams the file that the volume's record names; clients choose neither node nor path. If the
 /// manager that wrote it does not have it, the others are asked, which may share its directory.
 pub(super) async fn open_latest_backup(
-    parts: &Parts,
+    parts: &ControlDependencies,
     world: &World,
     volume: &str,
-) -> Result<Responses> {
+) -> Result<ContainerResponses> {
     let file = world.volume(volume).and_then(|v| v.backup.as_ref());
     let file = file.filter(|file| !file.node_id.is_empty() && file.path.starts_with('/'));
     let file = file.ok_or_else(|| {
@@ -50,14 +50,18 @@ pub(super) async fn open_latest_backup(
     Err(Error::precondition(reason))
 }
 
-async fn open_backup_on_node(parts: &Parts, node: &Node, asked: ReadBackup) -> Result<Responses> {
+async fn open_backup_on_node(
+    parts: &ControlDependencies,
+    node: &Node,
+    asked: ReadBackup,
+) -> Result<ContainerResponses> {
     let reach = Reach {
         node: node.id().to_owned(),
         what: Some(What::ReadBackup(asked)),
         ..Reach::default()
     };
     let responses = parts.reach.reach(reach, stream::pending().boxed(), false);
-    let mut responses = annotate_with_node_names(responses.await?, node);
+    let mut responses = add_node_info_to_responses(responses.await?, node);
     let first = responses.next().await;
     let first =
         first.ok_or_else(|| Error::unavailable("the connection to the node was lost"))??;

@@ -13,7 +13,7 @@ use skep_proto::{Error, Result};
 
 use super::direct::DirectVolumeTransfer;
 use super::node_stream::VolumeStream;
-use crate::control::parts::Parts;
+use crate::control::parts::ControlDependencies;
 
 /// Maximum time without data from a node: it may read millions of files that are unchanged.
 const SILENCE_MAX: Duration = Duration::from_secs(900);
@@ -23,7 +23,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Copies volumes from one node to another, in passes that build on each other.
 pub(super) struct VolumeCopier<'a> {
-    parts: &'a Parts,
+    parts: &'a ControlDependencies,
     /// Id of the move, by which the target recognises its earlier passes.
     id: String,
     from: Arc<Node>,
@@ -35,7 +35,13 @@ pub(super) struct VolumeCopier<'a> {
 }
 
 impl<'a> VolumeCopier<'a> {
-    pub fn new(parts: &'a Parts, id: &str, from: Arc<Node>, to: Arc<Node>, sent: u64) -> Self {
+    pub fn new(
+        parts: &'a ControlDependencies,
+        id: &str,
+        from: Arc<Node>,
+        to: Arc<Node>,
+        sent: u64,
+    ) -> Self {
         Self {
             parts,
             id: id.to_owned(),

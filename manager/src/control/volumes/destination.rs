@@ -14,7 +14,7 @@ use skep_proto::v1::{Node, NodeState, Problem, TryBackupDestination};
 use tokio::sync::Mutex;
 
 use super::node_stream::VolumeStream;
-use crate::control::parts::Parts;
+use crate::control::parts::ControlDependencies;
 
 /// Timeout for a manager's answer; longer than its own for the disk.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,14 +39,22 @@ struct BackupDestinationCheck {
 impl BackupDestinationChecker {
     /// Returns a problem for each reason why managers cannot write backups. Those that do not answer
     /// are left out. Gives up half-way to `deadline`.
-    pub async fn problems(&self, parts: &Parts, world: &World, deadline: Instant) -> Vec<Problem> {
+    pub async fn problems(
+        &self,
+        parts: &ControlDependencies,
+        world: &World,
+        deadline: Instant,
+    ) -> Vec<Problem> {
         let limit = deadline.saturating_duration_since(Instant::now()) / 2;
         let tried = tokio::time::timeout(limit, self.check_managers(parts, world));
         tried.await.unwrap_or_default()
     }
 
-    async fn check_managers(&self, parts: &Parts, world: &World) -> Vec<Problem> {
-        let Some(schedule) = world.cluster().and_then(|found| backup::schedule(found)) else {
+    async fn check_managers(&self, parts: &ControlDependencies, world: &World) -> Vec<Problem> {
+        let Some(schedule) = world
+            .cluster()
+            .and_then(|found| backup::cluster_backup_schedule(found))
+        else {
             return Vec::new();
         };
         let asked = TryBackupDestination {
@@ -94,7 +102,7 @@ impl BackupDestinationChecker {
 
 /// Returns why a node cannot write backups; `None` if it can, or does not say.
 async fn probe_destination_on_node(
-    parts: &Parts,
+    parts: &ControlDependencies,
     node_id: &str,
     asked: &TryBackupDestination,
 ) -> Option<String> {

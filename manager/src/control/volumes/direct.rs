@@ -10,7 +10,7 @@ use skep_proto::v1::{FetchVolume, FetchedVolume, Node, OfferVolume, ReadVolume, 
 use skep_proto::{Code, Error, Result};
 
 use super::node_stream::{VolumeReceiver, VolumeStream};
-use crate::control::parts::Parts;
+use crate::control::parts::ControlDependencies;
 use crate::images::peer_addr;
 
 /// Timeout for the nodes to reach each other.
@@ -30,7 +30,7 @@ impl DirectVolumeTransfer {
     /// not reach each other, or one of them is of an older version or refuses. `from_scratch`:
     /// copies everything.
     pub async fn begin(
-        parts: &Parts,
+        parts: &ControlDependencies,
         [from, to]: [&Node; 2],
         read: ReadVolume,
         write: WriteVolume,

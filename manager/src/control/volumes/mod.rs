@@ -30,15 +30,16 @@ pub(super) use self::mover::run_volume_jobs;
 use self::node_stream::VolumeStream;
 pub(super) use self::progress::start_move;
 use skep_core::read::volumes::{
-    VolumeFilter, annotate, recorded_volumes, removed_nodes_with_copies,
+    VolumeFilter, annotate_volumes, recorded_volumes, removed_nodes_with_copies,
 };
 use skep_core::resolve;
 use skep_core::state::World;
 
 use self::removal::record_copy_deleted;
-use super::parts::Parts;
+use super::parts::ControlDependencies;
 use super::reach::{
-    Requests, Responses, annotate_with_node_names, describe_caller, describe_request,
+    ContainerRequests, ContainerResponses, add_node_info_to_responses, describe_caller,
+    describe_request,
 };
 use crate::images::node_timeout_error;
 use crate::seam::new_write_request;
@@ -54,7 +55,7 @@ const LIST_BYTES_MAX: usize = 16 << 20;
 /// Timeout for a write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 
-async fn commit_operation(parts: &Parts, verb: Verb) -> Result<()> {
+async fn commit_write(parts: &ControlDependencies, verb: Verb) -> Result<()> {
     let deadline = Instant::now() + WRITE_TIMEOUT;
     parts.write.write(new_write_request(verb), deadline).await?;
     Ok(())
@@ -62,7 +63,7 @@ async fn commit_operation(parts: &Parts, verb: Verb) -> Result<()> {
 
 /// Lists the volumes of each node, as soon as it has answered.
 pub(super) fn list_volumes(
-    parts: &Arc<Parts>,
+    parts: &Arc<ControlDependencies>,
     world: Arc<World>,
     asked: VolumesRequest,
 ) -> Result<impl Stream<Item = Result<NodeVolumes>> + use<>> {
@@ -76,7 +77,9 @@ pub(super) fn list_volumes(
     if asked.nodes.is_empty() {
         for (node_id, hostname) in removed_nodes_with_copies(&world) {
             let mut volumes = recorded_volumes(&world, &node_id);
-            volumes.retain(|volume| matches_request(&ask, volume) && filter.fits(volume));
+            volumes.retain(|volume| {
+                matches_volume_name(&ask, volume) && filter.matches_volume(volume)
+            });
             removed.extend((!volumes.is_empty()).then(|| NodeVolumes {
                 node_id,
                 hostname,
@@ -107,14 +110,16 @@ pub(super) fn list_volumes(
                     .and_then(|r| r.copy_on_node(node.id()));
                 let is_lost =
                     || copy.is_some_and(|copy| copy.missing) && node.volume(&volume.name).is_none();
-                matches_request(&ask, volume) && (!answer.error.is_empty() || is_lost())
+                matches_volume_name(&ask, volume) && (!answer.error.is_empty() || is_lost())
             };
             let mut unlisted = recorded_volumes(&world, node.id());
             unlisted.retain(is_unlisted);
             unlisted.retain(|lost| answer.volumes.iter().all(|volume| volume.name != lost.name));
             answer.volumes.extend(unlisted);
-            annotate(&world, &node, &mut answer.volumes);
-            answer.volumes.retain(|volume| filter.fits(volume));
+            annotate_volumes(&world, &node, &mut answer.volumes);
+            answer
+                .volumes
+                .retain(|volume| filter.matches_volume(volume));
             Ok(answer)
         }
     });
@@ -123,13 +128,13 @@ pub(super) fn list_volumes(
         .chain(stream::iter(removed).map(Ok)))
 }
 
-fn matches_request(ask: &ListVolumes, volume: &Volume) -> bool {
+fn matches_volume_name(ask: &ListVolumes, volume: &Volume) -> bool {
     ask.name.is_empty() || ask.name == volume.name
 }
 
 /// Adds the sizes to the volumes of a drain's plan, as far as their node measures them by `deadline`.
 pub(super) async fn add_volume_sizes(
-    parts: &Parts,
+    parts: &ControlDependencies,
     planned: &mut [PlannedVolume],
     deadline: Instant,
 ) {
@@ -156,11 +161,15 @@ fn resolve_nodes(world: &World, references: &[String]) -> Result<Vec<Arc<Node>>>
     if references.is_empty() {
         return Ok(world.nodes().cloned().collect());
     }
-    let nodes = resolve::each(references, |reference| resolve::node(world, reference))?;
+    let nodes = resolve::resolve_all(references, |reference| resolve::node(world, reference))?;
     Ok(nodes.into_iter().cloned().collect())
 }
 
-async fn list_node_volumes(parts: &Parts, node: &Node, ask: ListVolumes) -> Result<Vec<Volume>> {
+async fn list_node_volumes(
+    parts: &ControlDependencies,
+    node: &Node,
+    ask: ListVolumes,
+) -> Result<Vec<Volume>> {
     if node.state() != NodeState::Ready {
         return Err(Error::unavailable("the node is not connected"));
     }
@@ -188,12 +197,12 @@ async fn list_node_volumes(parts: &Parts, node: &Node, ask: ListVolumes) -> Resu
 
 /// Opens a client's stream to the volumes or the engine of a node.
 pub(super) async fn connect_to_node(
-    parts: &Arc<Parts>,
+    parts: &Arc<ControlDependencies>,
     world: &World,
     caller: &Caller,
     mut reach: Reach,
-    requests: Requests,
-) -> Result<Responses> {
+    requests: ContainerRequests,
+) -> Result<ContainerResponses> {
     match &reach.what {
         Some(What::OfferVolume(_) | What::FetchVolume(_)) => {
             let text = "only managers may start a volume transfer between nodes";
@@ -232,7 +241,7 @@ pub(super) async fn connect_to_node(
         let node_id = node.id().to_owned();
         responses = removal::record_removal_on_success(parts.clone(), volume, node_id, responses);
     }
-    Ok(annotate_with_node_names(responses, node))
+    Ok(add_node_info_to_responses(responses, node))
 }
 
 #[cfg(test)]

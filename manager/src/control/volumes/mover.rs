@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use skep_core::state::{Changed, World};
+use skep_core::state::{ObjectChange, World};
 use skep_core::{level, resolve};
 use skep_proto::v1::reach::What;
 use skep_proto::v1::report_volume::Event;
@@ -23,8 +23,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::copy::VolumeCopier;
 use super::node_stream::VolumeStream;
-use super::{WRITE_TIMEOUT, commit_operation, list_node_volumes};
-use crate::control::parts::Parts;
+use super::{WRITE_TIMEOUT, commit_write, list_node_volumes};
+use crate::control::parts::ControlDependencies;
 use crate::seam::wait_for_change;
 
 /// Maximum moves that copy at a time while their tasks run, and maximum deletions at a time.
@@ -82,7 +82,7 @@ fn pending_jobs(world: &World) -> BTreeSet<VolumeJob> {
 }
 
 /// Does the work while this manager leads; ends with the manager.
-pub(in crate::control) async fn run_volume_jobs(parts: Arc<Parts>) {
+pub(in crate::control) async fn run_volume_jobs(parts: Arc<ControlDependencies>) {
     let mut leadership = parts.follow.leadership();
     let mut applied = parts.follow.applied();
     let copies = Arc::new(Semaphore::new(AT_ONCE));
@@ -130,13 +130,13 @@ pub(in crate::control) async fn run_volume_jobs(parts: Arc<Parts>) {
 }
 
 /// Whether a change may affect moves and deletions.
-pub(super) fn affects_volumes(changed: &Changed) -> bool {
-    matches!(changed, Changed::Volume(..) | Changed::Node(..))
+pub(super) fn affects_volumes(changed: &ObjectChange) -> bool {
+    matches!(changed, ObjectChange::Volume(..) | ObjectChange::Node(..))
 }
 
 /// Raises the state's level once a service mounts a named volume or a deployer exists, and every manager
 /// knows the level. The planner then adopts the volumes, and nodes report what their hosts use.
-async fn raise_schema_level(parts: &Parts, world: &World) {
+async fn raise_schema_level(parts: &ControlDependencies, world: &World) {
     let Some(level) = world
         .level_needed_for_volumes()
         .or(world.level_needed_for_owners())
@@ -144,7 +144,7 @@ async fn raise_schema_level(parts: &Parts, world: &World) {
         return;
     };
     if level::outdated_managers(world, &parts.follow.levels(), level).is_empty() {
-        match commit_operation(parts, Verb::RaiseLevel(RaiseLevel { level })).await {
+        match commit_write(parts, Verb::RaiseLevel(RaiseLevel { level })).await {
             Ok(()) => tracing::info!(
                 level,
                 "upgraded the state schema to track volumes and their owners"
@@ -155,7 +155,12 @@ async fn raise_schema_level(parts: &Parts, world: &World) {
 }
 
 /// Deletes a discarded copy. Tries again for as long as a container holds it.
-async fn delete_discarded_copy(parts: &Parts, permits: &Semaphore, name: &str, node_id: &str) {
+async fn delete_discarded_copy(
+    parts: &ControlDependencies,
+    permits: &Semaphore,
+    name: &str,
+    node_id: &str,
+) {
     let attempt = || async {
         let _permit = permits.acquire().await;
         // A leader that was deposed must not delete a copy that has become current since.
@@ -184,7 +189,7 @@ async fn delete_discarded_copy(parts: &Parts, permits: &Semaphore, name: &str, n
 }
 
 /// Copies the volumes of a move until the target has everything, or the move has failed.
-async fn run_volume_move(parts: &Parts, permits: &Semaphore, volume: &str, id: &str) {
+async fn run_volume_move(parts: &ControlDependencies, permits: &Semaphore, volume: &str, id: &str) {
     let world = parts.follow.world();
     let Some(state) = world.volume(volume).and_then(|v| v.active_move()).cloned() else {
         return;
@@ -218,7 +223,7 @@ async fn run_volume_move(parts: &Parts, permits: &Semaphore, volume: &str, id: &
 }
 
 struct VolumeMover<'a> {
-    parts: &'a Parts,
+    parts: &'a ControlDependencies,
     volume: &'a str,
     /// The move as it was when this leader took it up.
     state: VolumeMove,
@@ -239,7 +244,7 @@ impl VolumeMover<'_> {
                 Some(Stage::Copying) => {
                     if copied_at.is_none_or(|at| at.elapsed() > REFRESH_INTERVAL) {
                         let _permit = permits.acquire().await;
-                        self.claim_target_copies().await?;
+                        self.reserve_volumes_on_target().await?;
                         self.precopy_live_volumes().await?;
                         copied_at = Some(Instant::now());
                     }
@@ -260,7 +265,7 @@ impl VolumeMover<'_> {
 
     /// Records the target's copies as this move's, once it is certain that they replace nothing: those
     /// of a move that fails are deleted.
-    async fn claim_target_copies(&self) -> Result<()> {
+    async fn reserve_volumes_on_target(&self) -> Result<()> {
         let deadline = Instant::now() + DELETE_TIMEOUT;
         for name in &self.state.volumes {
             while let Err(error) = self.check_no_conflict_on_target(name).await {
@@ -343,7 +348,7 @@ impl VolumeMover<'_> {
             ..ReportVolume::default()
         };
         loop {
-            match commit_operation(self.parts, Verb::ReportVolume(report.clone())).await {
+            match commit_write(self.parts, Verb::ReportVolume(report.clone())).await {
                 Err(error) if error.code() == Code::Timeout => {}
                 written => return written,
             }

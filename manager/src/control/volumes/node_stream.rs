@@ -10,8 +10,8 @@ use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::control::parts::Parts;
-use crate::control::reach::Responses;
+use crate::control::parts::ControlDependencies;
+use crate::control::reach::ContainerResponses;
 
 /// Maximum messages that wait for the node.
 const WAITING_MAX: usize = 4;
@@ -22,11 +22,11 @@ pub struct VolumeStream {
     pub from: VolumeReceiver,
 }
 
-pub struct VolumeReceiver(Responses);
+pub struct VolumeReceiver(ContainerResponses);
 
 impl VolumeStream {
     /// Opens a stream to a node; `what` is about volumes.
-    pub async fn open(parts: &Parts, node_id: &str, what: What) -> Result<Self> {
+    pub async fn open(parts: &ControlDependencies, node_id: &str, what: What) -> Result<Self> {
         let (to, requests) = mpsc::channel(WAITING_MAX);
         let reach = Reach {
             node: node_id.to_owned(),

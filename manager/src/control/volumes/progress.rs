@@ -20,8 +20,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::mover::affects_volumes;
-use super::{WRITE_TIMEOUT, commit_operation, list_node_volumes};
-use crate::control::parts::Parts;
+use super::{WRITE_TIMEOUT, commit_write, list_node_volumes};
+use crate::control::parts::ControlDependencies;
 use crate::control::reach::describe_caller;
 use crate::control::stream::shutdown_error;
 use crate::seam::wait_for_change;
@@ -33,7 +33,7 @@ const DELETE_WAIT: Duration = Duration::from_secs(90);
 
 /// Starts a move, or finds the one with this id. It goes on when the caller disconnects.
 pub async fn start_move(
-    parts: &Arc<Parts>,
+    parts: &Arc<ControlDependencies>,
     world: Arc<World>,
     caller: &Caller,
     asked: MoveVolumeRequest,
@@ -58,7 +58,7 @@ pub async fn start_move(
         name: name.clone(),
         action: Some(Action::Move(asked)),
     };
-    commit_operation(parts, Verb::ChangeVolume(change)).await?;
+    commit_write(parts, Verb::ChangeVolume(change)).await?;
     let deadline = Instant::now() + WRITE_TIMEOUT;
     parts.follow.fresh_world(deadline).await?;
     let (sender, receiver) = mpsc::channel(4);
@@ -85,7 +85,7 @@ fn progress_message(moving: &VolumeMove, stage: volume_moved::Stage) -> VolumeMo
 
 /// Sends the progress of a move, and returns its outcome.
 async fn stream_progress(
-    parts: &Parts,
+    parts: &ControlDependencies,
     name: &str,
     id: &str,
     sender: &mpsc::Sender<Result<VolumeMoved>>,
@@ -111,7 +111,7 @@ async fn stream_progress(
             Stage::Copying => Reported::Copying,
             Stage::Stopping => Reported::Stopping,
             Stage::Finishing => Reported::Finishing,
-            Stage::Starting if !moving.error.is_empty() => return Err(move_error(&moving)),
+            Stage::Starting if !moving.error.is_empty() => return Err(volume_move_error(&moving)),
             Stage::Starting | Stage::Returning | Stage::Done => Reported::Starting,
             Stage::Failed | Stage::Blocked | Stage::Stranded => reported,
         };
@@ -133,7 +133,9 @@ async fn stream_progress(
         reported = reached;
         if !moving.is_active() {
             let (_, since) = ended.get_or_insert_with(|| (moving.clone(), Instant::now()));
-            if let Some(outcome) = move_outcome(&world, &moving, since.elapsed() > DELETE_WAIT) {
+            if let Some(outcome) =
+                volume_move_outcome(&world, &moving, since.elapsed() > DELETE_WAIT)
+            {
                 return outcome;
             }
         }
@@ -145,13 +147,17 @@ async fn stream_progress(
     }
 }
 
-fn move_error(moving: &VolumeMove) -> Error {
+fn volume_move_error(moving: &VolumeMove) -> Error {
     Error::precondition(&moving.error).hint(&moving.hint)
 }
 
 /// Returns the outcome of a move that has ended; `None` while a copy that it discarded can be expected
 /// to be deleted soon.
-fn move_outcome(world: &World, moving: &VolumeMove, is_late: bool) -> Option<Result<VolumeMoved>> {
+fn volume_move_outcome(
+    world: &World,
+    moving: &VolumeMove,
+    is_late: bool,
+) -> Option<Result<VolumeMoved>> {
     let volumes = moving.volumes.iter().filter_map(|name| world.volume(name));
     let mut discarded = volumes.flat_map(|volume| &volume.copies).filter(|copy| {
         copy.state() == State::Discarded
@@ -169,6 +175,6 @@ fn move_outcome(world: &World, moving: &VolumeMove, is_late: bool) -> Option<Res
                 .hint("the old copy will be deleted as soon as no container uses it"))
         }
         (Stage::Done, _) => Ok(progress_message(moving, volume_moved::Stage::Done)),
-        _ => Err(move_error(moving)),
+        _ => Err(volume_move_error(moving)),
     })
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt;
-use skep_core::read::volumes::slot_volumes_on;
+use skep_core::read::volumes::slot_volumes_on_node;
 use skep_core::resolve;
 use skep_core::state::{Seed, World};
 use skep_core::verbs::execute;
@@ -16,17 +16,17 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ChangeVolume, DiscardVolume, Node, RemoveVolume, ReportVolume};
 use skep_proto::{Error, Result};
 
-use super::commit_operation;
+use super::commit_write;
 use crate::clock::now_ns;
-use crate::control::parts::Parts;
-use crate::control::reach::Responses;
+use crate::control::parts::ControlDependencies;
+use crate::control::reach::ContainerResponses;
 use crate::seam::new_write_request;
 
 /// Fails if the copy is needed. One that is recorded is forgotten even if the engine has lost it.
 pub(super) fn check_removable(world: &World, node: &Node, asked: &mut RemoveVolume) -> Result<()> {
     let name = &asked.name;
     let record = world.volume(name);
-    if let Some(slot) = slot_volumes_on(world, node).get(name) {
+    if let Some(slot) = slot_volumes_on_node(world, node).get(name) {
         let (service, slot) = (&slot.service_name, slot.slot);
         let give_up = match record {
             Some(_) => format!("skep volume abandon {name}"),
@@ -56,23 +56,27 @@ pub(super) fn check_removable(world: &World, node: &Node, asked: &mut RemoveVolu
 }
 
 /// Records that a node's engine no longer has the volume.
-pub(super) async fn record_copy_deleted(parts: &Parts, name: &str, node_id: &str) -> Result<()> {
+pub(super) async fn record_copy_deleted(
+    parts: &ControlDependencies,
+    name: &str,
+    node_id: &str,
+) -> Result<()> {
     let report = ReportVolume {
         name: name.to_owned(),
         event: Event::Deleted.into(),
         node_id: node_id.to_owned(),
         ..ReportVolume::default()
     };
-    commit_operation(parts, Verb::ReportVolume(report)).await
+    commit_write(parts, Verb::ReportVolume(report)).await
 }
 
 /// Passes the node's responses on, and records the removal before the one that confirms it.
 pub(super) fn record_removal_on_success(
-    parts: Arc<Parts>,
+    parts: Arc<ControlDependencies>,
     name: String,
     node_id: String,
-    responses: Responses,
-) -> Responses {
+    responses: ContainerResponses,
+) -> ContainerResponses {
     let passed = responses.then(move |response| {
         let (parts, name, node_id) = (parts.clone(), name.clone(), node_id.clone());
         async move {

@@ -20,9 +20,9 @@ pub(super) const WAITING_MAX: usize = 4;
 
 /// The leader's log subscriptions by serial.
 #[derive(Debug, Default)]
-pub struct Broker(Mutex<BTreeMap<u64, Arc<Subscription>>>);
+pub struct LogBroker(Mutex<BTreeMap<u64, Arc<Subscription>>>);
 
-impl Broker {
+impl LogBroker {
     /// Makes every log subscription check its state again, because a session began or ended.
     pub fn refresh_all(&self) {
         for subscription in self.0.lock().values() {
@@ -59,7 +59,7 @@ pub(super) fn subscribe(
 ) -> Result<mpsc::Receiver<Result<LogsResponse>>> {
     let target = LogTarget::resolve(&term.world(), &request)?;
     let (out, responses) = mpsc::channel(WAITING_MAX);
-    let serial = term.shared.next_serial();
+    let serial = term.shared.next_unique_id();
     let subscription = Arc::new(Subscription::new(term.number, serial, request, target, out));
     {
         let mut subscriptions = term.logs.0.lock();

@@ -1,6 +1,6 @@
 //! Relays log lines from the nodes to the reader.
 //!
-//! The leader's [`Broker`] finds the requested tasks, asks their nodes for lines over the sessions,
+//! The leader's [`LogBroker`] finds the requested tasks, asks their nodes for lines over the sessions,
 //! accepts the streams that the nodes then publish, and relays them. Nothing is stored: a slow
 //! reader causes backpressure up to the nodes' streams. A node that cannot deliver is reported
 //! once, with the reason. Other managers ask the leader ([`stream`]).
@@ -14,7 +14,7 @@ mod stream;
 mod subscription;
 mod tracker;
 
-pub(super) use broker::Broker;
+pub(super) use broker::LogBroker;
 pub(super) use publish::relay_node_logs;
 pub use stream::LogStream;
 
@@ -47,7 +47,7 @@ impl LogTarget {
         if !request.labels.is_empty() {
             return Ok(Self::Labels(request.labels.clone()));
         }
-        let id = companions::split(&request.reference).0.to_owned();
+        let id = companions::split_reference(&request.reference).0.to_owned();
         if world.service(&id).is_some() {
             Ok(Self::Service(id))
         } else if world.task(&id).is_some() {

@@ -81,7 +81,7 @@ async fn relay_message(
     if !message.error.is_empty() {
         subscription
             .tracker()
-            .record_missing_logs_reason(part, &message.error);
+            .record_node_error(part, &message.error);
         subscription.changed.notify_one();
     }
     let world = term.world();

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::broker::{WAITING_MAX, subscribe};
-use crate::control::Logs;
+use crate::control::LogProvider;
 use crate::dispatch::lead::{LeaderLocation, retry_until_leader_responds};
 use crate::dispatch::{Dispatcher, MESSAGE_BYTES_MAX};
 use crate::seam::forwarded_request;
@@ -87,7 +87,7 @@ impl Dispatcher {
     }
 }
 
-impl Logs for Dispatcher {
+impl LogProvider for Dispatcher {
     fn logs(
         &self,
         request: LogsRequest,

@@ -7,7 +7,7 @@ use parking_lot::{Mutex, MutexGuard};
 use skep_core::state::World;
 use skep_proto::companions;
 use skep_proto::objects::Identified;
-use skep_proto::turns::MergeOrder;
+use skep_proto::turns::TimestampMerger;
 use skep_proto::v1::logs_response::Item;
 use skep_proto::v1::{LogBatch, LogGap, LogLine, LogSource, LogsRequest, LogsResponse};
 use skep_proto::{Error, Result};
@@ -36,7 +36,7 @@ pub struct Subscription {
     out: mpsc::Sender<Result<LogsResponse>>,
     tracker: Mutex<LogRequestTracker>,
     /// Orders the lines of all nodes by time.
-    turns: MergeOrder,
+    turns: TimestampMerger,
 }
 
 impl Subscription {
@@ -49,9 +49,9 @@ impl Subscription {
     ) -> Self {
         Self {
             target,
-            container: companions::split(&request.reference).1.to_owned(),
+            container: companions::split_reference(&request.reference).1.to_owned(),
             follow: request.follow,
-            turns: MergeOrder::new(request.follow.then_some(ORDER_WAIT)),
+            turns: TimestampMerger::new(request.follow.then_some(ORDER_WAIT)),
             changed: Notify::new(),
             done: CancellationToken::new(),
             out,
@@ -69,14 +69,14 @@ impl Subscription {
         let lines = self.tracker().filter_new_lines(part, lines);
         let mut lines = lines.into_iter().peekable();
         while let Some(at_ns) = lines.peek().map(|line| line.at_ns) {
-            let until_ns = self.turns.wait(part, at_ns).await;
+            let until_ns = self.turns.wait_for_turn(part, at_ns).await;
             let next = || lines.next_if(|line| line.at_ns <= until_ns);
             let due: Vec<LogLine> = std::iter::from_fn(next).collect();
             if !self.forward_lines(world, due).await {
                 return false;
             }
         }
-        self.turns.done(part);
+        self.turns.end_turn(part);
         true
     }
 
@@ -113,7 +113,7 @@ fn log_source(world: &World, task_id: &str) -> LogSource {
         task_id: task_id.to_owned(),
         ..LogSource::default()
     };
-    if let Some(task) = world.task(companions::split(task_id).0) {
+    if let Some(task) = world.task(companions::split_reference(task_id).0) {
         source.service_id = task.service_id.clone();
         source.service_name = task.service_name.clone();
         source.slot = task.slot;
@@ -155,7 +155,7 @@ async fn reconcile_requests(term: &LeadershipTerm, subscription: &Subscription) 
         let wanted: Vec<RequestedTask> = tasks
             .iter()
             .map(|task| RequestedTask {
-                task_id: companions::reference(task.id(), &subscription.container),
+                task_id: companions::format_reference(task.id(), &subscription.container),
                 node_id: task.node_id.clone(),
             })
             .collect();
@@ -169,7 +169,7 @@ async fn reconcile_requests(term: &LeadershipTerm, subscription: &Subscription) 
             let active = subscription.tracker().active_requests().into_iter();
             let active: BTreeSet<String> = active.map(|(part, _)| part).collect();
             for part in &active {
-                subscription.turns.join(part);
+                subscription.turns.add_source(part);
             }
             subscription.turns.retain(|id| active.contains(id));
         }
@@ -236,7 +236,7 @@ mod tests {
         subscription.tracker().reconcile(&wanted, |_| Some(1), 0);
         let parts = subscription.tracker().active_requests();
         for (part, _) in &parts {
-            subscription.turns.join(part);
+            subscription.turns.add_source(part);
         }
         let world = World::default();
         let relay = async |n: usize, task_id: &str, times: &[i64]| {
@@ -246,7 +246,7 @@ mod tests {
                     .relay_lines(&world, part, lines(task_id, times))
                     .await
             );
-            subscription.turns.leave(part);
+            subscription.turns.remove_source(part);
         };
         let all =
             async { tokio::join!(relay(0, "t1", &[1, 3, 5, 6]), relay(1, "t2", &[2, 4, 7, 7])) };

@@ -69,7 +69,7 @@ impl NodeLogRequest {
     }
 
     /// Whether the tasks need no other log request.
-    fn covers_tasks(&self, session_of: &impl Fn(&str) -> Option<u64>, now_ns: u64) -> bool {
+    fn needs_no_new_request(&self, session_of: &impl Fn(&str) -> Option<u64>, now_ns: u64) -> bool {
         match self.state {
             RequestState::Asked(_) | RequestState::Streaming | RequestState::Ended => true,
             RequestState::Broken(_) => self.awaits_retry(session_of, now_ns),
@@ -139,10 +139,13 @@ impl LogRequestTracker {
         let mut next = ReconcileActions::default();
         self.forget_removed_tasks(wanted, &mut next);
         self.drop_unresponsive_nodes(&session_of, now_ns, &mut next);
-        for (node_id, task_ids) in self.unrequested_tasks(wanted, &session_of, now_ns) {
+        for (node_id, task_ids) in self.tasks_needing_log_request(wanted, &session_of, now_ns) {
             match session_of(&node_id) {
                 Some(session) => self.request_logs(&node_id, session, task_ids, now_ns, &mut next),
-                None => self.mark_node_missing(&node_id, "the node is not connected to the leader"),
+                None => self.mark_node_logs_unavailable(
+                    &node_id,
+                    "the node is not connected to the leader",
+                ),
             }
         }
         for (node_id, (reason, said)) in &mut self.missing {
@@ -188,14 +191,14 @@ impl LogRequestTracker {
         };
         if let StreamOutcome::Missing(reason) = outcome {
             let node_id = part.node_id.clone();
-            self.mark_node_missing(&node_id, &reason);
+            self.mark_node_logs_unavailable(&node_id, &reason);
         }
     }
 
     /// Records why a node's lines are missing while others still arrive.
-    pub fn record_missing_logs_reason(&mut self, id: &str, reason: &str) {
+    pub fn record_node_error(&mut self, id: &str, reason: &str) {
         if let Some(node_id) = self.parts.get(id).map(|p| p.node_id.clone()) {
-            self.mark_node_missing(&node_id, reason);
+            self.mark_node_logs_unavailable(&node_id, reason);
         }
     }
 
@@ -238,7 +241,7 @@ impl LogRequestTracker {
         self.parts.get(id).is_some_and(NodeLogRequest::is_active)
     }
 
-    fn mark_node_missing(&mut self, node_id: &str, reason: &str) {
+    fn mark_node_logs_unavailable(&mut self, node_id: &str, reason: &str) {
         self.missing
             .entry(node_id.to_owned())
             .or_insert_with(|| (reason.to_owned(), false));
@@ -286,19 +289,19 @@ impl LogRequestTracker {
             }
         }
         for (node_id, reason) in lost {
-            self.mark_node_missing(&node_id, reason);
+            self.mark_node_logs_unavailable(&node_id, reason);
         }
     }
 
     /// Returns tasks that still have to be requested, by node.
-    fn unrequested_tasks(
+    fn tasks_needing_log_request(
         &self,
         wanted: &[RequestedTask],
         session_of: &impl Fn(&str) -> Option<u64>,
         now_ns: u64,
     ) -> BTreeMap<String, Vec<String>> {
         let parts = self.parts.values();
-        let covering = parts.filter(|part| part.covers_tasks(session_of, now_ns));
+        let covering = parts.filter(|part| part.needs_no_new_request(session_of, now_ns));
         let covered: BTreeSet<&String> = covering.flat_map(|part| &part.tasks).collect();
         let mut by_node: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for wanted in wanted {
@@ -321,7 +324,7 @@ impl LogRequestTracker {
         if !self.request.follow {
             let attempts = self.attempts.entry(node_id.to_owned()).or_default();
             if *attempts >= ATTEMPTS_MAX {
-                self.mark_node_missing(node_id, "the node's log stream keeps failing");
+                self.mark_node_logs_unavailable(node_id, "the node's log stream keeps failing");
                 return;
             }
             *attempts += 1;
@@ -512,8 +515,8 @@ mod tests {
             .id
             .clone();
         assert!(tracker.mark_streaming(&id, "n1"));
-        tracker.record_missing_logs_reason(&id, "no such container");
-        tracker.record_missing_logs_reason(&id, "no such container");
+        tracker.record_node_error(&id, "no such container");
+        tracker.record_node_error(&id, "no such container");
         assert_eq!(tracker.reconcile(&tasks, |_| Some(1), 1).gaps.len(), 1);
         assert!(tracker.is_active(&id));
     }

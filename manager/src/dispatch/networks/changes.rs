@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_core::state::World;
-use skep_core::state::network::attached;
-use skep_core::state::service::scaling::hold_ns;
-use skep_core::state::service::sleep::is_about_to_sleep;
+use skep_core::state::network::service_network_ids;
+use skep_core::state::service::scaling::connection_hold_timeout_ns;
+use skep_core::state::service::sleep::is_scaling_to_zero;
 use skep_proto::grants::StackOwned;
 use skep_proto::id::{NodeId, TaskId};
 use skep_proto::objects::Identified;
@@ -16,7 +16,7 @@ use skep_proto::v1::{
 use super::tables::{data_path_addr, node_encryption_keys, reported_addrs, supports_ipv6};
 
 /// Ids of network and service; or of network and node, for containers that are not tasks.
-pub type Key = (String, String);
+pub type BackendKey = (String, String);
 
 /// Tasks of a service whose entries in the network tables changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,8 +28,8 @@ pub enum ChangedTasks {
 
 /// Changes of a batch of transactions, shared by all sessions that send them.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Changes {
-    pub members: BTreeMap<Key, ChangedTasks>,
+pub struct NetworkChanges {
+    pub members: BTreeMap<BackendKey, ChangedTasks>,
     /// Networks that were created or removed.
     pub came_or_went: BTreeSet<String>,
     /// Nodes whose address or encryption keys changed, that went down or came back, or were removed.
@@ -42,7 +42,7 @@ pub struct Changes {
     pub size: usize,
 }
 
-impl Changes {
+impl NetworkChanges {
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
             && self.came_or_went.is_empty()
@@ -57,13 +57,14 @@ impl Changes {
     }
 
     pub fn record_task_change(&mut self, before: Option<&Task>, after: Option<&Task>) {
-        let held = |task: Option<&'_ Task>| task.is_some_and(|t| !t.held_addresses().is_empty());
+        let held =
+            |task: Option<&'_ Task>| task.is_some_and(|t| !t.allocated_addresses().is_empty());
         if !held(before) && !held(after) {
             return;
         }
         let seen = |task: &Task| {
             let answers = accepts_connections(task);
-            let addresses = task.held_addresses().to_vec();
+            let addresses = task.allocated_addresses().to_vec();
             (addresses, answers, task.template_version)
         };
         if before.map(seen) == after.map(seen) {
@@ -84,7 +85,7 @@ impl Changes {
     }
 
     fn mark_task_changed(&mut self, task: &Task) {
-        for address in task.held_addresses() {
+        for address in task.allocated_addresses() {
             let key = (address.network_id.clone(), task.service_id.clone());
             let which = self.members.entry(key);
             if let ChangedTasks::Some(tasks) =
@@ -103,7 +104,7 @@ impl Changes {
         after: Option<&Service>,
     ) {
         if let (Some(before), Some(after)) = (before, after)
-            && is_about_to_sleep(before) != is_about_to_sleep(after)
+            && is_scaling_to_zero(before) != is_scaling_to_zero(after)
         {
             for task in world.tasks_of_service(after.id()) {
                 self.mark_task_changed(task);
@@ -118,7 +119,7 @@ impl Changes {
         }
         let spread = |s: &Service| {
             let endpoint = s.spec.as_ref().and_then(|s| s.endpoint.as_ref());
-            let hold_ns = s.spec.as_ref().and_then(hold_ns);
+            let hold_ns = s.spec.as_ref().and_then(connection_hold_timeout_ns);
             let endpoint = endpoint.map(|e| (e.sticky, e.local_first, e.virtual_ports.clone()));
             (endpoint, hold_ns, s.owner_stack().to_owned())
         };

@@ -1,6 +1,6 @@
 //! Network tables for the hosts: where each task is, and which tasks take connections.
 //!
-//! The router collects the changes of a batch of transactions ([`Changes`]) and hands them to the
+//! The router collects the changes of a batch of transactions ([`NetworkChanges`]) and hands them to the
 //! sessions of the affected nodes ([`NetworkSubscriptions`]); a session builds tables from them and the newest
 //! state ([`tables`]), of which it shares with other sessions what is the same for all hosts
 //! ([`EncodedSectionCache`]). A swarm whose services use no networks collects nothing.
@@ -12,7 +12,7 @@ pub(super) mod tables;
 #[cfg(test)]
 mod tests;
 
-pub(super) use changes::Changes;
+pub(super) use changes::NetworkChanges;
 pub use parts::EncodedSectionCache;
 pub use tables::SentNetworkEntries;
 
@@ -36,7 +36,11 @@ struct Subscribers {
 
 impl NetworkSubscriptions {
     /// Subscribes the node to changes of these networks.
-    pub fn add<'a>(&self, node_id: &str, networks: impl IntoIterator<Item = &'a String>) {
+    pub fn subscribe_to_networks<'a>(
+        &self,
+        node_id: &str,
+        networks: impl IntoIterator<Item = &'a String>,
+    ) {
         let mut wanted = self.0.lock();
         for id in networks {
             let nodes = wanted.networks.entry(id.clone()).or_default();
@@ -61,7 +65,7 @@ impl NetworkSubscriptions {
     }
 
     /// Returns the nodes affected by the changes, except for changes that affect every node.
-    pub fn affected_nodes(&self, changes: &Changes) -> BTreeSet<NodeId> {
+    pub fn affected_nodes(&self, changes: &NetworkChanges) -> BTreeSet<NodeId> {
         let wanted = self.0.lock();
         let subscribed = changes.networks().filter_map(|id| wanted.networks.get(id));
         let mut nodes: BTreeSet<NodeId> = subscribed.flatten().cloned().collect();

@@ -83,7 +83,7 @@ impl EncodedSectionCache {
 
     /// Returns the encodings of these parts, from states that are at least as new as `version`, and
     /// the turn to send them. `newest` returns the newest state.
-    pub async fn acquire_encoded_sections(
+    pub async fn get_sections_with_send_permit(
         &self,
         parts: &[SharedTableSection],
         version: u64,
@@ -176,14 +176,14 @@ mod tests {
     use futures_util::future::join_all;
 
     use super::*;
-    use crate::dispatch::testkit::{apply, node, put, world_of};
+    use crate::dispatch::testkit::{apply, node, put_object, world_from_changes};
 
     const LONG: Duration = Duration::from_secs(60);
 
     fn swarm() -> World {
         let mut one = node("n1");
         one.description.get_or_insert_default().data_addr = "192.168.0.1".to_owned();
-        world_of([put(one)])
+        world_from_changes([put_object(one)])
     }
 
     #[tokio::test]
@@ -197,7 +197,7 @@ mod tests {
                 Arc::new(of.clone())
             };
             let (bytes, turn) = parts
-                .acquire_encoded_sections(&[SharedTableSection::Peers], version, newest)
+                .get_sections_with_send_permit(&[SharedTableSection::Peers], version, newest)
                 .await;
             assert!(turn.0.is_none(), "small parts need no turn");
             bytes[0].as_ptr()
@@ -210,7 +210,7 @@ mod tests {
 
         let _waits = parts.entry(&SharedTableSection::Peers);
         let old = take(&world, version).await;
-        apply(&mut world, [put(node("n2"))]);
+        apply(&mut world, [put_object(node("n2"))]);
         // The old one lacks changes that a session which begins now is not told any more.
         let new = take(&world, world.version()).await;
         assert_ne!(new, old);
@@ -226,7 +226,7 @@ mod tests {
         let most = AtomicUsize::new(0);
         let send = async || {
             let (bytes, turn) = parts
-                .acquire_encoded_sections(&[SharedTableSection::Peers], 1, || world.clone())
+                .get_sections_with_send_permit(&[SharedTableSection::Peers], 1, || world.clone())
                 .await;
             most.fetch_max(now.fetch_add(1, SeqCst) + 1, SeqCst);
             let connection = async {
@@ -246,7 +246,7 @@ mod tests {
         let world = Arc::new(swarm());
         let parts = EncodedSectionCache::with_limits(1, 0, Duration::from_millis(10));
         let peers = [SharedTableSection::Peers];
-        let take = || parts.acquire_encoded_sections(&peers, 1, || world.clone());
+        let take = || parts.get_sections_with_send_permit(&peers, 1, || world.clone());
         let (_unread, turn) = take().await;
         let (_, (_, next)) = tokio::join!(turn.release(), take());
         assert!(next.0.is_some(), "the next host has its turn");

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_core::state::World;
-use skep_core::state::network::{DATA_PATH_PORT_DEFAULT, MTU, attached, is_encrypted};
-use skep_core::state::service::scaling::hold_ns;
-use skep_core::state::service::sleep::is_about_to_sleep;
+use skep_core::state::network::{DATA_PATH_PORT_DEFAULT, MTU, is_encrypted, service_network_ids};
+use skep_core::state::service::scaling::connection_hold_timeout_ns;
+use skep_core::state::service::sleep::is_scaling_to_zero;
 use skep_proto::grants::StackOwned;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
@@ -14,7 +14,7 @@ use skep_proto::v1::{
     NetworkAddress, NetworkTables, Node, NodeState, Peer, PortConfig, Service, Task,
 };
 
-use super::changes::{ChangedTasks, Changes, Key, accepts_connections};
+use super::changes::{BackendKey, ChangedTasks, NetworkChanges, accepts_connections};
 use super::parts::SharedTableSection;
 use super::ports::{PortRouting, ingress_ports};
 
@@ -32,7 +32,7 @@ pub struct SentNetworkEntries {
 
 /// Network tables for one host.
 #[derive(Debug, Default)]
-pub struct Tables {
+pub struct HostNetworkTables {
     /// Entries for this host alone.
     pub own: NetworkTables,
     /// Further entries, the same for every host.
@@ -49,7 +49,11 @@ pub fn required_networks<'a>(
     let ingress = world.ingress().map(|network| network.id());
     let mut ids: BTreeSet<&str> = BTreeSet::new();
     for task in tasks {
-        ids.extend(task.held_addresses().iter().map(|a| a.network_id.as_str()));
+        ids.extend(
+            task.allocated_addresses()
+                .iter()
+                .map(|a| a.network_id.as_str()),
+        );
     }
     let through = ingress.is_some_and(|id| ids.contains(id));
     let node = world.node(node_id).into_iter();
@@ -63,7 +67,11 @@ pub fn required_networks<'a>(
 }
 
 /// Builds the full network tables for a host.
-pub fn build_full_tables(world: &World, node_id: &str, sent: &mut SentNetworkEntries) -> Tables {
+pub fn build_full_tables(
+    world: &World,
+    node_id: &str,
+    sent: &mut SentNetworkEntries,
+) -> HostNetworkTables {
     let (networks, peers) = required_networks(world, node_id, world.tasks_on_node(node_id));
     let spec = world.cluster().and_then(|c| c.spec.as_ref());
     let port = spec.map(|s| s.data_path_port).filter(|port| *port != 0);
@@ -85,7 +93,7 @@ pub fn build_full_tables(world: &World, node_id: &str, sent: &mut SentNetworkEnt
         let own = world.node(node_id).and_then(|n| peer_entry(n));
         tables.peers.extend(own);
     }
-    Tables {
+    HostNetworkTables {
         own: tables,
         shared,
     }
@@ -98,9 +106,9 @@ pub fn build_delta_tables(
     node_id: &str,
     sent: &mut SentNetworkEntries,
     revision: u64,
-    changes: &[Arc<Changes>],
+    changes: &[Arc<NetworkChanges>],
     tasks: &[Arc<Task>],
-) -> Option<Tables> {
+) -> Option<HostNetworkTables> {
     let mut tables = NetworkTables {
         revision,
         ..NetworkTables::default()
@@ -112,7 +120,7 @@ pub fn build_delta_tables(
         tables.remove_networks = gone.cloned().collect();
         sent.networks.retain(|id| all.contains(id));
     }
-    let mut members: BTreeMap<&Key, ChangedTasks> = BTreeMap::new();
+    let mut members: BTreeMap<&BackendKey, ChangedTasks> = BTreeMap::new();
     for (key, which) in changes.iter().flat_map(|c| &c.members) {
         if !sent.networks.contains(&key.0) {
             continue;
@@ -158,7 +166,7 @@ pub fn build_delta_tables(
         revision,
         ..NetworkTables::default()
     };
-    (tables != nothing || !shared.is_empty()).then_some(Tables {
+    (tables != nothing || !shared.is_empty()).then_some(HostNetworkTables {
         own: tables,
         shared,
     })
@@ -172,14 +180,14 @@ fn add_attachable_networks(
     tables: &mut NetworkTables,
     sent: &mut SentNetworkEntries,
 ) {
-    let open: BTreeSet<&str> = world.attached().attachable().collect();
+    let open: BTreeSet<&str> = world.attachment_index().attachable_network_ids().collect();
     let gone = sent.open.iter().filter(|id| !open.contains(id.as_str()));
     tables.remove_networks.extend(gone.cloned());
     sent.open.retain(|id| open.contains(id.as_str()));
     for id in open {
         if !sent.networks.contains(id) && sent.open.insert(id.to_owned()) {
             let network = world.network(id);
-            let network = network.map(|n| build_host_network(world, node_id, n));
+            let network = network.map(|n| build_network_entry(world, node_id, n));
             tables.networks.extend(network);
         }
     }
@@ -197,7 +205,7 @@ fn add_networks(
     for network in networks.iter().filter_map(|id| world.network(id)) {
         tables
             .networks
-            .push(build_host_network(world, node_id, network));
+            .push(build_network_entry(world, node_id, network));
         members.push(SharedTableSection::Members(network.id().to_owned()));
         sent.open.remove(network.id());
         sent.networks.insert(network.id().to_owned());
@@ -207,8 +215,8 @@ fn add_networks(
 
 /// Builds the entries of all services and other containers on a network.
 pub(super) fn network_backends(world: &World, network_id: &str) -> Vec<Backends> {
-    let services = world.services_on(network_id);
-    let ids = services.chain(world.attached().nodes_on(network_id));
+    let services = world.services_on_network(network_id);
+    let ids = services.chain(world.attachment_index().nodes_on_network(network_id));
     let key = |id: &str| (network_id.to_owned(), id.to_owned());
     ids.filter_map(|id| service_backends(world, &key(id), &ChangedTasks::All))
         .collect()
@@ -219,7 +227,7 @@ pub(super) fn all_peer_entries(world: &World) -> Vec<Peer> {
     world.nodes().filter_map(|n| peer_entry(n)).collect()
 }
 
-fn build_host_network(world: &World, node_id: &str, network: &Network) -> HostNetwork {
+fn build_network_entry(world: &World, node_id: &str, network: &Network) -> HostNetwork {
     let spec = network.spec.clone().unwrap_or_default();
     let number = world.node(node_id).map_or(0, |node| node.number);
     let parts = attached::node_address_ranges(network, number);
@@ -241,7 +249,7 @@ fn build_host_network(world: &World, node_id: &str, network: &Network) -> HostNe
 /// service nor a task of it is on the network.
 fn service_backends(
     world: &World,
-    (network_id, service_id): &Key,
+    (network_id, service_id): &BackendKey,
     which: &ChangedTasks,
 ) -> Option<Backends> {
     if let Some(node) = world.node(service_id) {
@@ -249,7 +257,8 @@ fn service_backends(
     }
     let service = world.service(service_id);
     let through = world.ingress().is_some_and(|n| n.id() == network_id);
-    let on_it = |task: &&Arc<Task>| address_on_network(task.held_addresses(), network_id).is_some();
+    let on_it =
+        |task: &&Arc<Task>| address_on_network(task.allocated_addresses(), network_id).is_some();
     let own = service.and_then(|s| address_on_network(&s.virtual_addresses, network_id));
     let any = world.tasks_of_service(service_id).find(on_it);
     if own.is_none() && any.is_none() {
@@ -268,7 +277,9 @@ fn service_backends(
         owner: service.map_or("", |s| s.owner_stack()).to_owned(),
         sticky: spread.is_some_and(|e| e.sticky),
         local_first: spread.is_some_and(|e| e.local_first),
-        hold_ns: spec.and_then(hold_ns).unwrap_or_default(),
+        hold_ns: spec
+            .and_then(connection_hold_timeout_ns)
+            .unwrap_or_default(),
         ..Backends::default()
     };
     if through {
@@ -340,7 +351,7 @@ fn build_task_endpoint(
     (network_id, through): (&str, bool),
     ports: Option<&[PortConfig]>,
 ) -> Option<Endpoint> {
-    let address = address_on_network(task.held_addresses(), network_id)?;
+    let address = address_on_network(task.allocated_addresses(), network_id)?;
     let node = world.node(&task.node_id);
     let template = service.and_then(|s| s.template(task.template_version));
     let spec = template.and_then(|t| t.task.as_ref());
@@ -351,7 +362,7 @@ fn build_task_endpoint(
     let node_addr = node.and_then(|n| data_path_addr(n)).unwrap_or_default();
     let node_addrs = node.filter(|_| through).map(|n| reported_addrs(n).to_vec());
     let lost = node.is_none_or(|n| n.state() == NodeState::Down);
-    let is_closed = service.is_some_and(|service| is_about_to_sleep(service));
+    let is_closed = service.is_some_and(|service| is_scaling_to_zero(service));
     Some(Endpoint {
         task_id: task.id().to_owned(),
         name: task.short_name(),

@@ -2,9 +2,9 @@ use std::time::Duration;
 
 use skep_proto::v1::*;
 
-use crate::control::Networks;
+use crate::control::NetworkStatusProvider;
 use crate::dispatch::testkit::*;
-use crate::seam::Follow;
+use crate::seam::StateReader;
 
 fn meta(id: &str) -> Option<Meta> {
     Some(Meta {
@@ -14,7 +14,7 @@ fn meta(id: &str) -> Option<Meta> {
 }
 
 fn network(id: &str, subnet: &str) -> Change {
-    put(Network {
+    put_object(Network {
         meta: meta(id),
         spec: Some(NetworkSpec {
             name: id.to_owned(),
@@ -36,7 +36,7 @@ fn network(id: &str, subnet: &str) -> Change {
 fn at(id: &str, addr: &str) -> Change {
     let mut node = node(id);
     node.description.as_mut().unwrap().data_addr = addr.to_owned();
-    put(node)
+    put_object(node)
 }
 
 fn service(id: &str, networks: &[&str]) -> Service {
@@ -85,7 +85,7 @@ fn task(id: &str, service_id: &str, node_id: &str, addresses: &[(&str, &str)]) -
         network_id: (*network).to_owned(),
         addrs: vec![(*addr).to_owned()],
     };
-    put(Task {
+    put_object(Task {
         meta: meta(id),
         service_id: service_id.to_owned(),
         service_name: service_id.to_owned(),
@@ -93,7 +93,7 @@ fn task(id: &str, service_id: &str, node_id: &str, addresses: &[(&str, &str)]) -
         node_id: node_id.to_owned(),
         template_version: 1,
         desired: TaskState::Running.into(),
-        status: Some(status(TaskState::Running)),
+        status: Some(task_status(TaskState::Running)),
         addresses: addresses.iter().map(address).collect(),
         ..Task::default()
     })
@@ -102,15 +102,15 @@ fn task(id: &str, service_id: &str, node_id: &str, addresses: &[(&str, &str)]) -
 /// Returns a swarm: `web` on n1, published and on network `back`; `api` on n2, on network `other`.
 fn swarm() -> Vec<Change> {
     vec![
-        put(cluster()),
+        put_object(cluster()),
         at("n1", "192.168.0.1"),
         at("n2", "192.168.0.2"),
         at("n3", "192.168.0.3"),
         network("ingress", "10.0.0.0/24"),
         network("back", "10.9.0.0/24"),
         network("other", "10.8.0.0/24"),
-        put(service("web", &["back", "ingress"])),
-        put(service("api", &["other"])),
+        put_object(service("web", &["back", "ingress"])),
+        put_object(service("api", &["other"])),
         task(
             "w1",
             "web",
@@ -148,8 +148,8 @@ fn describe_tables(tables: &NetworkTables) -> Vec<String> {
 
 #[tokio::test]
 async fn host_receives_its_networks_and_published_ports() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
-    let (worker, _) = Worker::open(&manager, "n2").await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
+    let (worker, _) = Worker::open_session(&manager, "n2").await;
     let tables = &worker.tables[0];
     assert!(tables.full);
     assert_eq!(ids(tables), ["ingress", "other"]);
@@ -167,7 +167,7 @@ async fn host_receives_its_networks_and_published_ports() {
     assert_eq!(api.endpoints[0].aliases, ["db"]);
     let peers = |tables: &NetworkTables| tables.peers.len();
     assert_eq!(peers(tables), 1, "itself: no port leads here");
-    let (worker, _) = Worker::open(&manager, "n1").await;
+    let (worker, _) = Worker::open_session(&manager, "n1").await;
     assert_eq!(
         peers(&worker.tables[0]),
         3,
@@ -177,13 +177,13 @@ async fn host_receives_its_networks_and_published_ports() {
 
 #[tokio::test]
 async fn task_changes_are_sent_to_hosts_on_its_network() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
     let swarm = &manager.swarm;
-    let (mut one, _) = Worker::open(&manager, "n1").await;
-    let (mut two, _) = Worker::open(&manager, "n2").await;
+    let (mut one, _) = Worker::open_session(&manager, "n1").await;
+    let (mut two, _) = Worker::open_session(&manager, "n2").await;
     // A host is sent only changes of its own networks, so n1 gets `back` alone.
-    swarm.change([task("a2", "api", "n3", &[("other", "10.8.0.4")])]);
-    let version = swarm.change([desire("w1", TaskState::Shutdown)]);
+    swarm.commit_changes([task("a2", "api", "n3", &[("other", "10.8.0.4")])]);
+    let version = swarm.commit_changes([set_desired_state("w1", TaskState::Shutdown)]);
     let tables = one.next_tables().await;
     assert!(!tables.full);
     assert_eq!(tables.revision, version);
@@ -198,7 +198,7 @@ async fn task_changes_are_sent_to_hosts_on_its_network() {
     }
     seen.sort();
     assert_eq!(seen, ["ingress/web: w1-", "other/api: a2"]);
-    swarm.change([report("w1", TaskState::Shutdown)]);
+    swarm.commit_changes([report_task_state("w1", TaskState::Shutdown)]);
     let mut gone = Vec::new();
     while gone.is_empty() {
         gone = describe_tables(&two.next_tables().await);
@@ -208,18 +208,18 @@ async fn task_changes_are_sent_to_hosts_on_its_network() {
 
 #[tokio::test]
 async fn task_with_exited_main_container_gets_no_connections() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
-    let (mut one, _) = Worker::open(&manager, "n1").await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
+    let (mut one, _) = Worker::open_session(&manager, "n1").await;
     let exited = TaskStatus {
         container: Some(ContainerStatus {
             exit_code: Some(1),
             ..ContainerStatus::default()
         }),
-        ..status(TaskState::Running)
+        ..task_status(TaskState::Running)
     };
     let mut task = (**manager.swarm.world().task("w1").unwrap()).clone();
     task.status = Some(exited);
-    manager.swarm.change([put(task)]);
+    manager.swarm.commit_changes([put_object(task)]);
     let tables = one.next_tables().await;
     assert_eq!(
         describe_tables(&tables),
@@ -229,41 +229,47 @@ async fn task_with_exited_main_container_gets_no_connections() {
 
 #[tokio::test]
 async fn host_receives_network_before_its_first_task() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
-    let (mut three, _) = Worker::open(&manager, "n3").await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
+    let (mut three, _) = Worker::open_session(&manager, "n3").await;
     assert_eq!(ids(&three.tables[0]), ["ingress"]);
     manager
         .swarm
-        .change([task("a2", "api", "n3", &[("other", "10.8.0.4")])]);
+        .commit_changes([task("a2", "api", "n3", &[("other", "10.8.0.4")])]);
     let tables = three.next_tables().await;
     assert_eq!(ids(&tables), ["other"]);
     assert_eq!(describe_tables(&tables), ["other/api: a1 a2"]);
-    assert_eq!(three.assignments().await.put[0].task_id, "a2");
+    assert_eq!(three.next_assignments().await.put[0].task_id, "a2");
     // n3 gets changes of the other tasks from here on, until its own task is gone.
-    manager.swarm.change([desire("a1", TaskState::Shutdown)]);
+    manager
+        .swarm
+        .commit_changes([set_desired_state("a1", TaskState::Shutdown)]);
     assert_eq!(
         describe_tables(&three.next_tables().await),
         ["other/api: a1-"]
     );
-    manager.swarm.change([report("a2", TaskState::Failed)]);
+    manager
+        .swarm
+        .commit_changes([report_task_state("a2", TaskState::Failed)]);
     assert_eq!(three.next_tables().await.remove_networks, ["other"]);
-    manager.swarm.change([report("a1", TaskState::Shutdown)]);
+    manager
+        .swarm
+        .commit_changes([report_task_state("a1", TaskState::Shutdown)]);
     let silence = tokio::time::timeout(Duration::from_millis(100), three.down.message());
     assert!(silence.await.is_err());
 }
 
 #[tokio::test]
 async fn lost_node_tasks_are_unlisted_and_host_addresses_update() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
-    let (mut two, _) = Worker::open(&manager, "n2").await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
+    let (mut two, _) = Worker::open_session(&manager, "n2").await;
     let mut lost = (**manager.swarm.world().node("n1").unwrap()).clone();
     lost.status.get_or_insert_default().state = NodeState::Down.into();
-    manager.swarm.change([put(lost)]);
+    manager.swarm.commit_changes([put_object(lost)]);
     assert_eq!(
         describe_tables(&two.next_tables().await),
         ["ingress/web: w1-"]
     );
-    manager.swarm.change([at("n1", "192.168.0.9")]);
+    manager.swarm.commit_changes([at("n1", "192.168.0.9")]);
     let tables = two.next_tables().await;
     assert_eq!(describe_tables(&tables), ["ingress/web: w1"]);
     assert_eq!(tables.backends[0].endpoints[0].node_addr, "192.168.0.9");
@@ -287,11 +293,11 @@ fn with_container(n: &str, network: &str, addr: &str) -> Change {
             aliases: vec!["hammer".to_owned()],
         }],
     });
-    put(node)
+    put_object(node)
 }
 
 fn attachable(id: &str) -> Change {
-    put(Network {
+    put_object(Network {
         meta: meta(id),
         spec: Some(NetworkSpec {
             name: id.to_owned(),
@@ -309,16 +315,16 @@ fn attachable(id: &str) -> Change {
 
 #[tokio::test]
 async fn attachable_network_is_global_but_members_are_scoped() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
     let swarm = &manager.swarm;
-    let (mut two, _) = Worker::open(&manager, "n2").await;
-    let (mut three, _) = Worker::open(&manager, "n3").await;
+    let (mut two, _) = Worker::open_session(&manager, "n2").await;
+    let (mut three, _) = Worker::open_session(&manager, "n3").await;
     // The manager commits the state of nodes that send heartbeats. After that its writes are held,
     // because they would overwrite this test's changes to n2.
-    swarm.until_state("n2", NodeState::Ready).await;
-    swarm.until_state("n3", NodeState::Ready).await;
+    swarm.wait_for_node_state("n2", NodeState::Ready).await;
+    swarm.wait_for_node_state("n3", NodeState::Ready).await;
     swarm.held.send_replace(true);
-    swarm.change([attachable("open")]);
+    swarm.commit_changes([attachable("open")]);
     for worker in [&mut two, &mut three] {
         let tables = worker.next_tables().await;
         assert_eq!(ids(&tables), ["open"]);
@@ -327,15 +333,15 @@ async fn attachable_network_is_global_but_members_are_scoped() {
             "it has no number yet"
         );
     }
-    swarm.change([task("a2", "api", "n3", &[("open", "10.7.0.3")])]);
+    swarm.commit_changes([task("a2", "api", "n3", &[("open", "10.7.0.3")])]);
     assert_eq!(
         describe_tables(&three.next_tables().await),
         ["open/api: a2"]
     );
-    assert_eq!(three.assignments().await.put[0].task_id, "a2");
+    assert_eq!(three.next_assignments().await.put[0].task_id, "a2");
 
     // A container joins on n2: its host is sent the other members, and they are sent the container.
-    swarm.change([with_container("n2", "open", "10.7.0.129")]);
+    swarm.commit_changes([with_container("n2", "open", "10.7.0.129")]);
     let tables = two.next_tables().await;
     assert_eq!(tables.networks[0].containers, ["10.7.0.128/29"]);
     assert_eq!(describe_tables(&tables), ["open/api: a2", "open/n2: c1"]);
@@ -348,12 +354,12 @@ async fn attachable_network_is_global_but_members_are_scoped() {
     // The container's entry is removed when its host is down or it ends; the network stays.
     let mut lost = (**swarm.world().node("n2").unwrap()).clone();
     lost.status.get_or_insert_default().state = NodeState::Down.into();
-    swarm.change([put(lost)]);
+    swarm.commit_changes([put_object(lost)]);
     let gone = three.next_tables().await.remove_backends;
     assert_eq!(gone[0].service_id, "n2");
-    swarm.change([with_container("n2", "open", "10.7.0.129")]);
+    swarm.commit_changes([with_container("n2", "open", "10.7.0.129")]);
     assert_eq!(describe_tables(&three.next_tables().await), ["open/n2: c1"]);
-    swarm.change([at("n2", "192.168.0.2")]);
+    swarm.commit_changes([at("n2", "192.168.0.2")]);
     assert_eq!(three.next_tables().await.remove_backends.len(), 1);
     loop {
         let tables = two.next_tables().await;
@@ -366,20 +372,20 @@ async fn attachable_network_is_global_but_members_are_scoped() {
 
 #[tokio::test]
 async fn ipv6_routes_only_to_hosts_with_ipv6() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
-    let (mut two, _) = Worker::open(&manager, "n2").await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
+    let (mut two, _) = Worker::open_session(&manager, "n2").await;
     let address = NetworkAddress {
         network_id: "ingress".to_owned(),
         addrs: vec!["10.0.0.3".to_owned(), "fd00::3".to_owned()],
     };
     let mut task = (**manager.swarm.world().task("w1").unwrap()).clone();
     task.addresses = vec![address];
-    manager.swarm.change([put(task)]);
+    manager.swarm.commit_changes([put_object(task)]);
     let tables = two.next_tables().await;
     assert_eq!(tables.backends[0].endpoints[0].addrs, ["10.0.0.3"]);
     let mut node = (**manager.swarm.world().node("n1").unwrap()).clone();
     node.description.as_mut().unwrap().ipv6 = true;
-    manager.swarm.change([put(node)]);
+    manager.swarm.commit_changes([put_object(node)]);
     let tables = two.next_tables().await;
     assert_eq!(
         tables.backends[0].endpoints[0].addrs,
@@ -389,12 +395,12 @@ async fn ipv6_routes_only_to_hosts_with_ipv6() {
 
 #[tokio::test]
 async fn encrypted_network_members_get_all_valid_keys() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
-    manager.swarm.change([
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
+    manager.swarm.commit_changes([
         network("secret", "10.7.0.0/24"),
         task("s1", "api", "n2", &[("secret", "10.7.0.3")]),
     ]);
-    let (mut two, _) = Worker::open(&manager, "n2").await;
+    let (mut two, _) = Worker::open_session(&manager, "n2").await;
     let tables = &two.tables[0];
     let secret = tables.networks.iter().find(|n| n.id == "secret").unwrap();
     assert!(secret.encrypted && tables.peers.len() == 3);
@@ -404,7 +410,7 @@ async fn encrypted_network_members_get_all_valid_keys() {
     };
     let mut one = (**manager.swarm.world().node("n1").unwrap()).clone();
     one.description.get_or_insert_default().encryption = Some(encryption.clone());
-    manager.swarm.change([put(one)]);
+    manager.swarm.commit_changes([put_object(one)]);
     let peers = two.next_tables().await.peers;
     assert_eq!(peers.len(), 1);
     assert_eq!(peers[0].encryption.as_ref(), Some(&encryption));
@@ -412,7 +418,7 @@ async fn encrypted_network_members_get_all_valid_keys() {
     for state in [NodeState::Down, NodeState::Ready] {
         let mut one = (**manager.swarm.world().node("n1").unwrap()).clone();
         one.status.get_or_insert_default().set_state(state);
-        manager.swarm.change([put(one)]);
+        manager.swarm.commit_changes([put_object(one)]);
         let joined_at_ns = manager
             .swarm
             .world()
@@ -429,7 +435,7 @@ async fn encrypted_network_members_get_all_valid_keys() {
         };
         assert_eq!(two.next_tables().await.peers[0].since_ns, expected);
     }
-    manager.swarm.change([Change {
+    manager.swarm.commit_changes([Change {
         change: Some(change::Change::Remove(Removal {
             kind: Kind::Node.into(),
             id: "n1".to_owned(),
@@ -440,8 +446,8 @@ async fn encrypted_network_members_get_all_valid_keys() {
 
 #[tokio::test]
 async fn each_task_keeps_its_own_ports_during_an_update() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
-    let (mut two, _) = Worker::open(&manager, "n2").await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
+    let (mut two, _) = Worker::open_session(&manager, "n2").await;
     let mut next = service("web", &["back", "ingress"]);
     next.template_version = 2;
     next.ports[0].target_port = 9000;
@@ -449,7 +455,7 @@ async fn each_task_keeps_its_own_ports_during_an_update() {
     newer.version = 2;
     newer.endpoint.as_mut().unwrap().ports[0].target_port = 9000;
     next.templates.push(newer);
-    manager.swarm.change([put(next)]);
+    manager.swarm.commit_changes([put_object(next)]);
     let tables = two.next_tables().await;
     let web = &tables.backends[0];
     assert!(!web.partial);
@@ -464,15 +470,15 @@ async fn each_task_keeps_its_own_ports_during_an_update() {
 
 #[tokio::test]
 async fn hosts_report_their_applied_revision() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
-    let (one, _) = Worker::open(&manager, "n1").await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
+    let (one, _) = Worker::open_session(&manager, "n1").await;
     let report = NetworkReport {
         revision: one.tables[0].revision,
         faults: vec!["no nftables".to_owned()],
         repaired: 3,
         unheard: Vec::new(),
     };
-    one.say(worker_message::Message::Network(report.clone()))
+    one.send(worker_message::Message::Network(report.clone()))
         .await;
     let started = std::time::Instant::now();
     let hosts = loop {

@@ -5,10 +5,14 @@ use skep_proto::v1::*;
 use skep_proto::{Code, Error};
 
 use crate::dispatch::testkit::*;
-use crate::seam::Follow;
+use crate::seam::StateReader;
 
 async fn manager() -> Manager {
-    Manager::start(Swarm::leading([put(cluster()), put_node("n1")])).await
+    Manager::start(FakeSwarm::new_as_leader([
+        put_object(cluster()),
+        put_node("n1"),
+    ]))
+    .await
 }
 
 fn process(instance: u64, age_s: i64) -> Hello {
@@ -20,9 +24,9 @@ fn process(instance: u64, age_s: i64) -> Hello {
 }
 
 async fn admitted(manager: &Manager, hello: Hello) -> (Worker, Assignments) {
-    let mut worker = Worker::greet(manager, "n1", hello).await;
+    let mut worker = Worker::connect_with_hello(manager, "n1", hello).await;
     assert!(matches!(worker.next().await, Message::Welcome(_)));
-    let full = worker.assignments().await;
+    let full = worker.next_assignments().await;
     (worker, full)
 }
 
@@ -34,28 +38,40 @@ fn node(manager: &Manager) -> Node {
 async fn duplicate_host_is_rejected_while_the_first_is_alive() {
     let manager = manager().await;
     let (mut original, _) = admitted(&manager, process(1, 60)).await;
-    let mut clone = Worker::greet(&manager, "n1", process(2, 0)).await;
+    let mut clone = Worker::connect_with_hello(&manager, "n1", process(2, 0)).await;
     let Message::Probe(probe) = original.next().await else {
         panic!("no probe");
     };
-    original.say(worker_message::Message::Probe(probe)).await;
-    assert_eq!(Error::from(clone.end().await).code(), Code::Exists);
+    original.send(worker_message::Message::Probe(probe)).await;
+    assert_eq!(
+        Error::from(clone.wait_for_session_end().await).code(),
+        Code::Exists
+    );
 
     let again = Hello {
         duplicate: true,
         ..process(2, 1)
     };
-    let mut clone = Worker::greet(&manager, "n1", again.clone()).await;
-    assert_eq!(Error::from(clone.end().await).code(), Code::Exists);
+    let mut clone = Worker::connect_with_hello(&manager, "n1", again.clone()).await;
+    assert_eq!(
+        Error::from(clone.wait_for_session_end().await).code(),
+        Code::Exists
+    );
     let is_reported = || node(&manager).status.unwrap().message.contains("clone");
-    until("the clone is reported", is_reported).await;
-    assert_eq!(manager.swarm.state("n1"), NodeState::Ready);
+    wait_until("the clone is reported", is_reported).await;
+    assert_eq!(manager.swarm.node_state("n1"), NodeState::Ready);
 
     // The clone does not take over while the original restarts.
     drop(original);
-    manager.swarm.until_state("n1", NodeState::Suspect).await;
-    let mut clone = Worker::greet(&manager, "n1", again).await;
-    assert_eq!(Error::from(clone.end().await).code(), Code::Exists);
+    manager
+        .swarm
+        .wait_for_node_state("n1", NodeState::Suspect)
+        .await;
+    let mut clone = Worker::connect_with_hello(&manager, "n1", again).await;
+    assert_eq!(
+        Error::from(clone.wait_for_session_end().await).code(),
+        Code::Exists
+    );
     admitted(&manager, process(3, 0)).await;
 }
 
@@ -64,7 +80,10 @@ async fn a_rebooted_host_replaces_its_silent_session() {
     let manager = manager().await;
     let (mut before, _) = admitted(&manager, process(1, 60)).await;
     let _after = admitted(&manager, process(2, 0)).await;
-    assert_eq!(before.end().await.code(), tonic::Code::Aborted);
+    assert_eq!(
+        before.wait_for_session_end().await.code(),
+        tonic::Code::Aborted
+    );
 }
 
 #[tokio::test]
@@ -72,7 +91,7 @@ async fn the_older_process_wins_the_race_to_a_new_leader() {
     let manager = manager().await;
     let (mut clone, _) = admitted(&manager, process(2, 0)).await;
     let _original = admitted(&manager, process(1, 60)).await;
-    let unprobed = clone.next_or_end().await.unwrap_err();
+    let unprobed = clone.next_message_or_status().await.unwrap_err();
     assert_eq!(unprobed.code(), tonic::Code::Aborted);
 }
 
@@ -84,15 +103,21 @@ async fn node_with_newer_term_waits_until_term_is_raised() {
         ..Hello::default()
     };
     for _ in 0..2 {
-        let mut worker = Worker::greet(&manager, "n1", hello.clone()).await;
-        assert!(worker.end().await.message().contains("outdated term 1"));
+        let mut worker = Worker::connect_with_hello(&manager, "n1", hello.clone()).await;
+        assert!(
+            worker
+                .wait_for_session_end()
+                .await
+                .message()
+                .contains("outdated term 1")
+        );
     }
-    assert_eq!(manager.swarm.verbs().len(), 1);
+    assert_eq!(manager.swarm.recorded_writes().len(), 1);
     assert_eq!(reported_newer_term(&node(&manager)), Some(5));
-    assert!(node(&manager).is_awaited());
+    assert!(node(&manager).is_awaiting_reconnect());
 
-    let swarm = Swarm::leading([put(cluster()), put(node(&manager))]);
-    swarm.lead(6, None);
+    let swarm = FakeSwarm::new_as_leader([put_object(cluster()), put_object(node(&manager))]);
+    swarm.set_leadership(6, None);
     let recovered = Manager::start(swarm).await;
     assert!(admitted(&recovered, hello.clone()).await.1.rolled_back);
     assert!(!admitted(&recovered, hello).await.1.rolled_back);

@@ -5,23 +5,29 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::dispatch::testkit::*;
-use crate::seam::Follow;
+use crate::seam::StateReader;
 
 /// Heartbeat period: long enough for a busy machine, short enough for a test.
 const PERIOD: Duration = Duration::from_millis(150);
 
 async fn manager() -> Manager {
-    let changes = [put(cluster_beating(PERIOD)), put_node("n1")];
-    Manager::start(Swarm::leading(changes)).await
+    let changes = [put_object(cluster_with_heartbeat(PERIOD)), put_node("n1")];
+    Manager::start(FakeSwarm::new_as_leader(changes)).await
 }
 
 #[tokio::test]
 async fn broken_session_goes_suspect_then_down_then_ready() {
     let manager = manager().await;
-    let (worker, _) = Worker::open(&manager, "n1").await;
+    let (worker, _) = Worker::open_session(&manager, "n1").await;
     drop(worker);
-    manager.swarm.until_state("n1", NodeState::Suspect).await;
-    manager.swarm.until_state("n1", NodeState::Down).await;
+    manager
+        .swarm
+        .wait_for_node_state("n1", NodeState::Suspect)
+        .await;
+    manager
+        .swarm
+        .wait_for_node_state("n1", NodeState::Down)
+        .await;
     let status = manager
         .swarm
         .world()
@@ -31,14 +37,14 @@ async fn broken_session_goes_suspect_then_down_then_ready() {
         .clone()
         .unwrap();
     assert_eq!(status.state(), NodeState::Down);
-    let (_worker, _) = Worker::open(&manager, "n1").await;
-    assert_eq!(manager.swarm.state("n1"), NodeState::Ready);
+    let (_worker, _) = Worker::open_session(&manager, "n1").await;
+    assert_eq!(manager.swarm.node_state("n1"), NodeState::Ready);
 }
 
 #[tokio::test]
 async fn node_stays_ready_until_heartbeats_stop() {
     let manager = manager().await;
-    let (mut worker, _) = Worker::open(&manager, "n1").await;
+    let (mut worker, _) = Worker::open_session(&manager, "n1").await;
     let (beats, heartbeats) = mpsc::channel(1);
     let mut beating = manager.dial("n1").await;
     let heartbeats = ReceiverStream::new(heartbeats);
@@ -49,66 +55,92 @@ async fn node_stays_ready_until_heartbeats_stop() {
         let reply = replies.message().await.unwrap().unwrap();
         assert_eq!((reply.sequence, reply.term), (sequence, 1));
         assert_eq!(reply.period_ns, PERIOD.as_nanos() as i64);
-        assert_eq!(manager.swarm.state("n1"), NodeState::Ready);
+        assert_eq!(manager.swarm.node_state("n1"), NodeState::Ready);
         if started.elapsed() > PERIOD * 8 {
             break;
         }
         tokio::time::sleep(PERIOD / 3).await;
     }
     // The session stays open, but no heartbeat arrives any more.
-    assert_eq!(worker.end().await.code(), tonic::Code::Unavailable);
-    assert_eq!(manager.swarm.state("n1"), NodeState::Down);
+    assert_eq!(
+        worker.wait_for_session_end().await.code(),
+        tonic::Code::Unavailable
+    );
+    assert_eq!(manager.swarm.node_state("n1"), NodeState::Down);
 }
 
 #[tokio::test]
 async fn new_leader_waits_before_marking_nodes_down() {
-    let swarm = Swarm::leading([put(cluster_beating(PERIOD)), put_node("n1")]);
+    let swarm =
+        FakeSwarm::new_as_leader([put_object(cluster_with_heartbeat(PERIOD)), put_node("n1")]);
     let mut ready = node("n1");
     ready.status = Some(NodeStatus {
         state: NodeState::Ready.into(),
         ..NodeStatus::default()
     });
-    swarm.change([put(ready)]);
+    swarm.commit_changes([put_object(ready)]);
     let began = std::time::Instant::now();
     let manager = Manager::start(swarm.clone()).await;
-    manager.swarm.until_state("n1", NodeState::Suspect).await;
+    manager
+        .swarm
+        .wait_for_node_state("n1", NodeState::Suspect)
+        .await;
     assert!(began.elapsed() >= PERIOD * 4);
-    manager.swarm.until_state("n1", NodeState::Down).await;
+    manager
+        .swarm
+        .wait_for_node_state("n1", NodeState::Down)
+        .await;
     assert!(began.elapsed() >= PERIOD * 8);
 }
 
 #[tokio::test]
 async fn a_node_that_leaves_is_down_at_once() {
     let manager = manager().await;
-    let (worker, _) = Worker::open(&manager, "n1").await;
+    let (worker, _) = Worker::open_session(&manager, "n1").await;
     worker
-        .say(worker_message::Message::Goodbye(Goodbye {}))
+        .send(worker_message::Message::Goodbye(Goodbye {}))
         .await;
-    manager.swarm.until_state("n1", NodeState::Down).await;
+    manager
+        .swarm
+        .wait_for_node_state("n1", NodeState::Down)
+        .await;
     let suspected = |verb: &write_request::Verb| matches!(verb, write_request::Verb::NodeLost(lost) if lost.state() == NodeState::Suspect);
-    assert!(!manager.swarm.verbs().iter().any(suspected));
+    assert!(!manager.swarm.recorded_writes().iter().any(suspected));
 }
 
 #[tokio::test]
 async fn wrong_node_state_is_corrected() {
     let manager = manager().await;
-    let (_worker, _) = Worker::open(&manager, "n1").await;
+    let (_worker, _) = Worker::open_session(&manager, "n1").await;
     let mut down = node("n1");
     down.status = Some(NodeStatus::default());
-    manager.swarm.change([put(down)]);
-    manager.swarm.until_state("n1", NodeState::Ready).await;
+    manager.swarm.commit_changes([put_object(down)]);
+    manager
+        .swarm
+        .wait_for_node_state("n1", NodeState::Ready)
+        .await;
 }
 
 #[tokio::test]
 async fn nodes_that_are_all_silent_are_spared_for_a_while() {
     let period = Duration::from_millis(50);
-    let changes = [put(cluster_beating(period)), put_node("n1"), put_node("n2")];
+    let changes = [
+        put_object(cluster_with_heartbeat(period)),
+        put_node("n1"),
+        put_node("n2"),
+    ];
     let began = std::time::Instant::now();
-    let manager = Manager::start(Swarm::leading(changes)).await;
-    manager.swarm.until_state("n1", NodeState::Suspect).await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(changes)).await;
+    manager
+        .swarm
+        .wait_for_node_state("n1", NodeState::Suspect)
+        .await;
     let world = manager.swarm.world();
     let status = world.node("n1").unwrap().status.as_ref().unwrap();
     assert_eq!(status.message, skep_core::state::node::LEADER_IN_DOUBT);
-    manager.swarm.until_state("n1", NodeState::Down).await;
+    manager
+        .swarm
+        .wait_for_node_state("n1", NodeState::Down)
+        .await;
     assert!(began.elapsed() >= period * 60);
 }

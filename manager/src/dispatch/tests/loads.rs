@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use skep_proto::v1::*;
 
-use crate::control::Loads;
+use crate::control::LoadMetricsProvider;
 use crate::dispatch::testkit::*;
 
 /// Returns the reading that a worker takes after `seconds`, in which its task used half a CPU.
@@ -30,34 +30,37 @@ fn reading(seconds: u64) -> LoadReading {
 
 #[tokio::test]
 async fn any_manager_serves_worker_metrics() {
-    let authority = Arc::new(Authority::new());
+    let authority = Arc::new(TestCa::new());
     let mut world = vec![
-        put(cluster()),
+        put_object(cluster()),
         put_node("n1"),
         put_node("n2"),
         put_service("s1", "web", 1),
         put_task("t1", "s1", "n1", 1),
         put_task("t2", "s1", "n2", 1),
-        report("t1", TaskState::Running),
-        report("t2", TaskState::Running),
+        report_task_state("t1", TaskState::Running),
+        report_task_state("t2", TaskState::Running),
     ];
     world.extend(["m1", "m2"].map(|id| {
         let mut manager = node(id);
         manager.spec.as_mut().unwrap().role = Role::Manager.into();
-        put(manager)
+        put_object(manager)
     }));
-    let (first, second) = (Swarm::leading(world.clone()), Swarm::leading(world));
+    let (first, second) = (
+        FakeSwarm::new_as_leader(world.clone()),
+        FakeSwarm::new_as_leader(world),
+    );
     let leader = Manager::start_as("m1", first, authority.clone()).await;
     let follower = Manager::start_as("m2", second.clone(), authority).await;
-    second.lead(1, Some(&leader.addr));
-    until("m2 does not lead", || {
+    second.set_leadership(1, Some(&leader.addr));
+    wait_until("m2 does not lead", || {
         follower.dispatcher.terms.borrow().is_none()
     })
     .await;
-    let (worker, _) = Worker::open(&leader, "n1").await;
+    let (worker, _) = Worker::open_session(&leader, "n1").await;
     let readings = vec![reading(50), reading(55), reading(60)];
     let batch = worker_message::Message::Load(LoadBatch { readings });
-    worker.say(batch).await;
+    worker.send(batch).await;
     let ask = async || {
         let request = LoadRequest::default();
         follower.dispatcher.load(request, false).await.unwrap()

@@ -11,7 +11,7 @@ use crate::dispatch::testkit::*;
 
 fn swarm() -> Vec<Change> {
     vec![
-        put(cluster()),
+        put_object(cluster()),
         put_node("n1"),
         put_node("n2"),
         put_service("s1", "web", 1),
@@ -66,8 +66,8 @@ async fn subscription(worker: &mut Worker) -> LogSubscription {
 
 #[tokio::test]
 async fn lines_come_with_their_source_and_missing_nodes_are_named() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
-    let (mut worker, _) = Worker::open(&manager, "n1").await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
+    let (mut worker, _) = Worker::open_session(&manager, "n1").await;
     let mut logs = manager
         .dispatcher
         .stream_logs(request("s1", false), false)
@@ -110,9 +110,9 @@ async fn stack_logs_are_ordered_by_time_across_hosts() {
     world.push(put_task("t4", "s2", "n1", 1));
     // The node of `t5` was removed from the swarm, so it cannot be asked.
     world.push(put_task("t5", "s1", "gone", 1));
-    let manager = Manager::start(Swarm::leading(world)).await;
-    let (mut one, _) = Worker::open(&manager, "n1").await;
-    let (mut two, _) = Worker::open(&manager, "n2").await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(world)).await;
+    let (mut one, _) = Worker::open_session(&manager, "n1").await;
+    let (mut two, _) = Worker::open_session(&manager, "n2").await;
     let stack = |tier: &str| LogsRequest {
         labels: [("tier".to_owned(), tier.to_owned())].into(),
         ..request("", false)
@@ -157,15 +157,17 @@ async fn stack_logs_are_ordered_by_time_across_hosts() {
 
 #[tokio::test]
 async fn followed_logs_add_new_tasks_and_stop_without_reader() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
-    let (mut worker, _) = Worker::open(&manager, "n1").await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
+    let (mut worker, _) = Worker::open_session(&manager, "n1").await;
     let logs = manager
         .dispatcher
         .stream_logs(request("s1", true), false)
         .await
         .unwrap();
     let first = subscription(&mut worker).await;
-    manager.swarm.change([put_task("t3", "s1", "n1", 1)]);
+    manager
+        .swarm
+        .commit_changes([put_task("t3", "s1", "n1", 1)]);
     let (mut joined, mut told) = (None, false);
     while joined.is_none() || !told {
         match worker.next().await {
@@ -191,8 +193,8 @@ async fn followed_logs_add_new_tasks_and_stop_without_reader() {
 
 #[tokio::test]
 async fn slow_reader_applies_backpressure_to_the_node() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
-    let (mut worker, _) = Worker::open(&manager, "n1").await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
+    let (mut worker, _) = Worker::open_session(&manager, "n1").await;
     let mut logs = manager
         .dispatcher
         .stream_logs(request("t1", true), false)
@@ -219,8 +221,10 @@ async fn slow_reader_applies_backpressure_to_the_node() {
         "{sent} blocks of 64 KiB went somewhere"
     );
     // The session is not blocked.
-    manager.swarm.change([desire("t1", TaskState::Shutdown)]);
-    assert_eq!(worker.assignments().await.put.len(), 1);
+    manager
+        .swarm
+        .commit_changes([set_desired_state("t1", TaskState::Shutdown)]);
+    assert_eq!(worker.next_assignments().await.put.len(), 1);
     // Everything that was sent arrives, in order, once it is read.
     let mut seen = 0;
     while seen < sent {
@@ -237,8 +241,8 @@ async fn slow_reader_applies_backpressure_to_the_node() {
 
 #[tokio::test]
 async fn follower_sees_node_loss_and_recovery() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
-    let (mut worker, _) = Worker::open(&manager, "n1").await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
+    let (mut worker, _) = Worker::open_session(&manager, "n1").await;
     let mut logs = manager
         .dispatcher
         .stream_logs(request("t1", true), false)
@@ -259,7 +263,7 @@ async fn follower_sees_node_loss_and_recovery() {
         panic!("no gap");
     };
     assert_eq!(gap.node_id, "n1");
-    let (mut worker, _) = Worker::open(&manager, "n1").await;
+    let (mut worker, _) = Worker::open_session(&manager, "n1").await;
     let again = subscription(&mut worker).await;
     assert_eq!(again.since_ns, 5);
     let twice = vec![line("t1", 5, "a"), line("t1", 6, "b")];
@@ -273,7 +277,7 @@ async fn follower_sees_node_loss_and_recovery() {
 
 #[tokio::test]
 async fn unreadable_logs_are_reported_at_once() {
-    let manager = Manager::start(Swarm::leading(swarm())).await;
+    let manager = Manager::start(FakeSwarm::new_as_leader(swarm())).await;
     let refused = async |request| {
         manager
             .dispatcher
@@ -289,7 +293,7 @@ async fn unreadable_logs_are_reported_at_once() {
     let mut neither = request("s1", false);
     (neither.stdout, neither.stderr) = (false, false);
     assert_eq!(refused(neither).await.code(), Code::Invalid);
-    manager.swarm.lead(2, Some("127.0.0.1:1"));
+    manager.swarm.set_leadership(2, Some("127.0.0.1:1"));
     let forwarded = manager
         .dispatcher
         .stream_logs(request("s1", false), true)
@@ -299,22 +303,25 @@ async fn unreadable_logs_are_reported_at_once() {
 
 #[tokio::test]
 async fn any_manager_relays_logs_across_leader_changes() {
-    let authority = std::sync::Arc::new(Authority::new());
+    let authority = std::sync::Arc::new(TestCa::new());
     let mut world = swarm();
     world.extend(["m1", "m2"].map(|id| {
         let mut manager = node(id);
         manager.spec.as_mut().unwrap().role = Role::Manager.into();
-        put(manager)
+        put_object(manager)
     }));
-    let (first, second) = (Swarm::leading(world.clone()), Swarm::leading(world));
+    let (first, second) = (
+        FakeSwarm::new_as_leader(world.clone()),
+        FakeSwarm::new_as_leader(world),
+    );
     let old = Manager::start_as("m1", first.clone(), authority.clone()).await;
     let new = Manager::start_as("m2", second.clone(), authority).await;
-    second.lead(1, Some(&old.addr));
-    until("m2 does not lead", || {
+    second.set_leadership(1, Some(&old.addr));
+    wait_until("m2 does not lead", || {
         new.dispatcher.terms.borrow().is_none()
     })
     .await;
-    let (mut worker, _) = Worker::open(&old, "n1").await;
+    let (mut worker, _) = Worker::open_session(&old, "n1").await;
     let mut logs = new
         .dispatcher
         .stream_logs(request("t1", true), false)
@@ -326,9 +333,9 @@ async fn any_manager_relays_logs_across_leader_changes() {
     assert!(matches!(next(&mut logs).await, Some(Item::Source(_))));
     assert!(matches!(next(&mut logs).await, Some(Item::Batch(_))));
 
-    first.lead(2, Some(&new.addr));
-    second.lead(2, None);
-    let (mut worker, _) = Worker::open(&new, "n1").await;
+    first.set_leadership(2, Some(&new.addr));
+    second.set_leadership(2, None);
+    let (mut worker, _) = Worker::open_session(&new, "n1").await;
     let asked = subscription(&mut worker).await;
     let twice = vec![line("t1", 5, "a"), line("t1", 6, "b")];
     let messages = tokio_stream::once(published(&asked.id, twice));

@@ -5,7 +5,7 @@ use crate::dispatch::testkit::*;
 
 /// Returns a service that scales to zero while nobody connects.
 fn from_zero(id: &str, min: u64) -> Change {
-    put(Service {
+    put_object(Service {
         meta: Some(Meta {
             id: id.to_owned(),
             ..Meta::default()
@@ -36,15 +36,15 @@ fn held(service_id: &str, waited_ns: i64) -> HeldService {
 
 #[tokio::test]
 async fn a_held_connection_starts_the_first_task() {
-    let swarm = Swarm::leading([
-        put(cluster()),
+    let swarm = FakeSwarm::new_as_leader([
+        put_object(cluster()),
         put_node("n1"),
         from_zero("web", 0),
         from_zero("done", 0),
         from_zero("other", 1),
     ]);
     let manager = Manager::start(swarm.clone()).await;
-    let (worker, _) = Worker::open(&manager, "n1").await;
+    let (worker, _) = Worker::open_session(&manager, "n1").await;
     let services = vec![
         held("gone", 0),
         held("other", 0),
@@ -52,16 +52,16 @@ async fn a_held_connection_starts_the_first_task() {
         held("done", 5),
     ];
     let message = worker_message::Message::Held(HeldConnections { services });
-    worker.say(message).await;
+    worker.send(message).await;
     let by_load = || -> Vec<ScaleByLoad> {
-        let verbs = swarm.verbs().into_iter();
+        let verbs = swarm.recorded_writes().into_iter();
         let by_load = verbs.filter_map(|verb| match verb {
             Verb::ScaleByLoad(verb) if verb.service != "other" => Some(verb),
             _ => None,
         });
         by_load.collect()
     };
-    until("both are committed", || by_load().len() >= 2).await;
+    wait_until("both are committed", || by_load().len() >= 2).await;
     let mut verbs = by_load();
     verbs.sort_by(|a, b| a.service.cmp(&b.service));
     assert_eq!((verbs[0].service.as_str(), verbs[0].waited_ns), ("done", 5));

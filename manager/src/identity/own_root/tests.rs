@@ -70,11 +70,13 @@ fn every_key_type_and_encoding_yields_a_usable_root() {
             "{form}"
         );
         // `following` verifies that nodes that trust either root accept it.
-        let next = own.into_rotated_root(older.root_ca(), now_ns()).unwrap();
+        let next = own
+            .into_cross_signed_root(older.root_ca(), now_ns())
+            .unwrap();
         assert_eq!(next.previous_pem, older.root_ca().cert_pem, "{form}");
         // Rotates back to a generated root, cross-signed by this key.
         let back = RootAuthority::generate(now_ns()).unwrap();
-        back.into_rotated_root(&root, now_ns())
+        back.into_cross_signed_root(&root, now_ns())
             .unwrap_or_else(|e| panic!("{form}: {e}"));
     }
 }

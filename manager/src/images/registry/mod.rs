@@ -168,13 +168,13 @@ impl RegistryClient {
         if scheme.eq_ignore_ascii_case("basic") {
             return basic.ok_or_else(|| denied("requires credentials"));
         }
-        let realm = challenge_parameter(parameters, "realm").unwrap_or_default();
+        let realm = auth_challenge_parameter(parameters, "realm").unwrap_or_default();
         let uri: Uri = realm.parse().unwrap_or_default();
         if !scheme.eq_ignore_ascii_case("bearer") || uri.scheme_str() != Some("https") {
             return Err(denied("requires an unsupported authentication scheme"));
         }
         let encoded = |text: &str| text.bytes().map(percent_encode).collect::<String>();
-        let service = encoded(&challenge_parameter(parameters, "service").unwrap_or_default());
+        let service = encoded(&auth_challenge_parameter(parameters, "service").unwrap_or_default());
         let scope = encoded(&format!("repository:{repository}:pull"));
         let query = format!("service={service}&scope={scope}");
         let (uri, request, body) = if own.identitytoken.is_empty() {
@@ -238,7 +238,7 @@ fn to_header_value(text: String) -> Result<HeaderValue, LookupError> {
 }
 
 /// Returns a parameter of a challenge: `realm="…",service="…"`.
-fn challenge_parameter(parameters: &str, name: &str) -> Option<String> {
+fn auth_challenge_parameter(parameters: &str, name: &str) -> Option<String> {
     let start = parameters.find(&format!("{name}=\""))? + name.len() + 2;
     let value = parameters.get(start..)?;
     value.split('"').next().map(str::to_owned)

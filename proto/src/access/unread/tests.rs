@@ -10,7 +10,7 @@ use http_body::{Body as _, Frame};
 
 use super::*;
 use crate::access::buffered::BufferedBody;
-use crate::access::method;
+use crate::access::find_method;
 use crate::transport::{Peer, PeerRole};
 
 const SOON: Duration = Duration::from_millis(50);
@@ -41,7 +41,7 @@ async fn size(mut body: Body) -> usize {
 }
 
 struct Lab {
-    unread: ResponseBudgets,
+    unread: ResponseMemoryBudgets,
     /// Number of calls that the service has answered.
     calls: Arc<AtomicUsize>,
 }
@@ -49,7 +49,7 @@ struct Lab {
 impl Lab {
     fn new(limits: ResponseLimits) -> Self {
         Self {
-            unread: ResponseBudgets::new(limits),
+            unread: ResponseMemoryBudgets::new(limits),
             calls: Arc::default(),
         }
     }
@@ -72,7 +72,7 @@ impl Lab {
             not_after_ns: i64::MAX,
         };
         let caller = Caller::Certified(peer, ([10, 0, 0, 1], 1).into());
-        let method = method(&format!("/skep.v1.Control/{path}")).unwrap();
+        let method = find_method(&format!("/skep.v1.Control/{path}")).unwrap();
         let room = self.unread.budget_for(method, &caller).unwrap();
         let calls = self.calls.clone();
         let service = tower::service_fn(move |request: Request<Body>| {
@@ -181,8 +181,8 @@ async fn write_reserves_capacity_before_it_starts() {
 
 #[test]
 fn budgeted_methods_exist_and_fit_one_response() {
-    assert!(READS.iter().all(|path| method(path).is_some()));
-    assert!(method(WRITE).is_some());
-    let limits = ResponseBudgets::default().limits;
+    assert!(READS.iter().all(|path| find_method(path).is_some()));
+    assert!(find_method(WRITE).is_some());
+    let limits = ResponseMemoryBudgets::default().limits;
     assert!(limits.long >= crate::access::ANSWER_BYTES_MAX && limits.writes >= limits.write);
 }

@@ -283,7 +283,7 @@ impl Takeover<'_> {
             // Docker would not let a new task wait for one that the pause is still stopping.
             until("has not stopped", &|tasks| !tasks.iter().any(is_stopping)).await?;
         }
-        let steps = match service.host_bound_resource() {
+        let steps = match service.node_local_resource() {
             Some(_) => record.scale_up_specs(&service.spec, &old.objects.nodes),
             None => Vec::new(),
         };

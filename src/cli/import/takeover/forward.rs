@@ -80,7 +80,7 @@ impl Takeover<'_> {
         let result = self
             .switch_services(&mut progress, signals, old, &mut switch)
             .await;
-        progress.end();
+        progress.finish();
         result
     }
 
@@ -120,7 +120,7 @@ impl Takeover<'_> {
         let prepared = self
             .wait_for_prepared_tasks(&mut progress, signals, setup, &services)
             .await;
-        progress.end();
+        progress.finish();
         let tasks = prepared?;
         for (member, service) in setup.members.iter().zip(&services) {
             let has_task = |id: &str| {
@@ -129,7 +129,7 @@ impl Takeover<'_> {
                     .any(|t| t.is_live() && t.node_id == id)
             };
             if let Some(node) = member.hosts.iter().find(|node| !has_task(node.id()))
-                && let Some(claim) = member.old.host_bound_resource()
+                && let Some(claim) = member.old.node_local_resource()
             {
                 return Err(Error::precondition(format!(
                     "service {} uses {claim} on node {}, but this swarm did not schedule any of \
@@ -159,14 +159,14 @@ impl Takeover<'_> {
             let tasks = self.list_skep_tasks(services).await?;
             let mut statuses = ServiceStatuses::new();
             for (member, service) in setup.members.iter().zip(services) {
-                let status = watch.observe(
+                let status = watch.check_progress(
                     member.old,
                     &tasks_for_service(&tasks, service),
                     Instant::now(),
                 )?;
                 statuses.insert(member.old.name.clone(), status);
             }
-            show_statuses(progress, &statuses);
+            show_service_statuses(progress, &statuses);
             let Some(late) = describe_first_unready_service(&statuses) else {
                 return Ok(tasks);
             };
@@ -225,7 +225,7 @@ impl Takeover<'_> {
                 now.id == before.id
                     && now.spec == before.spec
                     && now.activity == before.activity
-                    && (before.host_bound_resource().is_none() || places(now) == places(before))
+                    && (before.node_local_resource().is_none() || places(now) == places(before))
             };
             if !now.services.iter().any(is_same) {
                 let message = format!(
@@ -297,7 +297,7 @@ impl Takeover<'_> {
         loop {
             let tasks = self.list_skep_tasks(switch.services).await?;
             let statuses = switch.update_service_statuses(&tasks, &started)?;
-            show_statuses(progress, &statuses);
+            show_service_statuses(progress, &statuses);
             self.retry_delayed_tasks(&statuses).await;
 
             let pairs = || {
@@ -347,7 +347,7 @@ impl Takeover<'_> {
                 }
             } else {
                 stable = Some((Instant::now(), switch.watch.failure_count()));
-                progress.footer(&format!(
+                progress.set_footer(&format!(
                     "All tasks running after {:.1?}; verifying them for {:?}",
                     switch.paused_at.elapsed(),
                     self.args.monitor
@@ -389,7 +389,11 @@ impl Takeover<'_> {
     }
 
     /// Marks the takeover as done, and drops the constraints that kept the tasks on their hosts.
-    pub(super) async fn commit(&self, ui: &mut Ui, setup: &TakeoverPlan<'_>) -> CommandResult {
+    pub(super) async fn finalize_takeover(
+        &self,
+        ui: &mut Ui,
+        setup: &TakeoverPlan<'_>,
+    ) -> CommandResult {
         for member in &setup.members {
             let commit = async {
                 let service = self.client.service(&member.old.name).await?;
@@ -406,7 +410,7 @@ impl Takeover<'_> {
             commit.await.map_err(|error| error.hint(hint))?;
         }
         for member in &setup.members {
-            ui.line(&format!("service {}: taken over", member.old.name))?;
+            ui.write_line(&format!("service {}: taken over", member.old.name))?;
         }
         ui.status(
             "The original services remain in the Docker Swarm without tasks, so that --back can \
@@ -436,7 +440,7 @@ impl CutoverState<'_> {
         let mut statuses = ServiceStatuses::new();
         for (member, service) in self.setup.members.iter().zip(self.services) {
             let status = if started.contains(service.id()) {
-                self.watch.observe(
+                self.watch.check_progress(
                     member.old,
                     &tasks_for_service(tasks, service),
                     Instant::now(),
@@ -467,14 +471,14 @@ fn tasks_for_service<'a>(tasks: &'a [Task], service: &Service) -> Vec<&'a Task> 
         .collect()
 }
 
-fn show_statuses(progress: &mut Progress<'_>, statuses: &ServiceStatuses) {
+fn show_service_statuses(progress: &mut Progress<'_>, statuses: &ServiceStatuses) {
     let row = |(name, status): (&String, &ServiceProgress)| {
         (
             format!("service {name}"),
             format!("  {name}: {}", status.text),
         )
     };
-    progress.rows(&statuses.iter().map(row).collect());
+    progress.set_rows(&statuses.iter().map(row).collect());
 }
 
 /// Describes the first service that has not reached its goal.

@@ -10,7 +10,7 @@ mod secrets;
 
 use std::time::Duration;
 
-use skep_client::{Client, term};
+use skep_client::{Client, filter_term};
 use skep_docker::import::plan::str_at_pointer;
 use skep_docker::import::takeover::TargetSwarm;
 use skep_docker::import::takeover::old::{
@@ -209,7 +209,7 @@ impl Takeover<'_> {
             .switch_to_skep(ui, &mut signals, old, &setup, &mut has_started)
             .await
         else {
-            return self.commit(ui, &setup).await;
+            return self.finalize_takeover(ui, &setup).await;
         };
         ui.error(&error);
         self.switch_back_to_docker(ui, &members, has_started)
@@ -232,7 +232,7 @@ impl Takeover<'_> {
                 .iter()
                 .filter(|s| s.activity == ServiceActivity::Paused)
             {
-                ui.line(&format!(
+                ui.write_line(&format!(
                     "service {}: stop here, then start in the Docker Swarm",
                     service.name
                 ))?;
@@ -280,7 +280,7 @@ impl Takeover<'_> {
                 verb => verb.clone(),
             });
         }
-        for (index, mut error) in self.client.check(verbs).await? {
+        for (index, mut error) in self.client.validate_writes(verbs).await? {
             let step = index
                 .checked_sub(first_step)
                 .and_then(|i| setup.steps.get(i));
@@ -290,7 +290,7 @@ impl Takeover<'_> {
             setup.findings.refusals.push(error);
         }
         let volumes = self.client.volumes(VolumesRequest {
-            filters: vec![term("anonymous", "true")],
+            filters: vec![filter_term("anonymous", "true")],
             ..VolumesRequest::default()
         });
         let volumes = volumes.await?.held;
@@ -335,7 +335,12 @@ impl Takeover<'_> {
             return Ok(Vec::new());
         }
         self.client
-            .tasks(services.iter().map(|s| term("service", s.id())).collect())
+            .tasks(
+                services
+                    .iter()
+                    .map(|s| filter_term("service", s.id()))
+                    .collect(),
+            )
             .await
     }
 
@@ -360,13 +365,13 @@ fn timeout_error(what: &str, limit: Duration, flag: &str) -> Error {
 fn print_plan(ui: &mut Ui, setup: &TakeoverPlan<'_>) -> CommandResult {
     for (node, labels) in &setup.labels {
         let labels = join_pairs(labels, ", ");
-        ui.line(&format!("node {node}: add labels {labels}"))?;
+        ui.write_line(&format!("node {node}: add labels {labels}"))?;
     }
     for secret in &setup.secrets {
-        ui.line(&format!("secret {}: copy", secret.name))?;
+        ui.write_line(&format!("secret {}: copy", secret.name))?;
     }
     for step in &setup.steps {
-        ui.line(&step.text)?;
+        ui.write_line(&step.text)?;
     }
     for member in setup
         .members
@@ -379,7 +384,7 @@ fn print_plan(ui: &mut Ui, setup: &TakeoverPlan<'_>) -> CommandResult {
         } else {
             format!("on {}", hosts.join(", "))
         };
-        ui.line(&format!(
+        ui.write_line(&format!(
             "service {}: stop in the Docker Swarm, start {place}",
             member.old.name
         ))?;

@@ -59,7 +59,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                 let ways = steps.iter().map(|step| step.way.clone()).collect();
                 let tried = run_probes(&client, source, TryWays { ways }).await?;
                 let (text, found) = scene.evaluate_probes(source, &steps, &tried.ways);
-                ui.data(&text)?;
+                ui.write_text(&text)?;
                 found
             }
             Err(found) => Some(found),
@@ -84,10 +84,10 @@ async fn run_probes(client: &Client, source: &Task, ways: TryWays) -> Result<Way
     let (id, what) = (source.id(), What::Ways(ways));
     let line = if source::is_standalone_container(source) {
         client
-            .open_standalone_stream(&source.node_id, id, what)
+            .open_standalone_container_stream(&source.node_id, id, what)
             .await?
     } else {
-        client.reach(id, what).await?
+        client.open_container_stream(id, what).await?
     };
     let answer = line.from.read_to_end().await?;
     WaysTried::decode(answer.as_slice())

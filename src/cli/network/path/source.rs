@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skep_client::{Client, term};
+use skep_client::{Client, filter_term};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Meta, NetworkAddress, Node, Task, TaskState};
 use skep_proto::{Code, Error, Result};
@@ -18,7 +18,11 @@ pub async fn find_source_tasks(
     reference: &str,
 ) -> Result<Vec<Task>> {
     let mut tasks = match client.service(reference).await {
-        Ok(service) => client.tasks(vec![term("service", service.id())]).await?,
+        Ok(service) => {
+            client
+                .tasks(vec![filter_term("service", service.id())])
+                .await?
+        }
         Err(error) if error.code() == Code::NotFound => match client.task(reference).await {
             Ok(task) => vec![task],
             Err(error) => {

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use skep_proto::objects::Identified;
-use skep_proto::transport::host_of;
+use skep_proto::transport::host_without_port;
 use skep_proto::v1::{
     HostCheck, Network, NetworkAddress, Node, PortMode, PortProtocol, Service, Task, TaskState,
     Way, WayTried,
@@ -11,7 +11,7 @@ use skep_proto::v1::{
 
 use super::source::{display_name as source_name, is_standalone_container};
 use crate::cli::values::or_if_empty;
-use crate::ui::table::columns_with;
+use crate::ui::table::align_columns_with;
 
 /// Maximum tasks of the destination service that are checked one by one.
 const TASKS_MAX: usize = 32;
@@ -43,7 +43,7 @@ impl Destination {
             .map(|(name, port)| (name, port.parse()))
         {
             Some((name, Ok(port))) if !name.is_empty() => Self {
-                name: host_of(text).to_owned(),
+                name: host_without_port(text).to_owned(),
                 port: Some(port),
             },
             _ => whole(),
@@ -440,7 +440,7 @@ impl Topology {
         breaks.sort_by_key(|(rank, _)| *rank);
         let head = format!("{} on {here}\n", source_name(source));
         let found = breaks.into_iter().next().map(|(_, found)| found);
-        (head + &columns_with(&rows, 0, 3), found)
+        (head + &align_columns_with(&rows, 0, 3), found)
     }
 
     fn diagnose_dns(

@@ -9,7 +9,7 @@ use skep_proto::v1::{ServiceSpec, VolumeBackup};
 pub struct Flags {
     /// Back up a volume on a schedule: "volume=data,schedule=0 4 * * *", and if need be timezone=ZONE,
     /// keep=N, stop, before=COMMAND, after=COMMAND; an empty schedule ends it (can be repeated)
-    #[arg(long, value_name = "BACKUP", value_parser = parse::volume_backup)]
+    #[arg(long, value_name = "BACKUP", value_parser = parse::parse_volume_backup)]
     volume_backup: Vec<VolumeBackup>,
 }
 
@@ -33,7 +33,7 @@ mod tests {
     fn each_volume_has_one_schedule() {
         let mut spec = ServiceSpec::default();
         let mut apply = |text: &str| {
-            let volume_backup = vec![parse::volume_backup(text).unwrap()];
+            let volume_backup = vec![parse::parse_volume_backup(text).unwrap()];
             Flags { volume_backup }.apply(&mut spec);
             let left = spec.volume_backups.iter().map(|b| b.cron.clone());
             left.collect::<Vec<String>>()

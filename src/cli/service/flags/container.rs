@@ -1,7 +1,7 @@
 //! Flags for the container itself.
 
 use skep_compose::fields::HelpSection;
-use skep_compose::parse::{self, Pair};
+use skep_compose::parse::{self, KeyValuePair};
 use skep_proto::v1::TaskSpec;
 
 use super::plain;
@@ -28,8 +28,8 @@ pub struct Flags {
     #[arg(long, value_name = "NAME")]
     log_driver: Option<String>,
     /// Logging driver option (can be repeated)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
-    log_opt: Vec<Pair>,
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse::parse_key_value)]
+    log_opt: Vec<KeyValuePair>,
     #[command(flatten)]
     draining: plain::Flags<{ HelpSection::Draining as u8 }>,
 }

@@ -11,10 +11,10 @@ use super::{add_or_replace, alone};
 pub struct SecretConfigFlags {
     /// Secret to mount below /run/secrets, by name or as
     /// source=key,target=tls.key,uid=0,gid=0,mode=0400 (can be repeated)
-    #[arg(long, value_name = "SECRET", value_parser = parse::file_reference)]
+    #[arg(long, value_name = "SECRET", value_parser = parse::parse_file_reference)]
     secret: Vec<FileReference>,
     /// Config, by name or as source=site,target=/etc/site.conf,mode=0440 (can be repeated)
-    #[arg(long, value_name = "CONFIG", value_parser = parse::file_reference)]
+    #[arg(long, value_name = "CONFIG", value_parser = parse::parse_file_reference)]
     config: Vec<FileReference>,
 }
 
@@ -31,13 +31,13 @@ impl SecretConfigFlags {
 #[group(skip)]
 pub struct SecretConfigUpdateFlags {
     /// Add a secret, or update the one at its target (can be repeated)
-    #[arg(long, value_name = "SECRET", value_parser = parse::file_reference)]
+    #[arg(long, value_name = "SECRET", value_parser = parse::parse_file_reference)]
     secret_add: Vec<FileReference>,
     /// Remove a secret by name (can be repeated)
     #[arg(long, value_name = "NAME")]
     secret_rm: Vec<String>,
     /// Add a config, or update the one at its target (can be repeated)
-    #[arg(long, value_name = "CONFIG", value_parser = parse::file_reference)]
+    #[arg(long, value_name = "CONFIG", value_parser = parse::parse_file_reference)]
     config_add: Vec<FileReference>,
     /// Remove a config by name (can be repeated)
     #[arg(long, value_name = "NAME")]

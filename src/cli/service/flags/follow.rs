@@ -8,7 +8,7 @@ use skep_proto::v1::ServiceSpec;
 #[command(next_help_heading = "Update")]
 pub struct Flags {
     /// Look the image's tag up at this interval, and update to a new image; 0 for never
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     follow_image: Option<i64>,
 }
 

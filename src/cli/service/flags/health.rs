@@ -21,19 +21,19 @@ pub struct Flags {
     #[arg(long, value_name = "PORT", conflicts_with_all = ["health_cmd", "health_http"])]
     health_tcp: Option<u16>,
     /// Time between health checks
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     health_interval: Option<i64>,
     /// Maximum time that one health check may take
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     health_timeout: Option<i64>,
     /// Consecutive failures needed to report the container as unhealthy
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(0..))]
     health_retries: Option<i64>,
     /// Start period in which failed checks do not count
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     health_start_period: Option<i64>,
     /// Time between health checks during the start period
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     health_start_interval: Option<i64>,
     /// Disable the image's own HEALTHCHECK
     #[arg(long)]

@@ -14,7 +14,7 @@ pub struct Flags {
     privileges: plain::Flags<{ HelpSection::Privileges as u8 }>,
     /// Security option: no-new-privileges, seccomp=unconfined or a profile's file,
     /// apparmor=unconfined, label=level:s0 (can be repeated)
-    #[arg(long, value_name = "OPTION", value_parser = parse::security_option)]
+    #[arg(long, value_name = "OPTION", value_parser = parse::parse_security_option)]
     security_opt: Vec<SecurityOption>,
     #[command(flatten)]
     plain: plain::Flags<{ HelpSection::Host as u8 }>,

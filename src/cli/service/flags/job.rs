@@ -20,13 +20,13 @@ pub struct Flags {
     #[arg(long, value_name = "ZONE")]
     timezone: Option<String>,
     /// Policy if a run is due during another: forbid, replace or allow [default: forbid]
-    #[arg(long, value_name = "WORD", value_parser = parse::word::<Concurrency>)]
+    #[arg(long, value_name = "WORD", value_parser = parse::parse_enum_variant::<Concurrency>)]
     concurrency: Option<Concurrency>,
     /// Number of finished runs to keep, with their tasks and logs [default: 5]
     #[arg(long, value_name = "N")]
     history_limit: Option<u64>,
     /// Policy for missed runs: once (one run for all) or skip [default: once]
-    #[arg(long, value_name = "WORD", value_parser = parse::word::<MissedRuns>)]
+    #[arg(long, value_name = "WORD", value_parser = parse::parse_enum_variant::<MissedRuns>)]
     missed: Option<MissedRuns>,
     /// Suspend the schedule: keep it, but start no runs
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,

@@ -14,10 +14,10 @@ pub struct Flags {
     #[arg(long, value_name = "WORD", value_parser = ["replace", "keep"])]
     on_disconnect: Option<String>,
     /// Time that a node has to be down before its tasks are replaced [default: 0s]
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     replace_after: Option<i64>,
     /// Task to keep when the node is back: keep-old or keep-new [default: whichever runs]
-    #[arg(long, value_name = "WORD", value_parser = parse::word::<WhenBack>)]
+    #[arg(long, value_name = "WORD", value_parser = parse::parse_enum_variant::<WhenBack>)]
     when_back: Option<WhenBack>,
 }
 

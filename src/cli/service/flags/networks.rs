@@ -17,7 +17,7 @@ use super::{add_or_replace, alone};
 pub struct CreateFlags {
     /// Network, by name or as name=backend,alias=db; vip= and ip= set the addresses of the service
     /// and of its tasks (can be repeated)
-    #[arg(long, value_name = "NETWORK", value_parser = parse::attachment)]
+    #[arg(long, value_name = "NETWORK", value_parser = parse::parse_network_attachment)]
     network: Vec<NetworkAttachment>,
 }
 
@@ -34,7 +34,7 @@ impl CreateFlags {
 #[command(next_help_heading = "Networks")]
 pub struct UpdateFlags {
     /// Add a network, or update aliases and addresses on it (can be repeated)
-    #[arg(long, value_name = "NETWORK", value_parser = parse::attachment)]
+    #[arg(long, value_name = "NETWORK", value_parser = parse::parse_network_attachment)]
     network_add: Vec<NetworkAttachment>,
     /// Remove a network (can be repeated)
     #[arg(long, value_name = "NETWORK")]
@@ -90,7 +90,7 @@ impl UpdateFlags {
 pub struct EndpointFlags {
     /// Endpoint mode: vip, one virtual IP for all tasks, or dnsrr, DNS round-robin over the tasks'
     /// own addresses [default: vip]
-    #[arg(long, value_name = "MODE", value_parser = parse::word::<EndpointMode>)]
+    #[arg(long, value_name = "MODE", value_parser = parse::parse_enum_variant::<EndpointMode>)]
     endpoint_mode: Option<EndpointMode>,
     /// Session affinity: send a client's connections to the same task
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
@@ -109,7 +109,7 @@ pub struct EndpointFlags {
 fn parse_virtual_port(text: &str) -> std::result::Result<PortSpec, String> {
     match text {
         "" => Ok(PortSpec::new()),
-        text => parse::port(text),
+        text => parse::parse_port_spec(text),
     }
 }
 
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn networks_are_added_changed_and_removed() {
-        let on = |text: &str| parse::attachment(text).unwrap();
+        let on = |text: &str| parse::parse_network_attachment(text).unwrap();
         let mut task = TaskSpec::default();
         let create = CreateFlags {
             network: vec![on("front"), on("back")],
@@ -158,7 +158,7 @@ mod tests {
         EndpointFlags::default().apply(&mut spec);
         assert_eq!(spec.endpoint, None);
         let both = EndpointFlags {
-            endpoint_mode: Some(parse::word::<EndpointMode>("dnsrr").unwrap()),
+            endpoint_mode: Some(parse::parse_enum_variant::<EndpointMode>("dnsrr").unwrap()),
             sticky: Some(true),
             local_first: Some(true),
             virtual_port: Some(vec![parse_virtual_port("80:8080").unwrap()]),
@@ -177,7 +177,7 @@ mod tests {
         assert!(endpoint.sticky && endpoint.local_first);
         assert_eq!(endpoint.virtual_ports, []);
         assert!(
-            parse::word::<EndpointMode>("lb")
+            parse::parse_enum_variant::<EndpointMode>("lb")
                 .unwrap_err()
                 .contains("dnsrr")
         );

@@ -1,7 +1,7 @@
 //! Flags for a service's dependencies, which define the start order.
 
 use skep_compose::parse;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{Condition, Dependency, ServiceSpec};
 use skep_proto::{Error, Result};
 
@@ -17,7 +17,7 @@ pub struct CreateFlags {
     #[arg(long, value_name = "SERVICE[:CONDITION]", value_parser = parse_dependency)]
     depends_on: Vec<Dependency>,
     /// Fail a task that has waited this long for a service; 0 waits forever
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     depends_on_timeout: Option<i64>,
 }
 
@@ -33,7 +33,7 @@ pub struct UpdateFlags {
     #[arg(long, value_name = "SERVICE")]
     depends_on_rm: Vec<String>,
     /// Fail a task that has waited this long for a service; 0 waits forever
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     depends_on_timeout: Option<i64>,
 }
 

@@ -1,6 +1,6 @@
 //! Flags for placement, generic resources and GPUs.
 
-use skep_compose::parse::{self, Parsed};
+use skep_compose::parse::{self, ParseResult};
 use skep_proto::v1::{
     Affinity, GenericResource, GpuRequest, Placement, PlacementStrategy, TaskSpec,
 };
@@ -154,7 +154,7 @@ impl UpdateFlags {
 }
 
 /// Parses a placement preference: `spread=node.labels.zone`.
-fn parse_preference(text: &str) -> Parsed<String> {
+fn parse_preference(text: &str) -> ParseResult<String> {
     match text.split_once('=') {
         Some((how, label)) if how.trim().eq_ignore_ascii_case("spread") && !label.is_empty() => {
             Ok(label.trim().to_owned())
@@ -164,7 +164,7 @@ fn parse_preference(text: &str) -> Parsed<String> {
 }
 
 /// Parses a generic resource: `KIND=N`.
-fn parse_generic_resource(text: &str) -> Parsed<GenericResource> {
+fn parse_generic_resource(text: &str) -> ParseResult<GenericResource> {
     let wrong = || "expected KIND=N, such as SSD=1".to_owned();
     let (kind, count) = text.split_once('=').ok_or_else(wrong)?;
     Ok(GenericResource {
@@ -175,7 +175,7 @@ fn parse_generic_resource(text: &str) -> Parsed<GenericResource> {
 }
 
 /// Parses GPUs as `docker run` does: `2`, `all`, `device=0,1`.
-fn parse_gpus(text: &str) -> Parsed<GpuRequest> {
+fn parse_gpus(text: &str) -> ParseResult<GpuRequest> {
     let text = text.trim().trim_matches('"');
     let counted = |count| GpuRequest { count, ids: vec![] };
     if text.eq_ignore_ascii_case("all") {
@@ -205,7 +205,7 @@ pub fn format_affinity(rule: &Affinity) -> String {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use skep_proto::names::Words;
+    use skep_proto::names::NamedEnum;
 
     use super::*;
 

@@ -11,7 +11,7 @@ use skep_proto::v1::ContainerSpec;
 pub struct Flags<const SECTION: u8>(Vec<(&'static Field, Value)>);
 
 impl<const SECTION: u8> Flags<SECTION> {
-    fn fields() -> impl Iterator<Item = &'static Field> {
+    fn section_fields() -> impl Iterator<Item = &'static Field> {
         FIELDS.iter().filter(|field| field.section as u8 == SECTION)
     }
 
@@ -24,7 +24,7 @@ impl<const SECTION: u8> Flags<SECTION> {
 
 impl<const SECTION: u8> clap::Args for Flags<SECTION> {
     fn augment_args(command: Command) -> Command {
-        command.args(Self::fields().map(build_flag))
+        command.args(Self::section_fields().map(build_clap_arg))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -36,7 +36,7 @@ impl<const SECTION: u8> clap::FromArgMatches for Flags<SECTION> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         let given =
             |field: &'static Field| Some((field, matches.get_one::<Value>(field.name).cloned()?));
-        Ok(Self(Self::fields().filter_map(given).collect()))
+        Ok(Self(Self::section_fields().filter_map(given).collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
@@ -45,7 +45,7 @@ impl<const SECTION: u8> clap::FromArgMatches for Flags<SECTION> {
     }
 }
 
-fn build_flag(field: &'static Field) -> Arg {
+fn build_clap_arg(field: &'static Field) -> Arg {
     let flag = Arg::new(field.name)
         .long(field.flag)
         .short(field.short.chars().next())

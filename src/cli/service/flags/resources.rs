@@ -10,25 +10,25 @@ use super::set_if_some;
 #[command(next_help_heading = "Resources and placement")]
 pub struct Flags {
     /// Limit CPUs
-    #[arg(long, value_name = "CPUS", value_parser = parse::cpus)]
+    #[arg(long, value_name = "CPUS", value_parser = parse::parse_nano_cpus)]
     limit_cpu: Option<i64>,
     /// Limit memory
-    #[arg(long, value_name = "BYTES", value_parser = parse::size)]
+    #[arg(long, value_name = "BYTES", value_parser = parse::parse_byte_size)]
     limit_memory: Option<i64>,
     /// Limit the number of processes; 0 for no limit
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(0..))]
     limit_pids: Option<i64>,
     /// Limit swap beside memory; needs a memory limit; -1 for no limit, default for the engine's
-    #[arg(long, value_name = "BYTES", allow_negative_numbers = true, value_parser = parse::swap)]
+    #[arg(long, value_name = "BYTES", allow_negative_numbers = true, value_parser = parse::parse_swap_limit)]
     memory_swap: Option<parse::OptionalLimit>,
     /// Memory swappiness, 0 to 100; -1 for the engine's default
-    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = parse::swappiness)]
+    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = parse::parse_swappiness)]
     memory_swappiness: Option<parse::OptionalLimit>,
     /// Reserve CPUs
-    #[arg(long, value_name = "CPUS", value_parser = parse::cpus)]
+    #[arg(long, value_name = "CPUS", value_parser = parse::parse_nano_cpus)]
     reserve_cpu: Option<i64>,
     /// Reserve memory
-    #[arg(long, value_name = "BYTES", value_parser = parse::size)]
+    #[arg(long, value_name = "BYTES", value_parser = parse::parse_byte_size)]
     reserve_memory: Option<i64>,
     /// Maximum number of tasks per node; 0 for no limit
     #[arg(long, value_name = "N")]

@@ -10,20 +10,20 @@ use super::set_if_some;
 #[command(next_help_heading = "Restart")]
 pub struct Flags {
     /// When to restart a task: none, on-failure or any [default: any]
-    #[arg(long, value_name = "WORD", value_parser = parse::word::<RestartCondition>)]
+    #[arg(long, value_name = "WORD", value_parser = parse::parse_enum_variant::<RestartCondition>)]
     restart_condition: Option<RestartCondition>,
     /// Delay before a restart [default: 5s]
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     restart_delay: Option<i64>,
     /// Maximum restart delay: the delay grows while the task keeps failing; the same as
     /// --restart-delay keeps it constant [default: 5m]
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     restart_max_delay: Option<i64>,
     /// Maximum number of restarts; 0 for no limit
     #[arg(long, value_name = "N")]
     restart_max_attempts: Option<u64>,
     /// Time window in which restarts count towards the maximum; 0 counts them all
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     restart_window: Option<i64>,
 }
 

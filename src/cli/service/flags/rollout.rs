@@ -1,7 +1,7 @@
 //! Flags for rolling updates and rollbacks.
 
 use skep_compose::parse;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{FailureAction, UpdateConfig, UpdateOrder};
 
 use super::set_if_some;
@@ -14,22 +14,22 @@ pub struct UpdateFlags {
     #[arg(long, value_name = "N")]
     update_parallelism: Option<u64>,
     /// Delay between tasks
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     update_delay: Option<i64>,
     /// Action on failure: pause, continue or rollback [default: pause]
-    #[arg(long, value_name = "WORD", value_parser = parse::word::<FailureAction>)]
+    #[arg(long, value_name = "WORD", value_parser = parse::parse_enum_variant::<FailureAction>)]
     update_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate
-    #[arg(long, value_name = "RATIO", value_parser = parse::ratio)]
+    #[arg(long, value_name = "RATIO", value_parser = parse::parse_ratio)]
     update_max_failure_ratio: Option<f64>,
     /// Time to monitor each new task for failure [default: 5s + health interval * retries]
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     update_monitor: Option<i64>,
     /// Order of replacement: stop-first or start-first [default: stop-first]
-    #[arg(long, value_name = "WORD", value_parser = parse::word::<UpdateOrder>)]
+    #[arg(long, value_name = "WORD", value_parser = parse::parse_enum_variant::<UpdateOrder>)]
     update_order: Option<UpdateOrder>,
     /// Time a new task may take to run before it counts as failed; 0 for no limit [default: 10m]
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     update_progress_deadline: Option<i64>,
     /// Number of canaries, updated first; the others wait for `service promote`; 0 for none
     #[arg(long, value_name = "N")]
@@ -65,22 +65,22 @@ pub struct RollbackFlags {
     #[arg(long, value_name = "N")]
     rollback_parallelism: Option<u64>,
     /// Delay between tasks
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     rollback_delay: Option<i64>,
     /// Action on failure: pause or continue [default: pause]
     #[arg(long, value_name = "WORD", value_parser = parse_rollback_action)]
     rollback_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate
-    #[arg(long, value_name = "RATIO", value_parser = parse::ratio)]
+    #[arg(long, value_name = "RATIO", value_parser = parse::parse_ratio)]
     rollback_max_failure_ratio: Option<f64>,
     /// Time to monitor each new task for failure [default: 5s + health interval * retries]
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     rollback_monitor: Option<i64>,
     /// Order of replacement: stop-first or start-first [default: stop-first]
-    #[arg(long, value_name = "WORD", value_parser = parse::word::<UpdateOrder>)]
+    #[arg(long, value_name = "WORD", value_parser = parse::parse_enum_variant::<UpdateOrder>)]
     rollback_order: Option<UpdateOrder>,
     /// Time a task may take to run before it counts as failed; 0 for no limit [default: 10m]
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     rollback_progress_deadline: Option<i64>,
 }
 
@@ -176,9 +176,9 @@ mod tests {
     fn a_rollback_cannot_roll_back() {
         assert!(parse_rollback_action("rollback").is_err());
         assert_eq!(
-            parse::word::<FailureAction>("rollback"),
+            parse::parse_enum_variant::<FailureAction>("rollback"),
             Ok(FailureAction::Rollback)
         );
-        assert!(parse::word::<UpdateOrder>("first").is_err());
+        assert!(parse::parse_enum_variant::<UpdateOrder>("first").is_err());
     }
 }

@@ -14,10 +14,10 @@ pub struct Flags {
     #[arg(long, value_name = "N")]
     scale_max: Option<u64>,
     /// Target CPU use, such as 70% of the reservation, else of the limit, else of one CPU
-    #[arg(long, value_name = "PERCENT", value_parser = parse::percent)]
+    #[arg(long, value_name = "PERCENT", value_parser = parse::parse_percentage)]
     scale_cpu: Option<u32>,
     /// Target memory use, such as 80% of the reservation, else of the limit
-    #[arg(long, value_name = "PERCENT", value_parser = parse::percent)]
+    #[arg(long, value_name = "PERCENT", value_parser = parse::parse_percentage)]
     scale_memory: Option<u32>,
     /// Target number of open connections per task
     #[arg(long, value_name = "N")]
@@ -30,13 +30,13 @@ pub struct Flags {
     #[arg(long, value_name = "CRON=N", value_parser = parse::parse_scheduled_minimum)]
     scale_peak: Vec<ScalePeak>,
     /// Time for which replicas stay after load has gone down [default: 5m]
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     scale_window: Option<i64>,
     /// With a minimum of 0: time without connections after which no task runs [default: 5m]
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     scale_idle: Option<i64>,
     /// With a minimum of 0: time for which connections wait for the first task [default: 1m]
-    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::parse_duration_ns)]
     scale_wake_timeout: Option<i64>,
     /// End scaling by load; the number of replicas stays
     #[arg(long, conflicts_with_all = ["scale_min", "scale_max", "scale_cpu", "scale_memory",

@@ -4,7 +4,7 @@ use std::fmt::{Result, Write};
 
 use skep_compose::fields::FIELDS;
 use skep_docker::json::{app_armor_mode_name, mount_type_name, seccomp_mode_name};
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{ContainerSpec, FileReference, Mount, VolumeKind};
 
 use crate::cli::values::{write_if_set, write_list, write_section};

@@ -4,7 +4,7 @@ use std::fmt::{Result, Write};
 
 use skep_docker::json::zone_or_utc;
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{JobRun, Service, ServiceSpec};
 
 use crate::cli::values::{write_if_set, write_section};
@@ -73,7 +73,7 @@ pub(super) fn write_dependencies(text: &mut String, spec: &ServiceSpec) -> Resul
         );
         match dependency.timeout_ns {
             ..=0 => line,
-            ns => format!("{line} within {}", human::exact(ns)),
+            ns => format!("{line} within {}", human::exact_duration(ns)),
         }
     });
     write_section(text, "Depends on:", lines)

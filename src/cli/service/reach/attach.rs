@@ -29,11 +29,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let stdin = !args.no_stdin;
     let attach = What::Attach(AttachStreams { stdin });
     let reference = super::container_reference(&args.reference, args.container.as_deref());
-    let line = client.reach(&reference, attach).await?;
+    let line = client.open_container_stream(&reference, attach).await?;
     if line.names.tty
         && let Some(size) = super::terminal_size()
     {
-        line.to.size(size).await?;
+        line.to.resize_terminal(size).await?;
     }
     super::attach_stdio(ui, line, stdin).await
 }

@@ -21,7 +21,7 @@ pub struct Args {
     #[arg(long, short)]
     tty: bool,
     /// Set an environment variable; NAME alone takes its local value (can be repeated)
-    #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse::env)]
+    #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse::parse_env_var)]
     env: Vec<String>,
     /// Username or UID, with group or GID after a colon
     #[arg(long, short, value_name = "USER[:GROUP]")]
@@ -49,7 +49,7 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    if args.interactive && args.tty && !terminal::is_stdin() {
+    if args.interactive && args.tty && !terminal::is_stdin_terminal() {
         return Err(Error::invalid("--tty", "the input device is not a TTY")
             .hint("omit --tty when stdin is a file or a pipe")
             .into());
@@ -66,6 +66,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         size: super::terminal_size().filter(|_| args.tty),
     };
     let reference = super::container_reference(&args.reference, args.container.as_deref());
-    let line = client.reach(&reference, What::Exec(exec)).await?;
+    let line = client
+        .open_container_stream(&reference, What::Exec(exec))
+        .await?;
     super::attach_stdio(ui, line, args.interactive).await
 }

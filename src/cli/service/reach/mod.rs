@@ -7,7 +7,7 @@ pub mod port_forward;
 pub mod stats;
 pub mod top;
 
-use skep_client::{Client, ContainerMessage, ContainerSender, ContainerStream, term};
+use skep_client::{Client, ContainerMessage, ContainerSender, ContainerStream, filter_term};
 use skep_proto::companions;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState, TerminalSize};
@@ -24,7 +24,7 @@ fn terminal_size() -> Option<TerminalSize> {
 
 /// Returns the reference to a container of `reference`; `None` is the main one.
 pub(super) fn container_reference(reference: &str, container: Option<&str>) -> String {
-    companions::reference(reference, container.unwrap_or_default())
+    companions::format_reference(reference, container.unwrap_or_default())
 }
 
 /// Forwards stdin to the container, if `stdin` is set, and its output to the terminal. Returns the
@@ -36,7 +36,7 @@ async fn attach_stdio(ui: &mut Ui, line: ContainerStream, stdin: bool) -> Comman
         mut from,
     } = line;
     let raw = if stdin && names.tty {
-        terminal::Raw::stdin()?
+        terminal::RawModeGuard::enable()?
     } else {
         None
     };
@@ -48,8 +48,8 @@ async fn attach_stdio(ui: &mut Ui, line: ContainerStream, stdin: bool) -> Comman
     }
     let ended = loop {
         match from.next().await {
-            Ok(ContainerMessage::Data(data)) if data.stderr => ui.error_bytes(&data.data)?,
-            Ok(ContainerMessage::Data(data)) => ui.bytes(&data.data)?,
+            Ok(ContainerMessage::Data(data)) if data.stderr => ui.write_stderr_bytes(&data.data)?,
+            Ok(ContainerMessage::Data(data)) => ui.write_bytes(&data.data)?,
             Ok(ContainerMessage::End(0)) => break Ok(()),
             Ok(ContainerMessage::End(code)) => {
                 let status = u8::try_from(code).unwrap_or(u8::MAX);
@@ -70,7 +70,7 @@ async fn forward_resizes(to: ContainerSender) {
     };
     while changes.recv().await.is_some() {
         if let Some(size) = terminal_size()
-            && to.size(size).await.is_err()
+            && to.resize_terminal(size).await.is_err()
         {
             return;
         }
@@ -80,7 +80,11 @@ async fn forward_resizes(to: ContainerSender) {
 /// Returns the running tasks of `reference`: all of a service, or a single one.
 async fn fetch_running_tasks(client: &Client, reference: &str) -> Result<Vec<Task>> {
     let mut tasks = match client.service(reference).await {
-        Ok(service) => client.tasks(vec![term("service", service.id())]).await?,
+        Ok(service) => {
+            client
+                .tasks(vec![filter_term("service", service.id())])
+                .await?
+        }
         Err(error) if error.code() == Code::NotFound => vec![client.task(reference).await?],
         Err(error) => return Err(error),
     };

@@ -63,7 +63,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                 .hint("specify a different local port before the colon: 8081:80")
         })?;
         let bound = listener.local_addr()?;
-        ui.line(&format!("{bound} -> {}:{}", args.reference, ports.there))?;
+        ui.write_line(&format!("{bound} -> {}:{}", args.reference, ports.there))?;
         let forward = PortForwarder {
             client: client.clone(),
             reference: args.reference.clone(),
@@ -114,7 +114,10 @@ impl PortForwarder {
     async fn connect(&self, stream: TcpStream) -> Result<()> {
         let number = self.port.into();
         let what = What::Port(ReachPort { number });
-        let line = self.client.reach(&self.reference, what).await?;
+        let line = self
+            .client
+            .open_container_stream(&self.reference, what)
+            .await?;
         relay_stream(stream, line).await
     }
 }

@@ -40,14 +40,14 @@ pub struct Args {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::shown("Name", "NAME"),
-    Column::shown("Node", "NODE"),
-    Column::shown("CPUPerc", "CPU %"),
-    Column::shown("MemUsage", "MEM USAGE / LIMIT"),
-    Column::shown("MemPerc", "MEM %"),
-    Column::shown("NetIO", "NET I/O"),
-    Column::shown("BlockIO", "BLOCK I/O"),
-    Column::shown("PIDs", "PIDS"),
+    Column::visible("Name", "NAME"),
+    Column::visible("Node", "NODE"),
+    Column::visible("CPUPerc", "CPU %"),
+    Column::visible("MemUsage", "MEM USAGE / LIMIT"),
+    Column::visible("MemPerc", "MEM %"),
+    Column::visible("NetIO", "NET I/O"),
+    Column::visible("BlockIO", "BLOCK I/O"),
+    Column::visible("PIDs", "PIDS"),
 ];
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -106,10 +106,10 @@ fn print_table(
         listing.push(row.clone());
     }
     let text = listing.render(args.format.as_deref())?;
-    if !args.no_stream && ui.is_out_terminal() {
-        ui.bytes(AGAIN.as_bytes())?;
+    if !args.no_stream && ui.is_stdout_terminal() {
+        ui.write_bytes(AGAIN.as_bytes())?;
     }
-    ui.data(&text)?;
+    ui.write_text(&text)?;
     ui.flush()?;
     Ok(())
 }
@@ -124,7 +124,7 @@ async fn stream_stats(
     out: &mpsc::Sender<TaskStatsRow>,
 ) -> Result<()> {
     let what = What::Usage(ShowUsage { once });
-    let line = client.reach(task.id(), what).await?;
+    let line = client.open_container_stream(task.id(), what).await?;
     let (names, mut from, _to) = (line.names, line.from, line.to);
     let mut read = Vec::new();
     loop {

@@ -57,7 +57,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             }
         }
     }
-    ui.data(&table::columns(&rows))?;
+    ui.write_text(&table::align_columns(&rows))?;
     exit_if_failed(failed)
 }
 
@@ -69,7 +69,7 @@ async fn fetch_processes(
     let what = What::Processes(ListProcesses {
         arguments: options.to_owned(),
     });
-    let line = client.reach(task.id(), what).await?;
+    let line = client.open_container_stream(task.id(), what).await?;
     let said = line.from.read_to_end().await?;
     let found = serde_json::from_slice(&said).map_err(|e| {
         Error::internal(format!("invalid process list from the Docker Engine: {e}"))
@@ -103,7 +103,7 @@ mod tests {
             add_process_rows(&mut rows, task, node, found);
         }
         assert_eq!(
-            table::columns(&rows),
+            table::align_columns(&rows),
             "TASK      NODE      PID       CMD\nweb.1     alpha     7         sh -c x\n\
              web.2     beta      7         sh -c x\n"
         );

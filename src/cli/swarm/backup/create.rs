@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use skep_client::Client;
 use skep_proto::backup::{Decoder, Item};
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::Kind;
 use skep_proto::{Error, Result};
 
 use super::secret::EncryptionFlags;
-use crate::backup::{Lock, Output};
+use crate::backup::{BackupOutput, EncryptionKey};
 use crate::cli::prompt::ensure_stdout_not_terminal;
 use crate::cli::values::format_count;
 use crate::cli::{CommandResult, Session};
@@ -49,7 +49,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let client = session.client().await?;
     // Opens the file first, so that nobody enters a passphrase in vain.
-    let output = Output::create(&args.file)?;
+    let output = BackupOutput::create(&args.file)?;
     let lock = args.close.into_encryption_key().await?;
     let written = tokio::select! {
         written = write_backup(&client, output, &args.file, &lock) => written?,
@@ -73,17 +73,17 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 
 async fn write_backup(
     client: &Client,
-    output: Output,
+    output: BackupOutput,
     path: &Path,
-    lock: &Lock,
+    lock: &EncryptionKey,
 ) -> Result<BackupSummary> {
     let mut parts = client.backup().await?;
-    let mut sealing = lock.seal(output)?;
+    let mut sealing = lock.encrypt_to(output)?;
     let (mut decoder, mut written) = (Decoder::default(), BackupSummary::default());
     while let Some(part) = parts.next_part().await? {
         sealing
             .write_all(&part.data)
-            .map_err(|error| Output::failed(path, &error))?;
+            .map_err(|error| BackupOutput::write_error(path, &error))?;
         written.bytes += i64::try_from(part.data.len()).unwrap_or(0);
         decoder.push(&part.data);
         while let Some(item) = decoder.next_item()? {
@@ -102,7 +102,7 @@ async fn write_backup(
     })?;
     sealing
         .finish()
-        .map_err(|error| Output::failed(path, &error))?
+        .map_err(|error| BackupOutput::write_error(path, &error))?
         .finish()?;
     Ok(written)
 }

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 
 use skep_proto::backup::Item;
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::{BackupHead, Kind, Object, object};
 use skep_proto::{Error, Result};
 
 use super::create::format_counts;
 use super::secret::DecryptionFlags;
-use crate::backup::Input;
+use crate::backup::BackupInput;
 use crate::cli::CommandResult;
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
@@ -33,15 +33,15 @@ pub struct Args {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::shown("Kind", "KIND"),
-    Column::shown("Name", "NAME"),
-    Column::shown("ID", "ID"),
-    Column::shown("UpdatedAt", "UPDATED"),
-    Column::extra("Version", "VERSION"),
+    Column::visible("Kind", "KIND"),
+    Column::visible("Name", "NAME"),
+    Column::visible("ID", "ID"),
+    Column::visible("UpdatedAt", "UPDATED"),
+    Column::hidden("Version", "VERSION"),
 ];
 
 pub async fn run(args: Args, ui: &mut Ui) -> CommandResult {
-    let input = Input::open(&args.file)?;
+    let input = BackupInput::open(&args.file)?;
     let opener = args
         .open
         .read_decryption_key(&input, args.file == Path::new("-"))
@@ -49,7 +49,7 @@ pub async fn run(args: Args, ui: &mut Ui) -> CommandResult {
     let (mut rows, mut head) = (Vec::new(), BackupHead::default());
     let mut kinds: BTreeMap<i32, u64> = BTreeMap::new();
     input
-        .content(opener.as_ref())?
+        .decrypt(opener.as_ref())?
         .for_each_item(|item| match item {
             Item::Head(found) => head = found,
             Item::Object(object) => {
@@ -68,7 +68,7 @@ pub async fn run(args: Args, ui: &mut Ui) -> CommandResult {
         human::rfc3339(head.at_ns),
         format_counts(&kinds)
     ));
-    ui.data(&render_object_table(
+    ui.write_text(&render_object_table(
         &rows,
         ui.now_ns(),
         args.format.as_deref(),
@@ -86,7 +86,7 @@ struct BackupObjectRow {
 
 impl BackupObjectRow {
     fn from_object(object: &Object, kind: Kind) -> Self {
-        let meta = object.identified().map(|o| o.meta().clone());
+        let meta = object.as_identified().map(|o| o.meta().clone());
         let meta = meta.unwrap_or_default();
         Self {
             kind: kind.into(),

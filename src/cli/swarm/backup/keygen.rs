@@ -14,7 +14,7 @@ use crate::ui::Ui;
 pub struct Args {}
 
 pub fn run(_: &Args, ui: &mut Ui) -> CommandResult {
-    if ui.is_out_terminal() {
+    if ui.is_stdout_terminal() {
         return Err(
             Error::invalid("stdout", "refusing to write a private key to a terminal")
                 .hint("skep swarm backup keygen > backup.key")
@@ -23,7 +23,10 @@ pub fn run(_: &Args, ui: &mut Ui) -> CommandResult {
     }
     let key = Identity::generate()?;
     let public = key.recipient();
-    ui.line(&format!("# public key: {public}\n{}", key.secret()))?;
+    ui.write_line(&format!(
+        "# public key: {public}\n{}",
+        key.to_secret_string()
+    ))?;
     ui.status(&format!("Public key: {public}"));
     Ok(())
 }

@@ -67,8 +67,9 @@ impl Flags {
                     Err(error) => return Err(error),
                 }
                 if started.elapsed() > self.wait_timeout {
-                    let waited =
-                        human::exact(self.wait_timeout.as_nanos().try_into().unwrap_or(i64::MAX));
+                    let waited = human::exact_duration(
+                        self.wait_timeout.as_nanos().try_into().unwrap_or(i64::MAX),
+                    );
                     let text = format!("the backup of {what} did not complete within {waited}");
                     return Err(Error::timeout(text).hint(
                         "the backup continues in the background; if it fails, skep explain shows \

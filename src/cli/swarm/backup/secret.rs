@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use skep_compose::text;
 use skep_proto::{Error, Result};
 
-use crate::backup::{Identity, Input, Lock, Opener, Recipient};
+use crate::backup::{BackupInput, DecryptionKey, EncryptionKey, Identity, Recipient};
 use crate::cli::file::data;
 use crate::cli::prompt::read_input;
 use crate::ui::secret;
@@ -30,9 +30,9 @@ pub struct EncryptionFlags {
 
 impl EncryptionFlags {
     /// Returns the passphrase or the public keys to encrypt with.
-    pub async fn into_encryption_key(self) -> Result<Lock> {
+    pub async fn into_encryption_key(self) -> Result<EncryptionKey> {
         if !self.recipient.is_empty() {
-            return Ok(Lock::Recipients(self.recipient));
+            return Ok(EncryptionKey::Recipients(self.recipient));
         }
         let passphrase = match configured_passphrase(self.passphrase_file.as_deref())? {
             Some(passphrase) => passphrase,
@@ -56,7 +56,7 @@ impl EncryptionFlags {
                 "provide a passphrase with --passphrase-file, or a public key with --recipient",
             ));
         }
-        Ok(Lock::Passphrase(passphrase))
+        Ok(EncryptionKey::Passphrase(passphrase))
     }
 }
 
@@ -76,14 +76,14 @@ impl DecryptionFlags {
     /// Returns the passphrase or the private keys for `input`; `None` if it is not encrypted.
     pub async fn read_decryption_key(
         &self,
-        input: &Input,
+        input: &BackupInput,
         is_stdin: bool,
-    ) -> Result<Option<Opener>> {
-        let Some(wants_passphrase) = input.wants_passphrase() else {
+    ) -> Result<Option<DecryptionKey>> {
+        let Some(wants_passphrase) = input.needs_passphrase() else {
             return Ok(None);
         };
         if let Some(path) = &self.identity {
-            return Ok(Some(Opener::Identities(Identity::all_in(
+            return Ok(Some(DecryptionKey::Identities(Identity::parse_key_file(
                 &read_secret_file("--identity", path)?,
             )?)));
         }
@@ -104,7 +104,7 @@ impl DecryptionFlags {
             }
             None => prompt_passphrase("Passphrase for the backup: ").await?,
         };
-        Ok(Some(Opener::Passphrase(passphrase)))
+        Ok(Some(DecryptionKey::Passphrase(passphrase)))
     }
 }
 
@@ -120,12 +120,15 @@ fn configured_passphrase(file: Option<&Path>) -> Result<Option<String>> {
 }
 
 fn read_secret_file(flag: &str, path: &Path) -> Result<String> {
-    data::read(path)
+    data::read_file_or_stdin(path)
         .map_err(|error| error.message)
         .and_then(|bytes| text::decode(bytes).map_err(|e| format!("{}: {e}", path.display())))
         .map_err(|message| Error::invalid(flag, message))
 }
 
 async fn prompt_passphrase(prompt: &'static str) -> Result<String> {
-    read_input("passphrase", move || secret::read(prompt, LINE_BYTES_MAX)).await
+    read_input("passphrase", move || {
+        secret::read_secret(prompt, LINE_BYTES_MAX)
+    })
+    .await
 }

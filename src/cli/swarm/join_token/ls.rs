@@ -1,7 +1,7 @@
 //! `skep swarm join-token ls`
 
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 
 use crate::cli::values::join_pairs;
 use crate::cli::{CommandResult, Session};
@@ -21,11 +21,11 @@ pub struct Args {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::shown("ID", "ID"),
-    Column::shown("Role", "ROLE"),
-    Column::shown("Labels", "LABELS"),
-    Column::shown("CreatedAt", "CREATED"),
-    Column::extra("Token", "TOKEN"),
+    Column::visible("ID", "ID"),
+    Column::visible("Role", "ROLE"),
+    Column::visible("Labels", "LABELS"),
+    Column::visible("CreatedAt", "CREATED"),
+    Column::hidden("Token", "TOKEN"),
 ];
 
 pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -43,5 +43,5 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
             token.token.clone(),
         ]);
     }
-    Ok(ui.data(&listing.render(args.format.as_deref())?)?)
+    Ok(ui.write_text(&listing.render(args.format.as_deref())?)?)
 }

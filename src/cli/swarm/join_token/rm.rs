@@ -30,7 +30,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             token: token.clone(),
         });
         if each.record(ui, client.write(verb).await).is_some() {
-            ui.line(&token)?;
+            ui.write_line(&token)?;
         }
     }
     each.finish()

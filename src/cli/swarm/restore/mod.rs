@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use self::only::{BackupSource, ObjectSelector};
 use super::backup::secret::DecryptionFlags;
-use crate::backup::{Content, Input};
+use crate::backup::{BackupInput, DecryptedContent};
 use crate::cli::converge::WaitFlags;
 use crate::cli::values::parse_enum_value;
 use crate::cli::{CommandResult, Session};
@@ -68,11 +68,11 @@ pub struct Args {
 
 impl Args {
     /// Opens the backup, and checks its key and kind. `may_ask`: for the passphrase.
-    async fn open_backup(&self, may_ask: bool) -> Result<Content> {
-        let input = Input::open(&self.file)?;
+    async fn open_backup(&self, may_ask: bool) -> Result<DecryptedContent> {
+        let input = BackupInput::open(&self.file)?;
         let is_silent = !may_ask || self.file == Path::new("-");
         let opener = self.open.read_decryption_key(&input, is_silent).await?;
-        input.content(opener.as_ref())
+        input.decrypt(opener.as_ref())
     }
 }
 
@@ -86,7 +86,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         let apply = args.apply.then_some(&args.waiting);
         return only::run(ui, &client, source, &args.only, apply).await;
     }
-    client.local("swarm restore")?;
+    client.daemon_client("swarm restore")?;
     if client.info().await?.state() != SwarmState::Inactive {
         // Nobody enters a passphrase in vain, or is told to leave the swarm for the wrong file.
         let hint = match args.open_backup(false).await {
@@ -119,21 +119,21 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         read.map_err(|e| Error::internal(format!("failed to read the backup: {e}")))??;
     }
     let restored = restored?;
-    ui.data(&format!(
+    ui.write_text(&format!(
         "Swarm restored as it was {}: current node ({}) is now its only manager, at {}.\n",
         human::ago(ui.now_ns(), restored.at_ns).to_lowercase(),
         restored.node_id,
         restored.addr
     ))?;
     if !restored.lost.is_empty() {
-        ui.data(&format!(
+        ui.write_text(&format!(
             "\nThe previous managers are listed as down: {}.\n'skep node rm' removes them; 'skep \
              swarm join-token manager' adds new ones.\n",
             restored.lost.join(", ")
         ))?;
     }
     if !restored.awaited.is_empty() {
-        ui.data(&format!(
+        ui.write_text(&format!(
             "\nWorkers that know the managers by name reconnect automatically. On each of the \
              others, run the following command:\n\n    skep swarm rejoin {}\n\nTheir containers \
              keep running in the meantime. Waiting for: {}\n",
@@ -147,14 +147,18 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 /// Sends the backup to the daemon, which refuses an incomplete one. Decodes it here as well, so
 /// that errors name the file.
 fn send_backup(
-    mut content: Content,
+    mut content: DecryptedContent,
     options: RestoreOptions,
     requests: &mpsc::Sender<RestoreRequest>,
 ) -> Result<()> {
     let (mut options, mut decoder) = (Some(options), Decoder::default());
-    while let Some(data) = content.piece()? {
+    while let Some(data) = content.next_chunk()? {
         decoder.push(&data);
-        while decoder.next_item().map_err(|e| content.named(e))?.is_some() {}
+        while decoder
+            .next_item()
+            .map_err(|e| content.annotate_error(e))?
+            .is_some()
+        {}
         let request = RestoreRequest {
             options: options.take(),
             data: data.into(),
@@ -164,5 +168,5 @@ fn send_backup(
             return Ok(());
         }
     }
-    decoder.finish().map_err(|e| content.named(e))
+    decoder.finish().map_err(|e| content.annotate_error(e))
 }

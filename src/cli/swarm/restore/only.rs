@@ -6,7 +6,7 @@ use skep_client::Client;
 use skep_docker::import::takeover::setup::create_secret_or_config;
 use skep_proto::backup::Item;
 use skep_proto::human;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -15,9 +15,9 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::volumes::BackedUpVolumes;
-use crate::backup::Content;
+use crate::backup::DecryptedContent;
 use crate::cli::CommandResult;
-use crate::cli::converge::{WaitFlags, converge};
+use crate::cli::converge::{WaitFlags, wait_for_convergence};
 use crate::cli::service::plan::{self, DryRunFlags, DryRunOutcome};
 use crate::cli::stack::apply::upsert_service_request;
 use crate::cli::stored_file::StoredSecretOrConfig;
@@ -46,7 +46,7 @@ pub fn parse_selector(text: &str) -> std::result::Result<ObjectSelector, String>
 
 /// Backup that objects are restored from.
 pub struct BackupSource {
-    pub content: Content,
+    pub content: DecryptedContent,
     /// Whether it may be one of another swarm.
     pub may_be_other: bool,
 }
@@ -75,7 +75,7 @@ pub async fn run(
     wanted: &[ObjectSelector],
     apply: Option<&WaitFlags>,
 ) -> CommandResult {
-    let file = source.content.name().to_owned();
+    let file = source.content.file_name().to_owned();
     let mut taken = read_selected_objects(source.content, wanted)?;
     if !source.may_be_other {
         require_same_swarm(&file, &taken.head, client.cluster().await?.id())?;
@@ -88,7 +88,7 @@ pub async fn run(
     for object in &taken.objects {
         if let Some(object::Object::Service(service)) = &object.object {
             for step in taken.volumes.plan_steps(client, service.id()).await? {
-                ui.line(&step.what)?;
+                ui.write_line(&step.what)?;
                 if let Some(verb) = step.verb {
                     outcome = outcome.max(DryRunOutcome::Something);
                     verbs.push(verb);
@@ -106,7 +106,7 @@ pub async fn run(
             continue;
         }
         let step = plan_restore_step(client, object).await?;
-        ui.line(&step.what)?;
+        ui.write_line(&step.what)?;
         if let Some(verb) = step.verb {
             outcome = outcome.max(DryRunOutcome::Something);
             if matches!(verb, Verb::CreateFile(_) | Verb::CreateNetwork(_)) {
@@ -129,14 +129,17 @@ pub async fn run(
             &response.warnings,
         );
         if is_service {
-            converge(ui, client, &response.id, waiting).await?;
+            wait_for_convergence(ui, client, &response.id, waiting).await?;
         }
     }
     Ok(())
 }
 
 /// Reads the objects to restore from the whole backup, so that an incomplete one is refused.
-fn read_selected_objects(content: Content, wanted: &[ObjectSelector]) -> Result<SelectedObjects> {
+fn read_selected_objects(
+    content: DecryptedContent,
+    wanted: &[ObjectSelector],
+) -> Result<SelectedObjects> {
     let mut taken = SelectedObjects::default();
     content.for_each_item(|item| {
         let object = match item {

@@ -8,7 +8,7 @@ use skep_proto::{Error, Result};
 
 /// Result of probing a host.
 #[derive(Debug, Default)]
-pub(super) struct Facts {
+pub(super) struct HostFacts {
     pub system: String,
     /// Architecture as the kernel names it: `x86_64`.
     pub machine: String,
@@ -23,7 +23,7 @@ pub(super) struct Facts {
     pub info: Info,
 }
 
-impl Facts {
+impl HostFacts {
     pub(super) fn parse(text: &str) -> Result<Self> {
         let mut facts = Self::default();
         for (key, value) in text.lines().filter_map(|line| line.split_once('=')) {
@@ -43,7 +43,7 @@ impl Facts {
         Ok(facts)
     }
 
-    pub(super) fn has(&self, program: &str) -> bool {
+    pub(super) fn has_program(&self, program: &str) -> bool {
         self.programs.contains(program)
     }
 }
@@ -87,7 +87,7 @@ pub(super) enum State {
 
 /// The swarm as a manager lists it.
 #[derive(Debug)]
-pub(super) struct Roster {
+pub(super) struct SwarmMembers {
     /// Advertised addresses of the managers.
     pub managers: Vec<String>,
     pub nodes: Vec<Node>,
@@ -106,7 +106,7 @@ pub(super) struct Node {
     pub problem: String,
 }
 
-impl Roster {
+impl SwarmMembers {
     pub(super) fn parse(text: &str) -> Result<Self> {
         let mut lines = text.lines();
         let managers = lines.next().unwrap_or_default().split_whitespace();

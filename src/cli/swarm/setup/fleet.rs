@@ -12,20 +12,20 @@ use crate::ui::Progress;
 const CONNECTIONS_MAX: usize = 8;
 
 /// The hosts of the command line, known by their position.
-pub(super) struct Fleet<'a> {
+pub(super) struct HostTracker<'a> {
     names: &'a [String],
-    board: Mutex<Board<'a>>,
+    board: Mutex<HostProgress<'a>>,
 }
 
-struct Board<'a> {
+struct HostProgress<'a> {
     progress: Progress<'a>,
     rows: BTreeMap<String, String>,
     errors: BTreeMap<usize, Error>,
 }
 
-impl<'a> Fleet<'a> {
+impl<'a> HostTracker<'a> {
     pub(super) fn new(names: &'a [String], progress: Progress<'a>) -> Self {
-        let board = Mutex::new(Board {
+        let board = Mutex::new(HostProgress {
             progress,
             rows: BTreeMap::new(),
             errors: BTreeMap::new(),
@@ -33,12 +33,12 @@ impl<'a> Fleet<'a> {
         Self { names, board }
     }
 
-    pub(super) fn name(&self, host: usize) -> &'a str {
+    pub(super) fn host_name(&self, host: usize) -> &'a str {
         self.names.get(host).map_or("", String::as_str)
     }
 
     /// Returns the hosts that have not failed.
-    pub(super) fn usable(&self) -> Vec<usize> {
+    pub(super) fn usable_hosts(&self) -> Vec<usize> {
         let board = self.board.lock();
         let all = 0..self.names.len();
         all.filter(|host| !board.errors.contains_key(host))
@@ -46,32 +46,32 @@ impl<'a> Fleet<'a> {
     }
 
     /// Sets the text of a host's row.
-    pub(super) fn show(&self, host: usize, text: &str) {
+    pub(super) fn set_status(&self, host: usize, text: &str) {
         let width = self.names.iter().map(String::len).max().unwrap_or(0);
-        let row = format!("{:width$}  {text}", self.name(host));
-        let Board { progress, rows, .. } = &mut *self.board.lock();
+        let row = format!("{:width$}  {text}", self.host_name(host));
+        let HostProgress { progress, rows, .. } = &mut *self.board.lock();
         rows.insert(format!("{host:08}"), row);
-        progress.rows(rows);
+        progress.set_rows(rows);
     }
 
     /// Returns the value of a step, or marks its host as failed.
-    pub(super) fn record<T>(&self, host: usize, result: Result<T>) -> Option<T> {
+    pub(super) fn record_result<T>(&self, host: usize, result: Result<T>) -> Option<T> {
         let failed = |mut error: Error| {
-            self.show(host, "failed");
-            error.message = format!("{}: {}", self.name(host), error.message);
+            self.set_status(host, "failed");
+            error.message = format!("{}: {}", self.host_name(host), error.message);
             self.board.lock().errors.insert(host, error);
         };
         result.map_err(failed).ok()
     }
 
     /// Runs a step on the hosts, and returns the values of those where it succeeded.
-    pub(super) async fn run_on_each<T>(
+    pub(super) async fn run_on_hosts<T>(
         &self,
         hosts: impl IntoIterator<Item = usize>,
         step: impl AsyncFn(usize) -> Result<T>,
     ) -> BTreeMap<usize, T> {
         let step = &step;
-        let run = |host| async move { Some((host, self.record(host, step(host).await)?)) };
+        let run = |host| async move { Some((host, self.record_result(host, step(host).await)?)) };
         let steps = stream::iter(hosts).map(run);
         let done: Vec<_> = steps.buffer_unordered(CONNECTIONS_MAX).collect().await;
         done.into_iter().flatten().collect()
@@ -80,7 +80,7 @@ impl<'a> Fleet<'a> {
     /// Ends the display, and returns the errors in the order of the hosts.
     pub(super) fn finish(self) -> Vec<Error> {
         let board = self.board.into_inner();
-        board.progress.end();
+        board.progress.finish();
         board.errors.into_values().collect()
     }
 }

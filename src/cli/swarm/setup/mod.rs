@@ -16,10 +16,10 @@ mod tests;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use skep_client::{Contexts, Target};
+use skep_client::{ConnectTarget, Contexts};
 
-use self::fleet::Fleet;
-use self::steps::Swarm;
+use self::fleet::HostTracker;
+use self::steps::ProvisionedSwarm;
 use crate::cli::values::format_count;
 use crate::cli::{CommandResult, Session, exit_if_failed};
 use crate::ui::Ui;
@@ -73,15 +73,15 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let contexts = Contexts::for_user()?;
     if let Some(name) = &args.name {
-        context::check_name(&contexts, name)?;
+        context::validate_context_name(&contexts, name)?;
     }
     let known = context::list_contexts(&contexts)?;
 
-    let fleet = Fleet::new(&args.hosts, ui.progress(false));
-    let swarm = Box::pin(steps::set_up(&args, &fleet, &known)).await;
+    let fleet = HostTracker::new(&args.hosts, ui.progress(false));
+    let swarm = Box::pin(steps::set_up_swarm(&args, &fleet, &known)).await;
     if swarm.is_err() {
-        for host in fleet.usable() {
-            fleet.show(host, "skipped");
+        for host in fleet.usable_hosts() {
+            fleet.set_status(host, "skipped");
         }
     }
     let errors = fleet.finish();
@@ -98,8 +98,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ));
         ui.hint("allow this machine to reach the managers on port 2377/tcp, then try again");
     }
-    let target = session.target();
-    if !matches!(target, Ok(Target::Managers { bundle, .. }) if bundle.name == swarm.context) {
+    let target = session.connection_target();
+    if !matches!(target, Ok(ConnectTarget::Managers { bundle, .. }) if bundle.name == swarm.context)
+    {
         ui.warning("SKEP_SOCKET, SKEP_CONTEXT or a flag overrides the current context");
     }
     if !errors.is_empty() {
@@ -112,10 +113,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     exit_if_failed(!errors.is_empty())
 }
 
-fn print_swarm(ui: &mut Ui, swarm: &Swarm) -> CommandResult {
+fn print_swarm(ui: &mut Ui, swarm: &ProvisionedSwarm) -> CommandResult {
     let managers = swarm.roster.managers.len();
     let workers = swarm.roster.nodes.len().saturating_sub(managers);
-    ui.line(&format!(
+    ui.write_line(&format!(
         "Swarm {} has {} and {}.",
         swarm.cluster_id,
         format_count(managers as u64, "manager"),

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::v1::Role;
 use skep_proto::{Error, Result};
 
-use super::facts::{Info, Node, Roster, State};
+use super::facts::{Info, Node, State, SwarmMembers};
 
 /// Name of a new context, unless `--name` is given.
 const CONTEXT_NAME: &str = "swarm";
 
 /// A context on the operator's machine.
 #[derive(Debug)]
-pub(super) struct KnownContext {
+pub(super) struct SavedContext {
     pub name: String,
     pub cluster_id: String,
     pub is_administrator: bool,
@@ -22,7 +22,7 @@ pub(super) struct KnownContext {
 
 /// The swarm to set up.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Goal {
+pub(super) struct SetupTarget {
     /// Id of the swarm; `None` if it has to be created.
     pub cluster_id: Option<String>,
     /// Name of its context.
@@ -34,9 +34,9 @@ pub(super) struct Goal {
 pub(super) fn choose_swarm(
     hosts: &BTreeMap<usize, Info>,
     listed: usize,
-    contexts: &[KnownContext],
+    contexts: &[SavedContext],
     name: Option<&str>,
-) -> Result<Goal> {
+) -> Result<SetupTarget> {
     let mut swarms: BTreeSet<&str> = hosts.values().map(|h| &*h.swarm.cluster_id).collect();
     swarms.remove("");
     let wanted = name.unwrap_or(CONTEXT_NAME);
@@ -52,7 +52,7 @@ pub(super) fn choose_swarm(
         }
         None => swarms.first().copied(),
     };
-    let fits = |context: &&KnownContext| {
+    let fits = |context: &&SavedContext| {
         Some(&*context.cluster_id) == cluster_id && context.is_administrator
     };
     let any = || contexts.iter().find(fits).filter(|_| name.is_none());
@@ -84,7 +84,7 @@ pub(super) fn choose_swarm(
             .hint("fix the failed host, or remove it from the host list"));
         }
     }
-    Ok(Goal {
+    Ok(SetupTarget {
         cluster_id: cluster_id.map(str::to_owned),
         context: context.to_owned(),
     })
@@ -113,7 +113,7 @@ pub(super) fn check_membership(info: &Info, cluster_id: Option<&str>) -> Result<
 }
 
 /// Checks that a host can become a node of a swarm whose managers run `version`.
-pub(super) fn check_newcomer(info: &Info, version: &str) -> Result<()> {
+pub(super) fn check_host_can_join(info: &Info, version: &str) -> Result<()> {
     if !info.engine_error.is_empty() {
         let message = format!("the Docker Engine is unavailable: {}", info.engine_error);
         return Err(
@@ -156,7 +156,7 @@ pub(super) fn assign_roles(
 }
 
 /// Returns the node of a host if the managers see it ready, and as a manager if it should be one.
-pub(super) fn find_ready_node<'a>(roster: &'a Roster, info: &Info) -> Result<&'a Node> {
+pub(super) fn find_ready_node<'a>(roster: &'a SwarmMembers, info: &Info) -> Result<&'a Node> {
     let id = &info.swarm.node_id;
     let node = roster.nodes.iter().find(|node| node.id == *id);
     let node = node.ok_or_else(|| {

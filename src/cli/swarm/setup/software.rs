@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use skep_proto::{Error, Result};
 
-use super::facts::{Facts, Info, State, parse_json};
+use super::facts::{HostFacts, Info, State, parse_json};
 use super::ssh::Ssh;
 
 const UNIT: &str = include_str!("../../../../deploy/skep.service");
@@ -16,7 +16,7 @@ const PACKAGE_HINT: &str = "pass --package FILE.deb";
 
 /// Source of an installation.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Software<'a> {
+pub(super) enum InstallSource<'a> {
     Package(&'a Path),
     OwnBinary,
 }
@@ -36,11 +36,11 @@ pub(super) fn check_package(path: &Path) -> Result<()> {
 
 /// Returns what a host needs, if anything. A member of a swarm is never changed. `own` is the
 /// operating system and architecture of this binary; the host tries it again before installing it.
-pub(super) fn choose_software<'a>(
-    facts: &Facts,
+pub(super) fn choose_install_source<'a>(
+    facts: &HostFacts,
     packages: &'a [PathBuf],
     own: (&str, &str),
-) -> Result<Option<Software<'a>>> {
+) -> Result<Option<InstallSource<'a>>> {
     if facts.info.swarm.state != State::Inactive {
         return Ok(None);
     }
@@ -48,15 +48,15 @@ pub(super) fn choose_software<'a>(
         return Err(Error::precondition("the host is in a Docker Swarm")
             .hint("migrate with skep import, or run docker swarm leave on the host"));
     }
-    if facts.has("skep") && packages.is_empty() {
+    if facts.has_program("skep") && packages.is_empty() {
         return Ok(None);
     }
-    if !facts.has("systemd") {
+    if !facts.has_program("systemd") {
         return Err(Error::unsupported("the host does not run systemd")
             .hint("start skep daemon on the host manually, and omit --package"));
     }
     if !packages.is_empty() {
-        return choose_package(facts, packages).map(|path| Some(Software::Package(path)));
+        return choose_package(facts, packages).map(|path| Some(InstallSource::Package(path)));
     }
     // Kernel and compiler have different names for other architectures.
     let is_comparable = matches!(facts.machine.as_str(), "x86_64" | "aarch64");
@@ -69,7 +69,7 @@ pub(super) fn choose_software<'a>(
         .hint(PACKAGE_HINT));
     }
     let mut missing = vec!["dockerd", "ip", "nft", "iptables"];
-    missing.retain(|program| !facts.has(program));
+    missing.retain(|program| !facts.has_program(program));
     if !missing.is_empty() {
         return Err(
             Error::precondition(format!("the host is missing {}", missing.join(", "))).hint(
@@ -80,11 +80,11 @@ pub(super) fn choose_software<'a>(
             ),
         );
     }
-    Ok(Some(Software::OwnBinary))
+    Ok(Some(InstallSource::OwnBinary))
 }
 
-fn choose_package<'a>(facts: &Facts, packages: &'a [PathBuf]) -> Result<&'a Path> {
-    if !facts.has("apt-get") {
+fn choose_package<'a>(facts: &HostFacts, packages: &'a [PathBuf]) -> Result<&'a Path> {
+    if !facts.has_program("apt-get") {
         return Err(Error::unsupported(
             "the host cannot install a Debian package: it has no apt-get",
         )
@@ -102,7 +102,7 @@ fn choose_package<'a>(facts: &Facts, packages: &'a [PathBuf]) -> Result<&'a Path
     })
 }
 
-impl Software<'_> {
+impl InstallSource<'_> {
     /// Installs Skep and starts its daemon. Refuses another version than `version`, unless that is
     /// empty.
     pub(super) async fn install(&self, ssh: &Ssh, host: &str, version: &str) -> Result<Info> {

@@ -55,7 +55,7 @@ pub(super) fn parse_destination(text: &str) -> Result<String, String> {
 
 impl Ssh {
     /// Calls a function of the script, and returns its output.
-    pub(super) async fn call(&self, host: &str, words: &[&str]) -> Result<String> {
+    pub(super) async fn call_script_function(&self, host: &str, words: &[&str]) -> Result<String> {
         self.run_script(host, words, tokio::io::empty(), STEP_TIMEOUT)
             .await
     }
@@ -69,15 +69,17 @@ impl Ssh {
     }
 
     /// Returns the name or address that `ssh` connects to for a destination.
-    pub(super) async fn resolve(&self, host: &str) -> Option<String> {
-        let mut command = self.command();
+    pub(super) async fn resolve_hostname(&self, host: &str) -> Option<String> {
+        let mut command = self.base_command();
         command.args(["-G", "--", host]);
-        let (_, settings, _) = run(command, tokio::io::empty(), STEP_TIMEOUT).await.ok()?;
+        let (_, settings, _) = run_with_timeout(command, tokio::io::empty(), STEP_TIMEOUT)
+            .await
+            .ok()?;
         let mut lines = settings.lines();
         lines.find_map(|line| Some(line.strip_prefix("hostname ")?.to_owned()))
     }
 
-    fn command(&self) -> Command {
+    fn base_command(&self) -> Command {
         let mut command = Command::new("ssh");
         if let Some(path) = &self.ssh_config {
             command.arg("-F").arg(path);
@@ -105,10 +107,10 @@ impl Ssh {
         timeout: Duration,
     ) -> Result<String> {
         let script = build_script(words);
-        let mut command = self.command();
+        let mut command = self.base_command();
         command.args(["--", host, &remote_command(script.len())]);
         let input = script.as_bytes().chain(upload);
-        let (status, out, err) = run(command, input, timeout).await?;
+        let (status, out, err) = run_with_timeout(command, input, timeout).await?;
         match out.split_once(MARKER) {
             Some((_, out)) if status.success() => Ok(out.to_owned()),
             started => Err(describe_failure(
@@ -139,7 +141,7 @@ fn build_script(words: &[&str]) -> String {
 }
 
 /// Runs `ssh` to its end; returns its status, stdout and stderr.
-async fn run(
+async fn run_with_timeout(
     mut command: Command,
     mut input: impl AsyncRead + Unpin,
     timeout: Duration,
@@ -237,7 +239,7 @@ mod tests {
         let shell = |script: &str| {
             let mut command = Command::new("sh");
             command.args(["-c", script]);
-            run(command, tokio::io::empty(), STEP_TIMEOUT)
+            run_with_timeout(command, tokio::io::empty(), STEP_TIMEOUT)
         };
         assert_eq!(shell(&script).await.unwrap().1, format!("{MARKER}{text}"));
         let (status, out, _) = shell(&script[..script.len() - 2]).await.unwrap();

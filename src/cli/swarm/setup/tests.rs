@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use skep_proto::Result;
 use skep_proto::v1::Role;
 
-use super::facts::{Facts, Info, Membership, Roster, State};
+use super::facts::{HostFacts, Info, Membership, State, SwarmMembers};
 use super::parse_network;
-use super::plan::{self, KnownContext};
-use super::software::{Software, check_package, choose_software};
+use super::plan::{self, SavedContext};
+use super::software::{InstallSource, check_package, choose_install_source};
 
 /// Returns the info of a manager of this swarm, or of a host without one if it is empty.
 fn info(cluster_id: &str) -> Info {
@@ -33,7 +33,7 @@ fn choose(hosts: &str, contexts: &str, name: Option<&str>) -> String {
     let answered = words().enumerate().filter(|(_, word)| *word != "?");
     let answered = answered.map(|(host, word)| (host, info(word.trim_matches('-'))));
     let contexts = contexts.split(' ').filter_map(|word| word.split_once('='));
-    let contexts = Vec::from_iter(contexts.map(|(name, swarm)| KnownContext {
+    let contexts = Vec::from_iter(contexts.map(|(name, swarm)| SavedContext {
         name: name.into(),
         cluster_id: swarm.trim_matches('!').into(),
         is_administrator: !swarm.ends_with('!'),
@@ -109,10 +109,10 @@ fn hosts_that_cannot_be_nodes_are_refused() {
     assert_refused(plan::check_membership(&host, Some("b")), "another swarm");
     host.swarm.state = State::Locked;
     assert_refused(plan::check_membership(&host, Some("a")), "locked");
-    assert!(plan::check_newcomer(&host, "0.1.0").is_ok());
-    assert_refused(plan::check_newcomer(&host, "0.2.0"), "Skep 0.1.0");
+    assert!(plan::check_host_can_join(&host, "0.1.0").is_ok());
+    assert_refused(plan::check_host_can_join(&host, "0.2.0"), "Skep 0.1.0");
     host.engine_error = "no socket".into();
-    assert_refused(plan::check_newcomer(&host, "0.1.0"), "no socket");
+    assert_refused(plan::check_host_can_join(&host, "0.1.0"), "no socket");
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn a_node_is_ready_when_the_managers_say_so() {
             "a:2377 \n{{\"ID\":\"{id}\",\"Hostname\":\"a\",\"Status\":\"{status}\",\
              \"ManagerStatus\":\"{manager}\"}}\n"
         );
-        plan::find_ready_node(&Roster::parse(&text).unwrap(), &info("a")).map(|_| ())
+        plan::find_ready_node(&SwarmMembers::parse(&text).unwrap(), &info("a")).map(|_| ())
     };
     assert!(find("n1", "Ready", "Leader").is_ok());
     assert_refused(find("n1", "Down", "Reachable"), "is down");
@@ -138,30 +138,36 @@ fn software_fits_the_host() {
     let host = |programs: &str| {
         let programs = programs.replace(' ', "\nhas=");
         let text = format!("machine=x86_64\narchitecture=amd64\ninfo=\nhas={programs}");
-        Facts::parse(&text).unwrap()
+        HostFacts::parse(&text).unwrap()
     };
     let packages = ["a_arm64.deb", "a_amd64.deb", "a_i386.deb"].map(PathBuf::from);
-    let binary = choose_software(&host(ALL), &[], OWN);
-    assert_eq!(binary.unwrap(), Some(Software::OwnBinary));
-    let package = choose_software(&host("systemd apt-get"), &packages, ("macos", "aarch64"));
-    assert_eq!(package.unwrap(), Some(Software::Package(&packages[1])));
-    assert_eq!(choose_software(&host("skep"), &[], OWN).unwrap(), None);
+    let binary = choose_install_source(&host(ALL), &[], OWN);
+    assert_eq!(binary.unwrap(), Some(InstallSource::OwnBinary));
+    let package = choose_install_source(&host("systemd apt-get"), &packages, ("macos", "aarch64"));
+    assert_eq!(package.unwrap(), Some(InstallSource::Package(&packages[1])));
+    assert_eq!(
+        choose_install_source(&host("skep"), &[], OWN).unwrap(),
+        None
+    );
     let mut member = host(ALL);
     member.info = info("a");
-    assert_eq!(choose_software(&member, &packages, OWN).unwrap(), None);
+    assert_eq!(
+        choose_install_source(&member, &packages, OWN).unwrap(),
+        None
+    );
 
     for own in [("macos", "x86_64"), ("linux", "aarch64")] {
-        assert_refused(choose_software(&host(ALL), &[], own), "cannot run on");
+        assert_refused(choose_install_source(&host(ALL), &[], own), "cannot run on");
     }
-    let refused = |facts: &Facts, packages: &[PathBuf], words| {
-        assert_refused(choose_software(facts, packages, OWN), words);
+    let refused = |facts: &HostFacts, packages: &[PathBuf], words| {
+        assert_refused(choose_install_source(facts, packages, OWN), words);
     };
     refused(&host("systemd ip iptables"), &[], "missing dockerd, nft");
     refused(&host("apt-get"), &packages, "systemd");
     refused(&host("systemd"), &packages, "no apt-get");
     let others = [packages[0].clone(), packages[2].clone()];
     refused(&host(ALL), &others, "no package matches architecture amd64");
-    let docker = Facts::parse("docker-swarm=active").unwrap();
+    let docker = HostFacts::parse("docker-swarm=active").unwrap();
     refused(&docker, &[], "Docker Swarm");
 }
 

@@ -56,7 +56,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         backup_ns: by_hand.max(scheduled),
         now_ns: ui.now_ns(),
     });
-    ui.data(&plan.to_text())?;
+    ui.write_text(&plan.to_text())?;
     exit_if_failed(args.check && !plan.is_ready())
 }
 
@@ -65,7 +65,7 @@ async fn finish_upgrade(client: &Client, ui: &mut Ui) -> CommandResult {
     let known = nodes.iter().filter_map(|node| node.manager.as_ref());
     let level = known.map(|manager| manager.level).max().unwrap_or(0).max(1);
     client.write(Verb::RaiseLevel(RaiseLevel { level })).await?;
-    ui.line(&format!("The swarm's state is at level {level}."))?;
+    ui.write_line(&format!("The swarm's state is at level {level}."))?;
     Ok(())
 }
 
@@ -80,7 +80,7 @@ async fn last_backup_time(client: &Client) -> Result<i64> {
         ..AuditRequest::default()
     };
     let read = async {
-        let mut records = client.audit(request).await?;
+        let mut records = client.stream_audit_log(request).await?;
         let mut last = 0;
         while let Some(message) = records.message().await? {
             if let Some(Item::Batch(batch)) = message.item {

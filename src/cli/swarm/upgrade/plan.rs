@@ -9,7 +9,7 @@ use skep_proto::v1::update_status::State;
 use skep_proto::v1::{Cluster, Node, NodeState, Reachability, Service, Task, TaskState};
 
 use crate::cli::values::or_if_empty;
-use crate::ui::table::{columns, natural};
+use crate::ui::table::{align_columns, natural_cmp};
 
 /// Age at which a backup is too old to upgrade with.
 const BACKUP_AGE_MAX: Duration = Duration::from_hours(24);
@@ -61,7 +61,7 @@ impl UpgradePlan {
         };
         hosts.sort_by(|a, b| {
             let by_role = place(a.role).cmp(&place(b.role));
-            by_role.then_with(|| natural(&a.name, &b.name))
+            by_role.then_with(|| natural_cmp(&a.name, &b.name))
         });
         let mut plan = Self {
             hosts,
@@ -71,7 +71,7 @@ impl UpgradePlan {
         plan.check_quorum(&seen.nodes);
         plan.check_backup(seen);
         plan.check_service_updates(&seen.services);
-        plan.check_state_level(&seen.cluster);
+        plan.note_downgrade_window(&seen.cluster);
         plan
     }
 
@@ -138,7 +138,7 @@ impl UpgradePlan {
         }
     }
 
-    fn check_state_level(&mut self, cluster: &Cluster) {
+    fn note_downgrade_window(&mut self, cluster: &Cluster) {
         let newest = self.hosts.iter().map(|host| host.level).max().unwrap_or(0);
         if cluster.level.max(1) < newest && self.next_host().is_none() {
             self.notes.push(
@@ -183,7 +183,7 @@ impl UpgradePlan {
             let cells = cells.filter(|cell| !cell.is_empty());
             rows.push(cells.map(str::to_owned).collect());
         }
-        let mut text = columns(&rows);
+        let mut text = align_columns(&rows);
         text.push('\n');
         for note in &self.notes {
             text.push_str(&format!("{note}\n"));

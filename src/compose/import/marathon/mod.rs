@@ -9,12 +9,12 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::field_use::Field;
-use super::file::Text;
+use super::field_use::TrackedField;
+use super::file::EscapedString;
 use super::read::{self, ScalarString};
-use super::remarks::Remarks;
+use super::remarks::ImportWarnings;
 use super::specs::{self, ImportedService, ImportedStack};
-use super::{Imported, probe, units};
+use super::{ImportOutput, probe, units};
 use crate::identity::clean_path;
 pub use types::UNSUPPORTED_KEYS;
 use types::{App, Port, Strategy, Value};
@@ -25,9 +25,9 @@ const DEPTH_MAX: usize = 32;
 const FREE_PORT: u16 = 20_000;
 
 #[derive(Default)]
-struct Import {
+struct MarathonImporter {
     stack: ImportedStack,
-    remarks: Remarks,
+    remarks: ImportWarnings,
     objects: read::ObjectReader,
     /// Service names by app path.
     names: BTreeMap<String, String>,
@@ -35,8 +35,8 @@ struct Import {
 }
 
 /// Converts an app, a list or a group of apps to a stack.
-pub fn import(text: &str) -> Result<Imported> {
-    let mut import = Import::default();
+pub fn import(text: &str) -> Result<ImportOutput> {
+    let mut import = MarathonImporter::default();
     for document in read::parse_documents(text)? {
         let apps = match document {
             serde_json::Value::Array(apps) => apps,
@@ -45,7 +45,7 @@ pub fn import(text: &str) -> Result<Imported> {
         for app in apps {
             let id = app.get("id").and_then(|id| id.as_str()).unwrap_or("/");
             let who = format!("app {id}");
-            let app: Field<App> = import.objects.read(&app, &who)?;
+            let app: TrackedField<App> = import.objects.read(&app, &who)?;
             import.convert_app("/", &app, 0)?;
         }
     }
@@ -53,7 +53,7 @@ pub fn import(text: &str) -> Result<Imported> {
     import
         .objects
         .report_unused_keys(UNSUPPORTED_KEYS, &mut import.remarks);
-    Ok(Imported::new(&import.stack, import.remarks))
+    Ok(ImportOutput::new(&import.stack, import.remarks))
 }
 
 /// Resolves an app's path relative to its group.
@@ -62,8 +62,8 @@ fn absolute_app_id(group: &str, id: &str) -> String {
     format!("/{}", clean_path(&format!("{group}/{id}")))
 }
 
-impl Import {
-    fn convert_app(&mut self, group: &str, app: &Field<App>, depth: usize) -> Result<()> {
+impl MarathonImporter {
+    fn convert_app(&mut self, group: &str, app: &TrackedField<App>, depth: usize) -> Result<()> {
         let id = absolute_app_id(group, &app.id);
         units::check_name_length("app", &id)?;
         if depth > DEPTH_MAX {
@@ -86,7 +86,7 @@ impl Import {
             self.remarks.add(&who, text);
             return Ok(());
         }
-        let name = units::unused_name(&self.stack.services, &id);
+        let name = units::unique_sanitized_name(&self.stack.services, &id);
         let service = self.build_service(&who, &name, app);
         self.stack.services.insert(name.clone(), service);
         let waits = app.dependencies.iter().map(|id| absolute_app_id(group, id));
@@ -132,7 +132,7 @@ impl Import {
             let value = match value {
                 Value::Word(word) => units::escape_template(word),
                 Value::Secret { secret } => {
-                    let text = Text::variable(name);
+                    let text = EscapedString::variable_reference(name);
                     let remark = format!(
                         "the secret {secret} is not in the file: give it as {} when you deploy",
                         text.as_str()

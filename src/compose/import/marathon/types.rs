@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use crate::import::field_use::Field;
-use crate::import::read::{ScalarString, UnsupportedKey, reported_key_rule, silent_key_rule};
+use crate::import::field_use::TrackedField;
+use crate::import::read::{
+    ScalarString, UnsupportedKey, ignore_key_silently, ignore_key_with_warning,
+};
 
 /// Value of an environment variable, or a reference to a secret.
 #[derive(Debug, Clone, Deserialize)]
@@ -20,33 +22,33 @@ blocks! { "camelCase":
     // App or group, depending on which keys are present.
     App {
         id: ScalarString,
-        apps: Vec<Field<App>>,
-        groups: Vec<Field<App>>,
+        apps: Vec<TrackedField<App>>,
+        groups: Vec<TrackedField<App>>,
         cmd: ScalarString,
         args: Vec<ScalarString>,
         user: ScalarString,
-        cpus: Field<f64>,
-        mem: Field<f64>,
-        gpus: Field<u64>,
-        instances: Field<Option<u64>>,
+        cpus: TrackedField<f64>,
+        mem: TrackedField<f64>,
+        gpus: TrackedField<u64>,
+        instances: TrackedField<Option<u64>>,
         env: BTreeMap<String, Value>,
         labels: BTreeMap<String, ScalarString>,
         container: Container,
         constraints: Vec<Vec<ScalarString>>,
-        health_checks: Vec<Field<Check>>,
+        health_checks: Vec<TrackedField<Check>>,
         upgrade_strategy: Option<Strategy>,
-        task_kill_grace_period_seconds: Field<Option<i64>>,
-        backoff_seconds: Field<Option<i64>>,
+        task_kill_grace_period_seconds: TrackedField<Option<i64>>,
+        backoff_seconds: TrackedField<Option<i64>>,
         dependencies: Vec<ScalarString>,
         networks: Vec<Network>,
-        ports: Field<Vec<u16>>,
-        port_definitions: Field<Vec<Definition>>,
-        require_ports: Field<bool>,
+        ports: TrackedField<Vec<u16>>,
+        port_definitions: TrackedField<Vec<Definition>>,
+        require_ports: TrackedField<bool>,
     }
 
     Network { mode: ScalarString, }
     // Port of an app on its host's network.
-    Definition { port: Field<u16>, protocol: ScalarString, name: ScalarString, }
+    Definition { port: TrackedField<u16>, protocol: ScalarString, name: ScalarString, }
 
     Container {
         docker: Docker,
@@ -57,7 +59,7 @@ blocks! { "camelCase":
     Docker {
         image: ScalarString,
         network: ScalarString,
-        privileged: Field<bool>,
+        privileged: TrackedField<bool>,
         port_mappings: Vec<Port>,
         parameters: Vec<Parameter>,
     }
@@ -65,9 +67,9 @@ blocks! { "camelCase":
     Parameter { key: ScalarString, value: ScalarString, }
 
     Port {
-        container_port: Field<u16>,
-        host_port: Field<u16>,
-        service_port: Field<u16>,
+        container_port: TrackedField<u16>,
+        host_port: TrackedField<u16>,
+        service_port: TrackedField<u16>,
         protocol: ScalarString,
         name: ScalarString,
     }
@@ -86,75 +88,75 @@ blocks! { "camelCase":
     Check {
         protocol: ScalarString,
         path: ScalarString,
-        port: Field<Option<u16>>,
-        port_index: Field<usize>,
+        port: TrackedField<Option<u16>>,
+        port_index: TrackedField<usize>,
         command: Command,
-        grace_period_seconds: Field<Option<i64>>,
-        interval_seconds: Field<Option<i64>>,
-        timeout_seconds: Field<Option<i64>>,
-        max_consecutive_failures: Field<Option<i64>>,
+        grace_period_seconds: TrackedField<Option<i64>>,
+        interval_seconds: TrackedField<Option<i64>>,
+        timeout_seconds: TrackedField<Option<i64>>,
+        max_consecutive_failures: TrackedField<Option<i64>>,
     }
 
     Command { value: ScalarString, }
 
     Strategy {
-        minimum_health_capacity: Field<Option<f64>>,
-        maximum_over_capacity: Field<Option<f64>>,
+        minimum_health_capacity: TrackedField<Option<f64>>,
+        maximum_over_capacity: TrackedField<Option<f64>>,
     }
 }
 
 const REGISTRY_AUTH: &str = "log in to the registry and deploy with --with-registry-auth";
 
 pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
-    silent_key_rule("version", "*"),
-    silent_key_rule("versionInfo", "*"),
-    silent_key_rule("tasksStaged", "*"),
-    silent_key_rule("tasksRunning", "*"),
-    silent_key_rule("tasksHealthy", "*"),
-    silent_key_rule("tasksUnhealthy", "*"),
-    silent_key_rule("deployments", "*"),
-    silent_key_rule("lastTaskFailure", "*"),
-    silent_key_rule("container.type", "*"),
-    silent_key_rule("disk", "*"),
-    silent_key_rule("executor", "*"),
-    silent_key_rule("backoffFactor", "*"),
-    silent_key_rule("maxLaunchDelaySeconds", "*"),
-    silent_key_rule("launchQueueLaunchRateLimit", "*"),
-    silent_key_rule("requirePorts", "*"),
-    silent_key_rule("networks.mode", "*"),
-    silent_key_rule("networks.name", "*"),
-    silent_key_rule("networks.labels", "*"),
-    silent_key_rule("portDefinitions.labels", "*"),
-    silent_key_rule("docker.forcePullImage", "*"),
-    silent_key_rule("killSelection", "*"),
-    silent_key_rule("unreachableStrategy", "*"),
-    silent_key_rule("tty", "*"),
-    silent_key_rule("persistent.size", "*"),
-    silent_key_rule("persistent.type", "*"),
-    silent_key_rule("external.provider", "*"),
-    silent_key_rule("portMappings.labels", "*"),
-    silent_key_rule("ignoreHttp1xx", "*"),
-    silent_key_rule("delaySeconds", "*"),
-    silent_key_rule("secrets", "*"),
-    silent_key_rule("enforceRole", "*"),
-    silent_key_rule("role", "*"),
-    reported_key_rule("fetch", "put the files into the image, or into configs"),
-    reported_key_rule("uris", "put the files into the image, or into configs"),
-    reported_key_rule("storeUrls", "put the files into the image, or into configs"),
-    reported_key_rule("acceptedResourceRoles", "use constraints to select nodes"),
-    reported_key_rule(
+    ignore_key_silently("version", "*"),
+    ignore_key_silently("versionInfo", "*"),
+    ignore_key_silently("tasksStaged", "*"),
+    ignore_key_silently("tasksRunning", "*"),
+    ignore_key_silently("tasksHealthy", "*"),
+    ignore_key_silently("tasksUnhealthy", "*"),
+    ignore_key_silently("deployments", "*"),
+    ignore_key_silently("lastTaskFailure", "*"),
+    ignore_key_silently("container.type", "*"),
+    ignore_key_silently("disk", "*"),
+    ignore_key_silently("executor", "*"),
+    ignore_key_silently("backoffFactor", "*"),
+    ignore_key_silently("maxLaunchDelaySeconds", "*"),
+    ignore_key_silently("launchQueueLaunchRateLimit", "*"),
+    ignore_key_silently("requirePorts", "*"),
+    ignore_key_silently("networks.mode", "*"),
+    ignore_key_silently("networks.name", "*"),
+    ignore_key_silently("networks.labels", "*"),
+    ignore_key_silently("portDefinitions.labels", "*"),
+    ignore_key_silently("docker.forcePullImage", "*"),
+    ignore_key_silently("killSelection", "*"),
+    ignore_key_silently("unreachableStrategy", "*"),
+    ignore_key_silently("tty", "*"),
+    ignore_key_silently("persistent.size", "*"),
+    ignore_key_silently("persistent.type", "*"),
+    ignore_key_silently("external.provider", "*"),
+    ignore_key_silently("portMappings.labels", "*"),
+    ignore_key_silently("ignoreHttp1xx", "*"),
+    ignore_key_silently("delaySeconds", "*"),
+    ignore_key_silently("secrets", "*"),
+    ignore_key_silently("enforceRole", "*"),
+    ignore_key_silently("role", "*"),
+    ignore_key_with_warning("fetch", "put the files into the image, or into configs"),
+    ignore_key_with_warning("uris", "put the files into the image, or into configs"),
+    ignore_key_with_warning("storeUrls", "put the files into the image, or into configs"),
+    ignore_key_with_warning("acceptedResourceRoles", "use constraints to select nodes"),
+    ignore_key_with_warning(
         "residency",
         "a task with its own volume returns to the node that holds it",
     ),
-    reported_key_rule(
+    ignore_key_with_warning(
         "ipAddress",
         "services in the stack reach each other by name",
     ),
-    reported_key_rule(
+    ignore_key_with_warning(
         "readinessChecks",
         "tasks have a single healthcheck, which also controls whether they receive connections",
     ),
-    reported_key_rule("pods", "define each container as a separate app"),
-    reported_key_rule("credential", REGISTRY_AUTH),
-    reported_key_rule("pullConfig", REGISTRY_AUTH),
+    ignore_key_with_warning("pods", "define each container as a separate app"),
+    ignore_key_with_warning("credential", REGISTRY_AUTH),
+    ignore_key_with_warning("pullConfig", REGISTRY_AUTH),
 ];

@@ -2,13 +2,13 @@
 
 use skep_proto::v1::{ContainerSpec, FileReference, Mount, MountType};
 
-use super::Import;
+use super::NomadImporter;
 use super::interpolate::GroupVariables;
 use super::types::{Group, Task, Template};
 use crate::import::units;
-use crate::variables::{Rules, Source};
+use crate::variables::{EnvFileDialect, EnvFileParser};
 
-impl Import {
+impl NomadImporter {
     /// Converts all mounts of a Nomad task.
     pub(super) fn convert_mounts(
         &mut self,
@@ -192,9 +192,9 @@ impl Import {
         // Skips lines that hold only a template's control expressions.
         let says = |(_, line): &(usize, &str)| line.contains('=') || !line.contains("{{");
         for (index, line) in text.lines().enumerate().filter(says) {
-            let source = Source {
+            let source = EnvFileParser {
                 file: &template.dest_path,
-                rules: Rules::Nomad,
+                rules: EnvFileDialect::Nomad,
                 outside: &|_| None,
                 warnings: &mut Vec::new(),
             };

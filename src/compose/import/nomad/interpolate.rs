@@ -62,7 +62,7 @@ impl GroupVariables {
     }
 
     /// Returns the container port for a label or a number.
-    pub fn port(&self, label: &str) -> Option<u16> {
+    pub fn resolve_port(&self, label: &str) -> Option<u16> {
         self.ports
             .get(label)
             .copied()

@@ -13,9 +13,9 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::remarks::Remarks;
+use super::remarks::ImportWarnings;
 use super::specs::{self, ImportedService, ImportedStack};
-use super::{Imported, read, units};
+use super::{ImportOutput, read, units};
 use interpolate::GroupVariables;
 use types::{Constraint, Group, Job, Spread, Update};
 pub use unsupported_keys::UNSUPPORTED_KEYS;
@@ -26,14 +26,14 @@ const PROGRESS_DEADLINE_NS: i64 = 600_000_000_000;
 const PRIORITY: i64 = 50;
 
 #[derive(Default)]
-struct Import {
+struct NomadImporter {
     stack: ImportedStack,
-    remarks: Remarks,
+    remarks: ImportWarnings,
     objects: read::ObjectReader,
 }
 
 /// Converts a Nomad job to a stack.
-pub fn import(text: &str) -> Result<Imported> {
+pub fn import(text: &str) -> Result<ImportOutput> {
     let as_json = |error: Error| {
         error.hint(
             "the job must be JSON: use nomad job run -output FILE.hcl, or nomad job inspect \
@@ -41,7 +41,7 @@ pub fn import(text: &str) -> Result<Imported> {
         )
     };
     let documents = read::parse_documents(text).map_err(as_json)?;
-    let mut import = Import::default();
+    let mut import = NomadImporter::default();
     for document in documents {
         // Nomad's API accepts a job wrapped in an object, and returns it without one.
         let document = if document.get("Job").is_some() {
@@ -60,10 +60,10 @@ pub fn import(text: &str) -> Result<Imported> {
     import
         .objects
         .report_unused_keys(UNSUPPORTED_KEYS, &mut import.remarks);
-    Ok(Imported::new(&import.stack, import.remarks))
+    Ok(ImportOutput::new(&import.stack, import.remarks))
 }
 
-impl Import {
+impl NomadImporter {
     fn convert_job(&mut self, job: &Job) -> Result<()> {
         units::check_name_length("job", &job.id)?;
         if self.stack.name.is_empty() {
@@ -86,8 +86,8 @@ impl Import {
             "batch" => base.set_mode("replicated-job", count),
             _ => base.set_mode("replicated", count),
         }
-        let is_job = base.spec.mode_word().ends_with("-job");
-        let is_global = base.spec.mode_word().starts_with("global");
+        let is_job = base.spec.mode_name().ends_with("-job");
+        let is_global = base.spec.mode_name().starts_with("global");
         base.spec.schedule = periodic::convert_schedule(job, &mut self.remarks);
         let priority = job.priority.unwrap_or(PRIORITY).saturating_sub(PRIORITY);
         base.placement().priority = priority.try_into().unwrap_or(i32::MAX);
@@ -117,7 +117,7 @@ impl Import {
             let text = format!(
                 "the port {label} has no number of its own: it is {}, which the variable \
                  NOMAD_PORT_{label} says",
-                facts.port(label).unwrap_or_default()
+                facts.resolve_port(label).unwrap_or_default()
             );
             self.remarks.add(&who, text);
         }

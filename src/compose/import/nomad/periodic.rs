@@ -3,10 +3,10 @@
 use skep_proto::v1::{Concurrency, Schedule};
 
 use super::types::Job;
-use crate::import::remarks::Remarks;
+use crate::import::remarks::ImportWarnings;
 
 /// Converts a job's `periodic` block, with all of its cron expressions.
-pub(super) fn convert_schedule(job: &Job, remarks: &mut Remarks) -> Option<Schedule> {
+pub(super) fn convert_schedule(job: &Job, remarks: &mut ImportWarnings) -> Option<Schedule> {
     let periodic = job.periodic.as_ref()?;
     let who = format!("job {}", job.id);
     let expressions: Vec<String> = std::iter::once(&periodic.spec)
@@ -30,7 +30,7 @@ pub(super) fn convert_schedule(job: &Job, remarks: &mut Remarks) -> Option<Sched
 
 /// Converts a cron expression. In Nomad, the last of six or seven fields is the year; in Skep, the
 /// first of six is the second.
-fn convert_cron(spec: &str, who: &str, remarks: &mut Remarks) -> String {
+fn convert_cron(spec: &str, who: &str, remarks: &mut ImportWarnings) -> String {
     let mut fields: Vec<&str> = spec.split_whitespace().collect();
     if fields.len() > 5
         && let Some(year) = fields.pop()

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use skep_proto::v1::Scaling;
 
-use super::Import;
+use super::NomadImporter;
 use super::types::Group;
 use crate::import::specs::ImportedService;
 
@@ -13,7 +13,7 @@ enum ScalingTarget {
     Memory(u32),
 }
 
-impl Import {
+impl NomadImporter {
     /// Converts a group's scaling policy, with targets for average CPU and memory use only.
     pub(super) fn convert_scaling(
         &mut self,
@@ -30,7 +30,7 @@ impl Import {
                 .remarks
                 .add(who, "the disabled scaling policy is ignored");
         }
-        if service.spec.mode_word().ends_with("-job") {
+        if service.spec.mode_name().ends_with("-job") {
             return self.remarks.add(
                 who,
                 "the scaling policy is ignored: jobs cannot be autoscaled",
@@ -69,7 +69,7 @@ impl Import {
             self.remarks.add(who, text);
         }
         // The number of replicas stays unset, because scaling by load sets it.
-        service.set_mode(service.spec.mode_word(), None);
+        service.set_mode(service.spec.mode_name(), None);
         service.spec.scaling = Some(scale);
         service.unparsed.scale_window = string_field(policy, "cooldown").to_owned();
     }

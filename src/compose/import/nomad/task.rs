@@ -3,10 +3,10 @@
 use skep_proto::Result;
 use skep_proto::v1::{DnsConfig, HealthCheck, PortMode};
 
-use super::Import;
+use super::NomadImporter;
 use super::interpolate::GroupVariables;
 use super::types::{Check, Config, Group, Service as NomadService, Task};
-use crate::import::field_use::Field;
+use crate::import::field_use::TrackedField;
 use crate::import::read::ScalarString;
 use crate::import::specs::{self, ImportedService};
 use crate::import::{probe, units};
@@ -16,14 +16,14 @@ const DRIVERS: &[&str] = &["docker", "podman", "containerd-driver"];
 /// Default time between the stop signal and the kill in Nomad, nanoseconds.
 const KILL_TIMEOUT_NS: i64 = 5_000_000_000;
 
-impl Import {
+impl NomadImporter {
     /// Converts a Nomad task to a service; `None` if its driver runs no containers.
     pub(super) fn convert_task(
         &mut self,
         group_who: &str,
         facts: &GroupVariables,
         group: &Group,
-        task: &Field<Task>,
+        task: &TrackedField<Task>,
         mut service: ImportedService,
     ) -> Result<Option<String>> {
         let who = match group.tasks.len() {
@@ -53,7 +53,7 @@ impl Import {
             container.env.push(format!("{name}={value}"));
         }
         for label in facts.auto_assigned_ports() {
-            let port = facts.port(label).unwrap_or_default();
+            let port = facts.resolve_port(label).unwrap_or_default();
             container.env.push(format!("NOMAD_PORT_{label}={port}"));
         }
         self.convert_resources(&who, task, &mut service);
@@ -77,7 +77,7 @@ impl Import {
             1 => group.name.to_string(),
             _ => format!("{}-{}", group.name, task.name),
         };
-        let name = units::unused_name(&self.stack.services, &name);
+        let name = units::unique_sanitized_name(&self.stack.services, &name);
         self.stack.services.insert(name.clone(), service);
         for known in known {
             let (alias, _) = facts.interpolate(&known.name, false);
@@ -196,7 +196,7 @@ impl Import {
                 let is_own = listed(task)
                     || old.iter().any(|n| std::ptr::eq(n, network))
                     || (is_first && !group.tasks.iter().any(|t| listed(t)));
-                if is_own && let Some(target) = facts.port(&port.label) {
+                if is_own && let Some(target) = facts.resolve_port(&port.label) {
                     // Nomad's ports are for both protocols.
                     for protocol in ["tcp", "udp"] {
                         // Only an unknown protocol fails.
@@ -280,9 +280,13 @@ fn health_check_command(facts: &GroupVariables, check: &Check, label: &str) -> O
                 "" => "http",
                 scheme => scheme,
             };
-            Some(probe::http_check(scheme, facts.port(label)?, &check.path))
+            Some(probe::http_check(
+                scheme,
+                facts.resolve_port(label)?,
+                &check.path,
+            ))
         }
-        "tcp" => facts.port(label).map(probe::tcp_check),
+        "tcp" => facts.resolve_port(label).map(probe::tcp_check),
         "script" => Some(probe::exec_check(
             std::iter::once(&check.command).chain(&check.args),
         )),

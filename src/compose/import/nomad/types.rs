@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use crate::import::field_use::Field;
+use crate::import::field_use::TrackedField;
 use crate::import::read::{OneOrMany, ScalarString};
 
 /// String map.
@@ -19,11 +19,11 @@ blocks! { "PascalCase":
         id: ScalarString,
         #[serde(rename = "Type")]
         kind: ScalarString,
-        priority: Field<Option<i64>>,
+        priority: TrackedField<Option<i64>>,
         constraints: Vec<Constraint>,
         spreads: Vec<Spread>,
         periodic: Option<Periodic>,
-        update: Field<Option<Update>>,
+        update: TrackedField<Option<Update>>,
         task_groups: Vec<Group>,
     }
 
@@ -38,36 +38,36 @@ blocks! { "PascalCase":
     Spread { attribute: ScalarString, }
 
     Periodic {
-        enabled: Field<Option<bool>>,
+        enabled: TrackedField<Option<bool>>,
         spec: ScalarString,
         specs: Vec<ScalarString>,
         time_zone: ScalarString,
-        prohibit_overlap: Field<bool>,
+        prohibit_overlap: TrackedField<bool>,
     }
 
     Update {
-        max_parallel: Field<Option<u64>>,
-        min_healthy_time: Field<i64>,
-        progress_deadline: Field<Option<i64>>,
-        auto_revert: Field<bool>,
-        auto_promote: Field<bool>,
-        canary: Field<u64>,
-        stagger: Field<i64>,
+        max_parallel: TrackedField<Option<u64>>,
+        min_healthy_time: TrackedField<i64>,
+        progress_deadline: TrackedField<Option<i64>>,
+        auto_revert: TrackedField<bool>,
+        auto_promote: TrackedField<bool>,
+        canary: TrackedField<u64>,
+        stagger: TrackedField<i64>,
     }
 
     Group {
         name: ScalarString,
-        count: Field<Option<u64>>,
+        count: TrackedField<Option<u64>>,
         constraints: Vec<Constraint>,
         spreads: Vec<Spread>,
         networks: Vec<Network>,
         services: Vec<Service>,
         restart_policy: Option<Restart>,
-        tasks: Vec<Field<Task>>,
+        tasks: Vec<TrackedField<Task>>,
         volumes: BTreeMap<String, Volume>,
-        update: Field<Option<Update>>,
-        shutdown_delay: Field<i64>,
-        scaling: Field<Option<Scaling>>,
+        update: TrackedField<Option<Update>>,
+        shutdown_delay: TrackedField<i64>,
+        scaling: TrackedField<Option<Scaling>>,
     }
 
     Scaling {
@@ -79,22 +79,22 @@ blocks! { "PascalCase":
     }
 
     Network { reserved_ports: Vec<Port>, dynamic_ports: Vec<Port>, }
-    Port { label: ScalarString, value: Field<u16>, to: Field<i32>, }
+    Port { label: ScalarString, value: TrackedField<u16>, to: TrackedField<i32>, }
 
     Volume {
         #[serde(rename = "Type")]
         kind: ScalarString,
         source: ScalarString,
-        read_only: Field<bool>,
+        read_only: TrackedField<bool>,
     }
 
-    Restart { attempts: Field<u64>, delay: Field<i64>, }
+    Restart { attempts: TrackedField<u64>, delay: TrackedField<i64>, }
 
     Service {
         name: ScalarString,
         port_label: ScalarString,
         tags: Vec<ScalarString>,
-        checks: Vec<Field<Check>>,
+        checks: Vec<TrackedField<Check>>,
         task_name: ScalarString,
     }
 
@@ -104,8 +104,8 @@ blocks! { "PascalCase":
         path: ScalarString,
         protocol: ScalarString,
         port_label: ScalarString,
-        interval: Field<i64>,
-        timeout: Field<i64>,
+        interval: TrackedField<i64>,
+        timeout: TrackedField<i64>,
         command: ScalarString,
         args: Vec<ScalarString>,
     }
@@ -119,36 +119,36 @@ blocks! { "PascalCase":
         constraints: Vec<Constraint>,
         resources: Resources,
         services: Vec<Service>,
-        templates: Vec<Field<Template>>,
-        kill_timeout: Field<Option<i64>>,
+        templates: Vec<TrackedField<Template>>,
+        kill_timeout: TrackedField<Option<i64>>,
         kill_signal: ScalarString,
-        shutdown_delay: Field<i64>,
+        shutdown_delay: TrackedField<i64>,
         lifecycle: Option<Lifecycle>,
         volume_mounts: Vec<VolumeMount>,
     }
 
     Resources {
         #[serde(rename = "MemoryMB")]
-        memory: Field<i64>,
+        memory: TrackedField<i64>,
         #[serde(rename = "MemoryMaxMB")]
-        memory_max: Field<i64>,
-        cores: Field<u64>,
+        memory_max: TrackedField<i64>,
+        cores: TrackedField<u64>,
         devices: Vec<Device>,
         // Location of a job's ports before groups had networks.
         networks: Vec<Network>,
     }
 
-    Device { name: ScalarString, count: Field<Option<u64>>, }
+    Device { name: ScalarString, count: TrackedField<Option<u64>>, }
 
     Template {
-        embedded_tmpl: Field<String>,
+        embedded_tmpl: TrackedField<String>,
         dest_path: ScalarString,
-        envvars: Field<bool>,
+        envvars: TrackedField<bool>,
         perms: ScalarString,
     }
 
-    Lifecycle { hook: ScalarString, sidecar: Field<bool>, }
-    VolumeMount { volume: ScalarString, destination: ScalarString, read_only: Field<bool>, }
+    Lifecycle { hook: ScalarString, sidecar: TrackedField<bool>, }
+    VolumeMount { volume: ScalarString, destination: ScalarString, read_only: TrackedField<bool>, }
 }
 
 blocks! { "snake_case":
@@ -162,10 +162,10 @@ blocks! { "snake_case":
         port_map: OneOrMany<BTreeMap<String, f64>>,
         volumes: Vec<ScalarString>,
         #[serde(alias = "mounts")]
-        mount: OneOrMany<Field<Mount>>,
+        mount: OneOrMany<TrackedField<Mount>>,
         work_dir: ScalarString,
         hostname: ScalarString,
-        privileged: Field<bool>,
+        privileged: TrackedField<bool>,
         cap_add: Vec<ScalarString>,
         cap_drop: Vec<ScalarString>,
         extra_hosts: Vec<ScalarString>,
@@ -176,12 +176,12 @@ blocks! { "snake_case":
         labels: OneOrMany<StringMap>,
         sysctl: OneOrMany<StringMap>,
         security_opt: Vec<ScalarString>,
-        tty: Field<bool>,
-        interactive: Field<bool>,
-        readonly_rootfs: Field<bool>,
-        init: Field<bool>,
-        pids_limit: Field<Option<i64>>,
-        shm_size: Field<Option<i64>>,
+        tty: TrackedField<bool>,
+        interactive: TrackedField<bool>,
+        readonly_rootfs: TrackedField<bool>,
+        init: TrackedField<bool>,
+        pids_limit: TrackedField<Option<i64>>,
+        shm_size: TrackedField<Option<i64>>,
     }
 
     Mount {
@@ -189,6 +189,6 @@ blocks! { "snake_case":
         kind: ScalarString,
         source: ScalarString,
         target: ScalarString,
-        readonly: Field<bool>,
+        readonly: TrackedField<bool>,
     }
 }

@@ -76,7 +76,7 @@ fn service_counts_use_the_newest_task_of_each_slot() {
         changes: objects.into_iter().map(put).collect(),
         ..Transaction::default()
     });
-    let mut page = MetricsPage::new(Format::Prometheus);
+    let mut page = MetricsWriter::new(Format::Prometheus);
     write_swarm_metrics(&mut page, &world);
     let text = page.finish();
     for line in [
@@ -106,7 +106,7 @@ fn backups_are_measured_once_there_is_a_schedule() {
             }],
             ..Transaction::default()
         });
-        let mut page = MetricsPage::new(Format::Prometheus);
+        let mut page = MetricsWriter::new(Format::Prometheus);
         write_swarm_metrics(&mut page, &world);
         page.finish()
     };
@@ -179,7 +179,7 @@ fn volume_backups_are_measured_by_service_and_node() {
         changes: objects.into_iter().map(put).collect(),
         ..Transaction::default()
     });
-    let mut page = MetricsPage::new(Format::Prometheus);
+    let mut page = MetricsWriter::new(Format::Prometheus);
     write_swarm_metrics(&mut page, &world);
     let text = page.finish();
     let labels = "{service_name=\"db\",node_name=\"alpha\",volume=\"db-1\"}";
@@ -229,8 +229,8 @@ fn a_volume_is_unavailable_while_its_current_copy_cannot_be_used() {
         changes: objects.into_iter().map(put).collect(),
         ..Transaction::default()
     });
-    let mut page = MetricsPage::new(Format::Prometheus);
-    write_unavailable_volumes(&mut page, &world);
+    let mut page = MetricsWriter::new(Format::Prometheus);
+    write_unavailable_volume_metrics(&mut page, &world);
     let text = page.finish();
     let samples = text
         .lines()

@@ -16,7 +16,7 @@ pub fn needs_takeover(service: &SourceService, new: &TargetSwarm) -> bool {
 }
 
 /// Returns a claim on data that both services have.
-fn shared_data_resource<'a>(
+fn find_shared_storage<'a>(
     a: &'a SourceService,
     b: &SourceService,
 ) -> Option<&'a ExclusiveResource> {
@@ -47,7 +47,7 @@ fn describe_shared_resource(
             && b.networks.contains(id)
     });
     let network = network.map(|network| format!("network {}", str_at_pointer(network, "/Name")));
-    shared_data_resource(a, b)
+    find_shared_storage(a, b)
         .map(ExclusiveResource::to_string)
         .or(network)
 }
@@ -66,7 +66,7 @@ pub fn check_unmigrated_services(
     for other in others {
         let is_volume = |own: &&&SourceService| {
             matches!(
-                shared_data_resource(own, other),
+                find_shared_storage(own, other),
                 Some(ExclusiveResource::Volume { .. })
             )
         };

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use skep_proto::names::STACK_LABEL;
-use skep_proto::volumes::is_shared;
+use skep_proto::volumes::is_shared_storage;
 use skep_proto::{Code, Error, Result};
 
 use super::pause::PauseRecord;
@@ -144,7 +144,7 @@ impl SourceService {
     }
 
     /// Returns the claim that ties the tasks to their hosts, where their data or their clients are.
-    pub fn host_bound_resource(&self) -> Option<&ExclusiveResource> {
+    pub fn node_local_resource(&self) -> Option<&ExclusiveResource> {
         let mut claims = self.claims.iter();
         claims
             .find(|claim| !matches!(claim, ExclusiveResource::Volume { is_local, .. } if !is_local))
@@ -284,7 +284,7 @@ fn exclusive_resource_for_mount(mount: &Value) -> Option<ExclusiveResource> {
             let is_bind = options.get("o").is_some_and(|o| o.contains("bind"));
             Some(ExclusiveResource::Volume {
                 name: source,
-                is_local: is_bind || !is_shared(driver, &options),
+                is_local: is_bind || !is_shared_storage(driver, &options),
             })
         }
         "bind" | "" if !is_read_only && !is_docker_socket(mount) => {

@@ -18,9 +18,9 @@ use super::old::{
     self, ServiceActivity, SourceService, SourceSwarm, has_ended, service_tasks, should_run,
 };
 use super::pause::constraints_for_nodes;
-use super::subnets::{SubnetAllocator, is_from_pool};
+use super::subnets::{SubnetAllocator, is_from_address_pool};
 use super::{LABEL, TargetSwarm, array_at_pointer, connected, is_takeover_pending};
-use crate::import::plan::{ExistingNames, Plan, Secret, plan, str_at_pointer};
+use crate::import::plan::{ExistingNames, ImportPlan, MissingSecret, plan_import, str_at_pointer};
 use crate::import::volumes::{AdoptionStep as VolumeStep, locate_volumes, node_on_same_host};
 
 /// Level of the first managers that honour a standby.
@@ -61,7 +61,7 @@ pub struct TakeoverPlan<'a> {
     /// Node labels to add, by hostname.
     pub labels: BTreeMap<String, BTreeMap<String, String>>,
     /// Secrets to copy.
-    pub secrets: Vec<Secret>,
+    pub secrets: Vec<MissingSecret>,
     pub steps: Vec<SetupStep>,
     /// Networks that keep their subnets, so that the old ones have to be gone before the steps.
     pub kept_subnets: Vec<String>,
@@ -73,23 +73,23 @@ pub fn convert_services(
     old: &SourceSwarm,
     services: &[&SourceService],
     names: &ExistingNames,
-) -> Plan {
+) -> ImportPlan {
     let names = ExistingNames {
         services: BTreeSet::new(),
         networks: BTreeSet::new(),
         ..names.clone()
     };
-    let mut plan = plan(&old.objects_used_by(services), &names);
+    let mut plan = plan_import(&old.objects_used_by(services), &names);
     for network in &mut plan.networks {
         network
             .subnets
-            .retain(|s| !is_from_pool(&s.subnet, &old.settings));
+            .retain(|s| !is_from_address_pool(&s.subnet, &old.settings));
     }
     plan
 }
 
 /// Returns the names of the plan's networks that have a subnet of the user's choice.
-pub fn networks_with_custom_subnets(plan: &Plan) -> Vec<String> {
+pub fn networks_with_custom_subnets(plan: &ImportPlan) -> Vec<String> {
     let kept = plan.networks.iter().filter(|n| !n.subnets.is_empty());
     kept.map(|network| network.name.clone()).collect()
 }
@@ -140,7 +140,7 @@ impl<'a> TakeoverPlan<'a> {
         setup.kept_subnets = networks_with_custom_subnets(&plan);
         setup.findings.refusals.append(&mut plan.refused);
         let remarks = std::mem::take(&mut plan.remarks);
-        setup.findings.warnings.extend(remarks.lines());
+        setup.findings.warnings.extend(remarks.into_lines());
         let mut specs = Vec::new();
         let mut replaced = BTreeSet::new();
         for &service in &moving {
@@ -390,7 +390,7 @@ impl<'a> TakeoverPlan<'a> {
         constraints: &[String],
     ) -> Vec<&'a Node> {
         let Some(claim) = service
-            .host_bound_resource()
+            .node_local_resource()
             .filter(|_| service.activity != ServiceActivity::Dormant)
         else {
             return Vec::new();

@@ -103,7 +103,7 @@ impl SubnetAllocator {
 }
 
 /// Whether Docker has chosen the subnet from a pool that its swarm was created with.
-pub fn is_from_pool(subnet: &str, settings: &Value) -> bool {
+pub fn is_from_address_pool(subnet: &str, settings: &Value) -> bool {
     let pools =
         parse_subnets(array_at_pointer(settings, "/DefaultAddrPool").filter_map(Value::as_str));
     let bits = settings.get("SubnetSize").and_then(Value::as_u64);

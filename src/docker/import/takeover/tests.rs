@@ -309,15 +309,18 @@ fn failing_service_is_abandoned_only_after_others_start() {
     let mut watch = TaskMonitor::new(TaskState::Running, Duration::from_secs(20));
     assert!(
         watch
-            .observe(app, &failing, at(0))
+            .check_progress(app, &failing, at(0))
             .unwrap()
             .retry
             .is_empty()
     );
     watch
-        .observe(db, &[&task("3", TaskState::Starting, 0)], at(30))
+        .check_progress(db, &[&task("3", TaskState::Starting, 0)], at(30))
         .unwrap();
-    assert_eq!(watch.observe(app, &failing, at(49)).unwrap().retry, ["2"]);
-    let error = watch.observe(app, &failing, at(50)).unwrap_err();
+    assert_eq!(
+        watch.check_progress(app, &failing, at(49)).unwrap().retry,
+        ["2"]
+    );
+    let error = watch.check_progress(app, &failing, at(50)).unwrap_err();
     assert_eq!(error.message, "service app failed to start: exit 1");
 }

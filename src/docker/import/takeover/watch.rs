@@ -57,7 +57,7 @@ impl TaskMonitor {
     }
 
     /// Returns the progress of a service with these tasks, or an error if it is time to give up.
-    pub fn observe(
+    pub fn check_progress(
         &mut self,
         old: &SourceService,
         tasks: &[&Task],

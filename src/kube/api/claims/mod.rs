@@ -12,14 +12,14 @@ use skep_proto::v1::Meta;
 use skep_proto::{Error, Result};
 
 use super::names;
-use super::state::State;
+use super::state::SwarmObjects;
 use super::stored::StoredObject;
 use super::workload::Workload;
 use crate::import::claim::{self, ClaimBindings, VolumeOwner};
 use crate::json::items_at;
-use crate::patch::merge;
-use crate::text;
-pub(super) use volumes::Volumes;
+use crate::patch::json_merge_patch;
+use crate::str_at;
+pub(super) use volumes::VolumeIndex;
 
 /// Kind of claims.
 pub(super) const CLAIM: &str = "PersistentVolumeClaim";
@@ -39,9 +39,9 @@ pub(super) struct ClaimTemplate<'a> {
 
 /// The claims of a namespace.
 #[derive(Debug)]
-pub(super) struct Claims<'a> {
+pub(super) struct NamespaceClaims<'a> {
     pub space: &'a str,
-    pub volumes: &'a Volumes,
+    pub volumes: &'a VolumeIndex,
     pub bindings: ClaimBindings,
     pub templates: BTreeMap<VolumeOwner, ClaimTemplate<'a>>,
     /// Claims and templates that are stored.
@@ -50,9 +50,9 @@ pub(super) struct Claims<'a> {
     mounted: BTreeMap<&'a str, &'a str>,
 }
 
-impl<'a> Claims<'a> {
+impl<'a> NamespaceClaims<'a> {
     /// Collects the claims of a namespace from a state that was read for [`CLAIM`].
-    pub fn from_state(state: &'a State, space: &'a str) -> Self {
+    pub fn from_state(state: &'a SwarmObjects, space: &'a str) -> Self {
         let mut claims = Self {
             space,
             volumes: &state.volumes,
@@ -71,7 +71,7 @@ impl<'a> Claims<'a> {
             claims.add_workload(workload);
         }
         let is_own =
-            |kept: &&StoredObject| text(&kept.record.object, "/metadata/namespace") == space;
+            |kept: &&StoredObject| str_at(&kept.record.object, "/metadata/namespace") == space;
         for kept in state.kept.iter().filter(is_own) {
             claims.add_stored_claim(kept);
         }
@@ -99,7 +99,7 @@ impl<'a> Claims<'a> {
             };
             // Otherwise it is a StatefulSet's volume, or one that somebody put in the claim's place.
             if !owner.is_possible_volume_name(self.space, folder, source)
-                && !source_lacks_namespace(owner, folder, source)
+                && !is_unqualified_volume_name(owner, folder, source)
             {
                 continue;
             }
@@ -120,8 +120,8 @@ impl<'a> Claims<'a> {
     /// about volumes that are named after it.
     fn add_stored_claim(&mut self, kept: &'a StoredObject) {
         let object = &kept.record.object;
-        let name = text(object, "/metadata/name");
-        let owner = match (text(object, "/kind"), name.split_once('/')) {
+        let name = str_at(object, "/metadata/name");
+        let owner = match (str_at(object, "/kind"), name.split_once('/')) {
             (CLAIM, _) => VolumeOwner::Claim(name.to_owned()),
             (TEMPLATE, Some((set, name))) => VolumeOwner::Template {
                 set: set.to_owned(),
@@ -135,7 +135,7 @@ impl<'a> Claims<'a> {
                 names.any(|name| self.volumes.is_in_namespace(name, self.space))
             };
             if owner.is_possible_volume_name(self.space, folder, source)
-                || (source_lacks_namespace(&owner, folder, source) && is_owned())
+                || (is_unqualified_volume_name(&owner, folder, source) && is_owned())
             {
                 self.bindings.insert(&owner, folder, source);
             }
@@ -172,7 +172,7 @@ impl<'a> Claims<'a> {
         let mut all: BTreeSet<u32> = (0..replicas).collect();
         for source in self.bindings.recorded_sources(owner).values() {
             let names = self.volumes.names_for_source(source).into_iter();
-            let names = names.filter(|name| self.volumes.is_live(name));
+            let names = names.filter(|name| self.volumes.is_active(name));
             all.extend(names.filter_map(|name| claim::volume_ordinal(source, name)));
         }
         all
@@ -202,11 +202,11 @@ impl<'a> Claims<'a> {
     ) -> Result<(String, String)> {
         let is_separate = is_alone && !folder.is_empty();
         for folder in [""].into_iter().chain(is_separate.then_some(folder)) {
-            if let Some(source) = self.orphaned_legacy_source(owner, folder) {
+            if let Some(source) = self.find_orphaned_legacy_volume(owner, folder) {
                 self.bindings.insert(owner, folder, &source);
             }
         }
-        let is_used = |name: &str| self.volumes.is_live(name) || self.mounted.contains_key(name);
+        let is_used = |name: &str| self.volumes.is_active(name) || self.mounted.contains_key(name);
         let whole = self.bindings.bind(owner, is_used).ok_or_else(|| {
             let why = format!(
                 "the claims {}-N are in use, and their volume names do not follow a single pattern",
@@ -224,7 +224,7 @@ impl<'a> Claims<'a> {
 
     /// Returns the source that an earlier version gave a folder, if it has data and is not recorded
     /// because its workload was removed.
-    fn orphaned_legacy_source(&self, owner: &VolumeOwner, folder: &str) -> Option<String> {
+    fn find_orphaned_legacy_volume(&self, owner: &VolumeOwner, folder: &str) -> Option<String> {
         let stored = self.kept.get(owner).map(|kept| &kept.record.volumes);
         let is_derived =
             matches!(owner, VolumeOwner::Claim(n) if self.bindings.template_for_claim(n).is_some());
@@ -239,7 +239,7 @@ impl<'a> Claims<'a> {
         let is_left = names.any(|name| {
             // Earlier versions declared no kind.
             let is_declared = self.volumes.get_record(name).is_some_and(|v| v.declared);
-            self.volumes.is_live(name)
+            self.volumes.is_active(name)
                 && self.volumes.is_in_namespace(name, self.space)
                 && (stored.is_some() || !is_declared)
         });
@@ -248,7 +248,7 @@ impl<'a> Claims<'a> {
 }
 
 /// Whether it is a template's source without the namespace, as the first versions made them.
-fn source_lacks_namespace(owner: &VolumeOwner, folder: &str, source: &str) -> bool {
+fn is_unqualified_volume_name(owner: &VolumeOwner, folder: &str, source: &str) -> bool {
     matches!(owner, VolumeOwner::Template { .. })
         && source == owner.legacy_volume_name(names::DEFAULT, folder)
 }
@@ -263,7 +263,7 @@ pub(super) fn stored_claim_template(
         return None;
     };
     let mut templates = items_at(workload, "/spec/volumeClaimTemplates");
-    let given = templates.find(|template| text(template, "/metadata/name") == name)?;
+    let given = templates.find(|template| str_at(template, "/metadata/name") == name)?;
     let template = json!({
         "kind": TEMPLATE,
         "metadata": {
@@ -275,9 +275,9 @@ pub(super) fn stored_claim_template(
         "spec": given.get("spec"),
     });
     let mut object = json!({});
-    merge(&mut object, &template);
+    json_merge_patch(&mut object, &template);
     if let Some(labels) = workload.pointer("/spec/selector/matchLabels") {
-        merge(&mut object, &json!({"metadata": {"labels": labels}}));
+        json_merge_patch(&mut object, &json!({"metadata": {"labels": labels}}));
     }
     Some(object)
 }

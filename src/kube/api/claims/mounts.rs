@@ -7,10 +7,10 @@ use skep_proto::Result;
 use skep_proto::v1::{Mount, MountType, Service, ServiceSpec, VolumeKind};
 
 use super::super::workload::{Workload, get_pod_template};
-use super::Claims;
+use super::NamespaceClaims;
 use crate::import::claim::{self, VolumeOwner};
 use crate::json::items_at;
-use crate::text;
+use crate::str_at;
 
 /// The name of a container, which is empty for the main one, and a path in it.
 type MountPoint = (String, String);
@@ -29,14 +29,14 @@ pub(in crate::api) fn requested_mounts(object: &Value) -> BTreeMap<MountPoint, C
     let mut owners: BTreeMap<&str, VolumeOwner> = BTreeMap::new();
     for volume in items_at(pod, "/spec/volumes") {
         if let Some(claim) = volume.get("persistentVolumeClaim") {
-            let claim = text(claim, "/claimName").to_owned();
-            owners.insert(text(volume, "/name"), VolumeOwner::Claim(claim));
+            let claim = str_at(claim, "/claimName").to_owned();
+            owners.insert(str_at(volume, "/name"), VolumeOwner::Claim(claim));
         }
     }
     for template in items_at(object, "/spec/volumeClaimTemplates") {
-        let name = text(template, "/metadata/name");
+        let name = str_at(template, "/metadata/name");
         let owner = VolumeOwner::Template {
-            set: text(object, "/metadata/name").to_owned(),
+            set: str_at(object, "/metadata/name").to_owned(),
             name: name.to_owned(),
         };
         owners.insert(name, owner);
@@ -47,12 +47,12 @@ pub(in crate::api) fn requested_mounts(object: &Value) -> BTreeMap<MountPoint, C
     for (index, container) in containers.enumerate() {
         let name = match index {
             0 => "",
-            _ => text(container, "/name"),
+            _ => str_at(container, "/name"),
         };
         for mount in items_at(container, "/volumeMounts") {
-            if let Some(owner) = owners.get(text(mount, "/name")).cloned() {
-                let folder = claim::normalize_sub_path(text(mount, "/subPath"));
-                let place = mount_point(name, text(mount, "/mountPath"));
+            if let Some(owner) = owners.get(str_at(mount, "/name")).cloned() {
+                let folder = claim::normalize_sub_path(str_at(mount, "/subPath"));
+                let place = mount_point(name, str_at(mount, "/mountPath"));
                 all.insert(place, ClaimMount { owner, folder });
             }
         }
@@ -140,7 +140,7 @@ pub(in crate::api) fn keep_current_volumes(
     kept
 }
 
-impl Claims<'_> {
+impl NamespaceClaims<'_> {
     /// Gives the mounts of claims in `spec` their volumes; those that the service `now` has stay. Returns
     /// warnings about pods that do not see what others write.
     pub fn bind_mounts(

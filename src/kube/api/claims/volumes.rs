@@ -21,9 +21,9 @@ struct Volume {
 
 /// Volumes by name.
 #[derive(Debug, Default)]
-pub(in crate::api) struct Volumes(BTreeMap<String, Volume>);
+pub(in crate::api) struct VolumeIndex(BTreeMap<String, Volume>);
 
-impl Volumes {
+impl VolumeIndex {
     /// Reads the records, and adds what `nodes` report.
     pub async fn read(client: &Client, nodes: &BTreeMap<NodeId, Node>) -> Result<Self> {
         let listed = match client.list(Kind::Volume, Vec::new()).await {
@@ -78,7 +78,7 @@ impl Volumes {
     }
 
     /// Whether the swarm knows of a volume, which need not have data.
-    pub fn is_known(&self, name: &str) -> bool {
+    pub fn contains(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }
 
@@ -93,9 +93,9 @@ impl Volumes {
     }
 
     /// Whether a volume exists and has not been deleted.
-    pub fn is_live(&self, name: &str) -> bool {
+    pub fn is_active(&self, name: &str) -> bool {
         let Some(volume) = self.get_record(name) else {
-            return self.is_known(name);
+            return self.contains(name);
         };
         let mut copies = volume.copies.iter();
         let has_data = copies.any(|copy| copy.state() != State::Discarded)

@@ -41,7 +41,7 @@ pub(super) async fn serve_session(
     let status = all
         .remove("error")
         .ok_or_else(|| Error::invalid("streamtype", "the client did not open the error stream"))?;
-    let code = match client.reach(&task, what).await {
+    let code = match client.open_container_stream(&task, what).await {
         Ok(line) => tokio::select! {
             code = relay_streams(line, &mut all) => code,
             error = session.serve_until_closed() => return Err(error),
@@ -49,11 +49,11 @@ pub(super) async fn serve_session(
         Err(error) => Err(error),
     };
     for stream in all.values() {
-        stream.to.end().await?;
+        stream.to.close().await?;
     }
     let exit = exit_status(code).to_string();
     status.to.send(exit.as_bytes()).await?;
-    status.to.end().await?;
+    status.to.close().await?;
     // Closing at once could discard what the client has not read yet.
     let _ = tokio::time::timeout(LINGER, session.serve_until_closed()).await;
     Ok(())
@@ -118,7 +118,7 @@ async fn relay_stdin(speaker: &ContainerSender, stdin: Option<&mut StreamReceive
             return;
         }
     }
-    let _ = speaker.end().await;
+    let _ = speaker.close_input().await;
 }
 
 /// Passes on the terminal's sizes, each of them a line of JSON.
@@ -132,7 +132,7 @@ async fn relay_resizes(speaker: &ContainerSender, sizes: Option<&mut StreamRecei
             match byte {
                 b'\n' => {
                     if let Some(size) = parse_terminal_size(&line) {
-                        let _ = speaker.size(size).await;
+                        let _ = speaker.resize_terminal(size).await;
                     }
                     line.clear();
                 }

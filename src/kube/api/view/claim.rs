@@ -6,34 +6,34 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::Node;
 
-use super::super::claims::{CLAIM, ClaimTemplate, Claims};
+use super::super::claims::{CLAIM, ClaimTemplate, NamespaceClaims};
 use super::super::names;
-use super::super::state::State;
+use super::super::state::SwarmObjects;
 use super::super::workload::Workload;
 use super::{ObjectFilter, format_time, set_metadata, status_condition, stored};
 use crate::import::claim::VolumeOwner;
 use crate::json::object_without_nulls;
-use crate::patch::merge;
-use crate::text;
+use crate::patch::json_merge_patch;
+use crate::str_at;
 
 /// Annotation with the node that has a claim's data.
 const NODE: &str = "volume.kubernetes.io/selected-node";
 
 /// Returns the wanted claims.
-pub(super) fn list_claims(state: &State, wanted: ObjectFilter<'_>) -> Vec<Value> {
+pub(super) fn list_claims(state: &SwarmObjects, wanted: ObjectFilter<'_>) -> Vec<Value> {
     let stored = state.kept.iter();
-    let stored = stored.map(|kept| text(&kept.record.object, "/metadata/namespace"));
+    let stored = stored.map(|kept| str_at(&kept.record.object, "/metadata/namespace"));
     let services = state.services.iter();
     let running = services.map(|service| names::namespaced_name(service).0);
     let mut spaces: BTreeSet<&str> = stored.chain(running).collect();
     spaces.retain(|space| ["", space].contains(&wanted.space));
     let mut all = Vec::new();
     for space in spaces {
-        let claims = Claims::from_state(state, space);
+        let claims = NamespaceClaims::from_state(state, space);
         let mut own = Vec::new();
         for (owner, stored) in &claims.kept {
             if matches!(owner, VolumeOwner::Claim(name) if wanted.includes(space, name)) {
-                own.push(stored::to_object(stored));
+                own.push(stored::render_stored_object(stored));
             }
         }
         let template_of = |name: &str| Some(claims.bindings.template_for_claim(name)?.0);
@@ -56,18 +56,22 @@ pub(super) fn list_claims(state: &State, wanted: ObjectFilter<'_>) -> Vec<Value>
     all
 }
 
-fn is_claim_terminating(claims: &Claims<'_>, claim: &str) -> bool {
+fn is_claim_terminating(claims: &NamespaceClaims<'_>, claim: &str) -> bool {
     let mut volumes = claims.volumes_for_claim(claim).into_iter();
     volumes.any(|name| claims.volumes.is_being_deleted(&name))
 }
 
 /// Returns the claim of one pod of a StatefulSet.
-fn claim_from_template(claims: &Claims<'_>, template: &ClaimTemplate<'_>, name: &str) -> Value {
+fn claim_from_template(
+    claims: &NamespaceClaims<'_>,
+    template: &ClaimTemplate<'_>,
+    name: &str,
+) -> Value {
     let mut volumes = claims.volumes_for_claim(name).into_iter();
     let volume = volumes.find_map(|name| claims.volumes.get_record(&name));
     let meta = volume.map_or(template.meta, |volume| volume.meta());
     let mut claim = template.object.clone();
-    merge(&mut claim, &json!({"apiVersion": "v1", "kind": CLAIM}));
+    json_merge_patch(&mut claim, &json!({"apiVersion": "v1", "kind": CLAIM}));
     let code = names::suffix_from_id(&format!("{}/{name}", claims.space), 13);
     let metadata = [
         ("name", json!(name)),
@@ -81,11 +85,11 @@ fn claim_from_template(claims: &Claims<'_>, template: &ClaimTemplate<'_>, name: 
 
 /// Adds the volume, its node and the status. A claim that no pod has mounted yet is bound as well,
 /// because `helm --wait` waits for that.
-fn fill_status(claim: &mut Value, claims: &Claims<'_>, state: &State) {
-    let name = text(claim, "/metadata/name");
+fn fill_status(claim: &mut Value, claims: &NamespaceClaims<'_>, state: &SwarmObjects) {
+    let name = str_at(claim, "/metadata/name");
     let names = claims.volumes_for_claim(name);
     let volumes = claims.volumes;
-    let shown = names.iter().find(|name| volumes.is_live(name));
+    let shown = names.iter().find(|name| volumes.is_active(name));
     let shown = shown.or(names.first()).map_or("", String::as_str);
     let records = || names.iter().filter_map(|name| volumes.get_record(name));
     let lost = records().find_map(|volume| {
@@ -128,7 +132,7 @@ fn fill_status(claim: &mut Value, claims: &Claims<'_>, state: &State) {
         (None, _) => None,
     };
     let versions = records().flat_map(|v| [v.meta().version, v.meta().status_version]);
-    let own = text(claim, "/metadata/resourceVersion").parse().ok();
+    let own = str_at(claim, "/metadata/resourceVersion").parse().ok();
     let version = versions.chain(own).max().unwrap_or_default();
     let given = |name: &str| claim.pointer(&format!("/spec/{name}")).cloned();
     let more = json!({
@@ -144,9 +148,9 @@ fn fill_status(claim: &mut Value, claims: &Claims<'_>, state: &State) {
             ("conditions", json!(conditions)),
         ]),
     });
-    merge(claim, &more);
+    json_merge_patch(claim, &more);
     if node.is_some() || claim.pointer("/metadata/annotations").is_some() {
-        merge(claim, &json!({"metadata": {"annotations": {NODE: node}}}));
+        json_merge_patch(claim, &json!({"metadata": {"annotations": {NODE: node}}}));
     }
 }
 
@@ -156,10 +160,10 @@ pub(super) fn add_claims_to_pod(spec: &mut Value, workload: &Workload<'_>, pod: 
     let (Some(Value::Array(templates)), Value::Object(spec)) = (templates, spec) else {
         return;
     };
-    let names = templates.iter().map(|own| text(own, "/metadata/name"));
+    let names = templates.iter().map(|own| str_at(own, "/metadata/name"));
     let names: BTreeSet<&str> = names.collect();
     if let Value::Array(volumes) = spec.entry("volumes").or_insert_with(|| json!([])) {
-        volumes.retain(|volume| !names.contains(text(volume, "/name")));
+        volumes.retain(|volume| !names.contains(str_at(volume, "/name")));
         volumes.extend(names.iter().map(|name| {
             json!({"name": name, "persistentVolumeClaim": {"claimName": format!("{name}-{pod}")}})
         }));

@@ -9,7 +9,7 @@ use skep_proto::v1::{CompanionStatus, ContainerStatus, Task, TaskState, TaskStat
 use super::super::workload::Workload;
 use super::format_time;
 use crate::json::{items_at, object_without_nulls};
-use crate::text;
+use crate::str_at;
 
 /// Returns the reference to the container that is called `wanted` in the task's pod; empty: the
 /// main one. `None` if there is none of this name.
@@ -19,12 +19,12 @@ pub(in crate::api) fn container_reference(
     wanted: &str,
 ) -> Option<String> {
     let template = workload.template();
-    let named = |list: &str| items_at(template, list).any(|c| text(c, "/name") == wanted);
-    if ["", text(template, "/spec/containers/0/name")].contains(&wanted) {
+    let named = |list: &str| items_at(template, list).any(|c| str_at(c, "/name") == wanted);
+    if ["", str_at(template, "/spec/containers/0/name")].contains(&wanted) {
         return Some(task.id().to_owned());
     }
     let is_there = named("/spec/containers") || named("/spec/initContainers");
-    is_there.then(|| companions::reference(task.id(), wanted))
+    is_there.then(|| companions::format_reference(task.id(), wanted))
 }
 
 /// Statuses of a pod's containers.
@@ -49,8 +49,8 @@ pub(super) fn container_statuses(task: &Task, template: &Value, main: Value) -> 
                own: Option<&ContainerStatus>,
                restarts: u64| {
         object_without_nulls([
-            ("name", json!(text(container, "/name"))),
-            ("image", json!(text(container, "/image"))),
+            ("name", json!(str_at(container, "/name"))),
+            ("image", json!(str_at(container, "/image"))),
             ("imageID", json!("")),
             ("containerID", json!(container_id(own))),
             ("ready", json!(is_ready)),
@@ -60,14 +60,14 @@ pub(super) fn container_statuses(task: &Task, template: &Value, main: Value) -> 
         ])
     };
     let companion = |container: &Value, is_init: bool| {
-        let own = status.companion(text(container, "/name"));
-        let is_done = is_init && text(container, "/restartPolicy") != "Always";
+        let own = status.companion(str_at(container, "/name"));
+        let is_done = is_init && str_at(container, "/restartPolicy") != "Always";
         let is_ready = own.is_some_and(|own| match own.state() {
             TaskState::Running => !is_done,
             TaskState::Complete => is_done,
             _ => false,
         });
-        let state = extra_container_state(own, !task.is_terminal() && !is_done);
+        let state = secondary_container_state(own, !task.is_terminal() && !is_done);
         let restarts = own.map_or(0, |own| own.restarts.into());
         let own = own.and_then(|own| own.container.as_ref());
         (is_ready, one(container, is_ready, state, own, restarts))
@@ -107,7 +107,7 @@ fn container_id(container: Option<&ContainerStatus>) -> Option<String> {
 }
 
 /// Returns the state of a further container. `goes_on`: it starts again after a failure.
-fn extra_container_state(own: Option<&CompanionStatus>, goes_on: bool) -> Value {
+fn secondary_container_state(own: Option<&CompanionStatus>, goes_on: bool) -> Value {
     let Some(own) = own else {
         return json!({"waiting": {"reason": "PodInitializing"}});
     };

@@ -5,14 +5,14 @@ use serde_json::{Map, Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState};
 
-use super::super::state::State;
+use super::super::state::SwarmObjects;
 use super::super::workload::Workload;
 use super::pod;
 use super::selection::WorkloadIndex;
 use super::service::{self, pod_selector, resolve_target_port};
-use crate::json::{items_at, non_empty, object_without_nulls};
-use crate::patch::merge;
-use crate::text;
+use crate::json::{items_at, null_if_empty, object_without_nulls};
+use crate::patch::json_merge_patch;
+use crate::str_at;
 
 /// Label of a slice with the name of the Service.
 const SERVICE: &str = "kubernetes.io/service-name";
@@ -21,20 +21,24 @@ const SERVICE: &str = "kubernetes.io/service-name";
 struct ServiceBackend<'a> {
     service: &'a Value,
     workload: Option<&'a Workload<'a>>,
-    state: &'a State,
+    state: &'a SwarmObjects,
 }
 
 /// Returns the EndpointSlices of all Services in a namespace, or in all.
-pub(super) fn endpoint_slices(state: &State, space: &str) -> Vec<Value> {
-    map_services(state, space, |front| front.to_endpoint_slice())
+pub(super) fn endpoint_slices(state: &SwarmObjects, space: &str) -> Vec<Value> {
+    map_service_backends(state, space, |front| front.to_endpoint_slice())
 }
 
 /// Returns the Endpoints of all Services in a namespace, or in all.
-pub(super) fn legacy_endpoints(state: &State, space: &str) -> Vec<Value> {
-    map_services(state, space, |front| front.to_endpoints())
+pub(super) fn legacy_endpoints(state: &SwarmObjects, space: &str) -> Vec<Value> {
+    map_service_backends(state, space, |front| front.to_endpoints())
 }
 
-fn map_services(state: &State, space: &str, make: fn(&ServiceBackend<'_>) -> Value) -> Vec<Value> {
+fn map_service_backends(
+    state: &SwarmObjects,
+    space: &str,
+    make: fn(&ServiceBackend<'_>) -> Value,
+) -> Vec<Value> {
     let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::from_service).collect();
     let selection = WorkloadIndex::new(&workloads);
     let services = service::list_services(state, space);
@@ -42,7 +46,7 @@ fn map_services(state: &State, space: &str, make: fn(&ServiceBackend<'_>) -> Val
     let has_selector = |service: &&Value| !pod_selector(service).is_empty();
     let services = services.iter().filter(has_selector);
     let objects = services.map(|service| {
-        let space = text(service, "/metadata/namespace");
+        let space = str_at(service, "/metadata/namespace");
         make(&ServiceBackend {
             service,
             workload: selection.select(space, &pod_selector(service)).next(),
@@ -84,7 +88,7 @@ impl ServiceBackend<'_> {
             let number = template.and_then(|template| resolve_target_port(port, template));
             object_without_nulls([
                 // kubectl needs one, though it may be empty.
-                ("name", json!(text(port, "/name"))),
+                ("name", json!(str_at(port, "/name"))),
                 ("port", json!(number)),
                 ("protocol", json!(port.get("protocol"))),
                 ("appProtocol", json!(port.get("appProtocol"))),
@@ -95,10 +99,10 @@ impl ServiceBackend<'_> {
 
     /// Returns the metadata of an object that belongs to the Service and has its labels.
     fn metadata(&self, name: &str, what: &str, more: &Value) -> Value {
-        let get = |pointer| text(self.service, pointer);
+        let get = |pointer| str_at(self.service, pointer);
         let labels = self.service.pointer("/metadata/labels");
         let mut labels = labels.cloned().unwrap_or_else(|| Map::new().into());
-        merge(&mut labels, more);
+        json_merge_patch(&mut labels, more);
         json!({
             "name": name,
             "namespace": get("/metadata/namespace"),
@@ -120,7 +124,7 @@ impl ServiceBackend<'_> {
                 ("targetRef", pod),
             ])
         });
-        let name = text(self.service, "/metadata/name");
+        let name = str_at(self.service, "/metadata/name");
         json!({
             "apiVersion": "discovery.k8s.io/v1",
             "kind": "EndpointSlice",
@@ -147,17 +151,17 @@ impl ServiceBackend<'_> {
         }
         let subset = (ready.len() + others.len() > 0).then(|| {
             object_without_nulls([
-                ("addresses", non_empty(ready)),
-                ("notReadyAddresses", non_empty(others)),
-                ("ports", non_empty(self.ports())),
+                ("addresses", null_if_empty(ready)),
+                ("notReadyAddresses", null_if_empty(others)),
+                ("ports", null_if_empty(self.ports())),
             ])
         });
-        let name = text(self.service, "/metadata/name");
+        let name = str_at(self.service, "/metadata/name");
         object_without_nulls([
             ("apiVersion", json!("v1")),
             ("kind", json!("Endpoints")),
             ("metadata", self.metadata(name, "endpoints", &json!({}))),
-            ("subsets", non_empty(Vec::from_iter(subset))),
+            ("subsets", null_if_empty(Vec::from_iter(subset))),
         ])
     }
 }

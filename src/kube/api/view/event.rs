@@ -7,14 +7,14 @@ use skep_proto::v1::TaskState;
 use skep_proto::v1::update_status::State as Update;
 
 use super::super::names;
-use super::super::state::State;
+use super::super::state::SwarmObjects;
 use super::super::workload::Workload;
 use super::tasks::SlotFailures;
 use super::{format_time, pod};
-use crate::text;
+use crate::str_at;
 
 /// Returns the events of a workload and of its pods.
-pub(super) fn list_events(workload: &Workload<'_>, state: &State) -> Vec<Value> {
+pub(super) fn list_events(workload: &Workload<'_>, state: &SwarmObjects) -> Vec<Value> {
     let mut events = Vec::from_iter(last_update_event(workload));
     let failures = SlotFailures::from_tasks(workload.tasks(state));
     for task in workload.tasks(state).iter().filter(|task| task.is_live()) {
@@ -42,7 +42,7 @@ pub(super) fn list_events(workload: &Workload<'_>, state: &State) -> Vec<Value> 
         }
         let status = task.status.clone().unwrap_or_default();
         if task.state() == TaskState::Running {
-            let container = text(workload.template(), "/spec/containers/0/name");
+            let container = str_at(workload.template(), "/spec/containers/0/name");
             let message = format!("started container {container}");
             tell(false, "Started", &message, status.at_ns);
         }
@@ -63,7 +63,7 @@ fn last_update_event(workload: &Workload<'_>) -> Option<Value> {
         Update::RollbackStarted | Update::RollbackCompleted => ("RolledBack", has_failed),
     };
     let about = json!({
-        "apiVersion": text(&workload.record.object, "/apiVersion"),
+        "apiVersion": str_at(&workload.record.object, "/apiVersion"),
         "kind": workload.kind,
         "name": workload.name,
         "namespace": workload.space,
@@ -84,7 +84,7 @@ fn event_object(
     message: &str,
     at_ns: i64,
 ) -> Value {
-    let get = |pointer| text(about, pointer);
+    let get = |pointer| str_at(about, pointer);
     let at = format_time(at_ns);
     let code = names::suffix_from_id(&format!("{}{reason}", get("/uid")), 12);
     json!({

@@ -24,10 +24,10 @@ use std::ops::ControlFlow;
 use serde_json::{Value, json};
 use skep_proto::human;
 
-use super::state::State;
+use super::state::SwarmObjects;
 use super::workload::Workload;
 use crate::json::object_key;
-use crate::text;
+use crate::str_at;
 
 pub(super) use container::container_reference as container_of;
 pub(super) use pod::find_by_name as pod_named;
@@ -64,7 +64,7 @@ pub(super) enum DetailLevel {
 
 /// Returns all objects of a kind, as [`each`] passes them on.
 #[cfg(any(test, feature = "fuzzing"))]
-pub(super) fn list_objects(kind: &str, state: &State, space: &str) -> Vec<Value> {
+pub(super) fn list_objects(kind: &str, state: &SwarmObjects, space: &str) -> Vec<Value> {
     let mut all = Vec::new();
     let wanted = ObjectFilter {
         space,
@@ -80,7 +80,12 @@ pub(super) fn list_objects(kind: &str, state: &State, space: &str) -> Vec<Value>
 }
 
 /// Returns the object of this name.
-pub(super) fn find_object(kind: &str, state: &State, space: &str, name: &str) -> Option<Value> {
+pub(super) fn find_object(
+    kind: &str,
+    state: &SwarmObjects,
+    space: &str,
+    name: &str,
+) -> Option<Value> {
     let mut found = None;
     let wanted = ObjectFilter {
         space,
@@ -89,7 +94,7 @@ pub(super) fn find_object(kind: &str, state: &State, space: &str, name: &str) ->
         detail: DetailLevel::Whole,
     };
     visit_objects(kind, state, wanted, &mut |object| {
-        if text(&object, "/metadata/name") != name {
+        if str_at(&object, "/metadata/name") != name {
             return ControlFlow::Continue(());
         }
         found = Some(object);
@@ -102,7 +107,7 @@ pub(super) fn find_object(kind: &str, state: &State, space: &str, name: &str) ->
 /// there may be thousands, so each of these is made when it is its turn.
 pub(super) fn visit_objects(
     kind: &str,
-    state: &State,
+    state: &SwarmObjects,
     wanted: ObjectFilter<'_>,
     take: &mut dyn FnMut(Value) -> ControlFlow<()>,
 ) {
@@ -111,7 +116,7 @@ pub(super) fn visit_objects(
         let all = state.services.iter().map(Workload::from_service);
         all.filter(|workload| space.is_empty() || workload.space == space)
     };
-    let derive = |objects: fn(&Workload<'_>, &State) -> Vec<Value>| -> Vec<Value> {
+    let derive = |objects: fn(&Workload<'_>, &SwarmObjects) -> Vec<Value>| -> Vec<Value> {
         workloads().flat_map(|w| objects(&w, state)).collect()
     };
     let mut objects: Vec<Value> = match kind {
@@ -129,7 +134,7 @@ pub(super) fn visit_objects(
                 .try_for_each(|workload| take(workload.to_object(state)));
             return;
         }
-        "Node" => state.nodes.values().map(node::to_object).collect(),
+        "Node" => state.nodes.values().map(node::to_node_object).collect(),
         "Namespace" => stored::list_namespaces(state),
         "PersistentVolumeClaim" => claim::list_claims(state, wanted),
         "Service" => service::list_services(state, space),
@@ -137,7 +142,7 @@ pub(super) fn visit_objects(
         "Endpoints" => endpoint::legacy_endpoints(state, space),
         "NodeMetrics" => usage::node_metrics(state),
         "PodMetrics" => {
-            let loads = usage::latest_loads(&state.load.tasks);
+            let loads = usage::latest_usage_samples(&state.load.tasks);
             let pods = workloads().flat_map(|w| usage::pod_metrics(&w, state, &loads));
             pods.collect()
         }

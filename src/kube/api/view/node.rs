@@ -7,13 +7,13 @@ use skep_proto::v1::{Availability, Node, NodeState, Role};
 use super::super::template;
 use super::pod::strip_port;
 use super::{format_time, status_condition};
-use crate::json::{or_if_empty, set_field};
+use crate::json::{non_empty_or, set_field};
 
 /// Maximum pods of a node that Kubernetes' tools are told; Skep has no such limit.
 const PODS: &str = "1000";
 
 /// Returns a node as an object.
-pub(super) fn to_object(node: &Node) -> Value {
+pub(super) fn to_node_object(node: &Node) -> Value {
     let description = node.description.clone().unwrap_or_default();
     let platform = description.platform.clone().unwrap_or_default();
     let architecture = match platform.architecture.as_str() {
@@ -52,7 +52,7 @@ pub(super) fn to_object(node: &Node) -> Value {
         "pods": PODS,
     });
     let engine = description.engine.unwrap_or_default().version;
-    let version = or_if_empty(&description.skep_version, env!("CARGO_PKG_VERSION"));
+    let version = non_empty_or(&description.skep_version, env!("CARGO_PKG_VERSION"));
     let meta = node.meta();
     json!({
         "apiVersion": "v1",

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Task, TaskState};
 
-use super::super::state::State;
+use super::super::state::SwarmObjects;
 use super::super::workload::Workload;
 use super::super::{names, template};
 use super::tasks::SlotFailures;
@@ -17,7 +17,7 @@ use super::{
     DetailLevel, ObjectFilter, claim, container, format_time, owner_references, replicaset, run,
     status_condition,
 };
-use crate::json::{non_empty, object_without_nulls, set_field};
+use crate::json::{null_if_empty, object_without_nulls, set_field};
 
 /// Length of the part of a pod's name that identifies its task.
 const CODE_LEN: usize = 7;
@@ -25,7 +25,7 @@ const CODE_LEN: usize = 7;
 /// Passes the wanted pods of some workloads on, ordered by namespace and name, until `take` has enough.
 pub(super) fn visit_pods(
     workloads: &[Workload<'_>],
-    state: &State,
+    state: &SwarmObjects,
     wanted: ObjectFilter<'_>,
     take: &mut dyn FnMut(Value) -> ControlFlow<()>,
 ) {
@@ -57,7 +57,7 @@ pub(super) fn visit_pods(
 }
 
 /// Returns the tasks that are shown, newest first.
-fn visible_tasks<'s>(workload: &Workload<'_>, state: &'s State) -> Vec<&'s Task> {
+fn visible_tasks<'s>(workload: &Workload<'_>, state: &'s SwarmObjects) -> Vec<&'s Task> {
     let all = workload.tasks(state).iter();
     let is_job = workload.service.is_job();
     let mut tasks: Vec<&Task> = all
@@ -69,7 +69,7 @@ fn visible_tasks<'s>(workload: &Workload<'_>, state: &'s State) -> Vec<&'s Task>
 
 /// Returns the task of the pod with this name.
 pub(in crate::api) fn find_by_name<'s>(
-    state: &'s State,
+    state: &'s SwarmObjects,
     space: &str,
     wanted: &str,
 ) -> Option<(Workload<'s>, &'s Task)> {
@@ -102,7 +102,7 @@ pub(super) fn task_pod_name(workload: &Workload<'_>, task: &Task) -> String {
 /// Makes the pods of a workload. They share their templates, which may be large.
 struct PodBuilder<'a> {
     workload: &'a Workload<'a>,
-    state: &'a State,
+    state: &'a SwarmObjects,
     detail: DetailLevel,
     /// By the version that a task was created from.
     templates: BTreeMap<u64, Value>,
@@ -116,7 +116,7 @@ impl PodBuilder<'_> {
         let template = template.or_insert_with(|| {
             let mut template = template_for_task(workload, task);
             if detail == DetailLevel::Row {
-                trim_for_table(&mut template);
+                keep_only_table_fields(&mut template);
             }
             template
         });
@@ -131,7 +131,7 @@ impl PodBuilder<'_> {
             _ => None,
         };
         if let Some(job) = &job {
-            crate::patch::merge(&mut labels, &json!({JOB: job, "job-name": job}));
+            crate::patch::json_merge_patch(&mut labels, &json!({JOB: job, "job-name": job}));
         }
         let owner = match workload.kind {
             "Pod" => Value::Null,
@@ -162,7 +162,7 @@ impl PodBuilder<'_> {
         if self.detail == DetailLevel::Whole {
             claim::add_claims_to_pod(&mut spec, workload, &name);
         }
-        let going = (!task.wants_to_run() && !task.is_terminal())
+        let going = (!task.should_run() && !task.is_terminal())
             .then(|| format_time(task.meta().updated_at_ns));
         let version = task.meta().status_version.to_string();
         let metadata = object_without_nulls([
@@ -223,7 +223,7 @@ impl PodBuilder<'_> {
             ("hostIP", json!(host.map(strip_port))),
             ("startTime", if_placed(format_time(created))),
             ("containerStatuses", if_placed(Value::Array(all.containers))),
-            ("initContainerStatuses", if_placed(non_empty(all.init))),
+            ("initContainerStatuses", if_placed(null_if_empty(all.init))),
         ])
     }
 
@@ -267,7 +267,7 @@ fn template_for_task(workload: &Workload<'_>, task: &Task) -> Value {
 }
 
 /// Removes from a template what no column shows.
-fn trim_for_table(template: &mut Value) {
+fn keep_only_table_fields(template: &mut Value) {
     let Some(Value::Object(spec)) = template.get_mut("spec") else {
         return;
     };

@@ -5,7 +5,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::Service;
 
 use super::super::history::{self, Revision};
-use super::super::state::State;
+use super::super::state::SwarmObjects;
 use super::super::workload::{REVISION, Workload};
 use super::super::{names, template};
 use super::tasks::TaskCounts;
@@ -30,17 +30,17 @@ pub(super) fn add_hash_label(labels: &mut Value, hash: &str) {
 }
 
 /// Returns the ReplicaSets of a Deployment; none for another kind.
-pub(super) fn list_replica_sets(workload: &Workload<'_>, state: &State) -> Vec<Value> {
+pub(super) fn list_replica_sets(workload: &Workload<'_>, state: &SwarmObjects) -> Vec<Value> {
     if workload.kind != "Deployment" {
         return Vec::new();
     }
     history::all_revisions(workload, template::sync_images)
         .iter()
-        .map(|revision| to_object(workload, state, revision))
+        .map(|revision| to_replica_set(workload, state, revision))
         .collect()
 }
 
-fn to_object(workload: &Workload<'_>, state: &State, revision: &Revision) -> Value {
+fn to_replica_set(workload: &Workload<'_>, state: &SwarmObjects, revision: &Revision) -> Value {
     let service = workload.service;
     let (version, template) = (revision.version, revision.template());
     let hash = template_hash(service, version);
@@ -56,11 +56,11 @@ fn to_object(workload: &Workload<'_>, state: &State, revision: &Revision) -> Val
     };
     let mut annotations = revision.annotations().clone();
     let number = json!({REVISION: revision.number.to_string()});
-    patch::merge(&mut annotations, &number);
+    patch::json_merge_patch(&mut annotations, &number);
     let mut labels = value_at(template, "/metadata/labels").clone();
     add_hash_label(&mut labels, &hash);
     let mut template = template.clone();
-    patch::merge(&mut template, &json!({"metadata": {"labels": labels}}));
+    patch::json_merge_patch(&mut template, &json!({"metadata": {"labels": labels}}));
     let mut selector = value_at(&workload.record.object, "/spec/selector/matchLabels").clone();
     add_hash_label(&mut selector, &hash);
     json!({

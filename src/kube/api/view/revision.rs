@@ -4,30 +4,37 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 
 use super::super::history::{self, Revision};
-use super::super::state::State;
+use super::super::state::SwarmObjects;
 use super::super::template;
 use super::super::workload::Workload;
 use super::{format_time, owner_references, replicaset};
-use crate::patch::merge;
+use crate::patch::json_merge_patch;
 
 /// Returns the revisions of a workload; none for a kind that has ReplicaSets, or no revisions.
-pub(super) fn list_controller_revisions(workload: &Workload<'_>, state: &State) -> Vec<Value> {
+pub(super) fn list_controller_revisions(
+    workload: &Workload<'_>,
+    state: &SwarmObjects,
+) -> Vec<Value> {
     if !["StatefulSet", "DaemonSet"].contains(&workload.kind) {
         return Vec::new();
     }
     history::all_revisions(workload, template::sync_images)
         .iter()
-        .map(|revision| to_object(workload, state, revision))
+        .map(|revision| to_controller_revision(workload, state, revision))
         .collect()
 }
 
-fn to_object(workload: &Workload<'_>, state: &State, revision: &Revision) -> Value {
+fn to_controller_revision(
+    workload: &Workload<'_>,
+    state: &SwarmObjects,
+    revision: &Revision,
+) -> Value {
     let service = workload.service;
     let hash = replicaset::template_hash(service, revision.version);
     let owners = owner_references("apps/v1", workload.kind, workload.name, service.id());
     // The patch that restores it.
     let mut template = revision.template().clone();
-    merge(&mut template, &json!({"$patch": "replace"}));
+    json_merge_patch(&mut template, &json!({"$patch": "replace"}));
     json!({
         "apiVersion": "apps/v1",
         "kind": "ControllerRevision",

@@ -7,8 +7,8 @@ use serde_json::Value;
 use skep_proto::v1::update_status::State as Update;
 use skep_proto::v1::{TaskState, UpdateStatus};
 
-use super::super::history::rolled_back_update;
-use super::super::state::State;
+use super::super::history::rolled_back_update_status;
+use super::super::state::SwarmObjects;
 use super::super::workload::{Workload, is_paused};
 use super::status_condition;
 use super::tasks::{SlotFailures, TaskCounts};
@@ -18,18 +18,18 @@ pub(super) use available::{
 };
 
 /// Returns the status of a workload's last update if that failed: it stands still, or was rolled back.
-fn failed_update<'a>(workload: &Workload<'a>) -> Option<&'a UpdateStatus> {
+fn failed_update_status<'a>(workload: &Workload<'a>) -> Option<&'a UpdateStatus> {
     let stopped = workload.service.update_status.as_ref().filter(|update| {
         let is_paused = matches!(update.state(), Update::Paused | Update::RollbackPaused);
         is_paused && !update.by_operator
     });
-    stopped.or_else(|| rolled_back_update(workload))
+    stopped.or_else(|| rolled_back_update_status(workload))
 }
 
 /// Returns the condition `Progressing`.
 pub(super) fn progressing_condition(
     workload: &Workload<'_>,
-    state: &State,
+    state: &SwarmObjects,
     wanted: usize,
     counts: &TaskCounts,
     since: i64,
@@ -42,7 +42,7 @@ pub(super) fn progressing_condition(
         set_field(&mut paused, "status", "Unknown");
         paused
     };
-    if let Some(update) = failed_update(workload) {
+    if let Some(update) = failed_update_status(workload) {
         return progressing(false, "ProgressDeadlineExceeded", &update.message);
     }
     if is_paused(&workload.record.object) {
@@ -68,7 +68,7 @@ pub(super) fn progressing_condition(
 }
 
 /// Returns why the first task that should run does not, as `skep explain` tells it.
-fn blocking_reason(workload: &Workload<'_>, state: &State) -> Option<String> {
+fn blocking_reason(workload: &Workload<'_>, state: &SwarmObjects) -> Option<String> {
     let tasks = workload.tasks(state);
     let failures = SlotFailures::from_tasks(tasks);
     let late = tasks.iter().filter(|task| task.is_live());

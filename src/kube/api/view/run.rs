@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::JobRun;
 
-use super::super::state::State;
+use super::super::state::SwarmObjects;
 use super::super::workload::Workload;
 use super::workload::JOB;
 use super::{format_time, owner_references, status};
 use crate::json::value_at;
-use crate::patch::merge;
+use crate::patch::json_merge_patch;
 
 /// Returns the name of a run's Job.
 pub(super) fn job_name(workload: &Workload<'_>, iteration: u64) -> String {
@@ -22,23 +22,24 @@ pub(super) fn job_uid(workload: &Workload<'_>, iteration: u64) -> String {
 }
 
 /// Returns the Jobs of a CronJob; none for another kind.
-pub(super) fn list_cron_job_runs(workload: &Workload<'_>, state: &State) -> Vec<Value> {
+pub(super) fn list_cron_job_runs(workload: &Workload<'_>, state: &SwarmObjects) -> Vec<Value> {
     let status = workload.service.schedule_status.as_ref();
     let runs = status.filter(|_| workload.kind == "CronJob");
     let runs = runs.into_iter().flat_map(|status| &status.runs);
-    runs.map(|run| to_object(workload, state, run)).collect()
+    runs.map(|run| to_job_object(workload, state, run))
+        .collect()
 }
 
-fn to_object(workload: &Workload<'_>, state: &State, run: &JobRun) -> Value {
+fn to_job_object(workload: &Workload<'_>, state: &SwarmObjects, run: &JobRun) -> Value {
     let name = job_name(workload, run.iteration);
     let mut labels = value_at(workload.template(), "/metadata/labels").clone();
-    merge(&mut labels, &json!({JOB: name, "job-name": name}));
+    json_merge_patch(&mut labels, &json!({JOB: name, "job-name": name}));
     let mut spec = value_at(&workload.record.object, "/spec/jobTemplate/spec").clone();
     let own = json!({
         "selector": {"matchLabels": {JOB: name}},
         "template": {"metadata": {"labels": labels}},
     });
-    merge(&mut spec, &own);
+    json_merge_patch(&mut spec, &own);
     let owners = owner_references("batch/v1", "CronJob", workload.name, workload.service.id());
     json!({
         "apiVersion": "batch/v1",

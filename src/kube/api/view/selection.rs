@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::super::workload::Workload;
-use crate::by_label::{ByLabel, pairs};
-use crate::selector::Labels;
+use crate::by_label::{LabelIndex, label_pairs};
+use crate::selector::LabelSelector;
 
 /// Workloads by what refers to them.
 #[derive(Debug)]
 pub(super) struct WorkloadIndex<'a> {
     /// By namespace.
-    by_label: BTreeMap<&'a str, ByLabel<&'a Workload<'a>>>,
+    by_label: BTreeMap<&'a str, LabelIndex<&'a Workload<'a>>>,
     /// By namespace, kind and name.
     by_name: BTreeMap<(&'a str, &'a str, &'a str), &'a Workload<'a>>,
 }
@@ -21,11 +21,11 @@ pub(super) struct WorkloadIndex<'a> {
 impl<'a> WorkloadIndex<'a> {
     /// Indexes these workloads.
     pub fn new(workloads: &'a [Workload<'a>]) -> Self {
-        let mut by_label: BTreeMap<&str, ByLabel<_>> = BTreeMap::new();
+        let mut by_label: BTreeMap<&str, LabelIndex<_>> = BTreeMap::new();
         let mut by_name = BTreeMap::new();
         for workload in workloads {
             let of_space = by_label.entry(workload.space).or_default();
-            of_space.add(pairs(pod_labels(workload)), workload);
+            of_space.add(label_pairs(pod_labels(workload)), workload);
             let name = (workload.space, workload.kind, workload.name);
             by_name.entry(name).or_insert(workload);
         }
@@ -37,7 +37,7 @@ impl<'a> WorkloadIndex<'a> {
     pub fn select<'s>(
         &'s self,
         space: &str,
-        selector: &'s Labels,
+        selector: &'s LabelSelector,
     ) -> impl Iterator<Item = &'a Workload<'a>> + use<'s, 'a> {
         let of_space = self.by_label.get(space);
         let of_space = of_space.filter(|_| !selector.is_empty()).into_iter();

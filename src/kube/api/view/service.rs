@@ -7,18 +7,18 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{PortConfig, PortMode, PortProtocol};
 
-use super::super::state::State;
+use super::super::state::SwarmObjects;
 use super::super::workload::Workload;
 use super::format_time;
 use super::selection::WorkloadIndex;
-use super::stored::to_object;
+use super::stored::render_stored_object;
 use crate::json::items_at;
-use crate::selector::Labels;
-use crate::text;
+use crate::selector::LabelSelector;
+use crate::str_at;
 
 /// Returns the labels that a Service asks for.
-pub(super) fn pod_selector(service: &Value) -> Labels {
-    Labels::from_service_selector(service.pointer("/spec/selector"))
+pub(super) fn pod_selector(service: &Value) -> LabelSelector {
+    LabelSelector::from_service_selector(service.pointer("/spec/selector"))
 }
 
 /// Whether a Service selects a workload's pods.
@@ -39,7 +39,7 @@ pub(super) fn resolve_target_port(port: &Value, template: &Value) -> Option<u32>
     };
     let containers = template.pointer("/spec/containers")?.as_array()?;
     let mut ports = containers.iter().flat_map(|own| items_at(own, "/ports"));
-    let found = ports.find(|port| text(port, "/name") == name);
+    let found = ports.find(|port| str_at(port, "/name") == name);
     match found {
         Some(port) => u32::try_from(port.get("containerPort")?.as_u64()?).ok(),
         None => name.parse().ok(),
@@ -55,7 +55,7 @@ fn protocol_name(port: &PortConfig) -> &'static str {
 }
 
 /// Returns the workload's address on its networks.
-fn cluster_ip(workload: &Workload<'_>, state: &State) -> String {
+fn cluster_ip(workload: &Workload<'_>, state: &SwarmObjects) -> String {
     let all = workload.service.virtual_addresses.iter();
     let mut own = all.filter(|addr| addr.network_id != state.ingress);
     let addr = own.find_map(|network| network.addrs.first());
@@ -63,7 +63,7 @@ fn cluster_ip(workload: &Workload<'_>, state: &State) -> String {
 }
 
 /// Returns the Services of a namespace.
-pub(super) fn list_services(state: &State, space: &str) -> Vec<Value> {
+pub(super) fn list_services(state: &SwarmObjects, space: &str) -> Vec<Value> {
     let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::from_service).collect();
     let selection = WorkloadIndex::new(&workloads);
     let mut all = Vec::new();
@@ -72,15 +72,15 @@ pub(super) fn list_services(state: &State, space: &str) -> Vec<Value> {
     // Namespaces and selectors whose workloads are among them already.
     let mut known = BTreeSet::new();
     for kept in &state.kept {
-        let mut object = to_object(kept);
-        let own = text(&object, "/metadata/namespace").to_owned();
+        let mut object = render_stored_object(kept);
+        let own = str_at(&object, "/metadata/namespace").to_owned();
         if !space.is_empty() && own != space {
             continue;
         }
         let selector = pod_selector(&object);
         let found = selection.select(&own, &selector).next();
         fill_cluster_ip_and_ports(&mut object, found, state);
-        served.insert((own.clone(), text(&object, "/metadata/name").to_owned()));
+        served.insert((own.clone(), str_at(&object, "/metadata/name").to_owned()));
         let place = (own, selector);
         if !known.contains(&place) {
             let selected = selection.select(&place.0, &place.1);
@@ -100,7 +100,11 @@ pub(super) fn list_services(state: &State, space: &str) -> Vec<Value> {
 }
 
 /// Sets the address, the ports that the swarm has assigned, and defaults.
-fn fill_cluster_ip_and_ports(object: &mut Value, workload: Option<&Workload<'_>>, state: &State) {
+fn fill_cluster_ip_and_ports(
+    object: &mut Value,
+    workload: Option<&Workload<'_>>,
+    state: &SwarmObjects,
+) {
     let Some(Value::Object(spec)) = object.get_mut("spec") else {
         return;
     };
@@ -129,7 +133,9 @@ fn fill_cluster_ip_and_ports(object: &mut Value, workload: Option<&Workload<'_>>
         let number = port.get("port").cloned().unwrap_or_default();
         port.entry("targetPort").or_insert(number);
         let protocol_of = port.entry("protocol").or_insert(json!("TCP")).clone();
-        let published = workload.into_iter().flat_map(|w| w.service.published());
+        let published = workload
+            .into_iter()
+            .flat_map(|w| w.service.published_ports());
         let mut published = published.filter(|p| {
             Some(p.target_port) == target && protocol_of == protocol_name(p) && p.published_port > 0
         });
@@ -140,8 +146,8 @@ fn fill_cluster_ip_and_ports(object: &mut Value, workload: Option<&Workload<'_>>
 }
 
 /// Returns the Service for a workload's published ports; `None` if it has none.
-fn service_for_published_ports(workload: &Workload<'_>, state: &State) -> Option<Value> {
-    let published = workload.service.published().iter();
+fn service_for_published_ports(workload: &Workload<'_>, state: &SwarmObjects) -> Option<Value> {
+    let published = workload.service.published_ports().iter();
     let published = published.filter(|port| port.mode() == PortMode::Ingress);
     let ports: Vec<Value> = published
         .map(|port| {

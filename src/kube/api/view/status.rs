@@ -4,15 +4,15 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{JobRun, Task, TaskState};
 
-use super::super::history::rolled_back_update;
-use super::super::state::State;
+use super::super::history::rolled_back_update_status;
+use super::super::state::SwarmObjects;
 use super::super::workload::Workload;
 use super::tasks::TaskCounts;
 use super::{format_time, rollout, status_condition};
 use crate::json::{object_without_nulls, set_field};
 
 /// Returns the status of a workload.
-pub(super) fn workload_status(workload: &Workload<'_>, state: &State) -> Value {
+pub(super) fn workload_status(workload: &Workload<'_>, state: &SwarmObjects) -> Value {
     let service = workload.service;
     let tasks = workload.tasks(state);
     match workload.kind {
@@ -30,7 +30,7 @@ pub(super) fn workload_status(workload: &Workload<'_>, state: &State) -> Value {
     }
     // Other kinds than Deployments have no condition that would tell of a failed update. After one, no pod
     // counts as updated until somebody writes the workload, so that clients do not take it for a success.
-    let has_failed = workload.kind != "Deployment" && rolled_back_update(workload).is_some();
+    let has_failed = workload.kind != "Deployment" && rolled_back_update_status(workload).is_some();
     if has_failed || !workload.record.waiting.is_null() {
         counts.updated = 0;
     }
@@ -76,7 +76,7 @@ pub(super) fn workload_status(workload: &Workload<'_>, state: &State) -> Value {
 
 fn workload_conditions(
     workload: &Workload<'_>,
-    state: &State,
+    state: &SwarmObjects,
     wanted: usize,
     counts: &TaskCounts,
 ) -> Value {
@@ -120,7 +120,7 @@ pub(super) fn job_run_status(workload: &Workload<'_>, tasks: &[Task], run: &JobR
     let current = || tasks.iter().filter(is_current);
     let count = |fits: &dyn Fn(&Task) -> bool| current().filter(|task| fits(task)).count();
     let succeeded = count(&|task| task.state() == TaskState::Complete);
-    let failed = count(&|task| task.state() > TaskState::Complete && task.wants_to_run());
+    let failed = count(&|task| task.state() > TaskState::Complete && task.should_run());
     let active = count(&|task| task.is_live());
     let spec = workload.service.spec.as_ref();
     let wanted = spec.map_or(1, |spec| spec.total_completions().max(1));

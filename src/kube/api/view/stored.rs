@@ -8,17 +8,17 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 
 use super::super::names;
-use super::super::state::State;
+use super::super::state::SwarmObjects;
 use super::super::stored::StoredObject;
 use super::{format_time, set_metadata};
 use crate::json::set_field;
-use crate::text;
+use crate::str_at;
 
 /// Account that each namespace has from the beginning.
 const ACCOUNT: &str = "default";
 
 /// Returns a kept object with its metadata.
-pub(super) fn to_object(kept: &StoredObject) -> Value {
+pub(super) fn render_stored_object(kept: &StoredObject) -> Value {
     let mut object = kept.record.object.clone();
     let version = kept.meta.version.max(kept.meta.status_version);
     let metadata = [
@@ -30,13 +30,13 @@ pub(super) fn to_object(kept: &StoredObject) -> Value {
 }
 
 /// Returns the kept objects of a kind.
-pub(super) fn list_stored_objects(kind: &str, state: &State, space: &str) -> Vec<Value> {
+pub(super) fn list_stored_objects(kind: &str, state: &SwarmObjects, space: &str) -> Vec<Value> {
     let of_kind = state.kept.iter().filter(|kept| {
         let object = &kept.record.object;
-        let own = text(object, "/metadata/namespace");
-        text(object, "/kind") == kind && (space.is_empty() || own == space)
+        let own = str_at(object, "/metadata/namespace");
+        str_at(object, "/kind") == kind && (space.is_empty() || own == space)
     });
-    let mut objects: Vec<Value> = of_kind.map(to_object).collect();
+    let mut objects: Vec<Value> = of_kind.map(render_stored_object).collect();
     if kind == "ServiceAccount" {
         add_default_service_accounts(&mut objects, state, space);
     }
@@ -46,16 +46,16 @@ pub(super) fn list_stored_objects(kind: &str, state: &State, space: &str) -> Vec
 
 /// Adds the account `default` of each namespace that has none of its own. Scripts wait for it before
 /// they create a pod.
-fn add_default_service_accounts(accounts: &mut Vec<Value>, state: &State, space: &str) {
-    let own = |account: &&Value| text(account, "/metadata/name") == ACCOUNT;
+fn add_default_service_accounts(accounts: &mut Vec<Value>, state: &SwarmObjects, space: &str) {
+    let own = |account: &&Value| str_at(account, "/metadata/name") == ACCOUNT;
     let made = accounts.iter().filter(own);
-    let made: BTreeSet<&str> = made.map(|own| text(own, "/metadata/namespace")).collect();
+    let made: BTreeSet<&str> = made.map(|own| str_at(own, "/metadata/namespace")).collect();
     let spaces = list_namespaces(state).into_iter().filter(|namespace| {
-        let name = text(namespace, "/metadata/name");
+        let name = str_at(namespace, "/metadata/name");
         (space.is_empty() || name == space) && !made.contains(name)
     });
     let more = spaces.map(|namespace| {
-        let name = text(&namespace, "/metadata/name");
+        let name = str_at(&namespace, "/metadata/name");
         json!({
             "apiVersion": "v1",
             "kind": "ServiceAccount",
@@ -63,8 +63,8 @@ fn add_default_service_accounts(accounts: &mut Vec<Value>, state: &State, space:
                 "name": ACCOUNT,
                 "namespace": name,
                 "uid": format!("account-{name}"),
-                "resourceVersion": text(&namespace, "/metadata/resourceVersion"),
-                "creationTimestamp": text(&namespace, "/metadata/creationTimestamp"),
+                "resourceVersion": str_at(&namespace, "/metadata/resourceVersion"),
+                "creationTimestamp": str_at(&namespace, "/metadata/creationTimestamp"),
             },
         })
     });
@@ -73,7 +73,7 @@ fn add_default_service_accounts(accounts: &mut Vec<Value>, state: &State, space:
 }
 
 /// Returns the namespaces: `default`, the stacks, and those that were created.
-pub(super) fn list_namespaces(state: &State) -> Vec<Value> {
+pub(super) fn list_namespaces(state: &SwarmObjects) -> Vec<Value> {
     let mut all: BTreeMap<String, Value> = BTreeMap::new();
     for service in &state.services {
         let (space, _) = names::namespaced_name(service);
@@ -83,10 +83,10 @@ pub(super) fn list_namespaces(state: &State) -> Vec<Value> {
     }
     all.entry(names::DEFAULT.to_owned())
         .or_insert_with(|| namespace_object(names::DEFAULT, 0, state.version));
-    let is_space = |kept: &&StoredObject| text(&kept.record.object, "/kind") == "Namespace";
+    let is_space = |kept: &&StoredObject| str_at(&kept.record.object, "/kind") == "Namespace";
     for kept in state.kept.iter().filter(is_space) {
-        let name = text(&kept.record.object, "/metadata/name").to_owned();
-        all.insert(name, to_object(kept));
+        let name = str_at(&kept.record.object, "/metadata/name").to_owned();
+        all.insert(name, render_stored_object(kept));
     }
     let mut all: Vec<Value> = all.into_values().collect();
     for one in &mut all {

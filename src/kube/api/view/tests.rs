@@ -14,7 +14,7 @@ use skep_proto::v1::{
 use super::super::stored::{OBJECT, ObjectRecord, StoredObject};
 use super::super::workload::REVISION;
 use super::*;
-use crate::table::{Include, table};
+use crate::table::{IncludeObject, build_table};
 
 mod kept;
 mod rollout;
@@ -105,17 +105,17 @@ fn node() -> Node {
     }
 }
 
-fn state(service: Service, tasks: Vec<Task>) -> State {
-    State {
+fn state(service: Service, tasks: Vec<Task>) -> SwarmObjects {
+    SwarmObjects {
         version: 9,
         tasks: [(ServiceId::from(service.id()), tasks)].into(),
         nodes: [(NodeId::from("n1"), node())].into(),
         services: vec![service],
-        ..State::default()
+        ..SwarmObjects::default()
     }
 }
 
-fn one(kind: &str, state: &State) -> Value {
+fn one(kind: &str, state: &SwarmObjects) -> Value {
     let mut all = list_objects(kind, state, "shop");
     assert_eq!(all.len(), 1, "{all:?}");
     all.remove(0)
@@ -125,15 +125,21 @@ fn one(kind: &str, state: &State) -> Value {
 fn condition_of(object: &Value, kind: &str) -> (String, String) {
     let all = object.pointer("/status/conditions").unwrap();
     let mut all = all.as_array().unwrap().iter();
-    let found = all.find(|c| text(c, "/type") == kind).unwrap();
-    let of = |pointer| text(found, pointer).to_owned();
+    let found = all.find(|c| str_at(c, "/type") == kind).unwrap();
+    let of = |pointer| str_at(found, pointer).to_owned();
     (of("/status"), of("/reason"))
 }
 
 /// Returns the cells of an object's row, as `kubectl get` prints them.
 fn row(kind: &str, object: &Value) -> Vec<String> {
     let now = SINCE_NS / 1_000_000_000 + 60;
-    let table = table(kind, std::slice::from_ref(object), Include::None, now, true);
+    let table = build_table(
+        kind,
+        std::slice::from_ref(object),
+        IncludeObject::None,
+        now,
+        true,
+    );
     let cells = table.pointer("/rows/0/cells").unwrap().as_array().unwrap();
     let text = |cell: &Value| cell.as_str().map_or(cell.to_string(), str::to_owned);
     cells.iter().map(text).collect()
@@ -219,8 +225,8 @@ fn pods_belong_to_the_replica_set_of_their_template() {
     let labels = &pod["metadata"]["labels"];
     assert_eq!(&set["spec"]["selector"]["matchLabels"], labels);
     assert_eq!(labels["app"], "web");
-    let name = text(&set, "/metadata/name");
-    assert!(text(&pod, "/metadata/name").starts_with(&format!("{name}-")));
+    let name = str_at(&set, "/metadata/name");
+    assert!(str_at(&pod, "/metadata/name").starts_with(&format!("{name}-")));
     assert_eq!(pod["spec"]["nodeName"], "host1");
     assert_eq!(pod["status"]["podIP"], "10.0.1.1");
     assert_eq!(pod["status"]["hostIP"], "192.0.2.1");
@@ -283,7 +289,10 @@ fn pods_of_a_stateful_set_are_numbered_from_0() {
         vec![old, new, task(2, 1, TaskState::Running)],
     );
     let pods = list_objects("Pod", &state, "shop");
-    let names: Vec<&str> = pods.iter().map(|pod| text(pod, "/metadata/name")).collect();
+    let names: Vec<&str> = pods
+        .iter()
+        .map(|pod| str_at(pod, "/metadata/name"))
+        .collect();
     assert_eq!(
         names,
         ["db-0", "db-1"],

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Load, LoadPoint};
 
-use super::super::state::State;
+use super::super::state::SwarmObjects;
 use super::super::workload::Workload;
 use super::{format_time, pod};
-use crate::text;
+use crate::str_at;
 
 /// Interval that the figures are averages of.
 const WINDOW: &str = "5s";
@@ -22,10 +22,10 @@ fn format_usage(point: &LoadPoint) -> Value {
 }
 
 /// Newest figures by the id of their node or task.
-pub(super) type LatestLoads<'a> = HashMap<&'a str, &'a LoadPoint>;
+pub(super) type UsageSamplesById<'a> = HashMap<&'a str, &'a LoadPoint>;
 
 /// Returns the newest figures of all nodes or tasks that have been measured.
-pub(super) fn latest_loads(loads: &[Load]) -> LatestLoads<'_> {
+pub(super) fn latest_usage_samples(loads: &[Load]) -> UsageSamplesById<'_> {
     let newest = loads
         .iter()
         .filter_map(|load| Some((load.id.as_str(), load.points.last()?)));
@@ -33,8 +33,8 @@ pub(super) fn latest_loads(loads: &[Load]) -> LatestLoads<'_> {
 }
 
 /// Returns the usage of all nodes that report it.
-pub(super) fn node_metrics(state: &State) -> Vec<Value> {
-    let loads = latest_loads(&state.load.nodes);
+pub(super) fn node_metrics(state: &SwarmObjects) -> Vec<Value> {
+    let loads = latest_usage_samples(&state.load.nodes);
     let nodes = state.nodes.values().filter_map(|node| {
         let point = loads.get(node.id())?;
         Some(json!({
@@ -52,8 +52,8 @@ pub(super) fn node_metrics(state: &State) -> Vec<Value> {
 /// Returns the usage of a workload's pods.
 pub(super) fn pod_metrics(
     workload: &Workload<'_>,
-    state: &State,
-    loads: &LatestLoads<'_>,
+    state: &SwarmObjects,
+    loads: &UsageSamplesById<'_>,
 ) -> Vec<Value> {
     let template = workload.template();
     let tasks = workload.tasks(state).iter().filter_map(|task| {
@@ -69,7 +69,7 @@ pub(super) fn pod_metrics(
             "timestamp": format_time(point.at_ns),
             "window": WINDOW,
             "containers": [{
-                "name": text(template, "/spec/containers/0/name"),
+                "name": str_at(template, "/spec/containers/0/name"),
                 "usage": format_usage(point),
             }],
         }))

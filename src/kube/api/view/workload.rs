@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 
 use super::super::history;
-use super::super::state::State;
+use super::super::state::SwarmObjects;
 use super::super::workload::{REVISION, Workload};
 use super::{format_time, rollout, set_metadata, status};
 use crate::json::set_field;
@@ -15,12 +15,12 @@ pub(super) const JOB: &str = "batch.kubernetes.io/job-name";
 impl Workload<'_> {
     /// Returns when the status of an object of `kind` changes next although nothing happens in the swarm:
     /// a pod has been ready for long enough then. Unix ns.
-    pub fn next_status_change_at(kind: &str, state: &State) -> Option<i64> {
+    pub fn next_status_change_at(kind: &str, state: &SwarmObjects) -> Option<i64> {
         rollout::next_pod_available_time(kind, state)
     }
 
     /// Returns the object with its metadata and status.
-    pub fn to_object(&self, state: &State) -> Value {
+    pub fn to_object(&self, state: &SwarmObjects) -> Value {
         let meta = self.service.meta();
         let mut object = self.record.desired_object();
         let metadata = [
@@ -40,7 +40,7 @@ impl Workload<'_> {
                 notes.insert(REVISION.to_owned(), json!(revision.to_string()));
             }
         }
-        if history::rolled_back_update(self).is_some() {
+        if history::rolled_back_update_status(self).is_some() {
             rollout::invalidate_last_applied(&mut object);
         }
         fill_defaults(&mut object, self.kind, self.name);

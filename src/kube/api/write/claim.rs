@@ -15,13 +15,13 @@ use skep_proto::{Code, Error, Result};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
-use super::super::claims::{self, CLAIM, Claims, mounts};
-use super::super::state::State;
+use super::super::claims::{self, CLAIM, NamespaceClaims, mounts};
+use super::super::state::SwarmObjects;
 use super::super::stored::{self, ObjectRecord};
 use super::super::workload::Workload;
 use super::ValidatedObject;
 use crate::import::claim::VolumeOwner;
-use crate::text;
+use crate::str_at;
 
 /// Field of a StatefulSet that says when its claims are deleted.
 const RETENTION: &str = "/spec/persistentVolumeClaimRetentionPolicy";
@@ -51,8 +51,8 @@ pub(super) async fn create_claim(
 ) -> Result<()> {
     let (space, name) = (&draft.about.space, &draft.about.name);
     let _turn = lock_bindings().await?;
-    let state = State::read(client, CLAIM, space, name).await?;
-    let mut claims = Claims::from_state(&state, space);
+    let state = SwarmObjects::read(client, CLAIM, space, name).await?;
+    let mut claims = NamespaceClaims::from_state(&state, space);
     let owner = VolumeOwner::Claim(name.clone());
     let chosen = claims.bindings.bind_dedicated_volume(&owner, |_| true);
     chosen.ok_or_else(|| Error::internal(format!("claim {name} is not bound to a volume")))?;
@@ -86,10 +86,10 @@ pub(super) async fn bind_mounts(
     }
     let (space, name) = (&draft.about.space, &draft.about.name);
     let _turn = lock_bindings().await?;
-    let state = State::read(client, CLAIM, space, name).await?;
-    let mut claims = Claims::from_state(&state, space);
+    let state = SwarmObjects::read(client, CLAIM, space, name).await?;
+    let mut claims = NamespaceClaims::from_state(&state, space);
     let mut warnings = Vec::from_iter(claims.bind_mounts(spec, object, now)?);
-    let shrinks = |object: &Value| text(object, &format!("{RETENTION}/whenScaled")) == "Delete";
+    let shrinks = |object: &Value| str_at(object, &format!("{RETENTION}/whenScaled")) == "Delete";
     if shrinks(object) && !old.as_ref().is_some_and(shrinks) {
         warnings.push(format!(
             "StatefulSet {name}: persistentVolumeClaimRetentionPolicy.whenScaled has no effect: \
@@ -109,7 +109,7 @@ pub(super) async fn bind_mounts(
 /// replaces the present one.
 async fn store_bindings(
     client: &Client,
-    claims: &Claims<'_>,
+    claims: &NamespaceClaims<'_>,
     owner: &VolumeOwner,
     template: Option<Value>,
 ) -> Result<()> {
@@ -164,13 +164,13 @@ pub(super) async fn remove_workload(
     if all.is_empty() {
         return remove.await;
     }
-    let state = State::read(client, CLAIM, workload.space, workload.name).await?;
-    let claims = Claims::from_state(&state, workload.space);
+    let state = SwarmObjects::read(client, CLAIM, workload.space, workload.name).await?;
+    let claims = NamespaceClaims::from_state(&state, workload.space);
     for owner in &all {
         store_bindings(client, &claims, owner, None).await?;
     }
     remove.await?;
-    if text(object, &format!("{RETENTION}/whenDeleted")) != "Delete" {
+    if str_at(object, &format!("{RETENTION}/whenDeleted")) != "Delete" {
         return Ok(());
     }
     for owner in all.iter().filter(|own| claims.templates.contains_key(own)) {
@@ -191,8 +191,8 @@ pub(super) async fn delete_claim(
     name: &str,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    let state = State::read(client, CLAIM, space, name).await?;
-    let claims = Claims::from_state(&state, space);
+    let state = SwarmObjects::read(client, CLAIM, space, name).await?;
+    let claims = NamespaceClaims::from_state(&state, space);
     let owner = VolumeOwner::Claim(name.to_owned());
     for volume in claims.volumes_for_claim(name) {
         discard_unshared_volume(client, &claims, &owner, &volume, warnings).await?;
@@ -219,8 +219,8 @@ pub(super) async fn delete_namespace_claims(
     remove: impl Future<Output = Result<()>>,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    let state = State::read(client, CLAIM, space, space).await?;
-    let claims = Claims::from_state(&state, space);
+    let state = SwarmObjects::read(client, CLAIM, space, space).await?;
+    let claims = NamespaceClaims::from_state(&state, space);
     for (owner, _) in claims.bindings.iter() {
         store_bindings(client, &claims, owner, None).await?;
     }
@@ -241,8 +241,8 @@ async fn remove_unused_template(
     space: &str,
     template: &VolumeOwner,
 ) -> Result<()> {
-    let state = State::read(client, CLAIM, space, &template.name()).await?;
-    let claims = Claims::from_state(&state, space);
+    let state = SwarmObjects::read(client, CLAIM, space, &template.name()).await?;
+    let claims = NamespaceClaims::from_state(&state, space);
     let found = claims.templates.get(template);
     let is_used = found.is_some_and(|own| own.replicas.is_some())
         || !claims.template_ordinals(template).is_empty();
@@ -259,7 +259,7 @@ async fn remove_unused_template(
 /// Discards a volume unless an earlier version gave it to another claim as well.
 async fn discard_unshared_volume(
     client: &Client,
-    claims: &Claims<'_>,
+    claims: &NamespaceClaims<'_>,
     owner: &VolumeOwner,
     name: &str,
     warnings: &mut Vec<String>,
@@ -267,7 +267,7 @@ async fn discard_unshared_volume(
     let Some(other) = claims.bindings.conflicting_owner(owner, name) else {
         return discard_volume(client, claims, name, warnings).await;
     };
-    if claims.volumes.is_live(name) {
+    if claims.volumes.is_active(name) {
         let other = other.name();
         warnings.push(format!(
             "volume {name} is not deleted, because an earlier version also bound it to the claim \
@@ -280,11 +280,11 @@ async fn discard_unshared_volume(
 /// Has the managers delete a volume once its tasks have ended.
 async fn discard_volume(
     client: &Client,
-    claims: &Claims<'_>,
+    claims: &NamespaceClaims<'_>,
     name: &str,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    if !claims.volumes.is_known(name) {
+    if !claims.volumes.contains(name) {
         return Ok(());
     }
     if !claims.volumes.is_in_namespace(name, claims.space) {

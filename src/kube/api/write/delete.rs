@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use skep_client::{Client, term};
+use skep_client::{Client, filter_term};
 use skep_proto::names::STACK_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
@@ -12,7 +12,7 @@ use skep_proto::{Code, Error, Result};
 
 use super::super::claims::CLAIM;
 use super::super::convert::manifest_for_workload;
-use super::super::request::{ApiRequest, Target, check_option_values};
+use super::super::request::{ApiRequest, RequestTarget, check_option_values};
 use super::super::response::{ApiResult, json_response, to_object_api_error};
 use super::super::router::Router;
 use super::super::workload::Workload;
@@ -22,34 +22,34 @@ use super::{
     BackingObject, ExistingObject, claim, find_existing_object, managed_object_error, related,
     workload,
 };
-use crate::failure::Failure;
-use crate::{strict, text};
+use crate::failure::StatusError;
+use crate::{str_at, strict};
 
 pub(super) async fn handle_delete(
     router: &Router,
     call: &ApiRequest,
-    about: &Target,
+    about: &RequestTarget,
     warnings: &mut Vec<String>,
 ) -> ApiResult {
     let options = call.body_object()?;
     if !options.is_null() {
-        strict::check("DeleteOptions", &options).map_err(|why| {
-            Failure::bad_request(format!(
+        strict::find_unknown_fields("DeleteOptions", &options).map_err(|why| {
+            StatusError::bad_request(format!(
                 "the body cannot be handled as DeleteOptions: {why}"
             ))
         })?;
     }
     let now = find_existing_object(router, about).await?;
-    let now = now.ok_or_else(|| about.not_found())?;
+    let now = now.ok_or_else(|| about.not_found_error())?;
     check_preconditions(about, &options, &now)?;
-    let mut uid = text(&now.shown, "/metadata/uid");
+    let mut uid = str_at(&now.shown, "/metadata/uid");
     let policies = [
-        text(&options, "/propagationPolicy"),
+        str_at(&options, "/propagationPolicy"),
         call.query_param("propagationPolicy"),
     ];
     if policies.contains(&"Orphan") && matches!(now.source, BackingObject::Service(_)) {
         let why = "a workload's tasks cannot be orphaned: they are always deleted with it";
-        return Err(about.invalid("propagationPolicy", why));
+        return Err(about.invalid_field_error("propagationPolicy", why));
     }
     let given = policies.into_iter().filter(|policy| !policy.is_empty());
     let known = ["Foreground", "Background", "Orphan"];
@@ -112,16 +112,20 @@ pub(super) async fn handle_delete(
 
 /// Refuses to delete an object that is not the one that the client has seen.
 fn check_preconditions(
-    about: &Target,
+    about: &RequestTarget,
     options: &Value,
     now: &ExistingObject,
-) -> Result<(), Failure> {
+) -> Result<(), StatusError> {
     let refused = |what: &str, wanted: &str, found: &str| {
         let why = format!("{what} in precondition: {wanted}, {what} in object meta: {found}");
-        Err(Failure::precondition(about.kind, &about.name, &why))
+        Err(StatusError::precondition_failed(
+            about.kind,
+            &about.name,
+            &why,
+        ))
     };
-    let wanted = |name: &str| text(options, &format!("/preconditions/{name}"));
-    let found = |name: &str| text(&now.shown, &format!("/metadata/{name}"));
+    let wanted = |name: &str| str_at(options, &format!("/preconditions/{name}"));
+    let found = |name: &str| str_at(&now.shown, &format!("/metadata/{name}"));
     let (uid, version) = (wanted("uid"), wanted("resourceVersion"));
     if !["", found("uid")].contains(&uid) {
         return refused("UID", uid, found("uid"));
@@ -157,7 +161,7 @@ async fn remove_service(client: &Arc<Client>, service: &Service) -> Result<()> {
 }
 
 /// Withdraws the published ports that are shown as a Service.
-async fn unpublish_ports(client: &Arc<Client>, about: &Target) -> Result<()> {
+async fn unpublish_ports(client: &Arc<Client>, about: &RequestTarget) -> Result<()> {
     let name = names::service_name(&about.space, &about.name);
     let service = client.service(&name).await?;
     let mut spec = service.spec.clone().unwrap_or_default();
@@ -171,13 +175,13 @@ async fn unpublish_ports(client: &Arc<Client>, about: &Target) -> Result<()> {
 /// Removes a namespace with everything in it.
 async fn delete_namespace(
     client: &Arc<Client>,
-    about: &Target,
+    about: &RequestTarget,
     warnings: &mut Vec<String>,
-) -> Result<(), Failure> {
+) -> Result<(), StatusError> {
     let space = about.name.as_str();
     if space == names::DEFAULT {
         let message = "namespaces \"default\" is forbidden: this namespace may not be deleted";
-        return Err(Failure::new(403, "Forbidden", message));
+        return Err(StatusError::new(403, "Forbidden", message));
     }
     let fail = |error: Error| to_object_api_error(error, about);
     let workloads = async {
@@ -196,7 +200,7 @@ async fn delete_namespace(
     objects.extend(own.map_err(fail)?);
     for object in objects {
         let old = &object.record.object;
-        if text(old, "/kind") == quota::KIND {
+        if str_at(old, "/kind") == quota::KIND {
             let old = Some(old);
             let synced = Box::pin(quota::sync_quota_to_grant(client, space, old, None, false));
             match synced.await {
@@ -208,7 +212,7 @@ async fn delete_namespace(
         stored::remove_object(client, &object).await.map_err(fail)?;
     }
     let label = format!("{STACK_LABEL}={space}");
-    let networks = client.networks(vec![term("label", &label)]).await;
+    let networks = client.networks(vec![filter_term("label", &label)]).await;
     for network in networks.map_err(fail)? {
         let verb = RemoveNetwork {
             network: network.id().to_owned(),

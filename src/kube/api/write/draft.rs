@@ -3,13 +3,13 @@
 use serde_json::{Value, json};
 
 use super::super::names;
-use super::super::request::{ApiRequest, Target};
+use super::super::request::{ApiRequest, RequestTarget};
 use super::super::stored::ObjectRecord;
 use super::super::workload::REVISION;
 use super::ExistingObject;
-use crate::failure::Failure;
+use crate::failure::StatusError;
 use crate::json::object_key;
-use crate::{selector, strict, text};
+use crate::{selector, str_at, strict};
 
 /// Metadata that the server sets.
 const SET_BY_SERVER: &[&str] = &[
@@ -28,15 +28,15 @@ const NAME_LEN_MAX: usize = 253;
 /// A checked object that is about to be stored.
 #[derive(Debug, Clone)]
 pub(super) struct ValidatedObject {
-    pub about: Target,
+    pub about: RequestTarget,
     pub record: ObjectRecord,
     pub is_dry: bool,
 }
 
 /// Returns the name of a new object; generates one if only its beginning is given.
 pub(super) fn given_or_generated_name(object: &Value) -> String {
-    let prefix = text(object, "/metadata/generateName");
-    match (text(object, "/metadata/name"), prefix) {
+    let prefix = str_at(object, "/metadata/generateName");
+    match (str_at(object, "/metadata/name"), prefix) {
         ("", "") => String::new(),
         ("", start) => {
             let seed = rand::random::<u128>().to_string();
@@ -62,16 +62,16 @@ impl ValidatedObject {
     /// Checks `object`, which replaces the present one `now`.
     pub fn new(
         call: &ApiRequest,
-        about: &Target,
+        about: &RequestTarget,
         mut object: Value,
         now: Option<&ExistingObject>,
         warnings: &mut Vec<String>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, StatusError> {
         let kind = about.kind;
         strip_nulls(&mut object);
         let Value::Object(fields) = &mut object else {
             let message = format!("the body is not a {}", kind.kind);
-            return Err(Failure::bad_request(message));
+            return Err(StatusError::bad_request(message));
         };
         for (name, wanted) in [
             ("kind", kind.kind.to_owned()),
@@ -80,18 +80,18 @@ impl ValidatedObject {
             let given = fields.entry(name).or_insert_with(|| json!(wanted));
             if *given != wanted {
                 let message = format!("expected {name} {wanted:?}, got {given}");
-                return Err(Failure::bad_request(message));
+                return Err(StatusError::bad_request(message));
             }
         }
         // The status is counted, whatever a client sends.
         fields.remove("status");
         let unfit = |why: &str| {
             let (kind, version) = (kind.kind, kind.version);
-            Failure::bad_request(format!(
+            StatusError::bad_request(format!(
                 "{kind} in version {version:?} cannot be handled as a {kind}: {why}"
             ))
         };
-        let unknown = strict::check(kind.kind, &object).map_err(|why| unfit(&why))?;
+        let unknown = strict::find_unknown_fields(kind.kind, &object).map_err(|why| unfit(&why))?;
         let describe = |path: &String| format!("unknown field \"{path}\"");
         let unknown: Vec<String> = unknown.iter().map(describe).collect();
         match call.query_param("fieldValidation") {
@@ -102,7 +102,7 @@ impl ValidatedObject {
             }
             _ => warnings.extend(unknown),
         }
-        strict::prune(kind.kind, &mut object);
+        strict::prune_unknown_fields(kind.kind, &mut object);
         check_name_and_namespace(about, &object)?;
         if let Some(now) = now {
             check_resource_version(about, &object, now)?;
@@ -110,7 +110,7 @@ impl ValidatedObject {
         }
         check_selector(about, &object, now)?;
         let metadata = json!({"name": about.name, "namespace": about.space});
-        crate::patch::merge(&mut object, &json!({ "metadata": metadata }));
+        crate::patch::json_merge_patch(&mut object, &json!({ "metadata": metadata }));
         if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
             metadata.retain(|name, _| !SET_BY_SERVER.contains(&name.as_str()));
             if about.space.is_empty() {
@@ -133,16 +133,16 @@ impl ValidatedObject {
     }
 }
 
-fn check_name_and_namespace(about: &Target, object: &Value) -> Result<(), Failure> {
+fn check_name_and_namespace(about: &RequestTarget, object: &Value) -> Result<(), StatusError> {
     let (space, name) = object_key(object);
     if !space.is_empty() && !about.space.is_empty() && space != about.space {
-        return Err(Failure::bad_request(format!(
+        return Err(StatusError::bad_request(format!(
             "the namespace of the provided object does not match the namespace sent on the \
              request: {space:?} and {:?}",
             about.space
         )));
     }
-    let invalid = |why: &str| Err(about.invalid("metadata.name", why));
+    let invalid = |why: &str| Err(about.invalid_field_error("metadata.name", why));
     if about.name.is_empty() {
         return invalid("Required value: name or generateName is required");
     }
@@ -165,29 +165,29 @@ fn check_name_and_namespace(about: &Target, object: &Value) -> Result<(), Failur
 
 /// Refuses a selector that is too large. One that is stored may stay, so that its object can be changed.
 fn check_selector(
-    about: &Target,
+    about: &RequestTarget,
     object: &Value,
     now: Option<&ExistingObject>,
-) -> Result<(), Failure> {
+) -> Result<(), StatusError> {
     const FIELD: &str = "/spec/selector";
     let before = now.and_then(|now| now.record.object.pointer(FIELD));
     let given = object.pointer(FIELD).filter(|given| before != Some(*given));
     let checked = given.map_or(Ok(()), selector::check_size);
-    checked.map_err(|why| about.invalid("spec.selector", &why))
+    checked.map_err(|why| about.invalid_field_error("spec.selector", &why))
 }
 
 /// Refuses an object that is based on an older version or that replaced another one.
 fn check_resource_version(
-    about: &Target,
+    about: &RequestTarget,
     object: &Value,
     now: &ExistingObject,
-) -> Result<(), Failure> {
-    let uid = text(object, "/metadata/uid");
-    let is_replaced = !uid.is_empty() && uid != text(&now.shown, "/metadata/uid");
-    let version = text(object, "/metadata/resourceVersion");
+) -> Result<(), StatusError> {
+    let uid = str_at(object, "/metadata/uid");
+    let is_replaced = !uid.is_empty() && uid != str_at(&now.shown, "/metadata/uid");
+    let version = str_at(object, "/metadata/resourceVersion");
     // A derived object has version 0: nobody's change can be lost.
     if is_replaced || is_outdated(about, version, now.version)? {
-        return Err(about.conflict());
+        return Err(about.conflict_error());
     }
     Ok(())
 }
@@ -195,13 +195,17 @@ fn check_resource_version(
 /// Whether an object, last changed at the version `newest`, was changed after the one that a client has.
 /// An empty version stands for any. The status of a workload's tasks does not count as a change of the
 /// workload.
-pub(super) fn is_outdated(about: &Target, version: &str, newest: u64) -> Result<bool, Failure> {
+pub(super) fn is_outdated(
+    about: &RequestTarget,
+    version: &str,
+    newest: u64,
+) -> Result<bool, StatusError> {
     if version.is_empty() {
         return Ok(false);
     }
     let version: u64 = version.parse().map_err(|_| {
         let why = format!("Invalid value: {version:?}");
-        about.invalid("metadata.resourceVersion", &why)
+        about.invalid_field_error("metadata.resourceVersion", &why)
     })?;
     Ok(version < newest)
 }
@@ -259,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_selector_has_a_maximum_size_unless_it_is_stored() {
-        let about = Target {
+        let about = RequestTarget {
             kind: crate::kinds::find_by_kind("Service").unwrap(),
             space: "default".to_owned(),
             name: "web".to_owned(),

@@ -9,24 +9,24 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Availability, Kind, Task, UpdateNode, object};
 use skep_proto::{Code, Error, Result};
 
-use super::super::request::{ApiRequest, Target};
+use super::super::request::{ApiRequest, RequestTarget};
 use super::super::response::{ApiResult, json_response, to_object_api_error};
 use super::super::router::Router;
 use super::super::view;
 use super::ATTEMPTS_MAX;
-use crate::failure::Failure;
+use crate::failure::StatusError;
 use crate::strict;
 
 /// Answers `POST pods/NAME/eviction`.
 pub(super) async fn handle_eviction(
     router: &Router,
     call: &ApiRequest,
-    about: &Target,
+    about: &RequestTarget,
 ) -> ApiResult {
     let eviction = call.body_object()?;
     if !eviction.is_null() {
-        strict::check("Eviction", &eviction).map_err(|why| {
-            Failure::bad_request(format!("the body is not a valid Eviction: {why}"))
+        strict::find_unknown_fields("Eviction", &eviction).map_err(|why| {
+            StatusError::bad_request(format!("the body is not a valid Eviction: {why}"))
         })?;
     }
     let options = eviction.get("deleteOptions").unwrap_or(&Value::Null);
@@ -44,10 +44,14 @@ pub(super) async fn handle_eviction(
 }
 
 /// Drains the cordoned node of a pod.
-async fn drain_node(router: &Router, about: &Target, is_dry: bool) -> Result<(), Failure> {
+async fn drain_node(
+    router: &Router,
+    about: &RequestTarget,
+    is_dry: bool,
+) -> Result<(), StatusError> {
     let (client, state) = (router.client(), router.read_state(about).await?);
     let found = view::pod_named(&state, &about.space, &about.name);
-    let (_, task) = found.ok_or_else(|| about.not_found())?;
+    let (_, task) = found.ok_or_else(|| about.not_found_error())?;
     if let Some(node) = state.nodes.get(task.node_id.as_str()) {
         match node.availability() {
             // With a dry run, the node has not been cordoned before.
@@ -56,7 +60,7 @@ async fn drain_node(router: &Router, about: &Target, is_dry: bool) -> Result<(),
             Availability::Active => {
                 let why =
                     "only tasks on a cordoned node can be evicted: kubectl drain cordons the node";
-                return Err(about.invalid("", why));
+                return Err(about.invalid_field_error("", why));
             }
             Availability::Pause => {
                 let mut spec = node.spec.clone().unwrap_or_default();

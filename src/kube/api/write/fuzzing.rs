@@ -8,15 +8,15 @@ use skep_proto::v1::{Meta, Service};
 use super::super::convert::convert_workload;
 use super::super::names::DEFAULT;
 use super::super::path::Route;
-use super::super::request::{ApiRequest, Target};
-use super::super::state::State;
+use super::super::request::{ApiRequest, RequestTarget};
+use super::super::state::SwarmObjects;
 use super::super::stored::StoredObject;
 use super::super::view;
 use super::super::workload::{KINDS, Workload};
 use super::{BackingObject, ExistingObject, ValidatedObject, build_patched_object, workload};
-use crate::selector::{Fields, Labels, PARTS_MAX};
-use crate::table::{self, Include};
-use crate::{kinds, patch, strict, text};
+use crate::selector::{FieldSelector, LabelSelector, PARTS_MAX};
+use crate::table::{self, IncludeObject};
+use crate::{kinds, patch, str_at, strict};
 
 /// Kinds that are shown of a swarm with one workload.
 const DERIVED: &[&str] = &["Pod", "ReplicaSet", "Event", "Service", "Namespace"];
@@ -41,7 +41,7 @@ pub fn fuzz_create(data: &[u8]) {
     };
     for kind in DERIVED.iter().chain([&about.kind.kind]) {
         let objects = view::list_objects(kind, &state, "");
-        table::table(kind, &objects, Include::Object, 0, true);
+        table::build_table(kind, &objects, IncludeObject::Object, 0, true);
     }
     let Some(now) = current_object(&draft, &state) else {
         return;
@@ -105,7 +105,7 @@ pub fn fuzz_patch(data: &[u8]) {
 
 /// Returns what identifies an object.
 fn identity_of(object: &Value) -> [&str; 3] {
-    ["/kind", "/metadata/name", "/metadata/namespace"].map(|pointer| text(object, pointer))
+    ["/kind", "/metadata/name", "/metadata/namespace"].map(|pointer| str_at(object, pointer))
 }
 
 /// Selects objects as a list does: by a path, a label selector and a field selector, each on a line.
@@ -123,10 +123,10 @@ pub fn fuzz_selectors(data: &[u8]) {
         one => format!("{one},{other}"),
     };
     let labels = |selector: &str| {
-        let parsed = Labels::parse(selector).ok()?;
+        let parsed = LabelSelector::parse(selector).ok()?;
         Some(parsed.matches(pod.pointer("/metadata/labels")))
     };
-    let fields = |selector: &str| Some(Fields::parse(selector).ok()?.matches(&pod));
+    let fields = |selector: &str| Some(FieldSelector::parse(selector).ok()?.matches(&pod));
     let (of_labels, of_fields) = (line(), line());
     // What is joined below has up to two parts more than these.
     let parts = [of_labels, of_fields].map(|selector| selector.split(',').count());
@@ -148,24 +148,24 @@ pub fn fuzz_selectors(data: &[u8]) {
 }
 
 /// Checks the object of a request that creates one; `None` if it is refused.
-fn validate_create_request(call: &ApiRequest) -> Option<(Target, ValidatedObject)> {
+fn validate_create_request(call: &ApiRequest) -> Option<(RequestTarget, ValidatedObject)> {
     let object = call.body_object().ok()?;
     if call.is_protobuf() {
-        let unknown = strict::check(text(&object, "/kind"), &object);
+        let unknown = strict::find_unknown_fields(str_at(&object, "/kind"), &object);
         assert_eq!(unknown, Ok(Vec::new()), "{object} has other fields");
     }
-    let kind = kinds::find_by_kind(text(&object, "/kind"))?;
-    let about = Target {
+    let kind = kinds::find_by_kind(str_at(&object, "/kind"))?;
+    let about = RequestTarget {
         kind,
         space: if kind.is_namespaced { DEFAULT } else { "" }.to_owned(),
-        name: text(&object, "/metadata/name").to_owned(),
+        name: str_at(&object, "/metadata/name").to_owned(),
     };
     let draft = ValidatedObject::new(call, &about, object, None, &mut Vec::new()).ok()?;
     Some((about, draft))
 }
 
 /// Returns the object as clients see it in a swarm that has only this one.
-fn current_object(draft: &ValidatedObject, state: &State) -> Option<ExistingObject> {
+fn current_object(draft: &ValidatedObject, state: &SwarmObjects) -> Option<ExistingObject> {
     let about = &draft.about;
     let shown = view::find_object(about.kind.kind, state, &about.space, &about.name)?;
     let record = state
@@ -181,8 +181,8 @@ fn current_object(draft: &ValidatedObject, state: &State) -> Option<ExistingObje
 }
 
 /// Returns a swarm with only this object; `None` if it is refused.
-fn state_with_object(draft: &ValidatedObject) -> Option<State> {
-    let mut state = State::default();
+fn state_with_object(draft: &ValidatedObject) -> Option<SwarmObjects> {
+    let mut state = SwarmObjects::default();
     let meta = Meta {
         id: "a".to_owned(),
         version: 1,

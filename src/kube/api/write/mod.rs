@@ -20,16 +20,16 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Service};
 
 use super::path::ResourcePath;
-use super::request::{ApiRequest, Target};
+use super::request::{ApiRequest, RequestTarget};
 use super::response::{self, ApiResult, json_response, to_object_api_error};
 use super::router::Router;
-use super::state::State;
+use super::state::SwarmObjects;
 use super::stored::{self, ObjectRecord, StoredObject};
 use super::workload::Workload;
 use super::{names, ports, view};
-use crate::failure::Failure;
+use crate::failure::StatusError;
 use crate::json::{object_key, set_field, value_at};
-use crate::{kinds, patch, text};
+use crate::{kinds, patch, str_at};
 use draft::ValidatedObject;
 
 /// Maximum attempts of a patch whose object is changed by others at the same time.
@@ -89,7 +89,7 @@ pub(super) async fn handle_write(
     };
     if !place.part.is_empty() || !about.kind.verbs.contains(&verb) {
         let message = format!("{} {} is not supported by Skep", call.method, call.path);
-        return Err(Failure::no_method(&message));
+        return Err(StatusError::method_not_allowed(&message));
     }
     let mut warnings = Vec::new();
     let answer = match verb {
@@ -98,7 +98,7 @@ pub(super) async fn handle_write(
             about.name = draft::given_or_generated_name(&object);
             let draft = ValidatedObject::new(call, &about, object, None, &mut warnings)?;
             if find_existing_object(router, &about).await?.is_some() {
-                return Err(Failure::exists(about.kind, &about.name));
+                return Err(StatusError::already_exists(about.kind, &about.name));
             }
             check_namespace(router, &about).await?;
             let changed = store_object(router, &draft, None, &mut warnings).await?;
@@ -107,7 +107,7 @@ pub(super) async fn handle_write(
         }
         "update" => {
             let now = find_existing_object(router, &about).await?;
-            let now = now.ok_or_else(|| about.not_found())?;
+            let now = now.ok_or_else(|| about.not_found_error())?;
             let draft =
                 ValidatedObject::new(call, &about, call.body_object()?, Some(&now), &mut warnings)?;
             let changed = store_object(router, &draft, Some(&now), &mut warnings).await?;
@@ -121,7 +121,7 @@ pub(super) async fn handle_write(
 }
 
 /// Refuses a new object in a namespace that does not exist.
-async fn check_namespace(router: &Router, about: &Target) -> Result<(), Failure> {
+async fn check_namespace(router: &Router, about: &RequestTarget) -> Result<(), StatusError> {
     if ["", names::DEFAULT].contains(&about.space.as_str()) {
         return Ok(());
     }
@@ -130,11 +130,11 @@ async fn check_namespace(router: &Router, about: &Target) -> Result<(), Failure>
     if kept.map_err(fail)?.is_some() {
         return Ok(());
     }
-    let state = State::read(router.client(), "Namespace", "", &about.space).await;
+    let state = SwarmObjects::read(router.client(), "Namespace", "", &about.space).await;
     let state = state.map_err(fail)?;
     let exists = view::find_object("Namespace", &state, "", &about.space).is_some();
     match (exists, kinds::find_by_kind("Namespace")) {
-        (false, Some(kind)) => Err(Failure::not_found(kind, &about.space)),
+        (false, Some(kind)) => Err(StatusError::not_found(kind, &about.space)),
         _ => Ok(()),
     }
 }
@@ -142,9 +142,9 @@ async fn check_namespace(router: &Router, about: &Target) -> Result<(), Failure>
 /// Reads an object with its source.
 async fn find_existing_object(
     router: &Router,
-    about: &Target,
-) -> Result<Option<ExistingObject>, Failure> {
-    let Target { kind, space, name } = about;
+    about: &RequestTarget,
+) -> Result<Option<ExistingObject>, StatusError> {
+    let RequestTarget { kind, space, name } = about;
     let state = router.read_state(about).await?;
     let Some(object) = view::find_object(kind.kind, &state, space, name) else {
         return Ok(None);
@@ -154,7 +154,7 @@ async fn find_existing_object(
             let mut nodes = state.nodes.into_values();
             let node = nodes.find(|node| node.hostname() == name);
             node.map(|node| {
-                let (version, record) = (node.meta().version, node::to_record(&node));
+                let (version, record) = (node.meta().version, node::writable_node_fields(&node));
                 (version, record, BackingObject::Node(node.into()))
             })
         }
@@ -175,7 +175,7 @@ async fn find_existing_object(
             let mut kept = state.kept.into_iter();
             let kept = kept.find(|kept| {
                 let own = &kept.record.object;
-                text(own, "/metadata/name") == name && text(own, "/metadata/namespace") == space
+                str_at(own, "/metadata/name") == name && str_at(own, "/metadata/namespace") == space
             });
             kept.map(|kept| {
                 let (version, record) = (kept.meta.version, kept.record.clone());
@@ -200,7 +200,7 @@ async fn store_object(
     draft: &ValidatedObject,
     now: Option<&ExistingObject>,
     warnings: &mut Vec<String>,
-) -> Result<WriteResult, Failure> {
+) -> Result<WriteResult, StatusError> {
     match (draft.about.kind.kind, now.map(|now| &now.source)) {
         ("Node", Some(BackingObject::Node(node))) => {
             Box::pin(node::store_node(router, draft, node, warnings)).await
@@ -223,19 +223,19 @@ async fn store_object(
     }
 }
 
-fn managed_object_error(about: &Target) -> Failure {
+fn managed_object_error(about: &RequestTarget) -> StatusError {
     let why = "this object is managed by a workload: change the workload instead";
-    about.invalid("", why)
+    about.invalid_field_error("", why)
 }
 
 /// Returns the object as it is after a write, or as it would be after a dry run.
 async fn object_after_write(
     router: &Router,
     call: &ApiRequest,
-    about: &Target,
+    about: &RequestTarget,
     changed: WriteResult,
-) -> Result<Value, Failure> {
-    let Target { kind, space, name } = about;
+) -> Result<Value, StatusError> {
+    let RequestTarget { kind, space, name } = about;
     let mut state = router.read_state(about).await?;
     match changed {
         WriteResult::Written => {}
@@ -251,7 +251,7 @@ async fn object_after_write(
         }
     }
     let found = view::find_object(kind.kind, &state, space, name);
-    let mut object = found.ok_or_else(|| Failure::not_found(kind, name))?;
+    let mut object = found.ok_or_else(|| StatusError::not_found(kind, name))?;
     ports::add_image_ports(router, call, &mut object).await;
     Ok(object)
 }
@@ -259,7 +259,7 @@ async fn object_after_write(
 async fn handle_patch(
     router: &Router,
     call: &ApiRequest,
-    about: &Target,
+    about: &RequestTarget,
     warnings: &mut Vec<String>,
 ) -> ApiResult {
     let change = call.body_object()?;
@@ -269,7 +269,7 @@ async fn handle_patch(
         let now = find_existing_object(router, about).await?;
         if now.is_none() {
             if !is_apply {
-                return Err(about.not_found());
+                return Err(about.not_found_error());
             }
             check_namespace(router, about).await?;
         }
@@ -280,7 +280,7 @@ async fn handle_patch(
             Err(error)
                 if error.reason == "Conflict"
                     && attempt < ATTEMPTS_MAX
-                    && text(&change, "/metadata/resourceVersion").is_empty() =>
+                    && str_at(&change, "/metadata/resourceVersion").is_empty() =>
             {
                 attempt += 1;
             }
@@ -298,11 +298,11 @@ async fn handle_patch(
 /// Applies the patch to the present object.
 fn build_patched_object(
     call: &ApiRequest,
-    about: &Target,
+    about: &RequestTarget,
     change: &Value,
     now: Option<&ExistingObject>,
     warnings: &mut Vec<String>,
-) -> Result<ValidatedObject, Failure> {
+) -> Result<ValidatedObject, StatusError> {
     let kind = about.kind.kind;
     // The object as it was written, with the metadata that clients see.
     let mut object = now.map_or_else(|| json!({}), |now| now.record.object.clone());
@@ -314,28 +314,30 @@ fn build_patched_object(
     let mut applied = applied.unwrap_or_default();
     let done = match call.media_type() {
         "application/merge-patch+json" => {
-            patch::merge(&mut object, change);
+            patch::json_merge_patch(&mut object, change);
             Ok(())
         }
         "application/json-patch+json" => {
             if !change.is_array() {
                 let message = "a JSON patch must be a list of operations";
-                return Err(Failure::bad_request(message));
+                return Err(StatusError::bad_request(message));
             }
             // Unlike the others, it may be sound and not fit the object.
             let done = patch::json_patch(&mut object, change);
-            done.map_err(|refused| about.invalid("", &refused.to_string()))?;
+            done.map_err(|refused| about.invalid_field_error("", &refused.to_string()))?;
             Ok(())
         }
-        "application/strategic-merge-patch+json" => patch::strategic(kind, &mut object, change),
+        "application/strategic-merge-patch+json" => {
+            patch::strategic_merge(kind, &mut object, change)
+        }
         "application/apply-patch+yaml" => {
             let manager = call.query_param("fieldManager").to_owned();
             if manager.is_empty() {
                 let message = "fieldManager is required for apply patch";
-                return Err(Failure::bad_request(message));
+                return Err(StatusError::bad_request(message));
             }
             let before = applied.get(&manager).cloned().unwrap_or_default();
-            let done = patch::apply(kind, &mut object, &before, change);
+            let done = patch::server_side_apply(kind, &mut object, &before, change);
             // A manager that is forgotten only merges with its next apply.
             if applied.len() >= MANAGERS_MAX
                 && !applied.contains_key(&manager)
@@ -348,10 +350,10 @@ fn build_patched_object(
         }
         other => {
             let message = format!("the body of the request was in an unknown format: {other:?}");
-            return Err(Failure::new(415, "UnsupportedMediaType", message));
+            return Err(StatusError::new(415, "UnsupportedMediaType", message));
         }
     };
-    done.map_err(|refused| Failure::bad_request(refused.to_string()))?;
+    done.map_err(|refused| StatusError::bad_request(refused.to_string()))?;
     let mut draft = ValidatedObject::new(call, about, object, now, warnings)?;
     draft.record.applied = applied;
     Ok(draft)

@@ -9,11 +9,11 @@ use super::super::response::to_object_api_error;
 use super::super::router::Router;
 use super::super::stored::ObjectRecord;
 use super::{ValidatedObject, WriteResult};
-use crate::failure::Failure;
+use crate::failure::StatusError;
 use crate::json::fields_at;
 
 /// Returns what was written of a node, as opposed to what it reports.
-pub(super) fn to_record(node: &Node) -> ObjectRecord {
+pub(super) fn writable_node_fields(node: &Node) -> ObjectRecord {
     let labels = node.spec.clone().unwrap_or_default().labels;
     let spec = match node.availability() {
         Availability::Active => json!({}),
@@ -32,7 +32,7 @@ pub(super) async fn store_node(
     draft: &ValidatedObject,
     node: &Node,
     warnings: &mut Vec<String>,
-) -> Result<WriteResult, Failure> {
+) -> Result<WriteResult, StatusError> {
     let object = &draft.record.object;
     let labels = fields_at(object, "/metadata/labels").filter_map(|(key, value)| {
         let derived =

@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use crate::json::items_at;
-use crate::text;
+use crate::str_at;
 
 /// Returns the containers whose images are looked up again, by name; the main one, without a name,
 /// first.
@@ -12,10 +12,10 @@ pub(super) fn containers_with_pull_always(template: &Value) -> Vec<String> {
     let containers = items_at(template, "/spec/containers").enumerate();
     let containers = containers.map(|(index, container)| match index {
         0 => (String::new(), container),
-        _ => (text(container, "/name").to_owned(), container),
+        _ => (str_at(container, "/name").to_owned(), container),
     });
     let init = items_at(template, "/spec/initContainers");
-    let init = init.map(|container| (text(container, "/name").to_owned(), container));
+    let init = init.map(|container| (str_at(container, "/name").to_owned(), container));
     let all = containers.chain(init);
     all.filter(|(_, container)| has_pull_policy_always(container))
         .map(|(name, _)| name)
@@ -31,9 +31,9 @@ pub(super) fn image_to_resolve(image: &str, is_forced: bool) -> Option<&str> {
 }
 
 fn has_pull_policy_always(container: &Value) -> bool {
-    let image = text(container, "/image");
+    let image = str_at(container, "/image");
     let name = image.rsplit('/').next().unwrap_or(image);
-    match text(container, "/imagePullPolicy") {
+    match str_at(container, "/imagePullPolicy") {
         _ if name.contains('@') => false,
         "" => name.split_once(':').is_none_or(|(_, tag)| tag == "latest"),
         policy => policy == "Always",

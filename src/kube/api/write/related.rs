@@ -23,19 +23,19 @@ use super::super::stored::{self, EFFECTIVE, StoredObject};
 use super::super::workload::Workload;
 use super::super::{quota, state};
 use super::{ValidatedObject, WriteResult, claim, workload};
-use crate::failure::Failure;
+use crate::failure::StatusError;
 use crate::json::items_at;
-use crate::text;
+use crate::str_at;
 
 /// Returns what an object does not do, although it does in Kubernetes. What concerns workloads is
 /// found when these are converted.
-fn no_effect_warning(object: &Value) -> Option<&'static str> {
+fn unsupported_feature_warning(object: &Value) -> Option<&'static str> {
     let is_empty = |pointer| match object.pointer(pointer) {
         Some(Value::Object(fields)) => fields.is_empty(),
         Some(Value::Array(items)) => items.is_empty(),
         _ => true,
     };
-    Some(match text(object, "/kind") {
+    Some(match str_at(object, "/kind") {
         "Ingress" => {
             "there is no ingress controller: run a proxy such as Traefik or Caddy as a service and \
              publish its port, or make the Service a NodePort"
@@ -48,7 +48,7 @@ fn no_effect_warning(object: &Value) -> Option<&'static str> {
             "it grants no permissions: containers cannot access this API, and a user's role comes \
              from their Skep context"
         }
-        "Service" if text(object, "/spec/type") == "ExternalName" => {
+        "Service" if str_at(object, "/spec/type") == "ExternalName" => {
             "the Service name does not resolve in DNS: connect to the externalName directly"
         }
         "Service" if is_empty("/spec/selector") => {
@@ -72,7 +72,7 @@ pub(super) fn collect_conversion_warnings(
     workload: &Value,
     around: &[Value],
 ) -> Vec<String> {
-    let is_file = |object: &&Value| ["ConfigMap", "Secret"].contains(&text(object, "/kind"));
+    let is_file = |object: &&Value| ["ConfigMap", "Secret"].contains(&str_at(object, "/kind"));
     let around = around.iter().filter(|object| !is_file(object));
     let own = RelatedObjectMatcher::new(workload);
     let around = around.filter(|object| own.is_affected_by(object));
@@ -87,7 +87,7 @@ pub(super) async fn store_related_object(
     draft: &ValidatedObject,
     now: Option<&StoredObject>,
     warnings: &mut Vec<String>,
-) -> Result<WriteResult, Failure> {
+) -> Result<WriteResult, StatusError> {
     let fail = |error: Error| to_object_api_error(error, &draft.about);
     let client = router.client();
     let mut record = draft.record.clone();
@@ -103,9 +103,11 @@ pub(super) async fn store_related_object(
     });
     let uid = kept("/metadata/uid").unwrap_or_else(|| json!(format_uuid(rand::random())));
     let identity = json!({"metadata": {"uid": uid, "creationTimestamp": created}});
-    crate::patch::merge(&mut record.object, &identity);
-    let known = old.and_then(no_effect_warning);
-    if let Some(text) = no_effect_warning(&record.object).filter(|text| known != Some(*text)) {
+    crate::patch::json_merge_patch(&mut record.object, &identity);
+    let known = old.and_then(unsupported_feature_warning);
+    if let Some(text) =
+        unsupported_feature_warning(&record.object).filter(|text| known != Some(*text))
+    {
         let kind = draft.about.kind.kind;
         warnings.push(format!("{kind} {} is stored, but {text}", draft.about.name));
     }
@@ -140,7 +142,7 @@ fn format_uuid(random: u128) -> String {
 }
 
 /// Checks an object, and brings it into its stored form.
-fn validate_and_normalize(draft: &ValidatedObject, object: &mut Value) -> Result<(), Failure> {
+fn validate_and_normalize(draft: &ValidatedObject, object: &mut Value) -> Result<(), StatusError> {
     let kind = draft.about.kind.kind;
     let Value::Object(fields) = object else {
         return Ok(());
@@ -150,38 +152,43 @@ fn validate_and_normalize(draft: &ValidatedObject, object: &mut Value) -> Result
             && let Value::Object(data) = fields.entry("data").or_insert_with(|| json!({}))
         {
             for (key, value) in texts {
-                data.insert(key, BASE64_STANDARD.encode(text(&value, "")).into());
+                data.insert(key, BASE64_STANDARD.encode(str_at(&value, "")).into());
             }
         }
         fields.entry("type").or_insert_with(|| json!("Opaque"));
         let data = fields.get("data").and_then(Value::as_object);
         for (key, value) in data.into_iter().flatten() {
-            if BASE64_STANDARD.decode(text(value, "")).is_err() {
+            if BASE64_STANDARD.decode(str_at(value, "")).is_err() {
                 let field = format!("data[{key}]");
-                return Err(draft.about.invalid(&field, "is not valid base64"));
+                return Err(draft
+                    .about
+                    .invalid_field_error(&field, "is not valid base64"));
             }
         }
     }
     if kind == "Service" {
         let spec = fields.get("spec").cloned().unwrap_or_default();
         let ports = items_at(&spec, "/ports").len();
-        let is_bare = text(&spec, "/type") == "ExternalName" || text(&spec, "/clusterIP") == "None";
+        let is_bare =
+            str_at(&spec, "/type") == "ExternalName" || str_at(&spec, "/clusterIP") == "None";
         if ports == 0 && !is_bare {
-            return Err(draft.about.invalid("spec.ports", "Required value"));
+            return Err(draft
+                .about
+                .invalid_field_error("spec.ports", "Required value"));
         }
     }
     Ok(())
 }
 
 /// Refuses to change a ConfigMap or Secret whose author has ruled it out.
-fn check_immutable(draft: &ValidatedObject, old: &Value, new: &Value) -> Result<(), Failure> {
+fn check_immutable(draft: &ValidatedObject, old: &Value, new: &Value) -> Result<(), StatusError> {
     let is_fixed = old.get("immutable") == Some(&json!(true));
     let mut fields = ["immutable", "data", "binaryData"].into_iter();
     match fields.find(|field| is_fixed && old.get(field) != new.get(field)) {
         None => Ok(()),
         Some(field) => {
             let why = "Forbidden: field is immutable when `immutable` is set";
-            Err(draft.about.invalid(field, why))
+            Err(draft.about.invalid_field_error(field, why))
         }
     }
 }
@@ -196,7 +203,7 @@ pub(super) async fn update_affected_services(
     is_dry: bool,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    let field = |pointer| old.or(new).map_or("", |object| text(object, pointer));
+    let field = |pointer| old.or(new).map_or("", |object| str_at(object, pointer));
     let (kind, name) = (field("/kind"), field("/metadata/name"));
     if kind == quota::KIND {
         warnings
@@ -222,7 +229,9 @@ pub(super) async fn update_affected_services(
     }
     let workloads: Vec<&Value> = services.iter().map(|(_, own)| own).collect();
     let mut others = stored::related_objects(client, space, &workloads).await?;
-    others.retain(|object| (text(object, "/kind"), text(object, "/metadata/name")) != (kind, name));
+    others.retain(|object| {
+        (str_at(object, "/kind"), str_at(object, "/metadata/name")) != (kind, name)
+    });
     let with = |one: Option<&Value>| -> Vec<Value> { others.iter().chain(one).cloned().collect() };
     let (before, after) = (with(old), with(new));
     for (mut service, own) in services {

@@ -6,41 +6,46 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::ScaleService;
 use skep_proto::v1::write_request::Verb;
 
-use super::super::request::{ApiRequest, Target};
+use super::super::request::{ApiRequest, RequestTarget};
 use super::super::response::{ApiResult, json_response, to_object_api_error};
 use super::super::router::Router;
 use super::draft::is_outdated;
 use super::{BackingObject, find_existing_object};
-use crate::failure::Failure;
+use crate::failure::StatusError;
 use crate::json::{fields_at, value_at};
-use crate::{patch, text};
+use crate::{patch, str_at};
 
-pub(super) async fn handle_scale(router: &Router, call: &ApiRequest, about: &Target) -> ApiResult {
+pub(super) async fn handle_scale(
+    router: &Router,
+    call: &ApiRequest,
+    about: &RequestTarget,
+) -> ApiResult {
     let now = find_existing_object(router, about).await?;
-    let now = now.ok_or_else(|| about.not_found())?;
+    let now = now.ok_or_else(|| about.not_found_error())?;
     let mut scale = to_scale(&now.shown);
     match call.method {
         Method::GET => return Ok(json_response(200, &scale)),
         Method::PUT => scale = call.body_object()?,
         Method::PATCH if call.media_type() == "application/json-patch+json" => {
-            let refused = |refused: patch::Refused| Failure::bad_request(refused.to_string());
+            let refused =
+                |refused: patch::PatchError| StatusError::bad_request(refused.to_string());
             patch::json_patch(&mut scale, &call.body_object()?).map_err(refused)?;
         }
-        Method::PATCH => patch::merge(&mut scale, &call.body_object()?),
+        Method::PATCH => patch::json_merge_patch(&mut scale, &call.body_object()?),
         _ => {
-            return Err(Failure::no_method(
+            return Err(StatusError::method_not_allowed(
                 "the scale subresource only supports get, update and patch",
             ));
         }
     }
-    let version = text(&scale, "/metadata/resourceVersion");
+    let version = str_at(&scale, "/metadata/resourceVersion");
     if is_outdated(about, version, now.version)? {
-        return Err(about.conflict());
+        return Err(about.conflict_error());
     }
     let wanted = scale.pointer("/spec/replicas").and_then(Value::as_u64);
     let Some(replicas) = wanted else {
         let why = "must be a non-negative integer";
-        return Err(about.invalid("spec.replicas", why));
+        return Err(about.invalid_field_error("spec.replicas", why));
     };
     if let (BackingObject::Service(service), false) = (&now.source, call.is_dry_run()) {
         let verb = ScaleService {
@@ -51,9 +56,9 @@ pub(super) async fn handle_scale(router: &Router, call: &ApiRequest, about: &Tar
         let done = done.map_err(|error| to_object_api_error(error, about))?;
         let version = done.version.max(now.version).to_string();
         let written = json!({"metadata": {"resourceVersion": version}});
-        patch::merge(&mut scale, &written);
+        patch::json_merge_patch(&mut scale, &written);
     }
-    patch::merge(&mut scale, &json!({"spec": {"replicas": replicas}}));
+    patch::json_merge_patch(&mut scale, &json!({"spec": {"replicas": replicas}}));
     Ok(json_response(200, &scale))
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::Value;
-use skep_client::{Client, term};
+use skep_client::{Client, filter_term};
 use skep_compose::DesiredFile;
 use skep_proto::error::TEXT_BYTES_MAX;
 use skep_proto::grants::{StackOwned, grant_name, stack_from_labels};
@@ -27,17 +27,17 @@ use super::super::stored;
 use super::super::workload::{Workload, get_pod_template, is_paused};
 use super::related::collect_conversion_warnings;
 use super::{ValidatedObject, WriteResult, claim, pause, pull};
-use crate::failure::Failure;
+use crate::failure::StatusError;
 use crate::json::{items_at, value_at};
-use crate::selector::Labels;
-use crate::text;
+use crate::selector::LabelSelector;
+use crate::str_at;
 
 /// Kinds that select their pods by labels, and whose earlier templates are kept.
 const HAVE_REVISIONS: &[&str] = &["Deployment", "StatefulSet", "DaemonSet"];
 
 /// Checks what Kubernetes requires of a workload, and that its service can hold it: a larger
 /// one would only be refused after its conversion, which takes long.
-pub(super) fn validate_workload(draft: &ValidatedObject) -> Result<(), Failure> {
+pub(super) fn validate_workload(draft: &ValidatedObject) -> Result<(), StatusError> {
     check_required_fields(draft)?;
     let bytes = draft.record.serialize().len();
     if bytes > TEXT_BYTES_MAX {
@@ -47,31 +47,31 @@ pub(super) fn validate_workload(draft: &ValidatedObject) -> Result<(), Failure> 
     Ok(())
 }
 
-fn check_required_fields(draft: &ValidatedObject) -> Result<(), Failure> {
+fn check_required_fields(draft: &ValidatedObject) -> Result<(), StatusError> {
     let (about, object) = (&draft.about, &draft.record.object);
     let template = get_pod_template(object);
     let containers = items_at(template, "/spec/containers");
     if containers.as_slice().is_empty() {
-        return Err(about.invalid("spec.template.spec.containers", "Required value"));
+        return Err(about.invalid_field_error("spec.template.spec.containers", "Required value"));
     }
     for (index, container) in containers.enumerate() {
         for field in ["name", "image"] {
-            if text(container, &format!("/{field}")).is_empty() {
+            if str_at(container, &format!("/{field}")).is_empty() {
                 let path = format!("spec.template.spec.containers[{index}].{field}");
-                return Err(about.invalid(&path, "Required value"));
+                return Err(about.invalid_field_error(&path, "Required value"));
             }
         }
     }
     if !HAVE_REVISIONS.contains(&draft.about.kind.kind) {
         return Ok(());
     }
-    let selector = Labels::from_label_selector(value_at(object, "/spec/selector"));
+    let selector = LabelSelector::from_label_selector(value_at(object, "/spec/selector"));
     if selector.is_empty() {
-        return Err(about.invalid("spec.selector", "Required value"));
+        return Err(about.invalid_field_error("spec.selector", "Required value"));
     }
     if !selector.matches(template.pointer("/metadata/labels")) {
         let why = "`selector` does not match template `labels`";
-        return Err(about.invalid("spec.template.metadata.labels", why));
+        return Err(about.invalid_field_error("spec.template.metadata.labels", why));
     }
     Ok(())
 }
@@ -82,7 +82,7 @@ pub(super) async fn store_workload(
     draft: &ValidatedObject,
     now: Option<&Service>,
     warnings: &mut Vec<String>,
-) -> Result<WriteResult, Failure> {
+) -> Result<WriteResult, StatusError> {
     validate_workload(draft)?;
     let fail = |error: Error| to_object_api_error(error, &draft.about);
     let client = router.client();
@@ -163,11 +163,12 @@ pub(super) async fn store_workload(
 /// Returns the service of the CronJob that a new Job is a run of (`create job --from`).
 async fn parent_cron_job(client: &Client, space: &str, job: &Value) -> Result<Option<Service>> {
     let owner = job.pointer("/metadata/ownerReferences/0");
-    let is_run = |owner: &&Value| text(job, "/kind") == "Job" && text(owner, "/kind") == "CronJob";
+    let is_run =
+        |owner: &&Value| str_at(job, "/kind") == "Job" && str_at(owner, "/kind") == "CronJob";
     let Some(owner) = owner.filter(is_run) else {
         return Ok(None);
     };
-    match client.service(text(owner, "/uid")).await {
+    match client.service(str_at(owner, "/uid")).await {
         Ok(found) if Workload::from_service(&found).space == space => Ok(Some(found)),
         Err(error) if error.code() != Code::NotFound => Err(error),
         _ => Ok(None),
@@ -252,7 +253,7 @@ async fn write_service(
     // In a task of its own: a call within the process runs on the caller's stack, which is deep here.
     let done = tokio::spawn(async move {
         if is_dry {
-            let plan = client.plan(verb).await?;
+            let plan = client.dry_run_write(verb).await?;
             let after = plan
                 .after
                 .ok_or_else(|| Error::internal("the dry-run plan contains no service"))?;
@@ -302,19 +303,19 @@ async fn pin_image(
         registry_auth: container.registry_auth.clone(),
         local: false,
     };
-    let mut images = client.images().ok()?;
+    let mut images = client.images_client().ok()?;
     let found = client
         .call_with_timeout(images.resolve(request))
         .await
         .unwrap_or_default();
     // Without the registry's answer a digest stays: the engine's own image may be another one.
     let is_pinned = container.image.contains('@');
-    if is_forced && found.pinned.is_empty() && (is_pinned || !found.is_known()) {
+    if is_forced && found.pinned.is_empty() && (is_pinned || !found.was_found()) {
         return Some(format!(
             "cannot resolve image {reference} again: the tasks start with their previous image"
         ));
     }
-    if !found.is_known() {
+    if !found.was_found() {
         return Some(format!(
             "image {} was not found on this manager or in a reachable registry: each node will \
              resolve it separately",
@@ -409,14 +410,16 @@ pub(super) fn migrate_legacy_file_names(
 /// Creates a secret or config, or gives the present one another content. Returns whether it existed.
 async fn upsert_file(client: &Arc<Client>, file: &DesiredFile) -> Result<bool> {
     let name = &file.spec.name;
-    let listed = client.list(file.kind, vec![term("name", name)]).await?;
+    let listed = client
+        .list(file.kind, vec![filter_term("name", name)])
+        .await?;
     let now = listed.into_iter().find_map(|found| {
         let own = match &found.object {
             Some(object::Object::Config(config)) => config.name() == name,
             Some(object::Object::Secret(secret)) => secret.name() == name,
             _ => false,
         };
-        Some(found.identified().filter(|_| own)?.meta().clone())
+        Some(found.as_identified().filter(|_| own)?.meta().clone())
     });
     let kind = file.kind.into();
     let spec = Some(file.spec.clone());
@@ -454,7 +457,7 @@ pub(super) async fn remove_unused_files(client: &Arc<Client>, space: &str, objec
 mod tests {
     use serde_json::json;
 
-    use super::super::super::request::Target;
+    use super::super::super::request::RequestTarget;
     use super::super::super::stored::ObjectRecord;
     use super::*;
     use crate::kinds;
@@ -494,7 +497,7 @@ mod tests {
                 "spec": {"template": {"spec": {"containers": [{"name": "web", "image": "web:1"}]}}},
             });
             validate_workload(&ValidatedObject {
-                about: Target {
+                about: RequestTarget {
                     kind: kinds::find_by_kind("Job").unwrap(),
                     space: "default".to_owned(),
                     name: "web".to_owned(),

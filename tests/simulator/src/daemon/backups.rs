@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryStreamExt};
-use skep_manager::backups::{Backup, Destination};
+use skep_manager::backups::{SwarmBackupDestination, SwarmBackupJob};
 use skep_proto::Result;
 
 use crate::shared_state::SharedHandle;
@@ -10,8 +10,8 @@ use crate::story;
 
 pub struct BackupDestination(pub SharedHandle);
 
-impl Destination for BackupDestination {
-    fn write(&self, mut backup: Backup) -> BoxFuture<'_, Result<u64>> {
+impl SwarmBackupDestination for BackupDestination {
+    fn write(&self, mut backup: SwarmBackupJob) -> BoxFuture<'_, Result<u64>> {
         let written = async move {
             let mut bytes = 0;
             while let Some(part) = backup.content.try_next().await? {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use skep_manager::control::ControlService;
-use skep_proto::transport::{Credentials, Origin};
+use skep_proto::transport::{Credentials, RequestOrigin};
 use skep_proto::v1::{IssueOperatorRequest, IssueOperatorResponse};
 use skep_proto::{Error, Result};
 use tokio::time::sleep;
@@ -27,8 +27,10 @@ impl Daemon {
 
     async fn issue_missing(&self) -> Result<()> {
         let manager = self.node.lock().manager.upgrade();
-        let leader = manager.filter(|manager| manager.leads());
-        let Some((control, world)) = leader.map(|leader| (leader.control(), leader.world())) else {
+        let leader = manager.filter(|manager| manager.is_leader());
+        let Some((control, world)) =
+            leader.map(|leader| (leader.control_service(), leader.world()))
+        else {
             return Ok(());
         };
         let root = world.cluster().and_then(|cluster| cluster.root_ca.as_ref());
@@ -57,8 +59,10 @@ async fn request_context(control: &ControlService, name: &str) -> Result<IssueOp
         name: name.to_owned(),
         ..IssueOperatorRequest::default()
     };
-    let (origin, deadline) = (Origin::default(), Instant::now() + TIMEOUT);
-    control.issue_context(&request, &origin, deadline).await
+    let (origin, deadline) = (RequestOrigin::default(), Instant::now() + TIMEOUT);
+    control
+        .issue_client_certificate(&request, &origin, deadline)
+        .await
 }
 
 fn credentials(issued: &IssueOperatorResponse) -> Result<Credentials> {

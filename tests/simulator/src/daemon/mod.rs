@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use skep_manager::identity::{FoundOptions, found};
+use skep_manager::identity::{BootstrapOptions, bootstrap_swarm};
 use skep_manager::keys::{self, LoadedKeys, ManagerKeys};
 use skep_manager::manager::{Config, Manager};
 use skep_proto::transport::{Credentials, DEFAULT_PORT};
@@ -19,8 +19,8 @@ use skep_proto::v1::{
     Availability, GenericResource, ManagerPeer, ManagerStatus, Notice, Role, WriteRequest, notice,
 };
 use skep_proto::{Error, Result};
-use skep_worker::identity::{CertificateFiles, Keeper, Managers, Renewer, join};
-use skep_worker::{Heartbeats, Worker, WorkerConfig, without_engine};
+use skep_worker::identity::{CertificateFiles, CertificateStore, ManagerAddresses, Renewer, join};
+use skep_worker::{HeartbeatMode, Worker, WorkerConfig, describe_without_engine};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -87,7 +87,7 @@ impl Daemon {
     }
 
     async fn run_node(&self, terminate: &CancellationToken) -> Result<()> {
-        let keeper = Keeper::new(self.folder.clone());
+        let keeper = CertificateStore::new(self.folder.clone());
         let mut founding = None;
         if self.node.lock().id.is_empty() {
             founding = self.join_swarm(&keeper).await?;
@@ -102,7 +102,7 @@ impl Daemon {
         let (seeds, name) = (self.node.lock().seeds.clone(), story::host_name(self.host));
         let folder = self.folder.join("worker");
         let mut config = WorkerConfig::new(folder, name, "", credentials.clone(), seeds.clone());
-        config.heartbeats = Heartbeats::SharedRuntime;
+        config.heartbeats = HeartbeatMode::SharedRuntime;
         if self.host.is_multiple_of(2) {
             config.generic = vec![GenericResource {
                 kind: "GPU".to_owned(),
@@ -113,7 +113,7 @@ impl Daemon {
         let (engine, description) = (Arc::new(self.engine.clone()), self.engine.description());
         let worker = Worker::start_with_description(config, engine, description).await?;
         registry::serve(self.host, credentials.clone(), self.board.clone())?;
-        let managers = Managers {
+        let managers = ManagerAddresses {
             listed: worker.managers(),
             given: seeds,
         };
@@ -127,25 +127,25 @@ impl Daemon {
             () = terminate.cancelled() => {}
             () = self.follow_role(&mut active, renewer.role()) => {}
             () = self.issue_contexts() => {}
-            () = follow_notices(worker.notices(), &renewer) => {}
+            () = follow_notices(worker.take_notice_receiver(), &renewer) => {}
         }
         let _ = tokio::join!(active.stop_manager(), worker.stop(STOP_TIMEOUT));
         Ok(())
     }
 
     /// Joins the swarm. On the first host, returns the request that creates it instead.
-    async fn join_swarm(&self, keeper: &Keeper) -> Result<Option<WriteRequest>> {
-        let description = without_engine(&story::host_name(self.host), "");
+    async fn join_swarm(&self, keeper: &CertificateStore) -> Result<Option<WriteRequest>> {
+        let description = describe_without_engine(&story::host_name(self.host), "");
         let world = self.board.lock().world.clone();
         let Some(tokens) = world.cluster().and_then(|c| c.join_tokens.clone()) else {
-            let founding = found(FoundOptions {
+            let founding = bootstrap_swarm(BootstrapOptions {
                 description,
                 manager: ManagerStatus {
                     raft_id: self.new_raft_id(),
                     addr: cluster_addr(self.host).to_string(),
                     ..ManagerStatus::default()
                 },
-                ..FoundOptions::default()
+                ..BootstrapOptions::default()
             })?;
             let files = CertificateFiles {
                 cert_pem: founding.cert_pem,
@@ -181,7 +181,7 @@ impl Daemon {
         request: WriteRequest,
     ) -> Result<Arc<Manager>> {
         let manager = self.open_manager(credentials).await?;
-        manager.found(request, deadline()).await?;
+        manager.bootstrap(request, deadline()).await?;
         self.node.lock().is_member = true;
         Ok(manager)
     }
@@ -283,7 +283,7 @@ impl Daemon {
             (node.raft_id, node.is_member) = (None, false);
         }
         let raft = std::fs::remove_dir_all(self.folder.join("raft"));
-        let keys = std::fs::remove_file(keys::path(&self.folder));
+        let keys = std::fs::remove_file(keys::key_file_path(&self.folder));
         let mut errors = [raft, keys].into_iter().filter_map(Result::err);
         match errors.find(|error| error.kind() != ErrorKind::NotFound) {
             Some(error) => Err(Error::internal(error.to_string())),
@@ -293,7 +293,7 @@ impl Daemon {
 
     async fn open_manager(&self, credentials: &Credentials) -> Result<Arc<Manager>> {
         let node = self.node.lock().clone();
-        let path = keys::path(&self.folder);
+        let path = keys::key_file_path(&self.folder);
         let keys = match ManagerKeys::load(&path)? {
             Some(LoadedKeys::Open(keys)) => keys,
             Some(LoadedKeys::Locked(_)) => {
@@ -318,7 +318,7 @@ impl Daemon {
             end: mpsc::channel(1).0,
         })
         .await?;
-        manager.back_up_to(Arc::new(backups::BackupDestination(self.board.clone())));
+        manager.start_swarm_backups(Arc::new(backups::BackupDestination(self.board.clone())));
         self.node.lock().manager = Arc::downgrade(&manager);
         Ok(manager)
     }
@@ -327,7 +327,9 @@ impl Daemon {
 impl RunningNode {
     async fn stop_manager(&mut self) {
         if let Some(manager) = self.manager.take() {
-            manager.hand_over(Instant::now() + STOP_TIMEOUT).await;
+            manager
+                .transfer_leadership(Instant::now() + STOP_TIMEOUT)
+                .await;
             manager.stop().await;
         }
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use skep_proto::companions;
 use skep_proto::v1::{Assignment, ContainerSpec, NodeDescription};
-use skep_worker::runtime::{Event, Health, Phase, View, container_name};
+use skep_worker::runtime::{ContainerDetails, ContainerPhase, Event, Health, container_name};
 use tokio::sync::{broadcast, watch};
 
 pub use self::volumes::{Volumes, Writes, mounted_names};
@@ -40,7 +40,7 @@ pub enum Condition {
 
 #[derive(Debug, Clone)]
 pub struct Container {
-    pub view: View,
+    pub view: ContainerDetails,
     pub assignment: Arc<Assignment>,
     /// When it exits by itself, and with which code.
     exit: Option<(Millis, i32)>,
@@ -49,11 +49,13 @@ pub struct Container {
 
 impl Container {
     pub fn is_running(&self) -> bool {
-        self.view.phase == Phase::Running
+        self.view.phase == ContainerPhase::Running
     }
 
     pub fn is_main(&self) -> bool {
-        companions::split(&self.assignment.task_id).1.is_empty()
+        companions::split_reference(&self.assignment.task_id)
+            .1
+            .is_empty()
     }
 
     pub fn spec(&self) -> Option<&ContainerSpec> {
@@ -179,7 +181,7 @@ impl EngineState {
 
 fn exit_container(host: usize, container: &mut Container, code: i32) {
     let view = &mut container.view;
-    (view.phase, view.exit_code, view.pid) = (Phase::Exited, code, 0);
+    (view.phase, view.exit_code, view.pid) = (ContainerPhase::Exited, code, 0);
     let what = format!("container {} exits with {code}", container.name());
     story::record_line(&story::host_name(host), what);
 }

@@ -9,11 +9,12 @@ use parking_lot::MutexGuard;
 use skep_proto::companions;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{Assignment, EngineDescription};
-use skep_worker::runtime::reached::Contact;
+use skep_worker::runtime::reached::ContainerStreams;
 use skep_worker::runtime::simulated::Behaviour;
 use skep_worker::runtime::{
-    Created, EngineFacts, Event, FileMount, Health, Line, Listed, LogOptions, Meter, Phase,
-    Progress, Result, Runtime, RuntimeError, Simulated, View, container_name,
+    ContainerDetails, ContainerLogLine, ContainerPhase, CreatedContainer, EngineInfo, Event,
+    FileMount, Health, ListedContainer, LogOptions, MetricsSource, PullProgressCallback, Result,
+    Runtime, RuntimeError, SimulatedRuntime, container_name,
 };
 use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::BroadcastStream;
@@ -64,15 +65,15 @@ impl EngineState {
 }
 
 impl Runtime for Engine {
-    async fn describe(&self) -> Result<EngineFacts> {
+    async fn describe(&self) -> Result<EngineInfo> {
         let _state = self.simulate_call(0).await?;
-        Ok(EngineFacts {
+        Ok(EngineInfo {
             engine: EngineDescription {
                 version: "simulated".to_owned(),
                 ..EngineDescription::default()
             },
             resources: Behaviour::default().resources,
-            ..EngineFacts::default()
+            ..EngineInfo::default()
         })
     }
 
@@ -80,8 +81,8 @@ impl Runtime for Engine {
         self.simulate_call(0).await.map(drop)
     }
 
-    async fn list(&self) -> Result<Vec<Listed>> {
-        let listed = |Container { view, .. }: &Container| Listed {
+    async fn list(&self) -> Result<Vec<ListedContainer>> {
+        let listed = |Container { view, .. }: &Container| ListedContainer {
             id: view.id.clone(),
             task_id: view.task_id.clone(),
             phase: view.phase,
@@ -90,16 +91,16 @@ impl Runtime for Engine {
         Ok(state.containers.values().map(listed).collect())
     }
 
-    async fn inspect(&self, container: &str) -> Result<Option<View>> {
+    async fn inspect(&self, container: &str) -> Result<Option<ContainerDetails>> {
         let mut state = self.simulate_call(0).await?;
         Ok(state.find(container).ok().map(|c| c.view.clone()))
     }
 
-    async fn pull(&self, _: &Assignment, _: Progress) -> Result<()> {
+    async fn pull(&self, _: &Assignment, _: PullProgressCallback) -> Result<()> {
         self.simulate_call(200).await.map(drop)
     }
 
-    async fn create(&self, assignment: &Assignment, _: &[FileMount]) -> Result<Created> {
+    async fn create(&self, assignment: &Assignment, _: &[FileMount]) -> Result<CreatedContainer> {
         let mut state = self.simulate_call(100).await?;
         let name = container_name(assignment);
         if state.containers.contains_key(&name) {
@@ -114,10 +115,10 @@ impl Runtime for Engine {
         state.volumes.create_for(assignment, &id)?;
         state.report_volumes();
         let container = Container {
-            view: View {
+            view: ContainerDetails {
                 id: id.clone(),
                 task_id: assignment.task_id.clone(),
-                ..View::default()
+                ..ContainerDetails::default()
             },
             assignment: Arc::new(assignment.clone()),
             exit: None,
@@ -135,14 +136,14 @@ impl Runtime for Engine {
             return Ok(());
         }
         let spec = container.spec().cloned().unwrap_or_default();
-        container.exit = match companions::split(&assignment.task_id).1 {
+        container.exit = match companions::split_reference(&assignment.task_id).1 {
             _ if spec.image == CRASHING_IMAGE => Some((soon, 1)),
             INIT => Some((now(), 0)),
             "" if assignment.job => Some((soon, fails.into())),
             _ => None,
         };
         let view = &mut container.view;
-        (view.phase, view.pid, view.with_engine) = (Phase::Running, 4242, false);
+        (view.phase, view.pid, view.with_engine) = (ContainerPhase::Running, 4242, false);
         if spec.health.is_some() {
             (view.health, container.healthy_at) = (Health::Starting, Some(soon));
         }
@@ -193,16 +194,20 @@ impl Runtime for Engine {
         Ok(events.boxed())
     }
 
-    async fn logs(&self, _: &str, _: LogOptions) -> Result<BoxStream<'static, Result<Line>>> {
+    async fn logs(
+        &self,
+        _: &str,
+        _: LogOptions,
+    ) -> Result<BoxStream<'static, Result<ContainerLogLine>>> {
         Ok(stream::empty().boxed())
     }
 
-    async fn reach(&self, _: &str, _: What) -> Result<Contact> {
+    async fn reach(&self, _: &str, _: What) -> Result<ContainerStreams> {
         let why = "a simulated container has no processes or files";
         Err(RuntimeError::Refused(why.to_owned()))
     }
 
-    async fn volumes(&self, what: What) -> Result<Contact> {
+    async fn volumes(&self, what: What) -> Result<ContainerStreams> {
         self.serve_volumes(what).await
     }
 
@@ -228,8 +233,8 @@ impl Runtime for Engine {
         Some(if is_full { 0 } else { 20 << 30 })
     }
 
-    fn meter(&self) -> Meter {
-        Simulated::new(Behaviour::default()).meter()
+    fn meter(&self) -> MetricsSource {
+        SimulatedRuntime::new(Behaviour::default()).meter()
     }
 
     fn name(&self) -> String {

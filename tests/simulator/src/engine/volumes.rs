@@ -7,7 +7,7 @@ use futures_util::{FutureExt, stream};
 use prost::Message;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{Assignment, ReportedVolume, ReportedVolumes, Volume, VolumeList};
-use skep_worker::runtime::reached::{Contact, Piece};
+use skep_worker::runtime::reached::{ContainerStreams, OutputChunk};
 use skep_worker::runtime::{Result, RuntimeError};
 use tokio::io::{AsyncReadExt, duplex};
 
@@ -108,7 +108,7 @@ impl EngineState {
 
 impl Engine {
     /// Lists, removes, reads or writes a volume. Data goes through the leader, not from node to node.
-    pub(super) async fn serve_volumes(&self, what: What) -> Result<Contact> {
+    pub(super) async fn serve_volumes(&self, what: What) -> Result<ContainerStreams> {
         let mut state = self.simulate_call(400).await?;
         let output = match what {
             What::ListVolumes(asked) => {
@@ -143,11 +143,13 @@ impl Engine {
             What::WriteVolume(asked) => return Ok(self.clone().receive(asked.name, asked.copy)),
             _ => return Err(refusal_error("not supported by the simulated engine")),
         };
-        Ok(Contact::from_output(stream::iter([to_piece(output)])))
+        Ok(ContainerStreams::from_output(stream::iter([to_piece(
+            output,
+        )])))
     }
 
     /// Replaces the content of a volume once all of it has arrived.
-    fn receive(self, name: String, id: String) -> Contact {
+    fn receive(self, name: String, id: String) -> ContainerStreams {
         let (input, mut arriving) = duplex(64 << 10);
         let written = async move {
             let mut data = Vec::new();
@@ -167,17 +169,17 @@ impl Engine {
             story::count("volumes copied");
             Ok(0)
         };
-        Contact {
+        ContainerStreams {
             input: Box::new(input),
             exit: written.boxed(),
             // No mark of an earlier pass, so every pass has everything.
-            ..Contact::from_output(stream::iter([to_piece(Vec::new())]))
+            ..ContainerStreams::from_output(stream::iter([to_piece(Vec::new())]))
         }
     }
 }
 
-fn to_piece(data: Vec<u8>) -> Result<Piece> {
-    Ok(Piece {
+fn to_piece(data: Vec<u8>) -> Result<OutputChunk> {
+    Ok(OutputChunk {
         stderr: false,
         data: data.into(),
     })

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Duration;
 
-use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial_lazy};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ExplainRequest, WriteRequest, WriteResponse};
@@ -109,7 +109,7 @@ impl Client {
             .ok_or_else(|| Error::unavailable("no manager available"))?
             .addr;
         let channel = self.channels.entry(addr.clone()).or_insert_with(|| {
-            let trust = Trust::Credentials(self.credentials.clone());
+            let trust = ClientTlsMode::Credentials(self.credentials.clone());
             dial_lazy(addr, &trust, &DialOptions::default())
         });
         let mut request = Request::new(message);

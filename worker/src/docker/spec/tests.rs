@@ -22,12 +22,12 @@ fn assignment(container: ContainerSpec) -> Assignment {
 }
 
 fn request(assignment: &Assignment, api: (usize, usize)) -> Result<CreateContainerRequest> {
-    let owner = Owner {
+    let owner = ContainerOwner {
         cluster_id: "c1".into(),
         node_id: "n1".into(),
         hostname: "host-a".into(),
     };
-    let engine = Engine {
+    let engine = TargetEngine {
         architecture: "x86_64",
         api,
         hostname: "host-a",

@@ -46,11 +46,11 @@ fn part_is_served_only_for_its_own_images() {
     let spool = Spool::open(folder.path().to_owned());
     let [layer, own, other] = [b"layer", b"owner", b"other"].map(|data| digest(data));
     spool.put_blob(&layer, b"layer").unwrap();
-    spool.link_to_image(&layer, &own);
-    let of = |id: &Digest| spool.find_in_image(&BTreeSet::from([id.clone()]), &layer);
+    spool.link_blob_to_image(&layer, &own);
+    let of = |id: &Digest| spool.find_image_blob(&BTreeSet::from([id.clone()]), &layer);
     assert!(of(&own).is_some());
     assert!(of(&other).is_none());
-    spool.link_to_image(&layer, &other);
+    spool.link_blob_to_image(&layer, &other);
     assert!(of(&own).is_some() && of(&other).is_some());
 }
 

@@ -16,10 +16,10 @@ use skep_proto::v1::{AttachedContainer, AttachedContainers, NodeDescription};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::engine::recent_events;
+use crate::engine::event_stream_options;
 use crate::network::Networks;
 use crate::network::docker::members::RunningContainer;
-use crate::network::docker::{Bridges, LABEL_CLUSTER, TIMEOUT};
+use crate::network::docker::{BridgeNetworks, LABEL_CLUSTER, TIMEOUT};
 use crate::network::names::relay::RelayCandidate;
 use crate::network::plan::items::unsupported_reason;
 use crate::network::requirements::rootless_engine_error;
@@ -36,7 +36,10 @@ pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const STARTS_WITHIN: Duration = Duration::from_millis(500);
 
 /// Copies the attached containers into the node's description, whenever they change.
-pub async fn describe(networks: Arc<Networks>, description: watch::Sender<NodeDescription>) {
+pub async fn publish_attached_containers(
+    networks: Arc<Networks>,
+    description: watch::Sender<NodeDescription>,
+) {
     let mut found = networks.attached.subscribe();
     loop {
         let now = found.borrow_and_update().clone();
@@ -123,7 +126,7 @@ impl EngineInventory {
     }
 }
 
-impl Bridges {
+impl BridgeNetworks {
     /// Tracks the engine's containers until it is aborted; retries after errors.
     pub(in crate::network) async fn watch_containers(&self) {
         loop {
@@ -150,7 +153,7 @@ impl Bridges {
         }
         let actions = vec!["start", "die", "connect", "disconnect", "destroy"];
         let filters = HashMap::from([("type", vec!["container", "network"]), ("event", actions)]);
-        let options = recent_events(&filters);
+        let options = event_stream_options(&filters);
         let mut events = docker.events(Some(options));
         let mut tables = self.networks.tables();
         let mut seen = EngineInventory::default();
@@ -160,7 +163,7 @@ impl Bridges {
             let containers = seen.containers.values().cloned().collect();
             let attached = AttachedContainers { containers };
             send_if_changed(&self.networks.attached, Some(attached));
-            self.publish_members(&seen);
+            self.publish_network_members(&seen);
             let late = seen.joining.iter().min_by_key(|(_, until)| **until);
             let late = late.map(|(id, until)| (id.clone(), *until));
             let wake_at = late
@@ -198,7 +201,7 @@ impl Bridges {
         }
     }
 
-    fn publish_members(&self, seen: &EngineInventory) {
+    fn publish_network_members(&self, seen: &EngineInventory) {
         let members = seen.running.values().filter_map(|container| {
             let member = container
                 .to_network_member(seen.running.values(), |id| seen.swarm_network_id(id))?;
@@ -328,7 +331,7 @@ impl Bridges {
         nameservers.set_for_container(id, &servers.unwrap_or_default(), has_come);
         seen.set_attachments(id, stay);
         if has_come {
-            self.started().await?;
+            self.on_container_started().await?;
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::engine::all_containers_options;
 use crate::network::docker::attached::RETRY_INTERVAL;
-use crate::network::docker::{Bridges, LABEL_CLUSTER, TIMEOUT};
+use crate::network::docker::{BridgeNetworks, LABEL_CLUSTER, TIMEOUT};
 use crate::network::names::relay::{NetworkMember, RelayCandidate, RelayRegistry};
 use crate::network::namespace::Process;
 use crate::runtime::Result;
@@ -96,7 +96,7 @@ impl RunningContainer {
     }
 }
 
-impl Bridges {
+impl BridgeNetworks {
     /// Announces standalone containers before their command runs, so that a relay gets even their
     /// first query. The engine cannot be asked for that: it answers only after the start. Runs until it
     /// is aborted.
@@ -139,7 +139,8 @@ impl Bridges {
                 && expected.len() < EXPECTED_MAX
                 && self.is_standalone(&id, joined.as_deref()).await?
             {
-                let waiting = announce_when_started(id.clone(), self.networks.containers.clone());
+                let waiting =
+                    register_container_once_started(id.clone(), self.networks.containers.clone());
                 expected.insert(id, AbortOnDropHandle::new(tokio::spawn(waiting)));
             }
         }
@@ -171,7 +172,7 @@ impl Bridges {
 }
 
 /// Announces a container once its process exists, which is before that runs the command.
-async fn announce_when_started(container: String, containers: Arc<RelayRegistry>) {
+async fn register_container_once_started(container: String, containers: Arc<RelayRegistry>) {
     let find = |folder: &&str| {
         let pid = std::fs::read_to_string(format!("{folder}/{container}/init.pid")).ok()?;
         let process = Process {

@@ -22,12 +22,12 @@ use skep_proto::v1::{Assignment, HostNetwork};
 use tokio::sync::{Mutex, Notify};
 
 use crate::engine::{Client, LABEL_CLUSTER};
-use crate::network::docker::recreate::{KNOWS_UNPROTECTED, LABEL_API, parse_api_label};
+use crate::network::docker::recreate::{KNOWS_UNPROTECTED, LABEL_API, parse_api_version_label};
 use crate::network::plan::family::Family;
 use crate::network::plan::items::{bridge_name, unsupported_reason};
 use crate::network::{Networks, kernel};
 use crate::publish::publish_error;
-use crate::runtime::{Owner, Result, RuntimeError};
+use crate::runtime::{ContainerOwner, Result, RuntimeError};
 
 /// Label of an engine's network with the id of the swarm's network.
 const LABEL_NETWORK: &str = "io.skep.network";
@@ -43,7 +43,7 @@ const CHOOSES_ROUTE: (usize, usize) = (1, 48);
 
 /// Network at the engine, with a container's endpoint on it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Joined {
+pub struct NetworkEndpoint {
     /// Name of the network at the engine.
     pub network: String,
     /// Endpoint settings, with the container's address.
@@ -54,10 +54,10 @@ pub struct Joined {
 
 /// Networks of an engine that belong to the swarm.
 #[derive(Debug)]
-pub struct Bridges {
+pub struct BridgeNetworks {
     client: Arc<Client>,
     networks: Arc<Networks>,
-    owner: Owner,
+    owner: ContainerOwner,
     /// Serializes creation and removal, because two containers may need the same network at once.
     making: Mutex<()>,
     /// Containers to reconnect when a network has been recreated, by the swarm's network id.
@@ -66,9 +66,9 @@ pub struct Bridges {
     missing: Notify,
 }
 
-impl Bridges {
+impl BridgeNetworks {
     /// Manages the networks of the engine that `client` reaches.
-    pub fn new(client: Arc<Client>, networks: Arc<Networks>, owner: Owner) -> Self {
+    pub fn new(client: Arc<Client>, networks: Arc<Networks>, owner: ContainerOwner) -> Self {
         Self {
             client,
             networks,
@@ -84,7 +84,7 @@ impl Bridges {
     /// The default route leads through the ingress network, if the task is on it: replies to remote
     /// clients then come from the address that they connected to. Engines that cannot be told
     /// choose the network that comes first by name.
-    pub async fn prepare_for_task(&self, assignment: &Assignment) -> Result<Vec<Joined>> {
+    pub async fn prepare_for_task(&self, assignment: &Assignment) -> Result<Vec<NetworkEndpoint>> {
         let mut joined = Vec::new();
         for address in &assignment.addresses {
             let ready = self.networks.wait_until_ready(&address.network_id).await;
@@ -93,7 +93,7 @@ impl Bridges {
                 return Err(RuntimeError::Refused(why));
             }
             let addr = |family: Family| {
-                family.subnet_of(&network)?;
+                family.subnet_and_gateway(&network)?;
                 Some(family.first_addr(&address.addrs)?.to_string())
             };
             let settings = EndpointSettings {
@@ -110,7 +110,7 @@ impl Bridges {
                 ..EndpointSettings::default()
             };
             let gateway = network.subnets.first().map(|subnet| subnet.gateway.clone());
-            joined.push(Joined {
+            joined.push(NetworkEndpoint {
                 network: self.ensure_network(&network).await?,
                 settings,
                 gateway: gateway.unwrap_or_default(),
@@ -121,7 +121,11 @@ impl Bridges {
 
     /// Connects a container that is not running yet to further networks; existing connections stay
     /// as they are.
-    pub async fn join(&self, container: &str, networks: Vec<Joined>) -> Result<()> {
+    pub async fn connect_networks(
+        &self,
+        container: &str,
+        networks: Vec<NetworkEndpoint>,
+    ) -> Result<()> {
         for joined in networks {
             self.connect_container(&joined.network, container, joined.settings)
                 .await?;
@@ -141,7 +145,7 @@ impl Bridges {
         };
         let connect =
             |docker: Docker| async move { docker.connect_network(network, request).await };
-        self.client.call(TIMEOUT, connect).await
+        self.client.call_with_timeout(TIMEOUT, connect).await
     }
 
     async fn disconnect_container(&self, network: &str, id: &str) -> Result<()> {
@@ -151,13 +155,13 @@ impl Bridges {
         };
         let disconnect =
             |docker: Docker| async move { docker.disconnect_network(network, request).await };
-        self.client.call(TIMEOUT, disconnect).await
+        self.client.call_with_timeout(TIMEOUT, disconnect).await
     }
 
     /// Inspects a container; `None` if it is gone.
     async fn find_container(&self, id: &str) -> Result<Option<ContainerInspectResponse>> {
         let inspect = |docker: Docker| async move { docker.inspect_container(id, None).await };
-        match self.client.call(TIMEOUT, inspect).await {
+        match self.client.call_with_timeout(TIMEOUT, inspect).await {
             Err(RuntimeError::NotFound(_)) => Ok(None),
             found => found.map(Some),
         }
@@ -217,14 +221,14 @@ impl Bridges {
     }
 
     /// Configures the bridge ports of a container that has just started.
-    pub async fn started(&self) -> Result<()> {
+    pub async fn on_container_started(&self) -> Result<()> {
         let settled = kernel::configure_new_bridge_ports().await;
         settled.map_err(RuntimeError::Unavailable)
     }
 
     /// Returns for how long hosts hold connections to the service of a task until one is ready;
     /// `None` if they hold none.
-    pub fn held_for(&self, assignment: &Assignment) -> Option<Duration> {
+    pub fn connection_hold_timeout(&self, assignment: &Assignment) -> Option<Duration> {
         let tables = self.networks.tables().borrow().clone();
         let hold_ns = assignment.addresses.iter().filter_map(|address| {
             let key = (address.network_id.clone(), assignment.service_id.clone());
@@ -237,7 +241,7 @@ impl Bridges {
     async fn create_network(&self, network: &HostNetwork, name: &str, bridge: &str) -> Result<()> {
         let subnets = Family::ALL
             .into_iter()
-            .filter_map(|family| family.subnet_of(network));
+            .filter_map(|family| family.subnet_and_gateway(network));
         let subnets: Vec<IpamConfig> = subnets
             .map(|(subnet, gateway)| {
                 let family = Family::from_addr(&gateway);
@@ -274,7 +278,7 @@ impl Bridges {
             driver: Some("bridge".to_owned()),
             // Affects only the choice of the default route; our own rules decide what may leave.
             internal: Some(network.internal && api < FORWARDS_NO_NAMES),
-            enable_ipv6: Some(Family::V6.subnet_of(network).is_some()),
+            enable_ipv6: Some(Family::V6.subnet_and_gateway(network).is_some()),
             ipam: Some(Ipam {
                 config: Some(subnets),
                 ..Ipam::default()
@@ -290,7 +294,7 @@ impl Bridges {
             ..NetworkCreateRequest::default()
         };
         let create = |docker: Docker| async move { docker.create_network(request).await };
-        let created = self.client.call(TIMEOUT, create).await;
+        let created = self.client.call_with_timeout(TIMEOUT, create).await;
         created.map(drop).map_err(|error| match error {
             RuntimeError::Refused(why) => RuntimeError::Refused(format!(
                 "cannot create network {name} ({shown}) on {}: {why}",
@@ -303,7 +307,7 @@ impl Bridges {
     /// Creates attachable networks in advance, as containers may join at any moment, and removes
     /// networks that are not in the leader's network tables once no container is on them. Runs
     /// until it is aborted.
-    pub async fn keep_clean(&self) {
+    pub async fn maintain_networks(&self) {
         let mut tables = self.networks.tables();
         let mut clean = None;
         loop {
@@ -325,7 +329,7 @@ impl Bridges {
     }
 
     /// Removes all networks of the swarm; returns whether none is left.
-    pub async fn leave(&self) -> Result<bool> {
+    pub async fn remove_all_networks(&self) -> Result<bool> {
         self.remove_stale_networks(|_| true).await
     }
 
@@ -347,7 +351,7 @@ impl Bridges {
     async fn remove_network(&self, network: &EngineNetwork) -> Result<()> {
         let remove =
             |docker: Docker| async move { docker.remove_network(&network.engine_id).await };
-        self.client.call(TIMEOUT, remove).await
+        self.client.call_with_timeout(TIMEOUT, remove).await
     }
 
     /// Lists the engine's networks that belong to a swarm.
@@ -364,14 +368,16 @@ impl Bridges {
             .filters(&filters)
             .build();
         let list = |docker: Docker| async move { docker.list_networks(Some(options)).await };
-        let listed = self.client.call(TIMEOUT, list).await?;
+        let listed = self.client.call_with_timeout(TIMEOUT, list).await?;
         let found = listed.into_iter().map(|network| {
             let mut labels = network.labels.unwrap_or_default();
             EngineNetwork {
                 name: network.name.unwrap_or_default(),
                 engine_id: network.id.unwrap_or_default(),
                 id: labels.remove(LABEL_NETWORK).unwrap_or_default(),
-                created_by: labels.get(LABEL_API).and_then(|api| parse_api_label(api)),
+                created_by: labels
+                    .get(LABEL_API)
+                    .and_then(|api| parse_api_version_label(api)),
             }
         });
         Ok(found.collect())

@@ -10,7 +10,7 @@ use bollard::models::{EndpointIpamConfig, EndpointSettings};
 use skep_proto::v1::HostNetwork;
 
 use crate::engine::all_containers_options;
-use crate::network::docker::{Bridges, EngineNetwork, TIMEOUT};
+use crate::network::docker::{BridgeNetworks, EngineNetwork, TIMEOUT};
 use crate::network::kernel;
 use crate::network::plan::items::bridge_name;
 use crate::runtime::{Result, RuntimeError};
@@ -21,7 +21,7 @@ pub const KNOWS_UNPROTECTED: (usize, usize) = (1, 48);
 pub const LABEL_API: &str = "io.skep.api";
 
 /// Parses the value of [`LABEL_API`].
-pub fn parse_api_label(label: &str) -> Option<(usize, usize)> {
+pub fn parse_api_version_label(label: &str) -> Option<(usize, usize)> {
     let (major, minor) = label.split_once('.')?;
     Some((major.parse().ok()?, minor.parse().ok()?))
 }
@@ -42,7 +42,7 @@ fn blocks_remote_traffic(
         }
 }
 
-impl Bridges {
+impl BridgeNetworks {
     /// Checks all networks after a connection to the engine was opened, because its version may
     /// have changed.
     pub(super) async fn recreate_outdated_networks(&self) -> Result<()> {
@@ -116,7 +116,7 @@ impl Bridges {
         }
         all.remove(&network.id);
         drop(all);
-        self.started().await
+        self.on_container_started().await
     }
 }
 
@@ -154,8 +154,8 @@ mod tests {
         // Without the label with the API version, the engine's firewall rules decide.
         assert!(blocks_remote_traffic(new, None, "skep-a", rules));
         assert!(!blocks_remote_traffic(new, None, "skep-b", rules));
-        assert_eq!(parse_api_label("1.47"), Some((1, 47)));
-        assert_eq!(parse_api_label("latest"), None);
+        assert_eq!(parse_api_version_label("1.47"), Some((1, 47)));
+        assert_eq!(parse_api_version_label("latest"), None);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use nix::sys::socket::{
 };
 use tokio::net::UnixDatagram;
 
-use crate::network::kernel::conntrack::{attribute, build_message, split_message};
+use crate::network::kernel::conntrack::{build_message, find_attribute, split_netlink_message};
 use crate::network::plan::service::{LOG_GROUP, LOG_PACKET_BYTES, log_and_drop_statement};
 
 /// Size of the buffer for one read from the netlink socket; larger than any message.
@@ -153,8 +153,8 @@ fn build_config_request(attributes: &[u8]) -> Vec<u8> {
 
 fn parse_logged_packets(mut messages: &[u8]) -> Vec<LoggedPacket> {
     let mut all = Vec::new();
-    while let Some((kind, body, rest)) = split_message(messages) {
-        let content = |kind| Some(attribute(body, kind)?.1);
+    while let Some((kind, body, rest)) = split_netlink_message(messages) {
+        let content = |kind| Some(find_attribute(body, kind)?.1);
         if kind == PACKET
             && let (Some(prefix), Some(packet)) = (content(PREFIX), content(PAYLOAD))
         {

@@ -58,7 +58,7 @@ async fn hold_connections(
     log: &PacketLog,
     queue: &mut HeldConnectionQueue,
 ) -> io::Result<()> {
-    let mut report = networks.report();
+    let mut report = networks.subscribe_to_report();
     let mut tick = tokio::time::interval(INTERVAL);
     loop {
         let is_reported = tokio::select! {
@@ -87,7 +87,7 @@ async fn hold_connections(
         let is_applied = report.borrow_and_update().revision >= tables.revision;
         let mut is_served = false;
         for key in queue.services() {
-            is_served |= release_or_expire(queue, &key, &tables, is_applied);
+            is_served |= release_or_expire_connections(queue, &key, &tables, is_applied);
         }
         if !is_reported || is_served {
             let services = queue.build_reports(Instant::now());
@@ -98,7 +98,7 @@ async fn hold_connections(
 
 /// Releases a service's held connections if it has a ready task, and refuses those that have been
 /// held for too long. Returns whether any were released.
-fn release_or_expire(
+fn release_or_expire_connections(
     queue: &mut HeldConnectionQueue,
     key: &Key,
     tables: &Tables,

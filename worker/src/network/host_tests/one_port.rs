@@ -1,7 +1,7 @@
 //! Clients that always send from one port, and so stay with their tracked connection.
 
 use super::*;
-use crate::network::{Asked, each_connection};
+use crate::network::{OriginalDestination, for_each_connection};
 
 /// UDP client that never changes its port.
 struct FixedPortClient(UdpSocket);
@@ -33,10 +33,11 @@ impl FixedPortClient {
 fn has_untranslated_connection(host: &Host, server: SocketAddr) -> bool {
     let tracked = host.space.inside(|| {
         let mut all = Vec::new();
-        each_connection(|connection| all.extend(Asked::parse(connection))).unwrap();
+        for_each_connection(|connection| all.extend(OriginalDestination::parse(connection)))
+            .unwrap();
         all
     });
-    tracked.join().unwrap().contains(&Asked {
+    tracked.join().unwrap().contains(&OriginalDestination {
         protocol: 17,
         server,
         is_translated: false,

@@ -73,17 +73,17 @@ impl StaleConnectionFilter {
     /// `own` are this host's addresses.
     fn matches(&self, connection: &[u8], answering: IpAddr, own: &BTreeSet<IpAddr>) -> bool {
         let opened = &self.opened;
-        let bypasses = |asked: Asked| {
+        let bypasses = |asked: OriginalDestination| {
             !asked.is_translated && opened.reaches_service(asked.protocol, asked.server, own)
         };
         self.gone.contains(&answering)
-            || (!opened.is_empty() && Asked::parse(connection).is_some_and(bypasses))
+            || (!opened.is_empty() && OriginalDestination::parse(connection).is_some_and(bypasses))
     }
 }
 
 /// Server that the client of a tracked connection has asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Asked {
+pub struct OriginalDestination {
     /// Number of the IP protocol, which has ports.
     pub protocol: u8,
     /// Address and port to which the client sends.
@@ -92,16 +92,16 @@ pub struct Asked {
     pub is_translated: bool,
 }
 
-impl Asked {
+impl OriginalDestination {
     /// Parses the netlink attributes of a tracked connection.
     pub fn parse(connection: &[u8]) -> Option<Self> {
-        let status = attribute(connection, STATUS)?.1.first_chunk()?;
-        let original = attribute(connection, ORIGINAL)?.1;
+        let status = find_attribute(connection, STATUS)?.1.first_chunk()?;
+        let original = find_attribute(connection, ORIGINAL)?.1;
         let to = tuple_addr(original, TO_V4, TO_V6)?;
-        let ports = attribute(original, PORTS)?.1;
-        let port = u16::from_be_bytes(*attribute(ports, TO_PORT)?.1.first_chunk()?);
+        let ports = find_attribute(original, PORTS)?.1;
+        let port = u16::from_be_bytes(*find_attribute(ports, TO_PORT)?.1.first_chunk()?);
         Some(Self {
-            protocol: *attribute(ports, PROTOCOL)?.1.first()?,
+            protocol: *find_attribute(ports, PROTOCOL)?.1.first()?,
             server: SocketAddr::new(to, port),
             is_translated: u32::from_be_bytes(*status) & IS_TRANSLATED != 0,
         })
@@ -110,7 +110,7 @@ impl Asked {
 
 /// Returns the address that answers the client of a tracked connection.
 pub(crate) fn reply_source(connection: &[u8]) -> Option<IpAddr> {
-    tuple_addr(attribute(connection, REPLY)?.1, SOURCE_V4, SOURCE_V6)
+    tuple_addr(find_attribute(connection, REPLY)?.1, SOURCE_V4, SOURCE_V6)
 }
 
 /// Returns an address of one direction of a connection, by its attribute type in each family.
@@ -140,7 +140,7 @@ pub fn delete_stale_entries(stale: &StaleConnectionFilter) -> io::Result<usize> 
 }
 
 /// Calls `look` with the netlink attributes of every tracked connection.
-pub fn each_connection(look: impl FnMut(&[u8])) -> io::Result<()> {
+pub fn for_each_connection(look: impl FnMut(&[u8])) -> io::Result<()> {
     dump_connections(look).map(drop)
 }
 
@@ -164,7 +164,7 @@ pub(crate) fn netlink_dump(
     loop {
         let length = recv(fd, &mut buffer, MsgFlags::empty())?;
         let mut rest = buffer.get(..length).unwrap_or_default();
-        while let Some((kind, body, next)) = split_message(rest) {
+        while let Some((kind, body, next)) = split_netlink_message(rest) {
             match kind {
                 DONE => return Ok(netlink),
                 ERROR => return Err(io::Error::other("cannot list conntrack entries")),
@@ -179,7 +179,7 @@ pub(crate) fn netlink_dump(
 }
 
 /// Splits off the first netlink message: its type, its attributes, and the remaining bytes.
-pub fn split_message(messages: &[u8]) -> Option<(u16, &[u8], &[u8])> {
+pub fn split_netlink_message(messages: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     let length = usize::try_from(u32::from_ne_bytes(*messages.first_chunk()?)).ok()?;
     let kind = u16::from_ne_bytes(*messages.get(4..)?.first_chunk()?);
     let body = messages.get(HEADERS.min(length)..length)?;
@@ -213,19 +213,21 @@ fn build_delete_request(
         return None;
     }
     let named = [ORIGINAL, ZONE, ID];
-    let parts = named.iter().filter_map(|kind| attribute(connection, *kind));
+    let parts = named
+        .iter()
+        .filter_map(|kind| find_attribute(connection, *kind));
     let attributes: Vec<u8> = parts.flat_map(|(whole, _)| whole.to_vec()).collect();
     Some(build_message(DELETE, REQUEST, family, 0, &attributes))
 }
 
 /// Returns the content of a nested netlink attribute, by the types that lead to it.
 pub(crate) fn nested_attribute<'a>(attributes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
-    let inner = |content, kind: &u16| Some(attribute(content, *kind)?.1);
+    let inner = |content, kind: &u16| Some(find_attribute(content, *kind)?.1);
     path.iter().try_fold(attributes, inner)
 }
 
 /// Finds a netlink attribute by type; returns it with its header, and its content alone.
-pub fn attribute(mut attributes: &[u8], wanted: u16) -> Option<(&[u8], &[u8])> {
+pub fn find_attribute(mut attributes: &[u8], wanted: u16) -> Option<(&[u8], &[u8])> {
     loop {
         let length = usize::from(u16::from_ne_bytes(*attributes.first_chunk()?));
         let kind = u16::from_ne_bytes(*attributes.get(2..)?.first_chunk()?);
@@ -283,7 +285,7 @@ mod tests {
         .concat();
         assert_eq!(request(&connection, &gone(service)), None);
         let asked = request(&connection, &gone(task)).unwrap();
-        let (kind, body, rest) = split_message(&asked).unwrap();
+        let (kind, body, rest) = split_netlink_message(&asked).unwrap();
         assert_eq!((kind, rest), (DELETE, &[][..]));
         let wanted = [tuple(ORIGINAL, client, service), nest(ID, &[1, 2, 3, 4])].concat();
         assert_eq!(body, wanted);
@@ -337,7 +339,10 @@ mod tests {
         let gone = gone([10, 0, 1, 7]);
         for length in 0..whole.len() {
             assert_eq!(request(&whole[..length], &gone), None, "{length}");
-            assert!(split_message(&whole[..length]).is_none_or(|(_, body, _)| body.len() < length));
+            assert!(
+                split_netlink_message(&whole[..length])
+                    .is_none_or(|(_, body, _)| body.len() < length)
+            );
         }
     }
 }

@@ -44,7 +44,7 @@ fn trace_chain<'a>(
     let prefix = format!("-A {chain} ");
     for line in listed.lines() {
         let rule = line.strip_prefix(&prefix);
-        match rule.and_then(|rule| matching_target(rule, packet)) {
+        match rule.and_then(|rule| target_if_rule_matches(rule, packet)) {
             None => {}
             Some("ACCEPT") => return Some(Ok(())),
             Some("DROP" | "REJECT") => return Some(Err(line)),
@@ -60,7 +60,7 @@ fn trace_chain<'a>(
 }
 
 /// Returns a rule's target if the rule is known to match the packet.
-fn matching_target<'a>(rule: &'a str, packet: Packet<'_>) -> Option<&'a str> {
+fn target_if_rule_matches<'a>(rule: &'a str, packet: Packet<'_>) -> Option<&'a str> {
     let is_device = |pattern: &str, device: &str| match pattern.strip_suffix('+') {
         Some(prefix) => device.starts_with(prefix),
         None => device == pattern,

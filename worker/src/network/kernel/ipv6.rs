@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use skep_proto::v1::{Endpoint, NetworkTables};
 
-use crate::network::kernel::{addr_infos, str_field};
+use crate::network::kernel::{link_addresses, str_field};
 use crate::network::plan::KernelState;
 use crate::network::plan::routes::{EntryKey, SEALED, TUNNEL};
 
@@ -21,7 +21,7 @@ pub fn has_ipv6() -> bool {
 }
 
 /// Removes IPv6 addresses from a leader's change, because this kernel does not support them.
-pub fn strip_addresses(change: &mut NetworkTables) {
+pub fn remove_ipv6_addresses(change: &mut NetworkTables) {
     let is_ipv4 = |addr: &String| !addr.contains(':');
     for network in &mut change.networks {
         network.subnets.retain(|subnet| is_ipv4(&subnet.subnet));
@@ -35,7 +35,7 @@ pub fn strip_addresses(change: &mut NetworkTables) {
 
 /// Removes entries for bridges that the engine has not created yet, because they are added with the
 /// bridge.
-pub fn drop_missing_bridges(wanted: &mut KernelState) {
+pub fn drop_neighbours_of_missing_bridges(wanted: &mut KernelState) {
     let mut known = BTreeMap::new();
     let mut is_there = |bridge: &String| {
         let exists = || Path::new(SETTINGS).join("conf").join(bridge).exists();
@@ -71,7 +71,7 @@ pub fn required_sysctls(device: &str) -> Vec<(PathBuf, &'static str)> {
 /// kernel neither answers for the addresses nor asks for a neighbour; but the leader assigns each
 /// address only once.
 pub fn disable_dad_commands(bridge: &str, link: &Value) -> String {
-    let tentative = addr_infos(link).filter(|addr| has_flag(addr, "tentative"));
+    let tentative = link_addresses(link).filter(|addr| has_flag(addr, "tentative"));
     let commands = tentative.filter_map(|addr| {
         let length = addr.get("prefixlen")?.as_u64()?;
         let addr = format!("{}/{length} dev {bridge}", str_field(addr, "local")?);
@@ -101,7 +101,7 @@ pub fn keep_accepting_router_adverts(links: &[Value]) -> io::Result<()> {
 
 /// Whether a device has an address from router advertisements.
 fn has_slaac_addr(link: &Value) -> bool {
-    addr_infos(link).any(|addr| {
+    link_addresses(link).any(|addr| {
         str_field(addr, "family") == Some("inet6")
             && str_field(addr, "scope") == Some("global")
             && has_flag(addr, "dynamic")
@@ -141,7 +141,7 @@ mod tests {
             }],
             ..NetworkTables::default()
         };
-        strip_addresses(&mut told);
+        remove_ipv6_addresses(&mut told);
         assert_eq!(told.networks[0].subnets.len(), 1);
         assert_eq!(told.backends[0].virtual_addrs, ["10.0.1.5"]);
         assert_eq!(told.backends[0].endpoints[0].addrs, ["10.0.1.5"]);

@@ -19,7 +19,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use crate::network::plan::KernelState;
-use crate::network::plan::chains::{BRIDGE_MAC, BRIDGE_PREFIX, LocalHost, TUNNEL_ID};
+use crate::network::plan::chains::{BRIDGE_MAC, BRIDGE_PREFIX, LocalHostSettings, TUNNEL_ID};
 use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Ruleset, Table, removal_script};
 pub use crate::network::plan::routes::str_field;
@@ -40,7 +40,7 @@ pub struct ObservedState {
     /// Contents of our nftables tables; `None`: there are none, or not of this version.
     pub rules: Option<Ruleset>,
     /// Routes, rules, neighbour and FDB entries.
-    pub paths: routes::Entries,
+    pub paths: routes::RoutingEntries,
     /// All devices, as `ip -j -d addr` shows them.
     pub links: Vec<Value>,
 }
@@ -100,7 +100,7 @@ impl ObservedState {
     }
 
     /// Returns the MTU of containers, whose packets have to fit through the tunnel.
-    pub fn container_mtu(&self, here: &LocalHost, with_ipv6: bool) -> u32 {
+    pub fn container_mtu(&self, here: &LocalHostSettings, with_ipv6: bool) -> u32 {
         let carrier = here.addr.and_then(|addr| self.underlay_device(addr));
         let mtu = carrier.and_then(link_mtu);
         mtu.unwrap_or(MTU_DEFAULT)
@@ -111,7 +111,7 @@ impl ObservedState {
 
     /// Returns the `ip` commands that bring the tunnel to its desired state, and whether they
     /// recreate it; `None` if nothing differs.
-    fn tunnel_commands(&self, here: &LocalHost) -> Option<(String, bool)> {
+    fn tunnel_commands(&self, here: &LocalHostSettings) -> Option<(String, bool)> {
         let addr = here.addr?;
         let carrier = self.underlay_device(addr);
         let underlay_mtu = carrier.and_then(link_mtu).unwrap_or(MTU_DEFAULT);
@@ -153,12 +153,13 @@ impl ObservedState {
     }
 
     /// Configures the tunnel devices and the networks' bridges.
-    pub async fn configure_devices(&mut self, here: &LocalHost) -> Result<(), String> {
+    pub async fn configure_devices(&mut self, here: &LocalHostSettings) -> Result<(), String> {
         if let Some((lines, is_new)) = self.tunnel_commands(here) {
             run_ip_batch(&lines).await?;
             // These routes and neighbours were removed with the tunnel's old device.
-            self.paths
-                .retain(|place, way| !is_new || place.outlives_tunnel() || is_encrypted_route(way));
+            self.paths.retain(|place, way| {
+                !is_new || place.survives_tunnel_removal() || is_encrypted_route(way)
+            });
         }
         if here.ipv6 {
             let listening = ipv6::keep_accepting_router_adverts(&self.links);
@@ -181,7 +182,7 @@ impl ObservedState {
 
 fn has_addr(link: &Value, addr: IpAddr) -> bool {
     let addr = addr.to_string();
-    addr_infos(link).any(|info| str_field(info, "local") == Some(&addr))
+    link_addresses(link).any(|info| str_field(info, "local") == Some(&addr))
 }
 
 /// Enables hairpin mode on bridge ports, because a container's packets to its own service may
@@ -200,7 +201,7 @@ async fn enable_hairpin(links: &[Value]) -> Result<(), String> {
 }
 
 /// Returns the overhead of a packet in this host's tunnel, in bytes.
-fn tunnel_overhead(here: &LocalHost) -> u32 {
+fn tunnel_overhead(here: &LocalHostSettings) -> u32 {
     let family = here.addr.as_ref().map_or(Family::V4, Family::from_addr);
     VXLAN_BYTES + family.header_bytes()
 }
@@ -287,7 +288,7 @@ pub async fn clear_state() -> Result<(), String> {
     if ipv6::has_ipv6() {
         run_nft(&removal_script(Table::Ip6)).await?;
     }
-    let none = routes::Entries::new();
+    let none = routes::RoutingEntries::new();
     run_batches(routes::commands_to_remove(&found.paths, &none)).await?;
     if found.find_link(TUNNEL).is_some() {
         run_program("ip", &["link", "del", "dev", TUNNEL], "").await?;
@@ -332,8 +333,12 @@ pub async fn run_script(program: &str, args: &[&str], script: &str) -> Result<()
 }
 
 /// Adds the IPv6 proxy neighbour entries of a new bridge.
-pub async fn add_proxy_neighbours(paths: &routes::Entries) -> Result<(), String> {
-    run_batches(routes::commands_to_add(&routes::Entries::new(), paths)).await
+pub async fn add_proxy_neighbours(paths: &routes::RoutingEntries) -> Result<(), String> {
+    run_batches(routes::commands_to_add(
+        &routes::RoutingEntries::new(),
+        paths,
+    ))
+    .await
 }
 
 /// Runs a program, and returns its output if it succeeds.
@@ -409,7 +414,7 @@ pub fn is_up(link: &Value) -> bool {
 }
 
 /// Returns the addresses of a device, as `ip -j` shows them.
-pub fn addr_infos(link: &Value) -> impl Iterator<Item = &Value> {
+pub fn link_addresses(link: &Value) -> impl Iterator<Item = &Value> {
     let infos = link.get("addr_info").and_then(Value::as_array);
     infos.into_iter().flatten()
 }

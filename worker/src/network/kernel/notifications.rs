@@ -19,7 +19,7 @@ use nix::sys::socket::{
 use parking_lot::Mutex;
 use tokio::net::UnixDatagram;
 
-use crate::network::kernel::conntrack::attribute;
+use crate::network::kernel::conntrack::find_attribute;
 use crate::network::plan::routes::{GUARDED, OTHERS, PROTOCOL, SEALED, TUNNEL};
 
 /// Pause between two reads, to batch notifications, because on a busy host most are not about us.
@@ -162,7 +162,7 @@ fn read_u32(bytes: &[u8], at: usize) -> Option<u32> {
 
 /// Whether an rtnetlink notification reports a change to our devices, routes, rules or settings.
 fn is_routing_change(kind: u16, body: &[u8]) -> bool {
-    let content = |header: usize, kind| Some(attribute(body.get(header..)?, kind)?.1);
+    let content = |header: usize, kind| Some(find_attribute(body.get(header..)?, kind)?.1);
     let is = match kind {
         NEW_LINK | DELETE_LINK => content(16, 3).map(|name| {
             let name = strip_nul(name);
@@ -196,7 +196,7 @@ fn is_ruleset_change(kind: u16, body: &[u8]) -> bool {
     const DELETE_RULE: u8 = 8;
     let [what, _] = kind.to_le_bytes();
     let attributes = body.get(4..).unwrap_or_default();
-    let named = |kind| attribute(attributes, kind).map(|(_, name)| strip_nul(name));
+    let named = |kind| find_attribute(attributes, kind).map(|(_, name)| strip_nul(name));
     // Engines delete rules of FORWARD all the time.
     let has_ours = |chain| [Some(&b"DOCKER-USER"[..]), Some(b"INPUT")].contains(&chain);
     match (named(1), what) {

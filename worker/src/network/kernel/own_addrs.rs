@@ -21,7 +21,7 @@ const ADDRESSES_MAX: usize = 32;
 
 /// Whether a device is a bridge or veth pair of the engine, or one of our tunnels, whose addresses
 /// are not reachable from outside the host.
-pub fn is_of_engine(device: &str) -> bool {
+pub fn is_engine_device(device: &str) -> bool {
     let made = ["br-", "veth", crate::network::plan::chains::BRIDGE_PREFIX];
     ["docker0", "docker_gwbridge", TUNNEL, SEALED].contains(&device)
         || made.iter().any(|prefix| device.starts_with(prefix))
@@ -32,7 +32,7 @@ pub fn own_addresses() -> Vec<String> {
     let ipv4 = getifaddrs().into_iter().flatten().filter_map(|device| {
         let addr = device.address?.as_sockaddr_in()?.ip();
         let is_own = !addr.is_loopback() && !addr.is_link_local();
-        (is_own && !is_of_engine(&device.interface_name)).then_some(IpAddr::V4(addr))
+        (is_own && !is_engine_device(&device.interface_name)).then_some(IpAddr::V4(addr))
     });
     let listed = std::fs::read_to_string(IPV6).unwrap_or_default();
     let mut all: Vec<IpAddr> = ipv4.chain(parse_stable_addrs(&listed)).collect();
@@ -61,7 +61,7 @@ fn parse_stable_addrs(listed: &str) -> impl Iterator<Item = IpAddr> {
         let flags = u32::from_str_radix(flags, 16).ok()?;
         let is_lasting = flags & (TEMPORARY | FAILED | DEPRECATED | TENTATIVE) == 0;
         let addr = Ipv6Addr::from(u128::from_str_radix(addr, 16).ok()?);
-        (is_lasting && !is_of_engine(device)).then_some(IpAddr::V6(addr))
+        (is_lasting && !is_engine_device(device)).then_some(IpAddr::V6(addr))
     })
 }
 

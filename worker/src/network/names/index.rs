@@ -8,8 +8,8 @@ use ipnet::IpNet;
 use skep_proto::id::{ServiceId, TaskId};
 use skep_proto::v1::{Backends, Endpoint, HostNetwork};
 
-use crate::network::plan::differences;
-use crate::network::tables::{Group, Key, Tables};
+use crate::network::plan::diff_maps;
+use crate::network::tables::{Key, ServiceTasks, Tables};
 
 /// Prefix that selects the addresses of the tasks, even if the service has a virtual address.
 const TASKS: &str = "tasks.";
@@ -88,14 +88,14 @@ impl NameIndex {
     pub fn update(&mut self, tables: Tables) {
         let before = std::mem::replace(&mut self.tables, tables);
         let now = self.tables.clone();
-        let none = Group::default();
-        for (key, old, new) in differences(&before.backends, &now.backends) {
+        let none = ServiceTasks::default();
+        for (key, old, new) in diff_maps(&before.backends, &now.backends) {
             let (old, new) = (old.unwrap_or(&none), new.unwrap_or(&none));
             if old.service != new.service {
                 self.remove_record(key, NameRecord::for_service(&old.service));
                 self.add_record(key, NameRecord::for_service(&new.service));
             }
-            for (_, old, new) in differences(&old.tasks, &new.tasks) {
+            for (_, old, new) in diff_maps(&old.tasks, &new.tasks) {
                 if let Some(old) = old {
                     self.remove_record(key, NameRecord::for_task(old));
                 }
@@ -171,7 +171,7 @@ impl NameIndex {
 
     /// Whether the client is a container that has just started, which the network tables do not
     /// list yet.
-    pub fn is_pending_client(&self, asker: QuerySource<'_>) -> bool {
+    pub fn is_client_awaiting_registration(&self, asker: QuerySource<'_>) -> bool {
         let network = self.tables.networks.get(asker.network);
         let mut parts = network.into_iter().flat_map(|n| &n.containers);
         let within = |part: &String| {
@@ -187,7 +187,7 @@ impl NameIndex {
     }
 
     /// Whether one of the client's networks is not internal, so that queries may be forwarded.
-    pub fn may_forward(&self, asker: QuerySource<'_>) -> bool {
+    pub fn may_forward_upstream(&self, asker: QuerySource<'_>) -> bool {
         self.client_networks(asker).any(|network| !network.internal)
     }
 
@@ -197,7 +197,7 @@ impl NameIndex {
         (!owner.task_id.is_empty()).then_some(owner.task_id.as_str())
     }
 
-    fn find_service(&self, network_id: &str, service_id: &str) -> Option<&Group> {
+    fn find_service(&self, network_id: &str, service_id: &str) -> Option<&ServiceTasks> {
         let key = (network_id.to_owned(), service_id.to_owned());
         self.tables.backends.get(&key)
     }
@@ -285,7 +285,7 @@ impl NameIndex {
             let groups = service_ids.filter_map(|id| self.find_service(network_id, id));
             let groups =
                 groups.filter(|group| stack.is_none_or(|stack| group.service.owner == stack));
-            Some(groups.collect::<Vec<&Group>>()).filter(|groups| !groups.is_empty())
+            Some(groups.collect::<Vec<&ServiceTasks>>()).filter(|groups| !groups.is_empty())
         };
         let bare = name.strip_prefix(TASKS);
         if bare.is_none()
@@ -340,7 +340,7 @@ fn parse_addrs(addrs: &[String]) -> impl Iterator<Item = IpAddr> {
 }
 
 /// Returns the service's virtual addresses, or else those of its tasks.
-fn service_addrs(group: &Group, name: &str) -> Vec<IpAddr> {
+fn service_addrs(group: &ServiceTasks, name: &str) -> Vec<IpAddr> {
     let own = &group.service.virtual_addrs;
     if own.is_empty() {
         ready_task_addrs(group, name)
@@ -350,7 +350,7 @@ fn service_addrs(group: &Group, name: &str) -> Vec<IpAddr> {
 }
 
 /// Returns the addresses of the ready tasks.
-fn ready_task_addrs(group: &Group, name: &str) -> Vec<IpAddr> {
+fn ready_task_addrs(group: &ServiceTasks, name: &str) -> Vec<IpAddr> {
     let is_service = group.service.service_name.eq_ignore_ascii_case(name);
     let is_called = |task: &&Arc<Endpoint>| {
         let mut aliases = task.aliases.iter();
@@ -366,7 +366,7 @@ fn ready_task_addrs(group: &Group, name: &str) -> Vec<IpAddr> {
 /// Returns the addresses of one task, by its slot ("web.3") or by its full name with its id.
 /// Includes a task that is not ready if no other has the name, because the members of a cluster
 /// have to find each other before any of them is healthy.
-fn task_addrs(group: &Group, name: &str) -> Option<Vec<IpAddr>> {
+fn task_addrs(group: &ServiceTasks, name: &str) -> Option<Vec<IpAddr>> {
     let is_called = |task: &&Arc<Endpoint>| {
         name.split_at_checked(task.name.len())
             .is_some_and(|(start, rest)| {

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use super::index::QuerySource;
 use super::response::{Reply, error_response, handle_query};
 use super::upstream::{read_message, write_message};
-use super::{DnsServerState, Faults};
+use super::{DnsServerState, ListenerErrors};
 use crate::publish::publish_error;
 
 /// Interval between attempts to listen on an address.
@@ -66,7 +66,7 @@ impl Listener {
         network: String,
         addr: SocketAddr,
         shared: Arc<DnsServerState>,
-        faults: watch::Sender<Faults>,
+        faults: watch::Sender<ListenerErrors>,
     ) -> Self {
         let resolver = Arc::new(NetworkResolver::new(network, shared));
         let mut both = JoinSet::new();
@@ -209,7 +209,7 @@ impl NetworkResolver {
         let mut news = self.shared.news.subscribe();
         let mut report = self.shared.report.clone();
         let heard = async {
-            while self.is_pending_client(from) {
+            while self.is_client_awaiting_registration(from) {
                 if news.changed().await.is_err() {
                     return;
                 }
@@ -224,13 +224,13 @@ impl NetworkResolver {
         }
     }
 
-    fn is_pending_client(&self, from: IpAddr) -> bool {
+    fn is_client_awaiting_registration(&self, from: IpAddr) -> bool {
         let index = self.shared.index.read();
-        index.is_pending_client(self.query_source(from))
+        index.is_client_awaiting_registration(self.query_source(from))
     }
 
     fn is_new_client(&self, from: IpAddr) -> bool {
-        self.is_pending_client(from) && !self.shared.timed_out.lock().contains(&from)
+        self.is_client_awaiting_registration(from) && !self.shared.timed_out.lock().contains(&from)
     }
 
     async fn forward_upstream(
@@ -256,7 +256,10 @@ impl NetworkResolver {
 }
 
 /// Binds a socket to the gateway address, with retries until it succeeds.
-async fn bind_with_retry(at: (SocketAddr, &'static str), faults: &watch::Sender<Faults>) -> Socket {
+async fn bind_with_retry(
+    at: (SocketAddr, &'static str),
+    faults: &watch::Sender<ListenerErrors>,
+) -> Socket {
     loop {
         match bind(at) {
             Ok(socket) => {
@@ -294,7 +297,7 @@ fn bind((addr, protocol): (SocketAddr, &str)) -> std::io::Result<Socket> {
 }
 
 fn report_bind_error(
-    faults: &watch::Sender<Faults>,
+    faults: &watch::Sender<ListenerErrors>,
     at: (SocketAddr, &'static str),
     error: Option<&std::io::Error>,
 ) {

@@ -57,7 +57,7 @@ pub async fn run(
     tables: watch::Receiver<Tables>,
     report: watch::Receiver<NetworkReport>,
     nameservers: Arc<Nameservers>,
-    faults: watch::Sender<Faults>,
+    faults: watch::Sender<ListenerErrors>,
     containers: Arc<RelayRegistry>,
 ) {
     let beyond = (UpstreamResolvers::new(RESOLV_CONF.into()), nameservers);
@@ -65,12 +65,12 @@ pub async fn run(
 }
 
 /// Error messages by the address and protocol that they concern.
-pub type Faults = BTreeMap<(SocketAddr, &'static str), String>;
+pub type ListenerErrors = BTreeMap<(SocketAddr, &'static str), String>;
 
 async fn serve(
     (tables, report): (watch::Receiver<Tables>, watch::Receiver<NetworkReport>),
     (upstream, nameservers): (UpstreamResolvers, Arc<Nameservers>),
-    faults: watch::Sender<Faults>,
+    faults: watch::Sender<ListenerErrors>,
     containers: Arc<RelayRegistry>,
     port: u16,
 ) {
@@ -91,7 +91,7 @@ async fn serve(
 async fn serve_gateways(
     shared: Arc<DnsServerState>,
     mut tables: watch::Receiver<Tables>,
-    faults: watch::Sender<Faults>,
+    faults: watch::Sender<ListenerErrors>,
     port: u16,
 ) {
     let mut listeners: BTreeMap<(String, SocketAddr), Listener> = BTreeMap::new();

@@ -299,7 +299,7 @@ struct Relay {
 
 impl Relay {
     /// Returns the swarm's answer; `None` if the query is for the engine.
-    async fn query_swarm(&self, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
+    async fn query_swarm_dns(&self, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
         let member = self.client.wait_for_membership().await?;
         if queried_name(question).is_some_and(|name| member.neighbours.contains(&name)) {
             return None;
@@ -317,7 +317,7 @@ impl Relay {
         }
     }
 
-    async fn query_engine(&self, question: &[u8], is_udp: bool) -> io::Result<Vec<u8>> {
+    async fn query_engine_dns(&self, question: &[u8], is_udp: bool) -> io::Result<Vec<u8>> {
         let _room = self.room.try_acquire().map_err(io::Error::other)?;
         if is_udp {
             let socket = bind_udp_socket(&self.namespace, (BYPASS.into(), 0)).await?;
@@ -337,10 +337,10 @@ impl Resolver for Relay {
     }
 
     async fn resolve_query(&self, _from: IpAddr, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
-        if let Some(answer) = self.query_swarm(question, is_udp).await {
+        if let Some(answer) = self.query_swarm_dns(question, is_udp).await {
             return Some(answer);
         }
-        let answer = timeout(QUERY_TIMEOUT, self.query_engine(question, is_udp)).await;
+        let answer = timeout(QUERY_TIMEOUT, self.query_engine_dns(question, is_udp)).await;
         answer.ok()?.ok()
     }
 }

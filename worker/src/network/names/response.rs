@@ -58,7 +58,9 @@ pub fn handle_query(
     let request = match Packet::parse(question) {
         Ok(request) => request,
         // A record type that is unknown here may be known upstream.
-        Err(SimpleDnsError::InvalidQType(_)) if index.may_forward(asker) => return Reply::Forward,
+        Err(SimpleDnsError::InvalidQType(_)) if index.may_forward_upstream(asker) => {
+            return Reply::Forward;
+        }
         Err(_) => return error_response(question, RCODE::FormatError),
     };
     if request.opcode() != OPCODE::StandardQuery {
@@ -69,7 +71,7 @@ pub fn handle_query(
     };
     let found = match look_up_question(index, asker, asked) {
         Some(found) => found,
-        None if index.may_forward(asker) => return Reply::Forward,
+        None if index.may_forward_upstream(asker) => return Reply::Forward,
         None => LookupResult::Nobody,
     };
     let mut answer = Packet::new_reply(request.id());

@@ -13,15 +13,15 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 
 use super::*;
-use crate::network::tables::Held;
+use crate::network::tables::SharedTables;
 
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// A host with one network on its own loopback address, and an upstream resolver.
 struct Host {
-    held: Held,
+    held: SharedTables,
     gateway: SocketAddr,
-    faults: watch::Receiver<Faults>,
+    faults: watch::Receiver<ListenerErrors>,
     nameservers: Arc<Nameservers>,
     _tasks: JoinSet<()>,
     _folder: tempfile::TempDir,
@@ -119,8 +119,8 @@ impl Host {
             .unwrap();
         let gateway = free.local_addr().unwrap();
         drop(free);
-        let held = Held::default();
-        let (sender, faults) = watch::channel(Faults::new());
+        let held = SharedTables::default();
+        let (sender, faults) = watch::channel(ListenerErrors::new());
         let nameservers = Arc::new(Nameservers::default());
         let beyond = (UpstreamResolvers::new(resolv_conf), nameservers.clone());
         let settled = NetworkReport {
@@ -408,7 +408,7 @@ async fn address_in_use_is_reported_and_retried() {
         "{words}"
     );
     drop(other);
-    let well = tokio::time::timeout(DEADLINE, faults.wait_for(Faults::is_empty));
+    let well = tokio::time::timeout(DEADLINE, faults.wait_for(ListenerErrors::is_empty));
     well.await.unwrap().unwrap();
 }
 

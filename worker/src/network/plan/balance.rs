@@ -14,7 +14,7 @@ const SEED: u32 = 0x736b_6570;
 
 /// Task that takes new connections.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Target {
+pub struct BackendTarget {
     /// Id of the task.
     pub task_id: String,
     /// Address of the task on the network.
@@ -25,10 +25,14 @@ pub struct Target {
 
 /// Returns the DNAT statement that spreads connections over `targets`, which are of one family;
 /// `None` when there is none. `protocol` is an IP protocol number.
-pub fn dnat_statement(protocol: Option<u32>, targets: &[Target], sticky: bool) -> Option<String> {
+pub fn dnat_statement(
+    protocol: Option<u32>,
+    targets: &[BackendTarget],
+    sticky: bool,
+) -> Option<String> {
     let only = |protocol| format!("meta l4proto {protocol} ");
     let mut rule = protocol.map(only).unwrap_or_default();
-    let mut sorted: Vec<&Target> = targets.iter().collect();
+    let mut sorted: Vec<&BackendTarget> = targets.iter().collect();
     sorted.sort();
     match sorted.as_slice() {
         [] => return None,
@@ -79,7 +83,7 @@ pub fn sticky_task_index(client: u32, tasks: &[&str]) -> Option<usize> {
 
 fn write_map_entries<'a>(
     rule: &mut String,
-    entries: impl IntoIterator<Item = (String, &'a Target)>,
+    entries: impl IntoIterator<Item = (String, &'a BackendTarget)>,
 ) {
     let mut before = " map { ";
     for (key, target) in entries {
@@ -94,10 +98,10 @@ fn write_map_entries<'a>(
 
 /// Assigns each bucket to the task that scores highest for it (rendezvous hashing), so that adding
 /// or removing a task moves only its own clients.
-fn assign_buckets<'a>(targets: &[&'a Target]) -> Vec<(String, &'a Target)> {
-    let seed = |target: &&Target| hash64(target.task_id.as_bytes());
+fn assign_buckets<'a>(targets: &[&'a BackendTarget]) -> Vec<(String, &'a BackendTarget)> {
+    let seed = |target: &&BackendTarget| hash64(target.task_id.as_bytes());
     let seeds: Vec<u64> = targets.iter().map(seed).collect();
-    let mut ranges: Vec<(u32, u32, &Target)> = Vec::new();
+    let mut ranges: Vec<(u32, u32, &BackendTarget)> = Vec::new();
     for part in 0..PARTS {
         let scored = seeds.iter().zip(targets);
         let best = scored.max_by_key(|(seed, _)| splitmix64(*seed ^ u64::from(part)));
@@ -130,8 +134,8 @@ mod tests {
 
     use super::*;
 
-    fn targets(count: u8) -> Vec<Target> {
-        let target = |n| Target {
+    fn targets(count: u8) -> Vec<BackendTarget> {
+        let target = |n| BackendTarget {
             task_id: format!("task{n}"),
             addr: [10, 0, 1, n].into(),
             port: Some(80),
@@ -169,8 +173,8 @@ mod tests {
     }
 
     /// Returns the address of the task for each hash bucket.
-    fn homes(targets: &[Target]) -> BTreeMap<u32, IpAddr> {
-        let all: Vec<&Target> = targets.iter().collect();
+    fn homes(targets: &[BackendTarget]) -> BTreeMap<u32, IpAddr> {
+        let all: Vec<&BackendTarget> = targets.iter().collect();
         let mut homes = BTreeMap::new();
         for (key, target) in assign_buckets(&all) {
             let (first, last) = key.split_once('-').unwrap_or((&key, &key));

@@ -8,7 +8,7 @@ use skep_proto::transport::TASK_SOURCE_PORTS;
 use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Chain, Ruleset, Table};
 use crate::network::plan::routes::{MARKS, MARKS_MASK, SEALED, TUNNEL};
-use crate::network::plan::tunnel_addr::{SUBNET_WITHIN, inner_addr};
+use crate::network::plan::tunnel_addr::{SUBNET_WITHIN, host_overlay_addr};
 
 /// Name prefix of networks' bridges, which no other device of ours has.
 pub const BRIDGE_PREFIX: &str = "skep-";
@@ -28,7 +28,7 @@ const SWARM_PORTS: &str = "{ 2377, 7946 }";
 
 /// A host's own address and tunnel settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct LocalHost {
+pub struct LocalHostSettings {
     /// Address at which the host receives tunnel traffic, if the leader has sent one.
     pub addr: Option<IpAddr>,
     /// UDP port of the tunnel between hosts.
@@ -39,7 +39,7 @@ pub struct LocalHost {
     pub ipv6: bool,
 }
 
-impl LocalHost {
+impl LocalHostSettings {
     /// Returns the address families that the host's kernel supports.
     pub fn families(&self) -> impl Iterator<Item = Family> + use<> {
         let ipv6 = self.ipv6;
@@ -50,7 +50,7 @@ impl LocalHost {
 }
 
 /// Returns the base chains, which are attached to netfilter's hooks.
-pub fn base_chains(here: &LocalHost) -> Ruleset {
+pub fn base_chains(here: &LocalHostSettings) -> Ruleset {
     let mut rules = Ruleset::default();
     // Sends packets between containers on one bridge through the host's IP layer, too, so that its
     // connection tracking sees them and no container needs rules.
@@ -81,7 +81,7 @@ pub fn base_chains(here: &LocalHost) -> Ruleset {
 /// ICMPv6 types of neighbour discovery.
 const NEIGHBOURS: &str = "{ nd-neighbor-solicit, nd-neighbor-advert }";
 
-fn add_family_chains(rules: &mut Ruleset, here: &LocalHost, family: Family) {
+fn add_family_chains(rules: &mut Ruleset, here: &LocalHostSettings, family: Family) {
     let (ip, tunnels) = (family.nft_keyword(), tunnel_devices_nft_set());
     let port = here.port;
     let mut chain = |name: &str, (kind, hook, priority): (&str, &str, i32), lines: Vec<String>| {
@@ -211,7 +211,7 @@ fn tunnel_devices_nft_set() -> String {
 }
 
 /// Returns the source NAT rules: a client's address is kept, unless replies would not route back.
-fn snat_rules(here: &LocalHost, family: Family) -> Vec<String> {
+fn snat_rules(here: &LocalHostSettings, family: Family) -> Vec<String> {
     let ip = family.nft_keyword();
     let mut lost = vec![
         // Packets from a task or host to itself, through a service or another host.
@@ -224,7 +224,7 @@ fn snat_rules(here: &LocalHost, family: Family) -> Vec<String> {
     }
     let mut rules = Vec::new();
     if let Some(addr) = here.addr {
-        let own = inner_addr(addr, family);
+        let own = host_overlay_addr(addr, family);
         let masked = lost.iter();
         let tunnels = tunnel_devices_nft_set();
         rules.extend(masked.map(|who| format!("oifname {tunnels} {who} snat to {own}")));

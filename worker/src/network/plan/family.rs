@@ -82,7 +82,7 @@ impl Family {
     }
 
     /// Returns a network's subnet of this family, in its canonical form, and its gateway.
-    pub fn subnet_of(self, network: &HostNetwork) -> Option<(String, IpAddr)> {
+    pub fn subnet_and_gateway(self, network: &HostNetwork) -> Option<(String, IpAddr)> {
         network.subnets.iter().find_map(|subnet| {
             let net = subnet.subnet.parse::<IpNet>().ok()?.trunc();
             if Self::from_addr(&net.addr()) != self {

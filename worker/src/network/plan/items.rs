@@ -7,17 +7,17 @@ use std::net::IpAddr;
 use skep_proto::v1::{Endpoint, HostNetwork, PortProtocol};
 
 use crate::network::plan::KernelState;
-use crate::network::plan::balance::Target;
+use crate::network::plan::balance::BackendTarget;
 use crate::network::plan::chains::{self, BRIDGE_PREFIX, NetworkKind};
 use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Table, short_digest};
-use crate::network::plan::routes::{Entries, EntryKey, next_hop};
+use crate::network::plan::routes::{EntryKey, RoutingEntries, next_hop};
 use crate::network::plan::service::{
-    balance_published_ports, balance_virtual_addr, group_by_ports, ports_of, protocol_number,
-    to_target,
+    balance_published_ports, balance_virtual_addr, group_by_ports, protocol_number,
+    task_published_ports, to_backend_target,
 };
-use crate::network::plan::tunnel_addr::{neighbour_addrs, next_hop_via, tunnel_mac};
-use crate::network::tables::{Group, Key, Tables};
+use crate::network::plan::tunnel_addr::{neighbour_addrs, next_hop_spec, tunnel_mac};
+use crate::network::tables::{Key, ServiceTasks, Tables};
 
 /// Returns the name of a network's bridge, which is the same on every host.
 pub fn bridge_name(network_id: &str) -> String {
@@ -27,7 +27,7 @@ pub fn bridge_name(network_id: &str) -> String {
 
 /// Returns why hosts cannot set up a network; `None` if they can.
 pub fn unsupported_reason(network: &HostNetwork) -> Option<String> {
-    let has_subnet = Family::V4.subnet_of(network).is_some();
+    let has_subnet = Family::V4.subnet_and_gateway(network).is_some();
     (!has_subnet).then(|| format!("network {} has no IPv4 subnet", network.name))
 }
 
@@ -49,7 +49,7 @@ pub fn plan_network(network: &HostNetwork) -> KernelState {
         if kind == NetworkKind::Internal {
             rules.add_to_set(family.table(), "internal", bridge.clone());
         }
-        let Some((subnet, _)) = family.subnet_of(network) else {
+        let Some((subnet, _)) = family.subnet_and_gateway(network) else {
             continue;
         };
         let lifted = match family {
@@ -96,10 +96,10 @@ pub fn plan_remote_host(addr: IpAddr) -> KernelState {
 
 /// Returns the IPv6 proxy neighbour entries for a network's bridge on this host: for tasks
 /// elsewhere and for services, which containers look for on their own link.
-pub fn proxy_neighbours(tables: &Tables, network_id: &str, node_id: &str) -> Entries {
-    let mut paths = Entries::new();
-    for (key, group) in tables.services_on(network_id) {
-        if let Some(served) = ServiceView::from_tables(tables, key) {
+pub fn proxy_neighbours(tables: &Tables, network_id: &str, node_id: &str) -> RoutingEntries {
+    let mut paths = RoutingEntries::new();
+    for (key, group) in tables.services_on_network(network_id) {
+        if let Some(served) = ServiceOnNetwork::from_tables(tables, key) {
             paths.extend(served.plan_service(node_id).paths);
             let tasks = group.tasks.values();
             paths.extend(tasks.flat_map(|task| served.plan_task(task, node_id).paths));
@@ -111,14 +111,14 @@ pub fn proxy_neighbours(tables: &Tables, network_id: &str, node_id: &str) -> Ent
 
 /// A service on a network that this host carries.
 #[derive(Debug)]
-pub struct ServiceView<'a> {
+pub struct ServiceOnNetwork<'a> {
     tables: &'a Tables,
     network: &'a HostNetwork,
     /// The service and its tasks, from the network tables.
-    pub group: &'a Group,
+    pub group: &'a ServiceTasks,
 }
 
-impl<'a> ServiceView<'a> {
+impl<'a> ServiceOnNetwork<'a> {
     /// Returns the service; `None` if it does not exist, or its network cannot be set up.
     pub fn from_tables(tables: &'a Tables, key: &Key) -> Option<Self> {
         let network = tables.networks.get(&key.0)?;
@@ -141,7 +141,7 @@ impl<'a> ServiceView<'a> {
     pub fn plan_service(&self, node_id: &str) -> KernelState {
         let mut wanted = KernelState::default();
         for family in Family::ALL {
-            let Some((subnet, _)) = family.subnet_of(self.network) else {
+            let Some((subnet, _)) = family.subnet_and_gateway(self.network) else {
                 continue;
             };
             if self.network.ingress {
@@ -179,7 +179,7 @@ impl<'a> ServiceView<'a> {
             let (sticky, to) = all.entry(published).or_default();
             *sticky = self.group.service.sticky;
             to.extend(tasks.iter().map(|task| ProxyBackend {
-                target: to_target(task, Some(target_port)),
+                target: to_backend_target(task, Some(target_port)),
                 version: port.proxy_protocol,
             }));
         }
@@ -201,12 +201,12 @@ impl<'a> ServiceView<'a> {
             let Some(addr) = family.first_addr(&task.addrs) else {
                 continue;
             };
-            if family.subnet_of(self.network).is_none() {
+            if family.subnet_and_gateway(self.network).is_none() {
                 continue;
             }
             if let Some(host) = host {
                 wanted.extend(plan_remote_host(host));
-                let way = next_hop(&next_hop_via(host, family), self.network.encrypted);
+                let way = next_hop(&next_hop_spec(host, family), self.network.encrypted);
                 wanted.paths.insert(EntryKey::TaskRoute(addr), way);
                 self.add_proxy_neighbour(&mut wanted, addr);
             }
@@ -226,7 +226,7 @@ impl<'a> ServiceView<'a> {
                 wanted.rules.add_to_set(family.table(), "returning", pair);
             }
             if self.network.ingress && is_here {
-                for port in ports_of(self.group, task) {
+                for port in task_published_ports(self.group, task) {
                     let target =
                         format!("{addr} . {} . {}", protocol_number(port), port.target_port);
                     wanted.rules.add_to_set(family.table(), "targets", target);
@@ -252,7 +252,7 @@ impl<'a> ServiceView<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProxyBackend {
     /// Task that takes new connections.
-    pub target: Target,
+    pub target: BackendTarget,
     /// Version of the PROXY protocol that passes the client's address to the task; 0: none.
     pub version: u32,
 }

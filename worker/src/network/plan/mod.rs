@@ -20,16 +20,16 @@ use ring::digest::{SHA256, digest};
 use skep_proto::id::NodeId;
 use skep_proto::v1::{Endpoint, Peer};
 
-use crate::network::plan::chains::LocalHost;
+use crate::network::plan::chains::LocalHostSettings;
 use crate::network::plan::family::Family;
 use crate::network::plan::items::{
-    ServiceView, plan_network, plan_remote_host, unsupported_reason,
+    ServiceOnNetwork, plan_network, plan_remote_host, unsupported_reason,
 };
 use crate::network::plan::nftables::{Ruleset, Table, count_differing_keys};
 use crate::network::plan::routes::{
-    Entries, EntryKey, MARKS, MARKS_MASK, is_encrypted_route, next_hop,
+    EntryKey, MARKS, MARKS_MASK, RoutingEntries, is_encrypted_route, next_hop,
 };
-use crate::network::plan::tunnel_addr::{next_hop_via, tunnel_mac};
+use crate::network::plan::tunnel_addr::{next_hop_spec, tunnel_mac};
 use crate::network::tables::{Key, Tables};
 
 /// UDP port of the tunnel when the leader names none.
@@ -41,7 +41,7 @@ pub struct KernelState {
     /// Contents of our nftables tables.
     pub rules: Ruleset,
     /// Routes, rules, neighbour and FDB entries.
-    pub paths: Entries,
+    pub paths: RoutingEntries,
 }
 
 impl KernelState {
@@ -64,7 +64,7 @@ impl KernelState {
                 .is_ok_and(|addr| !known(&tunnel_mac(addr)))
         };
         for family in Family::ALL {
-            self.rules.retain(family.table(), "hosts", is_new);
+            self.rules.retain_set_keys(family.table(), "hosts", is_new);
         }
     }
 
@@ -154,11 +154,11 @@ impl Planner {
     }
 
     /// Returns this host's own address and tunnel settings, from the network tables.
-    pub fn local_host(&self, tables: &Tables) -> LocalHost {
+    pub fn local_host(&self, tables: &Tables) -> LocalHostSettings {
         let port = u16::try_from(tables.data_path_port).unwrap_or(0);
         let mut networks = tables.networks.values();
         let own = tables.peers.get(self.node_id.as_str());
-        LocalHost {
+        LocalHostSettings {
             seals_ingress: networks.any(|n| n.ingress && n.encrypted),
             addr: own.and_then(|peer| peer.addr.parse().ok()),
             port: if port == 0 { PORT_DEFAULT } else { port },
@@ -167,7 +167,7 @@ impl Planner {
     }
 
     /// Returns the reasons why this host cannot apply parts of the network tables.
-    pub fn faults(&self, tables: &Tables) -> Vec<String> {
+    pub fn configuration_errors(&self, tables: &Tables) -> Vec<String> {
         let networks = tables.networks.values();
         let mut faults: Vec<String> = networks.filter_map(|n| unsupported_reason(n)).collect();
         let Some(peer) = tables.peers.get(self.node_id.as_str()) else {
@@ -219,18 +219,20 @@ impl Planner {
             }
         }
         let mut keys = BTreeSet::<&Key>::new();
-        for (id, was, is) in differences(&before.networks, &after.networks) {
+        for (id, was, is) in diff_maps(&before.networks, &after.networks) {
             // Entries of services and tasks depend on the network's subnet.
-            let services = before.services_on(id).chain(after.services_on(id));
+            let services = before
+                .services_on_network(id)
+                .chain(after.services_on_network(id));
             keys.extend(services.map(|(key, _)| key));
             old.extend(was.map(|n| plan_network(n)).unwrap_or_default());
             new.extend(is.map(|n| plan_network(n)).unwrap_or_default());
         }
-        let changed = differences(&before.backends, &after.backends);
+        let changed = diff_maps(&before.backends, &after.backends);
         keys.extend(changed.into_iter().map(|(key, ..)| key));
         for key in keys {
-            let was = ServiceView::from_tables(before, key);
-            let is = ServiceView::from_tables(after, key);
+            let was = ServiceOnNetwork::from_tables(before, key);
+            let is = ServiceOnNetwork::from_tables(after, key);
             for (all, served) in [(&mut old, &was), (&mut new, &is)] {
                 if let Some(served) = served {
                     all.extend(served.plan_service(&self.node_id));
@@ -240,7 +242,7 @@ impl Planner {
             old.extend(left);
             new.extend(came);
         }
-        for (_, was, is) in differences(&before.peers, &after.peers) {
+        for (_, was, is) in diff_maps(&before.peers, &after.peers) {
             // A host that rejoined as another node has the same address under both ids.
             let stays = |was: &Peer| after.peers.values().any(|peer| peer.addr == was.addr);
             if let Some(peer) = was.filter(|peer| !stays(peer)) {
@@ -268,8 +270,8 @@ impl Planner {
             _ => true,
         });
         if !here.ipv6 {
-            old.rules.retain(Table::Ip6, "internal", |_| false);
-            new.rules.retain(Table::Ip6, "internal", |_| false);
+            old.rules.retain_set_keys(Table::Ip6, "internal", |_| false);
+            new.rules.retain_set_keys(Table::Ip6, "internal", |_| false);
         }
         if !self.seals {
             old.paths.retain(|_, way| !is_encrypted_route(way));
@@ -281,8 +283,8 @@ impl Planner {
     /// Returns the old and new kernel state for changed tasks; for all if network or ports changed.
     fn task_changes(
         &self,
-        was: Option<&ServiceView<'_>>,
-        is: Option<&ServiceView<'_>>,
+        was: Option<&ServiceOnNetwork<'_>>,
+        is: Option<&ServiceOnNetwork<'_>>,
     ) -> (KernelState, KernelState) {
         let none = OrdMap::new();
         let before = was.map_or(&none, |served| &served.group.tasks);
@@ -296,7 +298,7 @@ impl Planner {
             }
         };
         if matches!((was, is), (Some(was), Some(is)) if was.has_same_task_rules(is)) {
-            for (_, left, came) in differences(before, after) {
+            for (_, left, came) in diff_maps(before, after) {
                 put(left, came);
             }
         } else {
@@ -306,7 +308,7 @@ impl Planner {
         (old, new)
     }
 
-    fn plan_peer(&mut self, peer: &Peer, here: &LocalHost) -> KernelState {
+    fn plan_peer(&mut self, peer: &Peer, here: &LocalHostSettings) -> KernelState {
         let mut wanted = KernelState::default();
         let Ok(addr) = peer.addr.parse::<IpAddr>() else {
             return wanted;
@@ -325,7 +327,7 @@ impl Planner {
         for family in here.families() {
             let rules = &mut wanted.rules;
             rules.add_to_map(family.table(), "peers", mac.clone(), mark.to_string());
-            let hop = next_hop(&next_hop_via(addr, family), here.seals_ingress);
+            let hop = next_hop(&next_hop_spec(addr, family), here.seals_ingress);
             wanted.paths.extend([
                 (EntryKey::MarkRoute(family, mark), hop),
                 (EntryKey::MarkRule(family, mark), String::new()),
@@ -343,7 +345,7 @@ pub fn hash64(bytes: &[u8]) -> u64 {
 }
 
 /// Returns the keys whose values differ between two maps, with both values.
-pub fn differences<'a, K: Ord + Clone, V: PartialEq + Clone>(
+pub fn diff_maps<'a, K: Ord + Clone, V: PartialEq + Clone>(
     before: &'a OrdMap<K, V>,
     after: &'a OrdMap<K, V>,
 ) -> Vec<(&'a K, Option<&'a V>, Option<&'a V>)> {

@@ -178,7 +178,12 @@ impl Ruleset {
     }
 
     /// Removes the keys of an nftables set that `these` does not select.
-    pub fn retain(&mut self, table: Table, set: &'static str, these: impl Fn(&str) -> bool) {
+    pub fn retain_set_keys(
+        &mut self,
+        table: Table,
+        set: &'static str,
+        these: impl Fn(&str) -> bool,
+    ) {
         if let Some(keys) = self.sets.get_mut(&(table, set)) {
             keys.retain(|key, _| these(key));
         }

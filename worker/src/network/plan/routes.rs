@@ -65,7 +65,7 @@ pub fn is_encrypted_route(way: &str) -> bool {
 
 impl EntryKey {
     /// Whether the kernel keeps the entry when the tunnel's device is removed.
-    pub fn outlives_tunnel(&self) -> bool {
+    pub fn survives_tunnel_removal(&self) -> bool {
         !matches!(
             self,
             Self::FdbEntry(_) | Self::Neighbour(_) | Self::MarkRoute(..) | Self::TaskRoute(_)
@@ -88,10 +88,10 @@ impl EntryKey {
 }
 
 /// Routes, rules, neighbour and FDB entries; values: an address, MAC, next hop, bridge, or nothing.
-pub type Entries = BTreeMap<EntryKey, String>;
+pub type RoutingEntries = BTreeMap<EntryKey, String>;
 
 /// Returns the commands that add or replace the entries of `want` that `has` lacks.
-pub fn commands_to_add(has: &Entries, want: &Entries) -> CommandBatches {
+pub fn commands_to_add(has: &RoutingEntries, want: &RoutingEntries) -> CommandBatches {
     let new = want
         .iter()
         .filter(|(place, value)| has.get(*place) != Some(value));
@@ -99,7 +99,7 @@ pub fn commands_to_add(has: &Entries, want: &Entries) -> CommandBatches {
 }
 
 /// Returns the commands that remove the entries of `has` that `want` lacks.
-pub fn commands_to_remove(has: &Entries, want: &Entries) -> CommandBatches {
+pub fn commands_to_remove(has: &RoutingEntries, want: &RoutingEntries) -> CommandBatches {
     let gone = has.iter().filter(|(place, _)| !want.contains_key(*place));
     CommandBatches::new(gone, remove_entry_command)
 }
@@ -222,7 +222,7 @@ pub fn query_commands(family: Family) -> String {
 }
 
 /// Parses our entries from the tools' JSON rows; those of others are skipped.
-pub fn parse_entries(rows: &[Value], family: Family) -> Entries {
+pub fn parse_entries(rows: &[Value], family: Family) -> RoutingEntries {
     let found = rows.iter().filter_map(|row| {
         let addr = str_field(row, "dst").and_then(|addr| addr.parse::<IpAddr>().ok());
         let table = str_field(row, "table").map(str::parse::<u32>);
@@ -296,9 +296,9 @@ mod tests {
         text.parse().unwrap()
     }
 
-    fn all() -> Entries {
+    fn all() -> RoutingEntries {
         let family = Family::V4;
-        Entries::from([
+        RoutingEntries::from([
             (EntryKey::FdbEntry(MAC.into()), PEER.into()),
             (EntryKey::Neighbour(addr(PEER)), MAC.into()),
             (EntryKey::Neighbour(addr(WITHIN)), MAC.into()),
@@ -342,7 +342,7 @@ mod tests {
     #[test]
     fn encrypted_network_routes_only_through_its_tunnel() {
         let subnet = "10.0.2.0/24".to_owned();
-        let want = Entries::from([
+        let want = RoutingEntries::from([
             (EntryKey::UnencryptedRule(Family::V4), String::new()),
             (EntryKey::Blackhole(subnet.clone()), String::new()),
             (EntryKey::Unreachable(subnet), String::new()),
@@ -353,19 +353,19 @@ mod tests {
             "route replace unreachable 10.0.2.0/24 metric 4000000 proto 94",
         ];
         assert_eq!(
-            commands_to_add(&Entries::new(), &want).ip,
+            commands_to_add(&RoutingEntries::new(), &want).ip,
             lines.join("\n") + "\n"
         );
-        let gone = commands_to_remove(&want, &Entries::new()).ip;
+        let gone = commands_to_remove(&want, &RoutingEntries::new()).ip;
         let undone = lines.map(|line| line.replacen("add", "del", 1).replacen("replace", "del", 1));
         assert_eq!(gone, undone.join("\n") + "\n");
         let subnet = "fd00:2::/64".to_owned();
-        let want = Entries::from([
+        let want = RoutingEntries::from([
             (EntryKey::UnencryptedRule(Family::V6), String::new()),
             (EntryKey::Blackhole(subnet.clone()), String::new()),
             (EntryKey::Unreachable(subnet), String::new()),
         ]);
-        let ipv6 = commands_to_add(&Entries::new(), &want);
+        let ipv6 = commands_to_add(&RoutingEntries::new(), &want);
         assert_eq!(ipv6.ip, "");
         let lines = lines.map(|line| line.replace("10.0.2.0/24", "fd00:2::/64"));
         assert_eq!(ipv6.ip6, lines.join("\n") + "\n");
@@ -404,7 +404,7 @@ mod tests {
     #[test]
     fn ipv6_gets_routes_and_proxy_neighbours() {
         let family = Family::V6;
-        let want = Entries::from([
+        let want = RoutingEntries::from([
             (
                 EntryKey::MarkRoute(family, MARKS + 1),
                 next_hop(WITHIN, false),
@@ -419,7 +419,7 @@ mod tests {
                 "skep-net".into(),
             ),
         ]);
-        let lines = commands_to_add(&Entries::new(), &want);
+        let lines = commands_to_add(&RoutingEntries::new(), &want);
         let route = format!("route replace fd00::6/128 via {WITHIN} dev skep0 onlink proto 94\n");
         assert!(lines.ip6.contains(&route), "{lines:?}");
         assert!(
@@ -441,7 +441,7 @@ mod tests {
         let row = json!({"dst": "10.0.1.6", "dev": "skep0",
             "via": {"family": "inet6", "host": WITHIN}});
         let found = parse_entries(&[row], Family::V4);
-        let want = Entries::from([(
+        let want = RoutingEntries::from([(
             EntryKey::TaskRoute(addr("10.0.1.6")),
             format!("inet6 {WITHIN} dev skep0"),
         )]);

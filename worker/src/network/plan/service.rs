@@ -11,11 +11,11 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use skep_proto::v1::{Endpoint, PortConfig, PortProtocol};
 
-use crate::network::plan::balance::{Target, dnat_statement, port_offset_map};
+use crate::network::plan::balance::{BackendTarget, dnat_statement, port_offset_map};
 use crate::network::plan::chains::ANNOUNCER_PORT;
 use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Chain, Ruleset, short_digest};
-use crate::network::tables::Group;
+use crate::network::tables::ServiceTasks;
 
 /// Number of the netfilter log group that our rules log to.
 pub const LOG_GROUP: u16 = 24_791;
@@ -30,7 +30,11 @@ const ID_BYTES_MAX: usize = 60;
 const BEGINS: &str = "tcp flags & (fin|syn|rst|ack) != syn return";
 
 /// Returns the tasks that take new connections from the host `node_id`.
-fn ready_tasks<'a>(group: &'a Group, family: Family, node_id: &str) -> Vec<(&'a Endpoint, IpAddr)> {
+fn ready_tasks<'a>(
+    group: &'a ServiceTasks,
+    family: Family,
+    node_id: &str,
+) -> Vec<(&'a Endpoint, IpAddr)> {
     let ready = group.tasks.values().filter(|task| task.ready);
     let mut ready: Vec<(&Endpoint, IpAddr)> = ready
         .filter_map(|task| Some((&**task, family.first_addr(&task.addrs)?)))
@@ -42,9 +46,9 @@ fn ready_tasks<'a>(group: &'a Group, family: Family, node_id: &str) -> Vec<(&'a 
     ready
 }
 
-/// Returns a task as the target of connections; see [`Target::port`].
-pub fn to_target((task, addr): &(&Endpoint, IpAddr), port: Option<u16>) -> Target {
-    Target {
+/// Returns a task as the target of connections; see [`BackendTarget::port`].
+pub fn to_backend_target((task, addr): &(&Endpoint, IpAddr), port: Option<u16>) -> BackendTarget {
+    BackendTarget {
         task_id: task.task_id.clone(),
         addr: *addr,
         port,
@@ -52,7 +56,7 @@ pub fn to_target((task, addr): &(&Endpoint, IpAddr), port: Option<u16>) -> Targe
 }
 
 /// Returns the published ports of a task.
-pub fn ports_of<'a>(group: &'a Group, task: &'a Endpoint) -> &'a [PortConfig] {
+pub fn task_published_ports<'a>(group: &'a ServiceTasks, task: &'a Endpoint) -> &'a [PortConfig] {
     if task.ports.is_empty() {
         &group.service.ports
     } else {
@@ -73,7 +77,7 @@ pub fn protocol_number(port: &PortConfig) -> u32 {
 /// Some of its ports may lead to another port of the tasks.
 pub fn balance_virtual_addr(
     rules: &mut Ruleset,
-    group: &Group,
+    group: &ServiceTasks,
     addr: IpAddr,
     subnet: &str,
     node_id: &str,
@@ -83,8 +87,13 @@ pub fn balance_virtual_addr(
     let sticky = group.service.sticky;
     rules.add_to_set(table, "virtual", addr.to_string());
     let ready = ready_tasks(group, family, node_id);
-    let mut targets: Vec<Target> = ready.iter().map(|task| to_target(task, None)).collect();
-    let held = || hold_statement(group).map(|held| format!("meta l4proto {{ 6, 17 }} {held}"));
+    let mut targets: Vec<BackendTarget> = ready
+        .iter()
+        .map(|task| to_backend_target(task, None))
+        .collect();
+    let held = || {
+        queue_connections_statement(group).map(|held| format!("meta l4proto {{ 6, 17 }} {held}"))
+    };
     let Some(others) = dnat_statement(None, &targets, sticky).or_else(held) else {
         return;
     };
@@ -122,7 +131,7 @@ pub fn log_and_drop_statement(prefix: &str) -> String {
 
 /// Returns the nftables statement that holds new connections while no task of the service is ready;
 /// `None` if they are refused.
-fn hold_statement(group: &Group) -> Option<String> {
+fn queue_connections_statement(group: &ServiceTasks) -> Option<String> {
     let key = group.service.key.as_ref()?;
     let is_id =
         |id: &str| id.len() <= ID_BYTES_MAX && id.chars().all(|c| c.is_ascii_alphanumeric());
@@ -171,17 +180,24 @@ const ALIKE_MIN: usize = 4;
 type BoundPort<'a> = (u32, &'a str);
 
 /// Load-balances the service's published ports over its tasks, on any host.
-pub fn balance_published_ports(rules: &mut Ruleset, group: &Group, family: Family, node_id: &str) {
+pub fn balance_published_ports(
+    rules: &mut Ruleset,
+    group: &ServiceTasks,
+    family: Family,
+    node_id: &str,
+) {
     let alike = group_by_ports(group, family, node_id);
-    let held = hold_statement(group);
+    let held = queue_connections_statement(group);
     for ((protocol, way), ports) in ports_by_destination(group, &alike, held.is_some()) {
         let translation = if way.is_announced {
             format!("meta l4proto {protocol} redirect to :{ANNOUNCER_PORT}")
         } else {
             let to = way.to.iter();
             let to = to.filter_map(|(index, port)| Some((&alike.get(*index)?.1, *port)));
-            let targets: Vec<Target> = to
-                .flat_map(|(tasks, port)| tasks.iter().map(move |task| to_target(task, port)))
+            let targets: Vec<BackendTarget> = to
+                .flat_map(|(tasks, port)| {
+                    tasks.iter().map(move |task| to_backend_target(task, port))
+                })
                 .collect();
             let dnat = dnat_statement(Some(protocol), &targets, group.service.sticky);
             match (dnat, &held) {
@@ -206,10 +222,14 @@ pub fn balance_published_ports(rules: &mut Ruleset, group: &Group, family: Famil
 }
 
 /// Returns the tasks that take new connections from the host `node_id`, by the ports that they publish.
-pub fn group_by_ports<'a>(group: &'a Group, family: Family, node_id: &str) -> Vec<PortGroup<'a>> {
+pub fn group_by_ports<'a>(
+    group: &'a ServiceTasks,
+    family: Family,
+    node_id: &str,
+) -> Vec<PortGroup<'a>> {
     let mut alike: Vec<PortGroup<'_>> = Vec::new();
     for task in ready_tasks(group, family, node_id) {
-        let ports = ports_of(group, task.0);
+        let ports = task_published_ports(group, task.0);
         let mut known = alike.iter_mut();
         // Most tasks have the list of the service itself, which need not be compared.
         match known.find(|(same, _)| std::ptr::eq(*same, ports) || *same == ports) {
@@ -222,7 +242,7 @@ pub fn group_by_ports<'a>(group: &'a Group, family: Family, node_id: &str) -> Ve
 
 /// Returns the published ports by protocol and destination, in ascending order.
 fn ports_by_destination<'a>(
-    group: &'a Group,
+    group: &'a ServiceTasks,
     alike: &[PortGroup<'a>],
     is_held: bool,
 ) -> BTreeMap<(u32, PortDestination), Vec<BoundPort<'a>>> {

@@ -430,11 +430,11 @@ fn unsupported_traffic_is_rejected_with_a_reason() {
         ..Subnet::default()
     });
     assert_eq!(
-        Family::V4.subnet_of(&six),
+        Family::V4.subnet_and_gateway(&six),
         Some(("10.0.3.0/24".into(), IpAddr::from([10, 0, 3, 1])))
     );
     for odd in ["10.0.3.0", "10.0.3.0/33", "x/24", "10.0.3.0/0"] {
-        let _ = Family::V4.subnet_of(&network("odd", odd));
+        let _ = Family::V4.subnet_and_gateway(&network("odd", odd));
     }
 }
 
@@ -515,7 +515,7 @@ fn kernel_without_ipv6_gets_no_ipv6_rules() {
     };
     let all = planner.full_state(&tables(network_tables()));
     assert!(!all.rules.recreate_script().contains("ip6"));
-    let lines = crate::network::plan::routes::commands_to_add(&Entries::new(), &all.paths);
+    let lines = crate::network::plan::routes::commands_to_add(&RoutingEntries::new(), &all.paths);
     assert_eq!(lines.ip6, "");
 }
 
@@ -540,9 +540,12 @@ fn hosts_can_be_reached_over_ipv6() {
     assert_eq!(path(&EntryKey::FdbEntry(mac)), Some(there));
     let by = path(&EntryKey::TaskRoute(IpAddr::from([10, 0, 1, 6]))).unwrap();
     assert!(by.starts_with("inet6 fd73:6b65:7000:"), "{by}");
-    assert_eq!(planner().faults(&tables(told.clone())), [""; 0]);
+    assert_eq!(
+        planner().configuration_errors(&tables(told.clone())),
+        [""; 0]
+    );
     // A host with an address of the other family is unreachable, which is a fault.
     told.peers[1].addr = THERE.into();
     let tables = tables(told);
-    assert!(planner().faults(&tables)[0].contains("--data-path-addr"));
+    assert!(planner().configuration_errors(&tables)[0].contains("--data-path-addr"));
 }

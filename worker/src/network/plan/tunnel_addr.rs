@@ -28,7 +28,7 @@ pub fn tunnel_mac(host: IpAddr) -> String {
 
 /// Returns a host's address within the tunnel: the next hop to its tasks, and the source address
 /// that they see for clients whose own address would not route back.
-pub fn inner_addr(host: IpAddr, family: Family) -> IpAddr {
+pub fn host_overlay_addr(host: IpAddr, family: Family) -> IpAddr {
     match (host, family) {
         (IpAddr::V4(_), Family::V4) => host,
         (IpAddr::V4(addr), Family::V6) => {
@@ -48,7 +48,7 @@ pub fn inner_addr(host: IpAddr, family: Family) -> IpAddr {
 /// Returns the neighbour addresses of a host within the tunnel. A host that is reached by IPv6 has
 /// one for both families.
 pub fn neighbour_addrs(host: IpAddr) -> impl Iterator<Item = IpAddr> {
-    let ends = Family::ALL.map(|family| inner_addr(host, family));
+    let ends = Family::ALL.map(|family| host_overlay_addr(host, family));
     ends.into_iter()
         .filter(move |end| host.is_ipv4() || end.is_ipv6())
 }
@@ -56,14 +56,14 @@ pub fn neighbour_addrs(host: IpAddr) -> impl Iterator<Item = IpAddr> {
 /// Returns the source address of a host's own packets through the tunnel: its own IPv4 address, or
 /// its IPv6 address within the tunnel, because IPv6 packets need a route there.
 pub fn source_addr(host: IpAddr) -> IpAddr {
-    inner_addr(host, Family::from_addr(&host))
+    host_overlay_addr(host, Family::from_addr(&host))
 }
 
 /// Returns a host as the next hop of a route; one of IPv4 may lead through an IPv6 neighbour.
-pub fn next_hop_via(host: IpAddr, family: Family) -> String {
+pub fn next_hop_spec(host: IpAddr, family: Family) -> String {
     match (host, family) {
-        (IpAddr::V6(_), Family::V4) => format!("inet6 {}", inner_addr(host, Family::V6)),
-        _ => inner_addr(host, family).to_string(),
+        (IpAddr::V6(_), Family::V4) => format!("inet6 {}", host_overlay_addr(host, Family::V6)),
+        _ => host_overlay_addr(host, family).to_string(),
     }
 }
 
@@ -80,8 +80,8 @@ mod tests {
     fn tunnel_addresses_derive_from_either_address_family() {
         let host: IpAddr = "10.78.0.11".parse().unwrap();
         assert_eq!(tunnel_mac(host), "02:5e:0a:4e:00:0b");
-        assert_eq!(next_hop_via(host, Family::V4), "10.78.0.11");
-        assert_eq!(next_hop_via(host, Family::V6), "fd73:6b65:7000::a4e:b");
+        assert_eq!(next_hop_spec(host, Family::V4), "10.78.0.11");
+        assert_eq!(next_hop_spec(host, Family::V6), "fd73:6b65:7000::a4e:b");
         assert_eq!(source_addr(host), host);
         let one: IpAddr = "2001:db8::1".parse().unwrap();
         let other: IpAddr = "2001:db8::2".parse().unwrap();
@@ -89,12 +89,15 @@ mod tests {
         let prefix = SUBNET_WITHIN.trim_end_matches(":/48");
         assert!(source_addr(one).to_string().starts_with(prefix));
         assert_eq!(
-            next_hop_via(one, Family::V4),
-            format!("inet6 {}", next_hop_via(one, Family::V6))
+            next_hop_spec(one, Family::V4),
+            format!("inet6 {}", next_hop_spec(one, Family::V6))
         );
         for family in Family::ALL {
-            assert_eq!(Family::from_addr(&inner_addr(one, family)), family);
-            assert_ne!(inner_addr(one, family), inner_addr(other, family));
+            assert_eq!(Family::from_addr(&host_overlay_addr(one, family)), family);
+            assert_ne!(
+                host_overlay_addr(one, family),
+                host_overlay_addr(other, family)
+            );
         }
     }
 }

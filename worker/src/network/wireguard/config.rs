@@ -12,7 +12,7 @@ use imbl::OrdMap;
 use skep_proto::v1::{Encryption, Peer};
 
 use super::keys::Key;
-use crate::network::plan::chains::LocalHost;
+use crate::network::plan::chains::LocalHostSettings;
 use crate::network::plan::hash64;
 
 /// Overhead of a packet in WireGuard, with its UDP header and without the IP header.
@@ -48,7 +48,7 @@ impl Config {
     pub fn from_peers(
         peers: &OrdMap<String, Arc<Peer>>,
         node_id: &str,
-        here: &LocalHost,
+        here: &LocalHostSettings,
         own: &Encryption,
     ) -> Self {
         let mut config = Self {
@@ -126,10 +126,10 @@ mod tests {
     }
 
     fn config(peers: impl IntoIterator<Item = (String, Arc<Peer>)>) -> Config {
-        let here = LocalHost {
+        let here = LocalHostSettings {
             addr: Some([10, 78, 0, 10].into()),
             port: 4789,
-            ..LocalHost::default()
+            ..LocalHostSettings::default()
         };
         let own = Encryption {
             key: vec![1; 32],

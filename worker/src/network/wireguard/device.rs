@@ -15,10 +15,10 @@ use super::keys::{Key, Keys};
 use crate::network::kernel::firewall;
 use crate::network::kernel::ipv6::MTU_MIN;
 use crate::network::kernel::{
-    MTU_DEFAULT, addr_infos, apply_sysctls, is_up, link_mtu, parse_json_rows, run_for_output,
+    MTU_DEFAULT, apply_sysctls, is_up, link_addresses, link_mtu, parse_json_rows, run_for_output,
     run_ip_batch, run_program, run_script, str_field,
 };
-use crate::network::plan::chains::{LocalHost, TUNNEL_ID};
+use crate::network::plan::chains::{LocalHostSettings, TUNNEL_ID};
 use crate::network::plan::family::Family;
 use crate::network::plan::routes::{SEALED, WIREGUARD};
 use crate::network::plan::tunnel_addr::{neighbour_addrs, tunnel_mac};
@@ -89,7 +89,7 @@ impl DeviceState {
 
     /// Returns the link-local addresses of the WireGuard device.
     fn addresses(&self) -> Vec<Ipv6Addr> {
-        let infos = self.device.iter().flat_map(addr_infos);
+        let infos = self.device.iter().flat_map(link_addresses);
         let addrs = infos.filter_map(|info| str_field(info, "local")?.parse().ok());
         addrs.collect()
     }
@@ -150,7 +150,7 @@ pub async fn configure_device(
     want: &Config,
     before: Option<&Config>,
     keys: &Keys,
-    here: &LocalHost,
+    here: &LocalHostSettings,
 ) -> Result<bool, String> {
     let (Some(addr), Some(own)) = (here.addr, want.own.first()) else {
         return Err("the managers do not know this host's address".to_owned());
@@ -178,7 +178,7 @@ pub async fn configure_device(
     run_ip_batch(&lines).await?;
 
     let mut lines = String::new();
-    if let Some((public, interface)) = keys.interface() {
+    if let Some((public, interface)) = keys.interface_config() {
         let is_used = wireguard.public == STANDARD.encode(public);
         if !is_used || wireguard.port != want.port.to_string() {
             lines = format!("{interface}ListenPort = {}\n", want.port);

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use skep_proto::transport::Credentials;
 use skep_proto::v1::Encryption;
 
-use crate::identity::files::{KEY_MODE, replace};
+use crate::identity::files::{KEY_MODE, replace_atomically};
 use crate::network::kernel::run_program;
 use crate::network::plan::nftables::short_digest;
 
@@ -74,7 +74,7 @@ impl Keys {
     }
 
     /// Returns the public key in use, and the `wg` configuration that makes a device use the pair.
-    pub fn interface(&self) -> Option<(Key, String)> {
+    pub fn interface_config(&self) -> Option<(Key, String)> {
         let pair = self.pairs.first()?;
         let private = STANDARD.encode(pair.private);
         let section = format!("[Interface]\nPrivateKey = {private}\n");
@@ -112,7 +112,8 @@ impl Keys {
 
     fn save_pairs(&mut self, pairs: Vec<WgKeyPair>) -> Result<(), String> {
         let text: String = pairs.iter().map(WgKeyPair::to_line).collect();
-        replace(&self.path, text.as_bytes(), KEY_MODE).map_err(|error| error.to_string())?;
+        replace_atomically(&self.path, text.as_bytes(), KEY_MODE)
+            .map_err(|error| error.to_string())?;
         self.pairs = pairs;
         self.announced_at = None;
         Ok(())

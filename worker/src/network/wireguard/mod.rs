@@ -23,7 +23,7 @@ pub use keys::{Keys, delete_keys};
 
 use self::config::Config;
 use crate::network::kernel::{VXLAN_BYTES, remove_wireguard};
-use crate::network::plan::chains::LocalHost;
+use crate::network::plan::chains::LocalHostSettings;
 use crate::network::tables::Tables;
 use crate::publish::send_if_changed;
 
@@ -58,7 +58,7 @@ pub struct Wireguard {
 /// Input from which the WireGuard device was last configured.
 struct AppliedConfig {
     peers: OrdMap<String, Arc<Peer>>,
-    here: LocalHost,
+    here: LocalHostSettings,
     config: Config,
 }
 
@@ -93,7 +93,12 @@ impl Wireguard {
 
     /// Configures the tunnel as the network tables say; without `look` only if they have changed.
     /// Returns whether routes through it may be gone.
-    pub async fn reconcile(&mut self, tables: &Tables, here: &LocalHost, look: bool) -> bool {
+    pub async fn reconcile(
+        &mut self,
+        tables: &Tables,
+        here: &LocalHostSettings,
+        look: bool,
+    ) -> bool {
         if self.keys.is_none() {
             return false;
         }
@@ -138,7 +143,11 @@ impl Wireguard {
         }
     }
 
-    async fn configure(&mut self, tables: &Tables, here: &LocalHost) -> Result<bool, String> {
+    async fn configure(
+        &mut self,
+        tables: &Tables,
+        here: &LocalHostSettings,
+    ) -> Result<bool, String> {
         let Some(keys) = &self.keys else {
             return Ok(false);
         };

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use skep_proto::v1::{ContainerSpec, DnsConfig, NetworkAddress, RestartPolicy};
 
 use super::*;
-use crate::runtime::{Phase, RuntimeError, View};
+use crate::runtime::{ContainerDetails, ContainerPhase, RuntimeError};
 use crate::task::machine::{NextStep, Operation, Outcome};
 
 fn companion(name: &str, kind: CompanionKind) -> Companion {
@@ -44,7 +44,7 @@ fn task(companions: Vec<Companion>) -> Assignment {
 /// The containers of a task, with an engine that does what it is told.
 struct Group {
     main: TaskMachine,
-    members: Vec<(TaskMachine, CompanionRole)>,
+    members: Vec<(TaskMachine, CompanionContainer)>,
     /// Operations with the container of each; the main one has no name.
     done: Vec<(String, Operation)>,
     /// Containers that have ended, with their exit codes.
@@ -80,7 +80,7 @@ impl Group {
 
     /// Lets every container take one step. Returns whether any did something.
     fn round(&mut self) -> bool {
-        let mut members: Vec<(&mut TaskMachine, &mut CompanionRole)> = self
+        let mut members: Vec<(&mut TaskMachine, &mut CompanionContainer)> = self
             .members
             .iter_mut()
             .map(|(machine, role)| (machine, role))
@@ -96,12 +96,12 @@ impl Group {
             let NextStep::Run(operation) = machine.next_step(now_ns) else {
                 continue;
             };
-            let view = |phase, exit_code| View {
+            let view = |phase, exit_code| ContainerDetails {
                 id: name.clone(),
-                task_id: companions::reference("t", &name),
+                task_id: companions::format_reference("t", &name),
                 phase,
                 exit_code,
-                ..View::default()
+                ..ContainerDetails::default()
             };
             let outcome = match operation {
                 Operation::Create => Outcome::Created(name.as_str().into()),
@@ -109,9 +109,9 @@ impl Group {
                     Outcome::Failed(RuntimeError::Refused("exec: no".into()))
                 }
                 Operation::Inspect => Outcome::Seen(Some(match ended {
-                    Some(exit_code) => view(Phase::Exited, exit_code),
-                    None if is_refused => view(Phase::Created, 0),
-                    None => view(Phase::Running, 0),
+                    Some(exit_code) => view(ContainerPhase::Exited, exit_code),
+                    None if is_refused => view(ContainerPhase::Created, 0),
+                    None => view(ContainerPhase::Running, 0),
                 })),
                 _ => Outcome::Done,
             };
@@ -143,19 +143,19 @@ impl Group {
         let machine = self.machine(name);
         machine.mark_for_inspection();
         assert_eq!(machine.next_step(now_ns), NextStep::Run(Operation::Inspect));
-        let view = View {
+        let view = ContainerDetails {
             id: name.into(),
-            task_id: companions::reference("t", name),
-            phase: Phase::Exited,
+            task_id: companions::format_reference("t", name),
+            phase: ContainerPhase::Exited,
             exit_code,
-            ..View::default()
+            ..ContainerDetails::default()
         };
         machine.apply_outcome(Outcome::Seen(Some(view)), now_ns);
         machine.next_step(now_ns);
     }
 
     fn status(&self) -> TaskStatus {
-        let members: Vec<(&TaskMachine, &CompanionRole)> =
+        let members: Vec<(&TaskMachine, &CompanionContainer)> =
             self.members.iter().map(|(m, r)| (m, r)).collect();
         combined_status(&self.main, &members)
     }

@@ -54,7 +54,7 @@ mod tests {
     };
 
     use super::super::tests::{assignment, drive, running, view};
-    use crate::runtime::{Phase, View};
+    use crate::runtime::{ContainerDetails, ContainerPhase};
     use crate::task::machine::{NextStep, Operation, Outcome, TaskMachine};
 
     /// A task that is being stopped.
@@ -77,9 +77,9 @@ mod tests {
         assert!(!machine.has_ended(), "its files are still mounted");
         assert_eq!(machine.next_step(6), NextStep::Idle);
         machine.apply_outcome(Outcome::Done, 7);
-        let exited = View {
+        let exited = ContainerDetails {
             exit_code: 143,
-            ..view(Phase::Exited)
+            ..view(ContainerPhase::Exited)
         };
         drive(
             &mut machine,
@@ -100,7 +100,10 @@ mod tests {
         drive(
             &mut machine,
             vec![
-                (Operation::Inspect, Outcome::Seen(Some(view(Phase::Exited)))),
+                (
+                    Operation::Inspect,
+                    Outcome::Seen(Some(view(ContainerPhase::Exited))),
+                ),
                 (Operation::Remove, Outcome::Done),
             ],
         );

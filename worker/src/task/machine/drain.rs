@@ -67,7 +67,7 @@ mod tests {
 
     use super::super::tests::{assignment, drive, running, view};
     use super::*;
-    use crate::runtime::{Health, Phase, View};
+    use crate::runtime::{ContainerDetails, ContainerPhase, Health};
     use crate::task::machine::{NextStep, Operation, Outcome};
 
     fn draining(desired: TaskState, period_ns: i64) -> Assignment {
@@ -92,7 +92,7 @@ mod tests {
         assert_eq!(machine.status().message, "draining connections");
         machine.mark_for_inspection();
         assert_eq!(machine.next_step(500), NextStep::Run(Operation::Inspect));
-        let seen = Outcome::Seen(Some(view(Phase::Running)));
+        let seen = Outcome::Seen(Some(view(ContainerPhase::Running)));
         machine.apply_outcome(seen, 500);
         assert_eq!(
             machine.next_step(500),
@@ -143,7 +143,7 @@ mod tests {
         let assignment = draining(TaskState::Shutdown, 1_000);
         let mut machine = TaskMachine::from_stored(assignment, before.status().clone(), false);
         assert_eq!(machine.next_step(600), NextStep::Run(Operation::Inspect));
-        machine.apply_outcome(Outcome::Seen(Some(view(Phase::Running))), 600);
+        machine.apply_outcome(Outcome::Seen(Some(view(ContainerPhase::Running))), 600);
         assert_eq!(machine.next_step(600), NextStep::At(1_010));
     }
 
@@ -157,9 +157,9 @@ mod tests {
                 (Operation::Start, Outcome::Done),
                 (
                     Operation::Inspect,
-                    Outcome::Seen(Some(View {
+                    Outcome::Seen(Some(ContainerDetails {
                         health: Health::Starting,
-                        ..view(Phase::Running)
+                        ..view(ContainerPhase::Running)
                     })),
                 ),
             ],
@@ -171,9 +171,9 @@ mod tests {
         let mut sick = running();
         sick.apply_assignment(draining(TaskState::Running, 1_000));
         sick.mark_for_inspection();
-        let seen = View {
+        let seen = ContainerDetails {
             health: Health::Unhealthy,
-            ..view(Phase::Running)
+            ..view(ContainerPhase::Running)
         };
         drive(
             &mut sick,

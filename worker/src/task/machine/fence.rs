@@ -6,7 +6,7 @@ use std::time::Duration;
 use skep_proto::v1::{Assignment, MountType, TaskState, TaskStatus};
 
 use super::{GRACE_NS_DEFAULT, KnownContainerState, TaskMachine};
-use crate::runtime::Phase;
+use crate::runtime::ContainerPhase;
 
 /// Status message while a fenced container stops.
 pub(super) const STOPPING: &str = "stopping: the node lost contact with the leader";
@@ -22,7 +22,7 @@ pub(super) fn needs_leader_to_start(assignment: &Assignment, status: &TaskStatus
 
 impl TaskMachine {
     /// Returns the container's stop grace period.
-    pub fn grace_ns(&self) -> i64 {
+    pub fn grace_period_ns(&self) -> i64 {
         self.assignment
             .as_ref()
             .and_then(|a| a.spec.as_ref()?.container.as_ref()?.stop_grace_period_ns)
@@ -43,7 +43,7 @@ impl TaskMachine {
         match &self.container {
             KnownContainerState::Unknown => {}
             KnownContainerState::Present(view)
-                if view.phase == Phase::Exited && !self.starts_again => {}
+                if view.phase == ContainerPhase::Exited && !self.starts_again => {}
             _ => {
                 self.fenced = Some(grace_ns);
                 self.not_before_ns = 0;
@@ -80,7 +80,7 @@ mod tests {
         assignment
     }
 
-    fn seen(phase: Phase) -> (Operation, Outcome) {
+    fn seen(phase: ContainerPhase) -> (Operation, Outcome) {
         (Operation::Inspect, Outcome::Seen(Some(view(phase))))
     }
 
@@ -99,10 +99,13 @@ mod tests {
             assert_eq!(machine.fencing_timeout_ns(), Some(2_000_000_000));
             machine.fence(7, 1);
             assert_eq!(
-                (machine.grace_ns(), machine.fencing_timeout_ns()),
+                (machine.grace_period_ns(), machine.fencing_timeout_ns()),
                 (7, None)
             );
-            let steps = vec![(Operation::Stop, Outcome::Done), seen(Phase::Exited)];
+            let steps = vec![
+                (Operation::Stop, Outcome::Done),
+                seen(ContainerPhase::Exited),
+            ];
             drive(&mut machine, steps);
             assert_fenced(&mut machine);
         }
@@ -114,7 +117,7 @@ mod tests {
         new.fence(7, 1);
         assert_fenced(&mut new);
         let mut prepared = TaskMachine::for_new_task(guarded(TaskState::Ready), true);
-        drive(&mut prepared, vec![seen(Phase::Created)]);
+        drive(&mut prepared, vec![seen(ContainerPhase::Created)]);
         prepared.fence(7, 1);
         prepared.apply_assignment(guarded(TaskState::Running));
         assert_fenced(&mut prepared);
@@ -130,7 +133,7 @@ mod tests {
             ..Default::default()
         });
         let mut machine = TaskMachine::from_stored(stored.clone(), TaskStatus::default(), false);
-        drive(&mut machine, vec![seen(Phase::Created)]);
+        drive(&mut machine, vec![seen(ContainerPhase::Created)]);
         assert_eq!(machine.next_step(2), NextStep::Idle);
 
         machine.apply_assignment(stored);
@@ -143,7 +146,7 @@ mod tests {
         before.fence(7, 1);
         let status = before.status().clone();
         let mut machine = TaskMachine::from_stored(guarded(TaskState::Running), status, false);
-        drive(&mut machine, vec![seen(Phase::Running)]);
+        drive(&mut machine, vec![seen(ContainerPhase::Running)]);
         assert_eq!(machine.next_step(2), NextStep::Run(Operation::Stop));
     }
 
@@ -152,7 +155,7 @@ mod tests {
         let mut machine = running();
         machine.mark_for_inspection();
         machine.fence(7, 1);
-        drive(&mut machine, vec![seen(Phase::Exited)]);
+        drive(&mut machine, vec![seen(ContainerPhase::Exited)]);
         machine.fence(7, 2);
         assert_eq!(machine.next_step(2), NextStep::Idle);
         assert_eq!(machine.status().state(), TaskState::Complete);

@@ -3,7 +3,7 @@
 use skep_proto::v1::{TaskState, TaskStatus};
 
 use super::{KnownContainerState, TaskMachine};
-use crate::runtime::Phase;
+use crate::runtime::ContainerPhase;
 
 impl TaskMachine {
     /// Holds the start of a container that others come before, or lets it go on.
@@ -13,7 +13,7 @@ impl TaskMachine {
 
     /// Returns whether the container's process runs.
     pub fn is_process_running(&self) -> bool {
-        matches!(&self.container, KnownContainerState::Present(view) if view.phase == Phase::Running)
+        matches!(&self.container, KnownContainerState::Present(view) if view.phase == ContainerPhase::Running)
     }
 
     /// Returns whether the container was running and healthy before it ended.
@@ -26,7 +26,7 @@ impl TaskMachine {
         let is_new = match &self.container {
             KnownContainerState::Unknown => false,
             KnownContainerState::Absent => true,
-            KnownContainerState::Present(view) => view.phase == Phase::Created,
+            KnownContainerState::Present(view) => view.phase == ContainerPhase::Created,
         };
         is_new && self.status.state() < TaskState::Starting
     }

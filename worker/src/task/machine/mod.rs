@@ -16,7 +16,9 @@ mod tests;
 
 use skep_proto::v1::{Assignment, TaskState, TaskStatus};
 
-use crate::runtime::{Created, Health, Phase, RuntimeError, View, container_name};
+use crate::runtime::{
+    ContainerDetails, ContainerPhase, CreatedContainer, Health, RuntimeError, container_name,
+};
 use drain::DrainState;
 use outage::StatusCertainty;
 
@@ -48,9 +50,9 @@ pub enum Operation {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome {
     /// The container was inspected; `None` if it does not exist.
-    Seen(Option<View>),
+    Seen(Option<ContainerDetails>),
     /// The container was created.
-    Created(Created),
+    Created(CreatedContainer),
     /// Any other operation succeeded.
     Done,
     /// The operation failed.
@@ -80,7 +82,7 @@ enum KnownContainerState {
     Unknown,
     #[default]
     Absent,
-    Present(View),
+    Present(ContainerDetails),
 }
 
 /// State machine of one task on this host.
@@ -253,7 +255,7 @@ impl TaskMachine {
 
     /// Compares the container with the list of all containers (`None`: not listed), and has it
     /// inspected again if they differ.
-    pub fn on_container_listed(&mut self, phase: Option<Phase>) {
+    pub fn on_container_listed(&mut self, phase: Option<ContainerPhase>) {
         if self.busy.is_some() {
             return;
         }
@@ -304,16 +306,16 @@ impl TaskMachine {
         };
         match outcome {
             Outcome::Failed(error) => self.on_error(operation, error, now_ns),
-            Outcome::NoSpace(why) => self.release_if_not_started(why, now_ns),
+            Outcome::NoSpace(why) => self.shut_down_before_start(why, now_ns),
             Outcome::Interrupted => self.container = KnownContainerState::Unknown,
             Outcome::Seen(seen) => self.on_inspected(seen, now_ns),
-            Outcome::Created(Created { id, notes }) => {
+            Outcome::Created(CreatedContainer { id, notes }) => {
                 self.retries = 0;
                 self.notes = notes.join("; ");
-                self.container = KnownContainerState::Present(View {
+                self.container = KnownContainerState::Present(ContainerDetails {
                     id,
                     task_id: self.task_id.clone(),
-                    ..View::default()
+                    ..ContainerDetails::default()
                 });
             }
             Outcome::Done => {
@@ -331,7 +333,7 @@ impl TaskMachine {
         }
     }
 
-    fn on_inspected(&mut self, seen: Option<View>, now_ns: i64) {
+    fn on_inspected(&mut self, seen: Option<ContainerDetails>, now_ns: i64) {
         if self.certainty == StatusCertainty::Inherited {
             self.certainty = StatusCertainty::Known;
         }
@@ -397,17 +399,19 @@ impl TaskMachine {
         }
     }
 
-    fn step_with_container(&mut self, view: &View, now_ns: i64) -> NextStep {
+    fn step_with_container(&mut self, view: &ContainerDetails, now_ns: i64) -> NextStep {
         match view.phase {
-            Phase::Exited if self.starts_again && !self.should_stop() => return self.start(now_ns),
-            Phase::Exited if self.is_terminal() => {}
-            Phase::Exited => self.finish_with_exit_status(view, now_ns),
-            Phase::Running => return self.step_running_container(view, now_ns),
-            Phase::Created if self.is_terminal() => {}
-            Phase::Created if self.should_stop() => {
+            ContainerPhase::Exited if self.starts_again && !self.should_stop() => {
+                return self.start(now_ns);
+            }
+            ContainerPhase::Exited if self.is_terminal() => {}
+            ContainerPhase::Exited => self.finish_with_exit_status(view, now_ns),
+            ContainerPhase::Running => return self.step_running_container(view, now_ns),
+            ContainerPhase::Created if self.is_terminal() => {}
+            ContainerPhase::Created if self.should_stop() => {
                 self.set_final_state(TaskState::Shutdown, "shutdown", String::new(), now_ns);
             }
-            Phase::Created => {
+            ContainerPhase::Created => {
                 self.record_container(view);
                 self.advance_state(TaskState::Ready, "prepared", now_ns);
                 return self.start(now_ns);
@@ -427,7 +431,7 @@ impl TaskMachine {
         NextStep::Run(Operation::Start)
     }
 
-    fn step_running_container(&mut self, view: &View, now_ns: i64) -> NextStep {
+    fn step_running_container(&mut self, view: &ContainerDetails, now_ns: i64) -> NextStep {
         self.record_container(view);
         if let Some(until_ns) = self.drain_deadline(now_ns) {
             return NextStep::At(until_ns);
@@ -465,7 +469,7 @@ impl TaskMachine {
     }
 
     /// Derives the final state and its error from an exited container.
-    fn finish_with_exit_status(&mut self, view: &View, now_ns: i64) {
+    fn finish_with_exit_status(&mut self, view: &ContainerDetails, now_ns: i64) {
         self.record_container(view);
         if let Some(container) = self.status.container.as_mut() {
             container.exit_code = Some(view.exit_code);

@@ -39,7 +39,7 @@ impl TaskMachine {
     }
 
     /// Returns the id of the container and the pid of its process, if it was last seen running.
-    pub fn running_process(&self) -> Option<(&str, i64)> {
+    pub fn container_id_and_pid(&self) -> Option<(&str, i64)> {
         let container = self.status.container.as_ref().filter(|c| c.pid > 0)?;
         Some((container.container_id.as_str(), container.pid))
     }
@@ -51,14 +51,14 @@ impl TaskMachine {
 
     /// Ends the task without its engine, unless it may still run. `is_alive`: whether its
     /// [`process`](Self::process) exists, if that is known.
-    pub fn abandon_without_engine(&mut self, is_alive: Option<bool>, why: &str, now_ns: i64) {
+    pub fn abandon_during_engine_outage(&mut self, is_alive: Option<bool>, why: &str, now_ns: i64) {
         let Some(assignment) = &self.assignment else {
             return;
         };
         let has_data = self.has_volumes() || assignment.fence_after_ns > 0;
         if self.is_terminal() {
             // Nothing is left to decide, but the task's other containers wait for its operation.
-        } else if self.running_process().is_some() {
+        } else if self.container_id_and_pid().is_some() {
             if is_alive != Some(false) {
                 return;
             }
@@ -69,7 +69,7 @@ impl TaskMachine {
         } else if self.status.state() < TaskState::Starting
             && self.certainty == StatusCertainty::Known
         {
-            self.release_if_not_started(why.to_owned(), now_ns);
+            self.shut_down_before_start(why.to_owned(), now_ns);
         } else if has_data || self.status.state() == TaskState::Running {
             // It may run, or the engine may yet start it beside a replacement on the same volume.
             return;
@@ -82,7 +82,7 @@ impl TaskMachine {
     }
 
     /// Ends a task that has not started, so that another node can take it.
-    pub(super) fn release_if_not_started(&mut self, why: String, now_ns: i64) {
+    pub(super) fn shut_down_before_start(&mut self, why: String, now_ns: i64) {
         self.container = KnownContainerState::Unknown;
         self.set_final_state(TaskState::Shutdown, NOT_STARTED, why, now_ns);
     }
@@ -92,17 +92,17 @@ impl TaskMachine {
 mod tests {
     use super::super::tests::{assignment, drive, running, view};
     use super::*;
-    use crate::runtime::Phase;
+    use crate::runtime::ContainerPhase;
     use crate::task::machine::{NextStep, Operation, Outcome};
 
     #[test]
     fn a_running_task_ends_only_if_its_process_is_gone() {
         let mut machine = running();
         for is_alive in [Some(true), None] {
-            machine.abandon_without_engine(is_alive, "away", 2);
+            machine.abandon_during_engine_outage(is_alive, "away", 2);
             assert_eq!(machine.status().state(), TaskState::Running);
         }
-        machine.abandon_without_engine(Some(false), "away", 2);
+        machine.abandon_during_engine_outage(Some(false), "away", 2);
         assert_eq!(machine.status().state(), TaskState::Shutdown);
         assert_eq!(machine.status().message, WITH_ENGINE);
         assert_eq!(machine.next_step(3), NextStep::Idle);
@@ -113,7 +113,7 @@ mod tests {
         let new = || TaskMachine::for_new_task(assignment(TaskState::Running), false);
         let mut hung = new();
         assert_eq!(hung.next_step(1), NextStep::Run(Operation::Create));
-        hung.abandon_without_engine(None, "away", 2);
+        hung.abandon_during_engine_outage(None, "away", 2);
         assert!(hung.should_abort_operation());
         let mut full = new();
         let no_space = Outcome::NoSpace("full".into());
@@ -131,7 +131,7 @@ mod tests {
         let created = Outcome::Created("c".into());
         drive(&mut machine, vec![(Operation::Create, created)]);
         assert_eq!(machine.next_step(1), NextStep::Run(Operation::Start));
-        machine.abandon_without_engine(None, "away", 2);
+        machine.abandon_during_engine_outage(None, "away", 2);
         machine
     }
 
@@ -141,7 +141,7 @@ mod tests {
         assert_eq!(machine.status().state(), TaskState::Shutdown);
         machine.apply_outcome(Outcome::Interrupted, 2);
         machine.on_engine_up();
-        let seen = Outcome::Seen(Some(view(Phase::Running)));
+        let seen = Outcome::Seen(Some(view(ContainerPhase::Running)));
         drive(&mut machine, vec![(Operation::Inspect, seen)]);
         assert_eq!(machine.next_step(3), NextStep::Run(Operation::Stop));
     }

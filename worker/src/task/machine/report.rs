@@ -4,10 +4,10 @@ use skep_proto::companions;
 use skep_proto::v1::TaskState;
 
 use super::TaskMachine;
-use crate::runtime::{Health, Phase, View};
+use crate::runtime::{ContainerDetails, ContainerPhase, Health};
 
 impl TaskMachine {
-    pub(super) fn record_container(&mut self, view: &View) {
+    pub(super) fn record_container(&mut self, view: &ContainerDetails) {
         if self.is_terminal() {
             return;
         }
@@ -21,16 +21,16 @@ impl TaskMachine {
             Health::Unhealthy => "unhealthy",
         }
         .to_owned();
-        if view.phase == Phase::Running {
+        if view.phase == ContainerPhase::Running {
             self.status.ports = view.ports.clone();
         }
     }
 
     /// Returns the last log line of a failed container, with the command that shows the others.
-    pub(super) fn last_log_line(&self, view: &View) -> Option<String> {
+    pub(super) fn last_log_line(&self, view: &ContainerDetails) -> Option<String> {
         let assignment = self.assignment.as_ref()?;
-        let (_, companion) = companions::split(&assignment.task_id);
-        let service = companions::reference(&assignment.service_name, companion);
+        let (_, companion) = companions::split_reference(&assignment.task_id);
+        let service = companions::format_reference(&assignment.service_name, companion);
         (!view.last_line.is_empty())
             .then(|| format!("{} (skep service logs {service})", view.last_line))
     }
@@ -86,10 +86,10 @@ mod tests {
     fn failure_includes_last_log_line_and_a_logs_hint() {
         let mut machine = running();
         machine.mark_for_inspection();
-        let exited = View {
+        let exited = ContainerDetails {
             exit_code: 1,
             last_line: "no DATABASE_URL".into(),
-            ..view(Phase::Exited)
+            ..view(ContainerPhase::Exited)
         };
         let seen = Outcome::Seen(Some(exited));
         drive(&mut machine, vec![(Operation::Inspect, seen)]);

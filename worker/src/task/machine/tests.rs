@@ -18,13 +18,13 @@ pub(super) fn assignment(desired: TaskState) -> Assignment {
     }
 }
 
-pub(super) fn view(phase: Phase) -> View {
-    View {
+pub(super) fn view(phase: ContainerPhase) -> ContainerDetails {
+    ContainerDetails {
         id: "c".into(),
         task_id: "t".into(),
         phase,
         pid: 7,
-        ..View::default()
+        ..ContainerDetails::default()
     }
 }
 
@@ -45,7 +45,7 @@ pub(super) fn running() -> TaskMachine {
             (Operation::Start, Outcome::Done),
             (
                 Operation::Inspect,
-                Outcome::Seen(Some(view(Phase::Running))),
+                Outcome::Seen(Some(view(ContainerPhase::Running))),
             ),
         ],
     );
@@ -57,7 +57,7 @@ pub(super) fn running() -> TaskMachine {
 #[test]
 fn engine_limitations_are_noted_in_the_start_status() {
     let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), false);
-    let created = Created {
+    let created = CreatedContainer {
         id: "c".into(),
         notes: vec!["no swap here".into(), "an old engine".into()],
     };
@@ -68,7 +68,7 @@ fn engine_limitations_are_noted_in_the_start_status() {
             (Operation::Start, Outcome::Done),
             (
                 Operation::Inspect,
-                Outcome::Seen(Some(view(Phase::Running))),
+                Outcome::Seen(Some(view(ContainerPhase::Running))),
             ),
         ],
     );
@@ -82,10 +82,10 @@ fn engine_limitations_are_noted_in_the_start_status() {
 #[test]
 fn task_stopped_with_its_engine_is_marked_shutdown() {
     for exit_code in [0, 137] {
-        let seen = View {
+        let seen = ContainerDetails {
             exit_code,
             with_engine: true,
-            ..view(Phase::Exited)
+            ..view(ContainerPhase::Exited)
         };
         let mut machine = running();
         let end = ended(&mut machine, seen);
@@ -97,7 +97,7 @@ fn task_stopped_with_its_engine_is_marked_shutdown() {
     }
 }
 
-fn ended(machine: &mut TaskMachine, seen: View) -> (TaskState, String) {
+fn ended(machine: &mut TaskMachine, seen: ContainerDetails) -> (TaskState, String) {
     machine.mark_for_inspection();
     drive(
         machine,
@@ -116,10 +116,10 @@ fn task_needs_one_create_one_start_and_one_inspect() {
 
 #[test]
 fn exit_reason_is_described() {
-    let exited = |code, oom| View {
+    let exited = |code, oom| ContainerDetails {
         exit_code: code,
         oom_killed: oom,
-        ..view(Phase::Exited)
+        ..view(ContainerPhase::Exited)
     };
     for (seen, state, error) in [
         (exited(0, false), TaskState::Complete, ""),
@@ -267,10 +267,10 @@ fn unresponsive_engine_is_awaited() {
 
 #[test]
 fn task_is_running_after_the_first_healthy_probe() {
-    let with = |health, output: &str| View {
+    let with = |health, output: &str| ContainerDetails {
         health,
         health_output: output.into(),
-        ..view(Phase::Running)
+        ..view(ContainerPhase::Running)
     };
     let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), false);
     let seen = Outcome::Seen(Some(with(Health::Starting, "")));
@@ -292,7 +292,7 @@ fn task_is_running_after_the_first_healthy_probe() {
 
     machine.mark_for_inspection();
     let seen = Outcome::Seen(Some(with(Health::Unhealthy, "no route")));
-    let exited = Outcome::Seen(Some(view(Phase::Exited)));
+    let exited = Outcome::Seen(Some(view(ContainerPhase::Exited)));
     drive(
         &mut machine,
         vec![
@@ -320,9 +320,9 @@ fn an_older_generation_changes_nothing() {
 #[test]
 fn a_foreign_container_of_the_same_name_is_left_alone() {
     let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), true);
-    let foreign = View {
+    let foreign = ContainerDetails {
         task_id: "other".into(),
-        ..view(Phase::Running)
+        ..view(ContainerPhase::Running)
     };
     drive(
         &mut machine,
@@ -340,7 +340,10 @@ fn a_task_that_is_removed_leaves_nothing_behind() {
         &mut machine,
         vec![
             (Operation::Stop, Outcome::Done),
-            (Operation::Inspect, Outcome::Seen(Some(view(Phase::Exited)))),
+            (
+                Operation::Inspect,
+                Outcome::Seen(Some(view(ContainerPhase::Exited))),
+            ),
             (Operation::Remove, Outcome::Done),
         ],
     );
@@ -408,7 +411,7 @@ fn fates() -> impl Strategy<Value = Vec<Fate>> {
 /// Simulated host with one task's container and its state machine.
 struct Host {
     machine: TaskMachine,
-    container: Option<View>,
+    container: Option<ContainerDetails>,
     now_ns: i64,
     forgotten: bool,
 }
@@ -479,7 +482,7 @@ impl Host {
                 Outcome::Failed(RuntimeError::Conflict("exists".into()))
             }
             (Operation::Create, none) => {
-                *none = Some(view(Phase::Created));
+                *none = Some(view(ContainerPhase::Created));
                 Outcome::Created("c".into())
             }
             (Operation::Remove, any) => {
@@ -487,12 +490,12 @@ impl Host {
                 Outcome::Done
             }
             (Operation::Start, Some(view)) => {
-                view.phase = Phase::Running;
+                view.phase = ContainerPhase::Running;
                 Outcome::Done
             }
             (Operation::Stop, Some(view)) => {
-                if view.phase == Phase::Running {
-                    view.phase = Phase::Exited;
+                if view.phase == ContainerPhase::Running {
+                    view.phase = ContainerPhase::Exited;
                     view.exit_code = 143;
                 }
                 Outcome::Done
@@ -510,9 +513,9 @@ impl Host {
             Fate::Remove => self.machine.mark_for_removal(),
             Fate::Exit(code, told) => {
                 if let Some(view) = &mut self.container
-                    && view.phase == Phase::Running
+                    && view.phase == ContainerPhase::Running
                 {
-                    view.phase = Phase::Exited;
+                    view.phase = ContainerPhase::Exited;
                     view.exit_code = code;
                 }
                 if told {
@@ -587,12 +590,12 @@ proptest! {
             prop_assert_eq!(phase, None, "a removed task has a container");
             prop_assert!(state > TaskState::Running);
         } else if state > TaskState::Running || desired >= TaskState::Shutdown {
-            prop_assert_ne!(phase, Some(Phase::Running), "an ended task runs");
+            prop_assert_ne!(phase, Some(ContainerPhase::Running), "an ended task runs");
             prop_assert!(state > TaskState::Running);
         } else if desired == TaskState::Running {
-            prop_assert_eq!((state, phase), (TaskState::Running, Some(Phase::Running)));
+            prop_assert_eq!((state, phase), (TaskState::Running, Some(ContainerPhase::Running)));
         } else {
-            prop_assert_eq!((state, phase), (TaskState::Ready, Some(Phase::Created)));
+            prop_assert_eq!((state, phase), (TaskState::Ready, Some(ContainerPhase::Created)));
         }
     }
 }

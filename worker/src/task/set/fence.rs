@@ -18,13 +18,13 @@ use crate::task::Lease;
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The lease, and the containers that depend on it.
-pub(super) struct Fence {
+pub(super) struct FencingMonitor {
     lease: Arc<Lease>,
     guarded: BTreeSet<String>,
     saving: Option<JoinHandle<()>>,
 }
 
-impl Fence {
+impl FencingMonitor {
     pub(super) fn new(lease: Arc<Lease>) -> Self {
         Self {
             lease,
@@ -48,8 +48,8 @@ impl<R: Runtime> TaskLoop<R> {
         self.fence.guarded.insert(id.to_owned());
         if self.fence.lease.has_expired(after_ns) {
             // The managers wait for the grace period of the main container.
-            let main = self.entries.get(companions::split(id).0);
-            let grace_ns = main.map_or(i64::MAX, |main| main.machine.grace_ns());
+            let main = self.entries.get(companions::split_reference(id).0);
+            let grace_ns = main.map_or(i64::MAX, |main| main.machine.grace_period_ns());
             if let Some(entry) = self.entries.get_mut(id) {
                 entry.machine.fence(grace_ns, now_ns());
             }

@@ -4,17 +4,17 @@
 use skep_proto::companions;
 use skep_proto::v1::{Assignment, TaskState, TaskStatus};
 
-use super::{ContainerEntry, TaskLoop, earliest};
+use super::{ContainerEntry, TaskLoop, earliest_deadline};
 use crate::clock::now_ns;
 use crate::runtime::Runtime;
-use crate::task::group::{self, CompanionRole};
+use crate::task::group::{self, CompanionContainer};
 use crate::task::machine::TaskMachine;
 
 impl<R: Runtime> TaskLoop<R> {
     /// Returns the ids of all tasks, without those of their companions.
     pub(super) fn task_ids(&self) -> impl Iterator<Item = &String> {
         let is_task = |id: &&String| {
-            let (task_id, companion) = companions::split(id);
+            let (task_id, companion) = companions::split_reference(id);
             // An orphaned container of a companion is removed like a task.
             companion.is_empty() || !self.entries.contains_key(task_id)
         };
@@ -56,13 +56,13 @@ impl<R: Runtime> TaskLoop<R> {
             let id = assignment.task_id.clone();
             let machine =
                 TaskMachine::from_stored(assignment, role.final_status(status), auth_withheld);
-            self.insert_machine(id, machine, Some(role.with_status(status)));
+            self.insert_machine(id, machine, Some(role.restore_from_status(status)));
         }
     }
 
     /// Steps the state machine of a container, and those of all others of its task.
     pub(super) fn step_task_group(&mut self, id: &str) -> Option<i64> {
-        let (task_id, _) = companions::split(id);
+        let (task_id, _) = companions::split_reference(id);
         let others: Vec<String> = self.companion_ids(task_id).cloned().collect();
         if others.is_empty() || !self.entries.contains_key(task_id) {
             return self.step_machine(id);
@@ -73,9 +73,9 @@ impl<R: Runtime> TaskLoop<R> {
         // What one container does lets others go on, which takes at most a round for each.
         for _ in 0..=ids.len() {
             let before = self.container_states(&ids);
-            wake = earliest(wake, self.coordinate_containers(task_id));
+            wake = earliest_deadline(wake, self.coordinate_containers(task_id));
             for id in &ids {
-                wake = earliest(wake, self.step_machine(id));
+                wake = earliest_deadline(wake, self.step_machine(id));
             }
             if self.container_states(&ids) == before {
                 break;
@@ -100,10 +100,10 @@ impl<R: Runtime> TaskLoop<R> {
         let mut entries = self.entries.range_mut(task_id.to_owned()..);
         let (_, main) = entries.next().filter(|(id, _)| *id == task_id)?;
         let members = entries.take_while(|(id, _)| id.starts_with(&start));
-        let mut members: Vec<(&mut TaskMachine, &mut CompanionRole)> = members
+        let mut members: Vec<(&mut TaskMachine, &mut CompanionContainer)> = members
             .filter_map(|(_, entry)| Some((&mut entry.machine, entry.role.as_mut()?)))
             .collect();
-        members.sort_by_key(|(_, role)| role.position());
+        members.sort_by_key(|(_, role)| role.index_in_spec());
         group::coordinate_companions(&mut main.machine, &mut members, now_ns())
     }
 
@@ -111,19 +111,19 @@ impl<R: Runtime> TaskLoop<R> {
     pub(super) fn combined_status(&self, task_id: &str, main: &TaskMachine) -> TaskStatus {
         let entries = self.companion_ids(task_id);
         let entries = entries.filter_map(|id| self.entries.get(id));
-        let mut members: Vec<(&TaskMachine, &CompanionRole)> = entries
+        let mut members: Vec<(&TaskMachine, &CompanionContainer)> = entries
             .filter_map(|ContainerEntry { machine, role, .. }| Some((machine, role.as_ref()?)))
             .collect();
         if members.is_empty() {
             return main.status().clone();
         }
-        members.sort_by_key(|(_, role)| role.position());
+        members.sort_by_key(|(_, role)| role.index_in_spec());
         group::combined_status(main, &members)
     }
 
     /// Whether an ended container is a companion that may start again with its task.
     pub(super) fn may_restart(&self, id: &str) -> bool {
-        let (task_id, companion) = companions::split(id);
+        let (task_id, companion) = companions::split_reference(id);
         let main = self.entries.get(task_id).filter(|_| !companion.is_empty());
         main.is_some_and(|main| !main.machine.has_ended())
     }

@@ -17,9 +17,9 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::fence::Fence;
-use super::board::StatusBoard;
-use super::group::CompanionRole;
+use self::fence::FencingMonitor;
+use super::board::TaskStatusTracker;
+use super::group::CompanionContainer;
 use super::last_line;
 use super::lease::Lease;
 use super::machine::{NextStep, Operation, Outcome, TaskMachine};
@@ -28,7 +28,7 @@ use super::watch::watch_engine;
 use crate::clock::{duration_from_ns, now_ns};
 use crate::disk;
 use crate::files::SecretsAndConfigs;
-use crate::runtime::{Event, Listed, Result as RuntimeResult, Runtime};
+use crate::runtime::{Event, ListedContainer, Result as RuntimeResult, Runtime};
 use crate::store::{Store, StoredTask};
 
 /// Capacity of the input queue; senders wait when it is full.
@@ -86,7 +86,7 @@ impl TasksHandle {
 
     /// Stops and removes every container of this node, and waits until that is done. `false` if
     /// the event loop has ended.
-    pub async fn leave(&self) -> bool {
+    pub async fn remove_all_tasks(&self) -> bool {
         let (sender, receiver) = oneshot::channel();
         self.0.send(TaskLoopInput::Leave(sender)).await.is_ok() && receiver.await.is_ok()
     }
@@ -95,7 +95,7 @@ impl TasksHandle {
 struct ContainerEntry {
     machine: TaskMachine,
     /// Of companions only, whose entries have the id `TASK/NAME`.
-    role: Option<CompanionRole>,
+    role: Option<CompanionContainer>,
     running: Option<AbortHandle>,
     /// Cancelled once the task is to stop.
     unwanted: CancellationToken,
@@ -106,14 +106,14 @@ type OperationResult = (String, Outcome);
 /// Event loop of a host's tasks, driven by [`TaskLoop::run`].
 pub struct TaskLoop<R> {
     runtime: Arc<R>,
-    board: Arc<StatusBoard>,
+    board: Arc<TaskStatusTracker>,
     store: Arc<Store>,
     files: Arc<SecretsAndConfigs>,
     inputs: mpsc::Receiver<TaskLoopInput>,
     handle: mpsc::Sender<TaskLoopInput>,
     entries: BTreeMap<String, ContainerEntry>,
     operations: JoinSet<OperationResult>,
-    lists: JoinSet<RuntimeResult<Vec<Listed>>>,
+    lists: JoinSet<RuntimeResult<Vec<ListedContainer>>>,
     engine_error: watch::Sender<String>,
     /// End of the grace period of an engine that fails; `None` while it works.
     give_up_at: Option<Instant>,
@@ -126,14 +126,14 @@ pub struct TaskLoop<R> {
     swept: bool,
     /// Ended tasks whose ports the engine still holds.
     ports_held: watch::Sender<BTreeSet<String>>,
-    fence: Fence,
+    fence: FencingMonitor,
 }
 
 impl<R: Runtime> TaskLoop<R> {
     /// Creates the event loop with the tasks restored from disk.
     pub fn new(
         runtime: Arc<R>,
-        board: Arc<StatusBoard>,
+        board: Arc<TaskStatusTracker>,
         store: Arc<Store>,
         files: Arc<SecretsAndConfigs>,
         lease: Arc<Lease>,
@@ -160,7 +160,7 @@ impl<R: Runtime> TaskLoop<R> {
             leaving: None,
             swept: false,
             ports_held: watch::Sender::default(),
-            fence: Fence::new(lease),
+            fence: FencingMonitor::new(lease),
         };
         for stored in restored {
             let assignment = stored.assignment.unwrap_or_default();
@@ -212,8 +212,8 @@ impl<R: Runtime> TaskLoop<R> {
                     self.all_container_ids()
                 }
             };
-            wake = earliest(wake, self.step_all(&touched));
-            self.complete_pending_leave();
+            wake = earliest_deadline(wake, self.step_all(&touched));
+            self.notify_if_all_tasks_removed();
         }
     }
 
@@ -234,7 +234,7 @@ impl<R: Runtime> TaskLoop<R> {
         &mut self,
         task_id: String,
         machine: TaskMachine,
-        role: Option<CompanionRole>,
+        role: Option<CompanionContainer>,
     ) {
         let entry = ContainerEntry {
             machine,
@@ -286,7 +286,7 @@ impl<R: Runtime> TaskLoop<R> {
             }
             TaskLoopInput::Grace(sender) => {
                 let running = self.entries.values().filter(|e| !e.machine.has_ended());
-                let longest = running.map(|e| e.machine.grace_ns()).max();
+                let longest = running.map(|e| e.machine.grace_period_ns()).max();
                 let _ = sender.send(duration_from_ns(longest.unwrap_or(0)));
                 Vec::new()
             }
@@ -356,7 +356,10 @@ impl<R: Runtime> TaskLoop<R> {
         }
     }
 
-    fn apply_container_listing(&mut self, listed: RuntimeResult<Vec<Listed>>) -> Vec<String> {
+    fn apply_container_listing(
+        &mut self,
+        listed: RuntimeResult<Vec<ListedContainer>>,
+    ) -> Vec<String> {
         let listed = match listed {
             Ok(listed) => listed,
             Err(error) => {
@@ -459,7 +462,7 @@ impl<R: Runtime> TaskLoop<R> {
             NextStep::Forget if self.companion_ids(task_id).next().is_some() => None,
             NextStep::Forget => {
                 // The state of a companion is stored with its task's.
-                let is_main = companions::split(task_id).1.is_empty();
+                let is_main = companions::split_reference(task_id).1.is_empty();
                 self.entries.remove(task_id);
                 self.board.remove(task_id);
                 self.files.remove_task_files(task_id);
@@ -509,11 +512,11 @@ impl<R: Runtime> TaskLoop<R> {
         let runtime = self.runtime.clone();
         let reference = machine.container_reference().to_owned();
         let assignment = machine.assignment().cloned().unwrap_or_default();
-        let grace_ns = machine.grace_ns();
+        let grace_ns = machine.grace_period_ns();
         let inputs = self.handle.clone();
         let files = self.files.clone();
         let may_fail = machine.is_exit_unexpected();
-        let is_main = companions::split(&task_id).1.is_empty();
+        let is_main = companions::split_reference(&task_id).1.is_empty();
         let wants_ports = operation == Operation::Start && machine.has_host_ports();
         let mut ports_held = self.ports_held.subscribe();
         self.operations.spawn(async move {
@@ -547,7 +550,7 @@ impl<R: Runtime> TaskLoop<R> {
         })
     }
 
-    fn complete_pending_leave(&mut self) {
+    fn notify_if_all_tasks_removed(&mut self) {
         if self.entries.is_empty()
             && self.swept
             && let Some(sender) = self.leaving.take()
@@ -557,6 +560,6 @@ impl<R: Runtime> TaskLoop<R> {
     }
 }
 
-fn earliest(a: Option<i64>, b: Option<i64>) -> Option<i64> {
+fn earliest_deadline(a: Option<i64>, b: Option<i64>) -> Option<i64> {
     a.into_iter().chain(b).min()
 }

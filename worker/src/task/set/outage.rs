@@ -48,7 +48,7 @@ impl<R: Runtime> TaskLoop<R> {
         let ids = self.all_container_ids();
         for id in &ids {
             // Companions follow their main container, which sorts before them.
-            let (task_id, companion) = companions::split(id);
+            let (task_id, companion) = companions::split_reference(id);
             let main = self.entries.get(task_id).filter(|_| !companion.is_empty());
             let stays = main.is_some_and(|m| m.machine.status().state() <= TaskState::Running);
             let has_lapsed = self.has_lease_expired(id);
@@ -56,7 +56,7 @@ impl<R: Runtime> TaskLoop<R> {
                 continue;
             };
             let mut is_alive = None;
-            if let Some((container, pid)) = entry.machine.running_process() {
+            if let Some((container, pid)) = entry.machine.container_id_and_pid() {
                 if has_lapsed || entry.machine.is_fenced() {
                     self.runtime.kill(container, pid);
                 }
@@ -65,7 +65,7 @@ impl<R: Runtime> TaskLoop<R> {
             if is_over && !stays {
                 entry
                     .machine
-                    .abandon_without_engine(is_alive, &why, now_ns());
+                    .abandon_during_engine_outage(is_alive, &why, now_ns());
             }
         }
         ids

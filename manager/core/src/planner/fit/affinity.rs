@@ -7,9 +7,9 @@ use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Affinity, Node};
 
-use super::filter::Requirements;
+use super::filter::TaskRequirements;
 use super::label::TopologyLabel;
-use super::usage::Usage;
+use super::usage::ClusterUsage;
 use crate::planner::lookup::current_placement;
 use crate::state::World;
 
@@ -117,8 +117,8 @@ impl Affinities {
     pub fn rules_for(
         &self,
         world: &World,
-        usage: &Usage,
-        wants: &Requirements,
+        usage: &ClusterUsage,
+        wants: &TaskRequirements,
     ) -> Vec<AffinityRule> {
         if self.of.is_empty() {
             return Vec::new();

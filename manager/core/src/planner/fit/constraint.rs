@@ -17,7 +17,7 @@ pub const KEYS: &str = "node.id, node.hostname, node.ip, node.role, node.platfor
 /// One condition on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Constraint {
-    key: Key,
+    key: ConstraintKey,
     /// Key as the user wrote it, for messages.
     key_text: String,
     equal: bool,
@@ -25,7 +25,7 @@ pub struct Constraint {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Key {
+enum ConstraintKey {
     Id,
     Hostname,
     Ip,
@@ -60,10 +60,10 @@ impl Constraint {
         if !is_valid_value(value) {
             return Err(invalid_constraint(format!("value '{value}' is invalid")));
         }
-        let key = Key::parse(key_text).ok_or_else(|| {
+        let key = ConstraintKey::parse(key_text).ok_or_else(|| {
             invalid_constraint(format!("key '{key_text}' is not a node attribute"))
         })?;
-        if key == Key::Ip && parse_ip_network(value).is_none() {
+        if key == ConstraintKey::Ip && parse_ip_network(value).is_none() {
             return Err(invalid_constraint(format!(
                 "value '{value}' is invalid: node.ip must be an IP address or a CIDR"
             )));
@@ -81,25 +81,27 @@ impl Constraint {
         let platform = || node.description.as_ref().and_then(|d| d.platform.as_ref());
         let same = |text: &str| text.eq_ignore_ascii_case(&self.value);
         let found = match &self.key {
-            Key::Id => node.id() == self.value,
-            Key::Hostname => same(node.hostname()),
-            Key::Ip => self.matches_ip(node.status.as_ref().map_or("", |s| s.addr.as_str())),
-            Key::Role => same(skep_proto::names::Words::word(node.role())),
-            Key::Os => same(platform().map_or("", |p| p.os.as_str())),
-            Key::Arch => {
-                let arch = platform().map_or("", |p| p.architecture.as_str());
-                normal_arch(arch) == normal_arch(&self.value)
+            ConstraintKey::Id => node.id() == self.value,
+            ConstraintKey::Hostname => same(node.hostname()),
+            ConstraintKey::Ip => {
+                self.matches_ip(node.status.as_ref().map_or("", |s| s.addr.as_str()))
             }
-            Key::Label(label) => same(label.value_for_node(node)),
+            ConstraintKey::Role => same(skep_proto::names::Words::word(node.role())),
+            ConstraintKey::Os => same(platform().map_or("", |p| p.os.as_str())),
+            ConstraintKey::Arch => {
+                let arch = platform().map_or("", |p| p.architecture.as_str());
+                normalize_arch(arch) == normalize_arch(&self.value)
+            }
+            ConstraintKey::Label(label) => same(label.value_for_node(node)),
         };
         found == self.equal
     }
 
     /// Returns the node label, as `name=value`, that would make
     /// a node meet the constraint; `None` when no label would.
-    pub fn label_to_add(&self) -> Option<String> {
+    pub fn required_node_label(&self) -> Option<String> {
         match &self.key {
-            Key::Label(TopologyLabel::Node(name)) if self.equal => {
+            ConstraintKey::Label(TopologyLabel::Node(name)) if self.equal => {
                 Some(format!("{name}={}", self.value))
             }
             _ => None,
@@ -123,7 +125,7 @@ impl fmt::Display for Constraint {
     }
 }
 
-impl Key {
+impl ConstraintKey {
     fn parse(text: &str) -> Option<Self> {
         Some(match text.to_ascii_lowercase().as_str() {
             "node.id" => Self::Id,
@@ -141,7 +143,7 @@ impl Key {
 }
 
 /// Normalises the name of an architecture, because kernels and image builders use different ones.
-pub fn normal_arch(arch: &str) -> String {
+pub fn normalize_arch(arch: &str) -> String {
     match arch.to_ascii_lowercase().as_str() {
         "x86_64" | "x86-64" | "amd64" => "amd64".to_owned(),
         "aarch64" | "arm64" => "arm64".to_owned(),
@@ -278,6 +280,6 @@ mod tests {
     fn constraint_round_trips() {
         let constraint = Constraint::parse(" node.labels.zone == eu ").unwrap();
         assert_eq!(constraint.to_string(), "node.labels.zone==eu");
-        assert_eq!(constraint.label_to_add(), Some("zone=eu".to_owned()));
+        assert_eq!(constraint.required_node_label(), Some("zone=eu".to_owned()));
     }
 }

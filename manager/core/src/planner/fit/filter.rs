@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Availability, Filter, GenericResource, MountType, Node, NodePermissions, NodeState, Placement,
@@ -11,17 +11,17 @@ use skep_proto::v1::{
 };
 
 use super::affinity::AffinityRule;
-use super::constraint::{Constraint, normal_arch};
+use super::constraint::{Constraint, normalize_arch};
 use super::generic::{GenericResourceRequest, ResourceShortfall, allocate_all};
 use super::usage::{HostPort, NodeUsage, host_port_key};
 use crate::planner::lookup::{current_placement, current_task_spec};
 use crate::state::Id;
-use crate::state::network::{attached_to, has_ingress_port};
+use crate::state::network::{has_ingress_port, task_network_ids};
 use crate::text::{format_bytes, format_cpus};
 
 /// Requirements of a template's tasks on a node.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Requirements {
+pub(crate) struct TaskRequirements {
     pub service_id: String,
     pub service_name: String,
     pub template: u64,
@@ -124,15 +124,15 @@ fn static_addresses_by_network(service: &Service) -> BTreeMap<String, Vec<String
 
 /// Whether `node` meets the current constraints and platforms of a service.
 pub(crate) fn meets_placement(service: &Service, node: &Node) -> bool {
-    let wants = Requirements {
+    let wants = TaskRequirements {
         constraints: parse_constraints(service),
         platforms: required_platforms(service),
-        ..Requirements::default()
+        ..TaskRequirements::default()
     };
     wants.check_constraints(node).is_ok()
 }
 
-impl Requirements {
+impl TaskRequirements {
     /// Returns the requirements of `template`'s tasks, or of the newest template's if unknown.
     pub fn new(service: &Service, template: u64) -> Self {
         let found = service
@@ -142,7 +142,7 @@ impl Requirements {
         let endpoint = found.and_then(|t| t.endpoint.as_ref());
         let ports = endpoint.into_iter().flat_map(|e| &e.ports);
         let host_ports = ports.filter(|p| p.mode() == PortMode::Host && p.published_port != 0);
-        let networks = task.into_iter().flat_map(attached_to);
+        let networks = task.into_iter().flat_map(task_network_ids);
         let placement = current_placement(service);
         let log_driver = task.and_then(|t| t.log_driver.as_ref());
         Self {
@@ -356,7 +356,7 @@ impl Requirements {
             }
             RefusalReason::HostPort((protocol, port)) => format!(
                 "with host port {port}/{} in use",
-                PortProtocol::try_from(*protocol).map_or("tcp", Words::word)
+                PortProtocol::try_from(*protocol).map_or("tcp", NamedEnum::word)
             ),
             RefusalReason::MaxReplicas => format!(
                 "{has} reached max replicas per node ({})",
@@ -432,11 +432,11 @@ fn matches_platform(node: &Node, wanted: &Platform) -> bool {
     let (os, arch) = has.map_or(("", ""), |p| (p.os.as_str(), p.architecture.as_str()));
     (wanted.os.is_empty() || wanted.os.eq_ignore_ascii_case(os))
         && (wanted.architecture.is_empty()
-            || normal_arch(&wanted.architecture) == normal_arch(arch))
+            || normalize_arch(&wanted.architecture) == normalize_arch(arch))
 }
 
 fn platform_name(platform: &Platform) -> String {
     let or_any = |text: &str| String::from(if text.is_empty() { "any" } else { text });
-    let arch = normal_arch(&platform.architecture);
+    let arch = normalize_arch(&platform.architecture);
     format!("{}/{}", or_any(&platform.os), or_any(&arch))
 }

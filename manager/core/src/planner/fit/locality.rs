@@ -8,12 +8,12 @@ use skep_proto::v1::{
 };
 
 use super::filter::RefusalReason;
-use super::verdict::{RefusalTally, single_refusal_verdict};
+use super::verdict::{RejectionCounts, single_refusal_verdict};
 use crate::planner::home::pinned_node;
 use crate::planner::lookup::{is_down_or_gone, node_name_or};
 use crate::state::service::current_volumes;
 use crate::state::volume::{current_node_id, is_single_copy, unavailable_reason};
-use crate::state::volume_move::is_frozen;
+use crate::state::volume_move::is_frozen_for_move;
 use crate::state::{Nanos, World};
 
 /// Nodes with a copy that must not be used, each with the name of such a volume.
@@ -65,7 +65,7 @@ pub(crate) fn allowed_nodes(world: &World, task: &Task) -> AllowedNodes {
         if volume.removing {
             return no_allowed_nodes(format!("volume {name} is being removed"));
         }
-        if is_frozen(volume) {
+        if is_frozen_for_move(volume) {
             return no_allowed_nodes(format!("volume {name} is being moved"));
         }
         let is_gone = volume
@@ -114,7 +114,7 @@ pub(crate) fn best_node_without_stale_copy(
     stale: &NodesWithStaleCopies,
     fit: impl Fn(&Node) -> Result<(), RefusalReason>,
     load: impl Fn(&Node) -> u32,
-) -> Result<String, RefusalTally> {
+) -> Result<String, RejectionCounts> {
     let fit = |node: &Node| {
         fit(node)?;
         let volume = stale.get(node.id());
@@ -122,8 +122,9 @@ pub(crate) fn best_node_without_stale_copy(
     };
     let fitting = world.nodes().filter(|node| fit(node).is_ok());
     let best = fitting.min_by_key(|node| load(node));
-    best.map(|node| node.id().to_owned())
-        .ok_or_else(|| RefusalTally::from_results(world.nodes().map(|node| (&**node, fit(node)))))
+    best.map(|node| node.id().to_owned()).ok_or_else(|| {
+        RejectionCounts::from_results(world.nodes().map(|node| (&**node, fit(node))))
+    })
 }
 
 /// Returns the verdict on a task that may run [`AllowedNodes::Nowhere`].

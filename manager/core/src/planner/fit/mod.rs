@@ -25,9 +25,9 @@ use skep_proto::v1::{Node, Service, Task};
 use super::lookup::is_active_node;
 use crate::state::{Nanos, SlotKey, World};
 use affinity::Affinities;
-use filter::{Requirements, meets_placement};
+use filter::{TaskRequirements, meets_placement};
 use locality::excludes_node;
-use usage::Usage;
+use usage::ClusterUsage;
 
 /// Whether a node should run a task of a global service.
 pub(crate) fn is_eligible_node(world: &World, service: &Service, node: &Node) -> bool {
@@ -42,10 +42,10 @@ pub(super) fn should_slot_have_task(world: &World, service: &Service, key: &Slot
 
 /// Whether a task has to be replaced for its service to be up to date, because it has an older task
 /// template, or its node does not meet the service's placement any more.
-pub(super) fn is_outdated(
+pub(super) fn is_task_outdated(
     world: &World,
     service: &Service,
-    wants: &Requirements,
+    wants: &TaskRequirements,
     task: &Task,
 ) -> bool {
     task.template_version != service.template_version
@@ -55,8 +55,8 @@ pub(super) fn is_outdated(
 }
 
 /// Counts what the swarm's tasks use, and collects the services' affinity rules.
-pub(super) fn collect_usage(world: &World, now: Nanos) -> (Usage, Affinities) {
-    let mut usage = Usage::default();
+pub(super) fn collect_usage(world: &World, now: Nanos) -> (ClusterUsage, Affinities) {
+    let mut usage = ClusterUsage::default();
     for task in world.tasks() {
         usage.sync_task(&task.id().into(), Some(&**task), now);
     }

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Filter, NodeState, Service, Task, Verdict};
 
-use super::filter::Requirements;
+use super::filter::TaskRequirements;
 use super::verdict::single_refusal_verdict;
 use crate::state::network::{AddressRange, is_encrypted};
 use crate::state::{Nanos, World};
@@ -14,7 +14,7 @@ use crate::text::node_display_name;
 /// Returns the networks on which tasks of a template have an address.
 pub(crate) fn task_networks<'a>(
     world: &'a World,
-    wants: &'a Requirements,
+    wants: &'a TaskRequirements,
 ) -> impl Iterator<Item = &'a str> {
     let ingress = wants.ingress.then(|| world.ingress()).flatten();
     let ingress = ingress.map(|network| network.id());
@@ -26,14 +26,14 @@ pub(crate) fn requirements_with_encryption(
     world: &World,
     service: &Service,
     template: u64,
-) -> Requirements {
-    let mut wants = Requirements::new(service, template);
+) -> TaskRequirements {
+    let mut wants = TaskRequirements::new(service, template);
     wants.encrypted = encrypted_network_name(world, &wants);
     wants
 }
 
 /// Returns the name of a network of these tasks that is encrypted between hosts, if any.
-pub(crate) fn encrypted_network_name(world: &World, wants: &Requirements) -> Option<String> {
+pub(crate) fn encrypted_network_name(world: &World, wants: &TaskRequirements) -> Option<String> {
     let mut all = task_networks(world, wants).filter_map(|id| world.network(id));
     let found = all.find(|network| network.spec.as_ref().is_some_and(is_encrypted));
     found.map(|network| network.name().to_owned())
@@ -42,15 +42,15 @@ pub(crate) fn encrypted_network_name(world: &World, wants: &Requirements) -> Opt
 /// Returns the networks on which the user chose no addresses, so that any free address will do.
 pub(crate) fn dynamically_addressed_networks<'a>(
     world: &'a World,
-    wants: &'a Requirements,
+    wants: &'a TaskRequirements,
 ) -> impl Iterator<Item = &'a str> {
     task_networks(world, wants).filter(|id| !wants.chosen.contains_key(*id))
 }
 
 /// Returns the networks that have no free address left for a task of a task template.
-pub(crate) fn full_networks<'a>(
+pub(crate) fn exhausted_networks<'a>(
     world: &'a World,
-    wants: &'a Requirements,
+    wants: &'a TaskRequirements,
 ) -> impl Iterator<Item = &'a str> {
     dynamically_addressed_networks(world, wants).filter(|id| {
         let network = world.network(id).filter(|n| !n.removed);
@@ -60,19 +60,19 @@ pub(crate) fn full_networks<'a>(
 }
 
 /// Returns why no task of a template gets an address: a network is full. `None` if none is.
-pub(crate) fn full_network_verdict(
+pub(crate) fn exhausted_network_verdict(
     world: &World,
-    wants: &Requirements,
+    wants: &TaskRequirements,
     now: Nanos,
 ) -> Option<Verdict> {
-    let full = full_networks(world, wants).next()?;
+    let full = exhausted_networks(world, wants).next()?;
     Some(no_address_verdict(world, wants, full, now))
 }
 
 /// Returns why tasks get no address on a network: it is full or removed.
 pub(crate) fn no_address_verdict(
     world: &World,
-    wants: &Requirements,
+    wants: &TaskRequirements,
     network_id: &str,
     now: Nanos,
 ) -> Verdict {
@@ -106,7 +106,7 @@ pub(crate) fn no_address_verdict(
 
 /// Returns the slot's user-chosen address; the error is that address if it is still in use. Because
 /// slot numbers may have gaps, a slot beyond the last address gets any free one.
-pub(crate) fn free_static_address(
+pub(crate) fn available_static_address(
     world: &World,
     chosen: &[String],
     slot: u64,
@@ -128,11 +128,11 @@ pub(crate) fn free_static_address(
 /// Returns the first chosen address of a slot that is still in use, and its network.
 pub(crate) fn find_address_in_use<'a>(
     world: &World,
-    wants: &'a Requirements,
+    wants: &'a TaskRequirements,
     slot: u64,
 ) -> Option<(&'a str, String)> {
     wants.chosen.iter().find_map(|(id, all)| {
-        let taken = free_static_address(world, all, slot).err()?;
+        let taken = available_static_address(world, all, slot).err()?;
         Some((id.as_str(), taken))
     })
 }
@@ -140,13 +140,16 @@ pub(crate) fn find_address_in_use<'a>(
 /// Returns the placement verdict for a task whose chosen address is still in use.
 pub(crate) fn address_in_use_verdict(
     world: &World,
-    wants: &Requirements,
+    wants: &TaskRequirements,
     task: &Task,
     now: Nanos,
 ) -> Option<Verdict> {
     let (id, addr) = find_address_in_use(world, wants, task.slot)?;
     let network = world.network(id).map_or(id, |n| n.name());
-    let holder = addr.parse().ok().and_then(|addr| world.task_at(addr));
+    let holder = addr
+        .parse()
+        .ok()
+        .and_then(|addr| world.task_with_address(addr));
     let holder = holder.filter(|task| task.service_id == wants.service_id);
     let node = holder.and_then(|task| world.node(&task.node_id));
     let lost = node.filter(|node| node.state() == NodeState::Down);

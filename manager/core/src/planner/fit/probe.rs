@@ -9,14 +9,16 @@ use skep_proto::v1::{Node, Service, Task, Verdict};
 
 use super::affinity::Affinities;
 use super::collect_usage;
-use super::filter::Requirements;
+use super::filter::TaskRequirements;
 use super::locality::{
     AllowedNodes, allowed_nodes, best_node_without_stale_copy, may_stay_on_drained_node,
     unplaceable_verdict,
 };
-use super::networks::{address_in_use_verdict, full_network_verdict, requirements_with_encryption};
-use super::usage::Usage;
-use super::verdict::RefusalTally;
+use super::networks::{
+    address_in_use_verdict, exhausted_network_verdict, requirements_with_encryption,
+};
+use super::usage::ClusterUsage;
+use super::verdict::RejectionCounts;
 use crate::planner::home::with_slot_home_node;
 use crate::state::change::put;
 use crate::state::{Nanos, World};
@@ -26,13 +28,13 @@ pub(crate) struct SchedulabilityChecker<'a> {
     pub world: &'a World,
     pub service: &'a Service,
     pub now: Nanos,
-    in_use: OnceCell<(Usage, Affinities)>,
+    in_use: OnceCell<(ClusterUsage, Affinities)>,
     templates: BTreeMap<u64, TemplateFitCache>,
 }
 
 /// Findings that hold for all tasks of one task template.
 struct TemplateFitCache {
-    wants: Requirements,
+    wants: TaskRequirements,
     /// Why no task gets an address; `None` if one does.
     no_address: Option<Arc<Verdict>>,
     /// Why a task that may run on any node fits on none; `None` if it fits on one.
@@ -59,7 +61,7 @@ impl<'a> SchedulabilityChecker<'a> {
             let mut wants = requirements_with_encryption(world, service, version);
             wants.rules = affinities.rules_for(world, usage, &wants);
             TemplateFitCache {
-                no_address: full_network_verdict(world, &wants, now).map(Arc::new),
+                no_address: exhausted_network_verdict(world, &wants, now).map(Arc::new),
                 no_node: unschedulable_verdict(world, usage, &wants, now).map(Arc::new),
                 wants,
             }
@@ -83,11 +85,11 @@ impl<'a> SchedulabilityChecker<'a> {
                 return Some(Arc::new(unplaceable_verdict(reason, remedy, now)));
             }
         };
-        let wants = &Requirements {
+        let wants = &TaskRequirements {
             any_availability: may_stay_on_drained_node(world, task),
             ..wants.clone()
         };
-        let mut tally = RefusalTally::default();
+        let mut tally = RejectionCounts::default();
         if let Some(home) = world.node(&home) {
             match wants.check_fit(home, usage.for_node(home.id())) {
                 Ok(()) => return None,
@@ -102,12 +104,12 @@ impl<'a> SchedulabilityChecker<'a> {
 /// Returns why tasks that may run on any node fit on none; `None` if they fit on one.
 fn unschedulable_verdict(
     world: &World,
-    usage: &Usage,
-    wants: &Requirements,
+    usage: &ClusterUsage,
+    wants: &TaskRequirements,
     now: Nanos,
 ) -> Option<Verdict> {
     let nodes = world.nodes();
-    let tally = RefusalTally::from_results(
+    let tally = RejectionCounts::from_results(
         nodes.map(|node| (&**node, wants.check_fit(node, usage.for_node(node.id())))),
     );
     (!tally.fits).then(|| tally.into_verdict(wants, now, false))

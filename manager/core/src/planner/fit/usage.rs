@@ -7,10 +7,10 @@ use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{GenericResource, Node, PortConfig, PortMode, Task, TaskState};
 
-use super::filter::Requirements;
+use super::filter::TaskRequirements;
 use super::generic::{AllocationsByKind, adjust_allocated_resources, adjust_count, adjust_entry};
 use crate::planner::lookup::status_applied_at;
-use crate::state::{ById, Id, Nanos, SECOND_NS};
+use crate::state::{Id, IdMap, Nanos, SECOND_NS};
 
 /// How long a task's failure counts against its node.
 const FAILURES_WINDOW_NS: Nanos = 5 * 60 * SECOND_NS;
@@ -62,14 +62,14 @@ pub(crate) type FailureTimesByNode = BTreeMap<NodeId, BTreeMap<TaskId, Nanos>>;
 
 /// Resource usage of all nodes, and recent failures.
 #[derive(Debug, Default)]
-pub(crate) struct Usage {
-    numbers: ById<usize>,
+pub(crate) struct ClusterUsage {
+    numbers: IdMap<usize>,
     /// Node numbers in the order of the node ids.
     by_id: BTreeMap<Id, usize>,
     names: Vec<Id>,
     nodes: Vec<NodeUsage>,
-    services: ById<ServiceSpread>,
-    claims: ById<ResourceClaim>,
+    services: IdMap<ServiceSpread>,
+    claims: IdMap<ResourceClaim>,
     /// Failures by (service, task template version).
     failures: BTreeMap<(Id, u64), FailureTimesByNode>,
     /// Nodes where resources were freed since the scheduler last took this set.
@@ -112,19 +112,19 @@ impl NodeUsage {
 
     /// Adds the usage of an existing task, to try out a placement.
     pub fn add_task(&mut self, task: &Task) {
-        if let Some(claim) = task_claim(task) {
+        if let Some(claim) = task_resource_claim(task) {
             self.apply_claim(&claim, 1);
         }
     }
 
     pub fn remove_task(&mut self, task: &Task) {
-        if let Some(claim) = task_claim(task) {
+        if let Some(claim) = task_resource_claim(task) {
             self.apply_claim(&claim, -1);
         }
     }
 
     /// Adds the usage of one more task with these requirements, to try out a placement.
-    pub fn add_hypothetical_task(&mut self, wants: &Requirements, node: &Node) {
+    pub fn add_hypothetical_task(&mut self, wants: &TaskRequirements, node: &Node) {
         let generic = wants
             .allocate_generic_resources(node, self)
             .unwrap_or_default();
@@ -148,7 +148,7 @@ impl NodeUsage {
     }
 }
 
-impl Usage {
+impl ClusterUsage {
     pub(crate) fn for_node(&self, node_id: &str) -> &NodeUsage {
         let number = self.numbers.get(&Id::from(node_id));
         number.map_or(&NOTHING, |n| self.for_node_index(*n))
@@ -251,7 +251,7 @@ impl Usage {
         if let Some(task) = task {
             self.record_failure(task, now);
         }
-        let after = task.and_then(task_claim);
+        let after = task.and_then(task_resource_claim);
         let before = match &after {
             Some(after) => self.claims.insert(id.clone(), after.clone()),
             None => self.claims.remove(id),
@@ -335,7 +335,7 @@ impl Usage {
 }
 
 /// Returns the resources that a task takes on its node; `None` once it has ended.
-fn task_claim(task: &Task) -> Option<ResourceClaim> {
+fn task_resource_claim(task: &Task) -> Option<ResourceClaim> {
     if !task.holds_resources() {
         return None;
     }
@@ -346,8 +346,8 @@ fn task_claim(task: &Task) -> Option<ResourceClaim> {
         node: task.node_id.as_str().into(),
         service: task.service_id.as_str().into(),
         live: task.is_live(),
-        nano_cpus: task.reserved().nano_cpus,
-        memory_bytes: task.reserved().memory_bytes,
+        nano_cpus: task.reserved_resources().nano_cpus,
+        memory_bytes: task.reserved_resources().memory_bytes,
         ports: ports.map(host_port_key).collect(),
         generic: task.generic.clone(),
     })

@@ -9,7 +9,7 @@ use skep_proto::names::GPU_KIND;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, Filter, Node, NodeState, Refusal, Task, Verdict};
 
-use super::filter::{RefusalReason, Requirements, format_resources};
+use super::filter::{RefusalReason, TaskRequirements, format_resources};
 use super::generic::ResourceShortfall;
 use crate::planner::home::pinned_node;
 use crate::state::volume::current_node_id;
@@ -43,7 +43,7 @@ pub(crate) fn single_refusal_verdict(
 
 /// Nodes' refusals of a task, grouped by reason as shown to users.
 #[derive(Debug, Default)]
-pub(crate) struct RefusalTally {
+pub(crate) struct RejectionCounts {
     /// Whether a node would take the task.
     pub fits: bool,
     nodes: u32,
@@ -60,7 +60,7 @@ struct RefusalCount {
     name: String,
 }
 
-impl RefusalTally {
+impl RejectionCounts {
     /// Collects the answers of nodes: whether each would take the task.
     pub fn from_results<'a>(
         answers: impl Iterator<Item = (&'a Node, Result<(), RefusalReason>)>,
@@ -76,7 +76,7 @@ impl RefusalTally {
     }
 
     pub fn add(&mut self, node: &Node, refused: RefusalReason) {
-        self.add_many(node, refused, 1);
+        self.add_for_nodes(node, refused, 1);
     }
 
     /// Counts all nodes but `home`, which has the task's data, as refusals.
@@ -105,11 +105,11 @@ impl RefusalTally {
             remedy,
         };
         let others = world.node_count().saturating_sub(1);
-        self.add_many(other, refused, u32::try_from(others).unwrap_or(u32::MAX));
+        self.add_for_nodes(other, refused, u32::try_from(others).unwrap_or(u32::MAX));
     }
 
     /// Adds the refusal of `node`, which `nodes` nodes in all have in common.
-    fn add_many(&mut self, node: &Node, refused: RefusalReason, nodes: u32) {
+    fn add_for_nodes(&mut self, node: &Node, refused: RefusalReason, nodes: u32) {
         self.nodes = self.nodes.saturating_add(nodes);
         let key = (
             refused.to_filter_kind() as i32,
@@ -140,27 +140,28 @@ impl RefusalTally {
 
     /// Returns why tasks of `wants` fit on no node, with every reason. `pinned`: each may run on one
     /// node only.
-    pub fn into_verdict(self, wants: &Requirements, now: Nanos, pinned: bool) -> Verdict {
+    pub fn into_verdict(self, wants: &TaskRequirements, now: Nanos, pinned: bool) -> Verdict {
         self.into_bounded_verdict(wants, now, pinned, usize::MAX, usize::MAX)
     }
 
     /// Returns the verdict to store with each waiting task: nodes beyond the most frequent reasons are
     /// only counted.
-    pub fn into_brief_verdict(self, wants: &Requirements, now: Nanos, pinned: bool) -> Verdict {
+    pub fn into_brief_verdict(self, wants: &TaskRequirements, now: Nanos, pinned: bool) -> Verdict {
         self.into_bounded_verdict(wants, now, pinned, REASONS_MAX, REASONS_BYTES_MAX)
     }
 
     /// Returns the verdict with at most `reasons_max` reasons, and none after the first `bytes_max` bytes.
     fn into_bounded_verdict(
         self,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         now: Nanos,
         pinned: bool,
         reasons_max: usize,
         bytes_max: usize,
     ) -> Verdict {
         let counts = self.by_reason.into_values();
-        let mut refusals: Vec<Refusal> = counts.map(|count| to_refusal(wants, count)).collect();
+        let mut refusals: Vec<Refusal> =
+            counts.map(|count| refusal_to_proto(wants, count)).collect();
         refusals.sort_by_key(|r| Reverse(r.nodes));
         let mut bytes = 0;
         let listed = refusals.iter().take(reasons_max).take_while(|refusal| {
@@ -223,7 +224,7 @@ fn shortfall_amount(refused: &RefusalReason) -> i128 {
     }
 }
 
-fn to_refusal(wants: &Requirements, count: RefusalCount) -> Refusal {
+fn refusal_to_proto(wants: &TaskRequirements, count: RefusalCount) -> Refusal {
     let name = count.name;
     let (nearest, missing) = match &count.nearest {
         RefusalReason::Resources {
@@ -283,7 +284,12 @@ fn format_refusal(refusal: &Refusal) -> String {
 
 const ADD_NODE: &str = "add a node: skep swarm join-token worker";
 
-fn suggest_remedy(wants: &Requirements, refused: &RefusalReason, node: &str, many: bool) -> String {
+fn suggest_remedy(
+    wants: &TaskRequirements,
+    refused: &RefusalReason,
+    node: &str,
+    many: bool,
+) -> String {
     let service = &wants.service_name;
     match refused {
         RefusalReason::State(NodeState::Down) => {
@@ -297,7 +303,7 @@ fn suggest_remedy(wants: &Requirements, refused: &RefusalReason, node: &str, man
         RefusalReason::EngineUnavailable => restart_engine_hint(node),
         RefusalReason::OutOfDisk => free_disk_hint(node),
         RefusalReason::Constraint(i) => match wants.constraints.get(*i) {
-            Some(Ok(constraint)) => match constraint.label_to_add() {
+            Some(Ok(constraint)) => match constraint.required_node_label() {
                 Some(label) => format!("skep node update --label-add {label} NODE"),
                 None => format!("skep service update --constraint-rm '{constraint}' {service}"),
             },

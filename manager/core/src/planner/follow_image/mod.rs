@@ -16,7 +16,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use rustc_hash::FxHasher;
-use skep_proto::image::{digest, followed_tag};
+use skep_proto::image::{digest, tracked_tag};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FollowImage, FollowedImage, ResolvedImage, Service};
 
@@ -40,14 +40,14 @@ const LIMITED_NS_MAX: Nanos = 86_400 * SECOND_NS;
 
 /// A tag, with the credentials for its registry.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Tag {
+pub struct TrackedTag {
     /// Image with its tag, but without a digest.
     pub image: String,
     /// Credentials, as in a container's spec.
     pub registry_auth: String,
 }
 
-impl fmt::Debug for Tag {
+impl fmt::Debug for TrackedTag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.image)
     }
@@ -57,7 +57,7 @@ impl fmt::Debug for Tag {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TagLookup {
     /// The tag to look up.
-    pub tag: Tag,
+    pub tag: TrackedTag,
     /// Digests that would change nothing, so that nothing else about them has to be known.
     pub known: BTreeSet<String>,
 }
@@ -84,7 +84,7 @@ struct NextLookup {
 /// Times of the next look-ups, by a monotonic clock.
 #[derive(Debug, Default)]
 pub struct LookupSchedule {
-    turns: BTreeMap<Tag, NextLookup>,
+    turns: BTreeMap<TrackedTag, NextLookup>,
     /// Registries that limit how often they are asked, and until when they are left alone.
     limited: BTreeMap<String, Nanos>,
     has_begun: bool,
@@ -97,14 +97,14 @@ pub struct LookupSchedule {
 impl LookupSchedule {
     /// Returns the tags to look up now, and schedules their next turns. A tag that services begin to
     /// follow is due at once; all tags that a new leader finds wait for their turns.
-    pub fn due(&mut self, world: &World, now: Nanos) -> Vec<TagLookup> {
+    pub fn take_due_lookups(&mut self, world: &World, now: Nanos) -> Vec<TagLookup> {
         if self.has_begun && self.seen == world.version() && now < self.next_at {
             return Vec::new();
         }
         self.seen = world.version();
-        let mut followed = BTreeMap::<Tag, (Nanos, BTreeSet<String>)>::new();
+        let mut followed = BTreeMap::<TrackedTag, (Nanos, BTreeSet<String>)>::new();
         for service in world.services() {
-            let Some(tag) = followed_by(service) else {
+            let Some(tag) = tracked_tag(service) else {
                 continue;
             };
             let interval_ns = service.spec.as_ref().map_or(0, |spec| spec.follow_image_ns);
@@ -160,7 +160,7 @@ impl LookupSchedule {
     pub fn handle_result(
         &mut self,
         world: &World,
-        tag: &Tag,
+        tag: &TrackedTag,
         answer: &LookupResult,
         now: Nanos,
     ) -> Vec<FollowImage> {
@@ -176,15 +176,15 @@ impl LookupSchedule {
             self.next_at = self.next_at.min(turn.at);
         }
         let services = world.services();
-        let services = services.filter(|service| followed_by(service).as_ref() == Some(tag));
+        let services = services.filter(|service| tracked_tag(service).as_ref() == Some(tag));
         services
-            .filter_map(|service| write_request_for_lookup(service, answer))
+            .filter_map(|service| image_update_request(service, answer))
             .collect()
     }
 }
 
 /// Returns a tag's next turn after a time. Turns of tags are spread evenly over the interval.
-fn next_lookup_at(tag: &Tag, interval_ns: Nanos, after: Nanos) -> Nanos {
+fn next_lookup_at(tag: &TrackedTag, interval_ns: Nanos, after: Nanos) -> Nanos {
     let interval_ns = interval_ns.max(1);
     let mut hasher = FxHasher::default();
     tag.hash(&mut hasher);
@@ -195,14 +195,14 @@ fn next_lookup_at(tag: &Tag, interval_ns: Nanos, after: Nanos) -> Nanos {
 
 /// Returns the tag that the service follows at the moment. None while it is stopped or an update of
 /// it is not complete.
-pub fn followed_by(service: &Service) -> Option<Tag> {
+pub fn tracked_tag(service: &Service) -> Option<TrackedTag> {
     let spec = service.spec.as_ref()?;
     if spec.follow_image_ns <= 0 || spec.stopped || is_updating(service) {
         return None;
     }
     let container = spec.container()?;
-    Some(Tag {
-        image: followed_tag(container)?,
+    Some(TrackedTag {
+        image: tracked_tag(container)?,
         registry_auth: container.registry_auth.clone(),
     })
 }
@@ -221,7 +221,7 @@ pub(crate) fn current_digest(service: &Service) -> Option<&str> {
     digest(&container.image)
 }
 
-fn write_request_for_lookup(service: &Service, answer: &LookupResult) -> Option<FollowImage> {
+fn image_update_request(service: &Service, answer: &LookupResult) -> Option<FollowImage> {
     let empty = FollowedImage::default();
     let last = service.followed_image.as_ref().unwrap_or(&empty);
     let (found, error) = match answer {
@@ -257,7 +257,7 @@ fn is_same_error(one: &str, other: &str) -> bool {
 
 /// Whether the tasks that are being started are those of an image that the service has followed, and
 /// no operator waits for them.
-pub fn has_caused_update(service: &Service) -> bool {
+pub fn is_auto_update_in_progress(service: &Service) -> bool {
     let last = service.followed_image.as_ref();
     last.is_some_and(|last| last.template_version == service.template_version)
 }
@@ -269,7 +269,7 @@ pub fn record_rollback(service: &mut Service, why: &str, now: Nanos) {
     let Some(digest) = digest_being_rolled_back(service).map(str::to_owned) else {
         return;
     };
-    let is_followed = has_caused_update(service);
+    let is_followed = is_auto_update_in_progress(service);
     let last = service.followed_image.get_or_insert_default();
     why.clone_into(&mut last.failure);
     if !is_followed {
@@ -286,14 +286,17 @@ fn digest_being_rolled_back(service: &Service) -> Option<&str> {
     let previous = previous.filter(|spec| spec.follow_image_ns > 0)?;
     let (from, to) = (service.spec.as_ref()?.container()?, previous.container()?);
     let left = digest(&from.image)?;
-    let is_same_tag = followed_tag(from)? == followed_tag(to)?;
+    let is_same_tag = tracked_tag(from)? == tracked_tag(to)?;
     (is_same_tag && digest(&to.image) != Some(left)).then_some(left)
 }
 
 /// Returns what an operator's update keeps of the last image that was tried. One that the service has
 /// left stays away, unless it failed by itself and the tasks now have other settings.
-pub(crate) fn preserved_image_attempt(before: &Service, after: &Service) -> Option<FollowedImage> {
-    let tag = |service: &Service| followed_tag(service.spec.as_ref()?.container()?);
+pub(crate) fn follow_status_after_update(
+    before: &Service,
+    after: &Service,
+) -> Option<FollowedImage> {
+    let tag = |service: &Service| tracked_tag(service.spec.as_ref()?.container()?);
     let last = before.followed_image.as_ref()?;
     let is_followed = after.spec.as_ref()?.follow_image_ns > 0 && tag(before) == tag(after);
     let is_digest = |service| current_digest(service) == Some(last.digest.as_str());

@@ -41,13 +41,13 @@ fn found(number: u8) -> LookupResult {
     })
 }
 
-fn tag(lab: &Lab) -> Tag {
-    followed_by(&lab.world.service("web").unwrap().clone()).unwrap()
+fn tag(lab: &Lab) -> TrackedTag {
+    tracked_tag(&lab.world.service("web").unwrap().clone()).unwrap()
 }
 
 /// Carries out what follows from an answer, and returns how many writes that were.
 fn answer(lab: &mut Lab, answer: &LookupResult) -> usize {
-    let tag = Tag {
+    let tag = TrackedTag {
         image: "r.io/web:1".to_owned(),
         registry_auth: String::new(),
     };
@@ -95,10 +95,10 @@ fn tag_lookups_are_staggered() {
         lab.put(service(&name, spec, 1));
     }
     let mut tags = LookupSchedule::default();
-    let mut asked = BTreeMap::<Tag, usize>::new();
+    let mut asked = BTreeMap::<TrackedTag, usize>::new();
     let mut minutes = vec![0; 20];
     for second in (0..1_200).step_by(2) {
-        let due = tags.due(&lab.world, lab.now + second * SECOND);
+        let due = tags.take_due_lookups(&lab.world, lab.now + second * SECOND);
         assert!(due.len() <= BEGUN_MAX);
         minutes[usize::try_from(second / 60).unwrap()] += due.len();
         for inquiry in due {
@@ -118,11 +118,11 @@ fn services_with_the_same_tag_share_a_look_up() {
     let mut lab = running(|_| {});
     let mut tags = LookupSchedule::default();
     assert!(
-        tags.due(&lab.world, lab.now).is_empty(),
+        tags.take_due_lookups(&lab.world, lab.now).is_empty(),
         "a new leader waits"
     );
     let now = lab.now + INTERVAL;
-    assert_eq!(tags.due(&lab.world, now).len(), 1);
+    assert_eq!(tags.take_due_lookups(&lab.world, now).len(), 1);
     for (name, auth) in [("twin", ""), ("other", "e30=")] {
         lab.add_service(name, 1, |spec| {
             follows(spec, "web");
@@ -130,7 +130,7 @@ fn services_with_the_same_tag_share_a_look_up() {
             container.registry_auth = auth.to_owned();
         });
     }
-    let due = tags.due(&lab.world, now);
+    let due = tags.take_due_lookups(&lab.world, now);
     assert_eq!(due.len(), 1, "{due:?}");
     assert_eq!(due[0].tag.registry_auth, "e30=", "a new one is due at once");
     assert_eq!(due[0].known, [digest_of(1)].into());
@@ -375,9 +375,9 @@ fn unresponsive_registry_is_recorded_once() {
 fn rate_limit_applies_to_the_whole_registry() {
     let mut lab = running(|_| {});
     let mut tags = LookupSchedule::default();
-    tags.due(&lab.world, lab.now);
+    tags.take_due_lookups(&lab.world, lab.now);
     let now = lab.now + INTERVAL;
-    assert_eq!(tags.due(&lab.world, now).len(), 1);
+    assert_eq!(tags.take_due_lookups(&lab.world, now).len(), 1);
     let limited = LookupResult::Limited("too many requests".to_owned(), Some(2 * INTERVAL));
     assert_eq!(
         tags.handle_result(&lab.world, &tag(&lab), &limited, now)
@@ -385,10 +385,13 @@ fn rate_limit_applies_to_the_whole_registry() {
         1
     );
     lab.add_service("other", 1, |spec| follows(spec, "other"));
-    assert!(tags.due(&lab.world, now + INTERVAL).is_empty());
+    assert!(tags.take_due_lookups(&lab.world, now + INTERVAL).is_empty());
     let next_at = tags.next_at;
     assert_eq!(next_at, now + 2 * INTERVAL, "nothing is read before");
-    assert_eq!(tags.due(&lab.world, now + 2 * INTERVAL).len(), 2);
+    assert_eq!(
+        tags.take_due_lookups(&lab.world, now + 2 * INTERVAL).len(),
+        2
+    );
 }
 
 #[test]
@@ -398,7 +401,7 @@ fn stopped_service_does_not_follow_its_tag() {
     assert_eq!(answer(&mut lab, &found(2)), 0);
     assert!(
         LookupSchedule::default()
-            .due(&lab.world, lab.now)
+            .take_due_lookups(&lab.world, lab.now)
             .is_empty()
     );
 }

@@ -10,7 +10,7 @@ use skep_proto::v1::{
 };
 
 use super::Planner;
-use super::task_records::new_status;
+use super::task_records::new_task_status;
 use crate::state::change::patch_task;
 use crate::state::{Nanos, Seed, World, update_phase};
 
@@ -23,7 +23,7 @@ const TICK_NS: Nanos = 1_000_000;
 
 /// Outcome of a simulated change.
 #[derive(Debug, Clone)]
-pub struct Forecast {
+pub struct SimulationResult {
     /// Replicated state right after the change, with the decisions committed together with it.
     pub first: World,
     /// Replicated state once everything that follows from the change has happened.
@@ -34,13 +34,13 @@ pub struct Forecast {
 
 /// Simulates `changes`, which concern the service with this id, to their
 /// end. Assumes that no task of it fails, and no node comes or goes.
-pub fn foresee(
+pub fn simulate_changes(
     world: &World,
     changes: &[Change],
     service_id: &str,
     now: Nanos,
     seed: Seed,
-) -> Forecast {
+) -> SimulationResult {
     let mut course = Simulation {
         planner: Planner::new(world),
         world: world.clone(),
@@ -80,7 +80,7 @@ pub fn foresee(
             break;
         }
     }
-    Forecast {
+    SimulationResult {
         first,
         last: course.world,
         cut_short,
@@ -135,7 +135,7 @@ impl Simulation {
                 let state = next_task_state(task, job)?;
                 Some(patch_task(TaskPatch {
                     id: task.id().to_owned(),
-                    status: Some(new_status(state, "", self.now)),
+                    status: Some(new_task_status(state, "", self.now)),
                     ..TaskPatch::default()
                 }))
             })
@@ -147,7 +147,7 @@ impl Simulation {
         let Some(service) = self.world.service(service_id) else {
             return false;
         };
-        let state = update_phase::state(service);
+        let state = update_phase::update_state(service);
         let mut tasks = self.world.tasks_of_service(service_id);
         matches!(state, Some(State::Updating | State::RollbackStarted))
             || tasks
@@ -157,7 +157,7 @@ impl Simulation {
 
 /// Whether the service's update failed between these two states.
 fn has_update_failed(before: &World, after: &World, service_id: &str) -> bool {
-    let state = |world: &World| update_phase::state(world.service(service_id)?);
+    let state = |world: &World| update_phase::update_state(world.service(service_id)?);
     let failed = [State::Paused, State::RollbackStarted, State::RollbackPaused];
     let after = state(after);
     state(before) != after && after.is_some_and(|state| failed.contains(&state))

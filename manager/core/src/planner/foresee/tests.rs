@@ -4,7 +4,7 @@ use super::*;
 use crate::planner::testing::{Lab, SECOND};
 
 /// Simulates the change that `with` makes to the spec of `web`.
-fn foreseen(lab: &Lab, with: impl FnOnce(&mut ServiceSpec), replace: bool) -> Forecast {
+fn foreseen(lab: &Lab, with: impl FnOnce(&mut ServiceSpec), replace: bool) -> SimulationResult {
     let mut copy = Lab::new(0);
     copy.world = lab.world.clone();
     copy.now = lab.now;
@@ -13,7 +13,7 @@ fn foreseen(lab: &Lab, with: impl FnOnce(&mut ServiceSpec), replace: bool) -> Fo
     let change = Change {
         change: Some(change::Change::Put(Box::new(after.into()))),
     };
-    foresee(&lab.world, &[change], "web", lab.now + SECOND, Seed(7))
+    simulate_changes(&lab.world, &[change], "web", lab.now + SECOND, Seed(7))
 }
 
 fn running(world: &World) -> Vec<(u64, String)> {
@@ -83,7 +83,7 @@ fn no_change_predicts_no_actions() {
     let mut lab = Lab::new(2);
     lab.add_service("web", 4, |_| {});
     lab.run_workers();
-    let seen = foresee(&lab.world, &[], "web", lab.now, Seed(1));
+    let seen = simulate_changes(&lab.world, &[], "web", lab.now, Seed(1));
     let ids = |w: &World| -> Vec<String> {
         w.tasks_of_service("web")
             .map(|t| t.id().to_owned())

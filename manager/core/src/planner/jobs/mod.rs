@@ -11,24 +11,24 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{JobRun, Service};
 
 use super::dirty::TimerTarget;
-use super::draft::Draft;
+use super::draft::PlanDraft;
 use super::task_records::{NewTask, slot_key};
-use super::{Planner, Reason};
+use super::{DecisionReason, Planner};
 use crate::state::service::job;
-use tally::RunTally;
+use tally::JobRunSlots;
 
 pub(super) use tally::RunsByJob;
 
 /// Task counts of one job run.
 #[derive(Debug, Clone, Copy, Default)]
-struct RunCounts {
+struct JobRunTaskCounts {
     live: u64,
     completed: u64,
     failed: u64,
 }
 
-impl RunCounts {
-    fn from_tally(tally: Option<&RunTally>) -> Self {
+impl JobRunTaskCounts {
+    fn from_run_slots(tally: Option<&JobRunSlots>) -> Self {
         tally.map_or_else(Self::default, |t| Self {
             live: t.live.len() as u64,
             completed: t.completed.len() as u64,
@@ -53,7 +53,7 @@ impl RunCounts {
 
 impl Planner {
     /// Starts a job run that is due, and advances the active ones.
-    pub(super) fn orchestrate_job(&mut self, draft: &mut Draft, service: &Arc<Service>) {
+    pub(super) fn orchestrate_job(&mut self, draft: &mut PlanDraft, service: &Arc<Service>) {
         if self.start_scheduled_run(draft, service) {
             return;
         }
@@ -63,7 +63,8 @@ impl Planner {
                 return;
             }
             let runs = self.jobs.get(service.id());
-            let count = RunCounts::from_tally(runs.and_then(|r| r.tally_for_run(iteration)));
+            let count =
+                JobRunTaskCounts::from_run_slots(runs.and_then(|r| r.slots_for_run(iteration)));
             let room = count.creatable_task_count(service);
             if room > 0 {
                 self.create_run_tasks(draft, service, iteration, room);
@@ -75,10 +76,10 @@ impl Planner {
 
     /// Starts a scheduled run that is due, or sets the timer
     /// for the next one. Returns whether the service changed.
-    fn start_scheduled_run(&mut self, draft: &mut Draft, service: &Arc<Service>) -> bool {
+    fn start_scheduled_run(&mut self, draft: &mut PlanDraft, service: &Arc<Service>) -> bool {
         let mut changed = (**service).clone();
-        if let Some(fired) = job::fire(&mut changed, draft.now) {
-            draft.reasons.push(Reason::Run {
+        if let Some(fired) = job::trigger_if_due(&mut changed, draft.now) {
+            draft.reasons.push(DecisionReason::Run {
                 service: service.name().to_owned(),
                 iteration: changed.job_status.map_or(0, |j| j.iteration),
                 what: match fired {
@@ -106,7 +107,7 @@ impl Planner {
     /// Creates tasks in the lowest slots that have had none in this job run.
     fn create_run_tasks(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Arc<Service>,
         iteration: u64,
         room: u64,
@@ -116,8 +117,8 @@ impl Planner {
         }
         let total = service.spec.as_ref().map_or(0, |s| s.total_completions());
         let runs = self.jobs.get(service.id());
-        let tally = runs.and_then(|r| r.tally_for_run(iteration));
-        let free = (tally.map_or(1, RunTally::first_free_slot)..=total)
+        let tally = runs.and_then(|r| r.slots_for_run(iteration));
+        let free = (tally.map_or(1, JobRunSlots::first_free_slot)..=total)
             .map(|slot| slot_key(service.id(), slot))
             .filter(|key| tally.is_none_or(|t| t.is_slot_free(key)))
             .take(usize::try_from(room).unwrap_or(usize::MAX));
@@ -133,15 +134,15 @@ impl Planner {
     /// Records that a job run has ended, or that it continues after all.
     fn record_run_outcome(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service_id: &str,
         iteration: u64,
-        count: RunCounts,
+        count: JobRunTaskCounts,
     ) {
         let Some(service) = draft.service(service_id) else {
             return;
         };
-        let Some(run) = job::run(&service, iteration) else {
+        let Some(run) = job::find_run(&service, iteration) else {
             return;
         };
         let over = count.live == 0;
@@ -161,7 +162,7 @@ impl Planner {
             return;
         }
         if over {
-            draft.reasons.push(Reason::Run {
+            draft.reasons.push(DecisionReason::Run {
                 service: service.name().to_owned(),
                 iteration,
                 what: if new.succeeded { "completed" } else { "failed" },

@@ -7,13 +7,13 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{RestartCondition, RestartPolicy, Service, Task, TaskState};
 
 use super::tally::SlotRunState;
-use crate::planner::draft::Draft;
+use crate::planner::draft::PlanDraft;
 use crate::planner::fit::should_slot_have_task;
-use crate::planner::reap::is_obsolete;
+use crate::planner::reap::is_task_record_obsolete;
 use crate::planner::restart_policy::{self, may_restart, plan_restart};
 use crate::planner::settings::effective_history_limit;
 use crate::planner::task_records::{NewTask, exited_without_stop_request, is_finished};
-use crate::planner::{Because, Planner, restart};
+use crate::planner::{Planner, TaskActionCause, restart};
 use crate::state::service::job;
 use crate::state::{Nanos, SlotKey};
 
@@ -33,7 +33,7 @@ pub(crate) fn may_retry(service: &Service, last: &Task, now: Nanos) -> bool {
 }
 
 /// Returns the slot's task records by job run, oldest first, without those that are to be removed.
-fn group_tasks_by_run(draft: &Draft, key: &SlotKey) -> BTreeMap<u64, Vec<Arc<Task>>> {
+fn group_tasks_by_run(draft: &PlanDraft, key: &SlotKey) -> BTreeMap<u64, Vec<Arc<Task>>> {
     let mut runs: BTreeMap<u64, Vec<Arc<Task>>> = BTreeMap::new();
     for task in draft.slot_tasks(key) {
         if task.desired() != TaskState::Remove {
@@ -43,7 +43,7 @@ fn group_tasks_by_run(draft: &Draft, key: &SlotKey) -> BTreeMap<u64, Vec<Arc<Tas
     runs
 }
 
-fn is_complete(tasks: &[Arc<Task>]) -> bool {
+fn has_completed_task(tasks: &[Arc<Task>]) -> bool {
     tasks.iter().any(|t| t.state() == TaskState::Complete)
 }
 
@@ -51,14 +51,14 @@ impl Planner {
     /// Evaluates one slot of a job.
     pub(in crate::planner) fn reconcile_job_slot(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Arc<Service>,
         key: &SlotKey,
     ) {
         let active = job::active_runs(service);
         for (iteration, tasks) in group_tasks_by_run(draft, key) {
-            let goes_on = active.contains(&iteration) && !is_complete(&tasks);
-            for task in tasks.iter().filter(|t| t.wants_to_run()) {
+            let goes_on = active.contains(&iteration) && !has_completed_task(&tasks);
+            for task in tasks.iter().filter(|t| t.should_run()) {
                 self.end_job_task(draft, service, task, goes_on);
             }
         }
@@ -71,7 +71,13 @@ impl Planner {
     }
 
     /// Stops a job's task that ended, lost its node, or belongs to a finished run.
-    fn end_job_task(&mut self, draft: &mut Draft, service: &Service, task: &Task, goes_on: bool) {
+    fn end_job_task(
+        &mut self,
+        draft: &mut PlanDraft,
+        service: &Service,
+        task: &Task,
+        goes_on: bool,
+    ) {
         if task.state() == TaskState::Complete {
             return;
         }
@@ -80,16 +86,16 @@ impl Planner {
             // if it had never been requested.
             let scheduled = service.spec.as_ref().is_some_and(|s| s.schedule.is_some());
             let (desired, because) = match (service.is_stopped(), scheduled) {
-                (true, _) => (TaskState::Shutdown, Because::Stopped),
-                (false, true) => (TaskState::Shutdown, Because::RunOver),
-                (false, false) => (TaskState::Remove, Because::RunOver),
+                (true, _) => (TaskState::Shutdown, TaskActionCause::Stopped),
+                (false, true) => (TaskState::Shutdown, TaskActionCause::RunOver),
+                (false, false) => (TaskState::Remove, TaskActionCause::RunOver),
             };
             self.stop_task(draft, task, desired, because);
             return;
         }
         if task.state() < TaskState::Assigned && task.template_version != service.template_version {
             // The task has not begun, and the new task template may not need what it waits for.
-            self.stop_task(draft, task, TaskState::Remove, Because::Update);
+            self.stop_task(draft, task, TaskState::Remove, TaskActionCause::Update);
             return;
         }
         let node = draft.world.node(&task.node_id).cloned();
@@ -102,7 +108,7 @@ impl Planner {
     /// Creates the slot's next task in a job run, if the run needs one.
     fn create_next_job_task(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Arc<Service>,
         key: &SlotKey,
         iteration: u64,
@@ -110,7 +116,7 @@ impl Planner {
         let tasks = group_tasks_by_run(draft, key)
             .remove(&iteration)
             .unwrap_or_default();
-        if is_complete(&tasks)
+        if has_completed_task(&tasks)
             || tasks.iter().any(|t| t.is_live())
             || !should_slot_have_task(&draft.world, service, key)
             || service.current_template().is_none()
@@ -135,7 +141,7 @@ impl Planner {
                 );
                 new.desired = TaskState::Ready;
                 if by_itself {
-                    new.because = Because::Ended(last.state());
+                    new.because = TaskActionCause::Ended(last.state());
                 }
             }
         }
@@ -143,11 +149,12 @@ impl Planner {
     }
 
     /// Deletes task records that neither a job run's result nor the history of attempts needs.
-    fn reap_job_tasks(&mut self, draft: &mut Draft, service: &Service, key: &SlotKey) {
+    fn reap_job_tasks(&mut self, draft: &mut PlanDraft, service: &Service, key: &SlotKey) {
         let mut kept: BTreeMap<u64, Vec<Arc<Task>>> = BTreeMap::new();
         for task in draft.slot_tasks(key) {
-            let run_gone = is_finished(&task) && job::run(service, task.job_iteration).is_none();
-            if is_obsolete(&draft.world, &task) || run_gone {
+            let run_gone =
+                is_finished(&task) && job::find_run(service, task.job_iteration).is_none();
+            if is_task_record_obsolete(&draft.world, &task) || run_gone {
                 self.delete_task_record(draft, &task);
             } else {
                 kept.entry(task.job_iteration).or_default().push(task);
@@ -161,7 +168,7 @@ impl Planner {
             for task in tasks {
                 // Without the record of the completed task, the slot would run again.
                 let needed = task.state() == TaskState::Complete;
-                if excess > 0 && is_finished(&task) && !task.wants_to_run() && !needed {
+                if excess > 0 && is_finished(&task) && !task.should_run() && !needed {
                     self.delete_task_record(draft, &task);
                     excess -= 1;
                 }
@@ -172,14 +179,14 @@ impl Planner {
     /// Updates the state of the slot in each run of the job.
     fn update_run_states(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Service,
         active: &BTreeSet<u64>,
         key: &SlotKey,
     ) {
         let standing = |iteration: &u64, tasks: &[Arc<Task>]| {
             let last = tasks.last();
-            if is_complete(tasks) {
+            if has_completed_task(tasks) {
                 SlotRunState::Completed
             } else if tasks.iter().any(|t| t.is_live()) {
                 SlotRunState::Live

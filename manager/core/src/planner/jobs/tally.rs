@@ -22,14 +22,14 @@ pub(in crate::planner) enum SlotRunState {
 
 /// Slots of one job run, by state.
 #[derive(Debug, Default)]
-pub(in crate::planner) struct RunTally {
+pub(in crate::planner) struct JobRunSlots {
     pub live: BTreeSet<SlotKey>,
     pub completed: BTreeSet<SlotKey>,
     pub failed: BTreeSet<SlotKey>,
     gone: BTreeSet<SlotKey>,
 }
 
-impl RunTally {
+impl JobRunSlots {
     fn slots_in_state(&mut self, standing: SlotRunState) -> &mut BTreeSet<SlotKey> {
         match standing {
             SlotRunState::Live => &mut self.live,
@@ -71,7 +71,7 @@ impl RunTally {
 #[derive(Debug, Default)]
 pub(in crate::planner) struct JobRuns {
     slots: BTreeMap<SlotKey, BTreeMap<u64, SlotRunState>>,
-    runs: BTreeMap<u64, RunTally>,
+    runs: BTreeMap<u64, JobRunSlots>,
 }
 
 /// Runs of all jobs, by service id.
@@ -102,7 +102,7 @@ impl JobRuns {
         !same
     }
 
-    pub fn tally_for_run(&self, iteration: u64) -> Option<&RunTally> {
+    pub fn slots_for_run(&self, iteration: u64) -> Option<&JobRunSlots> {
         self.runs.get(&iteration)
     }
 }
@@ -118,7 +118,7 @@ mod tests {
         let mut first = |slot: u64, standing: Option<SlotRunState>| {
             let new = standing.map(|standing| (1, standing));
             runs.set_slot_states(&slot_key("mail", slot), new.into_iter().collect());
-            runs.tally_for_run(1).map(RunTally::first_free_slot)
+            runs.slots_for_run(1).map(JobRunSlots::first_free_slot)
         };
         assert_eq!(first(1, Some(SlotRunState::Live)), Some(2));
         assert_eq!(first(2, Some(SlotRunState::Failed)), Some(3));

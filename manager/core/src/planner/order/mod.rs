@@ -9,14 +9,14 @@ mod census;
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::id::{ServiceId, TaskId};
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Condition, Dependency, Service, Task, TaskState};
 
 use super::dirty::TimerTarget;
-use super::draft::Draft;
-use super::task_records::new_status;
-use super::{Planner, Reason};
+use super::draft::PlanDraft;
+use super::task_records::new_task_status;
+use super::{DecisionReason, Planner};
 use crate::state::{Nanos, SECOND_NS, World};
 use census::ServiceTaskCounts;
 
@@ -45,7 +45,7 @@ struct DependencyGate {
 
 /// Dependencies between services, and the gates that enforce them.
 #[derive(Debug, Default)]
-pub(super) struct StartOrder {
+pub(super) struct DependencyTracker {
     gates: BTreeMap<ServiceId, DependencyGate>,
     /// Ids of the services that depend on a service, by its name.
     waiters: BTreeMap<String, BTreeSet<ServiceId>>,
@@ -62,7 +62,7 @@ pub(super) struct StartOrder {
     pub looks: usize,
 }
 
-impl StartOrder {
+impl DependencyTracker {
     /// Handles a service that was created, changed or removed. Returns the tasks
     /// that need not wait any more, because the service has no dependencies left.
     pub fn handle_service_change(&mut self, world: &World, service_id: &str) -> BTreeSet<TaskId> {
@@ -292,7 +292,7 @@ pub fn has_waiting_dependents(world: &World, service: &Service) -> bool {
 
 impl Planner {
     /// Checks the dependencies of one marked service; returns `false` when none is left.
-    pub(super) fn check_next_dependency_gate(&mut self, draft: &mut Draft) -> bool {
+    pub(super) fn check_next_dependency_gate(&mut self, draft: &mut PlanDraft) -> bool {
         while let Some(id) = self.dirty.gates.pop_first() {
             self.order.mark_gate_dirty(&id);
         }
@@ -340,7 +340,7 @@ impl Planner {
             }
         }
         if heard > 0 && news && !open {
-            draft.reasons.push(Reason::Held {
+            draft.reasons.push(DecisionReason::Held {
                 service: service.name().to_owned(),
                 tasks: heard,
                 message,
@@ -350,7 +350,7 @@ impl Planner {
     }
 
     /// Updates the start order after a service was created, changed or removed.
-    pub(super) fn update_start_order(&mut self, draft: &mut Draft, service_id: &str) {
+    pub(super) fn update_start_order(&mut self, draft: &mut PlanDraft, service_id: &str) {
         self.dirty
             .cancel_timer(&TimerTarget::Gate(service_id.into()));
         for id in self.order.handle_service_change(&draft.world, service_id) {
@@ -363,7 +363,7 @@ impl Planner {
         }
     }
 
-    fn set_waiting_message(&mut self, draft: &mut Draft, task: &Task, message: &str) {
+    fn set_waiting_message(&mut self, draft: &mut PlanDraft, task: &Task, message: &str) {
         let mut status = task.status.clone().unwrap_or_default();
         // The dependency timeout counts from the time at which the task began to wait.
         if !status.message.starts_with(WAITING) {
@@ -375,7 +375,12 @@ impl Planner {
     }
 
     /// Fails the tasks whose dependency timeout is over.
-    fn fail_timed_out_tasks(&mut self, draft: &mut Draft, service_id: &str, unmet: &[&Dependency]) {
+    fn fail_timed_out_tasks(
+        &mut self,
+        draft: &mut PlanDraft,
+        service_id: &str,
+        unmet: &[&Dependency],
+    ) {
         let limits = unmet.iter().filter(|d| d.timeout_ns > 0);
         let Some(first) = limits.min_by_key(|d| d.timeout_ns) else {
             return;
@@ -396,7 +401,7 @@ impl Planner {
                     .set_timer(at, TimerTarget::Gate(service_id.into()));
                 return;
             }
-            let mut status = new_status(TaskState::Failed, GAVE_UP, draft.now);
+            let mut status = new_task_status(TaskState::Failed, GAVE_UP, draft.now);
             status.error.clone_from(&error);
             self.patch_task(draft, &task_id, |patch| patch.status = Some(status));
             self.order.recount_task(&draft.world, service_id, &task_id);

@@ -8,16 +8,16 @@ use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::Service;
 
-use super::{is_uneven, mark, moves};
+use super::{is_service_imbalanced, mark_task_for_move, plan_moves};
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
-use crate::planner::draft::Draft;
+use crate::planner::draft::PlanDraft;
 use crate::planner::settings::rebalance_settings;
 use crate::state::cluster::REBALANCE_COOL_DOWN_NS_DEFAULT;
 use crate::state::{Nanos, World, update_phase};
 
 /// Returns when a node last came or went, or the service last got a task.
-fn last_change_at(world: &World, service: &Service) -> Nanos {
+fn last_topology_change_at(world: &World, service: &Service) -> Nanos {
     let statuses = world.nodes().filter_map(|n| n.status.as_ref());
     let tasks = world.tasks_of_service(service.id());
     let created = tasks.map(|t| t.meta().created_at_ns);
@@ -30,7 +30,7 @@ fn last_change_at(world: &World, service: &Service) -> Nanos {
 
 impl Planner {
     /// Marks every service's tasks as possibly unevenly spread, after a node came, went or changed.
-    pub(in crate::planner) fn mark_all_for_rebalance(&mut self, draft: &Draft) {
+    pub(in crate::planner) fn mark_all_for_rebalance(&mut self, draft: &PlanDraft) {
         if rebalance_settings(draft.world.cluster().map(AsRef::as_ref)).is_some() {
             let ids = || draft.world.services().map(|s| ServiceId::from(s.id()));
             self.uneven.extend(ids());
@@ -48,7 +48,11 @@ impl Planner {
     }
 
     /// Rebalances a service whose tasks may be unevenly spread, once its cool-down is over.
-    pub(in crate::planner) fn rebalance_service(&mut self, draft: &mut Draft, service: &Service) {
+    pub(in crate::planner) fn rebalance_service(
+        &mut self,
+        draft: &mut PlanDraft,
+        service: &Service,
+    ) {
         if !self.uneven.contains(service.id()) {
             return;
         }
@@ -67,24 +71,24 @@ impl Planner {
         if !settled || updating {
             return;
         }
-        if !is_uneven(&draft.world, service) {
+        if !is_service_imbalanced(&draft.world, service) {
             self.uneven.remove(service.id());
             return;
         }
         let cool_down = config.cool_down_ns;
         let cool_down = cool_down.unwrap_or(REBALANCE_COOL_DOWN_NS_DEFAULT).max(0);
-        let due = last_change_at(&draft.world, service).saturating_add(cool_down);
+        let due = last_topology_change_at(&draft.world, service).saturating_add(cool_down);
         if due > draft.now {
             let id = ServiceId::from(service.id());
             self.dirty.set_timer(due, TimerTarget::Service(id));
             return;
         }
-        let found = moves(&draft.world, service, config.max_moves.max(1), draft.now);
+        let found = plan_moves(&draft.world, service, config.max_moves.max(1), draft.now);
         if found.is_empty() {
             self.crowded.insert(service.id().into());
         }
         for one in found {
-            self.observe(&draft.patch_task(mark(service, &one, draft.now)));
+            self.observe(&draft.patch_task(mark_task_for_move(service, &one, draft.now)));
         }
     }
 }

@@ -14,10 +14,10 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, PlacementStrategy, Service, Task, TaskPatch, TaskState, Verdict};
 
 use super::depart::eviction_reason;
-use super::fit::filter::Requirements;
+use super::fit::filter::TaskRequirements;
 use super::fit::label::TopologyLabel;
 use super::fit::networks::requirements_with_encryption;
-use super::fit::usage::Usage;
+use super::fit::usage::ClusterUsage;
 use super::lookup::{current_placement, is_active_node};
 use crate::state::service::has_local_data;
 use crate::state::{Nanos, SlotKey, World, update_phase};
@@ -29,7 +29,7 @@ pub const MOVES_MAX: u64 = 1_000;
 
 /// Proposed move of one task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Move {
+pub struct TaskMove {
     /// Id of the task.
     pub task: String,
     /// Name of the task, such as `web.3`.
@@ -43,7 +43,7 @@ pub struct Move {
 }
 
 /// Returns why rebalancing moves no task of the service, now or ever.
-pub fn obstacle(world: &World, service: &Service) -> Option<String> {
+pub fn rebalance_blocker(world: &World, service: &Service) -> Option<String> {
     let spec = service.spec.as_ref()?;
     let own = current_placement(service).map(|p| p.strategy());
     let own = own.filter(|own| *own != PlacementStrategy::Unspecified);
@@ -69,8 +69,8 @@ pub fn obstacle(world: &World, service: &Service) -> Option<String> {
 
 /// Returns moves for the tasks of `service` that should be on other nodes, at most `most` of
 /// them; 0 means as many as needed, up to [`MOVES_MAX`]. Empty when there is an [`obstacle`].
-pub fn moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<Move> {
-    if obstacle(world, service).is_some() {
+pub fn plan_moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<TaskMove> {
+    if rebalance_blocker(world, service).is_some() {
         return Vec::new();
     }
     let most = match most {
@@ -80,7 +80,7 @@ pub fn moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<Mov
     let wants = requirements_with_encryption(world, service, service.template_version);
     let mut floor = TaskDistribution::new(world, service, &wants);
     // Planned moves take resources, too.
-    let mut usage = Usage::default();
+    let mut usage = ClusterUsage::default();
     let mut known: BTreeSet<String> = BTreeSet::new();
     let mut found = Vec::new();
     while u64::try_from(found.len()).unwrap_or(u64::MAX) < most {
@@ -108,7 +108,7 @@ pub fn moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<Mov
         let Some(task) = floor.move_newest_task(from, to) else {
             break;
         };
-        found.push(Move {
+        found.push(TaskMove {
             task: task.id().to_owned(),
             name: task.short_name(),
             from: node_display_name(&source),
@@ -122,7 +122,7 @@ pub fn moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<Mov
 }
 
 /// Returns the patch that marks a task to be moved.
-pub fn mark(service: &Service, one: &Move, now: Nanos) -> TaskPatch {
+pub fn mark_task_for_move(service: &Service, one: &TaskMove, now: Nanos) -> TaskPatch {
     let (from, to) = one.counts;
     TaskPatch {
         id: one.task.clone(),
@@ -141,14 +141,19 @@ pub fn mark(service: &Service, one: &Move, now: Nanos) -> TaskPatch {
 }
 
 /// Whether tasks would be placed elsewhere today, regardless of free resources.
-fn is_uneven(world: &World, service: &Service) -> bool {
-    let wants = Requirements::new(service, service.template_version);
-    obstacle(world, service).is_none()
+fn is_service_imbalanced(world: &World, service: &Service) -> bool {
+    let wants = TaskRequirements::new(service, service.template_version);
+    rebalance_blocker(world, service).is_none()
         && most_uneven_pair(&TaskDistribution::new(world, service, &wants).seats).is_some()
 }
 
 /// Returns `task` as it would be on `target`.
-fn simulate_task_on_node(task: &Task, target: &Node, wants: &Requirements, number: usize) -> Task {
+fn simulate_task_on_node(
+    task: &Task,
+    target: &Node,
+    wants: &TaskRequirements,
+    number: usize,
+) -> Task {
     let mut planned = task.clone();
     planned.meta.get_or_insert_default().id = format!("planned{number}");
     planned.node_id = target.id().to_owned();
@@ -166,7 +171,7 @@ struct TaskDistribution {
 }
 
 impl TaskDistribution {
-    fn new(world: &World, service: &Service, wants: &Requirements) -> Self {
+    fn new(world: &World, service: &Service, wants: &TaskRequirements) -> Self {
         let takes = |node: &&Arc<Node>| {
             is_active_node(node)
                 && node.engine_error().is_none()

@@ -3,7 +3,7 @@
 
 use skep_proto::v1::Scaling;
 
-use super::Figures;
+use super::ServiceLoadMetrics;
 use crate::state::service::scaling::{SCALE_IDLE_NS_DEFAULT, SCALE_WAKE_TIMEOUT_NS_DEFAULT};
 use crate::state::{Nanos, SECOND_NS};
 use crate::text::format_duration;
@@ -54,10 +54,10 @@ struct ScaleToZeroState {
 
 impl IdleTracker {
     /// Returns why the service may be closed; `None` while it may be in use, or has no task.
-    pub fn idle_reason(
+    pub fn scale_to_zero_reason(
         &mut self,
         rule: &Scaling,
-        figures: &Figures,
+        figures: &ServiceLoadMetrics,
         current: u64,
         at: Nanos,
     ) -> Option<String> {

@@ -2,7 +2,7 @@
 
 use skep_proto::v1::{Scaling, ServiceSpec};
 
-use crate::state::service::scaling::{cpu_base, memory_base};
+use crate::state::service::scaling::{cpu_utilization_baseline, memory_utilization_baseline};
 
 /// Relative deviation from the target that is tolerated without scaling.
 const TOLERANCE: f64 = 0.1;
@@ -13,9 +13,9 @@ const FULL_RATIO: f64 = 1.5;
 
 /// Current resource use of a service.
 #[derive(Debug, Clone, Default)]
-pub struct Figures {
+pub struct ServiceLoadMetrics {
     /// Resource use of each replica that has a task.
-    pub tasks: Vec<TaskFigures>,
+    pub tasks: Vec<TaskLoadMetrics>,
     /// Open connections to all tasks together; `None`: unknown.
     pub connections: Option<f64>,
     /// New connections per second to all tasks together, as far as known.
@@ -26,7 +26,7 @@ pub struct Figures {
 
 /// Current resource use of a task.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct TaskFigures {
+pub struct TaskLoadMetrics {
     /// Whether the task runs and, with a health check, is healthy.
     pub is_ready: bool,
     /// Whether the task still waits for placement on a node.
@@ -50,16 +50,16 @@ pub struct ReplicaProposal {
 pub fn highest_proposal(
     rule: &Scaling,
     spec: &ServiceSpec,
-    figures: &Figures,
+    figures: &ServiceLoadMetrics,
     current: u64,
 ) -> Option<ReplicaProposal> {
     let spec = spec.task.as_ref();
     let cpu = propose_from_utilization("CPU", rule.cpu_percent, figures, current, |task| {
-        usage_ratio(task.nano_cpus?, cpu_base(spec))
+        usage_ratio(task.nano_cpus?, cpu_utilization_baseline(spec))
     });
     let memory =
         propose_from_utilization("memory", rule.memory_percent, figures, current, |task| {
-            usage_ratio(task.memory_bytes?, memory_base(spec)?)
+            usage_ratio(task.memory_bytes?, memory_utilization_baseline(spec)?)
         });
     let connections = figures.connections.filter(|_| rule.connections > 0);
     let connections = connections.map(|open| {
@@ -101,9 +101,9 @@ pub fn highest_proposal(
 fn propose_from_utilization(
     name: &str,
     target_percent: u32,
-    figures: &Figures,
+    figures: &ServiceLoadMetrics,
     current: u64,
-    used: impl Fn(&TaskFigures) -> Option<f64>,
+    used: impl Fn(&TaskLoadMetrics) -> Option<f64>,
 ) -> Option<ReplicaProposal> {
     if target_percent == 0 {
         return None;

@@ -33,14 +33,14 @@ use measure::ReplicaProposal;
 use window::StabilisationWindow;
 
 pub use idle::{ConnectionActivity, ScaleToZeroStep};
-pub use measure::{Figures, TaskFigures};
+pub use measure::{ServiceLoadMetrics, TaskLoadMetrics};
 
 /// Maximum replicas that one decision adds to a small service; a larger one may double.
 const STEP_MIN: u64 = 4;
 
 /// A change of a service's number of replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
+pub struct ScalingDecision {
     /// New number of replicas.
     pub replicas: u64,
     /// Metric that asks for it, as a clause such as `CPU use is 91%, target 70%`.
@@ -75,19 +75,19 @@ impl Scaler {
     pub fn decide(
         &mut self,
         service: &Service,
-        figures: &Figures,
+        figures: &ServiceLoadMetrics,
         at: Nanos,
         clock: Nanos,
-    ) -> Option<Change> {
+    ) -> Option<ScalingDecision> {
         let spec = service.spec.as_ref()?;
         let rule = spec.scaling.as_ref().filter(|_| !spec.stopped)?;
         let current = spec.replicas();
         let peak = peaks::active_scheduled_minimum(rule, clock);
         let min = peak.map_or(rule.min, |peak| peak.min.max(rule.min));
-        let idle = self.idle.idle_reason(rule, figures, current, at);
+        let idle = self.idle.scale_to_zero_reason(rule, figures, current, at);
         if let Some(cause) = idle.filter(|_| min == 0 && !is_updating(service)) {
             self.idle.begin_scale_to_zero(cause.clone(), at);
-            return Some(Change { replicas: 0, cause });
+            return Some(ScalingDecision { replicas: 0, cause });
         }
         // Only the idle rule above may remove the last task.
         let min = min.max(current.min(1));
@@ -103,7 +103,7 @@ impl Scaler {
                     rule.min, rule.max
                 ),
             };
-            return Some(Change {
+            return Some(ScalingDecision {
                 replicas: current.clamp(min, max),
                 cause,
             });
@@ -125,7 +125,7 @@ impl Scaler {
             let step = current.max(STEP_MIN);
             let replicas = replicas.min(current.saturating_add(step));
             self.turns.record_change(at, window_ns, true);
-            return Some(Change { replicas, cause });
+            return Some(ScalingDecision { replicas, cause });
         }
         if is_updating(service) || !self.turns.may_scale_down(at, window_ns) {
             return None;
@@ -136,6 +136,6 @@ impl Scaler {
             return None;
         }
         self.turns.record_change(at, window_ns, false);
-        Some(Change { replicas, cause })
+        Some(ScalingDecision { replicas, cause })
     }
 }

@@ -2,7 +2,7 @@
 
 use skep_proto::v1::{ScalePeak, Scaling};
 
-use crate::state::service::cron::Timetable;
+use crate::state::service::cron::CronSchedule;
 use crate::state::{Nanos, SECOND_NS};
 
 /// How far back the search for the last due time goes. Over a week, for schedules by weekday.
@@ -13,7 +13,7 @@ const STEP_NS: Nanos = 60 * SECOND_NS;
 /// Returns the scheduled minimum in force at `now`, which is the one that was due last.
 pub fn active_scheduled_minimum(rule: &Scaling, now: Nanos) -> Option<&ScalePeak> {
     let begun = |peak: &ScalePeak| {
-        let timetable = Timetable::parse(&peak.cron, &peak.timezone).ok()?;
+        let timetable = CronSchedule::parse(&peak.cron, &peak.timezone).ok()?;
         last_due_time(|after| timetable.next(after), now)
     };
     let peaks = rule.peaks.iter();
@@ -81,7 +81,7 @@ mod tests {
             ),
             ("0 8 1 2 *", monday + 365 * 24 * HOUR, None),
         ] {
-            let timetable = Timetable::parse(cron, "").unwrap();
+            let timetable = CronSchedule::parse(cron, "").unwrap();
             let steps = Cell::new(0);
             let next = |after| {
                 steps.set(steps.get() + 1);

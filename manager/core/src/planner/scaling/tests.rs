@@ -4,7 +4,10 @@ use skep_proto::v1::{
     Service, ServiceSpec, TaskSpec, UpdateStatus, service_spec::Mode,
 };
 
-use super::{Change, ConnectionActivity, Figures, ScaleToZeroStep, Scaler, TaskFigures};
+use super::{
+    ConnectionActivity, ScaleToZeroStep, Scaler, ScalingDecision, ServiceLoadMetrics,
+    TaskLoadMetrics,
+};
 use crate::state::Nanos;
 
 const SECOND: Nanos = 1_000_000_000;
@@ -41,29 +44,29 @@ fn cpu_rule() -> Scaling {
     }
 }
 
-fn task(percent: i64) -> TaskFigures {
-    TaskFigures {
+fn task(percent: i64) -> TaskLoadMetrics {
+    TaskLoadMetrics {
         is_ready: true,
         nano_cpus: Some(CPU / 2 * percent / 100),
         memory_bytes: Some(percent),
-        ..TaskFigures::default()
+        ..TaskLoadMetrics::default()
     }
 }
 
-fn figures(percents: &[i64]) -> Figures {
-    Figures {
+fn figures(percents: &[i64]) -> ServiceLoadMetrics {
+    ServiceLoadMetrics {
         tasks: percents.iter().map(|percent| task(*percent)).collect(),
-        ..Figures::default()
+        ..ServiceLoadMetrics::default()
     }
 }
 
 /// Returns the decision of a new leader's scaler.
-fn at_once(service: &Service, figures: &Figures) -> Option<Change> {
+fn at_once(service: &Service, figures: &ServiceLoadMetrics) -> Option<ScalingDecision> {
     Scaler::default().decide(service, figures, 0, 0)
 }
 
 /// Returns the decision of a scaler that has seen the same figures for ten minutes.
-fn settled(service: &Service, figures: &Figures) -> Option<u64> {
+fn settled(service: &Service, figures: &ServiceLoadMetrics) -> Option<u64> {
     let mut scaler = Scaler::default();
     scaler.decide(service, figures, 0, 0);
     let change = scaler.decide(service, figures, 600 * SECOND, 0);
@@ -103,7 +106,7 @@ fn missing_metrics_dampen_scaling() {
     some.tasks[3].nano_cpus = None;
     some.tasks[2].nano_cpus = None;
     assert_eq!(settled(&four, &some), Some(3), "the other two may be busy");
-    assert_eq!(settled(&four, &Figures::default()), None);
+    assert_eq!(settled(&four, &ServiceLoadMetrics::default()), None);
 }
 
 #[test]
@@ -140,9 +143,9 @@ fn unknown_metric_keeps_replica_count() {
 #[test]
 fn unscheduled_tasks_block_scale_up() {
     let mut load = figures(&[100, 100, 100, 100]);
-    load.tasks.push(TaskFigures {
+    load.tasks.push(TaskLoadMetrics {
         waits_for_node: true,
-        ..TaskFigures::default()
+        ..TaskLoadMetrics::default()
     });
     assert_eq!(at_once(&service(5, cpu_rule()), &load), None);
 }
@@ -167,7 +170,7 @@ fn replicas_hold_during_window_and_updates() {
 
 #[test]
 fn limits_and_peaks_apply_regardless_of_load() {
-    let nothing = Figures::default();
+    let nothing = ServiceLoadMetrics::default();
     let change = at_once(&service(30, cpu_rule()), &nothing).unwrap();
     assert_eq!(change.replicas, 20);
     let peak = |cron: &str, min| ScalePeak {
@@ -204,7 +207,7 @@ fn scales_to_zero_after_idle_timeout() {
     let mut scaler = Scaler::default();
     let three = service(3, from_zero());
     let mut load = figures(&[50, 50, 50]);
-    let mut at = |second: i64, load: &Figures| {
+    let mut at = |second: i64, load: &ServiceLoadMetrics| {
         let change = scaler.decide(&three, load, second * SECOND, 0);
         change.map(|change| (change.replicas, change.cause))
     };
@@ -284,9 +287,9 @@ fn other_metrics_never_scale_to_or_from_zero() {
     let mut idle = figures(&[1, 1]);
     idle.connections = Some(4.0);
     assert_eq!(settled(&service(2, from_zero()), &idle), Some(1));
-    let none = Figures {
+    let none = ServiceLoadMetrics {
         connections: Some(0.0),
-        ..Figures::default()
+        ..ServiceLoadMetrics::default()
     };
     assert_eq!(settled(&service(0, from_zero()), &none), None);
     let by_query = Scaling {
@@ -296,7 +299,7 @@ fn other_metrics_never_scale_to_or_from_zero() {
         }),
         ..from_zero()
     };
-    let asked = Figures {
+    let asked = ServiceLoadMetrics {
         prometheus: Some(15.0),
         ..none.clone()
     };
@@ -398,8 +401,8 @@ proptest! {
         prometheus in proptest::option::of(any::<f64>()),
     ) {
         let rule = Scaling { connections: 10, memory_percent: 10, ..cpu_rule() };
-        let tasks = cpus.iter().map(|cpu| TaskFigures { is_ready: true, nano_cpus: *cpu, memory_bytes: *cpu, ..TaskFigures::default() });
-        let figures = Figures { tasks: tasks.collect(), connections, new_connections: 0.0, prometheus };
+        let tasks = cpus.iter().map(|cpu| TaskLoadMetrics { is_ready: true, nano_cpus: *cpu, memory_bytes: *cpu, ..TaskLoadMetrics::default() });
+        let figures = ServiceLoadMetrics { tasks: tasks.collect(), connections, new_connections: 0.0, prometheus };
         if let Some(change) = at_once(&service(current, rule), &figures) {
             prop_assert!((2..=20).contains(&change.replicas), "{change:?}");
         }

@@ -20,17 +20,17 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Service, Task, TaskPatch, TaskState, Verdict};
 
-use super::draft::Draft;
-use super::fit::filter::{RefusalReason, Requirements};
+use super::draft::PlanDraft;
+use super::fit::filter::{RefusalReason, TaskRequirements};
 use super::fit::locality::{
     AllowedNodes, allowed_nodes, best_node_without_stale_copy, may_stay_on_drained_node,
     unplaceable_verdict,
 };
 use super::fit::networks::address_in_use_verdict;
-use super::fit::verdict::{RefusalTally, is_same_verdict};
-use super::task_records::new_status;
-use super::{Planner, Reason};
-use crate::state::{Applied, Changed, Nanos, SlotKey};
+use super::fit::verdict::{RejectionCounts, is_same_verdict};
+use super::task_records::new_task_status;
+use super::{DecisionReason, Planner};
+use crate::state::{AppliedTransaction, Nanos, ObjectChange, SlotKey};
 use crate::text::node_display_name;
 use queue::ReservationOwner;
 
@@ -41,7 +41,7 @@ pub(super) use queue::{PendingQueue, TaskGroup};
 
 /// Score of a node for a task; the lowest is best.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Score {
+struct NodeScore {
     /// Recent failures of the template's tasks on the node.
     failures: usize,
     /// Number of preferred affinities that the node would not meet.
@@ -58,12 +58,12 @@ struct Score {
 #[derive(Debug)]
 pub(super) struct CachedRequirements {
     service: Arc<Service>,
-    wants: Arc<Requirements>,
+    wants: Arc<TaskRequirements>,
 }
 
 impl Planner {
     /// Places waiting tasks that may fit by now. Returns whether it evaluated anything.
-    pub(super) fn schedule(&mut self, draft: &mut Draft) -> bool {
+    pub(super) fn schedule(&mut self, draft: &mut PlanDraft) -> bool {
         self.prune_reservations(draft);
         let changed = std::mem::take(&mut self.dirty.placing);
         let mut hopeful = std::mem::take(&mut self.usage.freed);
@@ -136,7 +136,7 @@ impl Planner {
     /// Returns the task groups by priority, highest first; `None` when all have the same priority.
     fn groups_by_priority(
         &mut self,
-        draft: &Draft,
+        draft: &PlanDraft,
         dirty: &BTreeSet<TaskGroup>,
         helped: &BTreeMap<TaskGroup, Vec<usize>>,
     ) -> Option<std::vec::IntoIter<TaskGroup>> {
@@ -155,7 +155,7 @@ impl Planner {
 
     /// Handles the tasks that fit nowhere, once nothing else changes: preempts others for them if
     /// preemption is on, or records why they wait.
-    fn handle_unplaced_tasks(&mut self, draft: &mut Draft) -> bool {
+    fn handle_unplaced_tasks(&mut self, draft: &mut PlanDraft) -> bool {
         let looked = !self.queue.pushing.is_empty() || !self.queue.unplaced.is_empty();
         while let Some((_, group)) = self.queue.pushing.pop_first() {
             if self.preempt_for_group(draft, &group) {
@@ -169,7 +169,7 @@ impl Planner {
     }
 
     /// Retries services whose affinity rules name services with tasks that came or went.
-    fn retry_affinity_dependents(&mut self, draft: &Draft) {
+    fn retry_affinity_dependents(&mut self, draft: &PlanDraft) {
         for service in std::mem::take(&mut self.usage.moved) {
             for concerned in self.affinities.affected_services(&draft.world, &service) {
                 self.queue.retry_service(&concerned);
@@ -178,7 +178,7 @@ impl Planner {
         }
     }
 
-    fn group_priority(&mut self, draft: &Draft, group: &TaskGroup) -> i32 {
+    fn group_priority(&mut self, draft: &PlanDraft, group: &TaskGroup) -> i32 {
         draft.service(&group.0).map_or(0, |service| {
             self.cached_requirements(&service, group.1).priority
         })
@@ -189,7 +189,7 @@ impl Planner {
     /// that could make room there. `was`: earlier versions of the updated nodes.
     fn nodes_with_capacity(
         &mut self,
-        draft: &Draft,
+        draft: &PlanDraft,
         group: &TaskGroup,
         hopeful: &BTreeSet<usize>,
         was: &BTreeMap<usize, Option<Arc<Node>>>,
@@ -226,7 +226,7 @@ impl Planner {
     /// Whether a node now refuses a task for another reason than its earlier version `before` did.
     fn has_refusal_changed(
         &self,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         before: Option<&Node>,
         number: usize,
     ) -> bool {
@@ -240,7 +240,7 @@ impl Planner {
         }
     }
 
-    fn place_pinned_task(&mut self, draft: &mut Draft, id: &str) {
+    fn place_pinned_task(&mut self, draft: &mut PlanDraft, id: &str) {
         let Some(task) = draft.world.task(id).cloned() else {
             return;
         };
@@ -268,7 +268,7 @@ impl Planner {
             Err(verdict) => {
                 let promised = self.withdraw_reservations(&ReservationOwner::Task(id.into()));
                 self.record_scheduling_failure(draft, &[task], &verdict);
-                return self.release_nodes(promised);
+                return self.release_reserved_nodes(promised);
             }
         };
         if may_stay_on_drained_node(&draft.world, &task) {
@@ -290,18 +290,18 @@ impl Planner {
             Ok(()) => self.assign_task(draft, &task, &node, number, &wants),
             Err(refused) => {
                 self.reserve_pinned_node(draft, &task, &wants, number);
-                let mut tally = RefusalTally::default();
+                let mut tally = RejectionCounts::default();
                 tally.add(&node, refused);
                 tally.reject_all_except_home_node(&draft.world, &task, &node);
                 let verdict = tally.into_brief_verdict(&wants, draft.now, task.slot == 0);
                 self.record_scheduling_failure(draft, &[task], &verdict);
             }
         }
-        self.release_nodes(promised);
+        self.release_reserved_nodes(promised);
     }
 
     /// Records why the tasks of a group were not placed.
-    fn record_group_scheduling_failure(&mut self, draft: &mut Draft, group: &TaskGroup) {
+    fn record_group_scheduling_failure(&mut self, draft: &mut PlanDraft, group: &TaskGroup) {
         self.queue.kept.remove(group);
         let Some(service) = draft.service(&group.0) else {
             return;
@@ -327,12 +327,12 @@ impl Planner {
         self.record_scheduling_failure(draft, &tasks, &verdict);
     }
 
-    fn build_unschedulable_verdict(&self, wants: &Requirements, now: Nanos) -> Verdict {
+    fn build_unschedulable_verdict(&self, wants: &TaskRequirements, now: Nanos) -> Verdict {
         let answers = self.usage.node_indexes_sorted_by_id().filter_map(|number| {
             let node = self.nodes.get(number)?;
             Some((&**node, self.check_fit(wants, number)))
         });
-        RefusalTally::from_results(answers).into_brief_verdict(wants, now, false)
+        RejectionCounts::from_results(answers).into_brief_verdict(wants, now, false)
     }
 
     /// Returns the requirements of a template's tasks, cached while the service is unchanged.
@@ -340,13 +340,13 @@ impl Planner {
         &mut self,
         service: &Arc<Service>,
         template: u64,
-    ) -> Arc<Requirements> {
+    ) -> Arc<TaskRequirements> {
         let known = self.wants.get_or_default(&service.id().into());
         known.retain(|k| Arc::ptr_eq(&k.service, service));
         if let Some(known) = known.iter().find(|k| k.wants.template == template) {
             return known.wants.clone();
         }
-        let wants = Arc::new(Requirements::new(service, template));
+        let wants = Arc::new(TaskRequirements::new(service, template));
         known.push(CachedRequirements {
             service: service.clone(),
             wants: wants.clone(),
@@ -356,11 +356,11 @@ impl Planner {
 
     fn assign_task(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         task: &Task,
         node: &Node,
         number: usize,
-        wants: &Requirements,
+        wants: &TaskRequirements,
     ) {
         let Ok(generic) = wants.allocate_generic_resources(node, self.usage.for_node_index(number))
         else {
@@ -377,7 +377,7 @@ impl Planner {
         let applied = draft.patch_task(TaskPatch {
             id: task.id().to_owned(),
             node_id: Some(node.id().to_owned()),
-            status: Some(new_status(TaskState::Assigned, message, draft.now)),
+            status: Some(new_task_status(TaskState::Assigned, message, draft.now)),
             reservations: Some(wants.reserved),
             host_ports: wants.host_ports.clone(),
             generic,
@@ -388,7 +388,7 @@ impl Planner {
         });
         self.observe_placement(draft, &applied);
         self.observe_volume_reservation(draft, task, node.id());
-        draft.reasons.push(Reason::Placed {
+        draft.reasons.push(DecisionReason::Placed {
             task: task.short_name(),
             node: node_display_name(node),
         });
@@ -396,8 +396,8 @@ impl Planner {
 
     /// Cheaper form of `observe` for a placement, because a replicated task's slot needs no
     /// evaluation until its node reports.
-    fn observe_placement(&mut self, draft: &Draft, applied: &Applied) {
-        let [Changed::Task(_, Some(task))] = applied.changed.as_slice() else {
+    fn observe_placement(&mut self, draft: &PlanDraft, applied: &AppliedTransaction) {
+        let [ObjectChange::Task(_, Some(task))] = applied.changed.as_slice() else {
             self.observe(applied);
             return;
         };
@@ -411,7 +411,7 @@ impl Planner {
     /// Records on tasks why no node fits, unless they have the same reason already.
     pub(super) fn record_scheduling_failure(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         tasks: &[Arc<Task>],
         verdict: &Verdict,
     ) {
@@ -424,7 +424,7 @@ impl Planner {
             self.patch_task(draft, task.id(), |p| p.verdict = Some(verdict.clone()));
         }
         if let Some(task) = tasks.first().filter(|_| changed > 0) {
-            draft.reasons.push(Reason::Unplaced {
+            draft.reasons.push(DecisionReason::Unplaced {
                 service: task.service_name.clone(),
                 tasks: changed,
                 verdict: verdict.summary.clone(),

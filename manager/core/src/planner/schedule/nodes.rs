@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use skep_proto::v1::Node;
 
-use crate::planner::fit::filter::Requirements;
+use crate::planner::fit::filter::TaskRequirements;
 use crate::planner::fit::label::TopologyLabel;
-use crate::planner::fit::usage::Usage;
+use crate::planner::fit::usage::ClusterUsage;
 use crate::planner::lookup::is_active_node;
 use crate::state::World;
 
@@ -20,7 +20,7 @@ const CLASSES_MAX: usize = 1_000;
 /// Maximum length of the log of changed nodes. When it is reached, all node classes are rebuilt.
 const CHANGES_MAX: usize = 50_000;
 
-/// All nodes, indexed by the numbers that [`Usage`] assigns.
+/// All nodes, indexed by the numbers that [`ClusterUsage`] assigns.
 #[derive(Debug, Default)]
 pub(in crate::planner) struct NodeIndex {
     nodes: Vec<Option<Arc<Node>>>,
@@ -32,39 +32,39 @@ pub(in crate::planner) struct NodeIndex {
     filed: Vec<Option<u32>>,
     /// Log of changed nodes; each node class has a cursor into it.
     changes: Vec<usize>,
-    classes: BTreeMap<ClassKey, NodeClass>,
+    classes: BTreeMap<PlacementRulesKey, EligibleNodes>,
 }
 
 /// Key of a node class: constraints, platforms, spread labels.
-pub(in crate::planner) type ClassKey = (Vec<String>, Vec<(String, String)>, Vec<String>);
+pub(in crate::planner) type PlacementRulesKey = (Vec<String>, Vec<(String, String)>, Vec<String>);
 
 /// Cached node class: which nodes meet the requirements, grouped by their label values.
 #[derive(Debug, Default)]
-pub(in crate::planner) struct NodeClass {
+pub(in crate::planner) struct EligibleNodes {
     /// Cursor into the log of changed nodes, `NodeIndex::changes`.
     read: usize,
     /// Index in `branches` of each node, whether or not it meets the requirements.
     branch_of: Vec<Option<usize>>,
     suits: Vec<bool>,
     /// Groups of nodes, one for each combination of label values.
-    pub branches: Vec<LabelBranch>,
+    pub branches: Vec<SpreadGroup>,
     by_labels: BTreeMap<Vec<String>, usize>,
 }
 
 #[derive(Debug, Default)]
-pub(in crate::planner) struct LabelBranch {
+pub(in crate::planner) struct SpreadGroup {
     pub labels: Vec<String>,
     /// Nodes with these label values that meet the requirements.
     pub nodes: BTreeSet<usize>,
 }
 
-impl NodeClass {
+impl EligibleNodes {
     /// Whether the node meets the requirements and is in this group of label values.
-    pub fn is_in_branch(&self, number: usize, branch: usize) -> bool {
-        self.suits.get(number) == Some(&true) && self.branch_of(number) == Some(branch)
+    pub fn is_in_spread_group(&self, number: usize, branch: usize) -> bool {
+        self.suits.get(number) == Some(&true) && self.spread_group_of(number) == Some(branch)
     }
 
-    pub fn branch_of(&self, number: usize) -> Option<usize> {
+    pub fn spread_group_of(&self, number: usize) -> Option<usize> {
         self.branch_of.get(number).copied().flatten()
     }
 
@@ -72,14 +72,14 @@ impl NodeClass {
         &mut self,
         number: usize,
         node: Option<&Node>,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         labels: &[TopologyLabel],
     ) {
         if self.branch_of.len() <= number {
             self.branch_of.resize(number + 1, None);
             self.suits.resize(number + 1, false);
         }
-        if let Some(old) = self.branch_of(number)
+        if let Some(old) = self.spread_group_of(number)
             && let Some(branch) = self.branches.get_mut(old)
         {
             branch.nodes.remove(&number);
@@ -92,7 +92,7 @@ impl NodeClass {
             let next = self.branches.len();
             let branch = *self.by_labels.entry(path.clone()).or_insert(next);
             if branch == next {
-                self.branches.push(LabelBranch {
+                self.branches.push(SpreadGroup {
                     labels: path,
                     nodes: BTreeSet::new(),
                 });
@@ -115,7 +115,7 @@ impl NodeClass {
 
 impl NodeIndex {
     /// Updates a node from `world`, or removes it if it is not there any more.
-    pub fn sync_node(&mut self, world: &World, usage: &mut Usage, id: &str) {
+    pub fn sync_node(&mut self, world: &World, usage: &mut ClusterUsage, id: &str) {
         let number = usage.assign_node_index(id);
         if self.nodes.len() <= number {
             self.nodes.resize(number + 1, None);
@@ -140,7 +140,7 @@ impl NodeIndex {
     }
 
     /// Re-sorts the nodes whose number of tasks changed since the last call.
-    pub fn sort_by_task_count(&mut self, usage: &mut Usage) {
+    pub fn sort_by_task_count(&mut self, usage: &mut ClusterUsage) {
         for number in std::mem::take(&mut usage.touched) {
             self.reindex_node(usage, number);
         }
@@ -160,7 +160,7 @@ impl NodeIndex {
         without
     }
 
-    fn reindex_node(&mut self, usage: &Usage, number: usize) {
+    fn reindex_node(&mut self, usage: &ClusterUsage, number: usize) {
         let node = self.get(number);
         let usable = node.is_some_and(|n| is_active_node(n) && n.engine_error().is_none());
         let after = usable.then(|| usage.for_node_index(number).live);
@@ -180,8 +180,8 @@ impl NodeIndex {
     }
 
     /// Builds or updates the node class for these requirements, to be read with [`Self::node_class`].
-    pub fn prepare_node_class(&mut self, wants: &Requirements) -> ClassKey {
-        let key = node_class_key(wants);
+    pub fn cache_eligible_nodes(&mut self, wants: &TaskRequirements) -> PlacementRulesKey {
+        let key = placement_rules_key(wants);
         if self.classes.len() >= CLASSES_MAX && !self.classes.contains_key(&key) {
             self.classes.clear();
         }
@@ -203,12 +203,12 @@ impl NodeIndex {
     }
 
     /// Returns a node class that [`Self::prepare_node_class`] has built.
-    pub fn node_class(&self, key: &ClassKey) -> Option<&NodeClass> {
+    pub fn cached_eligible_nodes(&self, key: &PlacementRulesKey) -> Option<&EligibleNodes> {
         self.classes.get(key)
     }
 }
 
-fn node_class_key(wants: &Requirements) -> ClassKey {
+fn placement_rules_key(wants: &TaskRequirements) -> PlacementRulesKey {
     let constraint = |c: &Result<_, String>| match c {
         Ok(constraint) => format!("{constraint}"),
         Err(text) => format!("? {text}"),

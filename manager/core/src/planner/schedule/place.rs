@@ -8,14 +8,14 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{ClusterSpec, NodeState, PlacementStrategy, Resources, Service, Task};
 
-use super::Score;
-use super::nodes::{ClassKey, NodeClass, RANKED_MAX};
+use super::NodeScore;
+use super::nodes::{EligibleNodes, PlacementRulesKey, RANKED_MAX};
 use super::preempt::is_preemption_enabled;
 use super::prefer::UntriedNodesByVolume;
 use super::queue::{ReservationOwner, TaskGroup};
 use super::tree::{CandidateHeap, NextCandidate, PreferenceTree};
-use crate::planner::draft::Draft;
-use crate::planner::fit::filter::{RefusalReason, Requirements};
+use crate::planner::draft::PlanDraft;
+use crate::planner::fit::filter::{RefusalReason, TaskRequirements};
 use crate::planner::fit::networks::encrypted_network_name;
 use crate::planner::{CHANGES_MAX, Planner};
 use crate::state::Nanos;
@@ -26,7 +26,7 @@ const CANDIDATES_MIN: usize = 8;
 
 /// State of the placement of one task group.
 struct PlacementPass {
-    key: ClassKey,
+    key: PlacementRulesKey,
     /// The only nodes to consider, because the tasks fit on no other; `None`: all nodes.
     only: Option<Vec<usize>>,
     binpack: bool,
@@ -40,7 +40,7 @@ impl Planner {
     /// Places the waiting tasks of a group, on the nodes of `only` if it is given.
     pub(super) fn place_group(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         group: &TaskGroup,
         only: Option<Vec<usize>>,
     ) {
@@ -59,7 +59,7 @@ impl Planner {
         }
         let mut copies = UntriedNodesByVolume::default();
         tasks.retain(|task| {
-            if !task.volumes.is_empty() && !self.queue.is_grouped(task.id()) {
+            if !task.volumes.is_empty() && !self.queue.is_queued_in_group(task.id()) {
                 return false;
             }
             let Some(node) = self.preferred_node(draft, &service, &wants, task, &mut copies) else {
@@ -81,7 +81,7 @@ impl Planner {
                 return;
             }
             // Another task has taken one of its volumes to a node meanwhile.
-            if !task.volumes.is_empty() && !self.queue.is_grouped(task.id()) {
+            if !task.volumes.is_empty() && !self.queue.is_queued_in_group(task.id()) {
                 waiting = rest;
                 continue;
             }
@@ -133,19 +133,19 @@ impl Planner {
         } else if self.queue.is_group_larger_than(group, looked_at) {
             self.queue.dirty_groups.insert(group.clone());
         }
-        self.release_nodes(promised);
+        self.release_reserved_nodes(promised);
     }
 
     fn begin_placement(
         &mut self,
-        draft: &Draft,
+        draft: &PlanDraft,
         group: &TaskGroup,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         only: Option<Vec<usize>>,
         tasks: usize,
     ) -> (PlacementPass, PreferenceTree, impl Rng + use<>) {
         self.nodes.sort_by_task_count(&mut self.usage);
-        let key = self.nodes.prepare_node_class(wants);
+        let key = self.nodes.cache_eligible_nodes(wants);
         let subject = format!("{}.{}", group.0, group.1);
         let mut random = draft.seed.generator("tie", &subject);
         let mut ties = BTreeMap::new();
@@ -155,13 +155,13 @@ impl Planner {
             }
         }
         let mut shuffle = draft.seed.generator("branch", &subject);
-        let tree = match self.nodes.node_class(&key) {
+        let tree = match self.nodes.cached_eligible_nodes(&key) {
             Some(class) => {
                 let mut before = vec![0u32; class.branches.len()];
                 if !wants.spread_over.is_empty() {
                     let spread = self.usage.service_spread(&wants.service_id);
                     for (number, here) in spread.into_iter().flat_map(|s| &s.here) {
-                        let branch = class.branch_of(*number);
+                        let branch = class.spread_group_of(*number);
                         if let Some(count) = branch.and_then(|b| before.get_mut(b)) {
                             *count = count.saturating_add(*here);
                         }
@@ -185,7 +185,7 @@ impl Planner {
     fn rank_candidates(
         &self,
         look: &mut PlacementPass,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         leaf: usize,
         now: Nanos,
         random: &mut impl Rng,
@@ -214,15 +214,15 @@ impl Planner {
     fn select_candidates(
         &self,
         look: &PlacementPass,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         leaf: usize,
         now: Nanos,
     ) -> (Vec<usize>, usize) {
-        let Some(class) = self.nodes.node_class(&look.key) else {
+        let Some(class) = self.nodes.cached_eligible_nodes(&look.key) else {
             return (Vec::new(), usize::MAX);
         };
         if let Some(only) = &look.only {
-            let here = only.iter().filter(|n| class.is_in_branch(**n, leaf));
+            let here = only.iter().filter(|n| class.is_in_spread_group(**n, leaf));
             return (here.copied().collect(), usize::MAX);
         }
         let Some(branch) = class.branches.get(leaf) else {
@@ -248,8 +248,8 @@ impl Planner {
     /// `need` if there are that many, and whether these are all.
     fn collect_fitting_nodes(
         &self,
-        class: &NodeClass,
-        wants: &Requirements,
+        class: &EligibleNodes,
+        wants: &TaskRequirements,
         leaf: usize,
         binpack: bool,
         need: usize,
@@ -262,7 +262,8 @@ impl Planner {
         // Nodes where tasks keep failing are used only if nothing else is left.
         let mut last = Vec::new();
         let mut take = |number: usize| {
-            if class.is_in_branch(number, leaf) && self.check_capacity(wants, number).is_ok() {
+            if class.is_in_spread_group(number, leaf) && self.check_capacity(wants, number).is_ok()
+            {
                 if self.usage.recent_failure_count(failures, number, now) > 0 {
                     last.push(number);
                 } else {
@@ -305,38 +306,38 @@ impl Planner {
     /// Whether a node meets the requirements and has room for one more task.
     pub(super) fn check_fit(
         &self,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         number: usize,
     ) -> Result<(), RefusalReason> {
         let Some(node) = self.nodes.get(number) else {
             return Err(RefusalReason::State(NodeState::Unknown));
         };
         wants.check_fit(node, self.usage.for_node_index(number))?;
-        self.may_reserve(number, wants)
+        self.may_reserve_node(number, wants)
             .then_some(())
             .ok_or(RefusalReason::Kept)
     }
 
     /// Whether a node that meets the constraints has room for one more task.
-    fn check_capacity(&self, wants: &Requirements, number: usize) -> Result<(), RefusalReason> {
+    fn check_capacity(&self, wants: &TaskRequirements, number: usize) -> Result<(), RefusalReason> {
         let Some(node) = self.nodes.get(number) else {
             return Err(RefusalReason::State(NodeState::Unknown));
         };
         wants.check_schedulable(node)?;
         wants.check_capacity(node, self.usage.for_node_index(number))?;
-        self.may_reserve(number, wants)
+        self.may_reserve_node(number, wants)
             .then_some(())
             .ok_or(RefusalReason::Kept)
     }
 
     fn score_node(
         &self,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         number: usize,
         binpack: bool,
         now: Nanos,
         tie: u64,
-    ) -> Score {
+    ) -> NodeScore {
         let used = self.usage.for_node_index(number);
         let failures = self
             .usage
@@ -354,7 +355,7 @@ impl Planner {
                 .service_task_count_on_node(&wants.service_id, number);
             (u64::from(here), used.live)
         };
-        Score {
+        NodeScore {
             failures,
             unmet,
             here,
@@ -368,10 +369,10 @@ impl Planner {
     /// current locations for affinity rules, and network encryption.
     pub(in crate::planner) fn current_requirements(
         &mut self,
-        draft: &Draft,
+        draft: &PlanDraft,
         service: &Arc<Service>,
         template: u64,
-    ) -> Arc<Requirements> {
+    ) -> Arc<TaskRequirements> {
         let mut wants = self.cached_requirements(service, template);
         let rules = self.affinities.rules_for(&draft.world, &self.usage, &wants);
         if !rules.is_empty() {
@@ -386,7 +387,7 @@ impl Planner {
     /// Returns the first `most` waiting tasks of a group.
     pub(super) fn waiting_tasks(
         &self,
-        draft: &Draft,
+        draft: &PlanDraft,
         group: &TaskGroup,
         most: usize,
     ) -> Vec<Arc<Task>> {
@@ -413,7 +414,10 @@ fn reserved_permille(nano_cpus: i64, memory_bytes: i64, capacity: &Resources) ->
 }
 
 /// Returns the service's own placement strategy, or the cluster's.
-fn effective_strategy(cluster: Option<&ClusterSpec>, wants: &Requirements) -> PlacementStrategy {
+fn effective_strategy(
+    cluster: Option<&ClusterSpec>,
+    wants: &TaskRequirements,
+) -> PlacementStrategy {
     match wants.strategy {
         PlacementStrategy::Unspecified => {
             cluster.map_or(PlacementStrategy::Spread, |c| c.strategy())

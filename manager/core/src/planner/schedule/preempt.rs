@@ -10,9 +10,9 @@ use skep_proto::v1::{Task, TaskState, TaskStatus};
 
 use super::queue::{ReservationOwner, TaskGroup};
 use super::victims::{VictimSearch, fits_empty_node, task_priority, victims_on_node};
-use crate::planner::draft::Draft;
-use crate::planner::fit::filter::Requirements;
-use crate::planner::{Because, Planner};
+use crate::planner::draft::PlanDraft;
+use crate::planner::fit::filter::TaskRequirements;
+use crate::planner::{Planner, TaskActionCause};
 
 /// Maximum tasks of one group for which others are preempted in one decision.
 const TASKS_MAX: usize = 100;
@@ -35,13 +35,13 @@ impl Planner {
         own.map(|(number, _)| number).collect()
     }
 
-    pub(super) fn release_nodes(&mut self, numbers: Vec<usize>) {
+    pub(super) fn release_reserved_nodes(&mut self, numbers: Vec<usize>) {
         let is_free = |n: &usize| !self.reservations.contains_key(n);
         self.usage.freed.extend(numbers.into_iter().filter(is_free));
     }
 
     /// Drops reservations for tasks that do not wait any more.
-    pub(super) fn prune_reservations(&mut self, draft: &Draft) {
+    pub(super) fn prune_reservations(&mut self, draft: &PlanDraft) {
         if self.reservations.is_empty() {
             return;
         }
@@ -56,13 +56,13 @@ impl Planner {
     /// Whether tasks of a lower priority could make room on this node for one with these requirements.
     pub(super) fn can_preempt_on(
         &self,
-        draft: &Draft,
-        wants: &Requirements,
+        draft: &PlanDraft,
+        wants: &TaskRequirements,
         number: usize,
     ) -> bool {
-        if !self.queue.may_have_lower_priority(wants.priority)
+        if !self.queue.may_have_tasks_below_priority(wants.priority)
             || !is_preemption_enabled(draft)
-            || !self.may_reserve(number, wants)
+            || !self.may_reserve_node(number, wants)
         {
             return false;
         }
@@ -74,7 +74,7 @@ impl Planner {
 
     /// Stops tasks of a lower priority for those of a group that fits nowhere. Returns whether it
     /// stopped any.
-    pub(super) fn preempt_for_group(&mut self, draft: &mut Draft, group: &TaskGroup) -> bool {
+    pub(super) fn preempt_for_group(&mut self, draft: &mut PlanDraft, group: &TaskGroup) -> bool {
         let waits = self.queue.groups.contains_key(group);
         let Some(service) = draft.service(&group.0).filter(|_| waits) else {
             return false;
@@ -93,7 +93,7 @@ impl Planner {
         }
         let promised = self.withdraw_reservations(&ReservationOwner::Group(group.clone()));
         let pushed = self.reserve_nodes(draft, group, &wants, true);
-        self.release_nodes(promised);
+        self.release_reserved_nodes(promised);
         pushed
     }
 
@@ -101,9 +101,9 @@ impl Planner {
     /// or, with `push`, where tasks of a lower priority can be. Returns whether any was stopped.
     pub(super) fn reserve_nodes(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         group: &TaskGroup,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         push: bool,
     ) -> bool {
         if !is_preemption_enabled(draft) {
@@ -119,7 +119,7 @@ impl Planner {
             let Some(node) = self.nodes.get(number).cloned() else {
                 break;
             };
-            search.record_choice(draft, wants, number, &node, &victims);
+            search.record_preemption(draft, wants, number, &node, &victims);
             pushed |= !victims.is_empty();
             for victim in &victims {
                 self.preempt_task(draft, victim, &task, priority);
@@ -134,12 +134,12 @@ impl Planner {
     /// Makes room for a task that may run on one node only.
     pub(super) fn reserve_pinned_node(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         task: &Task,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         number: usize,
     ) {
-        if !is_preemption_enabled(draft) || !self.may_reserve(number, wants) {
+        if !is_preemption_enabled(draft) || !self.may_reserve_node(number, wants) {
             return;
         }
         let node = self.nodes.get(number);
@@ -157,13 +157,13 @@ impl Planner {
     }
 
     /// Whether a node can be reserved for tasks with these requirements.
-    pub(super) fn may_reserve(&self, number: usize, wants: &Requirements) -> bool {
+    pub(super) fn may_reserve_node(&self, number: usize, wants: &TaskRequirements) -> bool {
         self.reservations
             .get(&number)
             .is_none_or(|p| p.priority <= wants.priority)
     }
 
-    fn preempt_task(&mut self, draft: &mut Draft, victim: &Task, wanted: &Task, priority: i32) {
+    fn preempt_task(&mut self, draft: &mut PlanDraft, victim: &Task, wanted: &Task, priority: i32) {
         let own = task_priority(draft, victim);
         let status = TaskStatus {
             message: "preempted by a higher-priority task".to_owned(),
@@ -175,11 +175,16 @@ impl Planner {
         };
         self.patch_task(draft, victim.id(), |patch| patch.status = Some(status));
         self.dirty.preempted.insert(victim.id().into());
-        self.stop_task(draft, victim, TaskState::Shutdown, Because::Preempted);
+        self.stop_task(
+            draft,
+            victim,
+            TaskState::Shutdown,
+            TaskActionCause::Preempted,
+        );
     }
 }
 
 /// Whether the operator has turned preemption on.
-pub(super) fn is_preemption_enabled(draft: &Draft) -> bool {
+pub(super) fn is_preemption_enabled(draft: &PlanDraft) -> bool {
     draft.cluster_spec().is_some_and(|c| c.preemption)
 }

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Service, SwarmVolume, Task};
 
-use crate::planner::draft::Draft;
-use crate::planner::fit::filter::Requirements;
+use crate::planner::draft::PlanDraft;
+use crate::planner::fit::filter::TaskRequirements;
 use crate::planner::settings::ignores_volume_locality;
 use crate::planner::task_records::age_sort_key;
 use crate::planner::{Planner, hold};
 use crate::state::SlotKey;
-use crate::state::volume::has_started;
+use crate::state::volume::has_task_started;
 
 /// Nodes that have a copy of each volume and were not tried yet, for one group of tasks.
 pub(super) type UntriedNodesByVolume = BTreeMap<String, Vec<Arc<Node>>>;
@@ -23,14 +23,14 @@ impl Planner {
     /// copy and no task of the service.
     pub(super) fn preferred_node(
         &mut self,
-        draft: &Draft,
+        draft: &PlanDraft,
         service: &Service,
-        wants: &Requirements,
+        wants: &TaskRequirements,
         task: &Task,
         copies: &mut UntriedNodesByVolume,
     ) -> Option<Arc<Node>> {
         let world = &draft.world;
-        if let Some(node) = hold::held_slot_node(world, service, task) {
+        if let Some(node) = hold::locked_slot_node(world, service, task) {
             // The record that said so may go now.
             self.dirty.slots.insert(SlotKey::for_task(task));
             let number = self.usage.lookup_node_index(node.id());
@@ -53,7 +53,7 @@ impl Planner {
         };
         let earlier = world.tasks_in_slot(&SlotKey::for_task(task));
         let earlier =
-            earlier.filter(|other| has_started(other) && other.volumes.contains(&volume.name));
+            earlier.filter(|other| has_task_started(other) && other.volumes.contains(&volume.name));
         let last = earlier
             .max_by_key(|other| age_sort_key(other))
             .and_then(|last| world.node(&last.node_id));

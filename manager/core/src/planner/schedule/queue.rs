@@ -10,7 +10,7 @@ use skep_proto::v1::{Service, Task, TaskState};
 
 use crate::planner::fit::locality::{AllowedNodes, allowed_nodes};
 use crate::planner::lookup::current_placement;
-use crate::state::{ById, Id, World};
+use crate::state::{Id, IdMap, World};
 
 /// Tasks with the same requirements: (service, task template version).
 pub(in crate::planner) type TaskGroup = (Id, u64);
@@ -50,7 +50,7 @@ pub(in crate::planner) struct PendingQueue {
     pub(super) prioritised: BTreeMap<ServiceId, i32>,
     /// Index of `prioritised` by priority.
     by_priority: BTreeSet<(i32, ServiceId)>,
-    places: ById<QueuePosition>,
+    places: IdMap<QueuePosition>,
 }
 
 impl PendingQueue {
@@ -135,7 +135,7 @@ impl PendingQueue {
     }
 
     /// Whether a task waits as part of its group.
-    pub(super) fn is_grouped(&self, id: &str) -> bool {
+    pub(super) fn is_queued_in_group(&self, id: &str) -> bool {
         matches!(self.places.get(&id.into()), Some(QueuePosition::Group(..)))
     }
 
@@ -154,7 +154,7 @@ impl PendingQueue {
     }
 
     /// Whether there may be tasks of a lower priority than this.
-    pub(super) fn may_have_lower_priority(&self, priority: i32) -> bool {
+    pub(super) fn may_have_tasks_below_priority(&self, priority: i32) -> bool {
         let lowest = self.by_priority.first().map_or(0, |(lowest, _)| *lowest);
         priority > lowest.min(0)
     }
@@ -162,7 +162,7 @@ impl PendingQueue {
     /// Marks a task group that fits nowhere: tasks of a lower priority may make room for it.
     pub(super) fn mark_for_preemption(&mut self, group: &TaskGroup) {
         let priority = self.prioritised.get(&*group.0).copied().unwrap_or(0);
-        if self.may_have_lower_priority(priority) {
+        if self.may_have_tasks_below_priority(priority) {
             self.pushing.insert((Reverse(priority), group.clone()));
         }
     }

@@ -5,18 +5,18 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
-use super::Score;
-use super::nodes::LabelBranch as Leaf;
+use super::NodeScore;
+use super::nodes::SpreadGroup as Leaf;
 
 /// Candidate nodes of one branch of the preference tree, best first.
-pub(super) type CandidateHeap = BinaryHeap<Reverse<Score>>;
+pub(super) type CandidateHeap = BinaryHeap<Reverse<NodeScore>>;
 
 /// Node for the next task, or the reason why there is none yet.
 pub(super) enum NextCandidate {
     /// The candidate nodes of this branch are needed first, through [`PreferenceTree::set_leaf_candidates`].
     Ask(usize),
     /// The chosen node, with its path in the tree, from the leaf up.
-    Take(Vec<usize>, Score),
+    Take(Vec<usize>, NodeScore),
     /// No branch has room.
     Full,
 }
@@ -133,7 +133,7 @@ impl PreferenceTree {
     }
 
     /// Puts a node back into the heap because its score is worse by now.
-    pub fn reinsert_node(&mut self, way: &[usize], score: Score) {
+    pub fn reinsert_node(&mut self, way: &[usize], score: NodeScore) {
         match way.split_last() {
             Some((&i, rest)) => {
                 if let Some(child) = self.children.get_mut(i) {
@@ -151,7 +151,7 @@ impl PreferenceTree {
 
     /// Records that the node took a task. `again`: its new score, if it
     /// has room for another one. `way`: the path from [`NextCandidate::Take`].
-    pub fn record_placement(&mut self, way: &[usize], again: Option<Score>) {
+    pub fn record_placement(&mut self, way: &[usize], again: Option<NodeScore>) {
         self.tasks = self.tasks.saturating_add(1);
         let Some((&i, rest)) = way.split_last() else {
             if let (Some(heap), Some(score)) = (&mut self.heap, again) {
@@ -184,11 +184,11 @@ mod tests {
             .collect()
     }
 
-    fn score(here: u64, number: usize) -> Score {
-        Score {
+    fn score(here: u64, number: usize) -> NodeScore {
+        NodeScore {
             here,
             number,
-            ..Score::default()
+            ..NodeScore::default()
         }
     }
 

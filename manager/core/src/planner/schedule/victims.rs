@@ -13,8 +13,8 @@ use skep_proto::v1::{Node, Task};
 
 use super::queue::service_priority;
 use crate::planner::Planner;
-use crate::planner::draft::Draft;
-use crate::planner::fit::filter::Requirements;
+use crate::planner::draft::PlanDraft;
+use crate::planner::fit::filter::TaskRequirements;
 use crate::planner::fit::usage::NodeUsage;
 
 /// Maximum nodes searched for tasks to preempt, per waiting task.
@@ -48,10 +48,10 @@ pub(super) struct VictimSearch {
 
 impl VictimSearch {
     /// Notes that a task of the group gets this node once `victims` have stopped.
-    pub fn record_choice(
+    pub fn record_preemption(
         &mut self,
-        draft: &Draft,
-        wants: &Requirements,
+        draft: &PlanDraft,
+        wants: &TaskRequirements,
         number: usize,
         node: &Node,
         victims: &[Arc<Task>],
@@ -66,7 +66,7 @@ impl VictimSearch {
         self.last = Some(number);
     }
 
-    fn projected_usage(&self, draft: &Draft, number: usize, node: &Node) -> NodeUsage {
+    fn projected_usage(&self, draft: &PlanDraft, number: usize, node: &Node) -> NodeUsage {
         let used = self.later.get(&number).cloned();
         used.unwrap_or_else(|| usage_without_stopping_tasks(draft, node.id()))
     }
@@ -77,8 +77,8 @@ impl Planner {
     /// `push`.
     pub(super) fn find_node_and_victims(
         &self,
-        draft: &Draft,
-        wants: &Requirements,
+        draft: &PlanDraft,
+        wants: &TaskRequirements,
         search: &mut VictimSearch,
         push: bool,
     ) -> Option<(usize, Vec<Arc<Task>>)> {
@@ -91,13 +91,13 @@ impl Planner {
 
     fn find_node_with_stopping_tasks(
         &self,
-        draft: &Draft,
-        wants: &Requirements,
+        draft: &PlanDraft,
+        wants: &TaskRequirements,
         search: &mut VictimSearch,
     ) -> Option<usize> {
         let has_room = |number: usize| {
             let node = self.nodes.get(number);
-            self.may_reserve(number, wants)
+            self.may_reserve_node(number, wants)
                 && node.is_some_and(|node| {
                     let used = search.projected_usage(draft, number, node);
                     wants.check_fit(node, &used).is_ok()
@@ -118,8 +118,8 @@ impl Planner {
     /// Returns the node on which preemption stops the lowest priorities, then the fewest tasks.
     fn cheapest_preemption(
         &self,
-        draft: &Draft,
-        wants: &Requirements,
+        draft: &PlanDraft,
+        wants: &TaskRequirements,
         search: &mut VictimSearch,
     ) -> Option<(usize, Vec<Arc<Task>>)> {
         let is_last = |ranked: &RankedNode| Some(ranked.number) == search.last;
@@ -150,13 +150,13 @@ impl Planner {
     /// would not do even without them.
     fn rank_for_preemption(
         &self,
-        draft: &Draft,
-        wants: &Requirements,
+        draft: &PlanDraft,
+        wants: &TaskRequirements,
         search: &VictimSearch,
         number: usize,
     ) -> Option<RankedNode> {
         let node = self.nodes.get(number)?;
-        if !self.may_reserve(number, wants) || !fits_empty_node(wants, node) {
+        if !self.may_reserve_node(number, wants) || !fits_empty_node(wants, node) {
             return None;
         }
         let lower = preemptible_tasks(draft, node.id(), wants);
@@ -173,15 +173,15 @@ impl Planner {
 }
 
 /// Whether a task would fit on a node without other tasks. Where it would not, preemption is no help.
-pub(super) fn fits_empty_node(wants: &Requirements, node: &Node) -> bool {
+pub(super) fn fits_empty_node(wants: &TaskRequirements, node: &Node) -> bool {
     wants.check_fit(node, &NodeUsage::default()).is_ok()
 }
 
 /// Returns the tasks to stop on a node so that a task fits once all stopping tasks have ended;
 /// `None` when even that is not enough.
 pub(super) fn victims_on_node(
-    draft: &Draft,
-    wants: &Requirements,
+    draft: &PlanDraft,
+    wants: &TaskRequirements,
     node: &Node,
 ) -> Option<Vec<Arc<Task>>> {
     let used = usage_without_stopping_tasks(draft, node.id());
@@ -192,7 +192,7 @@ pub(super) fn victims_on_node(
 /// Returns those of the tasks `lower` that have to stop so that another one fits on their node,
 /// which has these resources in use.
 fn select_victims(
-    wants: &Requirements,
+    wants: &TaskRequirements,
     node: &Node,
     mut used: NodeUsage,
     lower: Vec<Arc<Task>>,
@@ -218,13 +218,13 @@ fn select_victims(
 }
 
 /// Returns the current priority of a task's service or, once that is removed, the task's own.
-pub(super) fn task_priority(draft: &Draft, task: &Task) -> i32 {
+pub(super) fn task_priority(draft: &PlanDraft, task: &Task) -> i32 {
     let service = draft.world.service(&task.service_id);
     service.map_or(task.priority, |s| service_priority(s))
 }
 
 /// Returns the tasks on a node that may be preempted: lowest priority first, then newest first.
-fn preemptible_tasks(draft: &Draft, node_id: &str, wants: &Requirements) -> Vec<Arc<Task>> {
+fn preemptible_tasks(draft: &PlanDraft, node_id: &str, wants: &TaskRequirements) -> Vec<Arc<Task>> {
     let mut tasks: Vec<(i32, Arc<Task>)> = draft
         .world
         .tasks_on_node(node_id)
@@ -240,7 +240,7 @@ fn preemptible_tasks(draft: &Draft, node_id: &str, wants: &Requirements) -> Vec<
 }
 
 /// Returns the resource usage of a node without the tasks that were told to stop.
-fn usage_without_stopping_tasks(draft: &Draft, node_id: &str) -> NodeUsage {
+fn usage_without_stopping_tasks(draft: &PlanDraft, node_id: &str) -> NodeUsage {
     let tasks = draft.world.tasks_on_node(node_id);
     NodeUsage::from_tasks(tasks.filter(|t| t.is_live()).map(|t| &**t))
 }
@@ -251,7 +251,7 @@ mod tests {
     use skep_proto::v1::{ResourceRequirements, Resources, ServiceSpec, TaskState};
 
     use super::*;
-    use crate::planner::Because;
+    use crate::planner::TaskActionCause;
     use crate::planner::testing::{Lab, placement_mut};
     use crate::state::Seed;
 
@@ -272,7 +272,7 @@ mod tests {
     /// Makes room for tasks of the service `high` until there is none left, and returns for how many
     /// there was. Asserts that each gets the same node as in a search from scratch.
     fn make_room(lab: &mut Lab) -> usize {
-        let mut draft = Draft::new(&lab.world, lab.now, Seed(1));
+        let mut draft = PlanDraft::new(&lab.world, lab.now, Seed(1));
         let planner = &mut lab.planner;
         let service = draft.service("high").unwrap();
         let wants = planner.current_requirements(&draft, &service, service.template_version);
@@ -292,9 +292,14 @@ mod tests {
                 return count;
             };
             let node = planner.nodes.get(number).unwrap().clone();
-            search.record_choice(&draft, &wants, number, &node, &victims);
+            search.record_preemption(&draft, &wants, number, &node, &victims);
             for victim in &victims {
-                planner.stop_task(&mut draft, victim, TaskState::Shutdown, Because::Preempted);
+                planner.stop_task(
+                    &mut draft,
+                    victim,
+                    TaskState::Shutdown,
+                    TaskActionCause::Preempted,
+                );
             }
             count += 1;
         }

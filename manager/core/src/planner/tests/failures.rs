@@ -5,7 +5,7 @@ use skep_proto::v1::{FailureAction, Task, TaskState, UpdateConfig};
 
 use super::update::{counts, force, with_update};
 use crate::planner::Planner;
-use crate::planner::draft::Draft;
+use crate::planner::draft::PlanDraft;
 use crate::planner::testing::Lab;
 use crate::planner::update::count_failure;
 use crate::state::Seed;
@@ -42,7 +42,7 @@ fn simultaneous_failures_are_all_counted() {
 fn the_service_is_written_once_for_all_failures_of_a_decision() {
     let (lab, tasks) = updated();
     let service = lab.world.service("web").unwrap();
-    let mut draft = Draft::new(&lab.world, lab.now, Seed(1));
+    let mut draft = PlanDraft::new(&lab.world, lab.now, Seed(1));
     let before = draft.world.version();
     for task in &tasks {
         count_failure(&mut draft, service, task, None);

@@ -1,6 +1,6 @@
 use skep_proto::v1::{Cluster, ClusterSpec, Rebalance, TaskState};
 
-use crate::planner::rebalance::{mark, moves};
+use crate::planner::rebalance::{mark_task_for_move, plan_moves};
 use crate::planner::testing::{Lab, SECOND, meta, node, placement_mut};
 use crate::state::Nanos;
 
@@ -84,10 +84,10 @@ fn failed_move_leaves_task_in_place() {
     lab.put(node("n2"));
     lab.decide();
     let service = lab.world.service("web").unwrap().clone();
-    let planned = moves(&lab.world, &service, 0, lab.now);
+    let planned = plan_moves(&lab.world, &service, 0, lab.now);
     assert_eq!(planned.len(), 1);
     lab.now += SECOND;
-    let patch = mark(&service, &planned[0], lab.now);
+    let patch = mark_task_for_move(&service, &planned[0], lab.now);
     lab.apply(vec![skep_proto::v1::Change {
         change: Some(skep_proto::v1::change::Change::Task(Box::new(patch))),
     }]);
@@ -116,7 +116,7 @@ fn rebalancing_reads_spread_preferences_as_the_scheduler_does() {
         lab.run_workers();
         assert_eq!(lab.tasks_per_node("web"), expected);
         let service = lab.world.service("web").unwrap();
-        let planned = moves(&lab.world, service, 0, lab.now);
+        let planned = plan_moves(&lab.world, service, 0, lab.now);
         assert!(planned.is_empty(), "{preferences:?}: {planned:?}");
     }
 }

@@ -10,7 +10,7 @@ use super::addresses::network;
 use crate::explain::explain;
 use crate::planner::has_waiting_dependents;
 use crate::planner::testing::{Lab, SECOND, placement_mut};
-use crate::state::service::sleep::{is_about_to_sleep, is_asleep};
+use crate::state::service::sleep::{is_scaled_to_zero, is_scaling_to_zero};
 
 /// Creates a service that scales to zero, and lets its task start.
 fn create(lab: &mut Lab, name: &str, edit: impl FnOnce(&mut ServiceSpec)) {
@@ -46,7 +46,7 @@ fn sleep(lab: &mut Lab, name: &str) {
     take(lab, name, Step::Close);
     take(lab, name, Step::Sleep);
     lab.run_workers();
-    assert!(is_asleep(lab.world.service(name).unwrap()));
+    assert!(is_scaled_to_zero(lab.world.service(name).unwrap()));
     assert_eq!(lab.live_tasks(name), []);
 }
 
@@ -67,7 +67,7 @@ fn reopened_service_keeps_its_task_and_stays_awake() {
     create(&mut lab, "web", |_| {});
     let task = lab.task("web", 1);
     take(&mut lab, "web", Step::Close);
-    assert!(is_about_to_sleep(lab.world.service("web").unwrap()));
+    assert!(is_scaling_to_zero(lab.world.service("web").unwrap()));
     take(&mut lab, "web", Step::Reopen);
     let late = by_load(&lab, "web", Step::Sleep);
     assert!(lab.err(late).message.contains("changed in the meantime"));

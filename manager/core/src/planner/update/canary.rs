@@ -4,17 +4,17 @@
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, UpdateConfig, UpdateStatus, update_status::State};
 
-use super::progress::Progress;
+use super::progress::RolloutProgress;
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
-use crate::planner::draft::Draft;
+use crate::planner::draft::PlanDraft;
 use crate::state::update_phase::is_in_canary_phase;
 
 /// Returns how many more slots may become canaries; unlimited if the update holds back no slots.
 pub(super) fn remaining_canaries(
     service: &Service,
     config: &UpdateConfig,
-    progress: &Progress,
+    progress: &RolloutProgress,
 ) -> usize {
     if !is_in_canary_phase(service) || config.canary >= progress.slots {
         return usize::MAX;
@@ -27,20 +27,20 @@ impl Planner {
     /// Advances the canary phase. Returns `true` if no more slots may be updated for now.
     pub(super) fn advance_canaries(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Service,
         config: &UpdateConfig,
         status: &UpdateStatus,
-        progress: &Progress,
+        progress: &RolloutProgress,
     ) -> bool {
         let watching = status.state() == State::Canary;
         let holding = remaining_canaries(service, config, progress) == 0;
-        let at_rest = holding && progress.is_settled();
+        let at_rest = holding && progress.is_monitoring_done();
         if !(watching || at_rest) {
             return false;
         }
         let failures = progress.failure_count(status);
-        let by_itself = config.auto_promote && failures == 0 && progress.is_settled();
+        let by_itself = config.auto_promote && failures == 0 && progress.is_monitoring_done();
         // If the service was changed to have no canaries, they count as promoted.
         if by_itself || (watching && config.canary == 0) {
             let status = UpdateStatus {
@@ -71,7 +71,7 @@ impl Planner {
             self.set_update_status(draft, service, status);
             return true;
         }
-        if let Some(at) = progress.wake_at(draft.now) {
+        if let Some(at) = progress.next_check_at(draft.now) {
             self.dirty
                 .set_timer(at, TimerTarget::Service(service.id().into()));
         }

@@ -3,19 +3,19 @@
 
 use std::sync::Arc;
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     FailureAction, Service, ServiceSpec, Task, TaskState, Template, UpdateConfig, UpdateStatus,
     update_status::State,
 };
 
-use super::progress::Progress;
+use super::progress::RolloutProgress;
 use super::{monitor_period_ns, progress_deadline_ns};
 use crate::planner::Planner;
-use crate::planner::draft::{Draft, UpdateFailures};
-use crate::planner::follow_image::{has_caused_update, record_rollback};
-use crate::state::service::replaces_tasks;
+use crate::planner::draft::{PlanDraft, UpdateFailures};
+use crate::planner::follow_image::{is_auto_update_in_progress, record_rollback};
+use crate::state::service::requires_task_replacement;
 use crate::state::service::sleep::was_woken_for_update;
 use crate::state::update_phase::{active_config, is_awaiting_promotion, started_at};
 use crate::state::{Nanos, file};
@@ -24,7 +24,7 @@ use crate::text::format_duration;
 /// Counts a task that ended by itself against the update that created it. A
 /// failed restart of such a task is the same failure, and not counted again.
 pub(in crate::planner) fn count_failure(
-    draft: &mut Draft,
+    draft: &mut PlanDraft,
     service: &Service,
     task: &Task,
     ran_since: Option<Nanos>,
@@ -54,7 +54,7 @@ pub(in crate::planner) fn count_failure(
 impl Planner {
     /// Stores the failures that were counted since the last call: once per service, because the whole
     /// service is written each time.
-    pub(in crate::planner) fn store_update_failures(&mut self, draft: &mut Draft) {
+    pub(in crate::planner) fn store_update_failures(&mut self, draft: &mut PlanDraft) {
         for (id, counted) in std::mem::take(&mut draft.failures) {
             let Some(mut service) = draft.service(&id).map(Arc::unwrap_or_clone) else {
                 continue;
@@ -73,16 +73,18 @@ impl Planner {
     /// Applies the service's failure action if too many new tasks failed. Returns whether it did.
     pub(super) fn apply_failure_action(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Service,
         config: &UpdateConfig,
         status: &UpdateStatus,
-        progress: &Progress,
+        progress: &RolloutProgress,
     ) -> bool {
         let back = status.state() == State::RollbackStarted;
         let action = match config.failure_action() {
             // Nobody watches the update, so nobody would resume it.
-            FailureAction::Pause if !back && has_caused_update(service) => FailureAction::Rollback,
+            FailureAction::Pause if !back && is_auto_update_in_progress(service) => {
+                FailureAction::Rollback
+            }
             // Paused, it would keep the service awake without a task that works.
             FailureAction::Pause if !back && was_woken_for_update(service) => {
                 FailureAction::Rollback
@@ -142,10 +144,10 @@ impl Planner {
     /// Returns the last task that failed, and the reason as the continuation of a sentence.
     pub(super) fn last_failure(
         &self,
-        draft: &Draft,
+        draft: &PlanDraft,
         config: &UpdateConfig,
         status: &UpdateStatus,
-        progress: &Progress,
+        progress: &RolloutProgress,
     ) -> (String, String) {
         let late = progress.late.as_ref();
         if let Some(task) = late.and_then(|key| draft.live_tasks(key).pop()) {
@@ -165,7 +167,7 @@ impl Planner {
 
     fn roll_back(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Service,
         spec: ServiceSpec,
         (task, why): (&str, &str),
@@ -175,7 +177,8 @@ impl Planner {
         record_rollback(&mut service, &first_failure, draft.now);
         // Reuses a task template that tasks still have, so that these tasks need not be replaced.
         let new = (spec.task.as_ref(), spec.endpoint.as_ref());
-        let fits = |t: &&Template| !replaces_tasks((t.task.as_ref(), t.endpoint.as_ref()), new);
+        let fits =
+            |t: &&Template| !requires_task_replacement((t.task.as_ref(), t.endpoint.as_ref()), new);
         let reused = service.templates.iter().rfind(fits);
         let version = reused.map_or(draft.version, |t| t.version);
         service.template_version = version;

@@ -18,13 +18,13 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, TaskState, UpdateConfig, UpdateOrder, UpdateStatus};
 
 use super::dirty::TimerTarget;
-use super::draft::Draft;
+use super::draft::PlanDraft;
 use super::task_records::NewTask;
-use super::{Because, Planner};
+use super::{Planner, TaskActionCause};
 use crate::state::service::{UPDATE_MONITOR_NS_DEFAULT, UPDATE_PROGRESS_DEADLINE_NS_DEFAULT};
 use crate::state::update_phase::{active_config, is_paused, is_updating};
 use crate::state::{Nanos, SlotKey};
-use progress::Progress;
+use progress::RolloutProgress;
 
 pub(super) use fail::count_failure;
 
@@ -42,7 +42,7 @@ fn progress_deadline_ns(config: &UpdateConfig) -> Option<Nanos> {
 
 impl Planner {
     /// Advances a service's update as far as its settings allow now.
-    pub(super) fn advance_update(&mut self, draft: &mut Draft, service: &Service) {
+    pub(super) fn advance_update(&mut self, draft: &mut PlanDraft, service: &Service) {
         let Some(fleet) = self.slot_indexes.get(&service.id().into()) else {
             return;
         };
@@ -61,7 +61,7 @@ impl Planner {
             return;
         }
         let config = active_config(service);
-        let progress = Progress::new(fleet, &config, &status, draft.now);
+        let progress = RolloutProgress::new(fleet, &config, &status, draft.now);
         if progress.slots > status.slots {
             let slots = progress.slots;
             self.set_update_status(draft, service, UpdateStatus { slots, ..status });
@@ -99,7 +99,7 @@ impl Planner {
             self.update_slot(draft, service, key, config.order());
         }
         if next.is_empty()
-            && let Some(at) = progress.wake_at(draft.now)
+            && let Some(at) = progress.next_check_at(draft.now)
         {
             self.dirty
                 .set_timer(at, TimerTarget::Service(service.id().into()));
@@ -109,7 +109,7 @@ impl Planner {
     /// Replaces the task of a slot with one of the newest template.
     fn update_slot(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Service,
         key: &SlotKey,
         order: UpdateOrder,
@@ -117,12 +117,16 @@ impl Planner {
         let live = draft.live_tasks(key);
         let start_first = order == UpdateOrder::StartFirst
             && live.iter().any(|t| t.state() == TaskState::Running);
-        let mut new = NewTask::new(service.template_version, TaskState::Ready, Because::Update);
+        let mut new = NewTask::new(
+            service.template_version,
+            TaskState::Ready,
+            TaskActionCause::Update,
+        );
         if start_first {
             new.desired = TaskState::Running;
         } else {
             for task in &live {
-                self.stop_task(draft, task, TaskState::Shutdown, Because::Update);
+                self.stop_task(draft, task, TaskState::Shutdown, TaskActionCause::Update);
             }
         }
         self.create_task(draft, service, key, new);

@@ -13,7 +13,7 @@ const STEPS: u64 = 100;
 
 /// Snapshot of an update's progress.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(super) struct RolloutProgress {
     /// Number of slots in the update, whether already replaced or not.
     pub slots: u64,
     /// Number of slots that have a new task, or had one.
@@ -38,7 +38,7 @@ pub(super) struct Progress {
     late_at: Option<Nanos>,
 }
 
-impl Progress {
+impl RolloutProgress {
     pub fn new(
         fleet: &SlotIndex,
         config: &UpdateConfig,
@@ -94,11 +94,11 @@ impl Progress {
 
     /// Whether nothing is left to replace or to monitor.
     pub fn is_finished(&self) -> bool {
-        self.behind == 0 && self.is_settled()
+        self.behind == 0 && self.is_monitoring_done()
     }
 
     /// Whether every new task is past its monitor period, has failed, or is overdue.
-    pub fn is_settled(&self) -> bool {
+    pub fn is_monitoring_done(&self) -> bool {
         self.coming == 0 && self.watched.is_empty()
     }
 
@@ -129,7 +129,7 @@ impl Progress {
     }
 
     /// Returns when to re-evaluate the update even if nothing changes.
-    pub fn wake_at(&self, now: Nanos) -> Option<Nanos> {
+    pub fn next_check_at(&self, now: Nanos) -> Option<Nanos> {
         let step = usize::try_from((self.slots / STEPS).max(1)).unwrap_or(usize::MAX);
         let to_say = step - self.through % step;
         let through = self.watched.get(to_say - 1).or(self.watched.last());

@@ -4,10 +4,10 @@
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task, TaskState};
 
-use crate::planner::draft::Draft;
+use crate::planner::draft::PlanDraft;
 use crate::planner::task_records::NewTask;
 use crate::planner::template_choice::startable_previous_template;
-use crate::planner::{Because, Planner};
+use crate::planner::{Planner, TaskActionCause};
 use crate::state::SlotKey;
 
 impl Planner {
@@ -15,7 +15,7 @@ impl Planner {
     /// `false` if the decision reaches its maximum size first.
     pub(super) fn restore_previous_template(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Service,
     ) -> bool {
         let (Some(template), Some(fleet)) = (
@@ -39,9 +39,14 @@ impl Planner {
                 continue;
             }
             for task in &live {
-                self.stop_task(draft, task, TaskState::Shutdown, Because::UpdatePaused);
+                self.stop_task(
+                    draft,
+                    task,
+                    TaskState::Shutdown,
+                    TaskActionCause::UpdatePaused,
+                );
             }
-            let new = NewTask::new(template, TaskState::Ready, Because::UpdatePaused);
+            let new = NewTask::new(template, TaskState::Ready, TaskActionCause::UpdatePaused);
             self.create_task(draft, service, key, new);
         }
         true

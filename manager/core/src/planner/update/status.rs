@@ -3,13 +3,13 @@
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, UpdateStatus, update_status::State};
 
-use super::progress::Progress;
-use crate::planner::draft::Draft;
-use crate::planner::{Planner, Reason};
+use super::progress::RolloutProgress;
+use crate::planner::draft::PlanDraft;
+use crate::planner::{DecisionReason, Planner};
 use crate::state::update_phase::active_config;
 
 impl Planner {
-    pub(super) fn begin_update(&mut self, draft: &mut Draft, service: &Service, slots: usize) {
+    pub(super) fn begin_update(&mut self, draft: &mut PlanDraft, service: &Service, slots: usize) {
         let status = UpdateStatus {
             state: State::Updating.into(),
             started_at_ns: draft.now,
@@ -23,10 +23,10 @@ impl Planner {
 
     pub(super) fn complete_update(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Service,
         status: &UpdateStatus,
-        progress: &Progress,
+        progress: &RolloutProgress,
     ) {
         let (state, mut message) = match status.state() {
             State::RollbackStarted => (State::RollbackCompleted, "rollback completed".to_owned()),
@@ -61,7 +61,7 @@ impl Planner {
 
     pub(super) fn set_update_status(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Service,
         mut status: UpdateStatus,
     ) {
@@ -73,7 +73,7 @@ impl Planner {
         }
         let said = |s: &UpdateStatus| (s.state, s.message.clone());
         if before.as_ref().map(said) != Some(said(&status)) {
-            draft.reasons.push(Reason::Update {
+            draft.reasons.push(DecisionReason::Update {
                 service: service.name().to_owned(),
                 message: status.message.clone(),
             });

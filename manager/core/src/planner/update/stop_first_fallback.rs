@@ -5,15 +5,19 @@
 use skep_proto::objects::Identified;
 use skep_proto::v1::TaskState;
 
-use crate::planner::draft::Draft;
-use crate::planner::fit::is_outdated;
+use crate::planner::draft::PlanDraft;
+use crate::planner::fit::is_task_outdated;
 use crate::planner::fit::networks::requirements_with_encryption;
-use crate::planner::{Because, Planner};
+use crate::planner::{Planner, TaskActionCause};
 use crate::state::SlotKey;
 use crate::state::update_phase::started_at;
 
 impl Planner {
-    pub(in crate::planner) fn fall_back_to_stop_first(&mut self, draft: &mut Draft, key: &SlotKey) {
+    pub(in crate::planner) fn fall_back_to_stop_first(
+        &mut self,
+        draft: &mut PlanDraft,
+        key: &SlotKey,
+    ) {
         let Some(service) = draft.service(&key.service_id) else {
             return;
         };
@@ -28,7 +32,7 @@ impl Planner {
         let waits = new.template_version == service.template_version
             && new.state() < TaskState::Assigned
             && new.verdict.is_some();
-        if !waits || !is_outdated(&draft.world, &service, &wants, old) {
+        if !waits || !is_task_outdated(&draft.world, &service, &wants, old) {
             return;
         }
         let Some(node) = draft.world.node(&old.node_id).cloned() else {
@@ -39,7 +43,7 @@ impl Planner {
         if wants.check_fit(&node, &without_old).is_err() {
             return;
         }
-        self.stop_task(draft, old, TaskState::Shutdown, Because::MakesRoom);
+        self.stop_task(draft, old, TaskState::Shutdown, TaskActionCause::MakesRoom);
         // The new task starts after the old one has stopped, as with stop-first.
         self.patch_task(draft, new.id(), |patch| patch.set_desired(TaskState::Ready));
     }

@@ -19,9 +19,9 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::Planner;
-use super::draft::Draft;
+use super::draft::PlanDraft;
 use super::task_records::slot_key_on_node;
-use crate::state::backup::{next_due, next_try, schedule};
+use crate::state::backup::{cluster_backup_schedule, next_attempt_at, next_due_time};
 use crate::state::service::{SLOT_BACKUPS_MAX, varies_by_slot, volume_name_on_node};
 use crate::state::{Nanos, World};
 use crate::text::node_display_name;
@@ -86,7 +86,7 @@ impl<'a> SlotVolume<'a> {
     pub fn is_slot_stopped(&self, world: &World) -> bool {
         let key = slot_key_on_node(self.service.id(), self.slot, &self.backup_slot().node_id);
         let mut tasks = world.tasks_in_slot(&key);
-        !tasks.any(|task| task.wants_to_run() || task.state() == TaskState::Running)
+        !tasks.any(|task| task.should_run() || task.state() == TaskState::Running)
     }
 
     /// Whether backups are made when they are due, and not only on request.
@@ -118,22 +118,22 @@ impl<'a> SlotVolume<'a> {
 }
 
 /// Returns the volume whose backup begins next, and when; `None` if none is planned.
-pub fn next(world: &World) -> Option<(Nanos, SlotVolume<'_>)> {
-    schedule(world.cluster()?)?;
+pub fn next_volume_backup(world: &World) -> Option<(Nanos, SlotVolume<'_>)> {
+    cluster_backup_schedule(world.cluster()?)?;
     // A move stops and starts the tasks, and deletes the copy that would be read.
     let stays = |of: &SlotVolume<'_>| {
         let record = world.volume(&of.volume);
         record.is_none_or(|record| record.active_move().is_none())
     };
-    let planned = all(world)
+    let planned = volumes_to_back_up(world)
         .filter(stays)
-        .filter_map(|of| Some((next_try(of.status)?, of)));
+        .filter_map(|of| Some((next_attempt_at(of.status)?, of)));
     planned.min_by_key(|(at, _)| *at)
 }
 
 /// Iterates over the volumes that are to be backed up. One that several slots share on a node is
 /// there once for each schedule.
-pub fn all(world: &World) -> impl Iterator<Item = SlotVolume<'_>> {
+pub fn volumes_to_back_up(world: &World) -> impl Iterator<Item = SlotVolume<'_>> {
     scheduled_volumes_on_node(world, None)
 }
 
@@ -336,7 +336,7 @@ fn select_backup_slots<'a>(
 
 impl Planner {
     /// Plans the backups of a service's volumes, after a change of its slots or of the settings.
-    pub(super) fn plan_volume_backups(&mut self, draft: &mut Draft, service_id: &str) {
+    pub(super) fn plan_volume_backups(&mut self, draft: &mut PlanDraft, service_id: &str) {
         let Some(service) = draft.service(service_id) else {
             return;
         };
@@ -345,7 +345,11 @@ impl Planner {
         if wanted.is_empty() && service.volume_backups.is_empty() {
             return;
         }
-        let has_place = draft.world.cluster().and_then(|c| schedule(c)).is_some();
+        let has_place = draft
+            .world
+            .cluster()
+            .and_then(|c| cluster_backup_schedule(c))
+            .is_some();
         let fleet = self.slot_indexes.get(&service_id.into());
         let seats = fleet.into_iter().flat_map(|fleet| fleet.occupied_slots());
         let seats: Vec<BackupSlotId<'_>> = seats.map(|(slot, node)| (*slot, &**node)).collect();
@@ -421,7 +425,7 @@ fn plan_backup_status(
         if !has_place || (is_paused && !is_requested) {
             (status.due_at_ns, status.retry_at_ns) = (0, 0);
         } else if !is_requested && (status.due_at_ns == 0 || was_away || is_moved) {
-            let next = || next_due(&settings.cron, &settings.timezone, now);
+            let next = || next_due_time(&settings.cron, &settings.timezone, now);
             status.due_at_ns = *first.get_or_insert_with(next);
         }
         SlotBackup {

@@ -8,7 +8,7 @@ use skep_proto::v1::{
 
 use super::*;
 use crate::explain::explain;
-use crate::explain::volume_backups::{missing_destination_warning, over_limit_warning};
+use crate::explain::volume_backups::{backup_limit_warning, missing_destination_warning};
 use crate::planner::testing::{Lab, SECOND, make_global, node};
 
 const HOUR: Nanos = 3_600 * SECOND;
@@ -57,7 +57,7 @@ fn start(replicas: u64, volume: &str) -> Lab {
 
 /// Returns the next backup: when, and of which volume.
 fn due(lab: &Lab) -> Option<(Nanos, String)> {
-    next(&lab.world).map(|(at, of)| (at / HOUR, of.volume))
+    next_volume_backup(&lab.world).map(|(at, of)| (at / HOUR, of.volume))
 }
 
 fn record(lab: &mut Lab, slot: u64, error: &str) {
@@ -99,12 +99,12 @@ fn slots_are_backed_up_in_turn_and_missed_runs_catch_up() {
     lab.scale("db", 3);
     lab.decide();
     lab.run_workers();
-    assert_eq!(all(&lab.world).count(), 3);
+    assert_eq!(volumes_to_back_up(&lab.world).count(), 3);
     assert_eq!(due(&lab), Some((6, "db-1".to_owned())));
     lab.scale("db", 1);
     lab.decide();
     lab.run_workers();
-    assert_eq!(all(&lab.world).count(), 1);
+    assert_eq!(volumes_to_back_up(&lab.world).count(), 1);
 }
 
 #[test]
@@ -114,16 +114,16 @@ fn failure_blocks_no_other_backup_and_new_settings_retry() {
     record(&mut lab, 1, "the disk is full");
     assert_eq!(due(&lab), Some((1, "db-2".to_owned())));
     record(&mut lab, 2, "the disk is full");
-    let (again, _) = next(&lab.world).unwrap();
+    let (again, _) = next_volume_backup(&lab.world).unwrap();
     assert!(again > lab.now, "after a pause");
     lab.update_spec("db", false, |spec| spec.volume_backups[0].stop = true);
     lab.decide();
-    let (again, _) = next(&lab.world).unwrap();
+    let (again, _) = next_volume_backup(&lab.world).unwrap();
     assert!(again <= lab.now);
     // Tasks do not stop again and again.
     record(&mut lab, 1, "the disk is full");
     record(&mut lab, 2, "the disk is full");
-    let (again, _) = next(&lab.world).unwrap();
+    let (again, _) = next_volume_backup(&lab.world).unwrap();
     assert!(again >= lab.now + 599 * SECOND);
     lab.update_spec("db", false, |spec| spec.volume_backups.clear());
     lab.decide();
@@ -165,11 +165,11 @@ fn no_backup_is_due_if_stopped_or_without_destination() {
 #[test]
 fn a_volume_that_slots_share_is_backed_up_once() {
     let mut lab = start(3, "shared");
-    assert_eq!(all(&lab.world).count(), 1);
+    assert_eq!(volumes_to_back_up(&lab.world).count(), 1);
     lab.add_service("other", 1, |spec| hourly(spec, "shared"));
     lab.decide();
     lab.run_workers();
-    assert_eq!(all(&lab.world).count(), 1);
+    assert_eq!(volumes_to_back_up(&lab.world).count(), 1);
 }
 
 #[test]
@@ -240,14 +240,14 @@ fn backup_limit_does_not_block_new_global_tasks() {
     assert_eq!(planned(&lab), SLOT_BACKUPS_MAX);
     assert_eq!(told(&lab), Vec::<String>::new());
     let spec = |lab: &Lab| lab.world.service("agent").unwrap().spec.clone().unwrap();
-    assert_eq!(over_limit_warning(&lab.world, &spec(&lab)), None);
+    assert_eq!(backup_limit_warning(&lab.world, &spec(&lab)), None);
 
     // Its id is before those of the others.
     lab.put(node("a"));
     lab.run_workers();
     assert_eq!(lab.tasks_per_node("agent"), [1; 21]);
     assert_eq!(planned(&lab), SLOT_BACKUPS_MAX);
-    let said = over_limit_warning(&lab.world, &spec(&lab)).unwrap();
+    let said = backup_limit_warning(&lab.world, &spec(&lab)).unwrap();
     assert!(said.starts_with("100 volumes of agent are not"), "{said}");
     assert_eq!(told(&lab), [said]);
 
@@ -320,7 +320,7 @@ fn requested_backup_runs_once_even_if_stopped_or_idle() {
     for rest in rests {
         let mut lab = start_recorded("data");
         run_now(&mut lab, "data").unwrap();
-        let (at, of) = next(&lab.world).unwrap();
+        let (at, of) = next_volume_backup(&lab.world).unwrap();
         assert_eq!((at, of.is_slot_stopped(&lab.world)), (lab.now, false));
         record(&mut lab, 1, "");
         rest(&mut lab);
@@ -329,7 +329,7 @@ fn requested_backup_runs_once_even_if_stopped_or_idle() {
             lab.advance_time(2 * HOUR);
             assert_eq!(due(&lab), None);
             run_now(&mut lab, "data").unwrap();
-            let (at, of) = next(&lab.world).unwrap();
+            let (at, of) = next_volume_backup(&lab.world).unwrap();
             assert_eq!((at, of.is_slot_stopped(&lab.world)), (lab.now, true));
             record(&mut lab, 1, error);
         }
@@ -353,7 +353,7 @@ fn only_the_current_copy_is_backed_up_and_its_file_is_recorded() {
     let volume = SwarmVolume::clone(lab.world.volume("data").unwrap());
     let file = volume.backup.as_ref().unwrap();
     assert_eq!((&*file.node_id, &*file.path), ("n1", "/srv/file"));
-    let (_, of) = next(&lab.world).unwrap();
+    let (_, of) = next_volume_backup(&lab.world).unwrap();
     assert_eq!(of.status.last.as_ref().unwrap().name, "file");
     let (owner, earlier) = of.backup_file_prefixes(&lab.world);
     assert_eq!((owner.as_str(), earlier.len()), ("db", 2));
@@ -363,7 +363,7 @@ fn only_the_current_copy_is_backed_up_and_its_file_is_recorded() {
         let mut volume = volume.clone();
         edit(&mut volume.copies[0]);
         lab.put(volume);
-        next(&lab.world).map(|(_, of)| of.node.id().to_owned())
+        next_volume_backup(&lab.world).map(|(_, of)| of.node.id().to_owned())
     };
     assert_eq!(holder(|copy| copy.node_id = "n2".into()).unwrap(), "n2");
     assert_eq!(holder(|copy| copy.missing = true), None);
@@ -375,7 +375,7 @@ fn similarly_named_volumes_prune_only_their_own_backups() {
     let mut lab = start_recorded("main-data");
     lab.add_service("db-main", 1, |spec| hourly(spec, "data"));
     lab.run_workers();
-    let stems = all(&lab.world).flat_map(|of| {
+    let stems = volumes_to_back_up(&lab.world).flat_map(|of| {
         let (owner, mut owners) = of.backup_file_prefixes(&lab.world);
         owners.insert(owner);
         owners

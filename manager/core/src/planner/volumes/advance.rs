@@ -17,12 +17,12 @@ use skep_proto::v1::{
 use super::evacuate::must_leave_node;
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
-use crate::planner::draft::Draft;
+use crate::planner::draft::PlanDraft;
 use crate::planner::lookup::{
-    is_down_or_gone, node_name_or, status_applied_at, template_spec, went_down_at,
+    is_down_or_gone, node_down_time, node_name_or, status_applied_at, template_spec,
 };
-use crate::state::volume::{container_started, has_started};
-use crate::state::volume_move::Move;
+use crate::state::volume::{has_container_started, has_task_started};
+use crate::state::volume_move::ActiveMove;
 use crate::state::{Nanos, SECOND_NS, World};
 use crate::text::{describe_outcome, format_duration};
 
@@ -41,7 +41,7 @@ impl Planner {
     /// Advances the move of the volume `name` by at most one stage.
     pub(super) fn advance_move(
         &mut self,
-        draft: &Draft,
+        draft: &PlanDraft,
         name: &str,
         state: &VolumeMove,
     ) -> Vec<Change> {
@@ -53,7 +53,7 @@ impl Planner {
             world,
             now: draft.now,
             tasks: tasks.filter(|task| ids.insert(task.id())).collect(),
-            moving: Move::load(world, state.clone()),
+            moving: ActiveMove::load(world, state.clone()),
             wake_at: None,
         };
         if state.stage() < Stage::Starting {
@@ -77,7 +77,7 @@ struct MoveStateMachine<'a> {
     now: Nanos,
     /// All task records that mount one of the volumes.
     tasks: Vec<&'a Arc<Task>>,
-    moving: Move,
+    moving: ActiveMove,
     wake_at: Option<Nanos>,
 }
 
@@ -85,12 +85,12 @@ fn main_container(task: &Task) -> Option<&ContainerStatus> {
     task.status.as_ref()?.container.as_ref()
 }
 
-fn task_spec_of<'a>(world: &'a World, task: &Task) -> Option<&'a TaskSpec> {
+fn spec_for_task<'a>(world: &'a World, task: &Task) -> Option<&'a TaskSpec> {
     template_spec(world.service(&task.service_id)?, task)
 }
 
 fn health_check<'a>(world: &'a World, task: &Task) -> Option<&'a HealthCheck> {
-    let container = task_spec_of(world, task)?.container.as_ref()?;
+    let container = spec_for_task(world, task)?.container.as_ref()?;
     let check = container.health.as_ref();
     check.filter(|check| check.test.first().is_none_or(|kind| kind != "NONE"))
 }
@@ -103,7 +103,7 @@ fn has_health_check(world: &World, task: &Task) -> bool {
 
 impl<'a> MoveStateMachine<'a> {
     /// Whether this time has come. Sets the timer if not.
-    fn has_elapsed(&mut self, since: Nanos, wait: Nanos) -> bool {
+    fn has_waited_or_set_timer(&mut self, since: Nanos, wait: Nanos) -> bool {
         let at = since.saturating_add(wait);
         if at > self.now {
             self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
@@ -116,7 +116,7 @@ impl<'a> MoveStateMachine<'a> {
         let Some(node) = self.world.node(node_id) else {
             return true;
         };
-        went_down_at(node).is_some_and(|since| self.has_elapsed(since, wait))
+        node_down_time(node).is_some_and(|since| self.has_waited_or_set_timer(since, wait))
     }
 
     fn host_name(&self, node_id: &str) -> String {
@@ -139,7 +139,7 @@ impl<'a> MoveStateMachine<'a> {
     }
 
     /// Returns what moves, for messages: a task, or the volumes if they have none.
-    fn describe_moved_object(&self) -> String {
+    fn describe_task_or_volumes(&self) -> String {
         match self.moving.state.task.as_str() {
             "" => format!("volume {}", self.moving.state.volumes.join(", ")),
             task => task.to_owned(),
@@ -159,7 +159,7 @@ impl<'a> MoveStateMachine<'a> {
     }
 
     /// Returns the tasks on a node that have not ended.
-    fn active_tasks_on(&self, node_id: &str) -> Vec<&'a Arc<Task>> {
+    fn active_tasks_on_node(&self, node_id: &str) -> Vec<&'a Arc<Task>> {
         let here =
             |task: &&Arc<Task>| task.node_id == node_id && task.is_placed() && !task.is_terminal();
         self.tasks.iter().copied().filter(here).collect()
@@ -168,14 +168,14 @@ impl<'a> MoveStateMachine<'a> {
     /// Whether these tasks have had all the time to stop that they may take.
     fn has_stop_timed_out(&mut self, tasks: &[&Arc<Task>]) -> bool {
         let period = |task: &&Arc<Task>| {
-            let spec = task_spec_of(self.world, task)?;
+            let spec = spec_for_task(self.world, task)?;
             let container = spec.container.as_ref();
             let drain = container.map_or(0, |c| c.drain_period_ns.max(0));
             Some(spec.stop_grace_ns().saturating_add(drain))
         };
         let longest = tasks.iter().filter_map(period).max().unwrap_or(0);
         let wait = STOP_NS_MAX.saturating_add(longest);
-        self.has_elapsed(self.moving.state.stage_at_ns, wait)
+        self.has_waited_or_set_timer(self.moving.state.stage_at_ns, wait)
     }
 
     fn advance_before_switch(&mut self) {
@@ -191,7 +191,7 @@ impl<'a> MoveStateMachine<'a> {
             .moving
             .has_copies_in_state(&state.from_node_id, State::Current)
             && self.moving.volumes.iter().all(|volume| !volume.removing);
-        let running = self.active_tasks_on(&state.from_node_id);
+        let running = self.active_tasks_on_node(&state.from_node_id);
         let problem = if !is_intact || !self.moving.has_current_copies_on(&state.from_node_id) {
             format!("the copy on node {from} was removed or abandoned")
         } else if state.automatic && state.stage() == Stage::Copying && !is_needed() {
@@ -205,11 +205,11 @@ impl<'a> MoveStateMachine<'a> {
         } else if running.is_empty() {
             return self.moving.enter_stage(Stage::Finishing, self.now);
         } else if self.has_stop_timed_out(&running) {
-            format!("{} did not stop in time", self.describe_moved_object())
+            format!("{} did not stop in time", self.describe_task_or_volumes())
         } else {
             return;
         };
-        let hint = format!("{} stays on {from}", self.describe_moved_object());
+        let hint = format!("{} stays on {from}", self.describe_task_or_volumes());
         self.moving.fail(&problem, hint, self.now);
     }
 
@@ -230,9 +230,9 @@ impl<'a> MoveStateMachine<'a> {
             // Without a health check, a container may serve as soon as it has started.
             let served = matches!(task.state(), TaskState::Running | TaskState::Complete)
                 || ran(task)
-                || (main.is_some_and(container_started) && !has_health_check(self.world, task));
+                || (main.is_some_and(has_container_started) && !has_health_check(self.world, task));
             self.moving.state.served |= served;
-            self.moving.state.started |= served || has_started(task);
+            self.moving.state.started |= served || has_task_started(task);
         }
     }
 
@@ -259,7 +259,7 @@ impl<'a> MoveStateMachine<'a> {
         if state.stage() == Stage::Starting {
             return self.wait_until_healthy();
         }
-        let running = self.active_tasks_on(&state.to_node_id);
+        let running = self.active_tasks_on_node(&state.to_node_id);
         let why = &state.error;
         if state.served {
             self.keep_both_copies(&format!("it failed there ({why}) and may have newer data"));
@@ -295,7 +295,7 @@ impl<'a> MoveStateMachine<'a> {
                 .iter()
                 .filter(|task| !has_health_check(self.world, task));
             let newest = unchecked.map(|task| status_applied_at(task)).max();
-            if newest.is_none_or(|since| self.has_elapsed(since, STEADY_NS)) {
+            if newest.is_none_or(|since| self.has_waited_or_set_timer(since, STEADY_NS)) {
                 let up_at = live.iter().map(|task| status_applied_at(task)).max();
                 self.moving.state.downtime_ns =
                     up_at.map_or(0, |at| at.saturating_sub(state.stopped_at_ns).max(0));
@@ -312,10 +312,10 @@ impl<'a> MoveStateMachine<'a> {
         let patience =
             START_NS_MAX.saturating_add(live.iter().filter_map(start_period).max().unwrap_or(0));
         if let Some(why) =
-            refused.filter(|_| self.has_elapsed(state.stage_at_ns, TARGET_WAIT_NS_MAX))
+            refused.filter(|_| self.has_waited_or_set_timer(state.stage_at_ns, TARGET_WAIT_NS_MAX))
         {
             self.begin_rollback(why);
-        } else if self.has_elapsed(state.stage_at_ns, patience) {
+        } else if self.has_waited_or_set_timer(state.stage_at_ns, patience) {
             let patience = format_duration(patience);
             self.begin_rollback(&format!(
                 "the tasks did not become healthy within {patience}"
@@ -336,7 +336,7 @@ impl<'a> MoveStateMachine<'a> {
     /// Says that the tasks wait for a target that is down, because it may have newer data.
     fn wait_for_target_node(&mut self) {
         let (from, to) = self.host_names();
-        let (subject, first) = (self.describe_moved_object(), self.first_volume());
+        let (subject, first) = (self.describe_task_or_volumes(), self.first_volume());
         let error = format!(
             "{subject} has moved to {to}, which is down now; the old copy is still on {from}"
         );
@@ -374,7 +374,7 @@ impl<'a> MoveStateMachine<'a> {
         };
         let error = format!(
             "{} failed to start on {to}, and is back on {from} with its original data: {why}",
-            self.describe_moved_object()
+            self.describe_task_or_volumes()
         );
         self.moving.switch_back_to_source(source, kept);
         self.moving.fail(&error, hint, self.now);
@@ -383,7 +383,7 @@ impl<'a> MoveStateMachine<'a> {
     /// Ends the move with the target's copies current and the source's outdated.
     fn keep_both_copies(&mut self, but: &str) {
         let (from, to) = self.host_names();
-        let (subject, first) = (self.describe_moved_object(), self.first_volume());
+        let (subject, first) = (self.describe_task_or_volumes(), self.first_volume());
         let error =
             format!("{subject} has moved to {to}, but {but}; the old copy is still on {from}");
         let hint = format!(

@@ -11,11 +11,11 @@ use skep_proto::v1::{
 use super::target::{GroupRequirements, MoveBlocker, VolumeGroup};
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
-use crate::planner::draft::Draft;
-use crate::planner::fit::filter::{Requirements, meets_placement};
+use crate::planner::draft::PlanDraft;
+use crate::planner::fit::filter::{TaskRequirements, meets_placement};
 use crate::state::change::put;
 use crate::state::volume::{current_node_id, owning_service};
-use crate::state::volume_move::Move;
+use crate::state::volume_move::ActiveMove;
 use crate::state::{Nanos, SECOND_NS, World};
 
 /// How long the failure of a move that is not retried stays on record.
@@ -54,7 +54,7 @@ impl Planner {
     /// Starts a move of a volume that has to leave its node, or records why there is none.
     pub(super) fn evacuate_volume(
         &mut self,
-        draft: &Draft,
+        draft: &PlanDraft,
         volume: &Arc<SwarmVolume>,
     ) -> Vec<Change> {
         let (world, now) = (&draft.world, draft.now);
@@ -87,7 +87,7 @@ impl Planner {
         } else {
             let wants = group.requirements(|service| {
                 let wants = self.current_requirements(draft, service, service.template_version);
-                Requirements::clone(&wants)
+                TaskRequirements::clone(&wants)
             });
             let shunned = last.map_or("", |last| last.to_node_id.as_str());
             let demand = GroupRequirements::new(wants, &self.usage);
@@ -100,7 +100,7 @@ impl Planner {
                         failures,
                         ..group.start_move(id, source.id(), target.id(), now)
                     };
-                    return Move::load(world, state).into_changes(world);
+                    return ActiveMove::load(world, state).into_changes(world);
                 }
                 Err(None | Some((_, MoveBlocker::Unsuitable(_)))) => (
                     Stage::Stranded,

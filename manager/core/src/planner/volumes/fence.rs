@@ -5,7 +5,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{NodeState, Service, SwarmVolume, Task, TaskSpec, TaskState, VolumeKind};
 
 use crate::planner::Planner;
-use crate::planner::draft::Draft;
+use crate::planner::draft::PlanDraft;
 use crate::planner::lookup::template_spec;
 use crate::planner::settings::ignores_volume_locality;
 use crate::state::service::{STOP_GRACE_PERIOD_NS_DEFAULT, is_singleton, named_volumes};
@@ -101,7 +101,7 @@ impl Planner {
     /// removed, the time is stored with the task, because that record may be deleted before.
     pub(in crate::planner) fn fenced_start_time(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Service,
         task: &Task,
     ) -> Nanos {

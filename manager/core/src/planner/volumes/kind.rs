@@ -10,13 +10,13 @@ use std::sync::Arc;
 use skep_proto::grants::StackOwned;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Mount, Service, SwarmVolume, Task, VolumeKind, volume_copy::State};
-use skep_proto::volumes::is_shared;
+use skep_proto::volumes::is_shared_storage;
 
 use crate::planner::lookup::template_spec;
 use crate::planner::settings::ignores_volume_locality;
-use crate::state::owner::is_named_after;
+use crate::state::owner::has_stack_prefix;
 use crate::state::service::{current_volumes, is_singleton, named_volumes, varies_by_slot};
-use crate::state::volume::{current_node_id, has_started};
+use crate::state::volume::{current_node_id, has_task_started};
 use crate::state::{SlotKey, World};
 
 /// A service that mounts the volume.
@@ -58,9 +58,15 @@ pub(super) fn volume_users<'a>(
 /// where it last ran, unless it is a job's.
 fn is_used_on_multiple_nodes(tasks: &[&Arc<Task>], history: bool) -> bool {
     let mut newest: BTreeMap<SlotKey, &Arc<Task>> = BTreeMap::new();
-    let rank = |task: &Task| (task.is_live(), has_started(task), task.meta().created_at_ns);
+    let rank = |task: &Task| {
+        (
+            task.is_live(),
+            has_task_started(task),
+            task.meta().created_at_ns,
+        )
+    };
     for task in tasks {
-        let has_run = history && task.job_iteration == 0 && has_started(task);
+        let has_run = history && task.job_iteration == 0 && has_task_started(task);
         if has_run || (task.is_live() && task.is_placed()) {
             let known = newest.entry(SlotKey::for_task(task)).or_insert(task);
             if rank(task) > rank(known) {
@@ -146,7 +152,7 @@ fn default_kind(
 ) -> VolumeKind {
     let before = volume.kind();
     let reported = is_reported_as_shared(world, volume);
-    if is_shared(&volume.driver, &volume.options)
+    if is_shared_storage(&volume.driver, &volume.options)
         || reported.unwrap_or(before == VolumeKind::Shared)
     {
         return VolumeKind::Shared;
@@ -200,7 +206,7 @@ pub(super) fn set_owner(volume: &mut SwarmVolume, service: &Service) {
 /// have named it; so does one that an operator has chosen.
 pub(super) fn set_stack(volume: &mut SwarmVolume, stack: &str) {
     let is_namesake =
-        is_named_after(&volume.name, stack) && !is_named_after(&volume.name, &volume.stack);
+        has_stack_prefix(&volume.name, stack) && !has_stack_prefix(&volume.name, &volume.stack);
     if volume.meta().owner.is_none() && (volume.stack.is_empty() || is_namesake) {
         stack.clone_into(&mut volume.stack);
     }

@@ -24,7 +24,7 @@ use skep_proto::v1::{Change, Kind, SwarmVolume, Task};
 
 use super::Planner;
 use super::dirty::TimerTarget;
-use super::draft::Draft;
+use super::draft::PlanDraft;
 use crate::state::change::{put, remove};
 use crate::state::service::{current_volumes, is_singleton};
 use crate::state::volume::is_single_copy;
@@ -54,7 +54,7 @@ fn is_volume_affected(world: &World, name: &str, service_id: &str) -> bool {
 
 impl Planner {
     /// Evaluates one marked volume; returns `false` when none is left.
-    pub(super) fn reconcile_next_volume(&mut self, draft: &mut Draft) -> bool {
+    pub(super) fn reconcile_next_volume(&mut self, draft: &mut PlanDraft) -> bool {
         let relocated = std::mem::take(&mut self.dirty.relocated);
         if !relocated.is_empty() {
             // Global services run where their data is.
@@ -86,7 +86,7 @@ impl Planner {
         true
     }
 
-    fn reconcile_volume(&mut self, draft: &mut Draft, name: &str) {
+    fn reconcile_volume(&mut self, draft: &mut PlanDraft, name: &str) {
         self.dirty
             .cancel_timer(&TimerTarget::Volume(name.to_owned()));
         self.misplaced.remove(name);
@@ -108,14 +108,14 @@ impl Planner {
         self.apply_volume_changes(draft, changes);
     }
 
-    fn apply_volume_changes(&mut self, draft: &mut Draft, changes: Vec<Change>) {
+    fn apply_volume_changes(&mut self, draft: &mut PlanDraft, changes: Vec<Change>) {
         for change in changes {
             self.observe(&draft.apply_change(change));
         }
     }
 
     /// Marks the tasks that mount a volume, and their slots.
-    fn mark_volume_users(&mut self, draft: &Draft, volume: &SwarmVolume) {
+    fn mark_volume_users(&mut self, draft: &PlanDraft, volume: &SwarmVolume) {
         for task in draft.world.tasks_mounting_volume(&volume.name) {
             self.dirty.slots.insert(SlotKey::for_task(task));
             if task.is_live() && !task.is_placed() {
@@ -126,7 +126,7 @@ impl Planner {
     }
 
     /// Marks the volumes of a service that was changed or removed.
-    pub(super) fn mark_volumes_of_service(&mut self, draft: &Draft, service_id: &str) {
+    pub(super) fn mark_volumes_of_service(&mut self, draft: &PlanDraft, service_id: &str) {
         let world = &draft.world;
         let owned = world.volumes_of_service(service_id).map(|v| &v.name);
         let mounted = world.tasks_of_service(service_id).flat_map(|t| &t.volumes);
@@ -134,7 +134,7 @@ impl Planner {
     }
 
     /// Marks the volumes that a node has or is about to get, after it was changed or removed.
-    pub(super) fn mark_volumes_of_node(&mut self, draft: &Draft, node_id: &str) {
+    pub(super) fn mark_volumes_of_node(&mut self, draft: &PlanDraft, node_id: &str) {
         let world = &draft.world;
         let is_target = |v: &SwarmVolume| v.active_move().is_some_and(|m| m.to_node_id == node_id);
         let incoming = world.volumes_with_pending_work().filter(|v| is_target(v));
@@ -151,7 +151,12 @@ impl Planner {
 
     /// Handles a task that has just got its node. If it is the first with a new volume, the others
     /// that mount the volume have to follow it, even within this decision.
-    pub(super) fn observe_volume_reservation(&mut self, draft: &Draft, task: &Task, node_id: &str) {
+    pub(super) fn observe_volume_reservation(
+        &mut self,
+        draft: &PlanDraft,
+        task: &Task,
+        node_id: &str,
+    ) {
         if self.queue.has_pinned_tasks() {
             self.dirty
                 .filled

@@ -17,10 +17,10 @@ use crate::planner::home;
 use crate::planner::lookup::{is_down_or_gone, status_applied_at};
 use crate::planner::task_records::slot_key;
 use crate::resolve::node_name;
-use crate::state::owner::is_named_after;
+use crate::state::owner::has_stack_prefix;
 use crate::state::service::varies_by_slot;
 use crate::state::volume::{
-    has_started, is_single_copy, new_volume, owning_service, set_copy_state,
+    has_task_started, is_single_copy, new_volume, owning_service, set_copy_state,
 };
 use crate::state::{Nanos, World};
 
@@ -45,7 +45,7 @@ pub(super) fn desired_volume_record(world: &World, name: &str, now: Nanos) -> Op
     reassign_copies_to_rejoined_nodes(world, &mut volume);
     apply_node_reports(world, &mut volume, &tasks, now);
     if volume.removing {
-        discard_when_unused(world, &mut volume, now);
+        discard_copies_if_unused(world, &mut volume, now);
     } else if is_single_copy(&volume) {
         if volume.current_copy().is_none() {
             let adopted =
@@ -66,7 +66,7 @@ pub(super) fn desired_volume_record(world: &World, name: &str, now: Nanos) -> Op
 
 /// Whether the task has used its volumes, or is about to.
 fn has_used_volumes(task: &Task) -> bool {
-    task.state() == TaskState::Starting || has_started(task)
+    task.state() == TaskState::Starting || has_task_started(task)
 }
 
 fn update_owner(
@@ -77,7 +77,7 @@ fn update_owner(
 ) {
     let present = owning_service(world, volume);
     let mut services = users.iter().map(|user| user.service);
-    let namesake = services.find(|service| is_named_after(&volume.name, service.owner_stack()));
+    let namesake = services.find(|service| has_stack_prefix(&volume.name, service.owner_stack()));
     if let Some(service) = namesake {
         set_stack(volume, service.owner_stack());
     }
@@ -142,8 +142,9 @@ fn apply_node_reports(world: &World, volume: &mut SwarmVolume, tasks: &[&Arc<Tas
             let is_awaited = is_moving && copy.state() == State::Incoming;
             return !(node.lacks_volume(&name) && was_there && !is_awaited);
         }
-        let runs =
-            |task: &&Arc<Task>| task.node_id == copy.node_id && task.is_live() && has_started(task);
+        let runs = |task: &&Arc<Task>| {
+            task.node_id == copy.node_id && task.is_live() && has_task_started(task)
+        };
         match reported {
             Some(reported) => {
                 let is_unlabelled = |id: &str| id.starts_with(UNLABELLED_PREFIX);
@@ -243,7 +244,7 @@ fn mark_outdated_copies(world: &World, volume: &mut SwarmVolume) {
 }
 
 /// Discards all copies of a volume that is to be removed, once no task can use it any more.
-fn discard_when_unused(world: &World, volume: &mut SwarmVolume, now: Nanos) {
+fn discard_copies_if_unused(world: &World, volume: &mut SwarmVolume, now: Nanos) {
     let name = volume.name.clone();
     let uses = |task: &Arc<Task>| task.is_live() || !is_down_or_gone(world, &task.node_id);
     if volume.active_move().is_some() || world.tasks_using_volume(&name).any(uses) {

@@ -9,9 +9,9 @@ use skep_proto::v1::{
 };
 
 use crate::planner::fit::collect_usage;
-use crate::planner::fit::filter::{RefusalReason, Requirements};
+use crate::planner::fit::filter::{RefusalReason, TaskRequirements};
 use crate::planner::fit::networks::requirements_with_encryption;
-use crate::planner::fit::usage::Usage;
+use crate::planner::fit::usage::ClusterUsage;
 use crate::planner::lookup::is_down_or_gone;
 use crate::state::service::{current_volumes, varies_by_slot};
 use crate::state::volume::{current_node_id, owning_service, unavailable_reason};
@@ -44,12 +44,12 @@ pub(crate) enum MoveBlocker {
 }
 
 /// Name of the node that comes closest to taking a group, and its obstacle; `None` if there is no node.
-pub(crate) type ClosestRejectedNode = Option<(String, MoveBlocker)>;
+pub(crate) type BestRejectedCandidate = Option<(String, MoveBlocker)>;
 
 /// Requirements of a group's services, and what is in use on each node.
 pub(crate) struct GroupRequirements<'a> {
-    wants: Vec<Requirements>,
-    usage: &'a Usage,
+    wants: Vec<TaskRequirements>,
+    usage: &'a ClusterUsage,
 }
 
 impl VolumeGroup {
@@ -152,9 +152,9 @@ impl VolumeGroup {
     /// Returns the requirements of the services; `wants` gives those of one.
     pub(in crate::planner) fn requirements(
         &self,
-        wants: impl FnMut(&Arc<Service>) -> Requirements,
-    ) -> Vec<Requirements> {
-        let mut all: Vec<Requirements> = self.services.values().map(wants).collect();
+        wants: impl FnMut(&Arc<Service>) -> TaskRequirements,
+    ) -> Vec<TaskRequirements> {
+        let mut all: Vec<TaskRequirements> = self.services.values().map(wants).collect();
         let comes_along = |name: &str| self.services.values().any(|s| s.name() == name);
         for wants in &mut all {
             wants.rules.retain(|r| r.away || !comes_along(&r.about));
@@ -188,13 +188,13 @@ impl VolumeGroup {
         &self,
         world: &'a World,
         now: Nanos,
-    ) -> Result<&'a Arc<Node>, ClosestRejectedNode> {
+    ) -> Result<&'a Arc<Node>, BestRejectedCandidate> {
         self.with_requirements(world, now, |demand| demand.best_node(world, self, "", ""))
     }
 }
 
 impl<'a> GroupRequirements<'a> {
-    pub(in crate::planner) fn new(wants: Vec<Requirements>, usage: &'a Usage) -> Self {
+    pub(in crate::planner) fn new(wants: Vec<TaskRequirements>, usage: &'a ClusterUsage) -> Self {
         Self { wants, usage }
     }
 
@@ -207,7 +207,7 @@ impl<'a> GroupRequirements<'a> {
         if node.state() == NodeState::Down {
             return Some(MoveBlocker::Unsuitable("the node is down".to_owned()));
         }
-        let refusal = |fit: &dyn Fn(&Requirements) -> Result<(), RefusalReason>| {
+        let refusal = |fit: &dyn Fn(&TaskRequirements) -> Result<(), RefusalReason>| {
             let mut all = self.wants.iter();
             all.find_map(|wants| Some(wants.describe_refusal(&fit(wants).err()?, false)))
         };
@@ -249,7 +249,7 @@ impl<'a> GroupRequirements<'a> {
         group: &VolumeGroup,
         but: &str,
         shunned: &str,
-    ) -> Result<&'w Arc<Node>, ClosestRejectedNode> {
+    ) -> Result<&'w Arc<Node>, BestRejectedCandidate> {
         // Moves under way count like the tasks that they bring.
         let mut incoming: BTreeMap<&str, (usize, u32)> = BTreeMap::new();
         for volume in world.volumes_with_pending_work() {

@@ -11,15 +11,15 @@ use skep_proto::v1::{
 };
 
 use super::fence::{blocking_predecessor, self_fencing_timeout_ns};
-use crate::planner::draft::Draft;
+use crate::planner::draft::PlanDraft;
 use crate::planner::fit::locality::excludes_node;
 use crate::planner::lookup::template_spec;
 use crate::planner::task_records::{NewTask, occupies_slot};
 use crate::planner::template_choice::template_for_restart;
-use crate::planner::{Because, Planner, hold};
+use crate::planner::{Planner, TaskActionCause, hold};
 use crate::state::service::named_volumes;
 use crate::state::volume::current_node_id;
-use crate::state::volume_move::is_frozen;
+use crate::state::volume_move::is_frozen_for_move;
 use crate::state::{Nanos, SlotKey, World};
 
 /// Returns the sorted names of the volumes that a task mounts.
@@ -68,13 +68,16 @@ pub(in crate::planner) fn is_waiting_for_volume_move(world: &World, task: &Task)
 }
 
 /// Returns why a task must not run on its node because of its volumes; `None` if it may.
-pub(in crate::planner) fn volume_stop_reason(world: &World, task: &Task) -> Option<Because> {
+pub(in crate::planner) fn volume_stop_reason(
+    world: &World,
+    task: &Task,
+) -> Option<TaskActionCause> {
     // The task of a global service has its node from the start. No update reaches one of an earlier
     // template on a node that the service has left, but a job's run goes on.
     let has_left = || {
         let (service, node) = (world.service(&task.service_id)?, world.node(&task.node_id)?);
         let applies = !task.is_placed() || (task.slot == 0 && !service.is_job());
-        (applies && excludes_node(world, service, node)).then_some(Because::NodeUnfit)
+        (applies && excludes_node(world, service, node)).then_some(TaskActionCause::NodeUnfit)
     };
     if let Some(because) = has_left() {
         return Some(because);
@@ -88,9 +91,9 @@ pub(in crate::planner) fn volume_stop_reason(world: &World, task: &Task) -> Opti
             .copy_on_node(&task.node_id)
             .is_some_and(|c| c.state() != State::Current);
         if is_elsewhere || is_stale {
-            Some(Because::NodeUnfit)
+            Some(TaskActionCause::NodeUnfit)
         } else {
-            is_frozen(volume).then_some(Because::Held)
+            is_frozen_for_move(volume).then_some(TaskActionCause::Held)
         }
     })
 }
@@ -99,7 +102,7 @@ impl Planner {
     /// Brings a slot's tasks in line with their volumes.
     pub(in crate::planner) fn reconcile_slot_volumes(
         &mut self,
-        draft: &mut Draft,
+        draft: &mut PlanDraft,
         service: &Service,
         key: &SlotKey,
     ) {
@@ -124,7 +127,7 @@ impl Planner {
         let is_wanted = key.slot != 0
             && !service.is_job()
             && occupies_slot(service, &task)
-            && hold::hold_deadline(service, key, draft.now).is_none();
+            && hold::slot_lock_expiry(service, key, draft.now).is_none();
         if is_wanted && !draft.slot_tasks(key).iter().any(|task| task.is_live()) {
             let template = template_for_restart(&draft.world, service, &task);
             let mut new = NewTask::new(template, TaskState::Ready, because);
@@ -137,7 +140,7 @@ impl Planner {
     }
 
     /// Names the volumes of a task from before the state had any, and keeps its fence up to date.
-    fn annotate_task_volumes(&mut self, draft: &mut Draft, service: &Service, task: &Task) {
+    fn annotate_task_volumes(&mut self, draft: &mut PlanDraft, service: &Service, task: &Task) {
         let mut patch = TaskPatch::default();
         let mut named = Cow::Borrowed(task);
         if task.volumes.is_empty() {

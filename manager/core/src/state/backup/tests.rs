@@ -41,10 +41,10 @@ fn outcome(at_ns: Nanos, error: &str) -> BackupOutcome {
 #[test]
 fn one_backup_catches_up_all_missed_runs() {
     let mut cluster = cluster_with(daily());
-    assert_eq!(begins_at(&cluster), Some(DAY + 3 * HOUR));
+    assert_eq!(next_backup_at(&cluster), Some(DAY + 3 * HOUR));
     let now = DAY + 75 * HOUR + HOUR / 2;
-    record(&mut cluster, DAY + 3 * HOUR, outcome(now, ""), now);
-    assert_eq!(begins_at(&cluster), Some(DAY + 99 * HOUR));
+    record_backup_outcome(&mut cluster, DAY + 3 * HOUR, outcome(now, ""), now);
+    assert_eq!(next_backup_at(&cluster), Some(DAY + 99 * HOUR));
     assert_eq!(cluster.backup.unwrap().last.unwrap().at_ns, now);
 }
 
@@ -52,8 +52,8 @@ fn one_backup_catches_up_all_missed_runs() {
 fn fast_host_clock_causes_no_duplicate_backup() {
     let mut cluster = cluster_with(daily());
     let due = DAY + 3 * HOUR;
-    record(&mut cluster, due, outcome(due, ""), due - SECOND_NS);
-    assert_eq!(begins_at(&cluster), Some(due + 24 * HOUR));
+    record_backup_outcome(&mut cluster, due, outcome(due, ""), due - SECOND_NS);
+    assert_eq!(next_backup_at(&cluster), Some(due + 24 * HOUR));
 }
 
 #[test]
@@ -62,8 +62,8 @@ fn failed_backup_is_retried_with_backoff() {
     let due = DAY + 3 * HOUR;
     let (mut now, mut pauses) = (due, Vec::new());
     for _ in 0..12 {
-        record(&mut cluster, due, outcome(now, "the disk is full"), now);
-        let next = begins_at(&cluster).unwrap();
+        record_backup_outcome(&mut cluster, due, outcome(now, "the disk is full"), now);
+        let next = next_backup_at(&cluster).unwrap();
         pauses.push((next - now) / SECOND_NS);
         now = next;
     }
@@ -72,56 +72,56 @@ fn failed_backup_is_retried_with_backoff() {
     let status = cluster.backup.clone().unwrap();
     assert_eq!(status.failures, 12);
     assert_eq!(status.failed.as_ref().unwrap().error, "the disk is full");
-    assert!(overdue_ns(&status, now).is_some());
+    assert!(overdue_by_ns(&status, now).is_some());
 
-    record(&mut cluster, due, outcome(now, ""), now);
+    record_backup_outcome(&mut cluster, due, outcome(now, ""), now);
     let status = cluster.backup.clone().unwrap();
     assert_eq!((status.failures, status.failed.clone()), (0, None));
-    assert!(begins_at(&cluster).unwrap() > now);
-    assert_eq!(overdue_ns(&status, now), None);
+    assert!(next_backup_at(&cluster).unwrap() > now);
+    assert_eq!(overdue_by_ns(&status, now), None);
 }
 
 #[test]
 fn new_settings_retry_an_overdue_backup_at_once() {
     let mut cluster = cluster_with(daily());
     let due = DAY + 3 * HOUR;
-    record(&mut cluster, due, outcome(due, "no such directory"), due);
+    record_backup_outcome(&mut cluster, due, outcome(due, "no such directory"), due);
     let elsewhere = BackupSchedule {
         directory: "/mnt".to_owned(),
         ..daily()
     };
     with(&mut cluster, Some(elsewhere.clone()), due + 1);
-    assert_eq!(begins_at(&cluster), Some(due));
+    assert_eq!(next_backup_at(&cluster), Some(due));
     // Otherwise they wait for their time.
-    record(&mut cluster, due, outcome(due + 2, ""), due + 2);
+    record_backup_outcome(&mut cluster, due, outcome(due + 2, ""), due + 2);
     let hourly = BackupSchedule {
         cron: "0 * * * *".to_owned(),
         ..elsewhere
     };
     with(&mut cluster, Some(hourly), due + 3);
-    assert_eq!(begins_at(&cluster), Some(due + HOUR));
+    assert_eq!(next_backup_at(&cluster), Some(due + HOUR));
     with(&mut cluster, None, due + 4);
-    assert_eq!((begins_at(&cluster), cluster.backup), (None, None));
+    assert_eq!((next_backup_at(&cluster), cluster.backup), (None, None));
 }
 
 #[test]
 fn late_outcome_does_not_change_the_schedule() {
     let mut cluster = cluster_with(daily());
     let due = DAY + 3 * HOUR;
-    record(&mut cluster, due, outcome(due, ""), due);
+    record_backup_outcome(&mut cluster, due, outcome(due, ""), due);
     let after = cluster.clone();
-    record(
+    record_backup_outcome(
         &mut cluster,
         due,
         outcome(due, "a former leader's"),
         due + 1,
     );
     assert_eq!(cluster, after);
-    record(&mut cluster, due, outcome(due - 5, ""), due + 1);
+    record_backup_outcome(&mut cluster, due, outcome(due - 5, ""), due + 1);
     assert_eq!(cluster, after, "the newest is the last one");
     with(&mut cluster, None, due);
     let off = cluster.clone();
-    record(&mut cluster, due, outcome(due + 5, ""), due + 5);
+    record_backup_outcome(&mut cluster, due, outcome(due + 5, ""), due + 5);
     assert_eq!(cluster, off);
 }
 
@@ -130,10 +130,10 @@ fn clock_correction_keeps_schedule_and_overdue_backup() {
     let mut cluster = cluster_with(daily());
     // The clock was 2 hours ahead: it is the evening before.
     shift_schedule(&mut cluster, -2 * HOUR, DAY - 2 * HOUR);
-    assert_eq!(begins_at(&cluster), Some(DAY + 3 * HOUR));
+    assert_eq!(next_backup_at(&cluster), Some(DAY + 3 * HOUR));
     let mut owed = cluster_with(daily());
     shift_schedule(&mut owed, -2 * HOUR, DAY + 4 * HOUR);
-    assert_eq!(begins_at(&owed), Some(DAY + HOUR));
+    assert_eq!(next_backup_at(&owed), Some(DAY + HOUR));
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn invalid_schedule_error_names_the_field() {
 
 #[test]
 fn a_schedule_is_stored_with_its_defaults() {
-    let stored = canonical(&BackupSchedule {
+    let stored = canonical_schedule(&BackupSchedule {
         cron: " 0  3 * * * ".to_owned(),
         timezone: "europe/berlin".to_owned(),
         recipients: vec![format!(" {}", KEY.to_uppercase())],
@@ -219,8 +219,11 @@ fn a_schedule_is_stored_with_its_defaults() {
         backup: Some(daily()),
         ..ClusterSpec::default()
     };
-    let stored = crate::state::cluster::canonical(&spec);
-    assert_eq!(crate::state::cluster::canonical(&stored), stored);
+    let stored = crate::state::cluster::canonical_cluster_spec(&spec);
+    assert_eq!(
+        crate::state::cluster::canonical_cluster_spec(&stored),
+        stored
+    );
 }
 
 #[test]

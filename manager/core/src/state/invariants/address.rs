@@ -9,7 +9,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::NetworkAddress;
 
 use crate::state::World;
-use crate::state::network::{attached, attached_to, has_ingress_port};
+use crate::state::network::{has_ingress_port, service_network_ids, task_network_ids};
 
 pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
@@ -87,15 +87,19 @@ pub(super) fn find_violations(world: &World) -> Vec<String> {
         addrs.all(|addr| addr.parse().map_or(true, finds))
     };
     for service in world.services() {
-        let finds = |addr| world.service_at(addr).map(|s| s.id()) == Some(service.id());
+        let finds = |addr| world.service_with_address(addr).map(|s| s.id()) == Some(service.id());
         if !index(&service.virtual_addresses, &finds) {
             let name = service.name();
             wrong.push(format!("service {name} is missing from the address index"));
         }
     }
     for task in world.tasks() {
-        let finds = |addr| world.task_at(addr).is_some_and(|t| t.id() == task.id());
-        if !index(task.held_addresses(), &finds) {
+        let finds = |addr| {
+            world
+                .task_with_address(addr)
+                .is_some_and(|t| t.id() == task.id())
+        };
+        if !index(task.allocated_addresses(), &finds) {
             let name = task.name();
             wrong.push(format!("task {name} is missing from the address index"));
         }
@@ -114,7 +118,12 @@ pub(super) fn find_violations(world: &World) -> Vec<String> {
         };
         let through = has_ingress_port(template.endpoint.as_ref());
         let through = world.ingress().filter(|_| through).map(|n| n.id());
-        for id in template.task.iter().flat_map(attached_to).chain(through) {
+        for id in template
+            .task
+            .iter()
+            .flat_map(task_network_ids)
+            .chain(through)
+        {
             if world.network(id).is_some() && !task.addresses.iter().any(|a| a.network_id == id) {
                 let name = task.name();
                 wrong.push(format!("task {name} has no address on network {id}"));

@@ -14,8 +14,8 @@ pub(super) fn find_violations(world: &World) -> Vec<String> {
         let (mut cpus, mut memory) = (0i64, 0i64);
         let live = world.tasks_on_node(node.id()).filter(|t| t.is_live());
         for task in live {
-            cpus = cpus.saturating_add(task.reserved().nano_cpus);
-            memory = memory.saturating_add(task.reserved().memory_bytes);
+            cpus = cpus.saturating_add(task.reserved_resources().nano_cpus);
+            memory = memory.saturating_add(task.reserved_resources().memory_bytes);
         }
         let (id, has) = (node.id(), node.capacity());
         for (reserved, has, unit) in [

@@ -21,7 +21,7 @@ pub(super) fn find_violations(world: &World) -> Vec<String> {
         // The record of a job's completed task keeps it from running again, even if the task
         // completed while being stopped.
         let needed = task.job_iteration > 0 && task.state() == TaskState::Complete;
-        *over += usize::from(task.is_terminal() && !task.wants_to_run() && !needed);
+        *over += usize::from(task.is_terminal() && !task.should_run() && !needed);
     }
     // A held slot keeps one more, which says where its next task goes on.
     let is_held = |key: &SlotKey| {

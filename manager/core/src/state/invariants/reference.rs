@@ -11,8 +11,8 @@ pub(super) fn find_violations(world: &World) -> Vec<String> {
         if service.current_template().is_none() {
             wrong.push(format!("service {name} has no current template"));
         }
-        let used = service.spec.iter().flat_map(file::used_by);
-        for id in used.filter(|id| file::by_id(world, id).is_none()) {
+        let used = service.spec.iter().flat_map(file::ids_referenced_by_spec);
+        for id in used.filter(|id| file::secret_or_config_by_id(world, id).is_none()) {
             wrong.push(format!(
                 "service {name} refers to {id}, which is not a secret or config"
             ));

@@ -10,7 +10,7 @@ use skep_proto::v1::{
 
 use super::*;
 use crate::level::{downgrade_changes, required_level};
-use crate::read::{self, View};
+use crate::read::{self, LiveManagerStatus};
 use crate::state::file;
 use crate::testing::{Swarm, container, create, spec};
 
@@ -100,7 +100,7 @@ fn list(world: &World, kind: Kind, labels: &[&str]) -> Vec<Object> {
         filters: filters.collect(),
         ..ListRequest::default()
     };
-    let listed = read::list(world, &View::default(), &request);
+    let listed = read::list(world, &LiveManagerStatus::default(), &request);
     listed.unwrap().objects
 }
 
@@ -112,7 +112,7 @@ fn responses(world: &World) -> [Object; 2] {
             reference: name.into(),
             version: 0,
         };
-        read::get(world, &View::default(), &request).unwrap()
+        read::get(world, &LiveManagerStatus::default(), &request).unwrap()
     })
 }
 
@@ -208,7 +208,7 @@ fn objects_have_the_same_revisions_and_metadata_as_configs() {
             let is_typed = swarm.world.kube_object(newest.id()).is_some();
             assert_eq!(is_typed, is_kube[step]);
             for config in swarm.world.configs_and_kube_objects(|_, _| true) {
-                let (_, mounted) = file::by_id(&swarm.world, config.id()).unwrap();
+                let (_, mounted) = file::secret_or_config_by_id(&swarm.world, config.id()).unwrap();
                 let revision = (config.revision, config.superseded_by.clone());
                 states.push((config.meta.clone(), revision, mounted.file().data.clone()));
             }

@@ -13,7 +13,7 @@ type SparseBitmap = OrdMap<u32, u64>;
 
 /// Allocated addresses, and reserved ones.
 #[derive(Debug, Clone, Default)]
-pub struct Addresses(SparseBitmap, SparseBitmap);
+pub struct AddressBitmap(SparseBitmap, SparseBitmap);
 
 fn set_bit(all: &mut SparseBitmap, addr: u32, is_in: bool) {
     let (entry, bit) = (addr / BITS, 1 << (addr % BITS));
@@ -27,7 +27,7 @@ fn set_bit(all: &mut SparseBitmap, addr: u32, is_in: bool) {
     }
 }
 
-impl Addresses {
+impl AddressBitmap {
     /// Toggles whether an address is allocated. It is a toggle because one transaction may move
     /// an address from one task to another, and apply the release after the new allocation.
     pub(in crate::state) fn toggle_allocated(&mut self, addr: u32) {
@@ -134,7 +134,7 @@ mod tests {
             from in 80_u32..750,
         ) {
             let room = AddressRange { first, last: first + len, kept: kept.iter().copied().collect() };
-            let mut addresses = Addresses::default();
+            let mut addresses = AddressBitmap::default();
             let mut given = BTreeSet::new();
             for (addr, give) in steps {
                 let is_new = if give { given.insert(addr) } else { given.remove(&addr) };

@@ -12,7 +12,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{AttachedContainer, AttachedContainers, Network, Node, Subnet};
 use skep_proto::{Error, Result};
 
-use super::ipv6::ipv6_range_for;
+use super::ipv6::ipv6_range_for_ipv4;
 pub use crate::compat::state_network_attached::*;
 use crate::state::World;
 use crate::state::id::Id;
@@ -70,7 +70,7 @@ pub fn node_address_ranges(network: &Network, number: u32) -> Vec<IpNet> {
         .subnets
         .first()
         .and_then(|s| node_address_range(s, number));
-    let ipv6 = ipv4.and_then(|part| ipv6_range_for(network, part));
+    let ipv6 = ipv4.and_then(|part| ipv6_range_for_ipv4(network, part));
     let ipv6 = ipv6.map(IpNet::from).into_iter();
     ipv4.into_iter().map(IpNet::from).chain(ipv6).collect()
 }
@@ -164,19 +164,22 @@ impl AttachmentIndex {
     }
 
     /// Returns the lowest unused node number.
-    pub fn free_number(&self) -> u32 {
+    pub fn next_free_node_number(&self) -> u32 {
         let taken = self.numbers.keys().zip(1_u32..);
         let gapless = taken.take_while(|(number, place)| **number == *place);
         gapless.last().map_or(1, |(_, place)| place + 1)
     }
 
     /// Iterates over the ids of attachable networks.
-    pub fn attachable(&self) -> impl Iterator<Item = &str> {
+    pub fn attachable_network_ids(&self) -> impl Iterator<Item = &str> {
         self.attachable.iter().map(|id| &**id)
     }
 
     /// Iterates over the ids of nodes with standalone containers on a network.
-    pub fn nodes_on<'a>(&'a self, network_id: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    pub fn nodes_on_network<'a>(
+        &'a self,
+        network_id: &str,
+    ) -> impl Iterator<Item = &'a str> + use<'a> {
         let network = Id::from(network_id);
         self.on
             .range((network.clone(), Id::from(""))..)
@@ -190,7 +193,7 @@ pub fn first_container_on_network<'a>(
     world: &'a World,
     network_id: &'a str,
 ) -> Option<(&'a Arc<Node>, &'a AttachedContainer)> {
-    let mut nodes = world.attached().nodes_on(network_id);
+    let mut nodes = world.attachment_index().nodes_on_network(network_id);
     nodes.find_map(|id| {
         let node = world.node(id)?;
         let on_it = |container: &&AttachedContainer| container.network_id == network_id;

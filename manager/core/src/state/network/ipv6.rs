@@ -138,7 +138,7 @@ pub fn dual_stack_addrs(network: &Network, addr: u32) -> Vec<String> {
 }
 
 /// Returns the IPv6 range that corresponds to an IPv4 range of the network.
-pub(super) fn ipv6_range_for(network: &Network, part: Ipv4Net) -> Option<Ipv6Net> {
+pub(super) fn ipv6_range_for_ipv4(network: &Network, part: Ipv4Net) -> Option<Ipv6Net> {
     let (first, base) = base_addresses(network)?;
     let number = u128::from(u32::from(part.network()).checked_sub(first)?);
     let bits = 32 - part.prefix_len();

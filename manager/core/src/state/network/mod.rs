@@ -18,7 +18,7 @@ use super::update_phase::may_roll_back;
 use super::{World, check};
 
 pub use crate::compat::state_network::*;
-pub use addresses::Addresses;
+pub use addresses::AddressBitmap;
 pub use ipv6::{dual_stack_addrs, is_ipv6};
 pub use pool::{
     ADDRESS_POOL_DEFAULT, DATA_PATH_PORT_DEFAULT, SUBNET_BITS_DEFAULT, free_subnet, validate_pools,
@@ -43,7 +43,7 @@ const MTU_MIN_IPV6: u32 = 1280;
 const MTU_MAX: u32 = 65_535;
 
 /// Returns the spec of the ingress network, which every swarm starts with.
-pub fn ingress() -> NetworkSpec {
+pub fn default_ingress_spec() -> NetworkSpec {
     NetworkSpec {
         name: INGRESS.to_owned(),
         driver: DRIVER.to_owned(),
@@ -54,7 +54,7 @@ pub fn ingress() -> NetworkSpec {
 
 /// Validates a network's spec. Returns warnings about settings without effect.
 pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
-    check::dns_name("spec.name", &spec.name)?;
+    check::check_dns_name("spec.name", &spec.name)?;
     if is_predefined(&spec.name) {
         let message = format!(
             "operation is not permitted on predefined {} network",
@@ -63,7 +63,7 @@ pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
         return Err(Error::invalid("spec.name", message)
             .hint("that name is reserved for a built-in Docker network; choose another name"));
     }
-    check::valid_labels("spec.labels", &spec.labels)?;
+    check::check_label_keys("spec.labels", &spec.labels)?;
     if !spec.driver.is_empty() && spec.driver != DRIVER {
         let message = format!(
             "driver {:?} creates single-host networks, not swarm networks",
@@ -98,9 +98,9 @@ pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
 }
 
 fn validate_options(spec: &NetworkSpec) -> Result<Vec<String>> {
-    check::valid_labels("spec.options", &spec.options)?;
+    check::check_label_keys("spec.options", &spec.options)?;
     let mut warnings = Vec::new();
-    let least = if canonical(spec).ipv6 {
+    let least = if canonical_network_spec(spec).ipv6 {
         MTU_MIN_IPV6
     } else {
         MTU_MIN
@@ -131,7 +131,7 @@ fn canonical_subnet(field: &str, wanted: &Subnet) -> Result<Subnet> {
 
 /// Returns a valid spec with its defaults filled in. The ingress network
 /// always has IPv6, so that published ports can be reached through it.
-pub fn canonical(spec: &NetworkSpec) -> NetworkSpec {
+pub fn canonical_network_spec(spec: &NetworkSpec) -> NetworkSpec {
     let mut spec = spec.clone();
     DRIVER.clone_into(&mut spec.driver);
     spec.ipv6 |= spec.ingress || spec.subnets.iter().any(is_ipv6);
@@ -146,7 +146,7 @@ pub fn is_encrypted(spec: &NetworkSpec) -> bool {
 
 /// Returns the subnets of a network with this valid spec, IPv4 first: those in the spec, or
 /// free ones from the swarm's pools.
-pub fn subnets(world: &World, spec: &NetworkSpec) -> Result<Vec<Subnet>> {
+pub fn allocate_subnets(world: &World, spec: &NetworkSpec) -> Result<Vec<Subnet>> {
     let given = |ipv6: bool| -> Result<Option<(String, Subnet)>> {
         let mut all = spec.subnets.iter().enumerate();
         let Some((i, wanted)) = all.find(|(_, wanted)| is_ipv6(wanted) == ipv6) else {
@@ -164,7 +164,7 @@ pub fn subnets(world: &World, spec: &NetworkSpec) -> Result<Vec<Subnet>> {
     if spec.attachable {
         ipv4.containers = attached::standalone_container_range(&field, &ipv4)?;
     }
-    if !canonical(spec).ipv6 {
+    if !canonical_network_spec(spec).ipv6 {
         return Ok(vec![ipv4]);
     }
     let ipv6 = match given(true)? {
@@ -183,12 +183,12 @@ pub fn is_predefined(network: &str) -> bool {
 }
 
 /// Iterates over the ids of the swarm's networks that tasks of `spec` are attached to.
-pub fn attached(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
-    spec.task.iter().flat_map(attached_to)
+pub fn service_network_ids(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    spec.task.iter().flat_map(task_network_ids)
 }
 
 /// Iterates over the ids of the swarm's networks that a task with this spec is attached to.
-pub fn attached_to(task: &TaskSpec) -> impl Iterator<Item = &str> {
+pub fn task_network_ids(task: &TaskSpec) -> impl Iterator<Item = &str> {
     let networks = task.networks.iter();
     networks
         .map(|attachment| attachment.network.as_str())
@@ -216,7 +216,7 @@ impl NetworkUsers {
     /// Finds a network's users by scanning all services; meant for operators' requests only.
     pub fn find(world: &World, network: &Network) -> Self {
         let uses = |spec: &ServiceSpec| {
-            attached(spec).any(|id| id == network.id())
+            service_network_ids(spec).any(|id| id == network.id())
                 || (network.is_ingress() && has_ingress_port(spec.endpoint.as_ref()))
         };
         let mut users = Self::default();
@@ -237,7 +237,7 @@ impl NetworkUsers {
 }
 
 /// Returns the ids of networks that a service is on, or was on before its last update.
-pub fn in_use(world: &World) -> BTreeSet<&str> {
+pub fn network_ids_in_use(world: &World) -> BTreeSet<&str> {
     let ingress = world.ingress().map(|network| network.id());
     let specs = world
         .services()
@@ -245,14 +245,14 @@ pub fn in_use(world: &World) -> BTreeSet<&str> {
     specs
         .flat_map(|spec| {
             let through = ingress.filter(|_| has_ingress_port(spec.endpoint.as_ref()));
-            attached(spec).chain(through)
+            service_network_ids(spec).chain(through)
         })
         .collect()
 }
 
 /// Returns the first network of `spec` that was removed.
 pub fn first_missing_network<'a>(world: &World, spec: &'a ServiceSpec) -> Option<&'a str> {
-    attached(spec).find(|id| world.network(id).is_none_or(|network| network.removed))
+    service_network_ids(spec).find(|id| world.network(id).is_none_or(|network| network.removed))
 }
 
 #[cfg(test)]

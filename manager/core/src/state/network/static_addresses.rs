@@ -126,11 +126,11 @@ fn address_owner(world: &World, (id, slot): (&str, u64), addr: Ipv4Addr) -> Opti
         let name = other.name();
         return Some(format!("{addr} is a static address of service {name}"));
     }
-    if let Some(service) = world.service_at(addr) {
+    if let Some(service) = world.service_with_address(addr) {
         return (service.id() != id || slot != 0)
             .then(|| format!("{addr} is the address of service {}", service.name()));
     }
-    let task = world.task_at(addr)?;
+    let task = world.task_with_address(addr)?;
     (task.service_id != id || task.slot != slot)
         .then(|| format!("{addr} is the address of task {}", task.short_name()))
 }

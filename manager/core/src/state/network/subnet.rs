@@ -82,7 +82,7 @@ pub(super) fn canonicalize_with_gateway(
         }
     };
     let mut reserved = std::collections::BTreeMap::new();
-    check::valid_labels(&format!("{field}.reserved"), &wanted.reserved)?;
+    check::check_label_keys(&format!("{field}.reserved"), &wanted.reserved)?;
     for (name, addr) in &wanted.reserved {
         let addr = inside(format!("{field}.reserved[{name:?}]"), addr)?;
         reserved.insert(name.clone(), addr.to_string());

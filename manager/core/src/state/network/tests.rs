@@ -70,12 +70,12 @@ fn node(id: &str, addr: &str) -> skep_proto::v1::Node {
 /// Creates a network and returns its subnet.
 fn make(world: &mut World, spec: &NetworkSpec) -> Result<String> {
     validate(spec)?;
-    let subnets = subnets(world, spec)?;
+    let subnets = allocate_subnets(world, spec)?;
     let id = format!("n{}", world.version());
     let subnet = subnets[0].subnet.clone();
     let network = Network {
         meta: meta(id),
-        spec: Some(canonical(spec)),
+        spec: Some(canonical_network_spec(spec)),
         subnets,
         removed: false,
     };
@@ -99,7 +99,7 @@ fn invalid_network_error_names_the_field() {
         (
             NetworkSpec {
                 attachable: true,
-                ..ingress()
+                ..default_ingress_spec()
             },
             "spec.attachable",
         ),

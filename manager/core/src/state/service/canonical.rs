@@ -19,7 +19,7 @@ use crate::state::check;
 /// Returns the canonical form: lists without a meaningful order are sorted and deduplicated,
 /// empty messages are absent, and a missing mode becomes one replica, or as many as load scaling
 /// begins with. Idempotent.
-pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
+pub fn canonical_service_spec(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
     spec.labels.remove(FORM_LABEL);
     if let Some(scaling) = spec.scaling.as_mut().filter(|s| s.min == 0) {
@@ -96,7 +96,7 @@ pub(crate) fn keep_original_form(service: &Service, mut new: ServiceSpec) -> Ser
 /// canonical. Registry credentials, restart policy, placement and kinds of volumes take effect without a new
 /// template. So do published ports, which concern load balancing, unless the tasks' own nodes
 /// have to open them.
-pub fn replaces_tasks(
+pub fn requires_task_replacement(
     old: (Option<&TaskSpec>, Option<&EndpointSpec>),
     new: (Option<&TaskSpec>, Option<&EndpointSpec>),
 ) -> bool {

@@ -14,12 +14,12 @@ const COMPANIONS_MAX: usize = 16;
 /// Validates the companions of a task.
 pub(super) fn validate(task: &TaskSpec, warnings: &mut Vec<String>) -> Result<()> {
     let all = &task.companions;
-    check::max_count("task.companions", "entries", all.len(), COMPANIONS_MAX)?;
+    check::check_max_count("task.companions", "entries", all.len(), COMPANIONS_MAX)?;
     let mut names = BTreeSet::new();
     for (i, companion) in all.iter().enumerate() {
         let field = format!("task.companions[{i}]");
         let name = format!("{field}.name");
-        check::dns_name(&name, &companion.name)?;
+        check::check_dns_name(&name, &companion.name)?;
         if !names.insert(companion.name.as_str()) {
             let message = format!("duplicate container name {}", companion.name);
             return Err(Error::invalid(name, message));

@@ -30,8 +30,8 @@ pub(super) fn validate(
     let at = |name: &str| format!("{field}.{name}");
     image::validate(&at("image"), &spec.image)?;
     image::validate_id(&at("image_id"), &spec.image_id)?;
-    validate_each(&at("command"), &spec.command, check::valid_text)?;
-    validate_each(&at("args"), &spec.args, check::valid_text)?;
+    validate_each(&at("command"), &spec.command, check::check_text)?;
+    validate_each(&at("args"), &spec.args, check::check_text)?;
     validate_env(&at("env"), &spec.env)?;
     if !spec.dir.is_empty() && !spec.dir.starts_with('/') {
         let message = format!(
@@ -40,14 +40,14 @@ pub(super) fn validate(
         );
         return Err(Error::invalid(at("dir"), message));
     }
-    check::valid_text(&at("dir"), &spec.dir)?;
+    check::check_text(&at("dir"), &spec.dir)?;
     validate_user(&at("user"), &spec.user)?;
-    validate_each(&at("groups"), &spec.groups, check::no_whitespace)?;
+    validate_each(&at("groups"), &spec.groups, check::check_no_whitespace)?;
     validate_hostname(&at("hostname"), &spec.hostname)?;
-    check::valid_labels(&at("labels"), &spec.labels)?;
+    check::check_label_keys(&at("labels"), &spec.labels)?;
     validate_stop_signal(&at("stop_signal"), &spec.stop_signal)?;
     let grace_period_ns = spec.stop_grace_period_ns.unwrap_or(0);
-    check::valid_duration(&at("stop_grace_period_ns"), grace_period_ns)?;
+    check::check_duration(&at("stop_grace_period_ns"), grace_period_ns)?;
     super::rollout::validate_drain_period(field, spec)?;
     if let Some(config) = &spec.health {
         validate_health_check(&at("health"), config)?;
@@ -73,7 +73,7 @@ fn validate_each(field: &str, values: &[String], rule: fn(&str, &str) -> Result<
 fn validate_env(field: &str, env: &[String]) -> Result<()> {
     for (i, variable) in env.iter().enumerate() {
         let at = format!("{field}[{i}]");
-        check::valid_text(&at, variable)?;
+        check::check_text(&at, variable)?;
         let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
         if name.is_empty() {
             let message = format!("environment variable {variable:?} has no name");
@@ -89,7 +89,7 @@ fn validate_user(field: &str, user: &str) -> Result<()> {
     if user.is_empty() {
         return Ok(());
     }
-    check::no_whitespace(field, user)?;
+    check::check_no_whitespace(field, user)?;
     let (name, group) = user.split_once(':').unwrap_or((user, "0"));
     if name.is_empty() || group.is_empty() || group.contains(':') {
         let hint = "use a name or UID, optionally followed by a colon and a group or GID";
@@ -119,7 +119,7 @@ fn validate_shm_size(field: &str, spec: &ContainerSpec) -> Result<()> {
 }
 
 fn validate_hostname(field: &str, hostname: &str) -> Result<()> {
-    check::valid_text(field, hostname)?;
+    check::check_text(field, hostname)?;
     placeholder::validate(field, hostname)?;
     if hostname.is_empty() || placeholder::has_placeholder(hostname) {
         return Ok(());
@@ -181,7 +181,7 @@ fn validate_network_probe(field: &str, test: &[String]) -> Result<()> {
 
 fn validate_health_check(field: &str, health: &HealthCheck) -> Result<()> {
     let at = format!("{field}.test");
-    validate_each(&at, &health.test, check::valid_text)?;
+    validate_each(&at, &health.test, check::check_text)?;
     match (health.test.first().map(String::as_str), health.test.len()) {
         (None, _) | (Some("NONE"), 1) => {}
         (Some("NONE"), _) => return Err(Error::invalid(at, "NONE takes no arguments")),
@@ -205,16 +205,16 @@ fn validate_health_check(field: &str, health: &HealthCheck) -> Result<()> {
         ("start_period_ns", health.start_period_ns),
         ("start_interval_ns", health.start_interval_ns),
     ] {
-        check::duration_at_least(&format!("{field}.{name}"), value, HEALTH_DURATION_NS_MIN)?;
+        check::check_min_duration(&format!("{field}.{name}"), value, HEALTH_DURATION_NS_MIN)?;
     }
     let at = format!("{field}.retries");
-    check::in_range(&at, health.retries, 0, i64::from(i32::MAX))
+    check::check_in_range(&at, health.retries, 0, i64::from(i32::MAX))
 }
 
 fn validate_hosts(field: &str, hosts: &[String]) -> Result<()> {
     for (i, line) in hosts.iter().enumerate() {
         let at = format!("{field}[{i}]");
-        check::valid_text(&at, line)?;
+        check::check_text(&at, line)?;
         let mut parts = line.split_whitespace();
         let address = parts.next().unwrap_or_default();
         let valid = address == "host-gateway" || address.parse::<IpAddr>().is_ok();
@@ -234,8 +234,8 @@ fn validate_dns(field: &str, dns: &DnsConfig) -> Result<()> {
         }
     }
     let at = |name: &str| format!("{field}.{name}");
-    validate_each(&at("search"), &dns.search, check::no_whitespace)?;
-    validate_each(&at("options"), &dns.options, check::no_whitespace)
+    validate_each(&at("search"), &dns.search, check::check_no_whitespace)?;
+    validate_each(&at("options"), &dns.options, check::check_no_whitespace)
 }
 
 /// Checks registry credentials. Errors never contain them.

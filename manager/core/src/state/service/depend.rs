@@ -12,12 +12,12 @@ const DEPENDENCIES_MAX: usize = 50;
 
 pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
     let all = &spec.depends_on;
-    check::max_count("depends_on", "services", all.len(), DEPENDENCIES_MAX)?;
+    check::check_max_count("depends_on", "services", all.len(), DEPENDENCIES_MAX)?;
     for (i, dependency) in all.iter().enumerate() {
         let field = format!("depends_on[{i}]");
-        check::dns_name(&format!("{field}.service"), &dependency.service)?;
+        check::check_dns_name(&format!("{field}.service"), &dependency.service)?;
         check::parse_enum::<Condition>(&format!("{field}.condition"), dependency.condition)?;
-        check::valid_duration(&format!("{field}.timeout_ns"), dependency.timeout_ns)?;
+        check::check_duration(&format!("{field}.timeout_ns"), dependency.timeout_ns)?;
         let same = |d: &Dependency| d.service.eq_ignore_ascii_case(&dependency.service);
         if let Some(first) = all.iter().take(i).position(same) {
             return Err(check::conflict_error(

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     EndpointMode, EndpointSpec, PortConfig, PortMode, PortProtocol, Service, ServiceSpec,
@@ -38,7 +38,7 @@ pub(super) fn validate(
     let mut chosen: BTreeMap<PortProtocol, usize> = BTreeMap::new();
     for (i, port) in endpoint.ports.iter().enumerate() {
         let at = format!("{field}.ports[{i}]");
-        check::valid_text(&format!("{at}.name"), &port.name)?;
+        check::check_text(&format!("{at}.name"), &port.name)?;
         let protocol: PortProtocol = check::parse_enum(&format!("{at}.protocol"), port.protocol)?;
         let mode: PortMode = check::parse_enum(&format!("{at}.mode"), port.mode)?;
         validate_port_number(&format!("{at}.target_port"), port.target_port)?;
@@ -243,7 +243,7 @@ pub fn check_ports_free(world: &World, id: &str, spec: &ServiceSpec) -> Result<(
             check_not_reserved(world, &at, port)?;
         }
         let number = (port.protocol, port.published_port);
-        let others = world.publishers(number);
+        let others = world.services_publishing_port(number);
         for other in others.filter(|other| other.id() != id) {
             let ports = in_ingress.entry(other.id());
             let everywhere = ports

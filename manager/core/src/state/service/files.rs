@@ -24,7 +24,7 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
         ("configs", "config", &spec.configs),
     ] {
         let list = format!("{field}.{list}");
-        check::max_count(&list, "entries", references.len(), REFERENCES_MAX)?;
+        check::check_max_count(&list, "entries", references.len(), REFERENCES_MAX)?;
         for (i, reference) in references.iter().enumerate() {
             let at = format!("{list}[{i}]");
             validate_reference(&at, reference)?;
@@ -76,9 +76,9 @@ fn validate_reference(at: &str, reference: &FileReference) -> Result<()> {
         let message = "malformed reference: a name or an id is required";
         return Err(Error::invalid(format!("{at}.name"), message));
     }
-    check::valid_text(&format!("{at}.name"), &reference.name)?;
+    check::check_text(&format!("{at}.name"), &reference.name)?;
     let target = format!("{at}.target");
-    check::valid_text(&target, &reference.target)?;
+    check::check_text(&target, &reference.target)?;
     if reference.target.len() > PATH_BYTES_MAX {
         let length = reference.target.len();
         return Err(Error::invalid(
@@ -101,7 +101,7 @@ fn validate_reference(at: &str, reference: &FileReference) -> Result<()> {
                 .hint("use a numeric id: names inside the container cannot be resolved here"));
         }
     }
-    check::file_mode(&format!("{at}.mode"), reference.mode)
+    check::check_file_mode(&format!("{at}.mode"), reference.mode)
 }
 
 /// Fills in defaults and sorts the references, whose order has no meaning.

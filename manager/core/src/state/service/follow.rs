@@ -1,6 +1,6 @@
 //! Rules for following the tag of an image.
 
-use skep_proto::image::followed_tag;
+use skep_proto::image::tracked_tag;
 use skep_proto::v1::ServiceSpec;
 use skep_proto::{Error, Result};
 
@@ -12,7 +12,7 @@ const INTERVAL_NS_MIN: Nanos = 30 * SECOND_NS;
 
 pub(super) fn validate(spec: &ServiceSpec, warnings: &mut Vec<String>) -> Result<()> {
     let field = "follow_image_ns";
-    check::valid_duration(field, spec.follow_image_ns)?;
+    check::check_duration(field, spec.follow_image_ns)?;
     if spec.follow_image_ns == 0 {
         return Ok(());
     }
@@ -29,7 +29,7 @@ pub(super) fn validate(spec: &ServiceSpec, warnings: &mut Vec<String>) -> Result
     let Some(container) = spec.container() else {
         return Ok(());
     };
-    if followed_tag(container).is_some() {
+    if tracked_tag(container).is_some() {
         return Ok(());
     }
     let image = &container.image;

@@ -9,7 +9,7 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::REPLICAS_MAX;
-use super::cron::{ScheduleError, Timetable, zone_name};
+use super::cron::{CronSchedule, ScheduleError, zone_name};
 pub use crate::compat::state_service_job::*;
 use crate::state::{Nanos, SECOND_NS, check};
 
@@ -33,7 +33,7 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
             ("replicated_job.total_completions", job.total_completions, 0),
         ];
         for (field, number, least) in numbers {
-            check::in_range(field, number.unwrap_or(least), least, REPLICAS_MAX)?;
+            check::check_in_range(field, number.unwrap_or(least), least, REPLICAS_MAX)?;
         }
     }
     if spec.is_job() && (spec.update.is_some() || spec.rollback.is_some()) {
@@ -48,7 +48,7 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
     match &spec.schedule {
         Some(_) if !spec.is_job() => Err(Error::invalid(
             "schedule",
-            format!("only applies to jobs, but mode is {}", spec.mode_word()),
+            format!("only applies to jobs, but mode is {}", spec.mode_name()),
         )
         .hint("use mode replicated-job or global-job, or omit the schedule")),
         Some(schedule) => validate_schedule("schedule", schedule),
@@ -63,12 +63,16 @@ fn validate_schedule(field: &str, schedule: &Schedule) -> Result<()> {
         let message = format!("must be at most {HISTORY_LIMIT_MAX} runs, got {limit}");
         return Err(Error::invalid(format!("{field}.history_limit"), message));
     }
-    parse_timetable(field, &schedule.cron, &schedule.timezone).map(drop)
+    parse_cron_schedule(field, &schedule.cron, &schedule.timezone).map(drop)
 }
 
 /// Parses a schedule. `field` is its path in the spec, for errors.
-pub(in crate::state) fn parse_timetable(field: &str, cron: &str, zone: &str) -> Result<Timetable> {
-    Timetable::parse(cron, zone).map_err(|unreadable| match unreadable {
+pub(in crate::state) fn parse_cron_schedule(
+    field: &str,
+    cron: &str,
+    zone: &str,
+) -> Result<CronSchedule> {
+    CronSchedule::parse(cron, zone).map_err(|unreadable| match unreadable {
         ScheduleError::Cron(why) => {
             Error::invalid(format!("{field}.cron"), format!("{cron:?} {why}")).hint(
                 "use five fields such as \"0 3 * * *\" (minute, hour, day, month, weekday), or \
@@ -112,7 +116,7 @@ fn recorded_runs(service: &Service) -> &[JobRun] {
 }
 
 /// Returns the job run with this number, if the service object still has it.
-pub fn run(service: &Service, iteration: u64) -> Option<&JobRun> {
+pub fn find_run(service: &Service, iteration: u64) -> Option<&JobRun> {
     recorded_runs(service)
         .iter()
         .rfind(|r| r.iteration == iteration)
@@ -124,7 +128,7 @@ pub fn last_run(service: &Service) -> Option<&JobRun> {
 }
 
 /// Iterates over the job's runs in progress.
-pub fn open_runs(service: &Service) -> impl Iterator<Item = &JobRun> {
+pub fn runs_in_progress(service: &Service) -> impl Iterator<Item = &JobRun> {
     recorded_runs(service).iter().filter(|r| r.ended_at_ns == 0)
 }
 
@@ -134,7 +138,7 @@ pub fn active_runs(service: &Service) -> BTreeSet<u64> {
     if service.is_stopped() {
         return BTreeSet::new();
     }
-    let mut active: BTreeSet<u64> = open_runs(service).map(|r| r.iteration).collect();
+    let mut active: BTreeSet<u64> = runs_in_progress(service).map(|r| r.iteration).collect();
     if service.is_global() && schedule(service).is_none() {
         active.extend(recorded_runs(service).last().map(|r| r.iteration));
     }
@@ -159,7 +163,7 @@ pub fn begin_run(service: &mut Service, planned_at_ns: Nanos, now: Nanos) {
 }
 
 /// Ends all job runs in progress as unfinished; their remaining tasks are to be stopped.
-pub fn abandon_runs(service: &mut Service, now: Nanos) {
+pub fn abort_runs(service: &mut Service, now: Nanos) {
     let status = service.schedule_status.iter_mut();
     for run in status.flat_map(|s| &mut s.runs) {
         if run.ended_at_ns == 0 {
@@ -201,7 +205,7 @@ pub fn plan_next_run(service: &mut Service, now: Nanos) {
 }
 
 fn next_due_after(schedule: &Schedule, after: Nanos) -> Option<Nanos> {
-    let timetable = Timetable::parse(&schedule.cron, &schedule.timezone).ok()?;
+    let timetable = CronSchedule::parse(&schedule.cron, &schedule.timezone).ok()?;
     timetable.next(after)
 }
 
@@ -219,13 +223,13 @@ pub enum TriggerOutcome {
 }
 
 /// Begins a run if the schedule is due; `None` if it is not.
-pub fn fire(service: &mut Service, now: Nanos) -> Option<TriggerOutcome> {
+pub fn trigger_if_due(service: &mut Service, now: Nanos) -> Option<TriggerOutcome> {
     let planned = service.schedule_status.as_ref()?.next_at_ns;
     let schedule = schedule(service)?.clone();
     if planned == 0 || planned > now || schedule.suspended || service.is_stopped() {
         return None;
     }
-    let timetable = Timetable::parse(&schedule.cron, &schedule.timezone).ok();
+    let timetable = CronSchedule::parse(&schedule.cron, &schedule.timezone).ok();
     let next_after = |at| timetable.as_ref().and_then(|t| t.next(at));
     let (mut last, mut due, mut next) = (planned, 1u64, next_after(planned));
     while let Some(at) = next
@@ -238,7 +242,7 @@ pub fn fire(service: &mut Service, now: Nanos) -> Option<TriggerOutcome> {
         (last, due, next) = (at, due + 1, next_after(at));
     }
     let in_time = now.saturating_sub(last) <= LATE_NS_MAX;
-    let open = open_runs(service).count();
+    let open = runs_in_progress(service).count();
     let fired = match (in_time, schedule.missed(), schedule.concurrency()) {
         (false, MissedRuns::Skip, _) => TriggerOutcome::Missed,
         (_, _, Concurrency::Forbid) if open > 0 => TriggerOutcome::Skipped,
@@ -254,7 +258,7 @@ pub fn fire(service: &mut Service, now: Nanos) -> Option<TriggerOutcome> {
         TriggerOutcome::Missed => {}
         TriggerOutcome::Skipped => status.skipped = status.skipped.saturating_add(1),
         TriggerOutcome::Replaced => {
-            abandon_runs(service, now);
+            abort_runs(service, now);
             begin_run(service, last, now);
         }
         TriggerOutcome::Began => begin_run(service, last, now),
@@ -271,7 +275,7 @@ pub fn start(service: &mut Service, now: Nanos) {
     if schedule(service).is_some() || service.is_stopped() {
         plan_next_run(service, now);
     } else {
-        abandon_runs(service, now);
+        abort_runs(service, now);
         begin_run(service, 0, now);
     }
 }
@@ -302,7 +306,7 @@ fn timing_settings(schedule: &Schedule) -> (&str, &str, bool) {
 /// Stops a job, whose runs in progress end as unfinished.
 pub fn stop(service: &mut Service, now: Nanos) {
     if service.is_job() {
-        abandon_runs(service, now);
+        abort_runs(service, now);
         plan_next_run(service, now);
     }
 }

@@ -27,7 +27,7 @@ mod volume_backup;
 mod volumes;
 
 pub(crate) use canonical::keep_original_form;
-pub use canonical::{canonical, original_spec, replaces_tasks};
+pub use canonical::{canonical_service_spec, original_spec, requires_task_replacement};
 pub(in crate::state) use endpoint::owned_ports;
 pub use endpoint::{
     CHOSEN_PORTS, HOST_PORTS_MAX, PublishedPort, check_ports_free, task_port_settings,
@@ -36,10 +36,10 @@ pub use image::registry;
 pub use placement::{GENERIC_COUNT_MAX, PRIORITY_MAX};
 pub use policy::validate_log_driver;
 pub(super) use volume_backup::KEEP_MAX;
-pub use volume_backup::{SLOT_BACKUPS_MAX, slot_backups};
-pub(crate) use volumes::{current_volumes, is_singleton, is_tracked, named_volumes};
+pub use volume_backup::{SLOT_BACKUPS_MAX, count_backed_up_volumes};
+pub(crate) use volumes::{current_volumes, is_singleton, is_tracked_volume, named_volumes};
 pub use volumes::{
-    has_homes, has_local_data, has_volume_per_slot, is_per_slot, varies_by_slot,
+    has_local_data, has_volume_per_slot, is_per_slot, pins_slots_to_nodes, varies_by_slot,
     volume_name_on_node,
 };
 
@@ -70,10 +70,10 @@ pub fn validate(spec: &ServiceSpec) -> Result<Vec<String>> {
         return Err(Error::invalid("", message));
     }
     let _allowance = template::TimeBudget::begin();
-    check::dns_name("name", &spec.name)?;
-    check::valid_labels("labels", &spec.labels)?;
-    check::valid_text("kube_workload", spec.kube_workload())?;
-    check::at_most("replicated.replicas", spec.replicas(), REPLICAS_MAX)?;
+    check::check_dns_name("name", &spec.name)?;
+    check::check_label_keys("labels", &spec.labels)?;
+    check::check_text("kube_workload", spec.kube_workload())?;
+    check::check_at_most("replicated.replicas", spec.replicas(), REPLICAS_MAX)?;
     let with_hint = |error: Error| error.hint("specify at least an image");
     let task = check::required("task", spec.task.as_ref()).map_err(with_hint)?;
     let container =

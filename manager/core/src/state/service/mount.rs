@@ -6,7 +6,7 @@ use skep_proto::v1::{Mount, MountType, VolumeKind};
 use skep_proto::{Error, Result};
 
 use super::placeholder;
-use super::volumes::is_tracked;
+use super::volumes::is_tracked_volume;
 use crate::state::check;
 
 /// Maximum size of a tmpfs mount, in bytes: 1 PiB.
@@ -59,13 +59,13 @@ fn validate_mount(at: &str, mount: &Mount) -> Result<()> {
         let hint = "valid values: bind, volume, tmpfs";
         return Err(Error::invalid(format!("{at}.type"), message).hint(hint));
     };
-    check::absolute_path(&target, &mount.target)?;
+    check::check_absolute_path(&target, &mount.target)?;
     placeholder::validate(&target, &mount.target)?;
     if check::clean_path(&mount.target) == "/" {
         let message = "cannot mount over the container's root directory";
         return Err(Error::invalid(target, message));
     }
-    check::valid_text(&source, &mount.source)?;
+    check::check_text(&source, &mount.source)?;
     placeholder::validate(&source, &mount.source)?;
     match kind {
         MountType::Bind => validate_bind_source(&source, &mount.source)?,
@@ -200,7 +200,7 @@ fn validate_volume_options(at: &str, mount: &Mount) -> Result<()> {
             let hint = "valid values: single, per-node, shared";
             return Err(Error::invalid(kind, message).hint(hint));
         }
-        Ok(VolumeKind::Single | VolumeKind::Shared) if !is_tracked(mount) => {
+        Ok(VolumeKind::Single | VolumeKind::Shared) if !is_tracked_volume(mount) => {
             return Err(Error::invalid(
                 kind,
                 "requires a volume whose name does not depend on the task or the node",
@@ -211,14 +211,14 @@ fn validate_volume_options(at: &str, mount: &Mount) -> Result<()> {
     }
     let driver = format!("{at}.volume_driver");
     if !mount.volume_driver.is_empty() {
-        check::no_whitespace(&driver, &mount.volume_driver)?;
+        check::check_no_whitespace(&driver, &mount.volume_driver)?;
     }
     for (name, values) in [
         ("volume_labels", &mount.volume_labels),
         ("volume_options", &mount.volume_options),
     ] {
         let at = format!("{at}.{name}");
-        check::valid_labels(&at, values)?;
+        check::check_label_keys(&at, values)?;
         for (key, value) in values {
             placeholder::validate(&format!("{at}[{key:?}]"), value)?;
         }
@@ -228,7 +228,7 @@ fn validate_volume_options(at: &str, mount: &Mount) -> Result<()> {
         return Ok(());
     }
     let at_subpath = format!("{at}.volume_subpath");
-    check::valid_text(&at_subpath, subpath)?;
+    check::check_text(&at_subpath, subpath)?;
     if subpath.starts_with('/') || subpath.split('/').any(|part| part == "..") {
         let message = format!("{subpath:?} is not a path inside the volume");
         return Err(Error::invalid(at_subpath, message).hint("use a relative path without .."));
@@ -251,9 +251,9 @@ fn validate_tmpfs_options(at: &str, mount: &Mount) -> Result<()> {
         );
         return Err(Error::invalid(format!("{at}.tmpfs_size_bytes"), message));
     }
-    check::file_mode(&format!("{at}.tmpfs_mode"), mount.tmpfs_mode)?;
+    check::check_file_mode(&format!("{at}.tmpfs_mode"), mount.tmpfs_mode)?;
     let field = format!("{at}.tmpfs_options");
-    check::valid_text(&field, &mount.tmpfs_options)?;
+    check::check_text(&field, &mount.tmpfs_options)?;
     for option in mount.tmpfs_options.split(',').filter(|o| !o.is_empty()) {
         let known = match option.split_once('=') {
             None => TMPFS_FLAGS.contains(&option),

@@ -12,7 +12,7 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
 }
 
 /// Returns the mode of a service that is not replicated, for errors; `None` if it is.
-fn non_replicated_mode(spec: &ServiceSpec) -> Option<&'static str> {
+fn mode_name_unless_replicated(spec: &ServiceSpec) -> Option<&'static str> {
     match (spec.is_global(), spec.is_job()) {
         (false, false) => None,
         (true, false) => Some("global"),
@@ -26,8 +26,8 @@ fn validate_max_unavailable(spec: &ServiceSpec) -> Result<()> {
     let Some(most) = spec.max_unavailable else {
         return Ok(());
     };
-    check::at_most(field, most, REPLICAS_MAX)?;
-    if let Some(mode) = non_replicated_mode(spec) {
+    check::check_at_most(field, most, REPLICAS_MAX)?;
+    if let Some(mode) = mode_name_unless_replicated(spec) {
         let what = "controls how the service's tasks are moved off a node";
         return Err(check::conflict_error(field, mode, what));
     }
@@ -46,7 +46,7 @@ fn validate_disconnect(spec: &ServiceSpec) -> Result<()> {
     };
     check::parse_enum::<WhenBack>("disconnect.when_back", policy.when_back)?;
     let after = policy.replace_after_ns.unwrap_or(0);
-    check::valid_duration("disconnect.replace_after_ns", after)?;
+    check::check_duration("disconnect.replace_after_ns", after)?;
     if policy.never_replace && policy.replace_after_ns.is_some() {
         return Err(check::conflict_error(
             "disconnect.replace_after_ns",
@@ -54,7 +54,7 @@ fn validate_disconnect(spec: &ServiceSpec) -> Result<()> {
             "controls when tasks on an unreachable node are replaced",
         ));
     }
-    if let Some(mode) = non_replicated_mode(spec) {
+    if let Some(mode) = mode_name_unless_replicated(spec) {
         let what = "controls what happens to tasks on an unreachable node";
         return Err(check::conflict_error("disconnect", mode, what));
     }

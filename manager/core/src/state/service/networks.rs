@@ -13,12 +13,12 @@ const ALIASES_MAX: usize = 64;
 
 /// Validates network attachments. Whether the networks exist is checked against the state.
 pub(super) fn validate(field: &str, attachments: &[NetworkAttachment]) -> Result<()> {
-    check::max_count(field, "networks", attachments.len(), ATTACHMENTS_MAX)?;
+    check::check_max_count(field, "networks", attachments.len(), ATTACHMENTS_MAX)?;
     let mut seen: BTreeMap<&str, String> = BTreeMap::new();
     for (i, attachment) in attachments.iter().enumerate() {
         let at = format!("{field}[{i}]");
         let name = attachment.network.as_str();
-        check::no_whitespace(&format!("{at}.network"), name)?;
+        check::check_no_whitespace(&format!("{at}.network"), name)?;
         if let Some(other) = seen.insert(name, at.clone()) {
             return Err(check::conflict_error(&at, &other, "refers to this network"));
         }
@@ -40,7 +40,7 @@ pub(super) fn validate(field: &str, attachments: &[NetworkAttachment]) -> Result
         for (j, alias) in attachment.aliases.iter().enumerate() {
             validate_alias(&format!("{at}.aliases[{j}]"), alias)?;
         }
-        check::valid_labels(&format!("{at}.options"), &attachment.options)?;
+        check::check_label_keys(&format!("{at}.options"), &attachment.options)?;
     }
     Ok(())
 }
@@ -78,7 +78,7 @@ fn validate_alias(field: &str, alias: &str) -> Result<()> {
     }
     alias
         .split('.')
-        .try_for_each(|part| check::dns_name(field, part))
+        .try_for_each(|part| check::check_dns_name(field, part))
 }
 
 #[cfg(test)]

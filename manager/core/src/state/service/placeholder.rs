@@ -10,7 +10,7 @@ pub(super) fn has_placeholder(text: &str) -> bool {
 
 /// Fails on a Go template that no worker could expand.
 pub(super) fn validate(field: &str, text: &str) -> Result<()> {
-    template::check(text).map_err(|fault| {
+    template::validate_field(text).map_err(|fault| {
         Error::invalid(field, fault.to_string()).hint(
             "placeholders are {{.Service.ID}}, {{.Service.Name}}, {{index .Service.Labels \"KEY\"}}, \
              {{.Node.ID}}, {{.Node.Hostname}}, {{.Node.Platform.Architecture}}, \

@@ -42,10 +42,10 @@ pub(super) fn validate(
     }
     for (i, platform) in wanted.platforms.iter().enumerate() {
         let at = format!("{field}.platforms[{i}]");
-        check::valid_text(&format!("{at}.architecture"), &platform.architecture)?;
-        check::valid_text(&format!("{at}.os"), &platform.os)?;
+        check::check_text(&format!("{at}.architecture"), &platform.architecture)?;
+        check::check_text(&format!("{at}.os"), &platform.os)?;
     }
-    check::in_range(
+    check::check_in_range(
         &at("priority"),
         wanted.priority,
         -PRIORITY_MAX,
@@ -58,7 +58,7 @@ pub(super) fn validate(
 }
 
 fn check_count(field: &str, count: usize, most: usize) -> Result<()> {
-    check::max_count(field, "entries", count, most)
+    check::check_max_count(field, "entries", count, most)
 }
 
 /// Checks spread preferences. Swarm accepts any text and ignores
@@ -71,7 +71,7 @@ fn validate_preferences(
     check_count(field, descriptors.len(), PREFERENCES_MAX)?;
     for (i, descriptor) in descriptors.iter().enumerate() {
         let at = format!("{field}[{i}]");
-        check::valid_text(&at, descriptor)?;
+        check::check_text(&at, descriptor)?;
         if !is_label_key(descriptor) && !is_per_node_spread(descriptor) {
             warnings.push(format!(
                 "{at} has no effect: {descriptor:?} is not a node label; use node.labels.NAME or \
@@ -98,7 +98,7 @@ fn is_label_key(text: &str) -> bool {
 
 /// Checks a label's name, such as `node.labels.zone` or `engine.labels.x`.
 fn validate_label_key(field: &str, text: &str) -> Result<()> {
-    check::valid_text(field, text)?;
+    check::check_text(field, text)?;
     if is_label_key(text) && !text.chars().any(|c| c.is_whitespace() || c.is_control()) {
         return Ok(());
     }
@@ -111,7 +111,7 @@ fn validate_affinities(field: &str, rules: &[Affinity]) -> Result<()> {
     let mut seen: BTreeMap<(String, &str), (usize, bool)> = BTreeMap::new();
     for (i, rule) in rules.iter().enumerate() {
         let at = format!("{field}[{i}]");
-        check::dns_name(&format!("{at}.service"), &rule.service)?;
+        check::check_dns_name(&format!("{at}.service"), &rule.service)?;
         if !rule.topology.is_empty() && rule.topology != "node.hostname" {
             validate_label_key(&format!("{at}.topology"), &rule.topology)?;
         }
@@ -155,7 +155,7 @@ pub(super) fn validate_generic_resources(task: &TaskSpec) -> Result<()> {
                 continue;
             }
         }
-        check::in_range(&format!("{at}.count"), wanted.count, 1, GENERIC_COUNT_MAX)?;
+        check::check_in_range(&format!("{at}.count"), wanted.count, 1, GENERIC_COUNT_MAX)?;
     }
     let Some(gpus) = &task.gpus else {
         return Ok(());
@@ -173,7 +173,7 @@ fn validate_resource_names(field: &str, wanted: &GenericResource) -> Result<()> 
     check_count(&at, wanted.names.len(), GENERIC_MAX)?;
     for (i, name) in wanted.names.iter().enumerate() {
         let at = format!("{at}[{i}]");
-        check::no_whitespace(&at, name)?;
+        check::check_no_whitespace(&at, name)?;
         if wanted.names.iter().take(i).any(|other| other == name) {
             return Err(Error::invalid(at, format!("{name} is listed twice")));
         }
@@ -203,7 +203,7 @@ fn validate_gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
     check_count(&format!("{field}.ids"), wanted.ids.len(), 64)?;
     for (i, id) in wanted.ids.iter().enumerate() {
         let at = format!("{field}.ids[{i}]");
-        check::no_whitespace(&at, id)?;
+        check::check_no_whitespace(&at, id)?;
         if wanted.ids.iter().take(i).any(|other| other == id) {
             return Err(Error::invalid(at, format!("{id} is listed twice")).hint(hint));
         }

@@ -51,8 +51,8 @@ pub fn validate_log_driver(field: &str, driver: &LogDriver) -> Result<()> {
         return Err(Error::invalid(name, "is required when log options are set")
             .hint("specify the driver that the options are for"));
     }
-    check::no_whitespace(&name, &driver.name)?;
-    check::valid_labels(&format!("{field}.options"), &driver.options)
+    check::check_no_whitespace(&name, &driver.name)?;
+    check::check_label_keys(&format!("{field}.options"), &driver.options)
 }
 
 /// Validates the resources of one container.
@@ -161,10 +161,10 @@ fn validate_memory(field: &str, value: i64) -> Result<()> {
 
 fn validate_restart(field: &str, policy: &RestartPolicy) -> Result<()> {
     check::parse_enum::<RestartCondition>(&format!("{field}.condition"), policy.condition)?;
-    check::valid_duration(&format!("{field}.delay_ns"), policy.delay_ns.unwrap_or(0))?;
-    check::valid_duration(&format!("{field}.window_ns"), policy.window_ns)?;
+    check::check_duration(&format!("{field}.delay_ns"), policy.delay_ns.unwrap_or(0))?;
+    check::check_duration(&format!("{field}.window_ns"), policy.window_ns)?;
     rollout::validate_restart_delays(field, policy)?;
     let at = format!("{field}.max_attempts");
-    check::at_most(&at, policy.max_attempts, RESTART_ATTEMPTS_MAX)
+    check::check_at_most(&at, policy.max_attempts, RESTART_ATTEMPTS_MAX)
         .map_err(|error| error.hint("0 means no limit"))
 }

@@ -1,7 +1,7 @@
 //! Rules for updates, rollbacks, restart delays and draining, and warnings about settings
 //! that conflict.
 
-use skep_proto::names::Words;
+use skep_proto::names::NamedEnum;
 use skep_proto::v1::{
     ContainerSpec, FailureAction, HealthCheck, PortMode, RestartPolicy, ServiceSpec, UpdateConfig,
     UpdateOrder,
@@ -18,10 +18,10 @@ pub(super) fn validate_update(field: &str, config: &UpdateConfig) -> Result<()> 
     let at = |name: &str| format!("{field}.{name}");
     check::parse_enum::<FailureAction>(&at("failure_action"), config.failure_action)?;
     check::parse_enum::<UpdateOrder>(&at("order"), config.order)?;
-    check::valid_duration(&at("delay_ns"), config.delay_ns)?;
-    check::valid_duration(&at("monitor_ns"), config.monitor_ns.unwrap_or(0))?;
+    check::check_duration(&at("delay_ns"), config.delay_ns)?;
+    check::check_duration(&at("monitor_ns"), config.monitor_ns.unwrap_or(0))?;
     let deadline_ns = config.progress_deadline_ns.unwrap_or(0);
-    check::valid_duration(&at("progress_deadline_ns"), deadline_ns)?;
+    check::check_duration(&at("progress_deadline_ns"), deadline_ns)?;
     // Also refuses NaN, which is outside every range.
     if !(0.0..=1.0).contains(&config.max_failure_ratio) {
         return Err(Error::invalid(
@@ -62,7 +62,7 @@ pub(super) fn validate_restart_delays(field: &str, policy: &RestartPolicy) -> Re
         return Ok(());
     };
     let at = format!("{field}.max_delay_ns");
-    check::valid_duration(&at, max)?;
+    check::check_duration(&at, max)?;
     let delay = policy.delay_ns.unwrap_or(RESTART_DELAY_NS_DEFAULT);
     if max < delay {
         let message = format!(
@@ -80,7 +80,7 @@ pub(super) fn validate_restart_delays(field: &str, policy: &RestartPolicy) -> Re
 
 pub(super) fn validate_drain_period(field: &str, container: &ContainerSpec) -> Result<()> {
     let at = format!("{field}.drain_period_ns");
-    check::valid_duration(&at, container.drain_period_ns)?;
+    check::check_duration(&at, container.drain_period_ns)?;
     if container.drain_period_ns > DRAIN_PERIOD_NS_MAX {
         let message = format!(
             "is {}; at most {} are allowed",

@@ -1,6 +1,6 @@
 //! Rules for scaling by load.
 
-pub use skep_proto::bases::{cpu_base, memory_base};
+pub use skep_proto::bases::{cpu_utilization_baseline, memory_utilization_baseline};
 use skep_proto::v1::{EndpointMode, PortMode, Scaling, ServiceSpec, service_spec::Mode};
 use skep_proto::{Error, Result};
 
@@ -34,12 +34,12 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
     };
     if !matches!(spec.mode, Some(Mode::Replicated(_)) | None) {
         let what = "determines the number of replicas";
-        let hint = format!("a {} service cannot be autoscaled", spec.mode_word());
+        let hint = format!("a {} service cannot be autoscaled", spec.mode_name());
         return Err(check::conflict_error("scaling", "mode", what).hint(hint));
     }
     validate_bounds(scaling)?;
     validate_metrics(scaling, spec)?;
-    check::valid_duration("scaling.window_ns", scaling.window_ns.unwrap_or(0))?;
+    check::check_duration("scaling.window_ns", scaling.window_ns.unwrap_or(0))?;
     if scaling.window_ns.unwrap_or(0) > WINDOW_NS_MAX {
         let message = "must be at most one day";
         return Err(Error::invalid("scaling.window_ns", message));
@@ -51,13 +51,13 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
 /// Validates the settings for scaling to zero and back.
 fn validate_scale_to_zero(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
     let idle_ns = scaling.idle_ns.unwrap_or(IDLE_NS_MIN);
-    check::valid_duration("scaling.idle_ns", idle_ns)?;
+    check::check_duration("scaling.idle_ns", idle_ns)?;
     if idle_ns < IDLE_NS_MIN {
         let message = "must be at least 20 s, so that connections have time to be counted";
         return Err(Error::invalid("scaling.idle_ns", message));
     }
     let timeout_ns = scaling.wake_timeout_ns;
-    check::valid_duration("scaling.wake_timeout_ns", timeout_ns.unwrap_or(0))?;
+    check::check_duration("scaling.wake_timeout_ns", timeout_ns.unwrap_or(0))?;
     if timeout_ns == Some(0) || timeout_ns.unwrap_or(0) > WAKE_TIMEOUT_NS_MAX {
         let message = "must be above 0 and at most ten minutes";
         return Err(Error::invalid("scaling.wake_timeout_ns", message));
@@ -81,7 +81,7 @@ fn validate_scale_to_zero(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
 }
 
 /// Returns for how long new connections are held while no task is ready; `None`: they are refused.
-pub fn hold_ns(spec: &ServiceSpec) -> Option<Nanos> {
+pub fn connection_hold_timeout_ns(spec: &ServiceSpec) -> Option<Nanos> {
     let rule = spec.scaling.as_ref()?;
     let is_held = rule.min == 0 && !spec.stopped;
     is_held.then(|| {
@@ -99,7 +99,7 @@ fn validate_bounds(scaling: &Scaling) -> Result<()> {
         let hint = "set the maximum number of replicas";
         return Err(Error::invalid("scaling.max", "is missing").hint(hint));
     }
-    check::at_most("scaling.max", scaling.max, REPLICAS_MAX)?;
+    check::check_at_most("scaling.max", scaling.max, REPLICAS_MAX)?;
     if scaling.max < scaling.min {
         let message = format!(
             "is {}, which is below scaling.min ({})",
@@ -120,8 +120,8 @@ fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
             return Err(Error::invalid(field, message));
         }
     }
-    check::at_most("scaling.connections", scaling.connections, CONNECTIONS_MAX)?;
-    if scaling.memory_percent > 0 && memory_base(spec.task.as_ref()).is_none() {
+    check::check_at_most("scaling.connections", scaling.connections, CONNECTIONS_MAX)?;
+    if scaling.memory_percent > 0 && memory_utilization_baseline(spec.task.as_ref()).is_none() {
         let message = "requires a memory limit or reservation to measure against";
         return Err(Error::invalid("scaling.memory_percent", message).hint(
             "set task.resources.limits.memory_bytes or task.resources.reservations.memory_bytes",
@@ -158,7 +158,7 @@ fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
             ("user", &measure.user),
             ("secret", &measure.secret),
         ] {
-            check::valid_text(&field(name), text)?;
+            check::check_text(&field(name), text)?;
         }
         if measure.query.trim().is_empty() || measure.query.len() > QUERY_BYTES_MAX {
             let message = format!("is empty or longer than {QUERY_BYTES_MAX} bytes");
@@ -182,10 +182,10 @@ fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
 }
 
 fn validate_peak_schedules(scaling: &Scaling) -> Result<()> {
-    check::max_count("scaling.peaks", "entries", scaling.peaks.len(), PEAKS_MAX)?;
+    check::check_max_count("scaling.peaks", "entries", scaling.peaks.len(), PEAKS_MAX)?;
     for (i, peak) in scaling.peaks.iter().enumerate() {
         let field = format!("scaling.peaks[{i}]");
-        job::parse_timetable(&field, &peak.cron, &peak.timezone)?;
+        job::parse_cron_schedule(&field, &peak.cron, &peak.timezone)?;
         // Without a maximum, a service that may scale to zero has a maximum of 1.
         if !(scaling.min..=scaling.max.max(1)).contains(&peak.min) {
             let message = format!(

@@ -180,7 +180,7 @@ fn validate_sysctls(
     sysctls: &BTreeMap<String, String>,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    check::valid_labels(field, sysctls)?;
+    check::check_label_keys(field, sysctls)?;
     for key in sysctls.keys() {
         let at = format!("{field}[{key:?}]");
         let is_allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'/');
@@ -234,7 +234,7 @@ fn validate_ulimits(field: &str, ulimits: &[Ulimit]) -> Result<()> {
 }
 
 fn validate_devices(field: &str, devices: &[Device]) -> Result<()> {
-    check::max_count(field, "entries", devices.len(), DEVICES_MAX)?;
+    check::check_max_count(field, "entries", devices.len(), DEVICES_MAX)?;
     let mut targets: BTreeMap<String, String> = BTreeMap::new();
     for (i, device) in devices.iter().enumerate() {
         let at = format!("{field}[{i}]");
@@ -270,9 +270,9 @@ fn device_path(at: &str, device: &Device) -> Result<String> {
         return Err(Error::invalid(source, message)
             .hint("use a path such as /dev/ttyUSB0, or a CDI name such as vendor.com/gpu=0"));
     }
-    check::absolute_path(&source, &device.source)?;
+    check::check_absolute_path(&source, &device.source)?;
     if !device.target.is_empty() {
-        check::absolute_path(&format!("{at}.target"), &device.target)?;
+        check::check_absolute_path(&format!("{at}.target"), &device.target)?;
     }
     let mut rest = device.permissions.clone();
     for letter in ["r", "w", "m"] {
@@ -338,7 +338,7 @@ fn validate_privileges(field: &str, privileges: &Privileges) -> Result<()> {
             continue;
         }
         let at = format!("{field}.selinux.{name}");
-        check::no_whitespace(&at, value)?;
+        check::check_no_whitespace(&at, value)?;
         if label.disable {
             return Err(check::incompatible_field_error(
                 &at,
@@ -362,7 +362,7 @@ fn validate_seccomp_profile(field: &str, mode: seccomp::Mode, profile: &[u8]) ->
             "requires mode custom",
         ));
     }
-    check::max_count(&at, "bytes", profile.len(), SECCOMP_BYTES_MAX)?;
+    check::check_max_count(&at, "bytes", profile.len(), SECCOMP_BYTES_MAX)?;
     let is_object =
         serde_json::from_slice::<serde_json::Value>(profile).is_ok_and(|value| value.is_object());
     if is_object {

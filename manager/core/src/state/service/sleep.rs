@@ -4,21 +4,25 @@
 
 use skep_proto::v1::{Replicated, Scaled, Service, service_spec::Mode};
 
-use super::scaling::hold_ns;
+use super::scaling::connection_hold_timeout_ns;
 use crate::state::Nanos;
 
 /// Whether hosts hold connections to the service while it has no ready task.
 fn queues_connections_while_idle(service: &Service) -> bool {
-    service.spec.as_ref().and_then(hold_ns).is_some()
+    service
+        .spec
+        .as_ref()
+        .and_then(connection_hold_timeout_ns)
+        .is_some()
 }
 
 /// Whether the service has no replicas, and the next connection starts one.
-pub fn is_asleep(service: &Service) -> bool {
+pub fn is_scaled_to_zero(service: &Service) -> bool {
     queues_connections_while_idle(service) && service.replicas() == 0
 }
 
 /// Whether the service's tasks get no new connections, because it is about to sleep.
-pub fn is_about_to_sleep(service: &Service) -> bool {
+pub fn is_scaling_to_zero(service: &Service) -> bool {
     let is_marked = service.sleep.as_ref().is_some_and(|sleep| sleep.closing);
     is_marked && queues_connections_while_idle(service) && service.replicas() > 0
 }
@@ -31,7 +35,7 @@ pub(crate) fn last_scaled_to_zero_at(service: &Service) -> Nanos {
 /// Returns why no task was ready when the service went to sleep, as long as it sleeps.
 pub(crate) fn wake_failure(service: &Service) -> Option<&str> {
     let failure = service.sleep.as_ref()?.failure.as_str();
-    (!failure.is_empty() && is_asleep(service)).then_some(failure)
+    (!failure.is_empty() && is_scaled_to_zero(service)).then_some(failure)
 }
 
 /// Sets the number of replicas without an update, so that a rollback keeps it. Records `cause`

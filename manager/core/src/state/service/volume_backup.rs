@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::v1::{MountType, ServiceSpec};
 use skep_proto::{Error, Result};
 
-use super::job::{canonicalize_cron, parse_timetable};
+use super::job::{canonicalize_cron, parse_cron_schedule};
 use super::volumes::{has_stable_name, is_ephemeral};
 use crate::state::check;
 
@@ -17,14 +17,14 @@ pub const SLOT_BACKUPS_MAX: usize = 2_000;
 
 /// Returns how many volumes of a service are backed up, those of all slots together. A global service has
 /// one slot on each node, and so no number of its own.
-pub fn slot_backups(spec: &ServiceSpec) -> usize {
+pub fn count_backed_up_volumes(spec: &ServiceSpec) -> usize {
     let slots = usize::try_from(spec.replicas().max(1)).unwrap_or(usize::MAX);
     spec.volume_backups.len().saturating_mul(slots)
 }
 
 pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
     let count = spec.volume_backups.len();
-    check::max_count("volume_backups", "entries", count, SCHEDULES_MAX)?;
+    check::check_max_count("volume_backups", "entries", count, SCHEDULES_MAX)?;
     let mut mounts = BTreeMap::new();
     let all = spec.containers().flat_map(|container| &container.mounts);
     for mount in all.filter(|mount| mount.r#type() == MountType::Volume) {
@@ -51,11 +51,11 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
             let message = format!("volume {volume} has two backup schedules");
             return Err(Error::invalid(at, message).hint("remove one of the two schedules"));
         }
-        parse_timetable(&field, &backup.cron, &backup.timezone)?;
+        parse_cron_schedule(&field, &backup.cron, &backup.timezone)?;
         let keep = backup.keep.unwrap_or(1);
-        check::in_range(&format!("{field}.keep"), keep, 1, KEEP_MAX)?;
-        check::valid_text(&format!("{field}.before"), &backup.before)?;
-        check::valid_text(&format!("{field}.after"), &backup.after)?;
+        check::check_in_range(&format!("{field}.keep"), keep, 1, KEEP_MAX)?;
+        check::check_text(&format!("{field}.before"), &backup.before)?;
+        check::check_text(&format!("{field}.after"), &backup.after)?;
     }
     Ok(())
 }
@@ -133,9 +133,12 @@ mod tests {
         };
         let replicated =
             |volumes, replicas| with(volumes, Mode::Replicated(Replicated { replicas }));
-        assert_eq!(slot_backups(&replicated(15, 10_000)), 150_000);
-        assert_eq!(slot_backups(&replicated(15, 0)), 15);
-        assert_eq!(slot_backups(&with(100, Mode::Global(Global {}))), 100);
+        assert_eq!(count_backed_up_volumes(&replicated(15, 10_000)), 150_000);
+        assert_eq!(count_backed_up_volumes(&replicated(15, 0)), 15);
+        assert_eq!(
+            count_backed_up_volumes(&with(100, Mode::Global(Global {}))),
+            100
+        );
         let error = validate(&replicated(101, 1)).unwrap_err();
         assert_eq!(error.message, "has 101 entries; at most 100 are allowed");
     }

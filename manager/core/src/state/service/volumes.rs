@@ -93,7 +93,7 @@ pub fn volume_name_on_node(
 
 /// Whether the swarm keeps a record of the mount's volume: it has a name that is the same for every task
 /// of a slot, on every node.
-pub(crate) fn is_tracked(mount: &Mount) -> bool {
+pub(crate) fn is_tracked_volume(mount: &Mount) -> bool {
     let source = mount.source.as_str();
     let names_host = template::has_placeholder(source) && source.contains(".Node");
     mount.r#type() == MountType::Volume
@@ -113,7 +113,9 @@ pub(crate) fn named_volumes<'a>(
     let mounts = containers.flat_map(|container| &container.mounts);
     mounts
         // The slot of a global service is its node.
-        .filter(move |mount| is_tracked(mount) && (slot != 0 || !varies_by_slot(&mount.source)))
+        .filter(move |mount| {
+            is_tracked_volume(mount) && (slot != 0 || !varies_by_slot(&mount.source))
+        })
         .filter_map(move |mount| {
             let name = volume_name_on_node(service, slot, &Node::default(), &mount.source)?;
             (1..=NAME_BYTES_MAX)
@@ -138,7 +140,7 @@ pub(crate) fn is_singleton(spec: &ServiceSpec) -> bool {
 }
 
 /// Whether the service's slots are bound to the nodes that have their volumes.
-pub fn has_homes(service: &Service) -> bool {
+pub fn pins_slots_to_nodes(service: &Service) -> bool {
     let Some(spec) = &service.spec else {
         return false;
     };

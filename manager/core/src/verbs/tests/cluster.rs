@@ -155,7 +155,7 @@ fn two_phase_root_rotation_disconnects_no_node() {
         node_id: NODE.to_owned(),
         not_after_ns: NOW,
         role: Role::Manager.into(),
-        trust: trust_digest(&swarm.cluster()),
+        trust: trusted_roots_digest(&swarm.cluster()),
     }));
     swarm.ok(rotate(last.clone(), None));
     assert_eq!(swarm.cluster().root_ca, Some(last.clone()));

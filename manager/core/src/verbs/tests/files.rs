@@ -347,7 +347,7 @@ fn largest_secret_and_config_fit_in_a_log_entry() {
     ] {
         let data = vec![b'x'; bytes - 1];
         let made = swarm.ok(make(kind, "large", &data));
-        let (_, found) = file::by_id(&swarm.world, &made.id).unwrap();
+        let (_, found) = file::secret_or_config_by_id(&swarm.world, &made.id).unwrap();
         let other = UpdateFile {
             kind: kind.into(),
             reference: "large".into(),

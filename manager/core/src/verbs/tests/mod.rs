@@ -22,7 +22,7 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::*;
 
 use super::*;
-use crate::state::cluster::trust_digest;
+use crate::state::cluster::trusted_roots_digest;
 use crate::testing::{
     NODE, NOW, Swarm, container, create, init_cluster, joiner, root, spec, tokens,
 };

@@ -1,7 +1,7 @@
 use skep_proto::Code;
 
 use super::*;
-use crate::read::{View, list};
+use crate::read::{LiveManagerStatus, list};
 use crate::state::network::INGRESS;
 
 fn make(name: &str) -> Verb {
@@ -45,7 +45,7 @@ fn names(swarm: &Swarm, filters: Vec<FilterTerm>) -> Vec<String> {
         filters,
         ..ListRequest::default()
     };
-    let found = list(&swarm.world, &View::default(), &request).unwrap();
+    let found = list(&swarm.world, &LiveManagerStatus::default(), &request).unwrap();
     let mut names: Vec<String> = found
         .objects
         .into_iter()

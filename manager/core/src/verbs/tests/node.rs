@@ -22,7 +22,7 @@ fn promote(spec: &mut NodeSpec) {
 }
 
 fn issued(swarm: &Swarm, id: &str, role: Role, not_after_ns: Nanos) -> Verb {
-    let trust = trust_digest(&swarm.cluster());
+    let trust = trusted_roots_digest(&swarm.cluster());
     Verb::CertificateIssued(CertificateIssued {
         node_id: id.to_owned(),
         not_after_ns,
@@ -252,7 +252,7 @@ fn revocations_are_dropped_once_certificate_is_unusable() {
         .collect();
     assert_eq!(ids, ["n3"]);
     assert_eq!(
-        ["n2", "n3"].map(|id| swarm.world.is_removed(id)),
+        ["n2", "n3"].map(|id| swarm.world.is_node_removed(id)),
         [false, true]
     );
 }

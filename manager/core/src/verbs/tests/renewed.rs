@@ -44,7 +44,7 @@ fn no_op_update_bumps_the_version_on_request() {
     assert_eq!(second.spec, first.spec);
     assert_eq!(second.template_version, first.template_version);
     assert_eq!(
-        answer.object.unwrap().identified().unwrap().meta(),
+        answer.object.unwrap().as_identified().unwrap().meta(),
         second.meta()
     );
     // The update refers to the first version, which is outdated.

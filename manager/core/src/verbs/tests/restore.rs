@@ -100,7 +100,7 @@ fn managers_are_down_and_workers_are_awaited() {
     assert_eq!(lost.spec.unwrap().role(), Role::Worker);
     let worker = after.node("w1");
     assert_eq!(worker.state(), NodeState::Unknown);
-    assert!(worker.is_awaited());
+    assert!(worker.is_awaiting_reconnect());
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn tasks_of_awaited_nodes_stay_where_they_are() {
     assert_eq!(after.world.task_count(), 2);
     after.ok(seen("w1", vec![runs(&after, "t1", 1)]));
     after.decide();
-    assert!(!after.node("w1").is_awaited());
+    assert!(!after.node("w1").is_awaiting_reconnect());
     assert_eq!(after.world.task_count(), 2);
 }
 

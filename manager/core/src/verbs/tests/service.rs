@@ -1,7 +1,7 @@
 use skep_proto::Code;
 
 use super::*;
-use crate::state::service::canonical;
+use crate::state::service::canonical_service_spec;
 
 fn update(swarm: &Swarm, name: &str, spec: ServiceSpec) -> Verb {
     Verb::UpdateService(UpdateService {

@@ -244,7 +244,10 @@ fn a_reinstalled_host_ends_the_wait_for_its_former_node() {
     swarm.ok(Verb::RegisterNode(RegisterNode { node }));
     swarm.ok(seen("new", "host-new", Vec::new()));
     assert_eq!(swarm.node("former").state(), NodeState::Down);
-    assert!(swarm.node("behind-nat").is_awaited() && swarm.node("namesake").is_awaited());
+    assert!(
+        swarm.node("behind-nat").is_awaiting_reconnect()
+            && swarm.node("namesake").is_awaiting_reconnect()
+    );
     swarm.ok(seen("former", "host-new", Vec::new()));
     assert_eq!(swarm.node("former").state(), NodeState::Ready);
 }

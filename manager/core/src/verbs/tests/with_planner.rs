@@ -455,7 +455,7 @@ fn next(task: &Task, i: usize, fails: u8) -> Option<TaskReport> {
     let failing = fails > 0 && i % usize::from(fails) == usize::from(fails) / 2;
     let state = match task.state() {
         state if state > Running => return None,
-        _ if !task.wants_to_run() => Shutdown,
+        _ if !task.should_run() => Shutdown,
         state if failing => {
             if state < Starting {
                 Rejected

@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use hyper::body::Bytes;
-use skep_archive::Bounded;
+use skep_archive::BoundedTarReader;
 use skep_proto::{Error, Result};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::task::JoinHandle;
@@ -19,8 +19,8 @@ const DEPTH_MAX: usize = 256;
 
 /// Unpacks an archive with a single file or directory at its top level. If `to` is a directory, the
 /// copy goes into it under its own name, else it gets the name `to`.
-pub fn unpack(to: &Path) -> Result<(Sender<Bytes>, JoinHandle<Result<()>>)> {
-    let target = UnpackTarget::for_path(to)?;
+pub fn unpack_archive(to: &Path) -> Result<(Sender<Bytes>, JoinHandle<Result<()>>)> {
+    let target = UnpackTarget::from_path(to)?;
     let (pieces, received) = channel(PIECES_MAX);
     let place = to.display().to_string();
     let unpacked = tokio::task::spawn_blocking(move || {
@@ -44,7 +44,7 @@ pub(crate) enum UnpackTarget {
 
 impl UnpackTarget {
     /// Returns the destination for `to`, depending on whether that is a directory.
-    pub(crate) fn for_path(to: &Path) -> Result<Self> {
+    pub(crate) fn from_path(to: &Path) -> Result<Self> {
         if to.is_dir() {
             return Ok(Self::Into(to.to_owned()));
         }
@@ -67,7 +67,7 @@ impl UnpackTarget {
     /// Unpacks the tar archive in `reader` to this destination.
     pub(crate) fn extract(self, reader: impl Read) -> io::Result<()> {
         // Entries whose path leads out of the target directory are not unpacked.
-        let mut archive = tar::Archive::new(Bounded::new(reader));
+        let mut archive = tar::Archive::new(BoundedTarReader::new(reader));
         // Permission bits only, no setuid: a container's file must not run as root here.
         archive.set_preserve_permissions(false);
         match self {
@@ -109,7 +109,7 @@ fn unpack_into(folder: &Path, mut archive: tar::Archive<impl Read>) -> io::Resul
 }
 
 /// Packs `from` into an archive, in which it is called `name`.
-pub fn pack(from: &Path, name: OsString) -> (Receiver<Bytes>, JoinHandle<Result<()>>) {
+pub fn pack_archive(from: &Path, name: OsString) -> (Receiver<Bytes>, JoinHandle<Result<()>>) {
     let (out, pieces) = channel(PIECES_MAX);
     let from = from.to_owned();
     let packed = tokio::task::spawn_blocking(move || {
@@ -169,8 +169,8 @@ mod tests {
 
     /// Copies a file or directory through an archive.
     async fn copy(from: &Path, name: &str, to: &Path) -> Result<()> {
-        let (mut pieces, packed) = pack(from, name.into());
-        let (out, unpacked) = unpack(to)?;
+        let (mut pieces, packed) = pack_archive(from, name.into());
+        let (out, unpacked) = unpack_archive(to)?;
         while let Some(piece) = pieces.recv().await {
             out.send(piece).await.unwrap();
         }
@@ -213,7 +213,7 @@ mod tests {
         let bytes = archive.into_inner().unwrap();
         let inner = dir.path().join("inner");
         std::fs::create_dir(&inner).unwrap();
-        let (out, unpacked) = unpack(&inner).unwrap();
+        let (out, unpacked) = unpack_archive(&inner).unwrap();
         out.send(bytes.into()).await.unwrap();
         drop(out);
         let _ = unpacked.await.unwrap();
@@ -229,7 +229,7 @@ mod tests {
         archive
             .append_data(&mut header, "a/".repeat(2000) + "file", &b""[..])
             .unwrap();
-        let (out, unpacked) = unpack(dir.path()).unwrap();
+        let (out, unpacked) = unpack_archive(dir.path()).unwrap();
         out.send(archive.into_inner().unwrap().into())
             .await
             .unwrap();
@@ -248,7 +248,7 @@ mod tests {
         header.set_size(1 << 33);
         header.set_cksum();
         archive.append(&header, io::empty()).unwrap();
-        let (out, unpacked) = unpack(dir.path()).unwrap();
+        let (out, unpacked) = unpack_archive(dir.path()).unwrap();
         out.send(archive.into_inner().unwrap().into())
             .await
             .unwrap();
@@ -268,7 +268,7 @@ mod tests {
         archive
             .append_data(&mut header, "tool", &b"ok"[..])
             .unwrap();
-        let (out, unpacked) = unpack(dir.path()).unwrap();
+        let (out, unpacked) = unpack_archive(dir.path()).unwrap();
         out.send(archive.into_inner().unwrap().into())
             .await
             .unwrap();

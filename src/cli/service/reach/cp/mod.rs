@@ -139,10 +139,12 @@ async fn stat_container_path(
         path: path.to_owned(),
         stat: true,
     };
-    let line = client.reach(reference, What::ReadFiles(files)).await?;
+    let line = client
+        .open_container_stream(reference, What::ReadFiles(files))
+        .await?;
     let said = line.from.read_to_end().await?;
-    let (_, container) = companions::split(reference);
-    let answered = companions::reference(&line.names.task_id, container);
+    let (_, container) = companions::split_reference(reference);
+    let answered = companions::format_reference(&line.names.task_id, container);
     Ok((answered, serde_json::from_slice(&said).ok()))
 }
 
@@ -155,7 +157,9 @@ async fn open_archive_stream(
         path: path.to_owned(),
         stat: false,
     };
-    client.reach(reference, What::ReadFiles(files)).await
+    client
+        .open_container_stream(reference, What::ReadFiles(files))
+        .await
 }
 
 async fn copy_to_stdout(
@@ -166,7 +170,7 @@ async fn copy_to_stdout(
 ) -> CommandResult {
     let mut line = open_archive_stream(client, reference, path).await?;
     while let ContainerMessage::Data(data) = line.from.next().await? {
-        ui.bytes(&data.data)?;
+        ui.write_bytes(&data.data)?;
     }
     Ok(())
 }
@@ -178,7 +182,7 @@ async fn copy_from_container(
     to: &Path,
 ) -> Result<()> {
     let mut line = open_archive_stream(client, reference, path).await?;
-    let (pieces, unpacked) = archive::unpack(to)?;
+    let (pieces, unpacked) = archive::unpack_archive(to)?;
     let carried = async {
         while let ContainerMessage::Data(data) = line.from.next().await? {
             // The receiver has failed; its error is returned below.
@@ -223,8 +227,10 @@ async fn copy_to_container(
         Some(_) | None => split_path(path)?,
     };
     let files = WriteFiles { path: folder };
-    let line = client.reach(&task, What::WriteFiles(files)).await?;
-    let (mut pieces, packed) = archive::pack(from, name);
+    let line = client
+        .open_container_stream(&task, What::WriteFiles(files))
+        .await?;
+    let (mut pieces, packed) = archive::pack_archive(from, name);
     let to = line.to.clone();
     let carry = async move {
         while let Some(piece) = pieces.recv().await {
@@ -235,7 +241,7 @@ async fn copy_to_container(
         packed
             .await
             .map_err(|e| Error::internal(format!("the copy did not complete: {e}")))??;
-        let _ = to.end().await;
+        let _ = to.close_input().await;
         Ok(())
     };
     run_transfer(line, carry).await
@@ -245,7 +251,9 @@ async fn copy_stdin_to_container(client: &Client, reference: &str, path: &str) -
     let files = WriteFiles {
         path: path.to_owned(),
     };
-    let line = client.reach(reference, What::WriteFiles(files)).await?;
+    let line = client
+        .open_container_stream(reference, What::WriteFiles(files))
+        .await?;
     let to = line.to.clone();
     let carry = async move {
         to.forward_input(tokio::io::stdin()).await;

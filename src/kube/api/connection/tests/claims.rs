@@ -7,11 +7,11 @@ use skep_proto::v1::{CreateService, RemoveService, ServiceSpec, VolumeKind};
 
 use super::super::super::claims::{CLAIM, TEMPLATE};
 use super::super::super::convert::convert_workload;
-use super::super::super::state::State;
+use super::super::super::state::SwarmObjects;
 use super::super::super::stored::{self, OBJECT, ObjectRecord};
 use super::deployment;
 use super::swarm::Swarm;
-use crate::text;
+use crate::str_at;
 
 const NAMESPACES: &str = "/api/v1/namespaces";
 const CLAIMS: &str = "/api/v1/namespaces/shop/persistentvolumeclaims";
@@ -103,15 +103,15 @@ async fn listed(swarm: &Swarm, selector: &str) -> Vec<String> {
     let request = format!("GET {CLAIMS}?labelSelector={selector}");
     let list = swarm.ok(&request, &Value::Null).await;
     let fields = ["/metadata/name", "/status/phase", "/spec/volumeName"];
-    let row = |claim| fields.map(|field| text(claim, field)).join(" ");
+    let row = |claim| fields.map(|field| str_at(claim, field)).join(" ");
     list["items"].as_array().unwrap().iter().map(row).collect()
 }
 
 /// Returns which of these volumes exist and are not discarded.
 async fn remaining<const N: usize>(swarm: &Swarm, names: [&str; N]) -> [bool; N] {
-    let state = State::read(swarm.router.client(), CLAIM, "shop", "").await;
+    let state = SwarmObjects::read(swarm.router.client(), CLAIM, "shop", "").await;
     let volumes = state.unwrap().volumes;
-    names.map(|name| volumes.is_live(name))
+    names.map(|name| volumes.is_active(name))
 }
 
 #[tokio::test]
@@ -170,7 +170,7 @@ async fn names_that_look_alike_get_different_volumes() {
         let shown = swarm
             .ok(&format!("GET {CLAIMS}/{name}"), &Value::Null)
             .await;
-        let volume = text(&shown, "/spec/volumeName");
+        let volume = str_at(&shown, "/spec/volumeName");
         assert_eq!(mounted(&swarm, &workload).await, format!("{volume}:"));
     }
     let rows = listed(&swarm, "").await;
@@ -223,7 +223,7 @@ async fn externally_removed_workload_finds_its_old_volumes() {
         (DEPLOYMENTS, user("bare", "no.object", ""), "shop_no-object"),
     ] {
         earlier(&swarm, &object, source).await;
-        let name = text(&object, "/metadata/name");
+        let name = str_at(&object, "/metadata/name");
         let client = swarm.router.client();
         let service = client.service(&format!("shop_{name}")).await.unwrap();
         let service = service.id().to_owned();

@@ -13,18 +13,18 @@ use serde_json::Value;
 use skep_client::Client;
 use skep_client::engine::Engine;
 use skep_core::planner::{self, Planner};
-use skep_core::state::{Applied, Seed, World};
+use skep_core::state::{AppliedTransaction, Seed, World};
 use skep_core::testing::{node, put};
 use skep_manager::audit::AuditLog;
 use skep_manager::control::{
-    ControlService, EndManager, Loads, Logs, Members, Networks, Parts, Reaching, Requests,
-    Responses,
+    ContainerConnector, ContainerRequests, ContainerResponses, ControlDependencies, ControlService,
+    LoadMetricsProvider, LogProvider, ManagerTerminator, MemberHealth, NetworkStatusProvider,
 };
-use skep_manager::identity::{FoundOptions, found};
+use skep_manager::identity::{BootstrapOptions, bootstrap_swarm};
 use skep_manager::memory::MemorySwarm;
-use skep_manager::seam::{Follow, Leader, Write};
+use skep_manager::seam::{Leader, StateReader, StateWriter};
 use skep_proto::access::ANSWER_BYTES_MAX;
-use skep_proto::transport::{Caller, Credentials, OnBehalfOf, Origin, Peer, PeerRole};
+use skep_proto::transport::{Caller, Credentials, DelegatedCaller, Peer, PeerRole, RequestOrigin};
 use skep_proto::v1::control_server::ControlServer;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -51,7 +51,7 @@ const DECISIONS_MAX: usize = 50;
 struct Memory {
     swarm: Arc<MemorySwarm>,
     /// The planner, and the transactions that it has not observed yet.
-    planner: Mutex<(Planner, broadcast::Receiver<Arc<Applied>>)>,
+    planner: Mutex<(Planner, broadcast::Receiver<Arc<AppliedTransaction>>)>,
 }
 
 fn now() -> i64 {
@@ -91,13 +91,13 @@ impl Memory {
     }
 }
 
-impl Write for Memory {
+impl StateWriter for Memory {
     fn write(&self, request: WriteRequest, _: Instant) -> BoxFuture<'_, Result<WriteResponse>> {
         Box::pin(async move { self.commit(&request) })
     }
 }
 
-impl Members for Memory {
+impl MemberHealth for Memory {
     fn reachability(&self) -> BTreeMap<u64, Reachability> {
         [(1, Reachability::Reachable)].into()
     }
@@ -108,7 +108,7 @@ fn absent() -> Error {
     Error::unavailable("this swarm has no hosts")
 }
 
-impl Logs for Memory {
+impl LogProvider for Memory {
     fn logs(
         &self,
         _: LogsRequest,
@@ -118,25 +118,30 @@ impl Logs for Memory {
     }
 }
 
-impl Networks for Memory {
+impl NetworkStatusProvider for Memory {
     fn check(&self, _: bool) -> BoxFuture<'_, Result<CheckNetworksResponse>> {
         Box::pin(async { Err(absent()) })
     }
 }
 
-impl Loads for Memory {
+impl LoadMetricsProvider for Memory {
     fn load(&self, _: LoadRequest, _: bool) -> BoxFuture<'_, Result<LoadResponse>> {
         Box::pin(async { Ok(LoadResponse::default()) })
     }
 }
 
-impl Reaching for Memory {
-    fn reach(&self, _: Reach, _: Requests, _: bool) -> BoxFuture<'_, Result<Responses>> {
+impl ContainerConnector for Memory {
+    fn reach(
+        &self,
+        _: Reach,
+        _: ContainerRequests,
+        _: bool,
+    ) -> BoxFuture<'_, Result<ContainerResponses>> {
         Box::pin(async { Err(absent()) })
     }
 }
 
-impl EndManager for Memory {
+impl ManagerTerminator for Memory {
     fn end(&self, _: EndManagerRequest, _: Option<SocketAddr>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async { Err(absent()) })
     }
@@ -193,7 +198,7 @@ fn is_whole(bytes: &[u8]) -> bool {
 
 impl Swarm {
     pub fn start() -> Self {
-        let founding = found(FoundOptions::default()).unwrap();
+        let founding = bootstrap_swarm(BootstrapOptions::default()).unwrap();
         let leader = Leader {
             raft_id: 1,
             node_id: founding.node_id.clone(),
@@ -212,7 +217,7 @@ impl Swarm {
         let credentials =
             Credentials::from_pem(&founding.cert_pem, &founding.key_pem, &founding.root_pem);
         let shutdown = CancellationToken::new();
-        let service = ControlService::new(Parts {
+        let service = ControlService::new(ControlDependencies {
             node_id: founding.node_id,
             follow: swarm,
             write: memory.clone(),
@@ -223,7 +228,7 @@ impl Swarm {
             reach: memory.clone(),
             ender: memory.clone(),
             explain: skep_core::explain::explain,
-            foresee: planner::foresee,
+            foresee: planner::simulate_changes,
             audit: AuditLog::open(None, credentials.unwrap()),
             shutdown: shutdown.clone(),
         });
@@ -236,9 +241,9 @@ impl Swarm {
         let client = Client::in_process(daemon.clone(), DEADLINE);
         let listener = UnixListener::bind(&socket).unwrap();
         let router = Router::new(Arc::new(client), Engine::from_socket(&engine));
-        let behalf = OnBehalfOf {
+        let behalf = DelegatedCaller {
             caller: Caller::Local,
-            origin: Origin::default(),
+            origin: RequestOrigin::default(),
         };
         let local = router.for_caller(Some(behalf), daemon.clone(), Engine::from_socket(&engine));
         tokio::spawn(shutdown.clone().run_until_cancelled_owned(async move {
@@ -278,11 +283,11 @@ impl Swarm {
             cluster_id: self.cluster_id.clone(),
             not_after_ns,
         };
-        let behalf = OnBehalfOf {
+        let behalf = DelegatedCaller {
             caller: Caller::Certified(peer, ([192, 0, 2, 1], 1).into()),
-            origin: Origin::default(),
+            origin: RequestOrigin::default(),
         };
-        Client::in_process_for(Some(behalf), self.daemon.clone(), DEADLINE)
+        Client::in_process_on_behalf_of(Some(behalf), self.daemon.clone(), DEADLINE)
     }
 
     /// Has the node report that its engine has a volume.

@@ -115,7 +115,7 @@ async fn watch_ends_when_its_state_exceeds_capacity() {
     swarm.ok(&create, &config_map("one")).await;
     let (kind, status) = events.next().await;
     assert_eq!((kind.as_str(), &status["code"]), ("ERROR", &json!(429)));
-    assert!(others.resize(all / 2));
+    assert!(others.try_resize(all / 2));
     let mut events = Events::within(&swarm).await;
     assert_eq!(events.next().await.0, "ADDED");
 }
@@ -160,7 +160,7 @@ async fn stalled_client_is_dropped_without_affecting_others() {
     let swarm = Swarm::start();
     let mut all = swarm.router.new_reservation(&swarm.router.limits().watches);
     let free = all.resize_up_to(usize::MAX);
-    assert!(all.resize(0));
+    assert!(all.try_resize(0));
     // Its answer does not fit the connection.
     let (mut silent, server) = duplex(64);
     let stall = Duration::from_millis(200);
@@ -191,7 +191,7 @@ async fn stalled_client_is_dropped_without_affecting_others() {
     let ended = timeout(DEADLINE, served).await.expect("it ends").unwrap();
     assert!(ended.is_err());
     let all_free = async {
-        while !all.resize(free) {
+        while !all.try_resize(free) {
             sleep(Duration::from_millis(10)).await;
         }
     };

@@ -8,7 +8,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::update_status::State as Update;
 use skep_proto::v1::{Service, Task, TaskState, UpdateStatus};
 
-use super::super::super::state::State;
+use super::super::super::state::SwarmObjects;
 use super::super::super::workload::Workload;
 
 /// Kinds whose status tells how many pods are available.
@@ -22,7 +22,7 @@ const SETTLE_NS_MAX: i64 = UPDATE_MONITOR_NS_DEFAULT;
 /// Returns how many of these tasks have been ready for long enough.
 pub(in super::super) fn count_stable_tasks<'t>(
     workload: &Workload<'_>,
-    state: &State,
+    state: &SwarmObjects,
     tasks: impl Iterator<Item = &'t Task>,
 ) -> usize {
     let is_proven =
@@ -35,7 +35,7 @@ pub(in super::super) fn count_stable_tasks<'t>(
 /// at least one is not available.
 pub(in super::super) fn count_tasks_in_monitor_period(
     workload: &Workload<'_>,
-    state: &State,
+    state: &SwarmObjects,
 ) -> usize {
     let service = workload.service;
     let Some(update) = active_update(service) else {
@@ -63,7 +63,7 @@ fn active_update(service: &Service) -> Option<&UpdateStatus> {
 }
 
 /// Returns when the next pod will have been ready for long enough, Unix ns. No event tells of it.
-pub(in super::super) fn next_pod_available_time(kind: &str, state: &State) -> Option<i64> {
+pub(in super::super) fn next_pod_available_time(kind: &str, state: &SwarmObjects) -> Option<i64> {
     if !KINDS.contains(&kind) {
         return None;
     }

@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use skep_proto::bases::{cpu_base, memory_base};
+use skep_proto::bases::{cpu_utilization_baseline, memory_utilization_baseline};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Load, LoadPoint, TaskSpec};
 
 use super::super::super::quota;
-use super::super::super::state::State;
+use super::super::super::state::SwarmObjects;
 use super::super::super::workload::Workload;
 use super::super::selection::WorkloadIndex;
 use super::super::tasks::TaskCounts;
 use crate::json::{object_without_nulls, value_at};
-use crate::patch::merge;
-use crate::selector::Labels;
-use crate::text;
+use crate::patch::json_merge_patch;
+use crate::selector::LabelSelector;
+use crate::str_at;
 
 /// CPU target of an autoscaler without metrics, percent, as in Kubernetes.
 const TARGET: u64 = 80;
@@ -24,16 +24,19 @@ const TARGET: u64 = 80;
 struct RelatedWorkloads<'a> {
     workloads: WorkloadIndex<'a>,
     loads: BTreeMap<&'a str, &'a Load>,
-    state: &'a State,
+    state: &'a SwarmObjects,
 }
 
 /// Adds the status to objects of kinds that have one, and the fields that Kubernetes sets there.
-pub(super) fn fill_status(kind: &str, objects: &mut [Value], state: &State) {
+pub(super) fn fill_status(kind: &str, objects: &mut [Value], state: &SwarmObjects) {
     let status: fn(&Value, &RelatedWorkloads<'_>) -> Value = match kind {
         "HorizontalPodAutoscaler" => autoscaler_status,
         "PodDisruptionBudget" => disruption_budget_status,
         quota::KIND => |object, around| {
-            let usage = around.state.grants.get(text(object, "/metadata/namespace"));
+            let usage = around
+                .state
+                .grants
+                .get(str_at(object, "/metadata/namespace"));
             usage.map_or_else(|| json!({}), |usage| quota::quota_status(object, usage))
         },
         _ => return,
@@ -47,7 +50,7 @@ pub(super) fn fill_status(kind: &str, objects: &mut [Value], state: &State) {
     };
     for object in objects {
         let more = status(object, &around);
-        merge(object, &more);
+        json_merge_patch(object, &more);
     }
 }
 
@@ -58,7 +61,7 @@ fn spec_field_or_default(object: &Value, name: &str, default: Value) -> Value {
 }
 
 fn autoscaler_status(scaler: &Value, around: &RelatedWorkloads<'_>) -> Value {
-    let get = |pointer| text(scaler, pointer);
+    let get = |pointer| str_at(scaler, pointer);
     let target = around.workloads.find_by_name(
         get("/metadata/namespace"),
         get("/spec/scaleTargetRef/kind"),
@@ -85,7 +88,7 @@ fn autoscaler_status(scaler: &Value, around: &RelatedWorkloads<'_>) -> Value {
         .filter(|point| point.tasks > 0);
     let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
     let metrics = metrics.as_array().into_iter().flatten().map(|metric| {
-        let name = text(metric, "/resource/name");
+        let name = str_at(metric, "/resource/name");
         let percent = load.and_then(|load| average_utilization(name, load, task));
         let current = object_without_nulls([("averageUtilization", json!(percent))]);
         json!({"type": "Resource", "resource": {"name": name, "current": current}})
@@ -101,8 +104,8 @@ fn autoscaler_status(scaler: &Value, around: &RelatedWorkloads<'_>) -> Value {
 /// Returns the average use of the tasks, in percent of what scaling by load compares it with.
 fn average_utilization(metric: &str, load: &LoadPoint, task: Option<&TaskSpec>) -> Option<i64> {
     let (used, base) = match metric {
-        "cpu" => (load.nano_cpus, cpu_base(task)),
-        "memory" => (load.memory_bytes, memory_base(task)?),
+        "cpu" => (load.nano_cpus, cpu_utilization_baseline(task)),
+        "memory" => (load.memory_bytes, memory_utilization_baseline(task)?),
         _ => return None,
     };
     let all = base.saturating_mul(i64::from(load.tasks));
@@ -111,8 +114,8 @@ fn average_utilization(metric: &str, load: &LoadPoint, task: Option<&TaskSpec>) 
 
 /// A budget allows as many disruptions as its services still let Skep cause.
 fn disruption_budget_status(budget: &Value, around: &RelatedWorkloads<'_>) -> Value {
-    let selector = Labels::from_label_selector(value_at(budget, "/spec/selector"));
-    let space = text(budget, "/metadata/namespace");
+    let selector = LabelSelector::from_label_selector(value_at(budget, "/spec/selector"));
+    let space = str_at(budget, "/metadata/namespace");
     let (mut expected, mut healthy, mut desired, mut allowed) = (0, 0, 0, 0);
     for workload in around.workloads.select(space, &selector) {
         let service = workload.service;

@@ -4,12 +4,12 @@ use skep_proto::v1::{
     Load, LoadPoint, LoadResponse, ResourceLimits, ResourceRequirements, SwarmVolume, VolumeCopy,
 };
 
-use super::super::super::claims::Volumes;
+use super::super::super::claims::VolumeIndex;
 use super::super::super::convert::convert_workload;
 use super::*;
 
 /// Returns a swarm with a Deployment of two tasks, one of them ready, and a kept object.
-fn with(kind: &str, spec: Value) -> State {
+fn with(kind: &str, spec: Value) -> SwarmObjects {
     let tasks = vec![
         task(1, 2, TaskState::Running),
         task(2, 2, TaskState::Starting),
@@ -76,10 +76,14 @@ fn claim_is_lost_when_its_data_copy_is_lost() {
             }],
             ..SwarmVolume::default()
         };
-        state.volumes = Volumes::new([volume].into_iter(), &state.nodes);
+        state.volumes = VolumeIndex::new([volume].into_iter(), &state.nodes);
         let claim = one(kind, &state);
         let node = "/metadata/annotations/volume.kubernetes.io~1selected-node";
-        format!("{} {}", text(&claim, "/status/phase"), text(&claim, node))
+        format!(
+            "{} {}",
+            str_at(&claim, "/status/phase"),
+            str_at(&claim, node)
+        )
     };
     assert_eq!(shown("n1", false), "Bound host1");
     assert_eq!(shown("n1", true), "Lost host1");
@@ -102,7 +106,7 @@ fn autoscaler_shows_the_deciding_metric() {
     let spec = json!({"scaleTargetRef": target, "maxReplicas": 4});
     let kind = "HorizontalPodAutoscaler";
     let mut state = with(kind, spec);
-    let cells = |state: &State| row(kind, &one(kind, state))[2..6].join(" ");
+    let cells = |state: &SwarmObjects| row(kind, &one(kind, state))[2..6].join(" ");
     assert_eq!(cells(&state), "cpu: <unknown>/80% 1 4 2");
     let point = LoadPoint {
         tasks: 2,

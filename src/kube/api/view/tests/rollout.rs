@@ -10,8 +10,8 @@ fn progress(service: &Service, tasks: &[Task]) -> [String; 3] {
     let object = one("Deployment", &state(service.clone(), tasks.to_vec()));
     let all = object.pointer("/status/conditions").unwrap();
     let mut all = all.as_array().unwrap().iter();
-    let found = all.find(|c| text(c, "/type") == "Progressing").unwrap();
-    ["/status", "/reason", "/message"].map(|pointer| text(found, pointer).to_owned())
+    let found = all.find(|c| str_at(c, "/type") == "Progressing").unwrap();
+    ["/status", "/reason", "/message"].map(|pointer| str_at(found, pointer).to_owned())
 }
 
 fn updated(kind: &str, now: Update, message: &str, first_failure: &str) -> Service {
@@ -115,7 +115,7 @@ fn outcome(object: &Value) -> &'static str {
     let spec = |name: &str| number(&format!("/spec/{name}")).unwrap_or_default();
     let status = |name: &str| number(&format!("/status/{name}")).unwrap_or_default();
     let replicas = spec("replicas");
-    let is_over = match text(object, "/kind") {
+    let is_over = match str_at(object, "/kind") {
         "Deployment" => {
             if condition_of(object, "Progressing").1 == "ProgressDeadlineExceeded" {
                 return "fails";

@@ -217,7 +217,7 @@ fn proxy_knows_only_the_tasks_of_its_own_ports() {
         rules.recreate_script()
     );
     let key = ("ingress".to_owned(), "web".to_owned());
-    let proxied = ServiceView::from_tables(&tables, &key)
+    let proxied = ServiceOnNetwork::from_tables(&tables, &key)
         .unwrap()
         .proxied_ports("here");
     let tasks: Vec<_> = proxied

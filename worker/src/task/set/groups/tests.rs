@@ -11,29 +11,29 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::files::SecretsAndConfigs;
-use crate::runtime::simulated::{Behaviour, Simulated};
-use crate::runtime::{Owner, Phase};
+use crate::runtime::simulated::{Behaviour, SimulatedRuntime};
+use crate::runtime::{ContainerOwner, ContainerPhase};
 use crate::store::Store;
-use crate::task::{Lease, StatusBoard, TasksHandle};
+use crate::task::{Lease, TaskStatusTracker, TasksHandle};
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
 /// A host whose agent can restart.
 struct Host {
     folder: tempfile::TempDir,
-    engine: Simulated,
-    board: Arc<StatusBoard>,
+    engine: SimulatedRuntime,
+    board: Arc<TaskStatusTracker>,
     store: Arc<Store>,
     tasks: TasksHandle,
     running: JoinHandle<()>,
 }
 
 impl Host {
-    fn new(folder: tempfile::TempDir, engine: Simulated) -> Self {
+    fn new(folder: tempfile::TempDir, engine: SimulatedRuntime) -> Self {
         let (store, restored, _) = Store::open(folder.path()).unwrap();
-        let (store, board) = (Arc::new(store), Arc::new(StatusBoard::default()));
+        let (store, board) = (Arc::new(store), Arc::new(TaskStatusTracker::default()));
         let files = folder.path().join("files");
-        let files = SecretsAndConfigs::new(files, Owner::default(), &BTreeSet::new());
+        let files = SecretsAndConfigs::new(files, ContainerOwner::default(), &BTreeSet::new());
         let (tasks, handle, _) = TaskLoop::new(
             Arc::new(engine.clone()),
             board.clone(),
@@ -89,7 +89,7 @@ impl Host {
         let is_up = || {
             let containers = self.engine.containers();
             let mut all = containers.values();
-            all.any(|view| view.task_id == id && view.phase == Phase::Running)
+            all.any(|view| view.task_id == id && view.phase == ContainerPhase::Running)
         };
         self.until(id, |_| is_up()).await;
     }
@@ -126,17 +126,17 @@ fn task(desired: TaskState, generation: u64) -> Assignment {
 
 #[tokio::test]
 async fn multi_container_task_completes_its_lifecycle() {
-    let engine = Simulated::new(Behaviour::default());
+    let engine = SimulatedRuntime::new(Behaviour::default());
     let host = Host::new(tempfile::tempdir().unwrap(), engine);
     host.put(TaskState::Running, 1).await;
     host.until_up("t/prepare").await;
     assert!(host.status().state() < TaskState::Starting);
-    host.engine.exit("t/prepare", 0);
+    host.engine.simulate_exit("t/prepare", 0);
     let is_running = |status: &TaskStatus| status.state() == TaskState::Running;
     host.until("it runs", is_running).await;
-    assert_eq!(host.engine.created(), 3);
+    assert_eq!(host.engine.created_count(), 3);
 
-    host.engine.exit("t/proxy", 1);
+    host.engine.simulate_exit("t/proxy", 1);
     host.until("the sidecar is started again", |status| {
         status.companion("proxy").is_some_and(|c| c.restarts == 1)
     })
@@ -151,7 +151,7 @@ async fn multi_container_task_completes_its_lifecycle() {
         is_running(status) && proxy.is_some_and(|c| c.restarts == 1 && c.container.is_some())
     })
     .await;
-    assert_eq!(host.engine.created(), 3);
+    assert_eq!(host.engine.created_count(), 3);
     let (container, state) = host.board.container_and_state("t/proxy").unwrap();
     assert!(!container.is_empty() && state == TaskState::Running);
 
@@ -172,34 +172,34 @@ async fn multi_container_task_completes_its_lifecycle() {
 
 #[tokio::test]
 async fn an_init_container_that_was_pruned_does_not_run_again() {
-    let engine = Simulated::new(Behaviour::default());
+    let engine = SimulatedRuntime::new(Behaviour::default());
     let host = Host::new(tempfile::tempdir().unwrap(), engine);
     host.put(TaskState::Running, 1).await;
     host.until_up("t/prepare").await;
-    host.engine.exit("t/prepare", 0);
+    host.engine.simulate_exit("t/prepare", 0);
     host.until("it runs", |status| status.state() == TaskState::Running)
         .await;
-    host.engine.lose("t/prepare");
+    host.engine.delete_container("t/prepare");
     let host = host.restarted();
     // By the time that this is done, every container was looked at.
     host.until_up("t/proxy").await;
-    host.engine.exit("t/proxy", 1);
+    host.engine.simulate_exit("t/proxy", 1);
     host.until("the sidecar is started again", |status| {
         status.companion("proxy").is_some_and(|c| c.restarts == 1)
     })
     .await;
     let prepare = host.status().companion("prepare").cloned().unwrap();
     assert_eq!(prepare.state(), TaskState::Complete);
-    assert_eq!(host.engine.created(), 3);
+    assert_eq!(host.engine.created_count(), 3);
 }
 
 #[tokio::test]
 async fn containers_that_no_task_claims_are_removed_one_by_one() {
-    let engine = Simulated::new(Behaviour::default());
+    let engine = SimulatedRuntime::new(Behaviour::default());
     let host = Host::new(tempfile::tempdir().unwrap(), engine.clone());
     host.put(TaskState::Running, 1).await;
     host.until_up("t/prepare").await;
-    engine.exit("t/prepare", 0);
+    engine.simulate_exit("t/prepare", 0);
     host.until("it runs", |status| status.state() == TaskState::Running)
         .await;
     host.running.abort();
@@ -216,11 +216,11 @@ async fn containers_that_no_task_claims_are_removed_one_by_one() {
 
 #[tokio::test]
 async fn task_ends_if_its_containers_died_with_the_engine() {
-    let engine = Simulated::new(Behaviour::default());
+    let engine = SimulatedRuntime::new(Behaviour::default());
     let host = Host::new(tempfile::tempdir().unwrap(), engine);
     host.put(TaskState::Running, 1).await;
     host.until_up("t/prepare").await;
-    host.engine.exit("t/prepare", 0);
+    host.engine.simulate_exit("t/prepare", 0);
     host.until("it runs", |status| status.state() == TaskState::Running)
         .await;
     host.engine.set_behaviour(|engine| engine.is_down = true);

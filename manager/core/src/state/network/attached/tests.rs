@@ -125,18 +125,30 @@ fn index_tracks_containers_and_free_node_numbers() {
     let mut world = World::default();
     put(&mut world, network("back", true));
     put(&mut world, network("closed", false));
-    assert_eq!(world.attached().attachable().collect::<Vec<_>>(), ["back"]);
+    assert_eq!(
+        world
+            .attachment_index()
+            .attachable_network_ids()
+            .collect::<Vec<_>>(),
+        ["back"]
+    );
     put(
         &mut world,
         node("a", 1, vec![container("back", "10.9.0.128")]),
     );
     put(&mut world, node("b", 3, Vec::new()));
-    assert_eq!(world.attached().free_number(), 2);
-    assert_eq!(world.attached().nodes_on("back").collect::<Vec<_>>(), ["a"]);
+    assert_eq!(world.attachment_index().next_free_node_number(), 2);
+    assert_eq!(
+        world
+            .attachment_index()
+            .nodes_on_network("back")
+            .collect::<Vec<_>>(),
+        ["a"]
+    );
     let (host, found) = first_container_on_network(&world, "back").unwrap();
     assert_eq!((host.id(), found.name.as_str()), ("a", "tool"));
     put(&mut world, node("a", 1, Vec::new()));
-    assert_eq!(world.attached().nodes_on("back").count(), 0);
+    assert_eq!(world.attachment_index().nodes_on_network("back").count(), 0);
     let gone = skep_proto::v1::Removal {
         kind: skep_proto::v1::Kind::Node.into(),
         id: "a".to_owned(),
@@ -145,7 +157,7 @@ fn index_tracks_containers_and_free_node_numbers() {
         change: Some(change::Change::Remove(gone)),
     };
     world.apply_change(&change, 1);
-    assert_eq!(world.attached().free_number(), 1);
+    assert_eq!(world.attachment_index().next_free_node_number(), 1);
 }
 
 proptest! {

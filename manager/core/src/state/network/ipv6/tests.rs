@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 use skep_proto::v1::{Change, Cluster, Meta, NetworkSpec, change};
 
-use super::super::{AddressRange, ingress, subnets, validate};
+use super::super::{AddressRange, allocate_subnets, default_ingress_spec, validate};
 use super::*;
 
 fn subnet(subnet: &str) -> Subnet {
@@ -56,7 +56,7 @@ fn network(id: &str, subnets: Vec<Subnet>) -> Network {
 /// Returns a network's subnets and gateways as text.
 fn given(world: &World, spec: &NetworkSpec) -> Result<Vec<String>> {
     validate(spec)?;
-    let subnets = subnets(world, spec)?.into_iter();
+    let subnets = allocate_subnets(world, spec)?.into_iter();
     Ok(subnets
         .map(|s| format!("{} {}", s.subnet, s.gateway))
         .collect())
@@ -70,7 +70,7 @@ fn ipv6_is_opt_in_except_for_published_ports() {
         ipv6: true,
         ..spec(&[])
     };
-    for spec in [&asked, &ingress()] {
+    for spec in [&asked, &default_ingress_spec()] {
         let all = given(&world, spec).unwrap();
         assert_eq!(all[0], "10.0.0.0/20 10.0.0.1");
         assert!(
@@ -127,7 +127,7 @@ fn ipv6_subnets_are_unique_per_swarm_and_network() {
     let other = given(&swarm("d"), &wanted).unwrap();
     let mut seen = BTreeSet::new();
     for n in 0..4 {
-        let subnets = subnets(&world, &wanted).unwrap();
+        let subnets = allocate_subnets(&world, &wanted).unwrap();
         assert!(seen.insert(subnets[1].subnet.clone()));
         assert!(!other[1].starts_with(&subnets[1].subnet));
         put(&mut world, network(&format!("n{n}"), subnets));
@@ -142,7 +142,7 @@ fn ipv6_subnets_are_unique_per_swarm_and_network() {
         &mut world,
         network("n", vec![subnet("10.0.0.0/20"), subnet(&site)]),
     );
-    let next = subnets(&world, &wanted).unwrap();
+    let next = allocate_subnets(&world, &wanted).unwrap();
     assert!(next[1].subnet.ends_with(":100::/64"), "{next:?}");
 }
 

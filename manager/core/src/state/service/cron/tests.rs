@@ -10,7 +10,7 @@ fn ns(text: &str) -> Nanos {
 
 /// Returns the next `count` due times after `after`, in the zone's local time.
 fn due(cron: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
-    let timetable = Timetable::parse(cron, zone).unwrap();
+    let timetable = CronSchedule::parse(cron, zone).unwrap();
     let mut at = ns(after);
     let mut all = Vec::new();
     for _ in 0..count {
@@ -66,7 +66,7 @@ fn multiple_expressions_interleave_without_duplicates() {
         ]
     );
     for cron in ["@daily;", "@daily; 0 0 30 2 *", &["@daily"; 33].join(";")] {
-        assert!(Timetable::parse(cron, "").is_err(), "{cron}");
+        assert!(CronSchedule::parse(cron, "").is_err(), "{cron}");
     }
 }
 
@@ -146,7 +146,7 @@ fn zones_allow_odd_offsets_and_any_case() {
 
 #[test]
 fn parse_errors_give_a_reason() {
-    let why = |cron: &str| match Timetable::parse(cron, "") {
+    let why = |cron: &str| match CronSchedule::parse(cron, "") {
         Err(ScheduleError::Cron(why)) => why,
         other => panic!("{cron}: {other:?}"),
     };
@@ -159,7 +159,7 @@ fn parse_errors_give_a_reason() {
     assert!(why("0 0 30 2 *").contains("never matches"));
     assert!(why("0 0 L * *").contains("\"L\""));
     assert_eq!(
-        Timetable::parse("@daily", "Nowhere/Land").err(),
+        CronSchedule::parse("@daily", "Nowhere/Land").err(),
         Some(ScheduleError::Zone)
     );
 }
@@ -174,7 +174,7 @@ proptest! {
         zone in prop::sample::select(vec!["", "Europe/Berlin", "America/Sao_Paulo", "Australia/Lord_Howe"]),
         after in 0i64..4_000_000_000_000_000_000,
     ) {
-        if let Ok(timetable) = Timetable::parse(&text, zone) {
+        if let Ok(timetable) = CronSchedule::parse(&text, zone) {
             let next = timetable.next(after).unwrap();
             prop_assert!(next > after && next % 1_000_000_000 == 0);
             let again = timetable.next(next).unwrap();

@@ -100,14 +100,17 @@ fn schedule_requires_a_job_and_valid_syntax() {
 
 #[test]
 fn schedules_that_mean_the_same_are_equal() {
-    let one = canonical(&scheduled(|s| {
+    let one = canonical_service_spec(&scheduled(|s| {
         s.cron = " 0  3 * * * ".into();
         s.timezone = "utc".into();
     }));
-    assert_eq!(one, canonical(&scheduled(|s| s.history_limit = Some(5))));
-    let berlin = canonical(&scheduled(|s| s.timezone = "europe/BERLIN".into()));
+    assert_eq!(
+        one,
+        canonical_service_spec(&scheduled(|s| s.history_limit = Some(5)))
+    );
+    let berlin = canonical_service_spec(&scheduled(|s| s.timezone = "europe/BERLIN".into()));
     assert_eq!(berlin.schedule.unwrap().timezone, "Europe/Berlin");
-    let spec = canonical(&job(Some(4), None));
+    let spec = canonical_service_spec(&job(Some(4), None));
     assert_eq!((spec.max_concurrent(), spec.total_completions()), (4, 4));
 }
 
@@ -128,7 +131,7 @@ fn dependencies_exclude_duplicates_and_self() {
     bad.depends_on[0].timeout_ns = -1;
     refused(bad, "depends_on[0].timeout_ns");
     assert_eq!(
-        canonical(&after(&["db", "cache"])),
-        canonical(&after(&["cache", "db"]))
+        canonical_service_spec(&after(&["db", "cache"])),
+        canonical_service_spec(&after(&["cache", "db"]))
     );
 }

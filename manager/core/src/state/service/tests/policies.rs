@@ -207,20 +207,20 @@ fn order_and_duplicates_are_ignored() {
         c.ulimits = vec![ulimit("core", 1, 1), ulimit("nofile", 1, 1)];
     });
     assert_ne!(one, other);
-    assert_eq!(canonical(&one), canonical(&other));
-    let ports_one = canonical(&ports(&[(81, 8081, 1), (80, 8080, 1)]));
+    assert_eq!(canonical_service_spec(&one), canonical_service_spec(&other));
+    let ports_one = canonical_service_spec(&ports(&[(81, 8081, 1), (80, 8080, 1)]));
     assert_eq!(
         ports_one,
-        canonical(&ports(&[(80, 8080, 1), (81, 8081, 1)]))
+        canonical_service_spec(&ports(&[(80, 8080, 1), (81, 8081, 1)]))
     );
-    let placed = canonical(&constraints(&["node.role == manager", "node.id!=x"]));
+    let placed = canonical_service_spec(&constraints(&["node.role == manager", "node.id!=x"]));
     assert_eq!(
         placed,
-        canonical(&constraints(&["node.id != x", "node.role==manager"]))
+        canonical_service_spec(&constraints(&["node.id != x", "node.role==manager"]))
     );
     // The order of nameservers matters, because the first one is queried first.
     let dns = |servers: &[&str]| {
-        canonical(&container(|c| {
+        canonical_service_spec(&container(|c| {
             c.dns = Some(DnsConfig {
                 nameservers: strings(servers),
                 ..DnsConfig::default()
@@ -233,8 +233,8 @@ fn order_and_duplicates_are_ignored() {
 #[test]
 fn only_container_changes_replace_tasks() {
     let replaces = |a: &ServiceSpec, b: &ServiceSpec| {
-        let (a, b) = (canonical(a), canonical(b));
-        replaces_tasks(
+        let (a, b) = (canonical_service_spec(a), canonical_service_spec(b));
+        requires_task_replacement(
             (a.task.as_ref(), a.endpoint.as_ref()),
             (b.task.as_ref(), b.endpoint.as_ref()),
         )

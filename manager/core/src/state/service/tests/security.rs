@@ -228,9 +228,12 @@ fn default_values_are_not_stored() {
         c.devices = vec![device("/dev/a", "", "")];
         c.mounts = vec![mount(0, "/a", "/b")];
     });
-    assert_eq!(canonical(&said), canonical(&unsaid));
+    assert_eq!(
+        canonical_service_spec(&said),
+        canonical_service_spec(&unsaid)
+    );
     let order = |options: &str| {
-        canonical(&container(|c| {
+        canonical_service_spec(&container(|c| {
             c.mounts = vec![Mount {
                 tmpfs_options: options.to_owned(),
                 ..mount(2, "", "/b")

@@ -354,7 +354,7 @@ prop_compose! {
 /// form. Ignores registry credentials, which are stored separately.
 fn says_the_same(service: &Service) -> bool {
     let without = |spec: &ServiceSpec| {
-        let mut spec = canonical(spec);
+        let mut spec = canonical_service_spec(spec);
         if let Some(container) = spec.task.as_mut().and_then(|t| t.container.as_mut()) {
             container.registry_auth.clear();
         }
@@ -374,7 +374,10 @@ fn check(one: ServiceSpec, two: ServiceSpec) -> Result<bool, TestCaseError> {
     if rollouts.clone().any(|u| u.max_failure_ratio.is_nan()) {
         return Ok(false);
     }
-    prop_assert_eq!(canonical(&canonical(&one)), canonical(&one));
+    prop_assert_eq!(
+        canonical_service_spec(&canonical_service_spec(&one)),
+        canonical_service_spec(&one)
+    );
     let mut swarm = Swarm::founded();
     for verb in files() {
         swarm.ok(verb);
@@ -386,9 +389,12 @@ fn check(one: ServiceSpec, two: ServiceSpec) -> Result<bool, TestCaseError> {
     let stored = swarm.service(&name);
     let mut resolved = one.clone();
     prop_assert!(references::resolve(&swarm.world, &mut resolved).is_ok());
-    prop_assert_eq!(stored.spec.as_ref(), Some(&canonical(&resolved)));
+    prop_assert_eq!(
+        stored.spec.as_ref(),
+        Some(&canonical_service_spec(&resolved))
+    );
     // Sending the spec back, as stored or as first written, changes nothing.
-    for again in [canonical(&one), one] {
+    for again in [canonical_service_spec(&one), one] {
         swarm.ok(update(&swarm, &name, again));
         let mut service = swarm.service(&name);
         prop_assert!(says_the_same(&service));
