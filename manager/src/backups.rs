@@ -21,6 +21,7 @@ use skep_proto::{Code, Error, Result};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::now_ns;
+pub use crate::compat::backups::*;
 use crate::control;
 use crate::identity::random_id;
 use crate::seam::{StateReader, StateWriter, wait_for_change};

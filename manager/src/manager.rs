@@ -30,6 +30,7 @@ use crate::autolock::watch_autolock_setting;
 use crate::backups::{BackupScheduler, BackupTarget, SwarmBackupDestination};
 use crate::bootstrap;
 use crate::clock::now_ns;
+pub use crate::compat::manager::*;
 use crate::consensus::{self, Consensus};
 use crate::control::{self, ControlService};
 use crate::dispatch::Dispatcher;

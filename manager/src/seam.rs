@@ -16,6 +16,8 @@ use tokio::sync::{broadcast, watch};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
+pub use crate::compat::seam::*;
+
 /// Result of a gRPC method.
 pub(crate) type RpcResult<T> = Result<Response<T>, Status>;
 

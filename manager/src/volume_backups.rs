@@ -9,6 +9,8 @@ use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{BackupSchedule, RecordBackup, VolumeBackup};
 
+pub use crate::compat::volume_backups::*;
+
 /// A volume to back up.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct VolumeBackupJob {

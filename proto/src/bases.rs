@@ -1,5 +1,6 @@
 //! Bases of the percentages that scaling by load, and the figures about it, are given in.
 
+pub use crate::compat::bases::*;
 use crate::v1::{CompanionKind, ResourceRequirements, TaskSpec};
 
 /// Returns the CPU time that 100% stand for, in billionths of one CPU: the

@@ -1,6 +1,7 @@
 //! Companions: the further containers of a task. `TASK/NAME` refers to one of them, wherever a task
 //! or a service is named.
 
+pub use crate::compat::companions::*;
 use crate::v1::{
     Companion, CompanionKind, CompanionStatus, ContainerSpec, ResourceRequirements, Resources,
     ServiceSpec, TaskSpec, TaskStatus,

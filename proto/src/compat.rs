@@ -42,16 +42,23 @@ macro_rules! renamed {
 pub mod access {
     use bytes::Bytes;
 
-    use crate::access::AllowedCallers;
+    use crate::Result;
+    use crate::access::{AllowedCallers, Method};
+    use crate::transport::Caller;
     use crate::v1::ContextRole;
 
     crate::renamed! {
         fn held(data: Bytes, with: impl Send + 'static) -> Bytes = crate::access::bytes_with_guard;
         use Who = crate::access::AllowedCallers;
+        use Guarded = crate::access::AccessService;
+        fn method(path: &str) -> Option<&'static Method> = crate::access::find_method;
     }
 
     impl AllowedCallers {
-        crate::renamed! { fn least(self) -> Option<ContextRole> = minimum_role; }
+        crate::renamed! {
+            fn least(self) -> Option<ContextRole> = minimum_role;
+            fn admit(self, caller: &Caller) -> Result<()> = check_caller;
+        }
     }
 }
 
@@ -76,10 +83,28 @@ pub mod backup {
         fn head(head: BackupHead) -> Vec<u8> = crate::backup::encode_head;
         fn object(object: Object) -> Vec<u8> = crate::backup::encode_object;
         fn end(objects: u64) -> Vec<u8> = crate::backup::encode_end;
+        fn first_line() -> String = crate::backup::format_line;
     }
 
     impl Decoder {
         crate::renamed! { fn item(&mut self) -> Result<Option<Item>> = next_item; }
+    }
+}
+
+pub mod bases {
+    use crate::v1::TaskSpec;
+
+    crate::renamed! {
+        fn cpu_base(task: Option<&TaskSpec>) -> i64 = crate::bases::cpu_utilization_baseline;
+        fn memory_base(task: Option<&TaskSpec>) -> Option<i64>
+            = crate::bases::memory_utilization_baseline;
+    }
+}
+
+pub mod companions {
+    crate::renamed! {
+        fn reference(task: &str, container: &str) -> String = crate::companions::format_reference;
+        fn split(reference: &str) -> (&str, &str) = crate::companions::split_reference;
     }
 }
 
@@ -99,31 +124,116 @@ pub mod files {
     }
 }
 
+pub mod filters {
+    use crate::Result;
+    use crate::v1::FilterTerm;
+
+    crate::renamed! { fn check(terms: &[FilterTerm]) -> Result<()> = crate::filters::check_limits; }
+}
+
 pub mod format {
     use std::io;
     use std::path::Path;
 
-    crate::renamed! { fn forget(folder: &Path) -> io::Result<()> = crate::format::remove_marker; }
+    crate::renamed! {
+        fn forget(folder: &Path) -> io::Result<()> = crate::format::remove_marker;
+        type Format = crate::format::DataDirFormat;
+        type Step = crate::format::MigrationStep;
+    }
+}
+
+pub mod human {
+    use crate::v1::GenericResource;
+
+    crate::renamed! {
+        fn exact(ns: i64) -> String = crate::human::exact_duration;
+        fn generic(resources: &[GenericResource]) -> String
+            = crate::human::format_generic_resources;
+    }
 }
 
 pub mod image {
-    use crate::v1::ServiceSpec;
+    use crate::v1::{ContainerSpec, ResolvedImage, ServiceSpec};
 
-    crate::renamed! { fn name_tag(spec: &mut ServiceSpec) = crate::image::make_tag_explicit; }
+    crate::renamed! {
+        fn name_tag(spec: &mut ServiceSpec) = crate::image::make_tag_explicit;
+        fn followed_tag(container: &ContainerSpec) -> Option<String> = crate::image::tracked_tag;
+    }
+
+    impl ResolvedImage {
+        crate::renamed! { fn is_known(&self) -> bool = was_found; }
+    }
+}
+
+pub mod names {
+    crate::renamed! { use Words = crate::names::NamedEnum; }
 }
 
 pub mod objects {
+    use crate::objects::Identified;
+    use crate::v1::{Node, Object, PortConfig, Resources, Service, ServiceSpec, Task, TaskSpec};
+
     crate::renamed! { use Filed = crate::objects::SecretOrConfig; }
-}
 
-pub mod seal {
-    use crate::seal::KeyId;
+    impl Task {
+        crate::renamed! {
+            fn wants_to_run(&self) -> bool = should_run;
+            fn reserved(&self) -> &Resources = reserved_resources;
+        }
+    }
 
-    crate::renamed! { fn name(id: KeyId) -> String = crate::seal::format_key_id; }
+    impl Service {
+        crate::renamed! { fn published(&self) -> &[PortConfig] = published_ports; }
+    }
+
+    impl ServiceSpec {
+        crate::renamed! { fn mode_word(&self) -> &'static str = mode_name; }
+    }
+
+    impl TaskSpec {
+        crate::renamed! { fn reserved(&self) -> &Resources = reserved_resources; }
+    }
+
+    impl Node {
+        crate::renamed! { fn is_awaited(&self) -> bool = is_awaiting_reconnect; }
+    }
+
+    impl Object {
+        crate::renamed! { fn identified(&self) -> Option<&dyn Identified> = as_identified; }
+    }
 }
 
 #[cfg(feature = "transport")]
-mod shares {
+pub mod registry {
+    use std::path::Path;
+
+    use crate::Result;
+
+    crate::renamed! { fn registry(image: &str) -> String = crate::registry::registry_key; }
+
+    #[deprecated = "use `credentials_for_image`"]
+    pub async fn credentials_for(path: &Path, image: &str) -> Result<Option<String>> {
+        crate::registry::credentials_for_image(path, image).await
+    }
+}
+
+pub mod seal {
+    use crate::Result;
+    use crate::seal::KeyId;
+
+    crate::renamed! {
+        fn name(id: KeyId) -> String = crate::seal::format_key_id;
+        fn sealed_with(bytes: &[u8]) -> Option<KeyId> = crate::seal::sealing_key_id;
+    }
+
+    #[deprecated = "use `random_bytes`"]
+    pub fn random<const N: usize>() -> Result<[u8; N]> {
+        crate::seal::random_bytes()
+    }
+}
+
+#[cfg(feature = "transport")]
+pub mod shares {
     use std::hash::Hash;
     use std::sync::Arc;
 
@@ -134,22 +244,55 @@ mod shares {
     impl<K: Eq + Hash> KeyedSemaphores<K> {
         crate::renamed! { fn of(&self, key: K) -> Arc<Semaphore> = semaphore_for; }
     }
+
+    crate::renamed! { use Shares = crate::shares::KeyedSemaphores; }
+}
+
+pub mod suggest {
+    crate::renamed! {
+        fn key(error: &str) -> Option<String> = crate::suggest::suggest_field;
+        fn unknown(what: &str, word: &str, known: &[&str]) -> String
+            = crate::suggest::unknown_name_message;
+    }
+
+    #[deprecated = "use `closest_match`"]
+    pub fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
+        crate::suggest::closest_match(word, known)
+    }
 }
 
 pub mod template {
+    use std::borrow::Cow;
+
+    use crate::template::TemplateError;
+
     crate::renamed! {
         type Facts = crate::template::TemplateContext;
         type Fault = crate::template::TemplateError;
         fn has_any(text: &str) -> bool = crate::template::has_placeholder;
         use Allowance = crate::template::TimeBudget;
+        use Contents = crate::template::ContentSource;
+        fn check(text: &str) -> Result<(), TemplateError> = crate::template::validate_field;
+        fn check_file(data: &[u8]) -> Result<(), TemplateError> = crate::template::validate_file;
+        fn prepare(text: &str) -> Result<Cow<'_, str>, TemplateError> = crate::template::preprocess;
     }
 }
 
 #[cfg(feature = "transport")]
 pub mod transport {
+    use std::io;
+    use std::net::SocketAddr;
+    use std::time::Duration;
+
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio::runtime::Handle;
+    use tokio_stream::wrappers::ReceiverStream;
     use tonic::Request;
 
-    use crate::transport::{PeerRole, RequestOrigin};
+    use crate::Result;
+    use crate::transport::{
+        AcceptOptions, Caller, Credentials, Peer, PeerRole, RequestOrigin, TlsConnection,
+    };
     use crate::v1::ContextRole;
 
     crate::renamed! {
@@ -157,11 +300,23 @@ pub mod transport {
         type Behalf = crate::transport::DelegatedCaller;
         use Inside = crate::transport::InProcessRequestMarker;
         type Accepted = crate::transport::IncomingByRole;
+        type Origin = crate::transport::RequestOrigin;
+        use Trust = crate::transport::ClientTlsMode;
+        fn accept_apart(listener: TcpListener, credentials: Credentials, options: AcceptOptions, threads: Handle)
+            -> [ReceiverStream<io::Result<TlsConnection>>; 2] = crate::transport::accept_managers_separately;
+        fn accept_with(listener: TcpListener, credentials: Credentials, options: AcceptOptions)
+            -> ReceiverStream<io::Result<TlsConnection>> = crate::transport::accept_with_options;
+        fn tune(tcp: &TcpStream, user_timeout: Duration) -> io::Result<()>
+            = crate::transport::configure_tcp_socket;
+        fn with_port(addr: &str) -> String = crate::transport::with_default_port;
     }
 
     impl PeerRole {
         crate::renamed! {
             fn of_context(role: ContextRole) -> Option<Self> = Self::from_context_role;
+            fn unit(self) -> &'static str = organizational_unit;
+            fn from_unit(unit: &str) -> Option<Self> = Self::from_organizational_unit;
+            fn context(self) -> Option<ContextRole> = context_role;
         }
     }
 
@@ -171,10 +326,32 @@ pub mod transport {
             Self::from_request(request)
         }
     }
+
+    impl Caller {
+        crate::renamed! {
+            fn remote(&self) -> Option<SocketAddr> = remote_addr;
+            fn require(&self, roles: &[PeerRole]) -> Result<&Peer> = require_role;
+        }
+    }
 }
 
 pub mod turns {
+    use crate::turns::TimestampMerger;
+
     crate::renamed! { type Turns = crate::turns::TimestampMerger; }
+
+    impl TimestampMerger {
+        crate::renamed! {
+            fn join(&self, id: &str) = add_source;
+            fn leave(&self, id: &str) = remove_source;
+            fn done(&self, id: &str) = end_turn;
+        }
+
+        #[deprecated = "use `wait_for_turn`"]
+        pub async fn wait(&self, id: &str, at_ns: i64) -> i64 {
+            Self::wait_for_turn(self, id, at_ns).await
+        }
+    }
 }
 
 mod v1 {

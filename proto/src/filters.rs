@@ -1,5 +1,6 @@
 //! Limits of the filters in a request, because each object or event is compared with all of them.
 
+pub use crate::compat::filters::*;
 use crate::v1::FilterTerm;
 use crate::{Error, Result};
 

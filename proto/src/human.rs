@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+pub use crate::compat::human::*;
 use crate::v1::GenericResource;
 
 const SECOND_NS: i64 = 1_000_000_000;

@@ -1,5 +1,6 @@
 //! Text forms of enum values for input and output, which are Swarm's words.
 
+pub use crate::compat::names::*;
 use crate::v1::{
     Availability, CompanionKind, Concurrency, Condition, ContextRole, EndpointMode, FailureAction,
     Kind, MissedRuns, NodeState, PlacementStrategy, PortMode, PortProtocol, Reachability,

@@ -13,6 +13,7 @@ use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
+pub use crate::compat::registry::*;
 use crate::{Error, Result};
 
 /// Key for Docker Hub in the Docker client's configuration.

@@ -7,6 +7,8 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+pub use crate::compat::shares::*;
+
 /// One semaphore per key, which exists for as long as it is in use.
 #[derive(Debug)]
 pub struct KeyedSemaphores<K> {

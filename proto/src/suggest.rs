@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::Error;
+pub use crate::compat::suggest::*;
 
 /// Minimum Jaro-Winkler similarity of a suggested keyword.
 const LIKENESS_MIN: f64 = 0.75;

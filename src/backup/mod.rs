@@ -7,11 +7,13 @@
 mod file;
 mod header;
 mod key;
-mod origin;
+mod metadata;
 mod stream;
 
 pub use file::{BackupInput, BackupKind, BackupOutput, DecryptedContent, SWARM, VOLUME};
 pub use header::{DecryptionKey, Header};
 pub use key::{EncryptionKey, Identity, Recipient};
-pub(crate) use origin::VolumeBackupMetadata;
+pub(crate) use metadata::VolumeBackupMetadata;
 pub use stream::{DecryptingReader, EncryptingWriter};
+
+pub use crate::compat::backup::*;

@@ -2,21 +2,46 @@
 
 pub mod root {
     use std::future::Future;
-    use std::path::PathBuf;
+    use std::path::{Path, PathBuf};
     use std::time::Duration;
 
     use skep_proto::Result;
-    use skep_proto::transport::DelegatedCaller;
+    use skep_proto::transport::{Credentials, DelegatedCaller};
+    use skep_proto::v1::control_client::ControlClient;
+    use skep_proto::v1::images_client::ImagesClient;
+    use skep_proto::v1::local_client::LocalClient;
+    use skep_proto::v1::write_request::Verb;
+    use skep_proto::v1::{
+        AuditRequest, AuditResponse, Event, FilterTerm, LoadRequest, LoadResponse, PlanResponse,
+        Service, StateMark, Task, WatchRequest, WriteResponse,
+    };
     use tonic::service::Routes;
-    use tonic::{Response, Status};
+    use tonic::{Response, Status, Streaming};
 
-    use crate::{Client, ContainerReceiver, ContainerSender, Contexts};
+    use crate::{
+        Bundle, ChangedObjects, Client, ContainerReceiver, ContainerSender, Contexts, CurrentTask,
+        Transport,
+    };
 
     skep_proto::renamed! {
         type Measures = crate::CopyHooks;
         use Care = crate::VolumeCopyGuard;
         use Speaker = crate::ContainerSender;
         use Listener = crate::ContainerReceiver;
+        type Changes = crate::ChangedObjects;
+        use Current = crate::CurrentTask;
+        use Follower = crate::ChangeWatcher;
+        type HeldVolume = crate::NodeVolume;
+        use Holds = crate::SlotHolds;
+        use Part = crate::FetchedObjects;
+        use Scope = crate::FetchScope;
+        use Target = crate::ConnectTarget;
+        type Tasks = crate::FetchedTasks;
+        fn current(all: &[Task]) -> Vec<CurrentTask<'_>> = crate::current_tasks;
+        fn term(key: &str, value: &str) -> FilterTerm = crate::filter_term;
+        fn write_private(path: &Path, bundle: &Bundle) -> Result<()> = crate::write_context_file;
+        fn write_secret(dir: &Path, name: &str, data: &[u8]) -> Result<()>
+            = crate::write_private_file_in;
     }
 
     impl Client {
@@ -30,6 +55,9 @@ pub mod root {
             fn inside_for(behalf: Option<DelegatedCaller>, daemon: Routes, timeout: Duration) -> Self
                 = Self::in_process_on_behalf_of;
             fn through(self, via: &'static str) -> Self = with_audit_source;
+            fn control(&self) -> Result<ControlClient<Transport>> = control_client;
+            fn images(&self) -> Result<ImagesClient<Transport>> = images_client;
+            fn local(&self, what: &str) -> Result<LocalClient<Transport>> = daemon_client;
         }
 
         #[deprecated = "use `call_with_timeout`"]
@@ -46,6 +74,46 @@ pub mod root {
             call: impl Future<Output = Result<Response<T>, Status>>,
         ) -> Result<T> {
             Self::call_without_timeout(self, call).await
+        }
+
+        #[deprecated = "use `operator_credentials`"]
+        pub async fn credentials(&self, name: &str, valid_for: Duration) -> Result<Credentials> {
+            Self::operator_credentials(self, name, valid_for).await
+        }
+
+        #[deprecated = "use `write_and_bump_version`"]
+        pub async fn renew(&self, verb: Verb) -> Result<WriteResponse> {
+            Self::write_and_bump_version(self, verb).await
+        }
+
+        #[deprecated = "use `state_version`"]
+        pub async fn mark(&self) -> Result<StateMark> {
+            Self::state_version(self).await
+        }
+
+        #[deprecated = "use `dry_run_write`"]
+        pub async fn plan(&self, verb: Verb) -> Result<PlanResponse> {
+            Self::dry_run_write(self, verb).await
+        }
+
+        #[deprecated = "use `watch_events`"]
+        pub async fn watch(&self, watch: WatchRequest) -> Result<Streaming<Event>> {
+            Self::watch_events(self, watch).await
+        }
+
+        #[deprecated = "use `stream_audit_log`"]
+        pub async fn audit(&self, audit: AuditRequest) -> Result<Streaming<AuditResponse>> {
+            Self::stream_audit_log(self, audit).await
+        }
+
+        #[deprecated = "use `resource_usage`"]
+        pub async fn load(&self, load: LoadRequest) -> Result<LoadResponse> {
+            Self::resource_usage(self, load).await
+        }
+
+        #[deprecated = "use `service_for_update`"]
+        pub async fn service_at(&self, reference: &str, version: u64) -> Result<Service> {
+            Self::service_for_update(self, reference, version).await
         }
     }
 
@@ -68,5 +136,186 @@ pub mod root {
         pub async fn data(&self, data: impl Into<hyper::body::Bytes>) -> Result<()> {
             Self::send_data(self, data).await
         }
+    }
+
+    #[deprecated = "use `fetch_managers`"]
+    pub async fn managers(client: &Client) -> Result<ChangedObjects> {
+        crate::fetch_managers(client).await
+    }
+}
+
+mod check {
+    use skep_proto::Result;
+    use skep_proto::v1::Error;
+    use skep_proto::v1::write_request::Verb;
+
+    use crate::Client;
+
+    impl Client {
+        #[deprecated = "use `validate_writes`"]
+        pub async fn check(&self, verbs: Vec<Verb>) -> Result<Vec<(usize, Error)>> {
+            Self::validate_writes(self, verbs).await
+        }
+    }
+}
+
+mod config {
+    use skep_proto::Result;
+    use skep_proto::transport::Peer;
+
+    use crate::{Bundle, Contexts};
+
+    impl Bundle {
+        skep_proto::renamed! { fn peer(&self) -> Option<Peer> = certificate_identity; }
+    }
+
+    impl Contexts {
+        skep_proto::renamed! {
+            fn choose(&self, name: &str) -> Result<()> = set_current;
+            fn check_free(&self, name: &str) -> Result<()> = check_name_available;
+        }
+    }
+}
+
+mod follow {
+    use skep_proto::Result;
+
+    use crate::{ChangeWatcher, ChangedObjects, Client};
+
+    impl<'a> ChangeWatcher<'a> {
+        #[deprecated = "use `wait_for_changes`"]
+        pub async fn changed(&mut self) -> Result<()> {
+            Self::wait_for_changes(self).await
+        }
+
+        #[deprecated = "use `fetch_changes`"]
+        pub async fn read(&mut self, client: &Client) -> Result<ChangedObjects> {
+            Self::fetch_changes(self, client).await
+        }
+    }
+}
+
+mod hold {
+    use skep_proto::Result;
+    use skep_proto::v1::{Error, VolumeUse};
+
+    use crate::{SlotHolds, VolumeCopyGuard};
+
+    impl<'a> SlotHolds<'a> {
+        #[deprecated = "use `acquire_hold`"]
+        pub async fn add(&mut self, used: &VolumeUse, node_id: &str) -> Result<()> {
+            Self::acquire_hold(self, used, node_id).await
+        }
+
+        #[deprecated = "use `keep_alive`"]
+        pub async fn keep(&self) -> Error {
+            Self::keep_alive(self).await
+        }
+    }
+
+    impl<'a> VolumeCopyGuard<'a> {
+        skep_proto::renamed! {
+            fn leaves_running(&self) -> Option<String> = container_left_running;
+        }
+
+        #[deprecated = "use `before_copy`"]
+        pub async fn begin(&mut self, said: impl FnMut(&[u8])) -> Result<()> {
+            Self::before_copy(self, said).await
+        }
+
+        #[deprecated = "use `wait_until_hold_lost`"]
+        pub async fn lost(&self) -> Error {
+            Self::wait_until_hold_lost(self).await
+        }
+
+        #[deprecated = "use `after_copy`"]
+        pub async fn end(&mut self, said: impl FnMut(&[u8])) -> Result<()> {
+            Self::after_copy(self, said).await
+        }
+    }
+}
+
+mod lists {
+    use skep_proto::Result;
+    use skep_proto::v1::{FilterTerm, Service, Task};
+
+    use crate::Client;
+
+    impl Client {
+        #[deprecated = "use `service_summaries`"]
+        pub async fn services_in_brief(&self, filters: Vec<FilterTerm>) -> Result<Vec<Service>> {
+            Self::service_summaries(self, filters).await
+        }
+
+        #[deprecated = "use `tasks_with_orphans_marked`"]
+        pub async fn tasks_to_count(&self) -> Result<Vec<Task>> {
+            Self::tasks_with_orphans_marked(self).await
+        }
+    }
+}
+
+mod reach {
+    use skep_proto::Result;
+    use skep_proto::v1::TerminalSize;
+    use skep_proto::v1::reach::What;
+
+    use crate::{Client, ContainerSender, ContainerStream};
+
+    impl Client {
+        #[deprecated = "use `open_container_stream`"]
+        pub async fn reach(&self, reference: &str, what: What) -> Result<ContainerStream> {
+            Self::open_container_stream(self, reference, what).await
+        }
+
+        #[deprecated = "use `open_node_stream`"]
+        pub async fn reach_volumes(&self, node: &str, what: What) -> Result<ContainerStream> {
+            Self::open_node_stream(self, node, what).await
+        }
+    }
+
+    impl ContainerSender {
+        #[deprecated = "use `close_input`"]
+        pub async fn end(&self) -> Result<()> {
+            Self::close_input(self).await
+        }
+
+        #[deprecated = "use `resize_terminal`"]
+        pub async fn size(&self, size: TerminalSize) -> Result<()> {
+            Self::resize_terminal(self, size).await
+        }
+    }
+}
+
+mod rights {
+    use skep_proto::Result;
+    use skep_proto::v1::Error;
+    use skep_proto::v1::reach::What;
+    use skep_proto::v1::write_request::Verb;
+
+    use crate::Client;
+
+    impl Client {
+        #[deprecated = "use `write_permission_error`"]
+        pub async fn refused_write(&self, verb: Verb) -> Result<Option<Error>> {
+            Self::write_permission_error(self, verb).await
+        }
+
+        #[deprecated = "use `container_access_error`"]
+        pub async fn refused_reach(&self, what: What) -> Result<Option<Error>> {
+            Self::container_access_error(self, what).await
+        }
+
+        #[deprecated = "use `check_container_access`"]
+        pub async fn check_reach(&self, reference: &str, what: What) -> Result<()> {
+            Self::check_container_access(self, reference, what).await
+        }
+    }
+}
+
+mod volumes {
+    use crate::Volumes;
+
+    impl Volumes {
+        skep_proto::renamed! { fn references(&self) -> Vec<String> = unambiguous_names; }
     }
 }

@@ -31,6 +31,7 @@ pub mod body;
 mod check;
 mod compat;
 mod config;
+mod container_stream;
 mod copies;
 mod current;
 mod demotion;
@@ -40,7 +41,6 @@ mod follow;
 mod foreign_socket;
 mod hold;
 mod lists;
-mod reach;
 mod rights;
 pub mod server;
 pub mod stall;
@@ -73,6 +73,7 @@ pub use config::{
     Bundle, Contexts, DEFAULT_CONTEXT, parse as parse_bundle, replace_private_file,
     write_context_file, write_private_file_in,
 };
+pub use container_stream::{ContainerMessage, ContainerReceiver, ContainerSender, ContainerStream};
 pub use current::{CurrentTask, current_tasks, group_unplaced_tasks};
 use endpoint::Endpoint;
 pub use endpoint::{ConnectTarget, DEFAULT_SOCKET};
@@ -80,7 +81,6 @@ pub use follow::{
     ChangeWatcher, ChangedObjects, FetchScope, FetchedObjects, FetchedTasks, fetch_managers,
 };
 pub use hold::{CopyHooks, SlotHolds, VolumeCopyGuard};
-pub use reach::{ContainerMessage, ContainerReceiver, ContainerSender, ContainerStream};
 pub use transport::Transport;
 pub use volumes::VolumeInventory;
 pub use volumes::{NodeVolume, Volumes, split as split_volume};

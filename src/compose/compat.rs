@@ -1,6 +1,28 @@
 //! Deprecated public names of earlier releases. Nothing in this workspace uses them.
 
-mod import_file {
+mod import {
+    use skep_proto::Result;
+
+    use crate::import::file::EscapedString;
+    use crate::import::remarks::ImportWarnings;
+
+    impl EscapedString {
+        skep_proto::renamed! {
+            fn variable(name: &str) -> Self = Self::variable_reference;
+            fn followed_by(self, other: &Self) -> Self = concat_with;
+        }
+    }
+
+    impl File {
+        skep_proto::renamed! { fn print(&self) -> Result<String> = to_yaml; }
+    }
+
+    impl ImportWarnings {
+        skep_proto::renamed! { fn lines(self) -> Vec<String> = into_lines; }
+    }
+}
+
+pub mod import_file {
     #![allow(deprecated)]
 
     use std::collections::BTreeMap;
@@ -72,9 +94,11 @@ mod import_file {
             }
         }
     }
+
+    skep_proto::renamed! { use Text = crate::import::file::EscapedString; }
 }
 
-mod import_remarks {
+pub mod import_remarks {
     use crate::import::remarks::ImportWarnings;
 
     impl ImportWarnings {
@@ -83,6 +107,8 @@ mod import_remarks {
             fn say(&mut self, who: &str, text: impl Into<String>) = add;
         }
     }
+
+    skep_proto::renamed! { type Remarks = crate::import::remarks::ImportWarnings; }
 }
 
 pub mod root {
@@ -91,6 +117,8 @@ pub mod root {
     skep_proto::renamed! {
         type FileOf = crate::DesiredFile;
         type Loaded = crate::ComposeProject;
+        use Disk = crate::LocalFileSystem;
+        use Files = crate::FileSource;
     }
 
     impl Build {
@@ -98,9 +126,26 @@ pub mod root {
     }
 }
 
+mod load {
+    use skep_proto::Result;
+
+    use crate::ComposeProject;
+
+    impl ComposeProject {
+        skep_proto::renamed! { fn print(&self) -> Result<String> = to_yaml; }
+    }
+}
+
 pub mod text {
     skep_proto::renamed! {
         fn odd_blank(text: &str, line: u64) -> Option<String>
             = crate::text::describe_non_ascii_whitespace;
+    }
+}
+
+pub mod variables {
+    skep_proto::renamed! {
+        use Rules = crate::variables::EnvFileDialect;
+        use Source = crate::variables::EnvFileParser;
     }
 }

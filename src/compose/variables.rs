@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::{Error, Result};
 
 use super::interpolate;
+pub use crate::compat::variables::*;
 
 /// Dialect of an environment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

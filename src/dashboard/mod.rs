@@ -12,9 +12,9 @@ mod drills;
 mod feed;
 mod loads;
 mod logs;
-mod offers;
 mod outage;
 mod page;
+mod permissions;
 mod response;
 mod serve;
 mod shells;
@@ -24,3 +24,5 @@ mod view;
 mod viewer;
 
 pub use serve::{AccessMode, Dashboard};
+
+pub use crate::compat::dashboard::*;

@@ -24,7 +24,7 @@ use super::drills::DrillRunner;
 use super::response::{self, HttpResponse, error_response};
 use super::shells::ShellRegistry;
 use super::viewer::ViewerHub;
-use super::{audit, calls, details, feed, loads, logs, offers, outage, page, storage};
+use super::{audit, calls, details, feed, loads, logs, outage, page, permissions, storage};
 
 /// Maximum concurrent connections; more wait to be accepted.
 const CONNECTIONS_MAX: usize = 512;
@@ -212,10 +212,10 @@ impl ServerState {
             "audit" => audit::fetch_records(client, &read_json(body).await?).await?,
             "do" => calls::apply_change(client, read_json(body).await?).await?,
             "files" => storage::list_secrets_and_configs(client).await?,
-            "offers" => offers::check_changes_allowed(client, read_json(body).await?).await?,
+            "offers" => permissions::check_changes_allowed(client, read_json(body).await?).await?,
             "plan" => calls::plan_change(client, read_json(body).await?).await?,
             "revisions" => details::fetch_revisions(client, &read_json(body).await?).await?,
-            "rights" => offers::fetch_permissions(client).await?,
+            "rights" => permissions::fetch_permissions(client).await?,
             "type" => self.shells.send_input(read_json(body).await?).await?,
             _ => return self.open_stream(call, body).await,
         };

@@ -31,6 +31,8 @@ pub use report::{Report, format_json, format_round, format_summary};
 pub use round::{run, run_with_progress};
 pub use timeline::call_label;
 
+pub use crate::compat::drill::*;
+
 pub(crate) use host::{HostDrill, HostReport};
 pub(crate) use partition::{CallOutcome, IsolatedLeaderReport};
 pub(crate) use report::format_duration;

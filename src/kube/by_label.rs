@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+pub use crate::compat::by_label::*;
 use crate::selector::LabelSelector;
 
 /// Things in the order in which they were added, and where those with each label are.

@@ -3,6 +3,7 @@
 
 use serde_json::{Value, json};
 
+pub use crate::compat::discovery::*;
 use crate::json::set_field;
 use crate::kinds::{self, KINDS, Kind};
 

@@ -36,6 +36,8 @@ pub mod wire;
 
 use serde_json::Value;
 
+pub use crate::compat::root::*;
+
 /// Maximum depth of an object: lists and objects within each other. Kubernetes' own have about 20.
 /// `serde_json` reads 127, some of which are around an object where it is stored.
 pub const DEPTH_MAX: usize = 100;

@@ -3,6 +3,7 @@
 
 use serde_json::{Value, json};
 
+pub use crate::compat::list::*;
 use crate::kinds::Kind;
 use crate::table::{self, IncludeObject};
 

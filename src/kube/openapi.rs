@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
+pub use crate::compat::openapi::*;
 use crate::json::set_field;
 use crate::kinds::{self, KINDS};
 use crate::schema::{self, Cardinality, Field, Type};

@@ -9,6 +9,8 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+pub use crate::compat::schema::*;
+
 /// Type of a field, or of the items of a list or map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Type {

@@ -4,6 +4,7 @@ use std::fmt::{self, Write};
 
 use serde_json::Value;
 
+pub use crate::compat::selector::*;
 use crate::json::items_at;
 use crate::schema::{self, Cardinality, Type};
 use crate::{lookup_pointer, str_at};

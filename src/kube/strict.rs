@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+pub use crate::compat::strict::*;
 use crate::kinds;
 use crate::schema::{self, Cardinality, Field, Type};
 

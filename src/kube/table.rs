@@ -5,6 +5,7 @@ mod columns;
 
 use serde_json::{Map, Value, json};
 
+pub use crate::compat::table::*;
 use crate::json::non_empty_or;
 use crate::str_at;
 

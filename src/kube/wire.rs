@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Map, Value, json};
 
+pub use crate::compat::wire::*;
 use crate::schema::{self, Cardinality, Field, Type};
 
 /// First bytes of every body.

@@ -15,6 +15,7 @@ use nix::unistd::Pid;
 use tokio::sync::mpsc;
 
 use super::Ui;
+pub use crate::compat::ui_full::*;
 
 /// Whether the terminal is in full-screen mode; read by the panic hook.
 static IN_USE: AtomicBool = AtomicBool::new(false);

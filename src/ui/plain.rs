@@ -3,6 +3,8 @@
 
 use std::borrow::Cow;
 
+pub use crate::compat::ui_plain::*;
+
 /// Escapes control characters except newlines and tabs.
 pub fn escape_control_chars(text: &str) -> Cow<'_, str> {
     escape_matching(text, |c| is_control(c) && !matches!(c, '\n' | '\t'))

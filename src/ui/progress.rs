@@ -6,6 +6,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::Ui;
 use super::plain::escape_single_line;
+pub use crate::compat::ui_progress::*;
 
 /// Redraws per second on a terminal.
 const REDRAWS_PER_SECOND: u8 = 20;

@@ -5,6 +5,8 @@ use std::io::{self, BufRead, IsTerminal, Write};
 #[cfg(unix)]
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 
+pub use crate::compat::ui_secret::*;
+
 /// Reads a secret: the first line without its line break, and at most `bytes_max` bytes.
 pub fn read_secret(prompt: &str, bytes_max: u64) -> io::Result<String> {
     if !io::stdin().is_terminal() {

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use super::plain::escape_single_line;
+pub use crate::compat::ui_table::*;
 
 /// Minimum width of a column, including the gap.
 const COLUMN_MIN: usize = 10;

@@ -7,6 +7,7 @@ use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
 
 #[cfg(windows)]
 use super::windows_console::InputModeGuard;
+pub use crate::compat::ui_terminal::*;
 
 /// Raw mode: passes each key on as it is pressed. Restores the terminal when dropped.
 #[derive(Debug)]

@@ -40,15 +40,15 @@ mod files;
 pub mod fuzzing;
 mod generic;
 mod gpus;
-mod host_use;
 #[allow(clippy::disallowed_methods, reason = "not simulated")]
 mod images;
+mod leftovers;
 mod logs;
 mod measure;
 mod platform;
+mod ports_and_routes;
 mod publish;
 mod reach;
-mod remnants;
 mod session;
 mod store;
 mod task;
@@ -63,3 +63,5 @@ pub use measure::{RecentLoads, TaskMetadata};
 pub use network::requirements::check_host;
 pub use platform::hostname;
 pub use worker::Worker;
+
+pub use crate::compat::root::*;

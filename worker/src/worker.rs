@@ -79,7 +79,7 @@ impl Worker {
         let mut runtime =
             DockerRuntime::new(&config.engine_socket, owner.clone(), config.operations_max);
         runtime.task_socket = task_socket;
-        let remnants = remnants::run_cleanup(runtime.client(), owner);
+        let remnants = leftovers::run_cleanup(runtime.client(), owner);
         runtime.set_fallback_auth(config.registry_config.clone());
         let open = |addr| open_image_service(&config, runtime.client(), addr);
         let images = config.peer_addr.map(open).transpose()?;
@@ -232,7 +232,7 @@ impl Worker {
             config.data_dir.clone(),
         ));
         if runtime.runs_on_local_host() {
-            others.spawn(crate::host_use::publish_ports_and_routes(
+            others.spawn(crate::ports_and_routes::publish_ports_and_routes(
                 describe_sender.clone(),
             ));
         }

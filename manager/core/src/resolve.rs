@@ -9,6 +9,7 @@ use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{Config, Network, Node, NodeState, Secret, Service, SwarmVolume, Task};
 use skep_proto::{Code, Error, Result, suggest};
 
+pub use crate::compat::resolve::*;
 use crate::state::World;
 
 /// Maximum matches listed in an error about an ambiguous reference.

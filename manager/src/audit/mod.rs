@@ -31,6 +31,8 @@ use tokio_stream::wrappers::ReceiverStream;
 pub use filter::AuditRecordFilter;
 pub use merge::merge;
 
+pub use crate::compat::audit::*;
+
 /// Maximum records that wait to be written. Beyond it they are counted instead.
 const QUEUE_MAX: usize = 8_192;
 /// Maximum new records that a reader may lag behind before it reads them from the disk.

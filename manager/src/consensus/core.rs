@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::abstain::VotingEligibility;
 use super::disk::DiskHealth;
-use super::evidence::PeerFailureDetector;
+use super::failure_detector::PeerFailureDetector;
 use super::health::HealthHistory;
 use super::metrics::CommitLatencyHistogram;
 use super::network::PeerConnections;

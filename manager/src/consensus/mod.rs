@@ -22,7 +22,7 @@ mod confirm;
 mod convert;
 mod core;
 mod disk;
-mod evidence;
+mod failure_detector;
 mod health;
 mod members;
 mod metrics;
@@ -65,6 +65,7 @@ use self::core::{ConsensusCore, consensus_stopped_error};
 use self::members::MembershipChange;
 use self::network::MESSAGE_BYTES_MAX;
 use self::types::{LeaderId, Proposal};
+pub use crate::compat::consensus::*;
 use crate::seam::{Leadership, StateReader};
 
 /// Time that a failed manager gets to tell the others why.

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::abstain::VotingEligibility;
 use super::core::{ConsensusCore, LocalMember, consensus_stopped_error};
-use super::evidence::PeerFailureDetector;
+use super::failure_detector::PeerFailureDetector;
 use super::network::{PeerClientFactory, PeerConnections, maintain_peer_links};
 use super::store::{self, OpenedStore, PublishedState};
 use super::types::Raft;

@@ -6,7 +6,7 @@ use skep_core::resolve::node_name;
 use skep_core::state::World;
 use skep_proto::v1::{Explanation, Node, Object, Problem, Reachability, object};
 
-use super::parts::MemberHealth;
+use super::dependencies::MemberHealth;
 use crate::consensus::{self, UnhealthyMembers};
 
 /// Adds the reason to each manager among `objects` that is shown as unreachable.

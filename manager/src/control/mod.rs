@@ -12,14 +12,14 @@ mod backup;
 mod call;
 mod check;
 mod containers;
+mod dependencies;
 mod explanation;
 mod feed;
 mod history;
 mod issue;
 mod managers;
 mod names;
-mod parts;
-mod pending;
+mod pending_audit;
 mod permits;
 mod prepare;
 mod quorum;
@@ -34,7 +34,7 @@ mod watch;
 
 pub use crate::compat::control::*;
 pub(crate) use backup::stream_backup;
-pub use parts::{
+pub use dependencies::{
     ControlDependencies, LoadMetricsProvider, LogProvider, ManagerTerminator, MemberHealth,
     NetworkStatusProvider,
 };

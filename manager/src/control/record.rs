@@ -10,7 +10,7 @@ use skep_proto::v1::{AuditRecord, Object, Reach, WriteResponse, object};
 use skep_proto::{Code, Error, Result};
 
 use super::call::AuthorizedCall;
-use super::pending::PendingAuditRecord;
+use super::pending_audit::PendingAuditRecord;
 use super::service::ControlService;
 use crate::audit::new_audit_record;
 

@@ -30,9 +30,9 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::call::{AuthorizedCall, role_denial_error};
+use super::dependencies::ControlDependencies;
 use super::history::EventHistory;
 use super::names::NameGenerator;
-use super::parts::ControlDependencies;
 use super::permits::StreamLimiter;
 use super::prepare::prepare_write;
 use super::quorum::check_demotion;

@@ -10,7 +10,7 @@ use skep_proto::v1::Hello;
 use skep_proto::{Code, Error};
 
 use super::leadership_term::LeadershipTerm;
-use super::roster::{NodeEntry, Session};
+use super::node_registry::{NodeEntry, Session};
 
 /// Timeout for the answer to a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -10,7 +10,7 @@ use tonic::{Status, Streaming};
 
 use super::close_reason::CloseReason;
 use super::leadership_term::{LAST_WORDS_TIMEOUT, LeadershipTerm};
-use super::roster::NodeEntry;
+use super::node_registry::NodeEntry;
 
 /// Maximum queued replies per stream; a worker that reads none gets no more.
 pub(super) const REPLIES_MAX: usize = 4;

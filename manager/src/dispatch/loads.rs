@@ -7,7 +7,9 @@ use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{LoadBatch, LoadRequest, LoadResponse};
 
 use super::Dispatcher;
-use super::lead::{LeaderLocation, await_leader_response, retry_until_leader_responds};
+use super::leader_forwarding::{
+    LeaderLocation, await_leader_response, retry_until_leader_responds,
+};
 use super::leadership_term::LeadershipTerm;
 use crate::clock::now_ns;
 use crate::control::LoadMetricsProvider;

@@ -13,12 +13,12 @@ mod assignment;
 mod authorize;
 mod claim;
 mod close_reason;
-mod counts;
+mod connection_counts;
 mod description;
 mod drain;
 mod heartbeat;
 mod isolation;
-mod lead;
+mod leader_forwarding;
 mod leadership_term;
 pub mod liveness;
 mod loads;
@@ -27,13 +27,13 @@ mod mailbox;
 mod members;
 mod network_check;
 mod networks;
+mod node_registry;
 mod outbound;
 mod outbox;
 mod presence;
 mod rate_limit;
 mod reach;
 mod rollback;
-mod roster;
 mod router;
 mod scale;
 mod send_tables;
@@ -79,7 +79,7 @@ impl Dispatcher {
         let shared = Arc::new(DispatcherState {
             follow,
             write,
-            clock: roster::Clock::start(),
+            clock: node_registry::Clock::start(),
             shutdown,
             serial: 1_u64.into(),
         });

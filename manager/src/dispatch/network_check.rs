@@ -9,7 +9,9 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{CheckNetworksRequest, CheckNetworksResponse, HostCheck, Node, Unheard};
 
-use super::lead::{LeaderLocation, await_leader_response, retry_until_leader_responds};
+use super::leader_forwarding::{
+    LeaderLocation, await_leader_response, retry_until_leader_responds,
+};
 use super::leadership_term::LeadershipTerm;
 use super::networks::tables::data_path_addr;
 use super::{Dispatcher, MESSAGE_BYTES_MAX};

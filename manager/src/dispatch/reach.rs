@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
 use super::Dispatcher;
-use super::lead::{LeaderLocation, retry_until_leader_responds};
+use super::leader_forwarding::{LeaderLocation, retry_until_leader_responds};
 use super::leadership_term::LeadershipTerm;
 use crate::control::{ContainerConnector, ContainerRequests, ContainerResponses};
 use crate::seam::forwarded_request;

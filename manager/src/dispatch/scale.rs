@@ -18,7 +18,7 @@ use skep_proto::v1::{
     Node, PrometheusMeasure, ScaleByLoad, Service, Task, TaskState, scale_by_load::Step,
 };
 
-use super::counts::ConnectionCounts;
+use super::connection_counts::ConnectionCounts;
 use super::leadership_term::LeadershipTerm;
 use crate::clock::now_ns;
 use crate::metrics::{ConnectionStats, Store, time_slot};

@@ -19,9 +19,9 @@ use super::admission::HandshakePermit;
 use super::close_reason::CloseReason;
 use super::description::fill_missing_fields;
 use super::leadership_term::{LAST_WORDS_TIMEOUT, LeadershipTerm};
+use super::node_registry::{NodeEntry, Session};
 use super::outbox::{Outbox, QueuedMessage};
 use super::rate_limit::RateLimiter;
-use super::roster::{NodeEntry, Session};
 use super::{claim, rollback, statuses};
 use crate::identity::next_certificate_role;
 

@@ -15,8 +15,8 @@ use skep_proto::{Code, Result};
 use tokio::sync::mpsc;
 
 use super::leadership_term::LeadershipTerm;
+use super::node_registry::Session;
 use super::rate_limit::RateLimiter;
-use super::roster::Session;
 
 /// Maximum queued batches per session; beyond that the worker has to wait. Workers send as many before
 /// the first is acknowledged.

@@ -12,6 +12,7 @@ use skep_proto::{Code, Error, Result};
 
 use super::{next_certificate_role, trusted_roots_digest};
 use crate::clock::now_ns;
+pub use crate::compat::identity_authorize::*;
 
 /// Maximum difference between the clocks of managers, for the age of certificates.
 const SKEW_NS_MAX: Nanos = 600 * 1_000_000_000;

@@ -13,6 +13,7 @@ use super::random::{generate_join_token, random_id};
 use super::restore::FirstManagerOptions;
 use super::{CERT_EXPIRY_NS, cert_expiry_ns};
 use crate::clock::now_ns;
+pub use crate::compat::identity_found::*;
 
 /// Settings for a new swarm and its first node.
 #[derive(Debug, Clone, Default)]

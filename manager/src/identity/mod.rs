@@ -35,6 +35,8 @@ pub use skep_core::state::node::next_certificate_role;
 
 use skep_proto::v1::ClusterSpec;
 
+pub use crate::compat::identity::*;
+
 /// Default lifetime of a node's certificate: 90 days.
 pub const CERT_EXPIRY_NS: i64 = 90 * 24 * 3600 * 1_000_000_000;
 /// Minimum lifetime that the cluster's spec can set: 1 hour.

@@ -7,6 +7,13 @@ use std::io::{self, ErrorKind, Read};
 
 use tar::{EntryType, GnuExtSparseHeader, Header, PaxExtensions};
 
+/// Deprecated public names of earlier releases. Nothing in this workspace uses them.
+mod compat {
+    #[deprecated = "use `BoundedTarReader`"]
+    pub use crate::BoundedTarReader as Bounded;
+}
+pub use compat::*;
+
 /// Maximum size of a long name, of a link's long target, and of a file's attributes, bytes.
 pub const NOTE_BYTES_MAX: u64 = 16 << 20;
 /// Size of a header. Content is padded to a multiple of it.

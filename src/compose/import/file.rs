@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Serialize, Serializer};
 use skep_proto::{Error, Result};
 
+pub use crate::compat::import_file::*;
+
 /// Text with escaped dollar signs, so that it is not interpolated.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(transparent)]

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+pub use crate::compat::import_remarks::*;
+
 /// Remarks in the order of their first appearance.
 #[derive(Debug, Clone, Default)]
 pub struct ImportWarnings {

@@ -5,7 +5,6 @@ mod backup;
 pub mod capabilities;
 mod file;
 mod host;
-mod moment;
 mod mount;
 mod network;
 mod number;
@@ -13,6 +12,7 @@ mod pairs;
 mod port;
 mod scaling;
 mod scheduling;
+mod timestamp;
 mod words;
 
 pub use backup::parse_volume_backup;
@@ -21,7 +21,6 @@ pub use host::{
     OptionalLimit, SecurityOption, parse_device, parse_security_option, parse_swap_limit,
     parse_swappiness,
 };
-pub use moment::{parse_timestamp_or_duration, parse_until_filter};
 pub(crate) use mount::set_bind_recursive;
 pub use mount::{parse_mount, parse_volume_kind};
 pub use network::{parse_address_range, parse_network_attachment};
@@ -35,6 +34,7 @@ pub use scaling::{
     parse_percentage, parse_prometheus_query, parse_scheduled_minimum, scaling_from_labels,
 };
 pub use scheduling::{MODES, parse_affinity, parse_mode};
+pub use timestamp::{parse_timestamp_or_duration, parse_until_filter};
 pub use words::{parse_enum_variant, parse_placement_strategy, split_shell_words};
 
 /// Parsed value, or the error that clap shows beside the flag's name.

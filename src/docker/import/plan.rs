@@ -12,6 +12,7 @@ use skep_compose::import::remarks::ImportWarnings;
 use skep_proto::v1::{FileReference, FileSpec, NetworkSpec, ServiceSpec, Subnet};
 use skep_proto::{Error, Result, shell};
 
+pub use crate::compat::import_plan::*;
 use crate::json::{self, file};
 
 /// Objects of the Docker Swarm, as `GET /services` and similar calls return them.

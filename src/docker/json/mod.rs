@@ -63,6 +63,8 @@ pub(crate) use service::ServiceStatus;
 pub use spec::ServiceSpec;
 pub use task::{Task, filter_name};
 
+pub use crate::compat::json::*;
+
 /// Consumer of the JSON, which determines its fields.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum View {

@@ -14,6 +14,8 @@ pub use diff::diff;
 pub use json::json_patch;
 pub use strategic::strategic_merge;
 
+pub use crate::compat::patch::*;
+
 /// Why a patch cannot be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]

@@ -5,7 +5,7 @@
 //! containers survived the previous run (live restore), and reports when that was created. For
 //! an engine without this bridge the answer is always no.
 
-use super::lines::parse_time;
+use super::logs::parse_time;
 use crate::engine::{ASK_TIMEOUT, Client};
 
 const BRIDGE: &str = "bridge";

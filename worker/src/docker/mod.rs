@@ -1,7 +1,6 @@
 //! Docker Engine as a runtime, through the engine's API on a Unix socket.
 
 mod access;
-mod confine;
 mod connectivity;
 mod engine;
 mod engine_restart;
@@ -9,8 +8,8 @@ pub(crate) mod ephemeral;
 mod events;
 mod history;
 mod host;
-mod lines;
 mod listen;
+mod logs;
 mod mounts;
 mod named_volumes;
 mod pin;
@@ -19,6 +18,7 @@ mod probe;
 mod pull;
 mod reach;
 mod resolver;
+mod security;
 pub mod socket;
 mod spec;
 mod subpath;
@@ -479,7 +479,7 @@ impl Runtime for DockerRuntime {
         container: &str,
         options: LogOptions,
     ) -> Result<BoxStream<'static, Result<ContainerLogLine>>> {
-        lines::read_logs(&self.client, container, options).await
+        logs::read_logs(&self.client, container, options).await
     }
 
     async fn reach(&self, container: &str, what: What) -> Result<ContainerStreams> {

@@ -13,10 +13,10 @@ use skep_proto::v1::{
     Assignment, ContainerSpec, EndpointSpec, HealthCheck, PortMode, ResourceLimits,
 };
 
-use super::confine::{convert_devices, memory_swap_limit, security_options};
 use super::engine::{API_1_44, TargetEngine};
 use super::mounts::convert_mounts;
 use super::probe::{LABEL_CHECK, PortCheck};
+use super::security::{convert_devices, memory_swap_limit, security_options};
 use crate::engine::{LABEL_CLUSTER, LABEL_COMPANION, LABEL_GENERATION, LABEL_NODE, LABEL_TASK};
 use crate::generic;
 use crate::network::NetworkEndpoint;

@@ -10,6 +10,7 @@ use skep_proto::transport::Credentials;
 use skep_proto::{Error, Result};
 
 use super::key_wrap;
+pub use crate::compat::identity_files::*;
 use crate::store::{create_private_dir, ignore_missing};
 
 const DIRECTORY: &str = "certificates";

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::keeper::CertificateStore;
+use super::cert_store::CertificateStore;
 use super::managers::ManagerAddresses;
 use super::request::KeyAndCsr;
 use crate::clock::{duration_from_ns, now_ns};

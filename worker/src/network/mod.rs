@@ -54,6 +54,7 @@ use self::names::relay::RelayRegistry;
 use self::names::{ListenerErrors, Nameservers};
 use self::plan::{family, items};
 use self::tables::{SharedTables, Tables};
+pub use crate::compat::network::*;
 use crate::store::Journal;
 
 /// Timeout of each wait for a network to become ready; the error then says why it is not.

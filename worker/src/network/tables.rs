@@ -7,6 +7,8 @@ use imbl::OrdMap;
 use skep_proto::v1::{Backends, BackendsKey, Endpoint, HostNetwork, NetworkTables, Peer};
 use tokio::sync::watch;
 
+pub use crate::compat::network_tables::*;
+
 /// Maximum networks of one host.
 const NETWORKS_MAX: usize = 16_384;
 /// Maximum tasks in one host's tables, over all networks.

@@ -7,6 +7,7 @@ use skep_proto::v1::TerminalSize;
 use tokio::io::{AsyncWrite, sink};
 
 use super::Result;
+pub use crate::compat::runtime_reached::*;
 
 /// Bidirectional connection to a command, a file or a port in a container.
 pub struct ContainerStreams {

@@ -20,6 +20,7 @@ use super::{
     FileMount, Health, ListedContainer, LogOptions, MetricsSource, PullProgressCallback, Result,
     Runtime, RuntimeError, container_name, container_spec,
 };
+pub use crate::compat::runtime_simulated::*;
 
 /// Capacity of the event queue; a subscriber that misses events has to inspect every container.
 const EVENTS_MAX: usize = 256;

@@ -9,13 +9,13 @@
 
 mod attributes;
 mod backups;
+mod checkpoint;
 mod disk;
 pub(crate) mod engine;
 mod extents;
 mod fetch;
-mod head;
+mod header;
 mod layout;
-mod mark;
 mod offers;
 mod pack;
 mod remove;
@@ -42,9 +42,9 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use self::head::ArchiveHeader;
+use self::checkpoint::Checkpoint;
+use self::header::ArchiveHeader;
 use self::layout::{ContentReplacement, CopyPass, VolumeDir};
-use self::mark::Checkpoint;
 pub use self::serve::VolumeTransfers;
 use self::unpack::UnpackDirs;
 use crate::engine::Client;

@@ -17,10 +17,10 @@ use nix::fcntl::OFlag;
 use tar::{Builder, EntryType, Header};
 
 use super::attributes::{self, PaxRecords, XattrReader};
+use super::checkpoint::Checkpoint;
 use super::extents;
-use super::head::ArchiveHeader;
+use super::header::ArchiveHeader;
 use super::layout::NEW;
-use super::mark::Checkpoint;
 
 /// Name of the entries that hold a long name or target, as GNU tar writes it.
 const LONG_NAME: &[u8] = b"././@LongLink";

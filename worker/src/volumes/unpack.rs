@@ -14,7 +14,7 @@ use tar::{Archive, Entry, EntryType};
 
 use super::attributes::Attributes;
 use super::error_chain;
-use super::head::ArchiveHeader;
+use super::header::ArchiveHeader;
 
 /// Folders that an archive is unpacked with.
 #[derive(Debug, Default)]

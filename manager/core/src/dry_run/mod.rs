@@ -19,6 +19,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
+pub use crate::compat::dry_run::*;
 use crate::planner::{SimulationResult, dependency_wait_message};
 use crate::state::{Nanos, Seed, SlotKey, World};
 use crate::{redact, resolve, verbs};

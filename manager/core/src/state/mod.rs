@@ -41,6 +41,8 @@ pub use index::SlotKey;
 pub use seed::Seed;
 pub use world::{OUTCOMES_MAX, World};
 
+pub use crate::compat::state::*;
+
 /// Unix time or a duration in nanoseconds.
 pub type Nanos = i64;
 

@@ -6,6 +6,7 @@ use skep_proto::v1::{Availability, Node, NodeSpec, PortProtocol, Role};
 use skep_proto::{Error, Result};
 
 use super::check;
+pub use crate::compat::state_node::*;
 
 /// Status message of a node that said goodbye before it went down.
 pub const LEFT: &str = "it left";

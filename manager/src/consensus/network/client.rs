@@ -30,7 +30,7 @@ use crate::consensus::convert::{
     append_result_from_proto, append_to_proto, log_id_from_proto, log_id_to_proto, require_vote,
     vote_to_proto,
 };
-use crate::consensus::evidence::PeerFailureDetector;
+use crate::consensus::failure_detector::PeerFailureDetector;
 use crate::consensus::store::{PublishedState, SnapshotFile};
 use crate::consensus::types::{Member, RaftId, Snapshot, TypeConfig, Vote};
 

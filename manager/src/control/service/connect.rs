@@ -8,7 +8,7 @@ use skep_proto::{Result, companions};
 
 use super::ControlService;
 use crate::control::call::AuthorizedCall;
-use crate::control::pending::PendingAuditRecord;
+use crate::control::pending_audit::PendingAuditRecord;
 use crate::control::reach::{self, ContainerRequests, ContainerResponses};
 use crate::control::{containers, volumes};
 

@@ -10,7 +10,7 @@ use skep_proto::v1::reach::What;
 use skep_proto::v1::{Node, NodeState, Reach, ReadBackup};
 use skep_proto::{Code, Error, Result};
 
-use crate::control::parts::ControlDependencies;
+use crate::control::dependencies::ControlDependencies;
 use crate::control::reach::{ContainerResponses, add_node_info_to_responses};
 
 /// Timeout for a node to open the file.

@@ -13,7 +13,7 @@ use skep_proto::{Error, Result};
 
 use super::direct::DirectVolumeTransfer;
 use super::node_stream::VolumeStream;
-use crate::control::parts::ControlDependencies;
+use crate::control::dependencies::ControlDependencies;
 
 /// Maximum time without data from a node: it may read millions of files that are unchanged.
 const SILENCE_MAX: Duration = Duration::from_secs(900);

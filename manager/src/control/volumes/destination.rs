@@ -14,7 +14,7 @@ use skep_proto::v1::{Node, NodeState, Problem, TryBackupDestination};
 use tokio::sync::Mutex;
 
 use super::node_stream::VolumeStream;
-use crate::control::parts::ControlDependencies;
+use crate::control::dependencies::ControlDependencies;
 
 /// Timeout for a manager's answer; longer than its own for the disk.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);

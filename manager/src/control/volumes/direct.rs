@@ -10,7 +10,7 @@ use skep_proto::v1::{FetchVolume, FetchedVolume, Node, OfferVolume, ReadVolume, 
 use skep_proto::{Code, Error, Result};
 
 use super::node_stream::{VolumeReceiver, VolumeStream};
-use crate::control::parts::ControlDependencies;
+use crate::control::dependencies::ControlDependencies;
 use crate::images::peer_addr;
 
 /// Timeout for the nodes to reach each other.

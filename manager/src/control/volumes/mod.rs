@@ -36,7 +36,7 @@ use skep_core::resolve;
 use skep_core::state::World;
 
 use self::removal::record_copy_deleted;
-use super::parts::ControlDependencies;
+use super::dependencies::ControlDependencies;
 use super::reach::{
     ContainerRequests, ContainerResponses, add_node_info_to_responses, describe_caller,
     describe_request,

@@ -24,7 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::copy::VolumeCopier;
 use super::node_stream::VolumeStream;
 use super::{WRITE_TIMEOUT, commit_write, list_node_volumes};
-use crate::control::parts::ControlDependencies;
+use crate::control::dependencies::ControlDependencies;
 use crate::seam::wait_for_change;
 
 /// Maximum moves that copy at a time while their tasks run, and maximum deletions at a time.

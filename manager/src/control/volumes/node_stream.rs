@@ -10,7 +10,7 @@ use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::control::parts::ControlDependencies;
+use crate::control::dependencies::ControlDependencies;
 use crate::control::reach::ContainerResponses;
 
 /// Maximum messages that wait for the node.

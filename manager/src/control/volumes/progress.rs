@@ -21,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::mover::affects_volumes;
 use super::{WRITE_TIMEOUT, commit_write, list_node_volumes};
-use crate::control::parts::ControlDependencies;
+use crate::control::dependencies::ControlDependencies;
 use crate::control::reach::describe_caller;
 use crate::control::stream::shutdown_error;
 use crate::seam::wait_for_change;

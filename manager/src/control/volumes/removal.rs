@@ -18,7 +18,7 @@ use skep_proto::{Error, Result};
 
 use super::commit_write;
 use crate::clock::now_ns;
-use crate::control::parts::ControlDependencies;
+use crate::control::dependencies::ControlDependencies;
 use crate::control::reach::ContainerResponses;
 use crate::seam::new_write_request;
 

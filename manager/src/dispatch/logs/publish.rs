@@ -11,7 +11,7 @@ use super::subscription::Subscription;
 use super::tracker::StreamOutcome;
 use crate::dispatch::close_reason::not_leader_status;
 use crate::dispatch::leadership_term::LeadershipTerm;
-use crate::dispatch::roster::Clock;
+use crate::dispatch::node_registry::Clock;
 
 /// Timeout for the first message, which names the log request.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::broker::{WAITING_MAX, subscribe};
 use crate::control::LogProvider;
-use crate::dispatch::lead::{LeaderLocation, retry_until_leader_responds};
+use crate::dispatch::leader_forwarding::{LeaderLocation, retry_until_leader_responds};
 use crate::dispatch::{Dispatcher, MESSAGE_BYTES_MAX};
 use crate::seam::forwarded_request;
 

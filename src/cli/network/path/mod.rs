@@ -1,7 +1,7 @@
 //! `skep network path`
 
 mod source;
-mod walk;
+mod trace;
 
 use clap_complete::ArgValueCandidates;
 use prost::Message;
@@ -11,7 +11,7 @@ use skep_proto::v1::reach::What;
 use skep_proto::v1::{Task, TryWays, WaysTried};
 use skep_proto::{Error, Result};
 
-use self::walk::{Destination, PathFault, Topology};
+use self::trace::{Destination, PathFault, Topology};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 

@@ -1,18 +1,18 @@
 //! Flags that `create` and `update` share: single values, which replace the old ones. List flags
 //! differ, since `update` adds items and removes them.
 
+mod auto_update;
 mod backup;
 mod container;
 mod files;
-mod follow;
 mod health;
 mod host;
 pub mod job;
-mod moves;
 pub mod networks;
 pub mod order;
 mod placement;
 mod plain;
+mod relocation;
 mod resources;
 mod restart;
 mod rollout;
@@ -53,11 +53,11 @@ pub struct CommonFlags {
     #[command(flatten)]
     update: rollout::UpdateFlags,
     #[command(flatten)]
-    follow: follow::Flags,
+    follow: auto_update::Flags,
     #[command(flatten)]
     rollback: rollout::RollbackFlags,
     #[command(flatten)]
-    moves: moves::Flags,
+    moves: relocation::Flags,
     #[command(flatten)]
     scaling: scaling::Flags,
     #[command(flatten)]

@@ -5,7 +5,7 @@
 
 mod context;
 mod facts;
-mod fleet;
+mod host_tracker;
 mod plan;
 mod software;
 mod ssh;
@@ -18,7 +18,7 @@ use std::path::PathBuf;
 
 use skep_client::{ConnectTarget, Contexts};
 
-use self::fleet::HostTracker;
+use self::host_tracker::HostTracker;
 use self::steps::ProvisionedSwarm;
 use crate::cli::values::format_count;
 use crate::cli::{CommandResult, Session, exit_if_failed};

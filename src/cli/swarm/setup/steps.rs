@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::Args;
 use super::facts::{HostFacts, Info, State, SwarmMembers, parse_json};
-use super::fleet::HostTracker;
+use super::host_tracker::HostTracker;
 use super::plan::{self, SavedContext, SetupTarget};
 use super::software::choose_install_source;
 

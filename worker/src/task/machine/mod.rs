@@ -5,11 +5,11 @@
 //!
 //! Pure: no clock, no I/O.
 
-mod died;
+mod companion;
 mod drain;
 mod fence;
-mod member;
 mod outage;
+mod process_exit;
 mod report;
 #[cfg(test)]
 mod tests;

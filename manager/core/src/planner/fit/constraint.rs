@@ -9,6 +9,7 @@ use skep_proto::v1::Node;
 use skep_proto::{Error, Result};
 
 use super::label::TopologyLabel;
+pub use crate::compat::planner_fit_constraint::*;
 
 /// Keys that constraints may use, for error messages.
 pub const KEYS: &str = "node.id, node.hostname, node.ip, node.role, node.platform.os, \

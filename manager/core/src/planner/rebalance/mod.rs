@@ -19,6 +19,7 @@ use super::fit::label::TopologyLabel;
 use super::fit::networks::requirements_with_encryption;
 use super::fit::usage::ClusterUsage;
 use super::lookup::{current_placement, is_active_node};
+pub use crate::compat::planner_rebalance::*;
 use crate::state::service::has_local_data;
 use crate::state::{Nanos, SlotKey, World, update_phase};
 use crate::text::node_display_name;

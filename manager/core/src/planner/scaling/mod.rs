@@ -24,6 +24,7 @@ mod window;
 
 use skep_proto::v1::Service;
 
+pub use crate::compat::planner_scaling::*;
 use crate::state::Nanos;
 use crate::state::service::scaling::SCALE_WINDOW_NS_DEFAULT;
 use crate::state::update_phase::is_updating;

@@ -5,6 +5,7 @@ use skep_proto::v1::{EndpointMode, PortMode, Scaling, ServiceSpec, service_spec:
 use skep_proto::{Error, Result};
 
 use super::{REPLICAS_MAX, job};
+pub use crate::compat::state_service_scaling::*;
 use crate::state::{Nanos, SECOND_NS, check};
 
 /// Default time for which a higher number of replicas is kept.
