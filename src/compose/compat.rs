@@ -3,7 +3,7 @@
 mod import {
     use skep_proto::Result;
 
-    use crate::import::file::EscapedString;
+    use crate::import::file::{EscapedString, File};
     use crate::import::remarks::ImportWarnings;
 
     impl EscapedString {

@@ -71,10 +71,9 @@ pub mod network {
     use tokio::sync::watch;
 
     use crate::network::tables::Tables;
-    use crate::network::wireguard::keys::Key;
     use crate::network::{BridgeNetworks, Keys, NetworkEndpoint, Networks};
     use crate::runtime::Result;
-    use crate::store::journal::Journal;
+    use crate::store::Journal;
 
     impl BridgeNetworks {
         #[deprecated = "use `prepare_for_task`"]
@@ -111,7 +110,7 @@ pub mod network {
     impl Keys {
         skep_proto::renamed! {
             fn told(&self) -> Encryption = public_keys;
-            fn interface(&self) -> Option<(Key, String)> = interface_config;
+            fn interface(&self) -> Option<([u8; 32], String)> = interface_config;
         }
     }
 

@@ -655,10 +655,9 @@ pub mod state_service_job {
 }
 
 pub mod state_service_scaling {
-    use skep_proto::v1::ServiceSpec;
+    use skep_proto::v1::{ServiceSpec, TaskSpec};
 
     use crate::state::Nanos;
-    use crate::v1::TaskSpec;
 
     skep_proto::renamed! {
         fn cpu_base(task: Option<&TaskSpec>) -> i64

@@ -7,7 +7,7 @@ use prost::Message;
 use skep_proto::v1::{EngineDescription, GenericResource, NodeDescription, ReportedVolumes};
 use skep_proto::{Error, Result, volumes};
 
-use super::network::service_network_ids;
+use super::network::attached;
 use super::{World, check};
 pub use crate::compat::state_description::*;
 

@@ -12,7 +12,7 @@ use skep_proto::{Code, Error, Result};
 use super::{Context, ExecutedWrite, put, remove as removal};
 use crate::read::filter::FilterTerms;
 use crate::resolve;
-use crate::state::network::{self, AddressRange, NETWORKS_MAX, NetworkUsers, service_network_ids};
+use crate::state::network::{self, AddressRange, NETWORKS_MAX, NetworkUsers, attached};
 use crate::state::{SECOND_NS, World, check};
 
 pub(super) fn create(context: &Context<'_>, verb: &CreateNetwork) -> Result<ExecutedWrite> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_core::state::World;
-use skep_core::state::network::service_network_ids;
+use skep_core::state::network::attached;
 use skep_core::state::service::scaling::connection_hold_timeout_ns;
 use skep_core::state::service::sleep::is_scaling_to_zero;
 use skep_proto::grants::StackOwned;

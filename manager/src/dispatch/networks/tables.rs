@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_core::state::World;
-use skep_core::state::network::{DATA_PATH_PORT_DEFAULT, MTU, is_encrypted, service_network_ids};
+use skep_core::state::network::{DATA_PATH_PORT_DEFAULT, MTU, is_encrypted, attached};
 use skep_core::state::service::scaling::connection_hold_timeout_ns;
 use skep_core::state::service::sleep::is_scaling_to_zero;
 use skep_proto::grants::StackOwned;

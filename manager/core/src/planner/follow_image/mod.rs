@@ -16,7 +16,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use rustc_hash::FxHasher;
-use skep_proto::image::{digest, tracked_tag};
+use skep_proto::image::{self, digest};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FollowImage, FollowedImage, ResolvedImage, Service};
 
@@ -202,7 +202,7 @@ pub fn tracked_tag(service: &Service) -> Option<TrackedTag> {
     }
     let container = spec.container()?;
     Some(TrackedTag {
-        image: tracked_tag(container)?,
+        image: image::tracked_tag(container)?,
         registry_auth: container.registry_auth.clone(),
     })
 }
@@ -286,7 +286,7 @@ fn digest_being_rolled_back(service: &Service) -> Option<&str> {
     let previous = previous.filter(|spec| spec.follow_image_ns > 0)?;
     let (from, to) = (service.spec.as_ref()?.container()?, previous.container()?);
     let left = digest(&from.image)?;
-    let is_same_tag = tracked_tag(from)? == tracked_tag(to)?;
+    let is_same_tag = image::tracked_tag(from)? == image::tracked_tag(to)?;
     (is_same_tag && digest(&to.image) != Some(left)).then_some(left)
 }
 
@@ -296,7 +296,7 @@ pub(crate) fn follow_status_after_update(
     before: &Service,
     after: &Service,
 ) -> Option<FollowedImage> {
-    let tag = |service: &Service| tracked_tag(service.spec.as_ref()?.container()?);
+    let tag = |service: &Service| image::tracked_tag(service.spec.as_ref()?.container()?);
     let last = before.followed_image.as_ref()?;
     let is_followed = after.spec.as_ref()?.follow_image_ns > 0 && tag(before) == tag(after);
     let is_digest = |service| current_digest(service) == Some(last.digest.as_str());

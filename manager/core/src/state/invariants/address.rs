@@ -9,7 +9,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::NetworkAddress;
 
 use crate::state::World;
-use crate::state::network::{has_ingress_port, service_network_ids, task_network_ids};
+use crate::state::network::{has_ingress_port, attached, task_network_ids};
 
 pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
