@@ -3,11 +3,15 @@
 use std::path::Path;
 use std::process::Command;
 
+use crate::clients::bounded;
+use crate::kube::programs;
 use crate::lab::{IMAGE, Lab, Said, skep_binary};
 use crate::view::CONVERGE;
 use crate::wait::eventually;
 
 const PROJECT: &str = env!("CARGO_MANIFEST_DIR");
+/// Timeout of a run of kubectl, in seconds.
+const KUBECTL_SECONDS: &str = "120";
 
 /// An operator's machine, whose ssh knows the lab's hosts as `one`, `two` and `three`.
 struct Operator {
@@ -75,6 +79,8 @@ impl Operator {
     fn skep(&self, args: &[&str]) -> Said {
         let mut skep = Command::new(skep_binary());
         skep.args(args).env("SKEP_CONFIG_DIR", self.path("config"));
+        skep.env("KUBECONFIG", self.path("kubeconfig"));
+        skep.current_dir(self.home.path());
         for name in ["SKEP_SOCKET", "SKEP_HOST", "SKEP_CONTEXT"] {
             skep.env_remove(name);
         }
@@ -101,6 +107,47 @@ impl Operator {
     fn list_nodes(&self) -> String {
         self.ok(&["node", "ls", "--format", "{{.ID}} {{.Status}}"])
     }
+
+    #[track_caller]
+    fn run_kubectl(&self, line: &str) -> String {
+        // Without a configuration, kubectl would try a port of this machine.
+        let config = self.path("kubeconfig");
+        assert!(Path::new(&config).exists(), "no {config}");
+        let mut kubectl = bounded(KUBECTL_SECONDS, &programs().join("kubectl/kubectl"));
+        kubectl.args(line.split(' ')).env_clear();
+        kubectl.env("PATH", std::env::var_os("PATH").unwrap());
+        kubectl.env("HOME", self.path("")).env("KUBECONFIG", config);
+        kubectl.current_dir(self.home.path());
+        let said = Said::run(kubectl);
+        said.expect_ok(line);
+        said.out
+    }
+}
+
+/// Runs `swarm kubeconfig` and the guide's two kubectl lines, and fetches the application's page.
+fn run_kubectl_guide(operator: &Operator) {
+    operator.ok(&["swarm", "kubeconfig"]);
+    let path = format!("{PROJECT}/docs/migrate/kubectl-and-helm.md");
+    let guide = std::fs::read_to_string(path).unwrap();
+    let mut count = 0;
+    for (line, shown) in guide.lines().zip(guide.lines().skip(1)) {
+        if let Some(line) = line.strip_prefix("$ kubectl ") {
+            // Labs reach no registry.
+            let line = line.replace("--image=nginx", &format!("--image={IMAGE}"));
+            assert_eq!(operator.run_kubectl(&line).trim(), shown);
+            count += 1;
+        }
+    }
+    assert_eq!(count, 2, "the guide creates and exposes a deployment");
+
+    let port = operator.run_kubectl("get service my-web-app -o jsonpath={.spec.ports[0].nodePort}");
+    let url = format!("http://{}:{}", operator.lab.ip(2), port.trim());
+    eventually(CONVERGE, "the application responds", || {
+        let mut curl = Command::new("curl");
+        curl.args(["-sS", "-m", "5", "--noproxy", "*", &url]);
+        let said = Said::run(curl);
+        said.out.starts_with("Hello from").then_some(()).ok_or(said)
+    });
 }
 
 #[test]
@@ -121,6 +168,7 @@ fn fresh_hosts_become_a_swarm_over_ssh() {
     assert_eq!(operator.list_nodes().matches("Ready").count(), 2);
     operator.ssh("two", "dpkg -s skep").expect_ok("the package");
     let context = operator.ok(&["context", "export", "swarm", "-"]);
+    run_kubectl_guide(&operator);
 
     // Without a manager beside it, a fresh host is not made a second swarm.
     operator.boot(3, "three");
