@@ -25,6 +25,9 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     let contexts = Contexts::for_user()?;
     let mut each = BatchOutcome::default();
     for name in &args.names {
+        // The swarm knows an imported context by the name in its certificate, not by the local one.
+        let peer = contexts.load(name).ok().and_then(|bundle| bundle.peer());
+        let issued_name = peer.map_or_else(|| name.clone(), |peer| peer.node_id);
         let removed = contexts
             .remove(name, args.force)
             .map_err(|error| match error.code() {
@@ -42,7 +45,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
             ui.line(name)?;
             ui.hint(&format!(
                 "only the local copy was removed, nothing was revoked; to revoke every copy, run \
-                 skep context revoke {name} on a manager"
+                 skep context revoke {issued_name} on a manager"
             ));
         }
     }
