@@ -2,6 +2,7 @@
 
 import { h } from "./dom.js";
 import { moment } from "./format.js";
+import { fetchRights } from "./offers.js";
 import { query } from "./query.js";
 import { matchesFilter, renderAnswer, renderChoice, renderFilter, renderState, renderTable } from "./widgets.js";
 
@@ -17,6 +18,8 @@ const state = { filter: "", seconds: PERIODS["24 h"], refused: false };
 
 /** @param {import("./widgets.js").ViewContext} context */
 export function renderAudit({ changed }) {
+  // Each attempt without the right would be recorded as a refusal.
+  if (!fetchRights(changed).administer) return h("p", { class: "empty" }, "Only an administrator can read the audit log.");
   /** @param {Partial<typeof state>} choice */
   const choose = (choice) => {
     Object.assign(state, choice);

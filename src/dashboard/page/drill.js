@@ -2,6 +2,7 @@
 
 import { confirm } from "./dialog.js";
 import { h } from "./dom.js";
+import { short } from "./format.js";
 import { lines, link } from "./link.js";
 import { fetchRights } from "./offers.js";
 import { sorted, swarm } from "./store.js";
@@ -43,7 +44,7 @@ export function drill({ changed }) {
         h("span", {}, `${client.at} ${client.call}`),
         h("canvas", { role: "img", "aria-label": `Calls of client ${index + 1} at ${client.at}`, draw: (canvas) => paint(canvas, index) })))),
       h("ul", { class: "legend" }, Object.entries({ ok: "answered", wait: "waiting", fail: "failed" }).map(([look, word]) =>
-        h("li", {}, h("i", { class: `dot ${look}`, "aria-hidden": "true" }), word)), h("li", {}, "The line marks the leader's failure."))),
+        h("li", {}, h("i", { class: `dot ${look}`, "aria-hidden": "true" }), word)), h("li", {}, `The timeline spans ${short(measureTimeline() / 1000)} s; the vertical line marks the leader's failure.`))),
     my.report && result(my.report));
 }
 
@@ -67,18 +68,23 @@ async function start(changed) {
   changed(Object.assign(my, { running: false, step: "" }));
 }
 
+// Returns the timeline's length in milliseconds. The load ends before the drill, which still looks at
+// what the leader left.
+function measureTimeline() {
+  const end = my.calls.reduce((last, call) => Math.max(last, call[2]), 0);
+  return Math.max(1500, my.report ? end * 1.01 : my.now);
+}
+
 // Calls are [client, start, end, ok], in milliseconds since the load began.
 function paint(canvas, client) {
-  const width = canvas.parentElement.clientWidth - 170;
+  const width = canvas.clientWidth;
   const scale = window.devicePixelRatio || 1;
   canvas.width = Math.max(50, width) * scale;
   canvas.height = 16 * scale;
   const style = getComputedStyle(canvas);
   const color = (name) => style.getPropertyValue(`--${name}`);
   const pen = canvas.getContext("2d");
-  // The load ends before the drill, which still looks at what the leader left.
-  const end = my.calls.reduce((last, call) => Math.max(last, call[2]), 0);
-  const whole = Math.max(1500, my.report ? end * 1.01 : my.now);
+  const whole = measureTimeline();
   const x = (ms) => (ms / whole) * canvas.width;
   let last = 0;
   for (const [number, start, end, ok] of my.calls) {

@@ -32,7 +32,7 @@ export function hosts({ go, changed }) {
       name: "hosts", label: "Hosts", items: all, changed, height: 44, key: (host) => host.id, open: (host) => go(`hosts/${host.id}`), empty: "No host matches.",
       columns: [
         { title: "Host", class: "name", by: (n) => n.name, cell: (n) => h("a", { href: `#/hosts/${n.id}` }, n.name) },
-        { title: "State", class: "state", by: hostState, cell: (n) => (n.state === "ready" && n.availability === "active" && n.role !== "manager" ? h("span", { class: "muted" }, "ready") : badges(n)) },
+        { title: "State", class: "state", by: hostState, cell: (n) => [isAlive(n) && n.availability === "active" && h("span", { class: "muted" }, "ready "), badges(n)] },
         { title: "Tasks", class: "count", by: (n) => n.tasks.length, cell: (n) => n.tasks.length },
         { title: "CPU", class: "level", by: (n) => now(n.id, "cpu") ?? n.reserved.cpus, cell: (n) => level(n, "cpu", n.cpus, n.reserved.cpus, cpus) },
         { title: "Memory", class: "level", by: (n) => now(n.id, "memory") ?? n.reserved.memory, cell: (n) => level(n, "memory", n.memory, n.reserved.memory, bytes) },

@@ -9,7 +9,7 @@ import { host, hosts } from "./hosts.js";
 import { enter, follow, link } from "./link.js";
 import { leave as leaveLog } from "./logs.js";
 import { forgetColors } from "./map.js";
-import { networks } from "./networks.js";
+import { renderNetworks } from "./networks.js";
 import { fetchRights } from "./offers.js";
 import { describeOutage, renderOutageBanner } from "./outage.js";
 import { overview } from "./overview.js";
@@ -24,7 +24,7 @@ import { renderVolumes } from "./volumes.js";
 
 const VIEWS = [
   ["", "Swarm", overview], ["stacks", "Stacks", renderStacks], ["services", "Services", services], ["hosts", "Hosts", hosts],
-  ["networks", "Networks", networks], ["volumes", "Volumes", renderVolumes], ["secrets", "Secrets", renderFiles],
+  ["networks", "Networks", renderNetworks], ["volumes", "Volumes", renderVolumes], ["secrets", "Secrets", renderFiles],
   ["events", "Events", events], ["audit", "Audit", renderAudit], ["drill", "Drill", drill],
 ];
 const ONE = { stacks: renderStack, services: service, hosts: host };

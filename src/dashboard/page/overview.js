@@ -7,7 +7,7 @@ import { map } from "./map.js";
 import { isMinor, sentence } from "./events.js";
 import { link } from "./link.js";
 import { renderCharts } from "./plot.js";
-import { capacity, healthWords, hostState, isAlive, now, ORDER, sorted, stateWord, swarm, taskName } from "./store.js";
+import { capacity, healthWords, hostState, isAlive, isPaused, now, ORDER, sorted, stateWord, swarm, taskName } from "./store.js";
 
 // Up to this many hosts have a card each, with their tasks by name.
 const CARDS_MAX = 40;
@@ -41,7 +41,8 @@ function listProblems() {
   const named = new Set(swarm.problems.map((problem) => problem.about.replace(/^manager /, "node ")));
   const own = [
     ...sorted(swarm.nodes).filter((host) => !isAlive(host) && host.state !== "unknown").map((host) => [`node ${host.name}`, hostState(host)]),
-    ...sorted(swarm.services).filter((service) => service.health === "fail").map((service) => [`service ${service.name}`, healthWords(service)]),
+    ...sorted(swarm.services).filter((service) => service.health === "fail" || isPaused(service))
+      .map((service) => [`service ${service.name}`, healthWords(service)]),
   ];
   return [...swarm.problems, ...own.filter(([about]) => !named.has(about)).map(([about, what]) => ({ about, what, notes: [] }))];
 }

@@ -3,6 +3,7 @@
 import { h } from "./dom.js";
 import { bytes, clock, cpus, revealControls, short } from "./format.js";
 import { query } from "./query.js";
+import { capLoad, swarm } from "./store.js";
 import { renderChoice } from "./widgets.js";
 
 /** @typedef {"cpu" | "memory" | "connections"} Metric */
@@ -38,7 +39,9 @@ const plots = new Map();
 export function renderCharts(kind, objects, specs, changed) {
   const { value, error } = query("series", { [kind]: objects.map((object) => object.id), seconds }, changed);
   /** @type {Line[]} */
-  const each = objects.map(({ id, name }) => ({ name, points: value?.[id] ?? [] }));
+  const each = objects.map(({ id, name }) => ({
+    name, points: (value?.[id] ?? []).map((/** @type {Point} */ point) => ({ ...point, cpu: capLoad(swarm.nodes.get(id), "cpu", point.cpu) })),
+  }));
   const lines = each.length > LINES_MAX ? [sumLines(each)] : each;
   /** @param {number} range */
   const choose = (range) => {

@@ -8,6 +8,7 @@ import { call, link } from "./link.js";
 import { logs } from "./logs.js";
 import { fetchOffers, fetchRights } from "./offers.js";
 import { renderCharts } from "./plot.js";
+import { query } from "./query.js";
 import { rows } from "./rows.js";
 import { state } from "./services.js";
 import { renderRevisions, renderSettings } from "./settings.js";
@@ -16,14 +17,14 @@ import { isUpdating, stateWord, swarm, taskName } from "./store.js";
 import { renderStackLink } from "./widgets.js";
 
 const LOAD_MS = 5000;
-const my = { id: "", tab: "tasks", task: "", why: null, whyOf: "", load: {}, loadAt: 0 };
+const EXPLAIN_MS = 10_000;
+const my = { id: "", tab: "tasks", task: "", load: {}, loadAt: 0 };
 
 export function service({ id, changed }) {
   const service = swarm.services.get(id);
   if (!service) return h("div", { class: "page" }, h("p", { class: "empty" }, "This service is gone. ", h("a", { href: "#/services" }, "All services")));
   const isJob = service.mode.endsWith("job");
-  if (my.id !== id) Object.assign(my, { id, tab: isJob ? "runs" : "tasks", task: "", why: null, whyOf: "", load: {}, loadAt: 0 });
-  explain(service, changed);
+  if (my.id !== id) Object.assign(my, { id, tab: isJob ? "runs" : "tasks", task: "", load: {}, loadAt: 0 });
   if (swarm.measured && link.state === "live" && my.tab === "tasks") measure(service, changed);
   const requests = Object.fromEntries(listVerbs(service).map((verb) => [verb, { verb, service: id, replicas: service.replicas }]));
   const offers = fetchOffers(requests, `${service.version} ${service.stopped} ${service.update?.state} ${service.lastRun}`, changed);
@@ -43,7 +44,7 @@ export function service({ id, changed }) {
       service.networks.map((network) => h("span", {}, swarm.networks.get(network)?.name || network)),
       service.schedule && h("span", {}, `runs at ${service.schedule}`),
       h("span", { title: moment(service.updated) }, `changed ${ago(service.updated)}`)),
-    update(service, offers), verdicts(),
+    update(service, offers), explain(service, changed),
     !isJob && renderCharts("services", [service], [
       { metric: "cpu", limit: service.limits.cpus * service.running, note: service.limits.cpus ? "" : "no limit" },
       { metric: "memory", limit: service.limits.memory * service.running, note: service.limits.memory ? "" : "no limit" },
@@ -51,7 +52,7 @@ export function service({ id, changed }) {
     ], changed),
     h("div", { key: "tabs", class: "tabs", role: "tablist" },
       isJob && tab("runs", "Runs"), tab("tasks", `Tasks ${service.tasks.length}`), tab("past", "Past tasks"),
-      swarm.writable && [tab("settings", "Settings"), tab("revisions", "Revisions"), tab("log", "Log")], hasShell && tab("shell", "Shell")),
+      swarm.writable && [tab("settings", "Settings"), tab("revisions", "Revisions"), tab("log", "Log")], hasShell && (newest || my.tab === "shell") && tab("shell", "Shell")),
     my.tab === "runs" && renderRuns(service, changed),
     my.tab === "tasks" && taskRows(service, hasShell, changed),
     my.tab === "past" && renderPastTasks(service, changed),
@@ -82,16 +83,6 @@ function listVerbs(service) {
   return Object.keys(fits).filter((verb) => fits[verb]);
 }
 
-// Asks why tasks wait, again whenever the service's state changed.
-function explain(service, changed) {
-  const mark = `${service.id} ${JSON.stringify(service.count)} ${service.version}`;
-  if (my.whyOf === mark) return;
-  my.whyOf = mark;
-  call("explain", { of: service.id }).then((why) => {
-    if (my.id === service.id) changed((my.why = why));
-  }, () => {});
-}
-
 function measure(service, changed) {
   if (Date.now() - my.loadAt < LOAD_MS) return;
   my.loadAt = Date.now();
@@ -100,8 +91,12 @@ function measure(service, changed) {
   }, () => {});
 }
 
-function verdicts() {
-  const why = my.why;
+// The managers' account of the service. The runs and the update's panel already show ordinary progress.
+function explain(service, changed) {
+  const isShownElsewhere = service.mode.endsWith("job") || isUpdating(service);
+  if (isShownElsewhere && service.health !== "fail" && !service.count.wait) return null;
+  const mark = JSON.stringify([service.count, service.version, service.update?.state]);
+  const why = query("explain", { of: service.id }, changed, { mark, refreshMs: EXPLAIN_MS }).value;
   if (!why || (!why.verdicts.length && !why.notes.length)) return null;
   return h("section", { class: "panel why" }, h("h2", {}, why.headline),
     // With verdicts the notes say the same in short.
@@ -110,7 +105,7 @@ function verdicts() {
       h("p", {}, h("strong", {}, verdict.tasks.slice(0, 5).join(", "), verdict.tasks.length > 5 && ` and ${verdict.tasks.length - 5} more`),
         ` ${verdict.tasks.length === 1 ? "waits" : "wait"} for a node: ${verdict.summary}`),
       h("ul", {}, verdict.refusals.map((refusal) => h("li", {},
-        h("span", { class: "num" }, plural(refusal.nodes, "host")), ` ${refusal.reason}`,
+        h("span", { class: "num" }, plural(refusal.nodes, "host")), `: ${refusal.reason}`,
         refusal.nearest && h("span", { class: "muted" }, ` · nearest: ${refusal.nearest}${refusal.missing ? `, ${refusal.missing}` : ""}`),
         refusal.remedy && h("code", {}, refusal.remedy)))))));
 }

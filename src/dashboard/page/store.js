@@ -13,6 +13,7 @@ const STATES = {
 };
 // Services in trouble come first.
 export const ORDER = { fail: 0, wait: 1, busy: 2, ok: 3, gone: 4 };
+const UPDATE_WORDS = { paused: "update paused", rollback_started: "rolling back" };
 const EVENTS_MAX = 1000;
 const POINTS_MAX = 61;
 
@@ -130,10 +131,9 @@ function judge(service) {
   service.running = ok;
   service.wanted = service.stopped ? 0 : service.mode === "replicated" ? service.replicas : ok + busy + wait + fail;
   if (service.stopped) service.health = "gone";
-  else if (isJob) service.health = service.lastRun === "failed" ? "fail" : ok + busy ? "busy" : "gone";
-  else if (fail) service.health = "fail";
-  else if (wait) service.health = "wait";
-  else if (service.update?.state.endsWith("paused")) service.health = "wait";
+  else if (fail || (isJob && service.lastRun === "failed")) service.health = "fail";
+  else if (wait || isPaused(service)) service.health = "wait";
+  else if (isJob) service.health = ok + busy || service.lastRun === "running" ? "busy" : "gone";
   else if (busy || ok < service.wanted || isUpdating(service)) service.health = "busy";
   else service.health = service.wanted ? "ok" : "gone";
 }
@@ -143,22 +143,24 @@ export function isUpdating(service) {
   return Boolean(state) && !state.endsWith("completed");
 }
 
+export function isPaused(service) {
+  return Boolean(service.update?.state.endsWith("paused"));
+}
+
 // The service's state in words.
 export function healthWords(service) {
   if (service.stopped) return "stopped";
-  if (service.mode.endsWith("job")) {
-    if (service.lastRun === "failed") return "last run failed";
-    return service.running ? `${service.running} running` : service.schedule ? "scheduled" : "finished";
-  }
-  const state = service.update?.state || "";
-  if (isUpdating(service)) return state.replace("_", " ");
+  const isJob = service.mode.endsWith("job");
+  if (isJob && service.lastRun === "failed") return "last run failed";
+  if (isUpdating(service)) return UPDATE_WORDS[service.update.state] ?? service.update.state.replace("_", " ");
   const { busy, wait, fail } = service.count;
   const unconfirmed = service.tasks.filter((task) => task.look !== "gone" && isUnconfirmed(task)).length;
   if (unconfirmed) return `${unconfirmed} on a lost host`;
   if (wait) return `${wait} waiting for a node`;
   if (fail) return `${fail} failed`;
   if (busy) return `${busy} starting`;
-  return service.wanted ? "running" : "scaled to 0";
+  if (isJob && service.health === "gone") return service.schedule ? "scheduled" : "finished";
+  return isJob || service.wanted ? "running" : "scaled to 0";
 }
 
 function takeLoad(message) {
@@ -194,7 +196,7 @@ function sum() {
       const points = past?.[name] || [];
       points.forEach((value, index) => {
         const fromEnd = points.length - 1 - index;
-        total[name][fromEnd] = (total[name][fromEnd] || 0) + value;
+        total[name][fromEnd] = (total[name][fromEnd] || 0) + capLoad(node, name, value);
       });
     }
   }
@@ -205,7 +207,12 @@ function sum() {
 export function now(id, name) {
   const node = swarm.nodes.get(id);
   if (node ? !isAlive(node) : swarm.services.get(id)?.running === 0) return undefined;
-  return swarm.past.get(id)?.[name]?.at(-1);
+  return capLoad(node, name, swarm.past.get(id)?.[name]?.at(-1));
+}
+
+// A busy host's counter of CPU time can run slightly ahead of its clock, which would read "2.01 of 2".
+export function capLoad(node, name, value) {
+  return name === "cpu" && node?.cpus > 0 && value > node.cpus ? node.cpus : value;
 }
 
 export function sorted(map, by = (object) => object.name) {

@@ -52,8 +52,8 @@ function renderCopy(copy) {
 /** @param {Volume} volume */
 function renderMove({ move }) {
   if (!move || move.stage === "done") return null;
-  return h("p", {}, renderState(STUCK_STAGES.includes(move.stage) ? "fail" : "busy", `move: ${move.stage}`),
-    move.to && [" to ", renderLink("hosts", move.to, "a removed host")], move.error && h("small", {}, move.error));
+  return h("p", {}, renderState(STUCK_STAGES.includes(move.stage) ? "fail" : "busy", "move"),
+    move.to && [" to ", renderLink("hosts", move.to, "a removed host")], `: ${move.stage}`, move.error && h("small", {}, move.error));
 }
 
 /** @param {Volume} volume */
