@@ -120,6 +120,8 @@ struct Port {
     published: u32,
     target: u32,
     protocol: &'static str,
+    /// Whether it is published through the ingress network, and not only on its task's host.
+    ingress: bool,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -166,6 +168,7 @@ impl<'a> From<&'a v1::Service> for Service<'a> {
                     published: port.published_port,
                     target: port.target_port,
                     protocol: port.protocol().word(),
+                    ingress: port.mode() == v1::PortMode::Ingress,
                 })
                 .collect(),
             networks: task

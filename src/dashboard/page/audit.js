@@ -47,5 +47,5 @@ export function renderAudit({ changed }) {
       renderChoice("Period", PERIODS, state.seconds, (seconds) => choose({ seconds })),
       h("label", { class: "check" }, h("input", { type: "checkbox", checked: state.refused, onchange: () => choose({ refused: !state.refused }) }), "refused only"),
       renderFilter("Filter records", state, changed)),
-    renderAnswer(query("audit", { seconds: state.seconds, refused: state.refused }, changed, { refreshMs: REFRESH_MS }), renderLog));
+    renderAnswer(query("audit", { seconds: state.seconds, refused: state.refused }, changed, { refreshMs: REFRESH_MS, needsQuorum: false }), renderLog));
 }

@@ -25,6 +25,8 @@ function describeChange(key, before, after) {
   if (key === "leader") return after === "true" ? "became the leader" : "is no longer the leader";
   if (key === "run") return `run ${after} started`;
   if (key === "updatestate" && after === "updating") return "update in progress";
+  if (key === "updatestate" && after === "canary") return "update reached its canary stage";
+  if (key === "updatestate" && after.startsWith("rollback")) return after.replace("_", " ");
   if (key in WORDS) return after ? `${WORDS[key]} ${after.replace("_", " ")}` : `${WORDS[key]} ended`;
   if (key !== "image") return `${key} ${before || "–"} → ${after || "–"}`;
   return image(before) === image(after) ? `new digest of image ${image(after)}` : `image ${image(before)} → ${image(after)}`;

@@ -7,7 +7,7 @@ import { swarm } from "./store.js";
 
 /** Title and advice for each cause. @type {Record<string, [string, string]>} */
 const CAUSES = {
-  quorum: ["The swarm has no quorum", "The manager cannot reach a majority of the managers. Nothing can be changed or rescheduled until it does; running tasks are not stopped."],
+  quorum: ["No quorum", "This manager cannot reach a majority of the managers: they are down, or it is cut off from them. Without a majority, nothing can be changed or rescheduled."],
   connection: ["No connection to a manager", "The swarm may still be running. Check the network and the manager's daemon."],
   error: ["Cannot read the swarm's state", ""],
   page: ["No connection to skep dashboard", "If the command has ended, start it again and open the address that it prints."],

@@ -153,7 +153,7 @@ function target(about) {
   const find = (objects) => [...objects.values()].find((object) => object.name === name)?.id;
   if (kind === "service" && find(swarm.services)) return `#/services/${find(swarm.services)}`;
   if (["node", "manager"].includes(kind) && find(swarm.nodes)) return `#/hosts/${find(swarm.nodes)}`;
-  return "#/hosts";
+  return ["volume", "network"].includes(kind) ? `#/${kind}s` : "#/hosts";
 }
 
 function recent() {

@@ -1,6 +1,6 @@
 // Reads what the stream does not carry, for as long as a view asks for it.
 
-import { call } from "./link.js";
+import { call, link } from "./link.js";
 
 /** @typedef {() => void} Redraw */
 /** @typedef {Error & {hint?: string}} CallError */
@@ -11,6 +11,7 @@ import { call } from "./link.js";
 /** @typedef {Answer<any> & {request: string, mark: string, at: number, isPending: boolean}} Entry */
 
 const REFRESH_MS = 4000;
+const UNAVAILABLE = { value: null, error: new Error("Not available during the outage") };
 /** The newest request of each kind. @type {Map<string, Entry>} */
 const entries = new Map();
 
@@ -19,14 +20,16 @@ const entries = new Map();
  * @param {string} name
  * @param {object} body
  * @param {Redraw} changed
- * @param {{mark?: string, refreshMs?: number}} [options]
+ * @param {{mark?: string, refreshMs?: number, needsQuorum?: boolean}} [options]
  * @returns {Answer<any>}
  */
-export function query(name, body, changed, { mark = "", refreshMs = REFRESH_MS } = {}) {
+export function query(name, body, changed, { mark = "", refreshMs = REFRESH_MS, needsQuorum = true } = {}) {
   const request = JSON.stringify(body);
   const known = entries.get(name);
   const entry = known?.request === request ? known : { request, mark, at: -Infinity, isPending: false, value: null, error: null };
   entries.set(name, entry);
+  // Unanswered requests would use up the few connections that a browser allows.
+  if (link.cause && (needsQuorum || link.cause !== "quorum")) return entry.value ? entry : UNAVAILABLE;
   const isOld = performance.now() - entry.at >= (entry.error ? REFRESH_MS : refreshMs);
   if (!entry.isPending && (isOld || entry.mark !== mark)) {
     Object.assign(entry, { isPending: true, mark });

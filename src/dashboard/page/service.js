@@ -28,7 +28,7 @@ export function service({ id, changed }) {
   if (swarm.measured && link.state === "live" && my.tab === "tasks") measure(service, changed);
   const requests = Object.fromEntries(listVerbs(service).map((verb) => [verb, { verb, service: id, replicas: service.replicas }]));
   const offers = fetchOffers(requests, `${service.version} ${service.stopped} ${service.update?.state} ${service.lastRun}`, changed);
-  const hasShell = fetchRights(changed).shell;
+  const hasShell = fetchRights(changed).shell && !link.cause;
   const tab = (name, title) => h("button", {
     key: name, role: "tab", "aria-selected": my.tab === name ? "true" : "false", onclick: () => changed((my.tab = name)),
   }, title);
@@ -52,7 +52,7 @@ export function service({ id, changed }) {
     ], changed),
     h("div", { key: "tabs", class: "tabs", role: "tablist" },
       isJob && tab("runs", "Runs"), tab("tasks", `Tasks ${service.tasks.length}`), tab("past", "Past tasks"),
-      swarm.writable && [tab("settings", "Settings"), tab("revisions", "Revisions"), tab("log", "Log")], hasShell && (newest || my.tab === "shell") && tab("shell", "Shell")),
+      swarm.writable && [tab("settings", "Settings"), tab("revisions", "Revisions"), tab("log", "Log")], ((hasShell && newest) || my.tab === "shell") && tab("shell", "Shell")),
     my.tab === "runs" && renderRuns(service, changed),
     my.tab === "tasks" && taskRows(service, hasShell, changed),
     my.tab === "past" && renderPastTasks(service, changed),

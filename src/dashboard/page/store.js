@@ -78,7 +78,7 @@ export function take(kind, message) {
     swarm.ready = true;
     swarm.name = message.name;
     swarm.writable = message.writable;
-    swarm.events = trimEvents((message.events || []).sort((a, b) => a.at - b.at));
+    swarm.events = trimEvents(message.events || []);
   }
   if (kind === "load") return takeLoad(message);
   for (const name of ["nodes", "services", "tasks", "networks"]) {
@@ -96,7 +96,8 @@ export function take(kind, message) {
 // Keeps the newest events, those of tasks apart: they are so many that they would displace the others.
 function trimEvents(events) {
   const left = { tasks: EVENTS_MAX, others: EVENTS_MAX };
-  return events.reverse().filter((event) => left[event.kind === "task" ? "tasks" : "others"]-- > 0).reverse();
+  // After an outage, missed events arrive later than newer ones.
+  return events.sort((a, b) => a.at - b.at).reverse().filter((event) => left[event.kind === "task" ? "tasks" : "others"]-- > 0).reverse();
 }
 
 // Counts what the views show of services and nodes.

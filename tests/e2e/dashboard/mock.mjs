@@ -33,7 +33,7 @@ const count = hosts > 10 ? Math.round(hosts * 0.3) : 7;
 const services = Array.from({ length: count }, (_, n) => ({
   id: id("s", n), name: n < NAMES.length ? NAMES[n] : `${pick(["app", "job", "svc", "team"])}-${n}`, image: `registry.example/${NAMES[n % NAMES.length]}:1.${n}@sha256:${"ab".repeat(32)}`,
   mode: n === 8 ? "global" : "replicated", replicas: hosts > 10 ? Math.round((hosts * 10) / count) : 1 + (n % 4), stopped: n === 11,
-  ports: n % 3 === 0 ? [{ published: 8000 + n, target: 80, protocol: "tcp" }] : [], networks: [id("w", 0)], version: 10 + n,
+  ports: n % 3 === 0 ? [{ published: 8000 + n, target: 80, protocol: "tcp", ingress: n > 0 }] : [], networks: [id("w", 0)], version: 10 + n,
   created: started, updated: started + n * 60000, previous: n % 2 === 0, schedule: "", limits: { cpus: n % 2 ? 0 : 1, memory: n % 2 ? 0 : GIB }, update: null,
   stack: NAMES[n]?.match(/^(\w+)_/)?.[1] ?? "", volumes: n === 3 ? ["shop_data"] : [], lastRun: "",
 }));

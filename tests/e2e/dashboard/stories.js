@@ -40,6 +40,9 @@ async function exploreStack(page) {
   await tab(page, "Settings");
   await says(page, "<i>hi</i><U+202E>exe");
 
+  await view(page, "Networks");
+  await says(record(page, "shop_default"), "shop_db");
+  await says(page, "No network faults on 3 hosts");
   await view(page, "Volumes");
   await says(record(page, "shop_data"), "current");
   await view(page, "Secrets");
@@ -185,12 +188,14 @@ exports.outages = async ({ open }, host) => {
     await says(page, /needs? attention$/);
     await page.locator(".link.live").waitFor();
 
-    await expectOutage("kill-daemon 2", "The swarm has no quorum");
+    await expectOutage("kill-daemon 2", "No quorum");
     await view(page, "Services");
     await row(page, "talk").getByRole("link").click();
     await page.getByRole("heading", { name: "talk" }).waitFor();
     const scale = page.getByRole("button", { name: "Scale" });
     assert.equal(await scale.count(), 0, "no change is offered");
+    assert.equal(await page.getByRole("tab", { name: "Shell" }).count(), 0, "no shell is offered");
+    await says(page, "Not available during the outage");
     await expectRecovery("start-daemon 2");
     await scale.waitFor();
     await view(page, "Swarm");
@@ -254,6 +259,26 @@ const screens = async () => {
   };
 };
 
+// What the page makes of states that are brief or rare in a real swarm. Runs in the browser, with a
+// store of its own.
+const judgeRareStates = async () => {
+  const { healthWords, now, swarm, take } = await import("/store.js?own");
+  const job = (id) => ({ id, mode: "replicated-job", lastRun: "running" });
+  take("snapshot", {
+    nodes: [{ id: "host", state: "ready", cpus: 2 }],
+    services: [job("starting"), job("unplaced"), { id: "paused", mode: "replicated", replicas: 0, update: { state: "paused" } }],
+    tasks: [{ id: "a", service: "starting", node: "host", state: 320, desired: 512 }, { id: "b", service: "unplaced", node: "", state: 64, desired: 512 }],
+    events: [{ at: 2 }],
+  });
+  take("delta", { events: [{ at: 1 }] });
+  take("load", { at: 1, past: { host: { cpu: [2.03] } } });
+  return {
+    states: [...swarm.services.values()].map((service) => `${service.health}: ${healthWords(service)}`),
+    cpus: [now("host", "cpu"), ...swarm.total.cpu],
+    events: swarm.events.map((event) => event.at),
+  };
+};
+
 // Every view of a large made-up swarm, in both themes and on a telephone.
 exports.large = async ({ open, address, views }, pictures) => {
   const sizes = { desk: { width: 1440, height: 900 }, phone: { width: 390, height: 844 } };
@@ -287,6 +312,13 @@ exports.large = async ({ open, address, views }, pictures) => {
         wraps: "abcdef|gh|", scrolls: "2|3|4", moves: "ybc|  x|", erases: "ab||", edits: "a-def||", region: "2|4|3",
         inPieces: "abc||", unknown: "abc||", backFromFullScreen: "old|new|", answers: "\x1b[1;3R",
       });
+      assert.deepEqual(await page.evaluate(judgeRareStates), {
+        states: ["busy: 1 starting", "wait: 1 waiting for a node", "wait: update paused"], cpus: [2, 2], events: [1, 2],
+      });
+      await view(page, "Networks");
+      await says(page, "Problems on 5 of 1,000 hosts");
+      const ingressUsers = await record(page, "10.0.0.0/20").getByRole("link").allInnerTexts();
+      assert.ok(ingressUsers.length > 0, "the ingress network lists the services that publish through it");
       // Rows out of sight are not in the page.
       await view(page, "Hosts");
       assert.ok((await page.locator(".row").count()) < 100);
