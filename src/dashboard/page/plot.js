@@ -146,9 +146,10 @@ function buildOptions({ metric, limit = 0 }, names, readColor) {
     for (let x = 0; x < bbox.width; x += 10) ctx.fillRect(bbox.left + x, y, 5, devicePixelRatio);
     ctx.restore();
   };
-  /** @type {(plot: unknown, min: number, max: number) => number[]} */
-  const timeRange = (_plot, _min, max) => {
-    const end = Math.max(max, Date.now() / 1000);
+  // Not from the maximum that uPlot passes: with a single measurement, that is a day later.
+  /** @param {any} plot */
+  const timeRange = (plot) => {
+    const end = Math.max(plot.data[0].at(-1), Date.now() / 1000);
     return [end - seconds, end];
   };
   // A limit far above the load would flatten the line.
@@ -167,7 +168,9 @@ function buildOptions({ metric, limit = 0 }, names, readColor) {
     ],
     series: [{}, ...names.map((_, index) => {
       const stroke = readColor(`series-${index}`);
-      return { stroke, width: 1.5, fill: names.length === 1 ? `${stroke}22` : undefined, points: { show: false } };
+      // A single measurement makes no line.
+      const points = { show: (/** @type {any} */ plot) => plot.data[0].length === 1 };
+      return { stroke, width: 1.5, fill: names.length === 1 ? `${stroke}22` : undefined, points };
     })],
     hooks: { init: [(/** @type {any} */ plot) => plot.over.append(tip)], setCursor: [updateTip], draw: [drawLimit] },
   };
