@@ -3,6 +3,7 @@
 import { h } from "./dom.js";
 import { bytes, clock, cpus, revealControls, short } from "./format.js";
 import { query } from "./query.js";
+import { capLoad, swarm } from "./store.js";
 import { renderChoice } from "./widgets.js";
 
 /** @typedef {"cpu" | "memory" | "connections"} Metric */
@@ -38,7 +39,9 @@ const plots = new Map();
 export function renderCharts(kind, objects, specs, changed) {
   const { value, error } = query("series", { [kind]: objects.map((object) => object.id), seconds }, changed);
   /** @type {Line[]} */
-  const each = objects.map(({ id, name }) => ({ name, points: value?.[id] ?? [] }));
+  const each = objects.map(({ id, name }) => ({
+    name, points: (value?.[id] ?? []).map((/** @type {Point} */ point) => ({ ...point, cpu: capLoad(swarm.nodes.get(id), "cpu", point.cpu) })),
+  }));
   const lines = each.length > LINES_MAX ? [sumLines(each)] : each;
   /** @param {number} range */
   const choose = (range) => {
@@ -143,9 +146,10 @@ function buildOptions({ metric, limit = 0 }, names, readColor) {
     for (let x = 0; x < bbox.width; x += 10) ctx.fillRect(bbox.left + x, y, 5, devicePixelRatio);
     ctx.restore();
   };
-  /** @type {(plot: unknown, min: number, max: number) => number[]} */
-  const timeRange = (_plot, _min, max) => {
-    const end = Math.max(max, Date.now() / 1000);
+  // Not from the maximum that uPlot passes: with a single measurement, that is a day later.
+  /** @param {any} plot */
+  const timeRange = (plot) => {
+    const end = Math.max(plot.data[0].at(-1), Date.now() / 1000);
     return [end - seconds, end];
   };
   // A limit far above the load would flatten the line.
@@ -164,7 +168,9 @@ function buildOptions({ metric, limit = 0 }, names, readColor) {
     ],
     series: [{}, ...names.map((_, index) => {
       const stroke = readColor(`series-${index}`);
-      return { stroke, width: 1.5, fill: names.length === 1 ? `${stroke}22` : undefined, points: { show: false } };
+      // A single measurement makes no line.
+      const points = { show: (/** @type {any} */ plot) => plot.data[0].length === 1 };
+      return { stroke, width: 1.5, fill: names.length === 1 ? `${stroke}22` : undefined, points };
     })],
     hooks: { init: [(/** @type {any} */ plot) => plot.over.append(tip)], setCursor: [updateTip], draw: [drawLimit] },
   };
