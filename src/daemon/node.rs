@@ -81,24 +81,30 @@ impl Host {
         })
     }
 
-    /// Restarts the node that the data directory describes. If that fails, retries in the
-    /// background, because a port may be in use or a disk read-only.
+    /// Restarts the node that the data directory describes.
     pub async fn resume(self: &Arc<Self>) {
-        let node = match self.data.read_node() {
-            Ok(None) => return,
-            Ok(Some(node)) => node,
-            Err(error) => return self.record_start_failure(&error),
-        };
-        match self.keys.locked_keys(&self.data) {
-            Ok(Some(locked)) => {
-                let error = keys::locked_error(&locked);
-                tracing::warn!(hint = error.hint, "{}", error.message);
-                return self.set_state(MembershipState::Locked(locked));
-            }
-            Ok(None) => {}
-            Err(error) => return self.record_start_failure(&error),
+        if let Some(node) = self.load_saved_node() {
+            self.start_saved_node(node).await;
+        }
+    }
+
+    /// Sets this host's state from the data directory. Returns the saved node if it can be started.
+    pub(super) fn load_saved_node(&self) -> Option<NodeFile> {
+        let failed = |error: &Error| self.record_start_failure(error);
+        let node = self.data.read_node().inspect_err(failed).ok()??;
+        if let Some(locked) = self.keys.locked_keys(&self.data).inspect_err(failed).ok()? {
+            let error = keys::locked_error(&locked);
+            tracing::warn!(hint = error.hint, "{}", error.message);
+            self.set_state(MembershipState::Locked(locked));
+            return None;
         }
         self.set_state(MembershipState::Pending);
+        Some(node)
+    }
+
+    /// Starts the saved node. If that fails, retries in the background, because a port may be in
+    /// use or a disk read-only.
+    pub(super) async fn start_saved_node(self: &Arc<Self>, node: NodeFile) {
         if self.try_resume(&node).await.is_ok() {
             return;
         }

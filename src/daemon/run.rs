@@ -37,6 +37,8 @@ pub async fn run(args: Args) -> Result<()> {
     let shutdown = CancellationToken::new();
     let (end, mut ended) = mpsc::channel(1);
     let host = Host::new(settings.clone(), data, end, shutdown.clone());
+    // Before any request is served, or its client would be told that this host is in no swarm.
+    let saved_node = host.load_saved_node();
     let docker_tcp = match &settings.docker_tcp {
         Some(tcp) => {
             let host = host.clone();
@@ -89,7 +91,9 @@ pub async fn run(args: Args) -> Result<()> {
         settings.engine_socket.to_string_lossy().into_owned(),
     ));
     tokio::spawn(trim::release_unused_code_pages(shutdown.clone()));
-    host.resume().await;
+    if let Some(node) = saved_node {
+        host.start_saved_node(node).await;
+    }
 
     let mut terminate = register_signal(SignalKind::terminate())?;
     let mut interrupt = register_signal(SignalKind::interrupt())?;
