@@ -1,7 +1,7 @@
 //! Coexistence with the firewalls of common distributions. The operator opens only the
 //! documented ports, and none for published services.
 
-use crate::lab::Lab;
+use crate::lab::{IMAGE, Lab};
 use crate::view::CONVERGE;
 use crate::wait::eventually;
 
@@ -42,6 +42,13 @@ impl Lab {
         for host in self.hosts() {
             self.until_answered(&format!("{}:8080", self.ip(host)), &["one-1"]);
             self.until_answered(&format!("[{}]:8080", self.ip6(host)), &["one-1"]);
+            let ip = self.ip(host);
+            let ask =
+                format!("printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 2 {ip} 8080 | grep Hello");
+            eventually(CONVERGE, "a container on docker0 reaches the port", || {
+                let said = self.try_docker(host, &["run", "--rm", IMAGE, "sh", "-c", &ask]);
+                (said.code == 0).then_some(()).ok_or(said.to_string())
+            });
         }
         eventually(CONVERGE, "nothing is found to be wrong", || {
             let said = self.skep(1, &["network", "check"]);

@@ -58,11 +58,33 @@ async fn add_iptables_exceptions(program: &str) -> Result<String, String> {
         let args = format!("-w 5 -I {rule}");
         run_program(program, &args.split(' ').collect::<Vec<_>>(), "").await?;
     }
-    if missing.is_empty() {
+    let is_misplaced = is_user_chain_misplaced(&listed);
+    if is_misplaced {
+        let jump = format!("FORWARD -j {OF_ENGINE}");
+        let script = format!("*filter\n-D {jump}\n-I {jump}\nCOMMIT\n");
+        let restore = format!("{program}-restore");
+        // Fails if the engine is moving the jump too. A jump that stays misplaced is reported as a fault.
+        if let Err(error) = run_program(&restore, &["-w", "5", "--noflush"], &script).await {
+            tracing::debug!(%error, "cannot move the jump to {OF_ENGINE} to the top of FORWARD");
+        }
+    }
+    if missing.is_empty() && !is_misplaced {
         Ok(listed)
     } else {
         Ok(list().await.unwrap_or_default())
     }
+}
+
+/// Whether FORWARD jumps to another chain of the engine before [`OF_ENGINE`]. Docker Engine 26
+/// restores its rules in that order after firewalld has been reloaded.
+fn is_user_chain_misplaced(listed: &str) -> bool {
+    let jumps = listed
+        .lines()
+        .filter_map(|line| line.strip_prefix("-A FORWARD -j "));
+    let mut chains = jumps.filter(|chain| chain.starts_with("DOCKER-"));
+    chains
+        .position(|chain| chain == OF_ENGINE)
+        .is_some_and(|index| index > 0)
 }
 
 /// Returns the rules to insert into a filter that could drop our traffic.
@@ -146,6 +168,18 @@ mod tests {
             missing_rules(&(engine.to_owned() + &all[1..].concat())).len(),
             1
         );
+    }
+
+    #[test]
+    fn user_chain_is_misplaced_only_behind_the_engines_chains() {
+        let user = "-A FORWARD -j DOCKER-USER\n";
+        let isolation = "-A FORWARD -j DOCKER-ISOLATION-STAGE-1\n";
+        let foreign = "-A FORWARD -j ufw-before-forward\n";
+        assert!(is_user_chain_misplaced(&[isolation, user].concat()));
+        assert!(!is_user_chain_misplaced(
+            &[foreign, user, isolation].concat()
+        ));
+        assert!(!is_user_chain_misplaced(isolation));
     }
 
     #[test]

@@ -193,6 +193,7 @@ fn is_ruleset_change(kind: u16, body: &[u8]) -> bool {
     const DELETE_TABLE: u8 = 2;
     const NEW_CHAIN: u8 = 3;
     const DELETE_CHAIN: u8 = 5;
+    const NEW_RULE: u8 = 6;
     const DELETE_RULE: u8 = 8;
     let [what, _] = kind.to_le_bytes();
     let attributes = body.get(4..).unwrap_or_default();
@@ -208,6 +209,10 @@ fn is_ruleset_change(kind: u16, body: &[u8]) -> bool {
             has_ours(named(3)) || named(3) == Some(b"FORWARD")
         }
         (Some(b"filter"), DELETE_RULE) => has_ours(named(2)),
+        // A new jump to one of the engine's chains may come before the jump to DOCKER-USER.
+        (Some(b"filter"), NEW_RULE) => {
+            named(2) == Some(b"FORWARD") && attributes.windows(7).any(|bytes| bytes == b"DOCKER-")
+        }
         _ => false,
     }
 }
@@ -266,6 +271,10 @@ mod tests {
             10 << 8 | 8,
             &rules(b"filter\0", b"DOCKER\0")
         ));
+        let forward = rules(b"filter\0", b"FORWARD\0");
+        assert!(!is_ruleset_change(10 << 8 | 6, &forward));
+        let jump = [forward, attribute_of(4, b"DOCKER-ISOLATION-STAGE-1\0")].concat();
+        assert!(is_ruleset_change(10 << 8 | 6, &jump));
         assert!(is_ruleset_change(10 << 8, &rules(b"firewalld\0", b"")));
         assert!(!is_ruleset_change(10 << 8 | 6, &rules(b"firewalld\0", b"")));
         assert!(!is_ruleset_change(10 << 8 | 15, &[0; 12]));
