@@ -5,6 +5,7 @@ use std::process::Command;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    KeyUsagePurpose,
 };
 
 use crate::clients::{bounded, dockerode_leads_a_service_through_its_life, python, script};
@@ -19,6 +20,8 @@ pub type Authority = CertifiedIssuer<'static, KeyPair>;
 pub fn authority() -> Authority {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    // Python 3.13 and later require this of a CA, and the CA's key identifier in what it signs.
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
@@ -34,6 +37,7 @@ pub fn identity(
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(names).unwrap();
     params.extended_key_usages = vec![role];
+    params.use_authority_key_identifier_extension = true;
     // The subject must differ from the issuer, or the certificate counts as self-signed.
     let name = names.first().unwrap().as_str();
     params
