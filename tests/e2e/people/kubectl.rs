@@ -119,10 +119,9 @@ pub fn roles_hold(people: &People) -> Kubectl {
     eve.ok(&create("other"));
     dan.ok(&create("tmp-web"));
     dan.ok(&["expose", "deployment", "tmp-web", "--port=80"]);
-    dan.expect_forbidden(
-        &["create", "configmap", "page", "--from-literal=a=b"],
-        outside,
-    );
+    // Newer versions of kubectl omit the status from the errors of `create`.
+    dan.run(&["create", "configmap", "page", "--from-literal=a=b"])
+        .expect_refusal(1, &[outside]);
     dan.expect_rights(&[
         ("create deployments -n shop", "yes"),
         ("create deployments", "no"),
