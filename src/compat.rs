@@ -289,8 +289,7 @@ pub mod daemon {
     use std::path::PathBuf;
     use std::sync::Arc;
 
-    use crate::daemon::Settings;
-    use crate::daemon::node::Host;
+    use crate::daemon::{Host, Settings};
 
     skep_proto::renamed! { fn small_pages() = crate::daemon::disable_huge_pages; }
 

@@ -21,17 +21,11 @@ pub mod audit {
     use crate::audit::{AuditLog, AuditRecordFilter, AuditRecordStream};
 
     impl AuditLog {
-        #[deprecated = "use `merged_records`"]
-        pub async fn of_all(
-            &self,
-            world: &World,
-            own: &str,
-            request: &AuditRequest,
-        ) -> Result<AuditRecordStream> {
-            Self::merged_records(self, world, own, request).await
+        skep_proto::renamed! {
+            fn read(&self, record: AuditRecord) = record_read;
+            async fn of_all(&self, world: &World, own: &str, request: &AuditRequest)
+                -> Result<AuditRecordStream> = merged_records;
         }
-
-        skep_proto::renamed! { fn read(&self, record: AuditRecord) = record_read; }
     }
 
     skep_proto::renamed! {
@@ -67,28 +61,13 @@ pub mod consensus {
     use crate::consensus::{Consensus, ConsensusMetrics, PendingProposal};
 
     impl Consensus {
-        #[deprecated = "use `reencrypt`"]
-        pub async fn seal_anew(&self) -> Result<()> {
-            Self::reencrypt(self).await
-        }
-
         skep_proto::renamed! {
             fn fatal(&self) -> watch::Receiver<Option<Error>> = watch_fatal_error;
             fn figures(&self) -> ConsensusMetrics = metrics;
-        }
-
-        #[deprecated = "use `bootstrap`"]
-        pub async fn found(
-            &self,
-            initial: Transaction,
-            deadline: Instant,
-        ) -> Result<Arc<AppliedTransaction>> {
-            Self::bootstrap(self, initial, deadline).await
-        }
-
-        #[deprecated = "use `transfer_leadership`"]
-        pub async fn transfer_away(&self, deadline: Instant) -> Result<()> {
-            Self::transfer_leadership(self, deadline).await
+            async fn seal_anew(&self) -> Result<()> = reencrypt;
+            async fn found(&self, initial: Transaction, deadline: Instant)
+                -> Result<Arc<AppliedTransaction>> = bootstrap;
+            async fn transfer_away(&self, deadline: Instant) -> Result<()> = transfer_leadership;
         }
     }
 
@@ -109,11 +88,7 @@ pub mod consensus {
         skep_proto::renamed! {
             fn snapshots(&self) -> PathBuf = snapshot_dir;
             fn take_large_log(&self) -> bool = take_snapshot_trigger;
-        }
-
-        #[deprecated = "use `wait_until_closed`"]
-        pub async fn closed(&self) {
-            Self::wait_until_closed(self).await
+            async fn closed(&self) = wait_until_closed;
         }
     }
 
@@ -163,7 +138,6 @@ pub mod control {
 
     skep_proto::renamed! {
         use EndManager = crate::control::ManagerTerminator;
-        type Execution = crate::control::ExecutedWrite;
         use Loads = crate::control::LoadMetricsProvider;
         use Logs = crate::control::LogProvider;
         use Members = crate::control::MemberHealth;
@@ -175,14 +149,9 @@ pub mod control {
     }
 
     impl ControlService {
-        #[deprecated = "use `issue_client_certificate`"]
-        pub async fn issue_context(
-            &self,
-            request: &IssueOperatorRequest,
-            origin: &RequestOrigin,
-            deadline: Instant,
-        ) -> Result<IssueOperatorResponse> {
-            Self::issue_client_certificate(self, request, origin, deadline).await
+        skep_proto::renamed! {
+            async fn issue_context(&self, request: &IssueOperatorRequest, origin: &RequestOrigin, deadline: Instant)
+                -> Result<IssueOperatorResponse> = issue_client_certificate;
         }
     }
 }
@@ -404,11 +373,6 @@ pub mod manager {
     use crate::volume_backups::VolumeDestination;
 
     impl Manager {
-        #[deprecated = "use `was_removed_from_raft`"]
-        pub async fn is_let_go(&self, managers: &[String]) -> Result<bool> {
-            Self::was_removed_from_raft(self, managers).await
-        }
-
         skep_proto::renamed! {
             fn back_up_to(&self, destination: Arc<dyn SwarmBackupDestination>)
                 = start_swarm_backups;
@@ -421,26 +385,13 @@ pub mod manager {
                 -> Option<Result<IssueResponse>> = self_issue_certificate;
             fn leads(&self) -> bool = is_leader;
             fn describe(&self, info: &mut InfoResponse) = fill_info;
-        }
-
-        #[deprecated = "use `bootstrap`"]
-        pub async fn found(&self, request: WriteRequest, deadline: Instant) -> Result<()> {
-            Self::bootstrap(self, request, deadline).await
-        }
-
-        #[deprecated = "use `linearizable_read`"]
-        pub async fn fresh_world(&self, deadline: Instant) -> Result<Arc<World>> {
-            Self::linearizable_read(self, deadline).await
-        }
-
-        #[deprecated = "use `transfer_leadership`"]
-        pub async fn hand_over(&self, deadline: Instant) {
-            Self::transfer_leadership(self, deadline).await
-        }
-
-        #[deprecated = "use `demote_other_managers`"]
-        pub async fn forget_others(&self, deadline: Instant) -> Result<()> {
-            Self::demote_other_managers(self, deadline).await
+            async fn is_let_go(&self, managers: &[String]) -> Result<bool> = was_removed_from_raft;
+            async fn found(&self, request: WriteRequest, deadline: Instant) -> Result<()>
+                = bootstrap;
+            async fn fresh_world(&self, deadline: Instant) -> Result<Arc<World>>
+                = linearizable_read;
+            async fn hand_over(&self, deadline: Instant) = transfer_leadership;
+            async fn forget_others(&self, deadline: Instant) -> Result<()> = demote_other_managers;
         }
     }
 

@@ -31,6 +31,11 @@ macro_rules! renamed {
     (fn $old:ident($me:ident $(, $arg:ident: $type:ty)*) $(-> $out:ty)? = $new:ident; $($rest:tt)*) => {
         $crate::renamed! { @method $old($me) $me($($arg: $type),*) $($out)? = $new; $($rest)* }
     };
+    (async fn $old:ident(&$me:ident $(, $arg:ident: $type:ty)*) $(-> $out:ty)? = $new:ident; $($rest:tt)*) => {
+        #[deprecated = concat!("use `", stringify!($new), "`")]
+        pub async fn $old(&$me, $($arg: $type),*) $(-> $out)? { Self::$new($me, $($arg),*).await }
+        $crate::renamed! { $($rest)* }
+    };
     (@method $old:ident($($receiver:tt)+) $me:ident($($arg:ident: $type:ty),*) $($out:ty)? = $new:ident; $($rest:tt)*) => {
         #[deprecated = concat!("use `", stringify!($new), "`")]
         pub fn $old($($receiver)+, $($arg: $type),*) $(-> $out)? { Self::$new($me, $($arg),*) }
@@ -345,11 +350,7 @@ pub mod turns {
             fn join(&self, id: &str) = add_source;
             fn leave(&self, id: &str) = remove_source;
             fn done(&self, id: &str) = end_turn;
-        }
-
-        #[deprecated = "use `wait_for_turn`"]
-        pub async fn wait(&self, id: &str, at_ns: i64) -> i64 {
-            Self::wait_for_turn(self, id, at_ns).await
+            async fn wait(&self, id: &str, at_ns: i64) -> i64 = wait_for_turn;
         }
     }
 }

@@ -45,11 +45,6 @@ pub mod root {
     }
 
     impl Client {
-        #[deprecated = "use `wait_for_demotion`"]
-        pub async fn demoted(&self, reference: &str) -> Result<bool> {
-            Self::wait_for_demotion(self, reference).await
-        }
-
         skep_proto::renamed! {
             fn inside(daemon: Routes, timeout: Duration) -> Self = Self::in_process;
             fn inside_for(behalf: Option<DelegatedCaller>, daemon: Routes, timeout: Duration) -> Self
@@ -58,6 +53,18 @@ pub mod root {
             fn control(&self) -> Result<ControlClient<Transport>> = control_client;
             fn images(&self) -> Result<ImagesClient<Transport>> = images_client;
             fn local(&self, what: &str) -> Result<LocalClient<Transport>> = daemon_client;
+            async fn demoted(&self, reference: &str) -> Result<bool> = wait_for_demotion;
+            async fn credentials(&self, name: &str, valid_for: Duration) -> Result<Credentials>
+                = operator_credentials;
+            async fn renew(&self, verb: Verb) -> Result<WriteResponse> = write_and_bump_version;
+            async fn mark(&self) -> Result<StateMark> = state_version;
+            async fn plan(&self, verb: Verb) -> Result<PlanResponse> = dry_run_write;
+            async fn watch(&self, watch: WatchRequest) -> Result<Streaming<Event>> = watch_events;
+            async fn audit(&self, audit: AuditRequest) -> Result<Streaming<AuditResponse>>
+                = stream_audit_log;
+            async fn load(&self, load: LoadRequest) -> Result<LoadResponse> = resource_usage;
+            async fn service_at(&self, reference: &str, version: u64) -> Result<Service>
+                = service_for_update;
         }
 
         #[deprecated = "use `call_with_timeout`"]
@@ -74,46 +81,6 @@ pub mod root {
             call: impl Future<Output = Result<Response<T>, Status>>,
         ) -> Result<T> {
             Self::call_without_timeout(self, call).await
-        }
-
-        #[deprecated = "use `operator_credentials`"]
-        pub async fn credentials(&self, name: &str, valid_for: Duration) -> Result<Credentials> {
-            Self::operator_credentials(self, name, valid_for).await
-        }
-
-        #[deprecated = "use `write_and_bump_version`"]
-        pub async fn renew(&self, verb: Verb) -> Result<WriteResponse> {
-            Self::write_and_bump_version(self, verb).await
-        }
-
-        #[deprecated = "use `state_version`"]
-        pub async fn mark(&self) -> Result<StateMark> {
-            Self::state_version(self).await
-        }
-
-        #[deprecated = "use `dry_run_write`"]
-        pub async fn plan(&self, verb: Verb) -> Result<PlanResponse> {
-            Self::dry_run_write(self, verb).await
-        }
-
-        #[deprecated = "use `watch_events`"]
-        pub async fn watch(&self, watch: WatchRequest) -> Result<Streaming<Event>> {
-            Self::watch_events(self, watch).await
-        }
-
-        #[deprecated = "use `stream_audit_log`"]
-        pub async fn audit(&self, audit: AuditRequest) -> Result<Streaming<AuditResponse>> {
-            Self::stream_audit_log(self, audit).await
-        }
-
-        #[deprecated = "use `resource_usage`"]
-        pub async fn load(&self, load: LoadRequest) -> Result<LoadResponse> {
-            Self::resource_usage(self, load).await
-        }
-
-        #[deprecated = "use `service_for_update`"]
-        pub async fn service_at(&self, reference: &str, version: u64) -> Result<Service> {
-            Self::service_for_update(self, reference, version).await
         }
     }
 
@@ -132,9 +99,8 @@ pub mod root {
     }
 
     impl ContainerSender {
-        #[deprecated = "use `send_data`"]
-        pub async fn data(&self, data: impl Into<hyper::body::Bytes>) -> Result<()> {
-            Self::send_data(self, data).await
+        skep_proto::renamed! {
+            async fn data(&self, data: impl Into<hyper::body::Bytes>) -> Result<()> = send_data;
         }
     }
 
@@ -152,9 +118,9 @@ mod check {
     use crate::Client;
 
     impl Client {
-        #[deprecated = "use `validate_writes`"]
-        pub async fn check(&self, verbs: Vec<Verb>) -> Result<Vec<(usize, Error)>> {
-            Self::validate_writes(self, verbs).await
+        skep_proto::renamed! {
+            async fn check(&self, verbs: Vec<Verb>) -> Result<Vec<(usize, Error)>>
+                = validate_writes;
         }
     }
 }
@@ -202,30 +168,25 @@ mod hold {
     use crate::{SlotHolds, VolumeCopyGuard};
 
     impl<'a> SlotHolds<'a> {
+        skep_proto::renamed! {
+            async fn keep(&self) -> Error = keep_alive;
+        }
+
         #[deprecated = "use `acquire_hold`"]
         pub async fn add(&mut self, used: &VolumeUse, node_id: &str) -> Result<()> {
             Self::acquire_hold(self, used, node_id).await
-        }
-
-        #[deprecated = "use `keep_alive`"]
-        pub async fn keep(&self) -> Error {
-            Self::keep_alive(self).await
         }
     }
 
     impl<'a> VolumeCopyGuard<'a> {
         skep_proto::renamed! {
             fn leaves_running(&self) -> Option<String> = container_left_running;
+            async fn lost(&self) -> Error = wait_until_hold_lost;
         }
 
         #[deprecated = "use `before_copy`"]
         pub async fn begin(&mut self, said: impl FnMut(&[u8])) -> Result<()> {
             Self::before_copy(self, said).await
-        }
-
-        #[deprecated = "use `wait_until_hold_lost`"]
-        pub async fn lost(&self) -> Error {
-            Self::wait_until_hold_lost(self).await
         }
 
         #[deprecated = "use `after_copy`"]
@@ -242,14 +203,10 @@ mod lists {
     use crate::Client;
 
     impl Client {
-        #[deprecated = "use `service_summaries`"]
-        pub async fn services_in_brief(&self, filters: Vec<FilterTerm>) -> Result<Vec<Service>> {
-            Self::service_summaries(self, filters).await
-        }
-
-        #[deprecated = "use `tasks_with_orphans_marked`"]
-        pub async fn tasks_to_count(&self) -> Result<Vec<Task>> {
-            Self::tasks_with_orphans_marked(self).await
+        skep_proto::renamed! {
+            async fn services_in_brief(&self, filters: Vec<FilterTerm>) -> Result<Vec<Service>>
+                = service_summaries;
+            async fn tasks_to_count(&self) -> Result<Vec<Task>> = tasks_with_orphans_marked;
         }
     }
 }
@@ -262,26 +219,18 @@ mod reach {
     use crate::{Client, ContainerSender, ContainerStream};
 
     impl Client {
-        #[deprecated = "use `open_container_stream`"]
-        pub async fn reach(&self, reference: &str, what: What) -> Result<ContainerStream> {
-            Self::open_container_stream(self, reference, what).await
-        }
-
-        #[deprecated = "use `open_node_stream`"]
-        pub async fn reach_volumes(&self, node: &str, what: What) -> Result<ContainerStream> {
-            Self::open_node_stream(self, node, what).await
+        skep_proto::renamed! {
+            async fn reach(&self, reference: &str, what: What) -> Result<ContainerStream>
+                = open_container_stream;
+            async fn reach_volumes(&self, node: &str, what: What) -> Result<ContainerStream>
+                = open_node_stream;
         }
     }
 
     impl ContainerSender {
-        #[deprecated = "use `close_input`"]
-        pub async fn end(&self) -> Result<()> {
-            Self::close_input(self).await
-        }
-
-        #[deprecated = "use `resize_terminal`"]
-        pub async fn size(&self, size: TerminalSize) -> Result<()> {
-            Self::resize_terminal(self, size).await
+        skep_proto::renamed! {
+            async fn end(&self) -> Result<()> = close_input;
+            async fn size(&self, size: TerminalSize) -> Result<()> = resize_terminal;
         }
     }
 }
@@ -295,19 +244,13 @@ mod rights {
     use crate::Client;
 
     impl Client {
-        #[deprecated = "use `write_permission_error`"]
-        pub async fn refused_write(&self, verb: Verb) -> Result<Option<Error>> {
-            Self::write_permission_error(self, verb).await
-        }
-
-        #[deprecated = "use `container_access_error`"]
-        pub async fn refused_reach(&self, what: What) -> Result<Option<Error>> {
-            Self::container_access_error(self, what).await
-        }
-
-        #[deprecated = "use `check_container_access`"]
-        pub async fn check_reach(&self, reference: &str, what: What) -> Result<()> {
-            Self::check_container_access(self, reference, what).await
+        skep_proto::renamed! {
+            async fn refused_write(&self, verb: Verb) -> Result<Option<Error>>
+                = write_permission_error;
+            async fn refused_reach(&self, what: What) -> Result<Option<Error>>
+                = container_access_error;
+            async fn check_reach(&self, reference: &str, what: What) -> Result<()>
+                = check_container_access;
         }
     }
 }

@@ -126,9 +126,16 @@ impl Endpoint {
                 Ok(_) => Ok(()),
                 Err(error) => Err(connect_error(path, &error)),
             },
-            EndpointKind::Remote(addr, trust) => {
-                dial(addr, trust, &dial_options()).await.map(|_| ())
-            }
+            EndpointKind::Remote(addr, trust) => match dial(addr, trust, &dial_options()).await {
+                Ok(_) => Ok(()),
+                Err(error) if error.message.contains("invalid peer certificate") => Err(error
+                    .hint(
+                        "if the swarm's root CA was rotated, or this address now belongs to \
+                         another swarm, run skep context create on a manager and import the new \
+                         context",
+                    )),
+                Err(error) => Err(error),
+            },
             EndpointKind::InProcess => Ok(()),
         }
     }

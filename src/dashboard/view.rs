@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use skep_client::{CurrentTask, current_tasks};
+use skep_client::CurrentTask;
 use skep_docker::json::action_name;
 use skep_proto::grants::StackOwned;
 use skep_proto::names::NamedEnum;
@@ -242,7 +242,8 @@ fn is_zero(count: &u64) -> bool {
 
 /// Returns the current tasks of one service.
 pub(super) fn current_tasks(all: &[v1::Task]) -> Vec<Task<'_>> {
-    current_tasks(all).iter().map(task_view).collect()
+    let tasks = skep_client::current_tasks(all);
+    tasks.iter().map(task_view).collect()
 }
 
 fn task_view<'a>(shown: &CurrentTask<'a>) -> Task<'a> {

@@ -48,10 +48,10 @@ pub fn is_within_depth(value: &Value, levels: usize) -> bool {
     let below = levels.checked_sub(1);
     match value {
         Value::Array(items) => {
-            below.is_some_and(|below| items.iter().all(|item| is_within(item, below)))
+            below.is_some_and(|below| items.iter().all(|item| is_within_depth(item, below)))
         }
         Value::Object(fields) => {
-            below.is_some_and(|below| fields.values().all(|field| is_within(field, below)))
+            below.is_some_and(|below| fields.values().all(|field| is_within_depth(field, below)))
         }
         _ => true,
     }

@@ -72,7 +72,7 @@ pub fn all_messages() -> impl Iterator<Item = (&'static str, &'static [Field])> 
 /// Returns the field with this JSON name, also if it is in an embedded message.
 pub fn find_field(message: &str, name: &str) -> Option<&'static Field> {
     message_fields(message).iter().find_map(|f| match f.of {
-        Type::Message(inner) if f.name == "^" => field(inner, name),
+        Type::Message(inner) if f.name == "^" => find_field(inner, name),
         _ => (f.name == name).then_some(f),
     })
 }

@@ -40,12 +40,16 @@ pub fn prune_unknown_fields(message: &str, object: &mut Value) {
             continue;
         };
         match (shape, value) {
-            (Cardinality::One, value) => prune(inner, value),
+            (Cardinality::One, value) => prune_unknown_fields(inner, value),
             (Cardinality::List, Value::Array(items)) => {
-                items.iter_mut().for_each(|item| prune(inner, item));
+                items
+                    .iter_mut()
+                    .for_each(|item| prune_unknown_fields(inner, item));
             }
             (Cardinality::Map, Value::Object(entries)) => {
-                entries.values_mut().for_each(|entry| prune(inner, entry));
+                entries
+                    .values_mut()
+                    .for_each(|entry| prune_unknown_fields(inner, entry));
             }
             _ => {}
         }

@@ -255,7 +255,9 @@ fn nodes_and_strangers_get_nothing(lab: &Lab, root: &User) {
 }
 
 fn a_new_root_needs_a_new_context(lab: &Lab, root: &User) {
+    let old = User::with_context(root, "old", &[]);
     lab.ok(1, &["swarm", "ca", "--rotate"]);
+    until_refused("the hint", || old.skep(SERVICES), "root CA was rotated");
     until_refused("the old root ends", || root.kubectl(NODES), "certificate");
     root.docker(SERVICES).expect_refusal(1, &["certificate"]);
     ok(root.kubeconfig());

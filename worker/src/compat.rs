@@ -76,34 +76,16 @@ pub mod network {
     use crate::store::Journal;
 
     impl BridgeNetworks {
-        #[deprecated = "use `prepare_for_task`"]
-        pub async fn of(&self, assignment: &Assignment) -> Result<Vec<NetworkEndpoint>> {
-            Self::prepare_for_task(self, assignment).await
-        }
-
         skep_proto::renamed! {
             fn held_for(&self, assignment: &Assignment) -> Option<Duration>
                 = connection_hold_timeout;
-        }
-
-        #[deprecated = "use `connect_networks`"]
-        pub async fn join(&self, container: &str, networks: Vec<NetworkEndpoint>) -> Result<()> {
-            Self::connect_networks(self, container, networks).await
-        }
-
-        #[deprecated = "use `on_container_started`"]
-        pub async fn started(&self) -> Result<()> {
-            Self::on_container_started(self).await
-        }
-
-        #[deprecated = "use `maintain_networks`"]
-        pub async fn keep_clean(&self) {
-            Self::maintain_networks(self).await
-        }
-
-        #[deprecated = "use `remove_all_networks`"]
-        pub async fn leave(&self) -> Result<bool> {
-            Self::remove_all_networks(self).await
+            async fn of(&self, assignment: &Assignment) -> Result<Vec<NetworkEndpoint>>
+                = prepare_for_task;
+            async fn join(&self, container: &str, networks: Vec<NetworkEndpoint>) -> Result<()>
+                = connect_networks;
+            async fn started(&self) -> Result<()> = on_container_started;
+            async fn keep_clean(&self) = maintain_networks;
+            async fn leave(&self) -> Result<bool> = remove_all_networks;
         }
     }
 

@@ -27,7 +27,7 @@ use crate::session::{IdentityClaim, Session, SessionState};
 use crate::store::{Journal, Store};
 use crate::task::{Lease, TaskLoop, TaskStatusTracker, TasksHandle};
 use crate::volumes::{VolumeTransfers, report};
-use crate::{describe, platform, leftovers};
+use crate::{describe, leftovers, platform};
 
 /// Time allowed for killing a container beyond its grace period.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);

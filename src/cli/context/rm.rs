@@ -26,7 +26,10 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     let mut each = BatchOutcome::default();
     for name in &args.names {
         // The swarm knows an imported context by the name in its certificate, not by the local one.
-        let peer = contexts.load(name).ok().and_then(|bundle| bundle.peer());
+        let peer = contexts
+            .load(name)
+            .ok()
+            .and_then(|bundle| bundle.certificate_identity());
         let issued_name = peer.map_or_else(|| name.clone(), |peer| peer.node_id);
         let removed = contexts
             .remove(name, args.force)

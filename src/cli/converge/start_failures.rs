@@ -2,6 +2,7 @@
 //!
 //! Invariant: pure (no I/O), so that tests need no swarm.
 
+use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState};
 
 /// Consecutive failed attempts, all with the same error, that make a task hopeless.
@@ -18,15 +19,16 @@ pub fn start_failure_reason(current: &Task, older: &[&Task]) -> Option<String> {
         return None;
     }
     let is_over = |t: &&&Task| matches!(t.state(), TaskState::Rejected | TaskState::Failed);
-    let errors = older.iter().filter(is_over).take(usize::from(TRIES));
-    let mut errors = errors.map(|task| task_error(task));
-    let last = errors.next().filter(|error| !error.is_empty())?;
-    errors.all(|error| error == last).then(|| {
-        format!(
-            "{} failed to start after {tries} attempts: {last}",
-            current.short_name()
-        )
-    })
+    let mut errors = older.iter().filter(is_over).take(usize::from(TRIES));
+    let last = errors.next().filter(|task| !task_error(task).is_empty())?;
+    // Paths and container names in an error contain the id of its task.
+    let without_id = |task: &Task| task_error(task).replace(task.id(), "");
+    errors
+        .all(|task| without_id(task) == without_id(last))
+        .then(|| {
+            let (name, error) = (current.short_name(), task_error(last));
+            format!("{name} failed to start after {tries} attempts: {error}")
+        })
 }
 
 /// Returns why a slot's last task is not restarted, if it failed. No newer task may be in the slot.
@@ -90,6 +92,17 @@ mod tests {
             start_failure_reason(&after(3, TaskState::Pending), &[]),
             None
         );
+    }
+
+    #[test]
+    fn errors_that_differ_only_in_the_task_id_end_the_wait() {
+        let [one, other] = ["t1", "t2"].map(|id| {
+            let mut task = rejected(&format!("/run/skep/{id}/0 does not exist"));
+            task.meta.get_or_insert_default().id = id.into();
+            task
+        });
+        let reason = start_failure_reason(&after(3, TaskState::Pending), &[&one, &other]);
+        assert!(reason.unwrap().ends_with("/run/skep/t1/0 does not exist"));
     }
 
     #[test]

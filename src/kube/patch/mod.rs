@@ -35,7 +35,7 @@ pub fn json_merge_patch(target: &mut Value, patch: &Value) {
         if change.is_null() {
             fields.remove(name);
         } else {
-            merge(fields.entry(name).or_insert(Value::Null), change);
+            json_merge_patch(fields.entry(name).or_insert(Value::Null), change);
         }
     }
 }

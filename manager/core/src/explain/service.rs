@@ -78,7 +78,7 @@ pub(super) fn summarise_service(
         (count_if(waits_for_dependencies), "for dependencies"),
         (count_if(waits_for_node), "for a node"),
         (count_if(waits_to_restart), "to restart"),
-        (count_if(is_starting), "for their node to start them"),
+        (count_if(is_starting), "to be started"),
     ];
     for (tasks, what) in groups {
         if tasks > 0 {

@@ -7,7 +7,7 @@ use prost::Message;
 use skep_proto::v1::{EngineDescription, GenericResource, NodeDescription, ReportedVolumes};
 use skep_proto::{Error, Result, volumes};
 
-use super::network::attached;
+use super::network::attached::sanitize_container_report;
 use super::{World, check};
 pub use crate::compat::state_description::*;
 
@@ -90,7 +90,7 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
         volumes.volumes.dedup_by(|a, b| a.name == b.name);
     }
     if let Some(attached) = &mut accepted.attached {
-        *attached = attached::sanitize_container_report(world, number, attached);
+        *attached = sanitize_container_report(world, number, attached);
     }
     Ok(accepted)
 }

@@ -12,7 +12,8 @@ use skep_proto::{Code, Error, Result};
 use super::{Context, ExecutedWrite, put, remove as removal};
 use crate::read::filter::FilterTerms;
 use crate::resolve;
-use crate::state::network::{self, AddressRange, NETWORKS_MAX, NetworkUsers, attached};
+use crate::state::network::attached::first_container_on_network;
+use crate::state::network::{self, AddressRange, NETWORKS_MAX, NetworkUsers};
 use crate::state::{SECOND_NS, World, check};
 
 pub(super) fn create(context: &Context<'_>, verb: &CreateNetwork) -> Result<ExecutedWrite> {
@@ -94,8 +95,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
         let hint = "its service is being updated: wait until the task has been replaced";
         return Err(Error::precondition(message).on(about).hint(hint));
     }
-    if let Some((node, container)) = attached::first_container_on_network(context.world, found.id())
-    {
+    if let Some((node, container)) = first_container_on_network(context.world, found.id()) {
         let (container, host) = (&container.name, node.hostname());
         let message = format!("{about} is in use by container {container} on {host}");
         return Err(Error::precondition(message).on(about).hint(format!(
@@ -193,7 +193,7 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<Execu
             || terms.matches_any_label("label!", labels)
             || in_use.contains(network.id())
             || live_task_on_network(context.world, network).is_some()
-            || attached::first_container_on_network(context.world, network.id()).is_some()
+            || first_container_on_network(context.world, network.id()).is_some()
         {
             continue;
         }

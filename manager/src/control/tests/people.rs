@@ -118,7 +118,7 @@ impl Lab {
     }
 
     pub async fn connected(&self, credentials: Credentials) -> ControlClient<Channel> {
-        let trust = Trust::Credentials(credentials);
+        let trust = ClientTlsMode::Credentials(credentials);
         let options = DialOptions::default();
         let channel = dial(&self.addr, &trust, &options).await;
         ControlClient::new(channel.unwrap())

@@ -112,7 +112,7 @@ async fn a_client_that_reads_nothing_does_not_fill_the_memory() {
         .serve_with_incoming(accept(listener, credentials));
     tokio::spawn(served);
 
-    let ann = Trust::Credentials(lab.context("ann", ContextRole::Viewer, ""));
+    let ann = ClientTlsMode::Credentials(lab.context("ann", ContextRole::Viewer, ""));
     let options = DialOptions::default();
     let mut channel = dial(&lab.addr, &ann, &options).await.unwrap();
     let unread = ask(&mut channel).await;

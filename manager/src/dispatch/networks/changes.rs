@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_core::state::World;
-use skep_core::state::network::attached;
+use skep_core::state::network::attached::standalone_containers_on;
 use skep_core::state::service::scaling::connection_hold_timeout_ns;
 use skep_core::state::service::sleep::is_scaling_to_zero;
 use skep_proto::grants::StackOwned;
@@ -171,7 +171,7 @@ impl NetworkChanges {
             }
         }
         let has = |node: Option<&Node>| -> Vec<AttachedContainer> {
-            node.map(|n| attached::standalone_containers_on(n).cloned().collect())
+            node.map(|n| standalone_containers_on(n).cloned().collect())
                 .unwrap_or_default()
         };
         let (old, new) = (has(before), has(after));

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_core::state::World;
-use skep_core::state::network::{DATA_PATH_PORT_DEFAULT, MTU, is_encrypted, attached};
+use skep_core::state::network::attached::{node_address_ranges, standalone_containers_on};
+use skep_core::state::network::{DATA_PATH_PORT_DEFAULT, MTU, is_encrypted};
 use skep_core::state::service::scaling::connection_hold_timeout_ns;
 use skep_core::state::service::sleep::is_scaling_to_zero;
 use skep_proto::grants::StackOwned;
@@ -57,7 +58,7 @@ pub fn required_networks<'a>(
     }
     let through = ingress.is_some_and(|id| ids.contains(id));
     let node = world.node(node_id).into_iter();
-    let containers = node.flat_map(|n| attached::standalone_containers_on(n));
+    let containers = node.flat_map(|n| standalone_containers_on(n));
     let on = containers.map(|container| container.network_id.as_str());
     ids.extend(on.filter(|id| world.network(id).is_some()));
     ids.extend(ingress);
@@ -230,7 +231,7 @@ pub(super) fn all_peer_entries(world: &World) -> Vec<Peer> {
 fn build_network_entry(world: &World, node_id: &str, network: &Network) -> HostNetwork {
     let spec = network.spec.clone().unwrap_or_default();
     let number = world.node(node_id).map_or(0, |node| node.number);
-    let parts = attached::node_address_ranges(network, number);
+    let parts = node_address_ranges(network, number);
     let mtu = spec.options.get(MTU).and_then(|mtu| mtu.parse().ok());
     HostNetwork {
         encrypted: is_encrypted(&spec),
@@ -330,8 +331,8 @@ fn standalone_container_backends(node: &Node, network_id: &str) -> Option<Backen
         ready: true,
         ..Endpoint::default()
     };
-    let here = attached::standalone_containers_on(node)
-        .filter(|container| container.network_id == network_id);
+    let here =
+        standalone_containers_on(node).filter(|container| container.network_id == network_id);
     let endpoints: Vec<Endpoint> = here.map(endpoint).collect();
     let is_there = node.state() != NodeState::Down && !endpoints.is_empty();
     is_there.then(|| Backends {

@@ -10,6 +10,8 @@ mod drain;
 mod fence;
 mod outage;
 mod process_exit;
+#[cfg(test)]
+mod property_tests;
 mod report;
 #[cfg(test)]
 mod tests;

@@ -9,7 +9,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::NetworkAddress;
 
 use crate::state::World;
-use crate::state::network::{has_ingress_port, attached, task_network_ids};
+use crate::state::network::attached::standalone_containers_on;
+use crate::state::network::{has_ingress_port, task_network_ids};
 
 pub(super) fn find_violations(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
@@ -72,7 +73,7 @@ pub(super) fn find_violations(world: &World) -> Vec<String> {
         owned(format!("task {}", task.name()), &task.addresses);
     }
     for node in world.nodes() {
-        for container in attached::standalone_containers_on(node) {
+        for container in standalone_containers_on(node) {
             let address = NetworkAddress {
                 network_id: container.network_id.clone(),
                 addrs: container.addrs.clone(),

@@ -272,5 +272,5 @@ fn a_removed_object_leaves_nothing_and_followers_of_a_snapshot_see_it_go() {
     assert!(world.kube_objects.is_empty());
     assert!(index.kube_objects_by_kind.is_empty() && index.config_by_name.is_empty());
     let changes = world.changes_since(&before);
-    assert!(matches!(changes[..], [Changed::Config(Some(_), None)]));
+    assert!(matches!(changes[..], [ObjectChange::Config(Some(_), None)]));
 }
