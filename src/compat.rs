@@ -287,21 +287,13 @@ mod cli {
 #[cfg(feature = "daemon")]
 pub mod daemon {
     use std::path::PathBuf;
-    use std::sync::Arc;
 
-    use crate::daemon::{Host, Settings};
+    use crate::daemon::Settings;
 
     skep_proto::renamed! { fn small_pages() = crate::daemon::disable_huge_pages; }
 
     impl Settings {
         skep_proto::renamed! { fn files_dir(&self) -> PathBuf = task_files_dir; }
-    }
-
-    impl Host {
-        #[deprecated = "use `resume_saved_node`"]
-        pub async fn resume(self: &Arc<Self>) {
-            Self::resume_saved_node(self).await
-        }
     }
 }
 
