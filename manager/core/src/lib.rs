@@ -10,7 +10,8 @@
 //! - [`level`]: which fields managers of different versions may use together.
 //! - [`read`]: answers reads; [`resolve`] finds an object, [`redact`] removes secrets.
 //!
-//! [`state::Changed`] and the planner's `Reason` and `Because` gain variants as the protocol grows.
+//! [`state::ObjectChange`] and the planner's `DecisionReason` and `TaskActionCause`
+//! gain variants as the protocol grows.
 //! Match them with a wildcard arm, like the enums of `skep_proto`.
 //!
 //! Invariant: no clock, no I/O, no async, no randomness of its own.

@@ -199,8 +199,7 @@ pub(super) fn node_problem(node: &Node, now: Nanos) -> Option<Problem> {
 
 /// Explains when a worker that is down is removed, or why it is not.
 pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<String> {
-    let cluster = world.cluster();
-    let limit = node_removal_timeout(cluster.and_then(|cluster| cluster.spec.as_ref()));
+    let limit = node_removal_timeout(world.cluster_spec());
     let Some(limit) = limit.filter(|_| is_down_worker(node)) else {
         return Vec::new();
     };

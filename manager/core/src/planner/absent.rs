@@ -70,7 +70,7 @@ impl Planner {
         self.dirty.cancel_timer(&TimerTarget::Absent);
         let now = draft.now;
         let (Some(limit), Some(cluster)) = (
-            node_removal_timeout(draft.cluster_spec()),
+            node_removal_timeout(draft.world.cluster_spec()),
             draft.world.cluster(),
         ) else {
             return;

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use prost::Message;
 use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Change, ClusterSpec, Kind, Service, Task, TaskPatch, change};
+use skep_proto::v1::{Change, Kind, Service, Task, TaskPatch, change};
 
 use super::read_cache::ReadCache;
 use super::task_records;
 use super::{CHANGES_MAX, DecisionReason};
-use crate::state::change::{put, remove};
+use crate::state::change::{assign_unless_empty, put, remove};
 use crate::state::{
     AppliedTransaction, Id, IdMap, Nanos, ObjectChange, SERVICE_BYTES_MAX, Seed, SlotKey, World,
 };
@@ -248,11 +248,6 @@ impl PlanDraft {
         applied
     }
 
-    /// Returns the cluster's spec with the planned changes.
-    pub fn cluster_spec(&self) -> Option<&ClusterSpec> {
-        self.world.cluster().and_then(|c| c.spec.as_ref())
-    }
-
     /// Returns the service with the planned changes.
     pub fn service(&self, id: &str) -> Option<Arc<Service>> {
         let service = self.recent.borrow_mut().service(&self.world, id);
@@ -292,19 +287,11 @@ fn merge_patches(earlier: &mut TaskPatch, later: TaskPatch) {
     }
     earlier.start_at_ns = start_at_ns.or(earlier.start_at_ns);
     earlier.reservations = reservations.or(earlier.reservations);
-    if !host_ports.is_empty() {
-        earlier.host_ports = host_ports;
-    }
-    if !generic.is_empty() {
-        earlier.generic = generic;
-    }
+    assign_unless_empty(&mut earlier.host_ports, &host_ports);
+    assign_unless_empty(&mut earlier.generic, &generic);
     earlier.priority = priority.or(earlier.priority);
-    if !addresses.is_empty() {
-        earlier.addresses = addresses;
-    }
-    if !volumes.is_empty() {
-        earlier.volumes = volumes;
-    }
+    assign_unless_empty(&mut earlier.addresses, &addresses);
+    assign_unless_empty(&mut earlier.volumes, &volumes);
     earlier.fence_after_ns = fence_after_ns.or(earlier.fence_after_ns);
 }
 

@@ -5,7 +5,7 @@
 //! - [`Planner::decide`] turns the marks into changes. Start reading at `steps`, which lists what it
 //!   does in order; `orchestrate` lists the steps for one service, and `slot` those for one slot.
 //!   Each works on the state as the one before left it, so one decision is complete.
-//! - [`foresee`] simulates a change.
+//! - [`simulate_changes`] simulates a change.
 //!
 //! The steps share modules that only answer questions, such as `fit`, `task_records`, `settings`,
 //! `restart_policy` and `template_choice`. [`crate::explain`] asks them too.

@@ -40,6 +40,6 @@ pub(in crate::planner) fn rebalance_settings(cluster: Option<&Cluster>) -> Optio
 
 /// Whether the swarm places tasks without regard to plain volumes, as Docker Swarm does.
 pub(crate) fn ignores_volume_locality(world: &World) -> bool {
-    let spec = world.cluster().and_then(|cluster| cluster.spec.as_ref());
+    let spec = world.cluster_spec();
     spec.is_some_and(|spec| spec.ignore_volumes)
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Meta, Node, Service, Task, TaskPatch, TaskState};
+use skep_proto::v1::{Node, Service, Task, TaskPatch, TaskState};
 
 use super::depart::{defers_replacement, eviction_reason, uses_start_first};
 use super::dirty::TimerTarget;
@@ -14,6 +14,7 @@ use super::lookup::{is_active_node, is_down_or_gone, node_down_time};
 use super::order::PENDING;
 use super::task_records::{NewTask, new_task_status, occupies_slot};
 use super::{DecisionReason, Planner, TaskActionCause, hold, volumes};
+use crate::state::change::new_meta;
 use crate::state::{Nanos, SECOND_NS, SlotKey};
 
 /// Time after which the tasks of a node that stays down count as lost.
@@ -171,10 +172,7 @@ impl Planner {
         new: NewTask,
     ) {
         let mut task = Task {
-            meta: Some(Meta {
-                id: draft.new_task_id(),
-                ..Meta::default()
-            }),
+            meta: Some(new_meta(draft.new_task_id())),
             service_id: key.service_id.to_string(),
             service_name: service.name().to_owned(),
             slot: key.slot,

@@ -35,7 +35,7 @@ struct SlotSummary {
 }
 
 impl SlotSummary {
-    /// Returns the slot's membership in the sets of [`SlotIndex`], in the order of `recount`.
+    /// Returns the slot's membership in the sets of [`SlotIndex`], in the order of `reindex_slot`.
     fn index_set_flags(&self) -> [bool; 5] {
         [
             self.turn == SlotUpdateState::Outdated,
@@ -95,8 +95,7 @@ pub(super) type SlotIndexes = IdMap<SlotIndex>;
 impl SlotIndex {
     /// Returns the numbers of the slots that count as replicas, in order.
     pub fn occupied_slot_numbers(&self) -> impl Iterator<Item = u64> {
-        let occupied = self.summaries.iter().filter(|(_, s)| s.occupied);
-        occupied.map(|((slot, _), _)| *slot)
+        self.occupied_slots().map(|(slot, _)| *slot)
     }
 
     /// Iterates over these slots, with their node for a global service.

@@ -66,22 +66,12 @@ pub fn list(
             FilterTerms::new(&request.filters, &[])?;
             vec![view.to_response_object((**require_cluster(world)?).clone())]
         }
-        Kind::Node => filter_nodes(world, request)?
-            .map(|n| view.to_response_object((**n).clone()))
+        Kind::Node => to_response_objects(view, filter_nodes(world, request)?),
+        Kind::Service if request.brief => filter_services(world, request)?
+            .map(|s| view.to_response_object(to_service_summary(s)))
             .collect(),
-        Kind::Service => filter_services(world, request)?
-            .map(|s| {
-                if request.brief {
-                    view.to_response_object(to_service_summary(s))
-                } else {
-                    view.to_response_object((**s).clone())
-                }
-            })
-            .collect(),
-        Kind::Task => filter_tasks(world, view, request)?
-            .into_iter()
-            .map(|t| view.to_response_object((**t).clone()))
-            .collect(),
+        Kind::Service => to_response_objects(view, filter_services(world, request)?),
+        Kind::Task => to_response_objects(view, filter_tasks(world, view, request)?),
         Kind::Secret => {
             let terms = FilterTerms::new(&request.filters, FILE_FILTERS)?;
             let secrets = world
@@ -96,16 +86,10 @@ pub fn list(
             secrets.map(Object::from).collect()
         }
         Kind::Config => list_configs(world, request)?,
-        Kind::Network => filter_networks(world, request)?
-            .into_iter()
-            .map(|n| view.to_response_object((**n).clone()))
-            .collect(),
+        Kind::Network => to_response_objects(view, filter_networks(world, request)?),
         Kind::Volume => {
             FilterTerms::new(&request.filters, &[])?;
-            let volumes = world.volumes();
-            volumes
-                .map(|v| view.to_response_object((**v).clone()))
-                .collect()
+            to_response_objects(view, world.volumes())
         }
         Kind::Unspecified => return Err(invalid_kind_error()),
     };
@@ -113,6 +97,14 @@ pub fn list(
         objects,
         version: world.version(),
     })
+}
+
+fn to_response_objects<'a, T: Clone + Into<Object> + 'a>(
+    view: &LiveManagerStatus,
+    objects: impl IntoIterator<Item = &'a Arc<T>>,
+) -> Vec<Object> {
+    let copies = objects.into_iter().map(|object| T::clone(object));
+    copies.map(|copy| view.to_response_object(copy)).collect()
 }
 
 fn invalid_kind_error() -> Error {

@@ -166,7 +166,7 @@ impl ProposedSpec<'_> {
     }
 
     fn check_logging(&self) -> Result<()> {
-        let settings = self.world.cluster().and_then(|c| c.spec.as_ref());
+        let settings = self.world.cluster_spec();
         let default = settings.and_then(|settings| settings.log_driver.as_ref());
         let known = [default, self.old.and_then(log_driver)];
         let Some(driver) = log_driver(self.spec) else {

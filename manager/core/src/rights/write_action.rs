@@ -213,7 +213,7 @@ fn describe_cluster_update(world: &World, verb: &UpdateCluster) -> (ContextRole,
     let Some(new) = verb.spec.as_ref().map(cluster::canonical_cluster_spec) else {
         return (Operator, "swarm update");
     };
-    let old = world.cluster().and_then(|found| found.spec.as_ref());
+    let old = world.cluster_spec();
     let old = cluster::canonical_cluster_spec(&old.cloned().unwrap_or_default());
     if new.autolock != old.autolock {
         return (Administrator, "swarm update --autolock");

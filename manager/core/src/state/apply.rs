@@ -10,6 +10,7 @@ use skep_proto::v1::{
 };
 
 use super::World;
+use super::change::assign_unless_empty;
 use super::id::Id;
 use super::table::TableRow;
 
@@ -319,13 +320,6 @@ impl World {
 fn assign_if_some<T>(field: &mut T, value: Option<T>) {
     if let Some(value) = value {
         *field = value;
-    }
-}
-
-/// Sets a repeated field, if a patch has values for it.
-fn assign_unless_empty<T: Clone>(field: &mut Vec<T>, values: &[T]) {
-    if !values.is_empty() {
-        *field = values.to_vec();
     }
 }
 

@@ -207,7 +207,7 @@ pub fn record_backup_outcome(
     });
 }
 
-/// Records an outcome in a status, as [`record`] does. `next` returns the first due time after
+/// Records an outcome in a status, as [`record_backup_outcome`] does. `next` returns the first due time after
 /// another time.
 pub fn record_outcome_in_status(
     status: &mut BackupStatus,

@@ -1,6 +1,16 @@
 //! Changes of the World, as a transaction has them.
 
-use skep_proto::v1::{Change, Kind, NodePatch, Object, Removal, TaskPatch, TaskState, change};
+use skep_proto::v1::{
+    Change, Kind, Meta, NodePatch, Object, Removal, TaskPatch, TaskState, change,
+};
+
+/// Returns the metadata of a new object. The rest is filled in when the object is stored.
+pub(crate) fn new_meta(id: String) -> Meta {
+    Meta {
+        id,
+        ..Meta::default()
+    }
+}
 
 pub(crate) fn put(object: impl Into<Object>) -> Change {
     Change {
@@ -36,4 +46,11 @@ pub(crate) fn request_task_removal(id: &str) -> Change {
         desired: Some(TaskState::Remove.into()),
         ..TaskPatch::default()
     })
+}
+
+/// Sets a repeated field, if a patch has values for it.
+pub(crate) fn assign_unless_empty<T: Clone>(field: &mut Vec<T>, values: &[T]) {
+    if !values.is_empty() {
+        *field = values.to_vec();
+    }
 }

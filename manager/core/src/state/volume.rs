@@ -5,10 +5,11 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    ContainerStatus, Meta, Node, NodeDescription, NodeState, Service, SwarmVolume, Task, TaskState,
+    ContainerStatus, Node, NodeDescription, NodeState, Service, SwarmVolume, Task, TaskState,
     VolumeCopy, VolumeKind, volume_copy::State, volume_move::Stage,
 };
 
+use super::change::new_meta;
 use super::service::{current_volumes, is_tracked_volume};
 use super::{Id, World};
 use crate::resolve::node_name;
@@ -19,10 +20,7 @@ const LEVEL: u32 = 3;
 /// Returns the record of a volume of which nothing is known yet.
 pub(crate) fn new_volume(name: &str) -> SwarmVolume {
     SwarmVolume {
-        meta: Some(Meta {
-            id: name.to_owned(),
-            ..Meta::default()
-        }),
+        meta: Some(new_meta(name.to_owned())),
         name: name.to_owned(),
         ..SwarmVolume::default()
     }

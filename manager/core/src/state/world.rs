@@ -6,7 +6,8 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use skep_proto::kube::label_form;
 use skep_proto::v1::{
-    Cluster, Config, KubeObject, Network, Node, Object, Outcome, Secret, Service, SwarmVolume, Task,
+    Cluster, ClusterSpec, Config, KubeObject, Network, Node, Object, Outcome, Secret, Service,
+    SwarmVolume, Task,
 };
 
 use super::apply::ObjectChange;
@@ -54,9 +55,14 @@ impl World {
         self.cluster.as_ref()
     }
 
+    /// Returns the swarm's settings, once it has been founded.
+    pub(crate) fn cluster_spec(&self) -> Option<&ClusterSpec> {
+        self.cluster()?.spec.as_ref()
+    }
+
     /// Returns the UDP port for overlay traffic between hosts.
     pub(crate) fn data_path_port(&self) -> u32 {
-        let spec = self.cluster().and_then(|c| c.spec.as_ref());
+        let spec = self.cluster_spec();
         let port = spec.map(|s| s.data_path_port).filter(|port| *port != 0);
         port.unwrap_or(DATA_PATH_PORT_DEFAULT)
     }
@@ -315,7 +321,7 @@ impl World {
         self.outcomes.get(request_id).map(|(_, outcome)| outcome)
     }
 
-    /// Iterates over all objects in their [stored form](Self::stored_form), ordered by table and id.
+    /// Iterates over all objects in their [stored form](Self::to_storage_format), ordered by table and id.
     pub fn objects(&self) -> impl Iterator<Item = Object> + '_ {
         fn cloned_objects<T: Clone + Into<Object>>(
             table: &OrdMap<Id, Arc<T>>,

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::{
-    Change, Meta, NetworkAddress, SwarmVolume, Task, TaskPatch, TaskPlace, TaskReport, TaskState,
+    Change, NetworkAddress, SwarmVolume, Task, TaskPatch, TaskPlace, TaskReport, TaskState,
     TaskStatus,
 };
 
 use super::session::sanitize_status;
-use super::{Context, patch_task, put};
+use super::{Context, new_meta, patch_task, put};
 use crate::planner::task_records::{slot_key, slot_key_on_node};
 use crate::state::World;
 use crate::state::volume::make_copy_current;
@@ -50,10 +50,7 @@ pub(super) fn adopt_tasks(
             changes.push(replaced);
         }
         let task = put(Task {
-            meta: Some(Meta {
-                id: report.task_id.clone(),
-                ..Meta::default()
-            }),
+            meta: Some(new_meta(report.task_id.clone())),
             node_id: node_id.to_owned(),
             desired: before.target_state().into(),
             status: Some(TaskStatus {

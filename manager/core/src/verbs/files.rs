@@ -11,13 +11,13 @@ use skep_proto::grants::{grant_name, stack_from_config_labels, stack_from_labels
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Change, Config, CreateFile, FileSpec, Kind, Meta, Object, PruneFiles, RemoveFile, Secret,
-    Service, UpdateFile,
+    Change, Config, CreateFile, FileSpec, Kind, Object, PruneFiles, RemoveFile, Secret, Service,
+    UpdateFile,
 };
 use skep_proto::{Code, Error, Result};
 
 use super::update_service::replace_spec;
-use super::{Context, ExecutedWrite, check_version, put, references, remove as removal};
+use super::{Context, ExecutedWrite, check_version, new_meta, put, references, remove as removal};
 use crate::resolve;
 use crate::state::check;
 use crate::state::file::{self, File};
@@ -306,10 +306,7 @@ fn revision_number(context: &Context<'_>, kind: Kind, id: &str) -> u64 {
 }
 
 fn build_secret_or_config(kind: Kind, id: &str, spec: FileSpec, revision: u64) -> Object {
-    let meta = Some(Meta {
-        id: id.to_owned(),
-        ..Meta::default()
-    });
+    let meta = Some(new_meta(id.to_owned()));
     let (spec, superseded_by) = (Some(spec), String::new());
     match kind {
         Kind::Secret => Secret {

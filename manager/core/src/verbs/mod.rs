@@ -44,7 +44,7 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Change, Kind, Object, Transaction, WriteRequest, WriteResponse};
 use skep_proto::{Error, Result};
 
-pub(crate) use crate::state::change::{patch_node, patch_task, put, remove};
+pub(crate) use crate::state::change::{new_meta, patch_node, patch_task, put, remove};
 pub use restore::{restored_world, was_manager};
 
 pub use crate::compat::verbs::*;

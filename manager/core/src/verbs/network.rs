@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Change, Cluster, CreateNetwork, Kind, Meta, Network, NetworkSpec, Node, PruneNetworks,
-    RemoveNetwork, Task,
+    Change, Cluster, CreateNetwork, Kind, Network, NetworkSpec, Node, PruneNetworks, RemoveNetwork,
+    Task,
 };
 use skep_proto::{Code, Error, Result};
 
-use super::{Context, ExecutedWrite, put, remove as removal};
+use super::{Context, ExecutedWrite, new_meta, put, remove as removal};
 use crate::read::filter::FilterTerms;
 use crate::resolve;
 use crate::state::network::attached::first_container_on_network;
@@ -67,10 +67,7 @@ fn build_network(context: &Context<'_>, world: &World, spec: &NetworkSpec) -> Re
         return Err(Error::internal(message).hint("try again"));
     }
     Ok(Network {
-        meta: Some(Meta {
-            id,
-            ..Meta::default()
-        }),
+        meta: Some(new_meta(id)),
         subnets: network::allocate_subnets(world, spec)?,
         spec: Some(network::canonical_network_spec(spec)),
         removed: false,

@@ -2,10 +2,12 @@
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::service_spec::Mode;
-use skep_proto::v1::{CreateService, Kind, Meta, RemoveService, Service, ServiceSpec};
+use skep_proto::v1::{CreateService, Kind, RemoveService, Service, ServiceSpec};
 use skep_proto::{Code, Error, Result};
 
-use super::{Context, ExecutedWrite, mounts, put, references, remove as removal, template};
+use super::{
+    Context, ExecutedWrite, mounts, new_meta, put, references, remove as removal, template,
+};
 use crate::explain::volume_backups::{backup_limit_warning, missing_destination_warning};
 use crate::planner::fit::constraint::{Constraint, KEYS};
 use crate::resolve;
@@ -46,10 +48,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
         return Err(Error::internal(message).hint("try again"));
     }
     let mut new = Service {
-        meta: Some(Meta {
-            id: id.clone(),
-            ..Meta::default()
-        }),
+        meta: Some(new_meta(id.clone())),
         ..Service::default()
     };
     template::set_initial_template(context, &mut new, &spec);

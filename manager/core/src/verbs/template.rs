@@ -83,8 +83,7 @@ fn with_log_driver(task: Option<&TaskSpec>, default: Option<LogDriver>) -> Optio
 }
 
 fn default_log_driver(context: &Context<'_>) -> Option<LogDriver> {
-    let cluster = context.world.cluster()?;
-    cluster.spec.as_ref()?.log_driver.clone()
+    context.world.cluster_spec()?.log_driver.clone()
 }
 
 fn new_template(version: u64, task: Option<TaskSpec>, spec: &ServiceSpec) -> Template {

@@ -74,7 +74,7 @@ pub(crate) struct ClusterUsage {
     failures: BTreeMap<(Id, u64), FailureTimesByNode>,
     /// Nodes where resources were freed since the scheduler last took this set.
     pub freed: BTreeSet<usize>,
-    /// Nodes whose number of live tasks changed since the last `Nodes::refresh`.
+    /// Nodes whose number of live tasks changed since the last `NodeIndex::sort_by_task_count`.
     pub(crate) touched: Vec<usize>,
     /// Services whose tasks came or went since the scheduler last
     /// took this set; recorded only while `watch_services` is set.

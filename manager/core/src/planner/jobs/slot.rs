@@ -125,7 +125,7 @@ impl Planner {
         }
         let mut new = NewTask::for_run(service, iteration);
         match tasks.last() {
-            // For a replicated job, `fill_run` decides in which slots a job run begins.
+            // For a replicated job, `create_run_tasks` decides in which slots a job run begins.
             None if key.slot != 0 => return,
             None => {}
             Some(last) if !may_retry(service, last, draft.now) => return,

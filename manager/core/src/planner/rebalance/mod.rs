@@ -1,5 +1,5 @@
 //! Rebalancing: finds the fewest moves that bring a service's tasks to where they would be placed
-//! today. [`moves`] is a pure function of the replicated state. The tasks that it returns are
+//! today. [`plan_moves`] is a pure function of the replicated state. The tasks that it returns are
 //! marked by the operator's command and, if automatic rebalancing is on, by the `controller`. A
 //! marked task runs until its successor does (`super::depart`); if the scheduler finds no better
 //! node, the mark is cleared.
@@ -48,7 +48,7 @@ pub fn rebalance_blocker(world: &World, service: &Service) -> Option<String> {
     let spec = service.spec.as_ref()?;
     let own = current_placement(service).map(|p| p.strategy());
     let own = own.filter(|own| *own != PlacementStrategy::Unspecified);
-    let of_cluster = world.cluster().and_then(|c| c.spec.as_ref());
+    let of_cluster = world.cluster_spec();
     let strategy = own.or(of_cluster.map(|s| s.strategy()));
     let why = if spec.is_global() {
         "the service is global: each node has its own task"
@@ -69,7 +69,7 @@ pub fn rebalance_blocker(world: &World, service: &Service) -> Option<String> {
 }
 
 /// Returns moves for the tasks of `service` that should be on other nodes, at most `most` of
-/// them; 0 means as many as needed, up to [`MOVES_MAX`]. Empty when there is an [`obstacle`].
+/// them; 0 means as many as needed, up to [`MOVES_MAX`]. Empty when there is a [`rebalance_blocker`].
 pub fn plan_moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<TaskMove> {
     if rebalance_blocker(world, service).is_some() {
         return Vec::new();

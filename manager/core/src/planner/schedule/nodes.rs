@@ -179,7 +179,7 @@ impl NodeIndex {
         }
     }
 
-    /// Builds or updates the node class for these requirements, to be read with [`Self::node_class`].
+    /// Builds or updates the node class for these requirements, to be read with [`Self::cached_eligible_nodes`].
     pub fn cache_eligible_nodes(&mut self, wants: &TaskRequirements) -> PlacementRulesKey {
         let key = placement_rules_key(wants);
         if self.classes.len() >= CLASSES_MAX && !self.classes.contains_key(&key) {
@@ -202,7 +202,7 @@ impl NodeIndex {
         key
     }
 
-    /// Returns a node class that [`Self::prepare_node_class`] has built.
+    /// Returns a node class that [`Self::cache_eligible_nodes`] has built.
     pub fn cached_eligible_nodes(&self, key: &PlacementRulesKey) -> Option<&EligibleNodes> {
         self.classes.get(key)
     }

@@ -174,7 +174,8 @@ impl Planner {
         let look = PlacementPass {
             key,
             only,
-            binpack: effective_strategy(draft.cluster_spec(), wants) == PlacementStrategy::Binpack,
+            binpack: effective_strategy(draft.world.cluster_spec(), wants)
+                == PlacementStrategy::Binpack,
             tasks,
             ties,
         };

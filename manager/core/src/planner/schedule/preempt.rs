@@ -28,7 +28,7 @@ pub(in crate::planner) struct NodeReservation {
 pub(in crate::planner) type NodeReservations = BTreeMap<usize, NodeReservation>;
 
 impl Planner {
-    /// Withdraws the node reservations of `owner`. Returns their nodes for `release_nodes`, which frees
+    /// Withdraws the node reservations of `owner`. Returns their nodes for `release_reserved_nodes`, which frees
     /// those that were not reserved again.
     pub(super) fn withdraw_reservations(&mut self, owner: &ReservationOwner) -> Vec<usize> {
         let own = self.reservations.extract_if(.., |_, p| p.owner == *owner);
@@ -186,5 +186,5 @@ impl Planner {
 
 /// Whether the operator has turned preemption on.
 pub(super) fn is_preemption_enabled(draft: &PlanDraft) -> bool {
-    draft.cluster_spec().is_some_and(|c| c.preemption)
+    draft.world.cluster_spec().is_some_and(|c| c.preemption)
 }

@@ -7,7 +7,7 @@ use skep_proto::v1::TaskState;
 use crate::state::{SlotKey, World};
 
 pub(super) fn find_violations(world: &World) -> Vec<String> {
-    let spec = world.cluster().and_then(|c| c.spec.as_ref());
+    let spec = world.cluster_spec();
     let limit = spec.and_then(|s| s.task_history_limit).unwrap_or(5);
     let Ok(limit) = usize::try_from(limit) else {
         return Vec::new();

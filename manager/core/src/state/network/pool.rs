@@ -66,7 +66,7 @@ pub fn validate_pools(spec: &ClusterSpec) -> Result<()> {
 /// Returns the first free subnet of the swarm's pools. Avoids the ranges around known hosts
 /// as long as others are free, because more hosts may join there.
 pub fn free_subnet(world: &World) -> Result<Subnet> {
-    let spec = world.cluster().and_then(|c| c.spec.as_ref());
+    let spec = world.cluster_spec();
     let pools: Vec<Ipv4Net> = match spec.map(|s| s.address_pools.as_slice()) {
         None | Some([]) => ADDRESS_POOL_DEFAULT.parse().into_iter().collect(),
         Some(pools) => pools.iter().filter_map(|pool| pool.parse().ok()).collect(),

@@ -1,5 +1,6 @@
 //! Rules for services: validation of specs ([`validate`]), their canonical form
-//! ([`canonical`]), and which changes need new tasks ([`replaces_tasks`]). All APIs use
+//! ([`canonical_service_spec`]), and which changes need new tasks
+//! ([`requires_task_replacement`]). All APIs use
 //! these.
 
 pub mod addresses;
