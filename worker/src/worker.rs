@@ -137,7 +137,7 @@ impl Worker {
         Self::start_with_description(config, runtime, watch::Sender::default()).await
     }
 
-    /// Starts like [`Self::start_on`]. The caller keeps the port for other nodes and the volumes in
+    /// Starts like [`Self::start_with_runtime`]. The caller keeps the port for other nodes and the volumes in
     /// `description` up to date.
     pub async fn start_with_description<R: Runtime>(
         config: WorkerConfig,

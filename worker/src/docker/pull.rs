@@ -2,6 +2,7 @@
 //! percent, and a pull that stalls is aborted.
 
 use std::collections::HashMap;
+use std::mem::replace;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +11,12 @@ use bollard::auth::DockerCredentials;
 use bollard::models::CreateImageInfo;
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::StreamExt;
-use parking_lot::Mutex;
 use skep_proto::registry;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::engine::{Client, parse_credentials};
-use crate::publish::send_if_changed;
+use crate::images::in_flight::{InFlightTransfers, Progress, wait_for_result};
 use crate::runtime::{PullProgressCallback, Result, RuntimeError};
 
 /// Longest time without progress, unless the pull waits for the engine's other downloads.
@@ -24,27 +24,20 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 /// Maximum duration of a pull, whatever its progress.
 const PULL_MAX: Duration = Duration::from_secs(3600);
 
-#[derive(Debug, Clone, PartialEq)]
-enum PullState {
-    Under(String),
-    Done(Result<()>),
-}
-
-type PullKey = (String, String);
-
 /// Pulls in progress.
 #[derive(Debug, Default, Clone)]
 pub struct ActivePulls {
     /// Docker's configuration with this host's own registry credentials.
     own: Option<PathBuf>,
-    under_way: Arc<Mutex<HashMap<PullKey, Arc<watch::Sender<PullState>>>>>,
+    /// Keyed by image name and credentials.
+    under_way: InFlightTransfers<(String, String)>,
 }
 
 impl ActivePulls {
     /// Starts without pulls. The registry credentials in Docker's configuration at `own` are the
     /// fallback.
     pub fn new(own: Option<PathBuf>) -> Self {
-        let under_way = Arc::default();
+        let under_way = InFlightTransfers::default();
         Self { own, under_way }
     }
 
@@ -59,69 +52,13 @@ impl ActivePulls {
         progress: PullProgressCallback,
     ) -> Result<()> {
         let credentials = parse_credentials(auth)?;
-        let mut state = self.join_or_start(client, image, auth, credentials);
-        loop {
-            let now = state.borrow_and_update().clone();
-            match now {
-                PullState::Done(result) => return result,
-                PullState::Under(text) => progress(text),
-            }
-            if state.changed().await.is_err() {
-                return Err(RuntimeError::Unavailable(format!(
-                    "the pull of image {image} was interrupted"
-                )));
-            }
-        }
-    }
-
-    fn join_or_start(
-        &self,
-        client: &Arc<Client>,
-        image: &str,
-        auth: &str,
-        credentials: Option<DockerCredentials>,
-    ) -> watch::Receiver<PullState> {
         let key = (image.to_owned(), auth.to_owned());
-        let mut under_way = self.under_way.lock();
-        if let Some(sender) = under_way.get(&key) {
-            return sender.subscribe();
-        }
-        let (sender, receiver) = watch::channel(PullState::Under(format!("pulling {image}")));
-        let sender = Arc::new(sender);
-        under_way.insert(key.clone(), sender.clone());
-        let (pulls, client, own) = (self.clone(), client.clone(), self.own.clone());
-        tokio::spawn(async move {
-            let run =
-                pull_with_fallback_auth(&client, &key.0, credentials, own.as_deref(), &sender);
-            tokio::pin!(run);
-            loop {
-                tokio::select! {
-                    result = &mut run => {
-                        pulls.remove_pull(&key, false);
-                        sender.send_replace(PullState::Done(result));
-                        return;
-                    }
-                    () = sender.closed() => {
-                        // Another task may have started to wait for the pull in the meantime.
-                        if pulls.remove_pull(&key, true) {
-                            return;
-                        }
-                    }
-                }
-            }
+        let (client, name, own) = (client.clone(), image.to_owned(), self.own.clone());
+        let pull = self.under_way.join_or_start(&key, |state| async move {
+            pull_with_fallback_auth(&client, &name, credentials, own.as_deref(), &state).await
         });
-        receiver
-    }
-
-    /// Forgets a pull and returns `true`; with `if_unwanted`, only if nobody waits for it.
-    fn remove_pull(&self, key: &PullKey, if_unwanted: bool) -> bool {
-        let mut under_way = self.under_way.lock();
-        let wanted = under_way.get(key).is_some_and(|s| s.receiver_count() > 0);
-        if if_unwanted && wanted {
-            return false;
-        }
-        under_way.remove(key);
-        true
+        let tell = move |now: &Progress| progress(format!("pulling {image}{}", now.detail));
+        wait_for_result(pull, tell).await
     }
 }
 
@@ -132,7 +69,7 @@ async fn pull_with_fallback_auth(
     image: &str,
     credentials: Option<DockerCredentials>,
     own: Option<&Path>,
-    state: &watch::Sender<PullState>,
+    state: &watch::Sender<Progress>,
 ) -> Result<()> {
     let first = pull_once(client, image, credentials, state).await;
     let (Err(RuntimeError::Refused(why)), Some(path)) = (&first, own) else {
@@ -171,7 +108,7 @@ async fn pull_once(
     client: &Client,
     image: &str,
     credentials: Option<DockerCredentials>,
-    state: &watch::Sender<PullState>,
+    state: &watch::Sender<Progress>,
 ) -> Result<()> {
     let docker = client.docker().await?;
     let options = CreateImageOptionsBuilder::default()
@@ -200,14 +137,12 @@ async fn pull_once(
                 if layers.apply_update(info) {
                     moved_at = Instant::now();
                 }
-                let text = match layers.percent() {
-                    _ if layers.is_queued() => {
-                        format!("pulling {image}: waiting for the engine's other downloads")
-                    }
-                    Some(percent) => format!("pulling {image}: {percent} %"),
-                    None => format!("pulling {image}"),
+                let detail = match layers.percent() {
+                    _ if layers.is_queued() => ": waiting for the engine's other downloads".into(),
+                    Some(percent) => format!(": {percent} %"),
+                    None => String::new(),
                 };
-                send_if_changed(state, PullState::Under(text));
+                state.send_if_modified(|now| replace(&mut now.detail, detail) != now.detail);
             }
             Ok(Some(Err(error))) => {
                 return Err(match client.convert_error(error) {

@@ -75,7 +75,7 @@ impl CertificateStore {
     }
 
     /// Forgets the wrapping keys, after the node has left its swarm. The next private key is saved
-    /// as plaintext unless [`Self::wrap_with`] sets a new one.
+    /// as plaintext unless [`Self::set_wrapping_key`] sets a new one.
     pub fn clear_wrapping_keys(&self) {
         *self.wrap.lock() = KeyWrapState::default();
     }

@@ -1,4 +1,4 @@
-//! Deduplicates concurrent fetches and exports of one image.
+//! Deduplicates concurrent pulls, fetches and exports of one image.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::digest::Digest;
 use crate::runtime::{Result, RuntimeError};
 
-/// Progress of an image's fetch or export.
+/// Progress of an image's transfer: a pull, a fetch or an export.
 #[derive(Debug, Clone, Default)]
 pub struct Progress {
     /// Bytes received of the layers that this host lacks.
@@ -18,25 +18,33 @@ pub struct Progress {
     pub total_bytes: u64,
     /// Whether the layers are known, and those to be downloaded are registered in the spool.
     pub began: bool,
-    /// Result of the fetch or export, once it has ended.
+    /// What a pull appends to its status message, such as `: 40 %`.
+    pub detail: String,
+    /// Result of the transfer, once it has ended.
     pub end: Option<Result<()>>,
 }
 
 type Sender = Arc<watch::Sender<Progress>>;
 
-/// Fetches or exports in progress, by image.
-#[derive(Debug, Default, Clone)]
-pub struct InFlightTransfers(Arc<Mutex<BTreeMap<Digest, Sender>>>);
+/// Transfers in progress, by image.
+#[derive(Debug, Clone)]
+pub struct InFlightTransfers<K = Digest>(Arc<Mutex<BTreeMap<K, Sender>>>);
 
-impl InFlightTransfers {
-    /// Subscribes to the fetch or export of this image, if one is in progress.
-    pub fn subscribe(&self, id: &Digest) -> Option<watch::Receiver<Progress>> {
+impl<K> Default for InFlightTransfers<K> {
+    fn default() -> Self {
+        Self(Arc::default())
+    }
+}
+
+impl<K: Ord + Clone + Send + Sync + 'static> InFlightTransfers<K> {
+    /// Subscribes to the transfer of this image, if one is in progress.
+    pub fn subscribe(&self, id: &K) -> Option<watch::Receiver<Progress>> {
         self.0.lock().get(id).map(|sender| sender.subscribe())
     }
 
-    /// Subscribes to the fetch or export of this image; `start` begins one if none is in progress.
+    /// Subscribes to the transfer of this image; `start` begins one if none is in progress.
     /// It is cancelled when the last subscriber is gone.
-    pub fn join_or_start<F, Fut>(&self, id: &Digest, start: F) -> watch::Receiver<Progress>
+    pub fn join_or_start<F, Fut>(&self, id: &K, start: F) -> watch::Receiver<Progress>
     where
         F: FnOnce(Sender) -> Fut,
         Fut: Future<Output = Result<()>> + Send + 'static,
@@ -52,10 +60,11 @@ impl InFlightTransfers {
         let work = start(sender.clone());
         let (flights, id) = (self.clone(), id.clone());
         tokio::spawn(async move {
-            let _landing = InFlightGuard {
+            let mut landing = InFlightGuard {
                 flights: flights.clone(),
                 id: id.clone(),
                 sender: sender.clone(),
+                end: None,
             };
             tokio::pin!(work);
             let end = loop {
@@ -71,20 +80,22 @@ impl InFlightTransfers {
                     }
                 }
             };
-            sender.send_modify(|progress| progress.end = Some(end));
+            landing.end.replace(end);
         });
         receiver
     }
 }
 
-/// Removes a fetch or export from the map when it ends, even by a panic or a cancellation.
-struct InFlightGuard {
-    flights: InFlightTransfers,
-    id: Digest,
+/// Removes a transfer from the map when it ends, even by a panic or a cancellation, and then
+/// publishes its result, so that a retry starts a new transfer.
+struct InFlightGuard<K: Ord> {
+    flights: InFlightTransfers<K>,
+    id: K,
     sender: Sender,
+    end: Option<Result<()>>,
 }
 
-impl Drop for InFlightGuard {
+impl<K: Ord> Drop for InFlightGuard<K> {
     fn drop(&mut self) {
         let mut flights = self.flights.0.lock();
         let ours = flights.get(&self.id);
@@ -92,17 +103,12 @@ impl Drop for InFlightGuard {
             flights.remove(&self.id);
         }
         drop(flights);
-        self.sender.send_if_modified(|progress| {
-            let open = progress.end.is_none();
-            if open {
-                progress.end = Some(Err(interrupted_error()));
-            }
-            open
-        });
+        let end = self.end.take().unwrap_or_else(|| Err(interrupted_error()));
+        self.sender.send_modify(|progress| progress.end = Some(end));
     }
 }
 
-/// Waits for the result of a fetch or export, and reports progress in the meantime.
+/// Waits for the result of a transfer, and reports progress in the meantime.
 pub async fn wait_for_result(
     mut flight: watch::Receiver<Progress>,
     mut tell: impl FnMut(&Progress),

@@ -10,7 +10,7 @@ pub(crate) mod digest;
 mod engine;
 mod fetch;
 mod ids;
-mod in_flight;
+pub(crate) mod in_flight;
 pub(crate) mod manifest;
 mod offer;
 mod permit;
