@@ -204,11 +204,11 @@ impl Worker {
             ..describe::describe_without_engine(&platform::hostname(&config.hostname), "")
         });
         let description = describe_sender.subscribe();
-        let (managers_sender, managers) = watch::channel(known.managers);
-        let (removed_sender, removed) = watch::channel(known.removed);
+        let (managers_sender, managers) = watch::channel(known.managers.clone());
+        let (removed_sender, removed) = watch::channel(known.removed.clone());
         let (state, session) = watch::channel(SessionState {
             term: known.term,
-            kept: known.kept,
+            kept: known.kept.clone(),
             ..SessionState::default()
         });
         let (notices_sender, notices) = mpsc::channel(NOTICES_MAX);
@@ -269,14 +269,12 @@ impl Worker {
             ),
             publishers: LogPublishers::new(runtime, board.clone(), config.credentials.clone()),
             seeds: config.managers,
-            leader: known.leader,
-            restored_at_ns: known.restored_at_ns,
             credentials: config.credentials,
             leaving: leaving.clone(),
             claim: IdentityClaim::new(),
         };
         let mut conversation = JoinSet::new();
-        conversation.spawn(talk.run(config.heartbeats));
+        conversation.spawn(talk.run(config.heartbeats, known));
         Ok(Self {
             board,
             files,

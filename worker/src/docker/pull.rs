@@ -138,7 +138,9 @@ async fn pull_once(
                     moved_at = Instant::now();
                 }
                 let detail = match layers.percent() {
-                    _ if layers.is_queued() => ": waiting for the engine's other downloads".into(),
+                    _ if layers.is_queued() => {
+                        ": waiting for the engine's other downloads".to_owned()
+                    }
                     Some(percent) => format!(": {percent} %"),
                     None => String::new(),
                 };

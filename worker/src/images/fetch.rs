@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial_lazy};
+use skep_proto::transport::Credentials;
 use skep_proto::v1::image_peer_client::ImagePeerClient;
 use skep_proto::v1::{ImageSource, ReadPartRequest};
 use skep_proto::{Code, Error};
@@ -26,6 +26,7 @@ use super::spool::{BlobWriteLock, BlobWriter, Spool, SpooledBlob};
 use crate::engine::Client;
 use crate::platform::architecture;
 use crate::runtime::{Result, RuntimeError};
+use crate::session::dial_peer;
 
 /// Maximum concurrent layer transfers of a fetch.
 const LAYERS_MAX: usize = 6;
@@ -298,20 +299,11 @@ struct SourceNodes(Vec<SourceNode>);
 
 impl SourceNodes {
     fn new(sources: &[ImageSource], credentials: &Credentials) -> Self {
-        let source = |source: &ImageSource| {
-            let options = DialOptions {
-                connect_timeout: Duration::from_secs(2),
-                window_bytes: 8 << 20,
-                node_id: Some(source.node_id.clone()),
-                ..DialOptions::default()
-            };
-            let trust = ClientTlsMode::Credentials(credentials.clone());
-            SourceNode {
-                hostname: source.hostname.clone(),
-                relay: source.relay,
-                late: AtomicBool::new(false),
-                client: ImagePeerClient::new(dial_lazy(&source.addr, &trust, &options)),
-            }
+        let source = |source: &ImageSource| SourceNode {
+            hostname: source.hostname.clone(),
+            relay: source.relay,
+            late: AtomicBool::new(false),
+            client: ImagePeerClient::new(dial_peer(&source.addr, &source.node_id, credentials)),
         };
         Self(sources.iter().map(source).collect())
     }

@@ -89,7 +89,7 @@ pub struct Networks {
     pub waiting: watch::Sender<HeldConnections>,
     /// This host's WireGuard public keys, or why it cannot encrypt; `None` until that is known.
     pub encryption: watch::Sender<Option<Encryption>>,
-    /// WireGuard keys, until `follow` takes them.
+    /// WireGuard keys, until `run_reconciler` takes them.
     keys: Mutex<Option<Keys>>,
 }
 

@@ -21,6 +21,19 @@ pub fn dial_options() -> DialOptions {
     }
 }
 
+/// Returns a lazy connection to the node `node_id` for image and volume transfers.
+pub(crate) fn dial_peer(addr: &str, node_id: &str, credentials: &Credentials) -> Channel {
+    let options = DialOptions {
+        // Behind a firewall nothing answers, and another source or a manager can carry the data.
+        connect_timeout: Duration::from_secs(2),
+        window_bytes: 8 << 20,
+        node_id: Some(node_id.to_owned()),
+        ..DialOptions::default()
+    };
+    let trust = ClientTlsMode::Credentials(credentials.clone());
+    dial_lazy(addr, &trust, &options)
+}
+
 /// Cached connections to managers, by address.
 #[derive(Debug)]
 pub struct Dialer {

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::claim::IdentityClaim;
 use self::dialer::Dialer;
 pub use self::dialer::dial_options;
+pub(crate) use self::dialer::dial_peer;
 use self::heartbeat::HeartbeatSender;
 use self::leader_search::LeaderSearch;
 use crate::config::HeartbeatMode;
@@ -81,10 +82,6 @@ pub struct Session {
     pub seeds: Vec<String>,
     /// This node's certificate, and the authorities that it trusts.
     pub credentials: Credentials,
-    /// `host:port` of the last known leader; empty if there is none.
-    pub leader: String,
-    /// Last restore of the swarm's state that this node knows of ([`KnownManagers`]).
-    pub restored_at_ns: i64,
     /// Cancelled once this host leaves the swarm and none of its containers are left.
     pub leaving: CancellationToken,
     /// Tells this process apart from others with the same identity.
@@ -93,15 +90,7 @@ pub struct Session {
 
 impl Session {
     /// Runs sessions until the Tokio task is aborted, or the leader knows that this host leaves.
-    pub async fn run(mut self, mode: HeartbeatMode) {
-        let mut known = KnownManagers {
-            managers: self.managers.borrow().clone(),
-            leader: self.leader.clone(),
-            term: self.state.borrow().term,
-            removed: self.removed.borrow().clone(),
-            restored_at_ns: self.restored_at_ns,
-            kept: self.state.borrow().kept.clone(),
-        };
+    pub async fn run(mut self, mode: HeartbeatMode, mut known: KnownManagers) {
         let mut dialer = Dialer::new(self.credentials.clone());
         let mut heartbeater =
             HeartbeatSender::start(mode, self.credentials.clone(), self.lease.clone());

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use prost::Message;
-use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial_lazy};
+use skep_proto::transport::Credentials;
 use skep_proto::v1::volume_peer_client::VolumePeerClient;
 use skep_proto::v1::{FetchVolume, FetchedVolume, ReadOfferedVolume, VolumeChunk, WriteVolume};
 use skep_proto::{Code, Error};
@@ -24,10 +24,8 @@ use super::{PIECES_MAX, last_checkpoint, restore_from_archive};
 use crate::engine::Client;
 use crate::runtime::reached::{ContainerStreams, OutputChunk};
 use crate::runtime::{Result, RuntimeError};
+use crate::session::dial_peer;
 
-/// Timeout for the connection. Behind a firewall nothing answers, and a manager waits to carry the
-/// volume itself.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the other node to begin, in which its engine looks for the volume.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longest silence of the other node; a live one sends a keep-alive every two seconds.
@@ -85,14 +83,7 @@ async fn open_stream(
     asked: &FetchVolume,
     since: String,
 ) -> skep_proto::Result<(VolumePeerClient<Channel>, Streaming<VolumeChunk>)> {
-    let options = DialOptions {
-        connect_timeout: CONNECT_TIMEOUT,
-        window_bytes: 8 << 20,
-        node_id: Some(asked.node_id.clone()),
-        ..DialOptions::default()
-    };
-    let trust = ClientTlsMode::Credentials(credentials.clone());
-    let mut peer = VolumePeerClient::new(dial_lazy(&asked.addr, &trust, &options));
+    let mut peer = VolumePeerClient::new(dial_peer(&asked.addr, &asked.node_id, credentials));
     let request = ReadOfferedVolume {
         offer: asked.offer.clone(),
         since,
