@@ -14,16 +14,14 @@ use skep_core::planner::volume_backups as planner;
 use skep_core::state::{Nanos, ObjectChange, World, backup};
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{
-    BackupOutcome, BackupPart, BackupSchedule, BackupStatus, RecordBackup, WriteRequest,
-};
+use skep_proto::v1::{BackupOutcome, BackupPart, BackupSchedule, BackupStatus, RecordBackup};
 use skep_proto::{Code, Error, Result};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::now_ns;
 pub use crate::compat::backups::*;
 use crate::control;
-use crate::identity::random_id;
+use crate::identity::write_request_with_id;
 use crate::seam::{StateReader, StateWriter, wait_for_change};
 use crate::volume_backups::{self, CompletedBackup, VolumeDestination};
 
@@ -171,16 +169,12 @@ impl BackupScheduler {
                 }
             }
         };
-        let request = WriteRequest {
-            request_id: random_id()?,
-            term,
-            verb: Some(Verb::RecordBackup(RecordBackup {
-                node_id: self.node_id.clone(),
-                outcome: Some(outcome),
-                ..begun.record
-            })),
-            ..WriteRequest::default()
-        };
+        let verb = Verb::RecordBackup(RecordBackup {
+            node_id: self.node_id.clone(),
+            outcome: Some(outcome),
+            ..begun.record
+        });
+        let request = write_request_with_id(term, verb)?;
         let recorded = self.write.write(request, Instant::now() + WRITE_TIMEOUT);
         recorded.await.map(|_| ())
     }

@@ -13,6 +13,7 @@ mod clock;
 mod compat;
 pub mod consensus;
 pub mod control;
+mod debug;
 pub mod dispatch;
 pub mod drill;
 mod http_api;

@@ -13,7 +13,7 @@ use skep_core::state::{Seed, World};
 use skep_core::verbs::execute;
 use skep_core::{level, planner};
 use skep_proto::objects::Identified;
-use skep_proto::transport::{AcceptOptions, Credentials, accept_with_http};
+use skep_proto::transport::{AcceptOptions, Credentials, accept_by_role_on_listener};
 use skep_proto::v1::{
     InfoResponse, IssueResponse, ManagerStatus, Node, Role, SetManager, Transaction, UpdateNode,
     WriteRequest, write_request::Verb,
@@ -213,7 +213,13 @@ impl Manager {
             let ours = Handle::current();
             let _threads = consensus.runtime().enter();
             let options = AcceptOptions::default();
-            accept_with_http(listener, credentials.clone(), options, ours, http.clone())
+            accept_by_role_on_listener(
+                listener,
+                credentials.clone(),
+                options,
+                ours,
+                Some(http.clone()),
+            )
         };
         let routes = Routes::new(consensus.raft_service())
             .add_service(dispatcher.service())
@@ -539,13 +545,7 @@ impl Manager {
     }
 }
 
-impl std::fmt::Debug for Manager {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Manager")
-            .field("node_id", &self.config.node_id)
-            .finish_non_exhaustive()
-    }
-}
+crate::debug::debug_one_field!(Manager, "node_id", |this| this.config.node_id);
 
 /// Returns the request that makes a node a worker.
 fn demotion_request(node: &Node) -> WriteRequest {

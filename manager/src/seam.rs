@@ -81,7 +81,13 @@ pub trait StateWriter: Send + Sync + 'static {
 
 /// Returns a request for `verb` without an id, for any term.
 pub(crate) fn new_write_request(verb: Verb) -> WriteRequest {
+    write_request_in_term(0, verb)
+}
+
+/// Returns a request for `verb` without an id, which is committed in `term` or not at all; 0: in any.
+pub(crate) fn write_request_in_term(term: u64, verb: Verb) -> WriteRequest {
     WriteRequest {
+        term,
         verb: Some(verb),
         ..WriteRequest::default()
     }

@@ -210,7 +210,7 @@ impl Quota {
         used.max().unwrap_or(0)
     }
 
-    /// Returns the total of [`Self::used_by`].
+    /// Returns the total of [`Self::max_usage`].
     pub fn total_usage<'a>(
         self,
         services: impl IntoIterator<Item = &'a Service>,

@@ -18,7 +18,7 @@
 //! | a method to a service | only the methods that you serve; the others answer `Unimplemented` |
 //!
 //! The rule for variants also holds for the enums of `skep_core` that grow with the protocol:
-//! `state::Changed`, and the planner's `Reason` and `Because`.
+//! `state::ObjectChange`, and the planner's `DecisionReason` and `TaskActionCause`.
 //!
 //! A method that streams its response has an associated type in the server trait, which stable Rust
 //! cannot give a default. So a new one must go into a new service, or become a variant in the

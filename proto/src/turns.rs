@@ -1,7 +1,7 @@
 //! Merges sources, each ordered by time, into one order. Used for log
 //! lines of many containers, first on their host and then on the leader.
 //!
-//! A source calls [`TimestampMerger::wait`] before it emits an item, and [`TimestampMerger::done`] afterwards. It waits
+//! A source calls [`TimestampMerger::wait_for_turn`] before it emits an item, and [`TimestampMerger::end_turn`] afterwards. It waits
 //! while another source has an older item, or may still get one.
 
 use std::collections::BTreeMap;
@@ -79,7 +79,7 @@ impl TimestampMerger {
     }
 
     /// Waits until no other source has an item older than `at_ns`. Returns the timestamp up to
-    /// which this source may emit items before it calls [`Self::done`]. A source that has not
+    /// which this source may emit items before it calls [`Self::end_turn`]. A source that has not
     /// joined, or has left, never waits.
     pub async fn wait_for_turn(&self, id: &str, at_ns: i64) -> i64 {
         let Some(woken) = self.set_state(id, SourceState::Full(at_ns)) else {
@@ -270,7 +270,7 @@ mod tests {
         assert_eq!((b, c), (i64::MAX, i64::MAX));
     }
 
-    /// Call of [`TimestampMerger::wait`] that goes on only when it was woken, as in a runtime.
+    /// Call of [`TimestampMerger::wait_for_turn`] that goes on only when it was woken, as in a runtime.
     struct Waiting<'a> {
         call: Pin<Box<dyn Future<Output = i64> + 'a>>,
         woken: Arc<Woken>,

@@ -67,13 +67,7 @@ struct AuditLogInner {
     lost: Arc<AtomicU64>,
 }
 
-impl std::fmt::Debug for AuditLog {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("AuditLog")
-            .field("dir", &self.0.dir)
-            .finish_non_exhaustive()
-    }
-}
+crate::debug::debug_one_field!(AuditLog, "dir", |this| this.0.dir);
 
 impl AuditLog {
     /// Opens the log in `dir`; without one, records are only shown to those who follow. The

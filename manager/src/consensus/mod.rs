@@ -94,7 +94,7 @@ impl PendingProposal {
 
 impl Consensus {
     /// Opens the store in `config.dir`, or creates one, and joins the Raft group that is recorded
-    /// there. Without one, it waits for [`Consensus::found`], or for the leader of another group to
+    /// there. Without one, it waits for [`Consensus::bootstrap`], or for the leader of another group to
     /// add this manager.
     ///
     /// Mount [`Consensus::raft_service`] on the cluster listener before either happens.
@@ -301,7 +301,7 @@ impl Consensus {
         self.core.fatal.subscribe()
     }
 
-    /// Waits until [`Consensus::fatal`] has an error, and returns it.
+    /// Waits until [`Consensus::watch_fatal_error`] has an error, and returns it.
     pub(crate) async fn wait_for_failure(&self) -> Error {
         let mut fatal = self.watch_fatal_error();
         drop(fatal.wait_for(Option::is_some).await);

@@ -255,13 +255,7 @@ impl ControlService {
     }
 }
 
-impl std::fmt::Debug for ControlService {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ControlService")
-            .field("node_id", &self.parts.node_id)
-            .finish_non_exhaustive()
-    }
-}
+crate::debug::debug_one_field!(ControlService, "node_id", |this| this.parts.node_id);
 
 /// Error of a manager that has no capacity for a call; `doing` says why.
 fn busy_error(doing: &str) -> Error {

@@ -66,12 +66,9 @@ impl EventWatcher {
 
     /// Streams the events until this manager stops.
     pub fn into_stream(self) -> impl Stream<Item = Result<Event>> + Send + 'static {
-        stream::unfold(Some(self), |watcher| async move {
-            let mut watcher = watcher?;
-            match watcher.next().await {
-                Ok(event) => Some((Ok(event?), Some(watcher))),
-                Err(error) => Some((Err(error), None)),
-            }
+        stream::try_unfold(self, |mut watcher| async move {
+            let next = watcher.next().await;
+            next.map(|event| event.map(|event| (event, watcher)))
         })
     }
 

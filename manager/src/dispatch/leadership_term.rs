@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use skep_core::state::World;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{NodeSeen, TaskReport, WriteRequest, WriteResponse};
+use skep_proto::v1::{NodeSeen, TaskReport, WriteResponse};
 use skep_proto::{Error, Result};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -24,7 +24,7 @@ use super::reach::PendingReverseConnections;
 use super::wake::WakeUpQueue;
 use super::{presence, router, scale, wake};
 use crate::metrics;
-use crate::seam::{Leadership, StateReader, StateWriter, new_write_request};
+use crate::seam::{Leadership, StateReader, StateWriter, write_request_in_term};
 
 /// Maximum concurrent writes by sessions; further ones wait in their sessions.
 const WRITES_MAX: usize = 256;
@@ -40,7 +40,7 @@ pub(super) struct DispatcherState {
     pub write: Arc<dyn StateWriter>,
     pub clock: Clock,
     pub shutdown: CancellationToken,
-    /// Next result of [`Self::next_serial`].
+    /// Next result of [`Self::next_unique_id`].
     pub serial: AtomicU64,
 }
 
@@ -169,11 +169,8 @@ impl LeadershipTerm {
     /// Commits one write in this term or not at all, because the observations of this leader are
     /// not valid for its successor.
     pub async fn write(&self, verb: Verb, timeout: Duration) -> Result<WriteResponse> {
-        let request = WriteRequest {
-            // The dispatcher's writes are idempotent, so no request id is needed.
-            term: self.number,
-            ..new_write_request(verb)
-        };
+        // The dispatcher's writes are idempotent, so no request id is needed.
+        let request = write_request_in_term(self.number, verb);
         let deposed = || Error::unavailable("this manager is no longer the leader");
         let attempt = async {
             let _permit = self.writes.acquire().await.map_err(|_| deposed())?;

@@ -93,10 +93,4 @@ impl Dispatcher {
     }
 }
 
-impl std::fmt::Debug for Dispatcher {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Dispatcher")
-            .field("leadership", &self.shared.leadership())
-            .finish_non_exhaustive()
-    }
-}
+crate::debug::debug_one_field!(Dispatcher, "leadership", |this| this.shared.leadership());

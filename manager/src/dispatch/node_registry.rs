@@ -271,7 +271,7 @@ impl NodeEntry {
         }
     }
 
-    /// Returns the input for [`judge`](super::liveness::judge). `floor_ns`: the end of the leader's
+    /// Returns the input for [`super::liveness::evaluate_liveness`]. `floor_ns`: the end of the leader's
     /// last stall, or 0.
     pub fn liveness(&self, floor_ns: u64) -> NodeLiveness {
         let heard_ns = self.heard_ns.load(Ordering::Relaxed);

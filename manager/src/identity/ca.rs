@@ -77,13 +77,7 @@ pub struct RootAuthority {
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl std::fmt::Debug for RootAuthority {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RootAuthority")
-            .field("digest", &self.root.digest)
-            .finish_non_exhaustive()
-    }
-}
+crate::debug::debug_one_field!(RootAuthority, "digest", |this| this.root.digest);
 
 /// Returns the root that the cluster stores.
 pub(super) fn require_root(cluster: &Cluster) -> Result<&RootCa> {

@@ -9,7 +9,7 @@ use skep_proto::v1::{
 use skep_proto::{Result, seal};
 
 use super::ca::{RootAuthority, Subject, generate_key_and_csr};
-use super::random::{generate_join_token, random_id};
+use super::random::{generate_join_token, random_id, write_request_with_id};
 use super::restore::FirstManagerOptions;
 use super::{CERT_EXPIRY_NS, cert_expiry_ns};
 use crate::clock::now_ns;
@@ -86,15 +86,12 @@ pub fn bootstrap_swarm(options: BootstrapOptions) -> Result<BootstrappedSwarm> {
         },
         ..Cluster::default()
     };
+    let verb = Verb::InitCluster(InitCluster {
+        cluster: Some(cluster),
+        node: Some(node),
+    });
     Ok(BootstrappedSwarm {
-        request: WriteRequest {
-            request_id: random_id()?,
-            verb: Some(Verb::InitCluster(InitCluster {
-                cluster: Some(cluster),
-                node: Some(node),
-            })),
-            ..WriteRequest::default()
-        },
+        request: write_request_with_id(0, verb)?,
         cluster_id,
         node_id: first.node_id,
         cert_pem: first.cert_pem,

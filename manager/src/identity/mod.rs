@@ -24,6 +24,7 @@ pub use authorize::{
 pub use ca::{Csr, RootAuthority, Subject};
 pub use found::{BootstrapOptions, BootstrappedSwarm, bootstrap_swarm};
 pub use operator::{OperatorCredentials, issue_client_certificate, issue_operator_certificate};
+pub(crate) use random::write_request_with_id;
 pub use random::{generate_join_token, generate_token_secret, random_id};
 pub(crate) use restore::next_unused_raft_term;
 pub use restore::{FirstManagerOptions, RestoredSwarm, restore};

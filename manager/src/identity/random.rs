@@ -1,7 +1,10 @@
 //! Secrets and ids from the operating system's random generator.
 
 use skep_proto::token::{JoinToken, SECRET_BYTES};
+use skep_proto::v1::{WriteRequest, write_request::Verb};
 use skep_proto::{Result, base36, seal};
+
+use crate::seam::write_request_in_term;
 
 /// Length of an id, characters.
 const ID_LEN: usize = 25;
@@ -11,6 +14,13 @@ pub fn random_id() -> Result<String> {
     // 17 bytes give 27 digits; the first ones are not uniformly distributed.
     let digits = base36::encode(&seal::random_bytes::<17>()?, ID_LEN + 2);
     Ok(digits.chars().skip(2).collect())
+}
+
+/// Returns a request for `verb` in `term` (0: in any) with a new id, which makes retries harmless.
+pub(crate) fn write_request_with_id(term: u64, verb: Verb) -> Result<WriteRequest> {
+    let mut request = write_request_in_term(term, verb);
+    request.request_id = random_id()?;
+    Ok(request)
 }
 
 /// Generates a join token for the swarm whose root has this digest.

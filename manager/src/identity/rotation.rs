@@ -5,7 +5,7 @@
 //!    new root cross-signed by the old one, so that a node that trusts only the old root accepts
 //!    it. Nodes that renew trust both roots. Join tokens change, since they contain the root's
 //!    digest.
-//! 2. When every node has saved both roots, [`finish_rotations`] drops the old one. Every node
+//! 2. When every node has saved both roots, [`run_root_rotation_finisher`] drops the old one. Every node
 //!    renews once more and then trusts only the new root.
 //!
 //! A node that is down delays the second step until it is back or removed.
@@ -15,15 +15,13 @@ use std::time::{Duration, Instant};
 
 use skep_core::state::cluster::LABELLED_TOKENS_MAX;
 use skep_core::state::{ObjectChange, World};
-use skep_proto::v1::{
-    Cluster, JoinTokens, RootCa, RotateRootCa, WriteRequest, write_request::Verb,
-};
+use skep_proto::v1::{Cluster, JoinTokens, RootCa, RotateRootCa, write_request::Verb};
 use skep_proto::{Error, Result};
 use tokio_util::sync::CancellationToken;
 
 use super::ca::{RootAuthority, require_root};
 use super::own_root::{is_same_certificate, parse_custom_root};
-use super::random::{generate_join_token, generate_token_secret, random_id};
+use super::random::{generate_join_token, generate_token_secret, write_request_with_id};
 use super::trusted_roots_digest;
 use crate::clock::now_ns;
 use crate::seam::{StateReader, StateWriter, wait_for_change};
@@ -133,17 +131,11 @@ pub async fn run_root_rotation_finisher(
         if now.is_self
             && let Some(verb) = build_finish_rotation_request(&follow.world())
         {
-            let request = random_id().map(|request_id| WriteRequest {
-                request_id,
-                term: now.term,
-                verb: Some(Verb::RotateRootCa(verb)),
-                ..WriteRequest::default()
-            });
-            let written = match request {
-                Ok(request) => write.write(request, Instant::now() + WRITE_TIMEOUT).await,
-                Err(error) => Err(error),
+            let written = async {
+                let request = write_request_with_id(now.term, Verb::RotateRootCa(verb))?;
+                write.write(request, Instant::now() + WRITE_TIMEOUT).await
             };
-            match written {
+            match written.await {
                 Ok(_) => tracing::info!("the root CA rotation is complete"),
                 Err(error) => {
                     tracing::warn!(%error, "cannot remove the old root CA yet; trying again");

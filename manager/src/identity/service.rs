@@ -13,7 +13,7 @@ use skep_proto::v1::identity_server::{Identity, IdentityServer};
 use skep_proto::v1::{
     CertificateIssued, Cluster, IssueRequest, IssueResponse, ManagerPeer, Node,
     RenewExpiredRequest, RenewRequest, Role, RootCertificateRequest, RootCertificateResponse,
-    WriteRequest, write_request::Verb,
+    write_request::Verb,
 };
 use skep_proto::{Error, Result};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -21,7 +21,7 @@ use tonic::{Request, Response};
 
 use super::authorize::{authorize, authorize_expired_renewal, require_cluster};
 use super::ca::{Csr, RootAuthority, Subject, require_root};
-use super::random::random_id;
+use super::random::write_request_with_id;
 use super::self_issue::EXPIRY_NS_MAX;
 use super::{cert_expiry_ns, next_certificate_role, register, trusted_roots_digest};
 use crate::clock::now_ns;
@@ -198,16 +198,13 @@ impl IdentityService {
         not_after_ns: i64,
         deadline: Instant,
     ) -> Result<()> {
-        let request = WriteRequest {
-            request_id: random_id()?,
-            verb: Some(Verb::CertificateIssued(CertificateIssued {
-                node_id: node.id().to_owned(),
-                not_after_ns,
-                role: role.into(),
-                trust,
-            })),
-            ..WriteRequest::default()
-        };
+        let verb = Verb::CertificateIssued(CertificateIssued {
+            node_id: node.id().to_owned(),
+            not_after_ns,
+            role: role.into(),
+            trust,
+        });
+        let request = write_request_with_id(0, verb)?;
         self.write.write(request, deadline).await.map(|_| ())
     }
 

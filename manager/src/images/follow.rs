@@ -10,7 +10,7 @@ use skep_core::planner::follow_image::{LookupResult, LookupSchedule, TagLookup, 
 use skep_core::state::Nanos;
 use skep_proto::transport::RequestOrigin;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{AuditRecord, FollowImage, ResolveImageRequest, ResolvedImage, WriteRequest};
+use skep_proto::v1::{AuditRecord, FollowImage, ResolveImageRequest, ResolvedImage};
 use skep_proto::{Code, Result, registry};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::registry::{LookupError, RegistryClient, is_on_docker_hub};
 use super::{ImagesService, LOOKUP_TIMEOUT};
 use crate::audit::new_audit_record;
-use crate::seam::{Leadership, StateWriter};
+use crate::seam::{Leadership, StateWriter, write_request_in_term};
 
 /// Pause between two passes over the services that follow a tag.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -79,11 +79,7 @@ impl ImagesService {
     ) {
         let world = self.follow.world();
         let name = world.service(&verb.service).map_or("", |s| s.name());
-        let request = WriteRequest {
-            term,
-            verb: Some(Verb::FollowImage(verb.clone())),
-            ..WriteRequest::default()
-        };
+        let request = write_request_in_term(term, Verb::FollowImage(verb.clone()));
         let written = write.write(request, Instant::now() + WRITE_TIMEOUT).await;
         let image = &tag.image;
         match (written, &verb.found) {

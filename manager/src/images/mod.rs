@@ -62,13 +62,7 @@ pub struct ImagesService {
     audit: Option<AuditLog>,
 }
 
-impl std::fmt::Debug for ImagesService {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ImagesService")
-            .field("node_id", &self.node_id)
-            .finish_non_exhaustive()
-    }
-}
+crate::debug::debug_one_field!(ImagesService, "node_id", |this| this.node_id);
 
 impl ImagesService {
     /// Creates the images service of node `node_id`, which shows its `credentials` to other nodes.

@@ -4,7 +4,7 @@
 //!
 //! The clock continues from the newest timestamp in the replicated state at the pace of the
 //! monotonic clock. If the host's wall clock disagrees for a while, the wall clock is right, and
-//! all timestamps in the replicated state are shifted to it ([`Clock::take_correction`]).
+//! all timestamps in the replicated state are shifted to it ([`Clock::take_skew_correction`]).
 
 use std::time::{Duration, Instant};
 

@@ -29,7 +29,9 @@ use skep_proto::{Error, LEVEL, Result};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use crate::seam::{Leadership, StateReader, StateWriter, wait_for_new_leader};
+use crate::seam::{
+    Leadership, StateReader, StateWriter, wait_for_new_leader, write_request_in_term,
+};
 use forward::Forwarder;
 
 /// Queue length for the leader's next entry. Beyond it, writers are held back (backpressure).
@@ -170,11 +172,7 @@ impl Proposer {
             return Err(level::unsupported_error(&newer, &behind));
         }
         let verb = Verb::RaiseLevel(RaiseLevel { level: newer.level });
-        Ok(Some(WriteRequest {
-            term: request.term,
-            verb: Some(verb),
-            ..WriteRequest::default()
-        }))
+        Ok(Some(write_request_in_term(request.term, verb)))
     }
 
     async fn write_with_retry(

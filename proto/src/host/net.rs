@@ -79,7 +79,7 @@ impl Listener {
 }
 
 impl Stream {
-    /// Sets the options of [`socket::tune`].
+    /// Sets the options of [`socket::configure_tcp_socket`].
     pub(crate) fn set_socket_options(&self, user_timeout: Duration) -> io::Result<()> {
         match self {
             Self::Real(tcp) => socket::configure_tcp_socket(tcp, user_timeout),

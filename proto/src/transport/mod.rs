@@ -37,5 +37,5 @@ pub use peer::{
 };
 pub use serve::{
     AcceptOptions, IncomingByRole, accept, accept_by_role, accept_by_role_on_listener,
-    accept_managers_separately, accept_with_http, accept_with_options,
+    accept_managers_separately, accept_with_options,
 };

@@ -84,7 +84,7 @@ pub fn accept_with_options(
     ReceiverStream::new(connections)
 }
 
-/// Accepts connections like [`accept_with`], but with separate streams for managers and for
+/// Accepts connections like [`accept_with_options`], but with separate streams for managers and for
 /// all others, and with handshakes on `threads`. This way other clients cannot delay managers.
 pub fn accept_managers_separately(
     listener: TcpListener,
@@ -116,44 +116,26 @@ pub struct IncomingByRole {
     pub strangers: ReceiverStream<io::Result<TlsConnection>>,
 }
 
-/// Accepts connections like [`accept_apart`], but with one stream per role.
+/// Accepts connections like [`accept_managers_separately`], but with one stream per role.
 pub fn accept_by_role(
     listener: TcpListener,
     credentials: Credentials,
     options: AcceptOptions,
     threads: Handle,
 ) -> IncomingByRole {
-    accept_by_role_on_listener(listener.into(), credentials, options, threads)
+    accept_by_role_on_listener(listener.into(), credentials, options, threads, None)
 }
 
-/// Accepts connections like [`accept_by_role`], on a listener that may be simulated.
+/// Accepts connections like [`accept_by_role`], on a listener that may be simulated. Those of
+/// contexts that speak HTTP/1.1 go to `http`, if it is given.
 pub fn accept_by_role_on_listener(
     listener: Listener,
     credentials: Credentials,
     options: AcceptOptions,
     threads: Handle,
+    http: Option<Arc<dyn HttpServer>>,
 ) -> IncomingByRole {
-    let admission = AdmissionControl::new(credentials, options, None);
-    split_by_role(listener, admission, threads)
-}
-
-/// Accepts connections like [`accept_on`], but gives those of contexts that speak HTTP/1.1 to `http`.
-pub fn accept_with_http(
-    listener: Listener,
-    credentials: Credentials,
-    options: AcceptOptions,
-    threads: Handle,
-    http: Arc<dyn HttpServer>,
-) -> IncomingByRole {
-    let admission = AdmissionControl::new(credentials, options, Some(http));
-    split_by_role(listener, admission, threads)
-}
-
-fn split_by_role(
-    listener: Listener,
-    admission: AdmissionControl,
-    threads: Handle,
-) -> IncomingByRole {
+    let admission = AdmissionControl::new(credentials, options, http);
     let (managers, of_managers) = mpsc::channel(READY_MAX);
     let (members, of_members) = mpsc::channel(READY_MAX);
     let (strangers, of_strangers) = mpsc::channel(READY_MAX);

@@ -41,7 +41,8 @@ pub fn serve(host: usize, credentials: Credentials, board: SharedHandle) -> Resu
     let listener = host::listen(SocketAddr::new(ip(host), REGISTRY_PORT));
     let listener = listener.map_err(|error| Error::internal(error.to_string()))?;
     let options = AcceptOptions::default();
-    let accepted = accept_by_role_on_listener(listener, credentials, options, Handle::current());
+    let accepted =
+        accept_by_role_on_listener(listener, credentials, options, Handle::current(), None);
     tokio::spawn(async move {
         // The listener ends with any of its streams.
         let _others = (accepted.members, accepted.strangers);

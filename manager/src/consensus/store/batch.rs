@@ -49,7 +49,7 @@ impl Batch {
         self.bytes
     }
 
-    /// Encrypts the batch for the database. The guard of `Sealer::sealing` must be held until the
+    /// Encrypts the batch for the database. The guard of `StoreCipher::lock_shared` must be held until the
     /// batch is written.
     pub fn encrypt(self, store: &Store) -> io::Result<WriteBatch> {
         let sealer = store.location().sealer();

@@ -111,7 +111,7 @@ pub struct StoreLocation {
     /// Error of the first failed write. Nothing may be acknowledged after it, because the disk may
     /// not hold it.
     broken: Arc<OnceLock<String>>,
-    /// Bytes of log entries appended since [`StoreLocation::take_large_log`] last returned true.
+    /// Bytes of log entries appended since [`StoreLocation::take_snapshot_trigger`] last returned true.
     log_bytes: Arc<AtomicUsize>,
     /// Held while snapshot files are put in place and removed.
     adopting: Arc<Mutex<()>>,

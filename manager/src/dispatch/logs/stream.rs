@@ -51,17 +51,13 @@ impl Dispatcher {
         let open = || self.open_log_source(&request, forwarded);
         let source = retry_until_leader_responds(forwarded, open).await?;
         let (out, responses) = mpsc::channel(WAITING_MAX);
-        let reader = ResumingLogReader {
-            dispatcher: self.clone(),
-            forwarded,
-            resume: ResumeState::new(request),
-        };
+        let dispatcher = self.clone();
         let shutdown = self.shared.shutdown.clone();
         tokio::spawn(async move {
             tokio::select! {
                 () = shutdown.cancelled() => {}
                 () = out.closed() => {}
-                () = reader.run(source, &out) => {}
+                () = relay_logs(&dispatcher, request, forwarded, source, &out) => {}
             }
         });
         Ok(LogStream(ReceiverStream::new(responses)))
@@ -97,39 +93,39 @@ impl LogProvider for Dispatcher {
     }
 }
 
-struct ResumingLogReader {
-    dispatcher: Dispatcher,
+/// Relays `source` to `out`. A followed stream continues from the next leader, without duplicates.
+async fn relay_logs(
+    dispatcher: &Dispatcher,
+    request: LogsRequest,
     forwarded: bool,
-    resume: ResumeState,
-}
-
-impl ResumingLogReader {
-    async fn run(mut self, mut source: LeaderLogStream, out: &mpsc::Sender<Result<LogsResponse>>) {
-        // A manager that forwarded the call here finds the next leader itself.
-        let resumes = self.resume.request.follow && !self.forwarded;
-        while let Some(response) = source.next().await {
-            let next = match response {
-                Ok(response) => {
-                    if let Some(response) = self.resume.drop_duplicates(response)
-                        && out.send(Ok(response)).await.is_err()
-                    {
-                        return;
-                    }
-                    continue;
-                }
-                Err(error) if error.is_retryable() && resumes => {
-                    let request = self.resume.resume_request();
-                    let open = || self.dispatcher.open_log_source(&request, false);
-                    retry_until_leader_responds(false, open).await
-                }
-                Err(error) => Err(error),
-            };
-            match next {
-                Ok(next) => source = next,
-                Err(error) => {
-                    let _ = out.send(Err(error)).await;
+    mut source: LeaderLogStream,
+    out: &mpsc::Sender<Result<LogsResponse>>,
+) {
+    // A manager that forwarded the call here finds the next leader itself.
+    let resumes = request.follow && !forwarded;
+    let mut resume = ResumeState::new(request);
+    while let Some(response) = source.next().await {
+        let next = match response {
+            Ok(response) => {
+                if let Some(response) = resume.drop_duplicates(response)
+                    && out.send(Ok(response)).await.is_err()
+                {
                     return;
                 }
+                continue;
+            }
+            Err(error) if error.is_retryable() && resumes => {
+                let request = resume.resume_request();
+                let open = || dispatcher.open_log_source(&request, false);
+                retry_until_leader_responds(false, open).await
+            }
+            Err(error) => Err(error),
+        };
+        match next {
+            Ok(next) => source = next,
+            Err(error) => {
+                let _ = out.send(Err(error)).await;
+                return;
             }
         }
     }
