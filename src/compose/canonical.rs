@@ -94,9 +94,9 @@ pub fn canonicalize(node: &Node, shape: &ValueSchema, place: &ValuePosition<'_>)
         ValueSchema::NamesOrList(shape) => match node.as_seq() {
             None => normalize_named_entries(node, shape, place)?,
             Some(items) => {
-                let entries = items.iter().map(|item| match item.as_scalar() {
-                    Some(name) => Ok((name.to_owned(), Node::new(Value::Null, &item.at))),
-                    None => Err(type_mismatch_error(item, "a name", place)),
+                let entries = items.iter().map(|item| {
+                    let name = expect_scalar(item, "a name", place)?;
+                    Ok((name.to_owned(), Node::new(Value::Null, &item.at)))
                 });
                 Node::new(Value::Map(entries.collect::<Result<_>>()?), &node.at)
             }
@@ -146,6 +146,16 @@ pub fn type_mismatch_error(
         &node.at,
         format!("expected {wanted}, got {}", node.type_description()),
     )
+}
+
+/// Returns the text of a scalar, or the error that `wanted` was expected.
+pub(crate) fn expect_scalar<'a>(
+    node: &'a Node,
+    wanted: &str,
+    place: &ValuePosition<'_>,
+) -> Result<&'a str> {
+    node.as_scalar()
+        .ok_or_else(|| type_mismatch_error(node, wanted, place))
 }
 
 fn normalize_keys(node: &Node, shape: &ValueSchema, place: &ValuePosition<'_>) -> Result<Map> {
@@ -214,13 +224,11 @@ fn normalize_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     match &node.value {
         Value::Map(entries) => {
             for (key, entry) in entries {
-                let value = match (&entry.value, entry.as_scalar()) {
-                    (Value::Null, _) => Value::Null,
-                    (_, Some(text)) => Value::Text(text.to_owned()),
-                    _ => {
-                        let place = place.at_key(key);
-                        return Err(type_mismatch_error(entry, "a string or number", &place));
-                    }
+                let value = if entry.is_null() {
+                    Value::Null
+                } else {
+                    let text = expect_scalar(entry, "a string or number", &place.at_key(key))?;
+                    Value::Text(text.to_owned())
                 };
                 let value = Node {
                     value,
@@ -231,9 +239,7 @@ fn normalize_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         }
         Value::Seq(items) => {
             for (i, item) in items.iter().enumerate() {
-                let text = item
-                    .as_scalar()
-                    .ok_or_else(|| type_mismatch_error(item, "KEY=value", &place.at_index(i)))?;
+                let text = expect_scalar(item, "KEY=value", &place.at_index(i))?;
                 // An item such as `${TLS:+secure=true}` may interpolate to nothing.
                 if text.is_empty() {
                     continue;
@@ -274,9 +280,7 @@ fn normalize_scalar(node: &Node, shape: &ValueSchema, place: &ValuePosition<'_>)
         ValueSchema::Number => "a number",
         _ => "a string",
     };
-    let Some(text) = node.as_scalar() else {
-        return Err(type_mismatch_error(node, wanted, place));
-    };
+    let text = expect_scalar(node, wanted, place)?;
     let wrong = || place.error(&node.at, format!("expected {wanted}, got {text:?}"));
     let value = match shape {
         _ if place.unfilled && text.contains('$') => Value::Text(text.to_owned()),

@@ -5,7 +5,7 @@ use skep_proto::names::NamedEnum;
 use skep_proto::suggest;
 use skep_proto::v1::PortConfig;
 
-use super::canonical::{ValuePosition, type_mismatch_error};
+use super::canonical::{ValuePosition, expect_scalar, type_mismatch_error};
 use super::tree::{Map, MergeMode, Node, Value};
 use crate::parse;
 
@@ -23,11 +23,6 @@ const MOUNT_WORDS: &[&str] = &[
 const PROPAGATIONS: &[&str] = &[
     "shared", "slave", "private", "rshared", "rslave", "rprivate",
 ];
-
-fn expect_scalar<'a>(node: &'a Node, wanted: &str, place: &ValuePosition<'_>) -> Result<&'a str> {
-    node.as_scalar()
-        .ok_or_else(|| type_mismatch_error(node, wanted, place))
-}
 
 /// Expands a scalar to a mapping with this one key, such as `./web` to `context: ./web`.
 pub fn wrap_in_mapping(node: &Node, key: &str) -> Result<Node> {
@@ -139,13 +134,10 @@ fn extra_host_node(host: &str, ip: &str, written: &Node) -> Node {
 
 /// Expands `all` to a reservation of all GPUs of the node.
 pub fn expand_gpus(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    let Some(count) = node.as_scalar() else {
+    if node.as_scalar().is_none() {
         return Ok(node.clone());
-    };
-    let gpu = Node::new_mapping(
-        [("count", Some(Node::new_string(count, &node.at)))],
-        &node.at,
-    );
+    }
+    let gpu = wrap_in_mapping(node, "count")?;
     Ok(Node::new(Value::Seq(vec![gpu]), &node.at))
 }
 

@@ -127,9 +127,7 @@ pub fn apply_skep_extension(
     spec.schedule = read_schedule(&view.get("schedule"))?;
     spec.max_unavailable = view.get("max_unavailable").parse_number()?;
     spec.scaling = read_scaling(&view.get("scale"))?;
-    spec.follow_image_ns = view
-        .get("follow_image")
-        .parse_or_default(parse::parse_duration_ns)?;
+    spec.follow_image_ns = view.get("follow_image").parse_duration()?.unwrap_or(0);
     make_tag_explicit(spec);
     apply_disconnect_policy(spec, view)?;
     apply_rollout(spec, view)?;
@@ -200,11 +198,9 @@ fn read_scaling(view: &NodeView<'_>) -> Result<Option<Scaling>> {
             .get("prometheus")
             .parse_with(parse::parse_prometheus_query)?,
         peaks: peaks.collect::<Result<_>>()?,
-        window_ns: view.get("window").parse_with(parse::parse_duration_ns)?,
-        idle_ns: view.get("idle").parse_with(parse::parse_duration_ns)?,
-        wake_timeout_ns: view
-            .get("wake_timeout")
-            .parse_with(parse::parse_duration_ns)?,
+        window_ns: view.get("window").parse_duration()?,
+        idle_ns: view.get("idle").parse_duration()?,
+        wake_timeout_ns: view.get("wake_timeout").parse_duration()?,
     }))
 }
 
@@ -214,9 +210,7 @@ fn apply_disconnect_policy(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Resul
         "keep" => Ok(true),
         _ => Err(format!("expected replace or keep, got {word:?}")),
     })?;
-    let after = view
-        .get("replace_after")
-        .parse_with(parse::parse_duration_ns)?;
+    let after = view.get("replace_after").parse_duration()?;
     let when_back = view.get("when_back").parse_enum()?;
     if never.is_none() && after.is_none() && when_back.is_none() {
         return Ok(());
@@ -231,9 +225,7 @@ fn apply_disconnect_policy(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Resul
 }
 
 fn apply_rollout(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Result<()> {
-    let deadline = view
-        .get("progress_deadline")
-        .parse_with(parse::parse_duration_ns)?;
+    let deadline = view.get("progress_deadline").parse_duration()?;
     let canary = view.get("canary").parse_number()?;
     let auto_promote = view.get("auto_promote").is_true();
     if deadline.is_none() && canary.is_none() && !auto_promote {

@@ -3,7 +3,7 @@
 use skep_proto::names::NamedEnum;
 use skep_proto::{Error, Result};
 
-use super::parse::ParseResult;
+use super::parse::{ParseResult, parse_duration_ns};
 use super::tree::{Node, error_at, join_path};
 
 /// Tree node that may be absent, with the keys that lead to it.
@@ -78,6 +78,11 @@ impl<'a> NodeView<'a> {
     /// Parses the scalar as a number.
     pub fn parse_number<T: std::str::FromStr>(&self) -> Result<Option<T>> {
         self.parse_with(parse_number)
+    }
+
+    /// Parses the scalar as a duration, in nanoseconds.
+    pub(crate) fn parse_duration(&self) -> Result<Option<i64>> {
+        self.parse_with(parse_duration_ns)
     }
 
     /// Whether the value is `true`.

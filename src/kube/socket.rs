@@ -22,7 +22,7 @@ const BUFFER_BYTES: usize = 4 << 10;
 pub enum Message {
     /// Text or binary data.
     Data(Vec<u8>),
-    /// To be answered by [`pong`] with the same bytes.
+    /// To be answered by [`pong_frame`] with the same bytes.
     Ping(Vec<u8>),
     Close,
 }

@@ -20,15 +20,12 @@ pub fn apply_deploy_settings(spec: &mut ServiceSpec, view: &NodeView<'_>) -> Res
         return Err(mode.error(format!("{word:?} is not one of {}", MODES.join(", "))));
     }
     let (replicas, scale) = (deploy.get("replicas"), view.get("scale"));
-    let count = match replicas.parse_number::<u64>()? {
-        Some(count) => Some(count),
-        None => scale.parse_number::<u64>()?,
-    };
     let place = if replicas.is_present() {
         &replicas
     } else {
         &scale
     };
+    let count = place.parse_number::<u64>()?;
     spec.mode = Some(parse_mode(word, count).map_err(|e| place.error(e.message))?);
     spec.update = convert_update_config(&deploy.get("update_config"))?;
     spec.rollback = convert_update_config(&deploy.get("rollback_config"))?;
@@ -59,10 +56,8 @@ fn convert_update_config(view: &NodeView<'_>) -> Result<Option<UpdateConfig>> {
     let mut config = UpdateConfig {
         // Without a default of 1, the unset field would be 0, which means all at once.
         parallelism: view.get("parallelism").parse_number()?.unwrap_or(1),
-        delay_ns: view
-            .get("delay")
-            .parse_or_default(parse::parse_duration_ns)?,
-        monitor_ns: view.get("monitor").parse_with(parse::parse_duration_ns)?,
+        delay_ns: view.get("delay").parse_duration()?.unwrap_or(0),
+        monitor_ns: view.get("monitor").parse_duration()?,
         max_failure_ratio: view
             .get("max_failure_ratio")
             .parse_or_default(parse::parse_ratio)?,
@@ -107,11 +102,9 @@ pub fn convert_resources(
     let resources = view.get("deploy").get("resources");
     let (limits, reservations) = (resources.get("limits"), resources.get("reservations"));
     let mut converted = ResourceRequirements::default();
-    let either = |a: NodeView<'_>, b: &str, parse: fn(&str) -> parse::ParseResult<i64>| match a
-        .parse_with(parse)?
-    {
-        Some(value) => Ok(Some(value)),
-        None => view.get(b).parse_with(parse),
+    let either = |a: NodeView<'_>, b: &str, parse: fn(&str) -> parse::ParseResult<i64>| {
+        let place = if a.as_str().is_some() { a } else { view.get(b) };
+        place.parse_with(parse)
     };
     let memory = either(limits.get("memory"), "mem_limit", parse::parse_byte_size)?;
     let cpus = either(limits.get("cpus"), "cpus", parse::parse_nano_cpus)?;
@@ -229,11 +222,9 @@ fn convert_restart_policy(view: &NodeView<'_>) -> Result<Option<RestartPolicy>> 
     let policy = view.get("deploy").get("restart_policy");
     if policy.is_present() {
         let mut converted = RestartPolicy {
-            delay_ns: policy.get("delay").parse_with(parse::parse_duration_ns)?,
+            delay_ns: policy.get("delay").parse_duration()?,
             max_attempts: policy.get("max_attempts").parse_or_default(parse_number)?,
-            window_ns: policy
-                .get("window")
-                .parse_or_default(parse::parse_duration_ns)?,
+            window_ns: policy.get("window").parse_duration()?.unwrap_or(0),
             ..RestartPolicy::default()
         };
         converted.set_condition(policy.get("condition").parse_enum()?.unwrap_or_default());

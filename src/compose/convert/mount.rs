@@ -21,7 +21,9 @@ pub fn convert_mounts(project: &StackConverter<'_>, service: &NodeView<'_>) -> R
 }
 
 fn convert_mount(project: &StackConverter<'_>, view: &NodeView<'_>) -> Result<Mount> {
-    let kind = view.get("type").parse_with(|word| match word {
+    let declared = view.get("type");
+    let part = declared.as_str().unwrap_or("volume");
+    let kind = match part {
         "bind" => Ok(MountType::Bind),
         "volume" => Ok(MountType::Volume),
         "tmpfs" => Ok(MountType::Tmpfs),
@@ -30,9 +32,9 @@ fn convert_mount(project: &StackConverter<'_>, view: &NodeView<'_>) -> Result<Mo
         "image" => {
             Err("image mounts are not supported for services; use a volume or a config".into())
         }
-        _ => Err(format!("expected bind, volume or tmpfs, got {word:?}")),
-    })?;
-    let kind = kind.unwrap_or(MountType::Volume);
+        _ => Err(format!("expected bind, volume or tmpfs, got {part:?}")),
+    };
+    let kind = kind.map_err(|why| declared.error(why))?;
     let mut mount = Mount {
         r#type: kind.into(),
         source: view.get("source").text(),
@@ -44,11 +46,6 @@ fn convert_mount(project: &StackConverter<'_>, view: &NodeView<'_>) -> Result<Mo
     if mount.target.is_empty() {
         return Err(view.error("target is missing"));
     }
-    let part = match kind {
-        MountType::Bind => "bind",
-        MountType::Volume => "volume",
-        MountType::Tmpfs => "tmpfs",
-    };
     for other in ["bind", "volume", "tmpfs"] {
         let options = view.get(other);
         // Ignores `selinux`, which the short form sets for a named volume as well: `data:/data:z`.

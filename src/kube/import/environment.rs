@@ -137,16 +137,13 @@ fn split_variable_references(text: &str) -> Vec<ValueSegment> {
         let inside = after.strip_prefix('(').filter(|_| is_closed);
         let name = inside.and_then(|inside| inside.split_once(')'));
         is_closed &= inside.is_none() || name.is_some();
-        if let Some(after) = after.strip_prefix('$') {
-            plain.push('$');
-            rest = after;
-        } else if let Some((name, after)) = name {
+        if let Some((name, after)) = name {
             pieces.push(ValueSegment::Text(std::mem::take(&mut plain)));
             pieces.push(ValueSegment::Name(name.to_owned()));
             rest = after;
         } else {
             plain.push('$');
-            rest = after;
+            rest = after.strip_prefix('$').unwrap_or(after);
         }
     }
     plain.push_str(rest);

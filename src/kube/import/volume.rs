@@ -333,35 +333,17 @@ impl Importer {
         volume.mark_handled();
         // Files from ConfigMaps and Secrets are read-only in any case.
         mount.read_only.mark_handled();
-        let mut sources: Vec<(DataObjectKind, &Projection, Option<u32>)> = Vec::new();
-        sources.extend(
-            volume
-                .config_map
-                .iter()
-                .map(|p| (DataObjectKind::Config, p, None)),
-        );
-        sources.extend(
-            volume
-                .secret
-                .iter()
-                .map(|p| (DataObjectKind::Secret, p, None)),
-        );
+        let mut pairs = vec![(&volume.config_map, &volume.secret, None)];
         if let Some(projected) = &volume.projected {
             let mode = *projected.default_mode;
             for source in &projected.sources {
-                sources.extend(
-                    source
-                        .config_map
-                        .iter()
-                        .map(|p| (DataObjectKind::Config, p, mode)),
-                );
-                sources.extend(
-                    source
-                        .secret
-                        .iter()
-                        .map(|p| (DataObjectKind::Secret, p, mode)),
-                );
+                pairs.push((&source.config_map, &source.secret, mode));
             }
+        }
+        let mut sources: Vec<(DataObjectKind, &Projection, Option<u32>)> = Vec::new();
+        for (config, secret, mode) in pairs {
+            sources.extend(config.iter().map(|p| (DataObjectKind::Config, p, mode)));
+            sources.extend(secret.iter().map(|p| (DataObjectKind::Secret, p, mode)));
         }
         if sources.is_empty() {
             let text = format!(

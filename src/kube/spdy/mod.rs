@@ -36,7 +36,7 @@ const NO_HEADERS: [u8; 14] = [0, 4, 0, 0xfb, 0xff, 0, 0, 0, 0, 0, 0, 0, 0xff, 0x
 /// A message of the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A new stream, to be answered by [`Connection::accept`] or [`reset`].
+    /// A new stream, to be answered by [`Connection::accept_stream`] or [`reset_frame`].
     Opened(OpenedStream),
     /// Data of a stream, in pieces of any size.
     Data {
@@ -47,7 +47,7 @@ pub enum Event {
     },
     /// The client has given up a stream.
     Reset(u32),
-    /// To be answered by [`ping`] with the same number, if that is odd.
+    /// To be answered by [`ping_frame`] with the same number, if that is odd.
     Ping(u32),
     /// The client opens no more streams.
     GoAway,

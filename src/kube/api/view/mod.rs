@@ -62,7 +62,7 @@ pub(super) enum DetailLevel {
     Row,
 }
 
-/// Returns all objects of a kind, as [`each`] passes them on.
+/// Returns all objects of a kind, as [`visit_objects`] passes them on.
 #[cfg(any(test, feature = "fuzzing"))]
 pub(super) fn list_objects(kind: &str, state: &SwarmObjects, space: &str) -> Vec<Value> {
     let mut all = Vec::new();
