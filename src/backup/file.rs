@@ -43,14 +43,16 @@ impl BackupOutput {
             .prefix(&format!(".{name}."))
             .suffix(".part")
             .tempfile_in(folder.unwrap_or(Path::new(".")))
-            .map_err(|error| write_error(path, &error))?;
+            .map_err(|error| Self::write_error(path, &error))?;
         Ok(Self::File(file, path.to_owned()))
     }
 
     /// Flushes the backup to disk, then renames the file to its final path.
     pub fn finish(self) -> Result<()> {
         match self {
-            Self::Stdout(mut out) => out.flush().map_err(|e| write_error(Path::new("-"), &e)),
+            Self::Stdout(mut out) => out
+                .flush()
+                .map_err(|e| Self::write_error(Path::new("-"), &e)),
             Self::File(file, path) => {
                 let kept = file.as_file().sync_all().and_then(|()| {
                     file.persist(&path).map_err(|error| error.error)?;
@@ -61,25 +63,21 @@ impl BackupOutput {
                     let folder = path.parent().filter(|p| !p.as_os_str().is_empty());
                     File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
                 });
-                kept.map_err(|error| write_error(&path, &error))
+                kept.map_err(|error| Self::write_error(&path, &error))
             }
         }
     }
 
     /// Returns the error for a failed write.
     pub fn write_error(path: &Path, error: &io::Error) -> Error {
-        write_error(path, error)
+        let name = if path == Path::new("-") {
+            "standard output".into()
+        } else {
+            path.to_string_lossy()
+        };
+        Error::precondition(format!("cannot write the backup to {name}: {error}"))
+            .hint("no file was created or changed; free up disk space, or choose another file")
     }
-}
-
-fn write_error(path: &Path, error: &io::Error) -> Error {
-    let name = if path == Path::new("-") {
-        "standard output".into()
-    } else {
-        path.to_string_lossy()
-    };
-    Error::precondition(format!("cannot write the backup to {name}: {error}"))
-        .hint("no file was created or changed; free up disk space, or choose another file")
 }
 
 impl Write for BackupOutput {

@@ -29,8 +29,8 @@ impl Client {
         self.check_permission(Deed::Reach(reach), false).await
     }
 
-    /// Refuses a way into a container that the caller is about to take, as [`Self::reach`] would. The
-    /// audit log shows the refusal.
+    /// Refuses a way into a container that the caller is about to take, as
+    /// [`Self::open_container_stream`] would. The audit log shows the refusal.
     pub async fn check_container_access(&self, reference: &str, what: What) -> Result<()> {
         let reach = Reach {
             reference: reference.to_owned(),

@@ -30,12 +30,9 @@ impl ApiError {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
-    /// Feature of Swarm that Skep does not support.
-    pub fn unsupported(what: &str) -> Self {
-        Self::new(
-            StatusCode::NOT_IMPLEMENTED,
-            format!("{what}: not supported by this version of Skep"),
-        )
+    /// Failure with status 500, which Docker also uses for some invalid parameters.
+    pub fn internal(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }
 
     /// Unknown path, or wrong method for it.

@@ -17,12 +17,8 @@ pub(super) type ApiResult = Result<ApiResponse, ApiError>;
 
 /// Returns a JSON response that ends with a newline, as Go's encoder writes it.
 pub(super) fn json_response<T: Serialize>(status: StatusCode, value: &T) -> ApiResult {
-    let mut body = serde_json::to_vec(value).map_err(|e| {
-        ApiError::new(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            format!("cannot serialise the response as JSON: {e}"),
-        )
-    })?;
+    let mut body = serde_json::to_vec(value)
+        .map_err(|e| ApiError::internal(format!("cannot serialise the response as JSON: {e}")))?;
     body.push(b'\n');
     let mut response = Response::new(full_body(body));
     *response.status_mut() = status;

@@ -18,7 +18,7 @@ use super::networks;
 use super::pin::pin_digest;
 use super::response::{ApiResult, empty_response, json_response};
 use super::router::ApiCall;
-use crate::json::{RoundTripHints, file, node};
+use crate::json::{ConversionError, RoundTripHints, file, node};
 
 /// Header with registry credentials; Skep stores its value unchanged.
 const REGISTRY_AUTH: &str = "x-registry-auth";
@@ -66,10 +66,9 @@ pub(super) async fn update_service(call: &ApiCall<'_>, sent: RequestBody) -> Api
         "" | "none" => false,
         "previous" => true,
         other => {
-            return Err(ApiError::new(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                format!("unrecognized rollback option {other}"),
-            ));
+            return Err(ApiError::internal(format!(
+                "unrecognized rollback option {other}"
+            )));
         }
     };
     let service_id = service.id().to_owned();
@@ -85,15 +84,12 @@ pub(super) async fn update_service(call: &ApiCall<'_>, sent: RequestBody) -> Api
         // A rollback restores the credentials with the rest of the spec.
         "previous-spec" if rollback || call.headers.contains_key(REGISTRY_AUTH) => {}
         "previous-spec" => {
-            return Err(ApiError::unsupported(
-                "registryAuthFrom=previous-spec without a rollback or an X-Registry-Auth header",
-            ));
+            let what =
+                "registryAuthFrom=previous-spec without a rollback or an X-Registry-Auth header";
+            return Err(ConversionError::Unsupported(what).into());
         }
         _ => {
-            return Err(ApiError::new(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                "unsupported registryAuthFrom value",
-            ));
+            return Err(ApiError::internal("unsupported registryAuthFrom value"));
         }
     }
     let unpinned = if rollback {

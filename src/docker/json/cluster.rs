@@ -34,48 +34,46 @@ pub struct Cluster {
     join_tokens: Option<JoinTokens>,
 }
 
-/// Address pools of networks, and the port for overlay traffic; only in Docker's API.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct OverlayAddressConfig {
-    /// Address pools for networks' subnets; null if there are none.
-    default_addr_pool: Option<Vec<String>>,
-    subnet_size: u32,
-    data_path_port: u32,
-}
-
 json_objects! {
+    /// Address pools of networks, and the port for overlay traffic; only in Docker's API.
+    struct OverlayAddressConfig from(spec: &v1::ClusterSpec) {
+        /// Address pools for networks' subnets; null if there are none.
+        default_addr_pool: Option<Vec<String>> = none_if_default(spec.address_pools.clone()),
+        subnet_size: u32 = spec.subnet_bits,
+        data_path_port: u32,
+    }
+
     struct JoinTokens from(tokens: &v1::JoinTokens) {
         worker: String,
         manager: String,
     }
-}
 
-#[serde_with::skip_serializing_none]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(crate) struct ClusterSpec {
-    name: Option<String>,
-    labels: BTreeMap<String, String>,
-    orchestration: Orchestration,
-    /// Raft settings of Docker Swarm; only in Docker's API.
-    raft: Option<Raft>,
-    dispatcher: Dispatcher,
-    #[serde(rename = "CAConfig")]
-    ca_config: CaConfig,
-    task_defaults: TaskDefaults,
-    encryption_config: EncryptionConfig,
-    #[serde(skip_deserializing)]
-    placement: Option<Placement>,
-    #[serde(skip_deserializing)]
-    rebalance: Option<Rebalance>,
-    #[serde(skip_deserializing)]
-    backup: Option<BackupSchedule>,
-    #[serde(skip_deserializing)]
-    forget_nodes_after: Option<i64>,
-}
+    #[serde_with::skip_serializing_none]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    pub(crate) struct ClusterSpec from(spec: &v1::ClusterSpec, view: View) {
+        name: Option<String> = view.omit_default_in_api(spec.name.clone()),
+        labels: BTreeMap<String, String>,
+        orchestration: Orchestration = spec.into(),
+        /// Raft settings of Docker Swarm; only in Docker's API.
+        raft: Option<Raft> =
+            (view == View::Api).then(|| spec.raft.as_ref().map(Raft::from).unwrap_or_default()),
+        dispatcher: Dispatcher = Dispatcher::new(spec, view),
+        #[serde(rename = "CAConfig")]
+        ca_config: CaConfig = CaConfig::new(spec, view),
+        task_defaults: TaskDefaults = spec.into(),
+        encryption_config: EncryptionConfig = spec.into(),
+        #[serde(skip_deserializing)]
+        placement: Option<Placement> = view.omit_in_api(Some(spec.into())),
+        #[serde(skip_deserializing)]
+        rebalance: Option<Rebalance> = view.omit_in_api(spec.rebalance.as_ref().map(Into::into)),
+        #[serde(skip_deserializing)]
+        backup: Option<BackupSchedule> = view.omit_in_api(spec.backup.as_ref().map(Into::into)),
+        #[serde(skip_deserializing)]
+        forget_nodes_after: Option<i64> =
+            view.omit_in_api(none_if_default(spec.forget_nodes_after_ns)),
+    }
 
-json_objects! {
     /// Scheduling defaults of the swarm.
     struct Placement from(spec: &v1::ClusterSpec) {
         strategy: &'static str = match spec.strategy() {
@@ -85,13 +83,13 @@ json_objects! {
         preemption: bool,
         ignore_volumes: bool,
     }
-}
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Orchestration {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    task_history_retention_limit: Option<i64>,
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Orchestration from(spec: &v1::ClusterSpec) {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        task_history_retention_limit: Option<i64> = spec.task_history_limit,
+    }
 }
 
 /// Swarm's Raft settings. They are stored for clients that read them back, but have no effect,
@@ -154,26 +152,30 @@ impl Default for Raft {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Dispatcher {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    heartbeat_period: Option<i64>,
-}
+json_objects! {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Dispatcher from(spec: &v1::ClusterSpec, view: View) {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        heartbeat_period: Option<i64> =
+            spec.heartbeat_period_ns.and_then(|ns| view.omit_default_in_api(ns)),
+    }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct CaConfig {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    node_cert_expiry: Option<i64>,
-    #[serde(rename = "ExternalCAs", skip_serializing_if = "is_default")]
-    external_cas: Vec<serde_json::Value>,
-    #[serde(rename = "SigningCACert", skip_serializing_if = "is_default")]
-    signing_ca_cert: String,
-    #[serde(rename = "SigningCAKey", skip_serializing)]
-    signing_ca_key: PrivateKey,
-    #[serde(skip_serializing_if = "is_default")]
-    force_rotate: u64,
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct CaConfig from(spec: &v1::ClusterSpec, view: View) {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        node_cert_expiry: Option<i64> =
+            spec.node_cert_expiry_ns.and_then(|ns| view.omit_default_in_api(ns)),
+        #[serde(rename = "ExternalCAs", skip_serializing_if = "is_default")]
+        external_cas: Vec<serde_json::Value> = Vec::new(),
+        #[serde(rename = "SigningCACert", skip_serializing_if = "is_default")]
+        signing_ca_cert: String = String::new(),
+        #[serde(rename = "SigningCAKey", skip_serializing)]
+        signing_ca_key: PrivateKey = PrivateKey::default(),
+        #[serde(skip_serializing_if = "is_default")]
+        force_rotate: u64 = if view == View::Api { spec.forced_rotation } else { 0 },
+    }
 }
 
 /// Private key; never serialized, and redacted in debug output.
@@ -187,17 +189,19 @@ impl std::fmt::Debug for PrivateKey {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct TaskDefaults {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    log_driver: Option<Driver>,
-}
+json_objects! {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct TaskDefaults from(spec: &v1::ClusterSpec) {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        log_driver: Option<Driver> = spec.log_driver.as_ref().map(Into::into),
+    }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct EncryptionConfig {
-    auto_lock_managers: bool,
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct EncryptionConfig from(spec: &v1::ClusterSpec) {
+        auto_lock_managers: bool = spec.autolock,
+    }
 }
 
 /// Root certificate; in Docker's API with its subject and public key, in DER as base64.
@@ -244,41 +248,6 @@ impl TlsInfo {
 }
 
 impl ClusterSpec {
-    pub fn new(spec: &v1::ClusterSpec, view: View) -> Self {
-        let force_rotate = match view {
-            View::Api => spec.forced_rotation,
-            View::Inspect => 0,
-        };
-        let in_view = |ns: i64| view.omit_default_in_api(ns);
-        let raft = spec.raft.as_ref().map(Into::into).unwrap_or_default();
-        Self {
-            name: view.omit_default_in_api(spec.name.clone()),
-            labels: spec.labels.clone(),
-            orchestration: Orchestration {
-                task_history_retention_limit: spec.task_history_limit,
-            },
-            raft: (view == View::Api).then_some(raft),
-            dispatcher: Dispatcher {
-                heartbeat_period: spec.heartbeat_period_ns.and_then(in_view),
-            },
-            ca_config: CaConfig {
-                node_cert_expiry: spec.node_cert_expiry_ns.and_then(in_view),
-                force_rotate,
-                ..CaConfig::default()
-            },
-            task_defaults: TaskDefaults {
-                log_driver: spec.log_driver.as_ref().map(Into::into),
-            },
-            encryption_config: EncryptionConfig {
-                auto_lock_managers: spec.autolock,
-            },
-            placement: view.omit_in_api(Some(spec.into())),
-            rebalance: view.omit_in_api(spec.rebalance.as_ref().map(Into::into)),
-            backup: view.omit_in_api(spec.backup.as_ref().map(Into::into)),
-            forget_nodes_after: view.omit_in_api(none_if_default(spec.forget_nodes_after_ns)),
-        }
-    }
-
     /// Returns the root CA rotation that the spec requests by a root certificate that is not the
     /// swarm's, by a key, or by a changed `ForceRotate` counter.
     pub fn requested_rotation(&self, cluster: &v1::Cluster) -> Option<v1::RotateRootCa> {
@@ -342,11 +311,7 @@ impl Cluster {
             tls_info: TlsInfo::new(&root.cert_pem, view),
             root_rotation_in_progress: !root.previous_pem.is_empty(),
             backup_status: view.omit_in_api(cluster.backup.as_ref().map(Into::into)),
-            addressing: (view == View::Api).then(|| OverlayAddressConfig {
-                default_addr_pool: none_if_default(spec.address_pools),
-                subnet_size: spec.subnet_bits,
-                data_path_port: spec.data_path_port,
-            }),
+            addressing: (view == View::Api).then(|| OverlayAddressConfig::from(&spec)),
             join_tokens: None,
         }
     }

@@ -50,9 +50,13 @@ fn api_fields() -> impl Iterator<Item = &'static Field> {
         .filter(|field| field.origin == FieldOrigin::Docker)
 }
 
-/// Declares [`ContainerSpec`] from the JSON names of its fields that are not plain.
+/// Declares [`ContainerSpec`] from the JSON names of its fields that are not plain, and their values
+/// as in `json_objects!`.
 macro_rules! container_spec {
-    ($($name:literal => $vis:vis $field:ident: $type:ty,)*) => {
+    (
+        from($source:ident, $view:ident);
+        $($name:literal => $vis:vis $field:ident: $type:ty $(= $value:expr)?,)*
+    ) => {
         /// Container spec of Docker's API, or of `inspect` with Skep's own fields.
         #[derive(Debug, Clone, Default, PartialEq)]
         pub struct ContainerSpec {
@@ -63,6 +67,15 @@ macro_rules! container_spec {
         }
 
         impl ContainerSpec {
+            pub fn new($source: &v1::ContainerSpec, $view: View) -> Self {
+                let values = FIELDS.iter().filter_map(|f| Some((f.json, (f.get)($source)?)));
+                let mut plain: BTreeMap<_, _> = values.collect();
+                if $view == View::Api {
+                    plain.entry("Isolation").or_insert_with(|| "default".into());
+                }
+                Self { $($field: json_objects!(@value $source.$field $(, $value)?),)* plain, $view }
+            }
+
             /// Writes a field, unless it is unset.
             fn write_field<M: SerializeMap>(&self, name: &str, map: &mut M) -> Result<(), M::Error> {
                 match (name, self.plain.get(name)) {
@@ -87,6 +100,7 @@ macro_rules! container_spec {
 }
 
 container_spec! {
+    from(c, view);
     "Image" => image: String,
     "ImageID" => image_id: String,
     "Labels" => labels: BTreeMap<String, String>,
@@ -94,18 +108,19 @@ container_spec! {
     "Args" => args: Vec<String>,
     "Env" => env: Vec<String>,
     "Groups" => groups: Vec<String>,
-    "Privileges" => privileges: Option<Privileges>,
-    "Mounts" => pub(super) mounts: Vec<Mount>,
-    "Healthcheck" => healthcheck: Option<HealthCheck>,
+    "Privileges" => privileges: Option<Privileges> = c.privileges.as_ref().map(Into::into),
+    "Mounts" => pub(super) mounts: Vec<Mount> =
+        c.mounts.iter().map(|m| Mount::new(m, view)).collect(),
+    "Healthcheck" => healthcheck: Option<HealthCheck> = c.health.as_ref().map(Into::into),
     "Hosts" => hosts: Vec<String>,
-    "DNSConfig" => dns_config: Option<DnsConfig>,
-    "Secrets" => secrets: Vec<SecretReference>,
-    "Configs" => configs: Vec<ConfigReference>,
+    "DNSConfig" => dns_config: Option<DnsConfig> = c.dns.as_ref().map(Into::into),
+    "Secrets" => secrets: Vec<SecretReference> = c.secrets.iter().map(Into::into).collect(),
+    "Configs" => configs: Vec<ConfigReference> = c.configs.iter().map(Into::into).collect(),
     "Sysctls" => sysctls: BTreeMap<String, String>,
-    "CapabilityAdd" => capability_add: Vec<String>,
-    "CapabilityDrop" => capability_drop: Vec<String>,
-    "Ulimits" => ulimits: Vec<Ulimit>,
-    "Devices" => devices: Vec<Device>,
+    "CapabilityAdd" => capability_add: Vec<String> = c.cap_add.clone(),
+    "CapabilityDrop" => capability_drop: Vec<String> = c.cap_drop.clone(),
+    "Ulimits" => ulimits: Vec<Ulimit> = c.ulimits.iter().map(Into::into).collect(),
+    "Devices" => devices: Vec<Device> = c.devices.iter().map(Into::into).collect(),
 }
 
 fn read_scalar_field<'de, A: MapAccess<'de>>(
@@ -175,37 +190,6 @@ impl<'de> Visitor<'de> for ContainerSpec {
 }
 
 impl ContainerSpec {
-    pub fn new(c: &v1::ContainerSpec, view: View) -> Self {
-        let values = FIELDS.iter().filter_map(|f| Some((f.json, (f.get)(c)?)));
-        let mut plain: BTreeMap<_, _> = values.collect();
-        if view == View::Api {
-            plain.entry("Isolation").or_insert_with(|| "default".into());
-        }
-        Self {
-            image: c.image.clone(),
-            labels: c.labels.clone(),
-            command: c.command.clone(),
-            args: c.args.clone(),
-            env: c.env.clone(),
-            groups: c.groups.clone(),
-            privileges: c.privileges.as_ref().map(Into::into),
-            mounts: c.mounts.iter().map(|m| Mount::new(m, view)).collect(),
-            healthcheck: c.health.as_ref().map(Into::into),
-            hosts: c.hosts.clone(),
-            dns_config: c.dns.as_ref().map(Into::into),
-            secrets: c.secrets.iter().map(Into::into).collect(),
-            configs: c.configs.iter().map(Into::into).collect(),
-            sysctls: c.sysctls.clone(),
-            capability_add: c.cap_add.clone(),
-            capability_drop: c.cap_drop.clone(),
-            ulimits: c.ulimits.iter().map(Into::into).collect(),
-            image_id: c.image_id.clone(),
-            devices: c.devices.iter().map(Into::into).collect(),
-            plain,
-            view,
-        }
-    }
-
     /// Converts to Skep's spec; `base` supplies the fields that Docker's API lacks, and the
     /// registry credentials, which are sent outside the spec.
     pub fn merge_onto(

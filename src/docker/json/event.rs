@@ -2,43 +2,28 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
 use skep_proto::names::NamedEnum;
 use skep_proto::v1;
 
-/// An event in the format of the Engine API.
-#[derive(Debug, Clone, Serialize)]
-pub struct Event {
-    #[serde(rename = "Type")]
-    kind: &'static str,
-    #[serde(rename = "Action")]
-    action: &'static str,
-    #[serde(rename = "Actor")]
-    actor: Actor,
-    scope: &'static str,
-    time: i64,
-    #[serde(rename = "timeNano")]
-    time_nano: i64,
-}
-
 json_objects! {
+    /// An event in the format of the Engine API.
+    pub struct Event from(event: &v1::Event) {
+        #[serde(rename = "Type")]
+        kind: &'static str = event.kind().word(),
+        action: &'static str = action_name(event.action()),
+        actor: Actor = event.into(),
+        #[serde(rename = "scope")]
+        scope: &'static str = "swarm",
+        #[serde(rename = "time")]
+        time: i64 = event.at_ns / 1_000_000_000,
+        #[serde(rename = "timeNano")]
+        time_nano: i64 = event.at_ns,
+    }
+
     struct Actor from(event: &v1::Event) {
         #[serde(rename = "ID")]
         id: String,
         attributes: BTreeMap<String, String>,
-    }
-}
-
-impl From<&v1::Event> for Event {
-    fn from(event: &v1::Event) -> Self {
-        Self {
-            kind: event.kind().word(),
-            action: action_name(event.action()),
-            actor: event.into(),
-            scope: "swarm",
-            time: event.at_ns / 1_000_000_000,
-            time_nano: event.at_ns,
-        }
     }
 }
 

@@ -1,6 +1,5 @@
 //! Schedules and runs of jobs, and start dependencies between services.
 
-use serde::Serialize;
 use skep_proto::human;
 use skep_proto::names::NamedEnum;
 use skep_proto::v1;
@@ -29,27 +28,15 @@ json_objects! {
         #[serde(skip_serializing_if = "is_default")]
         timeout: i64 = dependency.timeout_ns,
     }
-}
 
-/// Latest run of a job.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct JobStatus {
-    job_iteration: Version,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last_execution: Option<String>,
-}
-
-impl JobStatus {
-    pub fn new(status: v1::JobStatus, view: View) -> Self {
-        let last = status.last_execution_at_ns;
-        Self {
-            job_iteration: job_iteration_to_version(status.iteration, view),
-            last_execution: match view {
-                View::Api => Some(human::rfc3339(last)),
-                View::Inspect => format_time(last),
-            },
-        }
+    /// Latest run of a job.
+    pub(super) struct JobStatus from(status: &v1::JobStatus, view: View) {
+        job_iteration: Version = job_iteration_to_version(status.iteration, view),
+        #[serde(skip_serializing_if = "Option::is_none")]
+        last_execution: Option<String> = match view {
+            View::Api => Some(human::rfc3339(status.last_execution_at_ns)),
+            View::Inspect => format_time(status.last_execution_at_ns),
+        },
     }
 }
 

@@ -16,35 +16,35 @@ pub const OVERLAY: &str = "overlay";
 /// Scope of networks that all nodes share.
 const SWARM: &str = "swarm";
 
-/// Network, as clients read it; settings that Docker's API lacks are among its options.
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Network {
-    name: String,
-    id: String,
-    created: String,
-    scope: &'static str,
-    driver: String,
-    #[serde(rename = "EnableIPv4")]
-    ipv4: bool,
-    #[serde(rename = "EnableIPv6")]
-    ipv6: bool,
-    #[serde(rename = "IPAM")]
-    ipam: Ipam,
-    internal: bool,
-    attachable: bool,
-    ingress: bool,
-    config_from: ConfigFrom,
-    config_only: bool,
-    /// Containers of this host, supplied by its engine.
-    containers: Option<Value>,
-    options: BTreeMap<String, String>,
-    /// Labels of the network; `null` if there are none, as in Docker.
-    labels: Option<BTreeMap<String, String>>,
-    #[serde(skip_serializing_if = "super::is_default")]
-    peers: Vec<Peer>,
-    #[serde(skip_serializing_if = "super::is_default")]
-    services: BTreeMap<String, NetworkService>,
+json_objects! {
+    /// Network, as clients read it; settings that Docker's API lacks are among its options.
+    pub struct Network from(spec: &v1::NetworkSpec, network: &v1::Network) {
+        name: String,
+        id: String = network.id().to_owned(),
+        created: String = human::rfc3339(network.meta().created_at_ns),
+        scope: &'static str = SWARM,
+        driver: String = none_if_default(spec.driver.as_str()).unwrap_or(OVERLAY).to_owned(),
+        #[serde(rename = "EnableIPv4")]
+        ipv4: bool = true,
+        #[serde(rename = "EnableIPv6")]
+        ipv6: bool,
+        #[serde(rename = "IPAM")]
+        ipam: Ipam = network.into(),
+        internal: bool,
+        attachable: bool,
+        ingress: bool,
+        config_from: ConfigFrom = ConfigFrom::default(),
+        config_only: bool = false,
+        /// Containers of this host, supplied by its engine.
+        containers: Option<Value> = None,
+        options: BTreeMap<String, String>,
+        /// Labels of the network; `null` if there are none, as in Docker.
+        labels: Option<BTreeMap<String, String>> = none_if_default(spec.labels.clone()),
+        #[serde(skip_serializing_if = "super::is_default")]
+        peers: Vec<Peer> = Vec::new(),
+        #[serde(skip_serializing_if = "super::is_default")]
+        services: BTreeMap<String, NetworkService> = BTreeMap::new(),
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -53,15 +53,15 @@ struct ConfigFrom {
     network: String,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Ipam {
-    driver: String,
-    options: Option<BTreeMap<String, String>>,
-    config: Vec<Subnet>,
-}
-
 json_objects! {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Ipam from(network: &v1::Network) {
+        driver: String = "default".to_owned(),
+        options: Option<BTreeMap<String, String>> = None,
+        config: Vec<Subnet> = network.subnets.iter().map(Into::into).collect(),
+    }
+
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "super::is_default")])]
     #[derive(Default, Deserialize)]
     #[serde(default)]
@@ -109,31 +109,7 @@ struct NetworkTask {
 
 impl From<&v1::Network> for Network {
     fn from(network: &v1::Network) -> Self {
-        let spec = network.spec.clone().unwrap_or_default();
-        Self {
-            name: spec.name,
-            id: network.id().to_owned(),
-            created: human::rfc3339(network.meta().created_at_ns),
-            scope: SWARM,
-            driver: none_if_default(spec.driver).unwrap_or_else(|| OVERLAY.to_owned()),
-            ipv4: true,
-            ipv6: spec.ipv6,
-            ipam: Ipam {
-                driver: "default".to_owned(),
-                options: None,
-                config: network.subnets.iter().map(Into::into).collect(),
-            },
-            internal: spec.internal,
-            attachable: spec.attachable,
-            ingress: spec.ingress,
-            config_from: ConfigFrom::default(),
-            config_only: false,
-            containers: None,
-            options: spec.options,
-            labels: none_if_default(spec.labels),
-            peers: Vec::new(),
-            services: BTreeMap::new(),
-        }
+        Self::new(&network.spec.clone().unwrap_or_default(), network)
     }
 }
 

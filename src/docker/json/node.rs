@@ -45,23 +45,20 @@ json_objects! {
         #[serde(rename = "GPUs")]
         gpus: bool,
     }
-}
 
-#[serde_with::skip_serializing_none]
-#[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Description {
-    hostname: Option<String>,
-    platform: Platform,
-    resources: ResourceAmounts,
-    engine: Engine,
-    /// Root CA that the node trusts; only in Docker's API.
-    #[serde(rename = "TLSInfo")]
-    tls_info: Option<TlsInfo>,
-    skep_version: Option<String>,
-}
+    #[serde_with::skip_serializing_none]
+    struct Description from(node: &v1::NodeDescription, tls: Option<TlsInfo>, view: View) {
+        hostname: Option<String> = view.omit_default_in_api(node.hostname.clone()),
+        platform: Platform = Platform::new(&node.platform.clone().unwrap_or_default(), view),
+        resources: ResourceAmounts =
+            ResourceAmounts::new(&node.resources.unwrap_or_default(), &node.generic),
+        engine: Engine = Engine::new(&node.engine.clone().unwrap_or_default(), view),
+        /// Root CA that the node trusts; only in Docker's API.
+        #[serde(rename = "TLSInfo")]
+        tls_info: Option<TlsInfo> = tls,
+        skep_version: Option<String> = view.omit_in_api(none_if_default(node.skep_version.clone())),
+    }
 
-json_objects! {
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
     struct Engine from(engine: &v1::EngineDescription, view: View) {
         engine_version: Option<String> = view.omit_default_in_api(engine.version.clone()),
@@ -133,18 +130,10 @@ impl Node {
     fn new(node: &v1::Node, tls_info: Option<TlsInfo>, view: View) -> Self {
         let status = node.status.clone().unwrap_or_default();
         let description = node.description.clone().unwrap_or_default();
-        let resources = description.resources.unwrap_or_default();
         Self {
             head: Head::new(node.meta(), view),
             spec: NodeSpec::new(&node.spec.clone().unwrap_or_default(), view),
-            description: Description {
-                hostname: view.omit_default_in_api(description.hostname),
-                platform: Platform::new(&description.platform.unwrap_or_default(), view),
-                resources: ResourceAmounts::new(&resources, &description.generic),
-                engine: Engine::new(&description.engine.unwrap_or_default(), view),
-                tls_info,
-                skep_version: view.omit_in_api(none_if_default(description.skep_version)),
-            },
+            description: Description::new(&description, tls_info, view),
             status: Status::new(&status, view),
             manager_status: node.manager.as_ref().map(|m| ManagerStatus::new(m, view)),
         }

@@ -109,7 +109,7 @@ impl Service {
             endpoint,
             update_status: update.map(|status| UpdateStatus::new(status, view)),
             service_status: None,
-            job_status: service.job_status.map(|job| JobStatus::new(job, view)),
+            job_status: service.job_status.map(|job| JobStatus::new(&job, view)),
             schedule_status: None,
             homes: Vec::new(),
             scaled: None,

@@ -212,28 +212,37 @@ impl ServiceSpec {
     }
 }
 
-/// Task template.
-#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct TaskSpec {
-    pub(super) container_spec: Option<ContainerSpec>,
-    pub(super) resources: Option<Resources>,
-    pub(super) restart_policy: Option<RestartPolicy>,
-    placement: Option<Placement>,
-    pub(super) networks: Vec<AttachmentConfig>,
-    log_driver: Option<Driver>,
-    #[serde(rename = "GPUs", skip_deserializing)]
-    gpus: Option<Gpus>,
-    /// Further containers of the task.
-    #[serde(skip_deserializing)]
-    companions: Vec<Companion>,
-    #[serde_with(skip_apply)]
-    force_update: u64,
-    runtime: String,
-}
-
 json_objects! {
+    /// Task template.
+    #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    pub(super) struct TaskSpec from(task: &v1::TaskSpec, view: View) {
+        pub(super) container_spec: Option<ContainerSpec> = match (&task.container, view) {
+            (Some(container), _) => Some(ContainerSpec::new(container, view)),
+            (None, View::Inspect) => Some(ContainerSpec::new(&v1::ContainerSpec::default(), view)),
+            (None, View::Api) => None,
+        },
+        pub(super) resources: Option<Resources> = Resources::new(task, view),
+        pub(super) restart_policy: Option<RestartPolicy> =
+            task.restart.as_ref().map(|r| RestartPolicy::new(r, view)),
+        placement: Option<Placement> = task.placement.as_ref().map(|p| Placement::new(p, view)),
+        pub(super) networks: Vec<AttachmentConfig> = task.networks.iter().map(Into::into).collect(),
+        log_driver: Option<Driver> = task.log_driver.as_ref().map(Into::into),
+        #[serde(rename = "GPUs", skip_deserializing)]
+        gpus: Option<Gpus> = view.omit_in_api(task.gpus.as_ref().map(Into::into)),
+        /// Further containers of the task.
+        #[serde(skip_deserializing)]
+        companions: Vec<Companion> = match view {
+            View::Api => Vec::new(),
+            View::Inspect => task.companions.iter().map(Into::into).collect(),
+        },
+        #[serde_with(skip_apply)]
+        force_update: u64,
+        /// Docker's API names the runtime in a service's template, but not in a task's.
+        runtime: String = if view == View::Api { String::new() } else { RUNTIME.into() },
+    }
+
     /// GPUs of a task: a count (-1: all of its node) or specific ids.
     #[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
     #[derive(Default)]
@@ -248,34 +257,6 @@ json_objects! {
 const RUNTIME: &str = "container";
 
 impl TaskSpec {
-    /// Converts a task template. Docker's API names the runtime in a service's template, but not in
-    /// a task's.
-    pub fn new(task: &v1::TaskSpec, view: View) -> Self {
-        let empty = v1::ContainerSpec::default();
-        let container = match view {
-            View::Api => task.container.as_ref(),
-            View::Inspect => Some(task.container.as_ref().unwrap_or(&empty)),
-        };
-        Self {
-            container_spec: container.map(|container| ContainerSpec::new(container, view)),
-            resources: Resources::new(task, view),
-            restart_policy: task.restart.as_ref().map(|r| RestartPolicy::new(r, view)),
-            placement: task.placement.as_ref().map(|p| Placement::new(p, view)),
-            networks: task.networks.iter().map(Into::into).collect(),
-            log_driver: task.log_driver.as_ref().map(Into::into),
-            gpus: view.omit_in_api(task.gpus.as_ref().map(Into::into)),
-            companions: match view {
-                View::Api => Vec::new(),
-                View::Inspect => task.companions.iter().map(Into::into).collect(),
-            },
-            force_update: task.force_update,
-            runtime: match view {
-                View::Api => String::new(),
-                View::Inspect => RUNTIME.into(),
-            },
-        }
-    }
-
     fn merge_onto(self, base: v1::TaskSpec) -> Result<v1::TaskSpec, ConversionError> {
         match self.runtime.as_str() {
             "" | RUNTIME => {}
