@@ -15,8 +15,6 @@ use crate::ui::table::natural_cmp;
 
 /// Interval between two queries. Workers measure about as often.
 const REFRESH: Duration = Duration::from_secs(5);
-/// Escape sequence: cursor to the top left, then clear the screen below.
-const AGAIN: &str = "\x1b[H\x1b[J";
 /// Table cell for an unknown value.
 const UNKNOWN: &str = "--";
 
@@ -82,11 +80,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             GroupBy::Node => load.nodes,
         };
         let text = render_stats_table(rows, args.by, args.format.as_deref())?;
-        if !args.no_stream && ui.is_stdout_terminal() {
-            ui.write_bytes(AGAIN.as_bytes())?;
-        }
-        ui.write_text(&text)?;
-        ui.flush()?;
+        ui.write_frame(&text, !args.no_stream)?;
         if args.no_stream {
             return Ok(());
         }

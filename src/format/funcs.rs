@@ -16,17 +16,14 @@ pub(super) const ROWS: &[(&str, Func)] = &[
     ("truncate", truncate_string),
 ];
 
-/// Template functions for the header line: all but `pad` return their first argument unchanged.
-pub(super) const HEADERS: &[(&str, Func)] = &[
-    ("json", first_arg),
-    ("join", first_arg),
-    ("upper", first_arg),
-    ("lower", first_arg),
-    ("title", first_arg),
-    ("split", first_arg),
-    ("pad", pad_string),
-    ("truncate", first_arg),
-];
+/// Returns the functions for the header line: all but `pad` return their first argument unchanged.
+pub(super) fn for_headers() -> Vec<(&'static str, Func)> {
+    let mut functions = ROWS.to_vec();
+    for (_, function) in functions.iter_mut().filter(|(name, _)| *name != "pad") {
+        *function = first_arg;
+    }
+    functions
+}
 
 /// Maximum padding, so that a typing error does not flood the terminal.
 const PAD_MAX: usize = 1_000;

@@ -40,7 +40,7 @@ impl Column {
 /// Rows of cells, one per column and in the columns' order.
 #[derive(Debug)]
 pub struct Listing {
-    columns: &'static [Column],
+    columns: Vec<Column>,
     rows: Vec<Vec<String>>,
 }
 
@@ -48,7 +48,7 @@ impl Listing {
     /// Creates an empty listing.
     pub fn new(columns: &'static [Column]) -> Self {
         Self {
-            columns,
+            columns: columns.to_vec(),
             rows: Vec::new(),
         }
     }
@@ -88,7 +88,7 @@ impl Listing {
             .collect();
         let rows = self.rows.iter().map(|row| {
             row.iter()
-                .zip(self.columns)
+                .zip(&self.columns)
                 .filter(|(_, column)| column.by_default)
                 .map(|(cell, _)| cell.clone())
                 .collect()
@@ -100,7 +100,7 @@ impl Listing {
     fn render_custom_table(&self, template: &str) -> Result<String> {
         let headers: Vec<&str> = self.columns.iter().map(|c| c.header).collect();
         let row = Row {
-            columns: self.columns,
+            columns: &self.columns,
             cells: &headers,
         };
         let head = Template::parse_for_headers(template)?.render(&row)?;
@@ -116,7 +116,7 @@ impl Listing {
     fn check_fields(&self, template: &str) -> Result<()> {
         let empty = vec![""; self.columns.len()];
         let row = Row {
-            columns: self.columns,
+            columns: &self.columns,
             cells: &empty,
         };
         match Template::parse_for_headers(template)?.render(&row) {
@@ -131,16 +131,65 @@ impl Listing {
         line: impl Fn(&Row<'_, String>) -> Result<String>,
     ) -> Result<Vec<String>> {
         let rows = self.rows.iter().map(|cells| Row {
-            columns: self.columns,
+            columns: &self.columns,
             cells,
         });
         rows.map(|row| Ok(format!("{}\n", line(&row)?))).collect()
     }
 }
 
+/// A [`Listing`] with a row per item, built column by column.
+pub(crate) struct Table<'a, T> {
+    items: &'a [T],
+    listing: Listing,
+}
+
+impl<'a, T> Table<'a, T> {
+    /// Creates a table without columns.
+    pub(crate) fn new(items: &'a [T]) -> Self {
+        let mut listing = Listing::new(&[]);
+        listing.rows.resize(items.len(), Vec::new());
+        Self { items, listing }
+    }
+
+    /// Appends a column; `cell` returns its value for an item.
+    pub(crate) fn column<D: ToString>(mut self, column: Column, cell: impl Fn(&'a T) -> D) -> Self {
+        self.listing.columns.push(column);
+        for (row, item) in self.listing.rows.iter_mut().zip(self.items) {
+            row.push(cell(item).to_string());
+        }
+        self
+    }
+
+    /// Appends a column of the default table.
+    pub(crate) fn visible<D: ToString>(
+        self,
+        field: &'static str,
+        header: &'static str,
+        cell: impl Fn(&'a T) -> D,
+    ) -> Self {
+        self.column(Column::visible(field, header), cell)
+    }
+
+    /// Appends a column for templates and JSON only.
+    pub(crate) fn hidden<D: ToString>(
+        self,
+        field: &'static str,
+        header: &'static str,
+        cell: impl Fn(&'a T) -> D,
+    ) -> Self {
+        self.column(Column::hidden(field, header), cell)
+    }
+
+    /// Renders the table as [`Listing::render`] does.
+    pub(crate) fn render(&self, format: Option<&str>) -> Result<String> {
+        self.listing.render(format)
+    }
+}
+
 /// A row as an object with its columns as fields.
 struct Row<'a, T> {
-    columns: &'static [Column],
+    columns: &'a [Column],
     cells: &'a [T],
 }
 

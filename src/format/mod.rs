@@ -14,6 +14,7 @@ use serde::Serialize;
 use skep_proto::suggest;
 use skep_proto::{Error, Result};
 
+pub(crate) use listing::Table;
 pub use listing::{Column, Listing};
 
 /// A parsed template.
@@ -33,7 +34,7 @@ impl Template {
 
     /// Parses a template for the header line, where functions leave the headers unchanged.
     fn parse_for_headers(text: &str) -> Result<Self> {
-        Self::parse_with_functions(text, funcs::HEADERS)
+        Self::parse_with_functions(text, &funcs::for_headers())
     }
 
     fn parse_with_functions(text: &str, functions: &[(&str, gtmpl_ng::Func)]) -> Result<Self> {

@@ -153,6 +153,16 @@ impl Ui {
             .try_for_each(|line| self.write_line(line.as_ref()))
     }
 
+    /// Writes and flushes one state of a live display; with `clear`, a terminal shows only this one.
+    pub(crate) fn write_frame(&mut self, text: &str, clear: bool) -> io::Result<()> {
+        if clear && self.out_tty {
+            // Moves the cursor to the top left, then clears the screen below.
+            self.write_bytes(b"\x1b[H\x1b[J")?;
+        }
+        self.write_text(text)?;
+        self.flush()
+    }
+
     /// Writes raw bytes to stdout, such as container output, which need not be text.
     pub fn write_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.out.write_all(bytes)

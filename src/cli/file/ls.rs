@@ -8,7 +8,7 @@ use skep_proto::v1::{FilterTerm, Kind};
 use super::{SecretOrConfigKind, StoredSecretOrConfig};
 use crate::cli::values::join_pairs;
 use crate::cli::{CommandResult, Session, parse};
-use crate::format::{Column, Listing};
+use crate::format::Table;
 use crate::ui::Ui;
 use crate::ui::table::natural_cmp;
 
@@ -27,23 +27,6 @@ pub struct Args<K: SecretOrConfigKind> {
     #[arg(skip)]
     kind: PhantomData<K>,
 }
-
-const SECRETS: &[Column] = &[
-    Column::visible("ID", "ID"),
-    Column::visible("Name", "NAME"),
-    Column::visible("Driver", "DRIVER"),
-    Column::visible("CreatedAt", "CREATED"),
-    Column::visible("UpdatedAt", "UPDATED"),
-    Column::hidden("Labels", "LABELS"),
-];
-
-const CONFIGS: &[Column] = &[
-    Column::visible("ID", "ID"),
-    Column::visible("Name", "NAME"),
-    Column::visible("CreatedAt", "CREATED"),
-    Column::visible("UpdatedAt", "UPDATED"),
-    Column::hidden("Labels", "LABELS"),
-];
 
 pub async fn run<K: SecretOrConfigKind>(
     args: Args<K>,
@@ -66,17 +49,16 @@ pub(super) fn render_table(
     now_ns: i64,
     format: Option<&str>,
 ) -> skep_proto::Result<String> {
-    let is_secret = kind == Kind::Secret;
-    let mut listing = Listing::new(if is_secret { SECRETS } else { CONFIGS });
-    for StoredSecretOrConfig { meta, spec } in found {
-        let mut cells = vec![meta.id.clone(), spec.name.clone()];
-        if is_secret {
-            cells.push(String::new());
-        }
-        cells.push(human::ago(now_ns, meta.created_at_ns).to_lowercase());
-        cells.push(human::ago(now_ns, meta.updated_at_ns).to_lowercase());
-        cells.push(join_pairs(&spec.labels, ","));
-        listing.push(cells);
+    let ago = |ns: i64| human::ago(now_ns, ns).to_lowercase();
+    let mut table = Table::new(found)
+        .visible("ID", "ID", |f| &f.meta.id)
+        .visible("Name", "NAME", |f| &f.spec.name);
+    if kind == Kind::Secret {
+        table = table.visible("Driver", "DRIVER", |_| "");
     }
-    listing.render(format)
+    table
+        .visible("CreatedAt", "CREATED", |f| ago(f.meta.created_at_ns))
+        .visible("UpdatedAt", "UPDATED", |f| ago(f.meta.updated_at_ns))
+        .hidden("Labels", "LABELS", |f| join_pairs(&f.spec.labels, ","))
+        .render(format)
 }

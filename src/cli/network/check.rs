@@ -4,7 +4,7 @@ use skep_proto::Result;
 use skep_proto::v1::HostCheck;
 
 use crate::cli::{CommandResult, Session, exit_if_failed};
-use crate::format::{Column, Listing};
+use crate::format::Table;
 use crate::ui::Ui;
 use crate::ui::table::natural_cmp;
 
@@ -17,13 +17,6 @@ pub struct Args {
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
 }
-
-const COLUMNS: &[Column] = &[
-    Column::visible("Node", "NODE"),
-    Column::visible("State", "STATE"),
-    Column::visible("Repaired", "REPAIRED"),
-    Column::visible("Fault", "FAULT"),
-];
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
@@ -47,17 +40,13 @@ fn state_name(host: &HostCheck) -> &'static str {
 }
 
 fn render_host_table(hosts: &[HostCheck], format: Option<&str>) -> Result<String> {
-    let mut listing = Listing::new(COLUMNS);
-    for host in hosts {
-        let report = host.report.clone().unwrap_or_default();
-        listing.push(vec![
-            host.hostname.clone(),
-            state_name(host).to_owned(),
-            report.repaired.to_string(),
-            report.faults.join("; "),
-        ]);
-    }
-    listing.render(format)
+    let report = |host: &HostCheck| host.report.clone().unwrap_or_default();
+    Table::new(hosts)
+        .visible("Node", "NODE", |host| &host.hostname)
+        .visible("State", "STATE", state_name)
+        .visible("Repaired", "REPAIRED", |host| report(host).repaired)
+        .visible("Fault", "FAULT", |host| report(host).faults.join("; "))
+        .render(format)
 }
 
 #[cfg(test)]

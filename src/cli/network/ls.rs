@@ -9,7 +9,7 @@ use skep_proto::v1::{FilterTerm, Network};
 use crate::cli::rows::format_id;
 use crate::cli::values::{join_pairs, or_if_empty};
 use crate::cli::{CommandResult, Session, parse};
-use crate::format::{Column, Listing};
+use crate::format::Table;
 use crate::ui::Ui;
 use crate::ui::table::natural_cmp;
 
@@ -31,19 +31,6 @@ pub struct Args {
     quiet: bool,
 }
 
-const COLUMNS: &[Column] = &[
-    Column::visible("ID", "NETWORK ID"),
-    Column::visible("Name", "NAME"),
-    Column::visible("Driver", "DRIVER"),
-    Column::visible("Scope", "SCOPE"),
-    Column::hidden("Subnet", "SUBNET"),
-    Column::hidden("Internal", "INTERNAL"),
-    Column::hidden("IPv4", "IPV4"),
-    Column::hidden("IPv6", "IPV6"),
-    Column::hidden("Labels", "LABELS"),
-    Column::hidden("CreatedAt", "CREATED AT"),
-];
-
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut networks = client.networks(args.filter).await?;
@@ -61,25 +48,25 @@ fn render_network_table(
     id: impl Fn(&Network) -> String,
     format: Option<&str>,
 ) -> Result<String> {
-    let mut listing = Listing::new(COLUMNS);
-    for network in networks {
-        let spec = network.spec.clone().unwrap_or_default();
-        let subnets: Vec<&str> = network.subnets.iter().map(|s| s.subnet.as_str()).collect();
-        let driver = or_if_empty(&spec.driver, OVERLAY);
-        listing.push(vec![
-            id(network),
-            spec.name.clone(),
-            driver.to_owned(),
-            "swarm".to_owned(),
-            subnets.join(","),
-            spec.internal.to_string(),
-            "true".to_owned(),
-            spec.ipv6.to_string(),
-            join_pairs(&spec.labels, ","),
-            human::rfc3339(network.meta().created_at_ns),
-        ]);
-    }
-    listing.render(format)
+    let spec = |network: &Network| network.spec.clone().unwrap_or_default();
+    Table::new(networks)
+        .visible("ID", "NETWORK ID", id)
+        .visible("Name", "NAME", |n| n.name())
+        .visible("Driver", "DRIVER", |n| {
+            or_if_empty(&spec(n).driver, OVERLAY).to_owned()
+        })
+        .visible("Scope", "SCOPE", |_| "swarm")
+        .hidden("Subnet", "SUBNET", |n| {
+            Vec::from_iter(n.subnets.iter().map(|s| s.subnet.as_str())).join(",")
+        })
+        .hidden("Internal", "INTERNAL", |n| spec(n).internal)
+        .hidden("IPv4", "IPV4", |_| true)
+        .hidden("IPv6", "IPV6", |n| spec(n).ipv6)
+        .hidden("Labels", "LABELS", |n| join_pairs(&spec(n).labels, ","))
+        .hidden("CreatedAt", "CREATED AT", |n| {
+            human::rfc3339(n.meta().created_at_ns)
+        })
+        .render(format)
 }
 
 #[cfg(test)]

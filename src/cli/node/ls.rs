@@ -6,7 +6,7 @@ use skep_proto::v1::{FilterTerm, Node, NodeState};
 
 use crate::cli::rows::capitalize;
 use crate::cli::{CommandResult, Session, parse};
-use crate::format::{Column, Listing};
+use crate::format::Table;
 use crate::ui::Ui;
 use crate::ui::table::natural_cmp;
 
@@ -24,19 +24,6 @@ pub struct Args {
     #[arg(long, short)]
     quiet: bool,
 }
-
-const COLUMNS: &[Column] = &[
-    Column::hidden("Self", "SELF"),
-    Column::hidden("ID", "ID"),
-    Column::hidden("Hostname", "HOSTNAME"),
-    Column::hidden("Status", "STATUS"),
-    Column::hidden("Availability", "AVAILABILITY"),
-    Column::hidden("ManagerStatus", "MANAGER STATUS"),
-    Column::hidden("EngineVersion", "ENGINE VERSION"),
-    Column::hidden("Address", "ADDRESS"),
-    Column::hidden("SkepVersion", "SKEP VERSION"),
-    Column::hidden("Problem", "PROBLEM"),
-];
 
 const TABLE: &str = "table {{.ID}}{{if eq .Self \"true\"}} *{{else}}  {{end}}\t{{.Hostname}}\t\
                      {{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}\t\
@@ -64,23 +51,26 @@ fn render_node_table(
     own: &str,
     format: Option<&str>,
 ) -> skep_proto::Result<String> {
-    let mut listing = Listing::new(COLUMNS);
-    for node in nodes {
-        let (description, status) = (node.description.as_ref(), node.status.as_ref());
-        let engine = description.and_then(|d| d.engine.as_ref());
-        listing.push(vec![
-            (node.id() == own).to_string(),
-            node.id().to_owned(),
-            node.hostname().to_owned(),
-            capitalize(node.state().word()),
-            capitalize(node.availability().word()),
-            manager_status(node),
-            engine.map(|e| e.version.clone()).unwrap_or_default(),
-            status.map(|s| s.addr.clone()).unwrap_or_default(),
-            description.map_or_else(String::new, |d| d.skep_version.clone()),
-            describe_node_problem(node).to_owned(),
-        ]);
-    }
+    let description = |node: &Node| node.description.clone().unwrap_or_default();
+    let listing = Table::new(nodes)
+        .hidden("Self", "SELF", |n| n.id() == own)
+        .hidden("ID", "ID", |n| n.id())
+        .hidden("Hostname", "HOSTNAME", Node::hostname)
+        .hidden("Status", "STATUS", |n| capitalize(n.state().word()))
+        .hidden("Availability", "AVAILABILITY", |n| {
+            capitalize(n.availability().word())
+        })
+        .hidden("ManagerStatus", "MANAGER STATUS", manager_status)
+        .hidden("EngineVersion", "ENGINE VERSION", |n| {
+            description(n).engine.unwrap_or_default().version
+        })
+        .hidden("Address", "ADDRESS", |n| {
+            n.status.as_ref().map_or("", |s| s.addr.as_str())
+        })
+        .hidden("SkepVersion", "SKEP VERSION", |n| {
+            description(n).skep_version
+        })
+        .hidden("Problem", "PROBLEM", describe_node_problem);
     let has_problem = |node: &Node| !describe_node_problem(node).is_empty();
     match format.map(str::trim) {
         None | Some("" | "table") if nodes.iter().any(has_problem) => {

@@ -10,7 +10,7 @@ use skep_proto::v1::{FilterTerm, PortMode, Service, Task, TaskState};
 
 use crate::cli::rows::{format_ports, short_id, strip_digest};
 use crate::cli::{CommandResult, Session, parse};
-use crate::format::{Column, Listing};
+use crate::format::Table;
 use crate::ui::Ui;
 use crate::ui::table::natural_cmp;
 
@@ -28,17 +28,6 @@ pub struct Args {
     #[arg(long, short)]
     quiet: bool,
 }
-
-const COLUMNS: &[Column] = &[
-    Column::visible("ID", "ID"),
-    Column::visible("Name", "NAME"),
-    Column::visible("Mode", "MODE"),
-    Column::visible("Replicas", "REPLICAS"),
-    Column::visible("Image", "IMAGE"),
-    Column::visible("Ports", "PORTS"),
-    Column::hidden("Schedule", "SCHEDULE"),
-    Column::hidden("NextRun", "NEXT RUN"),
-];
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
@@ -107,25 +96,27 @@ fn render_service_table(
     // The default table omits a job's next run, because that column would make it too wide.
     let next_from_ns = format.map(|_| now_ns);
     let counts = count_tasks(services, tasks);
-    let mut listing = Listing::new(COLUMNS);
-    for service in services {
-        let count = counts.get(service.id()).copied().unwrap_or_default();
-        let container = service.spec.as_ref().and_then(|s| s.container());
-        listing.push(vec![
-            short_id(service.id()),
-            service.name().to_owned(),
-            mode_name(service).to_owned(),
-            format_replicas(service, count, next_from_ns),
-            strip_digest(container.map_or("", |c| c.image.as_str())),
-            format_ports(service.published_ports(), PortMode::Ingress),
-            format_schedule(service),
-            match next_run_time_ns(service) {
-                0 => String::new(),
-                at => human::rfc3339(at),
-            },
-        ]);
-    }
-    listing.render(format)
+    let count = |service: &Service| counts.get(service.id()).copied().unwrap_or_default();
+    Table::new(services)
+        .visible("ID", "ID", |s| short_id(s.id()))
+        .visible("Name", "NAME", |s| s.name())
+        .visible("Mode", "MODE", mode_name)
+        .visible("Replicas", "REPLICAS", |s| {
+            format_replicas(s, count(s), next_from_ns)
+        })
+        .visible("Image", "IMAGE", |s| {
+            let container = s.spec.as_ref().and_then(|spec| spec.container());
+            strip_digest(container.map_or("", |c| c.image.as_str()))
+        })
+        .visible("Ports", "PORTS", |s| {
+            format_ports(s.published_ports(), PortMode::Ingress)
+        })
+        .hidden("Schedule", "SCHEDULE", format_schedule)
+        .hidden("NextRun", "NEXT RUN", |s| match next_run_time_ns(s) {
+            0 => String::new(),
+            at => human::rfc3339(at),
+        })
+        .render(format)
 }
 
 fn mode_name(service: &Service) -> &'static str {

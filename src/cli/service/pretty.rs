@@ -132,13 +132,8 @@ fn write_update_config(
     };
     writeln!(text, "{title}:")?;
     writeln!(text, " Parallelism:\t{}", config.parallelism)?;
-    if config.delay_ns != 0 {
-        writeln!(
-            text,
-            " Delay:\t\t{}",
-            human::exact_duration(config.delay_ns)
-        )?;
-    }
+    let delay_ns = Some(config.delay_ns).filter(|ns| *ns != 0);
+    write_duration(text, " Delay:\t\t", delay_ns)?;
     writeln!(text, " On failure:\t{}", config.failure_action().word())?;
     write_duration(text, " Monitoring Period: ", config.monitor_ns)?;
     writeln!(text, " Max failure ratio: {}", config.max_failure_ratio)?;
@@ -191,14 +186,8 @@ fn write_restart_policy(text: &mut String, task: &TaskSpec) -> Result {
     write_duration(text, " Delay:\t\t", policy.delay_ns)?;
     write_duration(text, " Max delay:\t", policy.max_delay_ns)?;
     write_if_set(text, " Max attempts:\t", &policy.max_attempts)?;
-    if policy.window_ns > 0 {
-        writeln!(
-            text,
-            " Window:\t{}",
-            human::exact_duration(policy.window_ns)
-        )?;
-    }
-    Ok(())
+    let window_ns = Some(policy.window_ns).filter(|ns| *ns > 0);
+    write_duration(text, " Window:\t", window_ns)
 }
 
 /// Writes the drain limit, the disconnect policy and the slots' home nodes, where they are set.

@@ -7,7 +7,7 @@ use skep_proto::v1::Service;
 
 use crate::cli::rows::count_services_by_stack;
 use crate::cli::{CommandResult, Session};
-use crate::format::{Column, Listing};
+use crate::format::Table;
 use crate::ui::Ui;
 
 /// List stacks
@@ -19,11 +19,6 @@ pub struct Args {
     format: Option<String>,
 }
 
-const COLUMNS: &[Column] = &[
-    Column::visible("Name", "NAME"),
-    Column::visible("Services", "SERVICES"),
-];
-
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let stacks = vec![filter_term("label", NAMESPACE)];
@@ -33,11 +28,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 fn render_stack_table(services: &[Service], format: Option<&str>) -> Result<String> {
-    let mut listing = Listing::new(COLUMNS);
-    for (name, count) in count_services_by_stack(services) {
-        listing.push(vec![name.to_owned(), count.to_string()]);
-    }
-    listing.render(format)
+    Table::new(&count_services_by_stack(services))
+        .visible("Name", "NAME", |(name, _)| name)
+        .visible("Services", "SERVICES", |(_, count)| count)
+        .render(format)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use skep_proto::v1::{FilterTerm, SwarmVolume, Volume, VolumeOwner, VolumeUse, Vo
 use super::warn_about_unreachable_nodes;
 use crate::cli::values::join_pairs;
 use crate::cli::{CommandResult, Session, parse};
-use crate::format::{Column, Listing};
+use crate::format::{Column, Table};
 use crate::ui::Ui;
 
 /// List the volumes of all nodes, and which service and slot uses each
@@ -40,34 +40,6 @@ pub struct Args {
     size: bool,
 }
 
-const fn optional_column(shown: bool, field: &'static str, header: &'static str) -> Column {
-    if shown {
-        Column::visible(field, header)
-    } else {
-        Column::hidden(field, header)
-    }
-}
-
-/// Returns the columns. The default table has sizes, and the swarm's records, only if there are any.
-const fn table_columns(sizes: bool, records: bool) -> [Column; 14] {
-    [
-        Column::visible("Driver", "DRIVER"),
-        Column::visible("Name", "VOLUME NAME"),
-        Column::visible("Node", "NODE"),
-        Column::visible("UsedBy", "USED BY"),
-        optional_column(sizes, "Size", "SIZE"),
-        Column::hidden("Scope", "SCOPE"),
-        Column::hidden("Mountpoint", "MOUNTPOINT"),
-        Column::hidden("Labels", "LABELS"),
-        Column::hidden("Links", "LINKS"),
-        Column::hidden("CreatedAt", "CREATED AT"),
-        optional_column(records, "Kind", "KIND"),
-        optional_column(records, "State", "STATE"),
-        optional_column(records, "Stack", "STACK"),
-        optional_column(records, "Owner", "OWNER"),
-    ]
-}
-
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let (nodes, filters) = args.filter.into_iter().partition(|term| term.key == "node");
@@ -83,18 +55,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.quiet {
         ui.write_lines(volumes.unambiguous_names())?;
     } else {
-        let records = volumes.held.iter().any(|held| held.volume.record.is_some());
-        let columns: &[Column] = match (args.size, records) {
-            (false, false) => &const { table_columns(false, false) },
-            (false, true) => &const { table_columns(false, true) },
-            (true, false) => &const { table_columns(true, false) },
-            (true, true) => &const { table_columns(true, true) },
-        };
-        ui.write_text(&render_volume_table(
-            &inventory,
-            columns,
-            args.format.as_deref(),
-        )?)?;
+        let table = render_volume_table(&inventory, args.size, args.format.as_deref())?;
+        ui.write_text(&table)?;
     }
     warn_about_unreachable_nodes(ui, volumes);
     if args.size {
@@ -171,31 +133,39 @@ fn format_copy_state(held: &NodeVolume, unreachable: bool) -> String {
     words.join(", ")
 }
 
-fn render_volume_table(
-    all: &VolumeInventory,
-    columns: &'static [Column],
-    format: Option<&str>,
-) -> Result<String> {
-    let mut listing = Listing::new(columns);
-    for held in &all.volumes.held {
-        let volume = &held.volume;
-        let record = volume.record.as_ref();
-        listing.push(vec![
-            volume.driver.clone(),
-            volume.name.clone(),
-            held.node.clone(),
-            format_volume_users(&volume.uses),
-            format_size(volume.size_bytes),
-            volume.scope.clone(),
-            volume.mountpoint.clone(),
-            join_pairs(&volume.labels, ","),
-            volume.uses.len().to_string(),
-            volume.created_at.clone(),
-            record.map_or("", |record| record.kind().word()).to_owned(),
-            format_copy_state(held, all.unreachable_reason(held).is_some()),
-            record.map_or("", |record| &record.stack).to_owned(),
-            format_owner(volume),
-        ]);
-    }
-    listing.render(format)
+fn render_volume_table(all: &VolumeInventory, sizes: bool, format: Option<&str>) -> Result<String> {
+    let held = &all.volumes.held;
+    // The default table has sizes, and the swarm's records, only if there are any.
+    let records = held.iter().any(|h| h.volume.record.is_some());
+    let optional = |by_default, field, header| Column {
+        field,
+        header,
+        by_default,
+    };
+    Table::new(held)
+        .visible("Driver", "DRIVER", |h| &h.volume.driver)
+        .visible("Name", "VOLUME NAME", |h| &h.volume.name)
+        .visible("Node", "NODE", |h| &h.node)
+        .visible("UsedBy", "USED BY", |h| format_volume_users(&h.volume.uses))
+        .column(optional(sizes, "Size", "SIZE"), |h| {
+            format_size(h.volume.size_bytes)
+        })
+        .hidden("Scope", "SCOPE", |h| &h.volume.scope)
+        .hidden("Mountpoint", "MOUNTPOINT", |h| &h.volume.mountpoint)
+        .hidden("Labels", "LABELS", |h| join_pairs(&h.volume.labels, ","))
+        .hidden("Links", "LINKS", |h| h.volume.uses.len())
+        .hidden("CreatedAt", "CREATED AT", |h| &h.volume.created_at)
+        .column(optional(records, "Kind", "KIND"), |h| {
+            h.volume.record.as_ref().map_or("", |r| r.kind().word())
+        })
+        .column(optional(records, "State", "STATE"), |h| {
+            format_copy_state(h, all.unreachable_reason(h).is_some())
+        })
+        .column(optional(records, "Stack", "STACK"), |h| {
+            h.volume.record.as_ref().map_or("", |r| r.stack.as_str())
+        })
+        .column(optional(records, "Owner", "OWNER"), |h| {
+            format_owner(&h.volume)
+        })
+        .render(format)
 }

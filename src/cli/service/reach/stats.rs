@@ -21,8 +21,6 @@ use crate::ui::Ui;
 const LINE_BYTES_MAX: usize = 1 << 20;
 /// Maximum measurements queued for display.
 const WAITING_MAX: usize = 64;
-/// Escape sequence: cursor to the top left, then clear the screen below.
-const AGAIN: &str = "\x1b[H\x1b[J";
 
 /// Display resource usage statistics of a service's running tasks
 #[derive(Debug, clap::Args)]
@@ -106,11 +104,7 @@ fn print_table(
         listing.push(row.clone());
     }
     let text = listing.render(args.format.as_deref())?;
-    if !args.no_stream && ui.is_stdout_terminal() {
-        ui.write_bytes(AGAIN.as_bytes())?;
-    }
-    ui.write_text(&text)?;
-    ui.flush()?;
+    ui.write_frame(&text, !args.no_stream)?;
     Ok(())
 }
 

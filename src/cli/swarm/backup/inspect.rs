@@ -7,14 +7,13 @@ use skep_proto::backup::Item;
 use skep_proto::human;
 use skep_proto::names::NamedEnum;
 use skep_proto::objects::SecretOrConfig;
-use skep_proto::v1::{BackupHead, Kind, Object, object};
-use skep_proto::{Error, Result};
+use skep_proto::v1::{BackupHead, Kind, Meta, Object, object};
 
 use super::create::format_counts;
 use super::secret::DecryptionFlags;
 use crate::backup::BackupInput;
 use crate::cli::CommandResult;
-use crate::format::{Column, Listing};
+use crate::format::Table;
 use crate::ui::Ui;
 
 /// List the content of a backup, without the values of secrets
@@ -31,14 +30,6 @@ pub struct Args {
     #[command(flatten)]
     open: DecryptionFlags,
 }
-
-const COLUMNS: &[Column] = &[
-    Column::visible("Kind", "KIND"),
-    Column::visible("Name", "NAME"),
-    Column::visible("ID", "ID"),
-    Column::visible("UpdatedAt", "UPDATED"),
-    Column::hidden("Version", "VERSION"),
-];
 
 pub async fn run(args: Args, ui: &mut Ui) -> CommandResult {
     let input = BackupInput::open(&args.file)?;
@@ -68,32 +59,30 @@ pub async fn run(args: Args, ui: &mut Ui) -> CommandResult {
         human::rfc3339(head.at_ns),
         format_counts(&kinds)
     ));
-    ui.write_text(&render_object_table(
-        &rows,
-        ui.now_ns(),
-        args.format.as_deref(),
-    )?)?;
-    Ok(())
+    let now_ns = ui.now_ns();
+    let ago = |ns: i64| human::ago(now_ns, ns).to_lowercase();
+    let table = Table::new(&rows)
+        .visible("Kind", "KIND", |row| row.kind.word())
+        .visible("Name", "NAME", |row| &row.name)
+        .visible("ID", "ID", |row| &row.meta.id)
+        .visible("UpdatedAt", "UPDATED", |row| ago(row.meta.updated_at_ns))
+        .hidden("Version", "VERSION", |row| row.meta.version);
+    Ok(ui.write_text(&table.render(args.format.as_deref())?)?)
 }
 
 struct BackupObjectRow {
-    kind: i32,
+    kind: Kind,
     name: String,
-    id: String,
-    updated_at_ns: i64,
-    version: u64,
+    meta: Meta,
 }
 
 impl BackupObjectRow {
     fn from_object(object: &Object, kind: Kind) -> Self {
         let meta = object.as_identified().map(|o| o.meta().clone());
-        let meta = meta.unwrap_or_default();
         Self {
-            kind: kind.into(),
+            kind,
             name: display_name(object),
-            id: meta.id,
-            updated_at_ns: meta.updated_at_ns,
-            version: meta.version,
+            meta: meta.unwrap_or_default(),
         }
     }
 }
@@ -117,24 +106,4 @@ pub fn display_name(object: &Object) -> String {
         Some(O::KubeObject(_)) | None => "",
     };
     name.to_owned()
-}
-
-fn render_object_table(
-    rows: &[BackupObjectRow],
-    now_ns: i64,
-    format: Option<&str>,
-) -> Result<String> {
-    let mut listing = Listing::new(COLUMNS);
-    for row in rows {
-        let kind = Kind::try_from(row.kind)
-            .map_err(|_| Error::internal("the backup contains an object of unknown kind"))?;
-        listing.push(vec![
-            kind.word().to_owned(),
-            row.name.clone(),
-            row.id.clone(),
-            human::ago(now_ns, row.updated_at_ns).to_lowercase(),
-            row.version.to_string(),
-        ]);
-    }
-    listing.render(format)
 }

@@ -5,7 +5,7 @@ use skep_proto::names::NamedEnum;
 
 use crate::cli::values::join_pairs;
 use crate::cli::{CommandResult, Session};
-use crate::format::{Column, Listing};
+use crate::format::Table;
 use crate::ui::Ui;
 
 /// List the join tokens with labels
@@ -20,28 +20,16 @@ pub struct Args {
     quiet: bool,
 }
 
-const COLUMNS: &[Column] = &[
-    Column::visible("ID", "ID"),
-    Column::visible("Role", "ROLE"),
-    Column::visible("Labels", "LABELS"),
-    Column::visible("CreatedAt", "CREATED"),
-    Column::hidden("Token", "TOKEN"),
-];
-
 pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let cluster = session.client().await?.cluster().await?;
     if args.quiet {
         return Ok(ui.write_lines(cluster.labelled_tokens.iter().map(|token| &token.id))?);
     }
-    let mut listing = Listing::new(COLUMNS);
-    for token in &cluster.labelled_tokens {
-        listing.push(vec![
-            token.id.clone(),
-            token.role().word().to_owned(),
-            join_pairs(&token.labels, ","),
-            human::rfc3339(token.created_at_ns),
-            token.token.clone(),
-        ]);
-    }
-    Ok(ui.write_text(&listing.render(args.format.as_deref())?)?)
+    let table = Table::new(&cluster.labelled_tokens)
+        .visible("ID", "ID", |t| &t.id)
+        .visible("Role", "ROLE", |t| t.role().word())
+        .visible("Labels", "LABELS", |t| join_pairs(&t.labels, ","))
+        .visible("CreatedAt", "CREATED", |t| human::rfc3339(t.created_at_ns))
+        .hidden("Token", "TOKEN", |t| &t.token);
+    Ok(ui.write_text(&table.render(args.format.as_deref())?)?)
 }

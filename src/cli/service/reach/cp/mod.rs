@@ -135,27 +135,23 @@ async fn stat_container_path(
     reference: &str,
     path: &str,
 ) -> Result<(String, Option<PathStat>)> {
-    let files = ReadFiles {
-        path: path.to_owned(),
-        stat: true,
-    };
-    let line = client
-        .open_container_stream(reference, What::ReadFiles(files))
-        .await?;
+    let line = open_read_stream(client, reference, path, true).await?;
     let said = line.from.read_to_end().await?;
     let (_, container) = companions::split_reference(reference);
     let answered = companions::format_reference(&line.names.task_id, container);
     Ok((answered, serde_json::from_slice(&said).ok()))
 }
 
-async fn open_archive_stream(
+/// Opens a stream with the archive of `path`, or with its information if `stat` is set.
+async fn open_read_stream(
     client: &Client,
     reference: &str,
     path: &str,
+    stat: bool,
 ) -> Result<ContainerStream> {
     let files = ReadFiles {
         path: path.to_owned(),
-        stat: false,
+        stat,
     };
     client
         .open_container_stream(reference, What::ReadFiles(files))
@@ -168,7 +164,7 @@ async fn copy_to_stdout(
     reference: &str,
     path: &str,
 ) -> CommandResult {
-    let mut line = open_archive_stream(client, reference, path).await?;
+    let mut line = open_read_stream(client, reference, path, false).await?;
     while let ContainerMessage::Data(data) = line.from.next().await? {
         ui.write_bytes(&data.data)?;
     }
@@ -181,7 +177,7 @@ async fn copy_from_container(
     path: &str,
     to: &Path,
 ) -> Result<()> {
-    let mut line = open_archive_stream(client, reference, path).await?;
+    let mut line = open_read_stream(client, reference, path, false).await?;
     let (pieces, unpacked) = archive::unpack_archive(to)?;
     let carried = async {
         while let ContainerMessage::Data(data) = line.from.next().await? {
