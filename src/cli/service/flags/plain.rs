@@ -6,7 +6,7 @@ use serde_json::Value;
 use skep_compose::fields::{FIELDS, Field, Kind};
 use skep_proto::v1::ContainerSpec;
 
-/// Values given for the flags of one [`skep_compose::fields::Section`].
+/// Values given for the flags of one [`skep_compose::fields::HelpSection`].
 #[derive(Debug, Default)]
 pub struct Flags<const SECTION: u8>(Vec<(&'static Field, Value)>);
 
