@@ -165,7 +165,7 @@ fn check_rotation_start(present: &RootCa, new: &RootCa) -> Result<()> {
              certificates yet",
         )
         .on(OBJECT)
-        .hint("bring back the nodes that are down, or remove them: skep node ls"));
+        .hint("bring back the nodes that are down, or remove them: see skep node ls"));
     }
     if new.previous_pem != present.cert_pem || new.cross_pem.is_empty() {
         return Err(Error::precondition(
@@ -190,7 +190,7 @@ fn check_rotation_end(context: &Context<'_>, found: &Cluster, root: &RootCa) -> 
             "{behind} nodes do not trust the new root CA yet: the old one is still needed"
         ))
         .on(OBJECT)
-        .hint("bring back the nodes that are down, or remove them: skep node ls"));
+        .hint("bring back the nodes that are down, or remove them: see skep node ls"));
     }
     Ok(())
 }

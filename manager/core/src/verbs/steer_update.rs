@@ -107,7 +107,9 @@ fn invalid_action_error(service: &Service, action: Action, state: Option<State>)
     let (what, hint) = match (action, state) {
         (Action::Pause, Some(State::Canary)) => (
             "is waiting for its canaries to be promoted: there is nothing to pause",
-            format!("use skep service promote {name} or skep service abort {name}"),
+            format!(
+                "continue with skep service promote {name}, or revert with skep service abort {name}"
+            ),
         ),
         (Action::Resume, Some(State::Canary)) => (
             "is not paused: it is waiting for its canaries to be promoted",

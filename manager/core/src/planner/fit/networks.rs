@@ -94,7 +94,7 @@ pub(crate) fn no_address_verdict(
             } else {
                 format!(
                     "create a larger network and move the service: skep network create --subnet \
-                     CIDR NEW, skep service update --network-rm {name} --network-add NEW {service}"
+                     CIDR NEW, then skep service update --network-rm {name} --network-add NEW {service}"
                 )
             };
             let reason = format!("network {name} has no free addresses: all {all} are in use");

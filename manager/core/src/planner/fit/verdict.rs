@@ -347,7 +347,7 @@ fn suggest_remedy(
         RefusalReason::Affinity(i) => match wants.rules.get(*i) {
             Some(rule) if rule.away => ADD_NODE.to_owned(),
             Some(rule) => format!(
-                "skep service ps {0}, or skep service update --affinity-rm {0} {service}",
+                "see where {0} runs (skep service ps {0}), or remove the affinity: skep service update --affinity-rm {0} {service}",
                 rule.about
             ),
             None => format!("skep service inspect {service}"),

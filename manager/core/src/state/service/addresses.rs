@@ -65,7 +65,7 @@ fn validate_virtual_addr(at: &str, spec: &ServiceSpec) -> Result<()> {
         format!("{at}.virtual_addr"),
         "a service in endpoint mode dnsrr has no virtual address: its name resolves to its tasks",
     )
-    .hint("set task addresses instead (ip), or omit the mode"))
+    .hint("set task addresses instead (ip=), or use endpoint mode vip"))
 }
 
 fn validate_task_addrs(at: &str, attachment: &NetworkAttachment, spec: &ServiceSpec) -> Result<()> {

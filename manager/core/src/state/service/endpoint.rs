@@ -106,9 +106,10 @@ fn validate_virtual_ports(
         let at = format!("{field}.virtual_ports[{i}]");
         let protocol: PortProtocol = check::parse_enum(&format!("{at}.protocol"), port.protocol)?;
         if resolution == EndpointMode::Dnsrr {
-            let what = "a service in mode dnsrr has no virtual address";
-            return Err(Error::invalid(at, what)
-                .hint("use mode vip, or have clients connect directly to the target port"));
+            let what = "a service in endpoint mode dnsrr has no virtual address";
+            return Err(Error::invalid(at, what).hint(
+                "use endpoint mode vip, or have clients connect directly to the target port",
+            ));
         }
         validate_port_number(&format!("{at}.published_port"), port.published_port)?;
         validate_port_number(&format!("{at}.target_port"), port.target_port)?;
@@ -145,7 +146,7 @@ fn validate_proxy_protocol(field: &str, port: &PortConfig) -> Result<()> {
     match port.proxy_protocol {
         0 => Ok(()),
         1 | 2 if port.mode() == PortMode::Host => wrong(
-            "requires mode ingress: ports in mode host are published by the engine",
+            "requires ingress mode: ports in host mode are published by the engine",
             "publish the port in ingress mode, or omit this option",
         ),
         1 | 2 if port.protocol() != PortProtocol::Tcp => wrong(
@@ -169,7 +170,7 @@ fn validate_bind_address(field: &str, bind: &str, mode: PortMode) -> Result<()> 
     if addr.is_some_and(|addr| addr.is_unspecified()) || net.is_some_and(|n| n.prefix_len() == 0) {
         return wrong(
             format!("{bind} is the wildcard address"),
-            "omit bind to listen on all addresses".to_owned(),
+            "omit the bind address to listen on all addresses".to_owned(),
         );
     }
     if let Some(IpAddr::V6(addr)) = addr.or(net.map(|net| net.addr()))

@@ -182,7 +182,7 @@ fn validate_resource_names(field: &str, wanted: &GenericResource) -> Result<()> 
 }
 
 fn validate_gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
-    let hint = "use a number, all, or device ids: device=0,1";
+    let hint = "use a number, \"all\", or device ids such as device=0,1";
     if wanted.ids.is_empty() {
         if wanted.count == -1 || (1..=GPUS_MAX).contains(&wanted.count) {
             return Ok(());

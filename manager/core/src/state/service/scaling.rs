@@ -78,7 +78,7 @@ fn validate_scale_to_zero(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
         "is 0, but no connection could wake the service: it has no ingress port and no virtual \
          address",
     )
-    .hint("publish a port (endpoint.ports), attach a network, or set it to 1"))
+    .hint("publish a port (endpoint.ports), attach a network, or set scaling.min to 1"))
 }
 
 /// Returns for how long new connections are held while no task is ready; `None`: they are refused.

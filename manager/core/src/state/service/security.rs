@@ -146,10 +146,10 @@ fn validate_isolation(field: &str, isolation: &str) -> Result<()> {
             format!("isolation {isolation:?} is only supported for Windows containers"),
         )
         .at(field)
-        .hint("omit it or use default: nodes run Linux")),
+        .hint("omit it or use \"default\": nodes run Linux")),
         _ => Err(
             Error::invalid(field, format!("unknown isolation mode {isolation:?}"))
-                .hint("omit it or use default"),
+                .hint("omit it or use \"default\""),
         ),
     }
 }
