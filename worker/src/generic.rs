@@ -31,7 +31,7 @@ pub fn declared_resources(texts: &[String]) -> Result<Vec<GenericResource>> {
         let (kind, value) = (kind.trim(), value.trim());
         let word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         if kind.is_empty() || kind.len() > 63 || !kind.chars().all(word) {
-            let why = "the resource kind must be 1 to 63 letters, digits, -, _ or .";
+            let why = "the resource kind must be 1 to 63 letters, digits, '-', '_' or '.'";
             return Err(wrong(text, why));
         }
         let known = all.iter_mut().find(|r| r.kind == kind);

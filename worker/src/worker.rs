@@ -374,7 +374,7 @@ impl Worker {
                 why = format!("{why}: {engine_error}");
             }
             return Err(Error::new(Code::Timeout, why)
-                .hint("list them with docker ps --all --filter label=io.skep.cluster"));
+                .hint("list them with `docker ps --all --filter label=io.skep.cluster`"));
         }
         if let Some(bridges) = &self.bridges {
             network::tear_down_networks(bridges, &self.folder).await;

@@ -52,7 +52,7 @@ pub async fn join(
     if remote_addrs.is_empty() {
         return Err(
             Error::invalid("remote_addrs", "must include a manager address")
-                .hint("skep swarm join --token TOKEN HOST:2377, with the address of any manager"),
+                .hint("run `skep swarm join --token TOKEN HOST:2377`, where HOST is any manager"),
         );
     }
     let checked = JoinToken::parse(token)?;
@@ -157,8 +157,8 @@ async fn fetch_root_certificate(
         )
         .hint(
             "the address belongs to another swarm, or the token predates a root CA rotation: on a \
-             manager, skep swarm join-token worker (or manager) prints the right command; if that \
-             is the token you have, another server is responding at this address",
+             manager, `skep swarm join-token worker` (or `manager`) prints the right command; if \
+             your token matches it, another server is responding at this address",
         ));
     }
     Ok(root_pem)

@@ -86,8 +86,8 @@ impl VolumeDir {
                 Ok(Self(folder.to_owned()))
             }
             _ => Err(format!(
-                "volume {} uses driver {} or custom options: only plain local volumes can be \
-                 written",
+                "cannot write to volume {} (driver {}): only local volumes without driver \
+                 options are supported",
                 volume.name, volume.driver
             )),
         }

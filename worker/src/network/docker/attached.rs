@@ -341,7 +341,7 @@ impl BridgeNetworks {
         tracing::warn!(
             container = place.name, addrs = ?place.addrs, network = place.network_id,
             "disconnecting a container from a swarm network: the network is not attachable, or \
-             the address is not allocated to this host; run it without --ip"
+             the address is not allocated to this host; run the container without --ip"
         );
         match self.disconnect_container(network, &place.id).await {
             // The container has left the network by itself, or has ended.

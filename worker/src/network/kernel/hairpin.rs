@@ -28,7 +28,7 @@ pub fn find_blocking_rule(listed: &str, ingress: &str) -> Option<String> {
         Some(format!(
             "containers on {bridge} cannot reach published ports at this host's own address: \
              iptables drops them at '{rule}'; FORWARD must jump to DOCKER-USER first, and Skep's \
-             rules must come first there"
+             rules must come first in DOCKER-USER"
         ))
     })
 }
