@@ -313,8 +313,8 @@ fn render_strict(
     let filled = render(text, facts, functions, limits)?;
     // Implements Go's option `missingkey=error` for labels.
     if filled.contains(NO_VALUE) && !text.contains(NO_VALUE) {
-        let message = "the template reads a label that the service does not have; index \
-                       .Service.Labels \"KEY\" returns an empty string instead";
+        let message = "the template reads a label that the service does not have; use `index \
+                       .Service.Labels \"KEY\"` to get an empty string instead";
         return Err(TemplateError::new(1, 1, message));
     }
     Ok(filled)

@@ -133,7 +133,7 @@ impl ConsensusCore {
 
 pub(super) fn consensus_stopped_error(error: impl std::fmt::Display) -> Error {
     Error::unavailable(format!("consensus has stopped on this manager: {error}"))
-        .hint("see the daemon's log; the other managers continue without it")
+        .hint("see the daemon's log; the other managers continue without this one")
 }
 
 /// Whether `those` are a majority in each voter set of the (joint) membership.

@@ -25,7 +25,7 @@ pub(super) fn resolve_explain_target(world: &World, reference: &str) -> Result<S
             let nodes = world.nodes().map(|node| resolve::node_name(node));
             let message = format!("no such service, task, node or stack: {reference}");
             Err(Error::new(Code::NotFound, message)
-                .hint("run skep explain without arguments to list all problems")
+                .hint("run `skep explain` without arguments to list all problems")
                 .suggest(reference, services.chain(nodes)))
         }
     }

@@ -63,7 +63,7 @@ impl CloseReason {
                 ));
             }
             Self::Removed => Error::permission("this node was removed from the swarm")
-                .hint("skep swarm leave --force, then join again with a new token"),
+                .hint("run `skep swarm leave --force`, then join again with a new token"),
             Self::Silent => Error::unavailable(
                 "this node sent no heartbeat for longer than its grace period: open a new session",
             ),

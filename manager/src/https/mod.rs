@@ -110,7 +110,7 @@ fn system_tls_config() -> Result<Arc<ClientConfig>, String> {
     if roots.is_empty() {
         return Err(
             "cannot be verified: this host has no CA certificates (install ca-certificates, or \
-             specify a config with ca=)"
+             specify the CA with ca=CONFIG)"
                 .to_owned(),
         );
     }

@@ -53,11 +53,11 @@ impl ImagesService {
         images.into_iter().next().ok_or_else(|| {
             let message = format!("the engine on {} has no image {reference}", node.hostname());
             Error::new(Code::NotFound, message)
-            .on(format!("image {reference}"))
-            .hint(
-                "docker build, pull or load it there first; docker image ls lists the available \
-                 images",
-            )
+                .on(format!("image {reference}"))
+                .hint(
+                    "build, pull or load the image on that host first; `docker image ls` lists the \
+                     available images",
+                )
         })
     }
 

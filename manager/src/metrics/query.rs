@@ -285,7 +285,7 @@ impl ResponseBuilder<'_> {
         if self.points > POINTS_MAX {
             let message = format!("the result exceeds {POINTS_MAX} points");
             return Err(Error::new(Code::Exhausted, message)
-                .hint("request fewer services, nodes or tasks, or longer intervals"));
+                .hint("request fewer services, nodes or tasks, or use a longer interval"));
         }
         let point = |index: usize| {
             let (tasks, usage) = usage.get(index).copied().unwrap_or_default();

@@ -70,7 +70,7 @@ pub fn open(
     let snapshot = store.recover(snapshot).map_err(|error| {
         unreadable_store_error(
             dir,
-            "the state and the Raft log cannot be reconciled",
+            "the stored state cannot be reconciled with the Raft log",
             error,
         )
     })?;

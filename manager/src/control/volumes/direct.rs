@@ -94,11 +94,12 @@ impl DirectVolumeTransfer {
 
 async fn receive_first_response(from: &mut VolumeReceiver) -> Result<bytes::Bytes> {
     let data = from.next(BEGIN_TIMEOUT).await?;
-    let data = data.ok_or_else(|| Error::new(Code::Internal, "the node sent an empty response"))?;
+    let data =
+        data.ok_or_else(|| Error::new(Code::Internal, "the node did not start the transfer"))?;
     Ok(data.data)
 }
 
 fn decode_progress(data: &[u8]) -> Result<FetchedVolume> {
     let decoded = FetchedVolume::decode(data);
-    decoded.map_err(|error| Error::internal(format!("invalid response from the node: {error}")))
+    decoded.map_err(|error| Error::internal(format!("invalid transfer progress report: {error}")))
 }

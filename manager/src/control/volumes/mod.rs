@@ -189,7 +189,7 @@ async fn list_node_volumes(
             }
         }
         let list = VolumeList::decode(data.as_slice());
-        list.map_err(|error| Error::internal(format!("invalid response from the node: {error}")))
+        list.map_err(|error| Error::internal(format!("invalid volume list from the node: {error}")))
     };
     let list = tokio::time::timeout(limit, asked).await;
     Ok(list.map_err(|_| node_timeout_error(limit))??.volumes)
@@ -206,14 +206,14 @@ pub(super) async fn connect_to_node(
     match &reach.what {
         Some(What::OfferVolume(_) | What::FetchVolume(_)) => {
             let text = "only managers may start a volume transfer between nodes";
-            return Err(Error::permission(text).hint("use skep volume move"));
+            return Err(Error::permission(text).hint("run `skep volume move` instead"));
         }
         Some(What::ReadBackup(asked)) => {
             return backup_file::open_latest_backup(parts, world, &asked.volume).await;
         }
         Some(What::TryBackupDestination(_)) => {
             let text = "only managers may test the backup destination";
-            return Err(Error::permission(text).hint("skep explain shows the result"));
+            return Err(Error::permission(text).hint("`skep explain` shows their test results"));
         }
         _ => {}
     }

@@ -302,8 +302,8 @@ impl VolumeMover<'_> {
             return Ok(());
         }
         Err(Error::precondition(format!(
-            "{host} already has a different volume named {name}; if it is not needed: skep volume \
-             rm {host}/{name}"
+            "{host} already has a different volume named {name}; if it is not needed, remove it \
+             with `skep volume rm {host}/{name}`"
         )))
     }
 
