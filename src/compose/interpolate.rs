@@ -182,7 +182,7 @@ fn expand_expression(
         (Some('+'), Some(_)) => expand_at_depth(chars.as_str(), variables, depth + 1),
         (Some('+'), None) => Ok(String::new()),
         _ => Err(format!(
-            "${{{inside}}}: the name can only be followed by one of :- - :? ? :+ +"
+            "${{{inside}}}: the name can only be followed by ':-', '-', ':?', '?', ':+' or '+'"
         )),
     }
 }
@@ -250,8 +250,8 @@ mod tests {
             ("${EMPTY:?${A}}", "EMPTY is not set: one"),
             ("${A", "unterminated"),
             ("${}", "name is missing"),
-            ("${A!}", "one of :-"),
-            ("${A:}", "one of :-"),
+            ("${A!}", "followed by ':-'"),
+            ("${A:}", "followed by ':-'"),
         ] {
             let error = said(written).unwrap_err();
             assert!(error.contains(why), "{written}: {error}");

@@ -151,7 +151,7 @@ fn convert_health_check(view: &NodeView<'_>) -> Result<Option<HealthCheck>> {
         return Err(view
             .get("test")
             .error("the list must start with NONE, CMD, CMD-SHELL, HTTP or TCP")
-            .hint("use a string to run the command in a shell"));
+            .hint("to run the command in a shell, write it as a string"));
     }
     let time = |key| view.get(key).parse_or_default(parse::parse_duration_ns);
     Ok(Some(HealthCheck {
@@ -178,7 +178,7 @@ fn convert_ulimit(name: &str, view: &NodeView<'_>) -> Result<Ulimit> {
         Some(both) => format!("{name}={both}"),
         None => match (view.get("soft").as_str(), view.get("hard").as_str()) {
             (Some(soft), Some(hard)) => format!("{name}={soft}:{hard}"),
-            _ => return Err(view.error("expected a number, or soft and hard")),
+            _ => return Err(view.error("expected a number, or soft and hard limits")),
         },
     };
     parse::parse_ulimit(&text).map_err(|e| view.error(e))

@@ -97,7 +97,7 @@ pub fn parse_security_option(text: &str) -> ParseResult<SecurityOption> {
             }
             _ => {
                 return Err(format!(
-                    "label: expected disable, or user:, role:, type: or level: with a value, got \
+                    "label: expected disable, user:USER, role:ROLE, type:TYPE or level:LEVEL, got \
                      {label:?}"
                 ));
             }

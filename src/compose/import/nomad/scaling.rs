@@ -104,7 +104,7 @@ fn parse_scaling_target(check: &Value) -> Result<ScalingTarget, String> {
     if !matches!(source, "" | "nomad-apm") {
         return Err(format!(
             "a {source} query needs a server address: set x-skep.scale.prometheus with a query \
-             for the whole service, here {query}"
+             for the whole service; the original query is {query}"
         ));
     }
     // The names of the group and the job may follow the metric.

@@ -371,7 +371,7 @@ async fn check_network_owner(client: &Client, wanted: &NetworkSpec) -> Result<()
     Err(Error::precondition(format!("belongs to the stack {owner}"))
         .on(format!("network {name}"))
         .hint(format!(
-            "remove it, or transfer it: skep stack adopt {} network {name}",
+            "remove the network, or transfer it: skep stack adopt {} network {name}",
             grant_name(stack)
         )))
 }
