@@ -73,10 +73,10 @@ impl Identity {
             .ok_or_else(|| {
                 Error::invalid(
                     "identity",
-                    "the key file has a line that is not an AGE-SECRET-KEY-1 private key",
+                    "the key file has an invalid line: private keys start with AGE-SECRET-KEY-1",
                 )
                 .hint(
-                    "for other key types, decrypt with their own tool: age --decrypt -i KEY FILE \
+                    "for other key types, decrypt the backup first: age --decrypt -i KEY FILE \
                      | skep swarm restore -",
                 )
             })?;

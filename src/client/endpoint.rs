@@ -165,14 +165,14 @@ fn connect_error(path: &Path, error: &std::io::Error) -> Error {
     ));
     match error.kind() {
         _ if cfg!(not(target_os = "linux")) => said.hint(
-            "daemons run on Linux only; connect to a swarm with skep context import, then skep \
-             context use",
+            "daemons run on Linux only; to connect to a swarm, add a context with skep context \
+             import and select it with skep context use",
         ),
         std::io::ErrorKind::PermissionDenied => {
             said.hint("run as root, or join the socket's group (skep daemon --group)")
         }
         _ => said.hint(
-            "is the daemon running? start it with systemctl start skep or skep daemon; to \
+            "is the daemon running? start it with systemctl start skep, or run skep daemon; to \
              connect elsewhere, use --socket, --host or --context",
         ),
     }

@@ -203,7 +203,7 @@ impl Settings {
             Some(other) => {
                 return Err(Error::invalid(
                     "log-format",
-                    format!("expected text or json, got {other}"),
+                    format!("expected \"text\" or \"json\", got {other}"),
                 ));
             }
         };
@@ -283,7 +283,10 @@ fn parse_peer_port(text: Option<String>) -> Result<Option<u16>> {
         None => Ok(Some(PEER_PORT)),
         Some("off") => Ok(None),
         Some(port) => port.parse().map(Some).map_err(|_| {
-            Error::invalid("peer-port", format!("expected a port or off, got {port:?}"))
+            Error::invalid(
+                "peer-port",
+                format!("expected a port or \"off\", got {port:?}"),
+            )
         }),
     }
 }

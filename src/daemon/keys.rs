@@ -81,7 +81,7 @@ pub(super) fn locked_error(keys: &LockedKeys) -> Error {
          swarm unlock\" to unlock it.",
     )
     .hint(format!(
-        "locked on {} with key {}; this node's containers keep running",
+        "this manager was locked on {} with key {}; this node's containers keep running",
         keys.locked_since(),
         keys.unlock_key_id()
     ))

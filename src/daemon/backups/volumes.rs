@@ -108,7 +108,9 @@ pub(super) fn backup_chunk_stream(
             Some(Some(data)) => Some((Ok(BackupPart { data }), (None, Some(pieces)))),
             Some(None) => None,
             None => Some((
-                Err(Error::unavailable("failed to read the entire volume")),
+                Err(Error::unavailable(
+                    "failed to read the volume: its data ended early",
+                )),
                 (None, None),
             )),
         }

@@ -84,7 +84,7 @@ impl SocketLink {
                 "no daemon at {} is serving the Docker API",
                 local.display()
             ))
-            .hint("start or restart the daemon, without docker-socket = \"off\""),
+            .hint("remove docker-socket = \"off\" if it is set, then start or restart the daemon"),
             _ => io_error(&file, &error),
         })
     }
