@@ -112,8 +112,8 @@ fn resolve_target(
                 "a remote manager requires a client certificate, but no context with one is in use",
             )
             .hint(
-                "on a manager: skep context create NAME; skep context export NAME FILE; \
-                 here: skep context import NAME FILE",
+                "run skep context create NAME and skep context export NAME FILE on a manager, \
+                 then skep context import NAME FILE on this machine",
             ))
         };
     }

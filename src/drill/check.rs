@@ -38,8 +38,8 @@ pub fn plan_failover(nodes: &[Node]) -> Result<FailoverPlan> {
         ))
         .hint(match managers.len() {
             1 | 2 => {
-                "a swarm needs at least three managers to survive losing one: skep swarm \
-                 join-token manager, or skep node promote NODE"
+                "a swarm needs at least three managers to survive losing one; add one with skep \
+                 swarm join-token manager, or promote a worker with skep node promote NODE"
             }
             _ => "bring the other managers back first; skep node ls shows which are unhealthy",
         }));

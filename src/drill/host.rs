@@ -181,7 +181,7 @@ fn check_safe_to_isolate<'a>(all: &'a [Node], node: &Node) -> Result<&'a str> {
     let name = node.hostname();
     if node.state() != NodeState::Ready {
         return Err(Error::precondition(format!("{name} is not ready"))
-            .hint("choose another host: skep node ls"));
+            .hint("choose another host: skep node ls shows which are ready"));
     }
     let managers = || {
         all.iter()

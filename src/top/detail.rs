@@ -108,7 +108,7 @@ impl DetailView {
         draw_lines(lines, top, buffer);
         let title = match self.scrollback {
             0 => "─ log ".to_owned(),
-            scrollback => format!("─ log, {scrollback} newer lines: End to follow "),
+            scrollback => format!("─ log, {scrollback} newer lines: press End to follow "),
         };
         let rule = Block::new().borders(Borders::TOP).border_style(DIM);
         let log = rule.inner(bottom);

@@ -46,7 +46,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         (None, Some(socket)) => docker::run(socket, &args, ui, session).await,
         (None, None) => Err(CommandError::usage(
             Error::invalid("import", "no import source specified")
-                .hint("for example --from-docker unix:///var/run/docker.sock, or kube FILE"),
+                .hint("use --from-docker unix:///var/run/docker.sock, or skep import kube FILE"),
         )),
     }
 }

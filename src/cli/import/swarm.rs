@@ -33,8 +33,8 @@ impl DockerSwarmClient {
                     format!("{socket} is not a local socket"),
                 )
                 .hint(
-                    "for a remote host: ssh -L /tmp/docker.sock:/var/run/docker.sock HOST, then \
-                     --from-docker unix:///tmp/docker.sock",
+                    "forward a remote socket with ssh -L /tmp/docker.sock:/var/run/docker.sock \
+                     HOST, then use --from-docker unix:///tmp/docker.sock",
                 ));
             }
         };
@@ -80,8 +80,12 @@ impl DockerSwarmClient {
     }
 
     fn parse_response(&self, body: &[u8]) -> Result<Value> {
-        let invalid =
-            |_| Error::precondition(format!("{}: the response is not valid JSON", self.socket));
+        let invalid = |_| {
+            Error::precondition(format!(
+                "{}: Docker's response is not valid JSON",
+                self.socket
+            ))
+        };
         serde_json::from_slice(body).map_err(invalid)
     }
 
@@ -89,7 +93,7 @@ impl DockerSwarmClient {
         match self.get(target).await? {
             Value::Array(items) => Ok(items),
             _ => Err(Error::precondition(format!(
-                "{}: the response is not a list",
+                "{}: the response to GET {target} is not a list",
                 self.socket
             ))),
         }

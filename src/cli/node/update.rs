@@ -129,7 +129,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                 "requires --availability drain, and cannot be combined with --wait or --addr",
             )
             .hint(format!(
-                "skep node update --availability drain --dry-run {}",
+                "to preview a drain: skep node update --availability drain --dry-run {}",
                 args.node
             )),
         ));

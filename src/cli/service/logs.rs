@@ -75,7 +75,7 @@ fn parse_tail(text: &str) -> Result<TailLimit, String> {
         _ => text
             .parse()
             .map(|n| TailLimit(Some(n)))
-            .map_err(|_| "expected a number of lines such as 100, or all".into()),
+            .map_err(|_| "expected a number of lines such as 100, or \"all\"".into()),
     }
 }
 

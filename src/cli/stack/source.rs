@@ -63,7 +63,7 @@ impl ComposeSource {
         let loaded = self.load(false)?;
         let name = name.or_else(|| loaded.name()).ok_or_else(|| {
             Error::invalid("STACK", "is required")
-                .hint("specify a stack name, or add a top-level name: to the file")
+                .hint("specify a stack name, or add a top-level \"name\" key to the file")
         })?;
         if name.trim().is_empty() {
             return Err(Error::invalid("STACK", "must not be blank"));

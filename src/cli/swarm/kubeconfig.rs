@@ -69,7 +69,9 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     write_private_file(file, &text)?;
     let file = file.display();
     ui.status(&format!("Wrote file \"{file}\"."));
-    ui.hint(&format!("kubectl --kubeconfig {file} get nodes"));
+    ui.hint(&format!(
+        "to test it: kubectl --kubeconfig {file} get nodes"
+    ));
     Ok(())
 }
 

@@ -34,7 +34,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             "cannot abandon one node's copy of a volume, only the whole volume",
         );
         let hint = format!(
-            "skep volume abandon {name}, or skep volume rm {}",
+            "skep volume abandon {name} abandons the volume; skep volume rm {} removes the copy",
             args.volume
         );
         return Err(error.hint(hint).into());

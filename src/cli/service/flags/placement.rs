@@ -188,7 +188,7 @@ fn parse_gpus(text: &str) -> ParseResult<GpuRequest> {
     let count = text.strip_prefix("count=").unwrap_or(text);
     match count.parse::<i64>() {
         Ok(count) if count >= 0 => Ok(counted(count)),
-        _ => Err("expected a number, all, or ids such as device=0,1".into()),
+        _ => Err("expected a number, \"all\", or IDs such as device=0,1".into()),
     }
 }
 

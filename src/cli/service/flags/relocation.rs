@@ -31,7 +31,7 @@ fn parse_max_unavailable(text: &str) -> Result<MaxUnavailableArg, String> {
         number => number
             .parse()
             .map(|n| MaxUnavailableArg(Some(n)))
-            .map_err(|_| "expected a number, or none".to_owned()),
+            .map_err(|_| "expected a number, or \"none\"".to_owned()),
     }
 }
 

@@ -17,7 +17,7 @@ pub fn run(_: &Args, ui: &mut Ui) -> CommandResult {
     if ui.is_stdout_terminal() {
         return Err(
             Error::invalid("stdout", "refusing to write a private key to a terminal")
-                .hint("skep swarm backup keygen > backup.key")
+                .hint("redirect it to a file: skep swarm backup keygen > backup.key")
                 .into(),
         );
     }
