@@ -178,7 +178,12 @@ pub mod dispatch_liveness {
         use Step = crate::dispatch::liveness::LivenessTransition;
         type Timing = crate::dispatch::liveness::HeartbeatTiming;
         fn judge(state: NodeState, vital: &NodeLiveness, timing: HeartbeatTiming, now_ns: u64)
-            -> (Option<LivenessTransition>, Option<u64>) = crate::dispatch::liveness::evaluate_liveness;
+            -> (Option<LivenessTransition>, Option<u64>)
+            = crate::dispatch::liveness::evaluate_liveness;
+    }
+
+    impl NodeLiveness {
+        skep_proto::renamed! { fn is_settled(&self) -> bool = is_fully_connected; }
     }
 
     impl HeartbeatTiming {

@@ -53,7 +53,7 @@ impl MemorySwarm {
 
     /// Applies and announces a transaction.
     pub fn apply(&self, transaction: &Transaction) -> Arc<AppliedTransaction> {
-        self.apply_locked(&mut self.state.lock(), transaction)
+        self.apply_under_lock(&mut self.state.lock(), transaction)
     }
 
     /// Applies and announces changes, at the current time.
@@ -92,12 +92,12 @@ impl MemorySwarm {
             changes: execution.changes,
             outcomes: outcome.into_iter().collect(),
         };
-        self.apply_locked(&mut world, &transaction);
+        self.apply_under_lock(&mut world, &transaction);
         Ok(response)
     }
 
     /// Runs under the state's lock, so that transactions are announced in order.
-    fn apply_locked(
+    fn apply_under_lock(
         &self,
         world: &mut Arc<World>,
         transaction: &Transaction,

@@ -94,7 +94,7 @@ pub(crate) fn write_request_in_term(term: u64, verb: Verb) -> WriteRequest {
 }
 
 /// Marks a call as forwarded, so that the receiver does not forward it again.
-pub(crate) fn forwarded_request<T>(message: T) -> Request<T> {
+pub(crate) fn new_forwarded_request<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     let one = MetadataValue::from_static("1");
     request.metadata_mut().insert(FORWARDED_METADATA, one);

@@ -71,7 +71,10 @@ pub mod access {
 pub mod answer {
     use crate::response_queue::Writer;
 
-    crate::renamed! { use Answer = crate::response_queue::ResponseStream; }
+    crate::renamed! {
+        use Answer = crate::response_queue::ResponseStream;
+        use queue = crate::response_queue::response_channel;
+    }
 
     impl<T> Writer<T> {
         crate::renamed! { fn offer(&self, item: T) = try_send; }

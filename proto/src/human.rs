@@ -77,7 +77,7 @@ pub fn bytes(bytes: i64) -> String {
         size /= 1024.0;
         unit = next;
     }
-    format!("{}{unit}", format_significant(size, 4))
+    format!("{}{unit}", format_significant_digits(size, 4))
 }
 
 /// Formats billionths of a CPU: `0.5` for 500000000.
@@ -87,7 +87,7 @@ pub fn cpus(nano: i64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-fn format_significant(value: f64, digits: usize) -> String {
+fn format_significant_digits(value: f64, digits: usize) -> String {
     let whole = format!("{:.0}", value.abs().trunc()).len();
     let text = format!("{value:.*}", digits.saturating_sub(whole));
     if text.contains('.') {

@@ -139,7 +139,7 @@ pub fn expand_file(
     contents: Rc<dyn ContentSource>,
 ) -> Result<Vec<u8>, TemplateError> {
     let text = std::str::from_utf8(data).map_err(|error| utf8_error(data, &error))?;
-    let reading = LookupGuard::begin(contents);
+    let reading = ContentLookupGuard::begin(contents);
     let limits = expansion_limits(EXPANDED_BYTES_MAX);
     match render_strict(text, facts, FILE_FUNCTIONS, limits) {
         Ok(text) => Ok(text.into_bytes()),
@@ -167,7 +167,7 @@ pub fn validate_field(text: &str) -> Result<(), TemplateError> {
 /// not checked, since they are unknown until the task runs.
 pub fn validate_file(data: &[u8]) -> Result<(), TemplateError> {
     let text = std::str::from_utf8(data).map_err(|error| utf8_error(data, &error))?;
-    let _reading = LookupGuard::begin(Rc::new(EmptyContents));
+    let _reading = ContentLookupGuard::begin(Rc::new(EmptyContentSource));
     validate(text, FILE_FUNCTIONS, EXPANDED_BYTES_MAX)
 }
 
@@ -341,20 +341,20 @@ fn index_func(arguments: &[Value]) -> Result<Value, FuncError> {
 thread_local! {
     /// Source for the template functions. Thread-local, because they are plain functions without
     /// context.
-    static READING: RefCell<Option<LookupState>> = const { RefCell::new(None) };
+    static READING: RefCell<Option<ContentLookupState>> = const { RefCell::new(None) };
 }
 
-struct LookupState {
+struct ContentLookupState {
     contents: Rc<dyn ContentSource>,
     saw_secret: bool,
 }
 
 /// Guard that provides the source to the template functions while it lives.
-struct LookupGuard;
+struct ContentLookupGuard;
 
-impl LookupGuard {
+impl ContentLookupGuard {
     fn begin(contents: Rc<dyn ContentSource>) -> Self {
-        READING.set(Some(LookupState {
+        READING.set(Some(ContentLookupState {
             contents,
             saw_secret: false,
         }));
@@ -366,7 +366,7 @@ impl LookupGuard {
     }
 }
 
-impl Drop for LookupGuard {
+impl Drop for ContentLookupGuard {
     fn drop(&mut self) {
         READING.set(None);
     }
@@ -375,7 +375,7 @@ impl Drop for LookupGuard {
 fn look_up_content(
     function: &str,
     arguments: &[Value],
-    get: impl Fn(&mut LookupState, &str) -> Option<Vec<u8>>,
+    get: impl Fn(&mut ContentLookupState, &str) -> Option<Vec<u8>>,
 ) -> Result<Value, FuncError> {
     let [Value::String(name)] = arguments else {
         return Err(FuncError::Generic(format!(
@@ -413,9 +413,9 @@ fn env_func(arguments: &[Value]) -> Result<Value, FuncError> {
 }
 
 /// Source for validation: every lookup succeeds with an empty value.
-struct EmptyContents;
+struct EmptyContentSource;
 
-impl ContentSource for EmptyContents {
+impl ContentSource for EmptyContentSource {
     fn secret(&self, _: &str) -> Option<Vec<u8>> {
         Some(Vec::new())
     }
@@ -429,11 +429,11 @@ impl ContentSource for EmptyContents {
 
 fn utf8_error(data: &[u8], error: &Utf8Error) -> TemplateError {
     let message = "a template must be UTF-8 text";
-    error_at(data, error.valid_up_to(), message)
+    error_at_offset(data, error.valid_up_to(), message)
 }
 
 /// Returns an error at this byte of the template.
-fn error_at(data: &[u8], at: usize, message: &str) -> TemplateError {
+fn error_at_offset(data: &[u8], at: usize, message: &str) -> TemplateError {
     let before = data.get(..at).unwrap_or_default();
     let line = before.iter().filter(|b| **b == b'\n').count();
     let column = before.iter().rev().take_while(|b| **b != b'\n').count();

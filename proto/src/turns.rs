@@ -18,13 +18,13 @@ use tokio::time::Instant;
 pub struct TimestampMerger {
     /// Maximum time that other sources wait for an empty one; `None` means until it leaves.
     patience: Option<Duration>,
-    sources: Mutex<Sources>,
+    sources: Mutex<MergeSources>,
 }
 
 /// All sources, by id and in order. A change wakes only the source with the oldest item: to wake
 /// every source for every item would cost more than the items.
 #[derive(Debug, Default)]
-struct Sources {
+struct MergeSources {
     states: BTreeMap<Arc<str>, SourceState>,
     /// The sources by state, each with the signal that wakes it while it waits.
     order: BTreeMap<(SourceState, Arc<str>), Arc<Notify>>,
@@ -140,7 +140,7 @@ impl TimestampMerger {
     }
 }
 
-impl Sources {
+impl MergeSources {
     fn remove(&mut self, id: &str) {
         let Some((id, state)) = self.states.remove_entry(id) else {
             return;

@@ -96,7 +96,7 @@ impl Endpoint {
             .connect_with_connector_lazy(connector);
         Self {
             server: EndpointKind::Local(path.to_owned()),
-            transport: super::foreign_socket::with_wrong_server_detection(
+            transport: super::foreign_socket::with_foreign_socket_check(
                 from_channel(channel),
                 path,
             ),

@@ -18,7 +18,7 @@ const ANSWER_BYTES_MAX: u64 = 4 << 10;
 
 /// Returns a transport whose calls fail for good if an HTTP/1 server listens at `path`. Only a call
 /// that has failed asks who listens.
-pub(super) fn with_wrong_server_detection(transport: Transport, path: &Path) -> Transport {
+pub(super) fn with_foreign_socket_check(transport: Transport, path: &Path) -> Transport {
     let path = path.to_owned();
     Transport::new(service_fn(move |request| {
         let (transport, path) = (transport.clone(), path.clone());

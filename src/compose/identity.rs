@@ -12,7 +12,7 @@ pub fn scalar_merge_key(item: &Node) -> Option<String> {
 
 /// Identifies a mount or device by its path in the container.
 pub fn mount_merge_key(item: &Node) -> Option<String> {
-    target_path(item, "")
+    target_or_source_path(item, "")
 }
 
 /// Identifies a tmpfs mount such as `/run:size=1m` by its path.
@@ -22,12 +22,12 @@ pub fn tmpfs_merge_key(item: &Node) -> Option<String> {
 
 /// Identifies a secret by its path in the container.
 pub fn secret_merge_key(item: &Node) -> Option<String> {
-    target_path(item, "/run/secrets/")
+    target_or_source_path(item, "/run/secrets/")
 }
 
 /// Identifies a config by its path in the container.
 pub fn config_merge_key(item: &Node) -> Option<String> {
-    target_path(item, "/")
+    target_or_source_path(item, "/")
 }
 
 /// Identifies an environment file by its path.
@@ -53,7 +53,7 @@ pub fn port_merge_key(item: &Node) -> Option<String> {
 }
 
 /// Returns the target, which defaults to the source; a relative one is in `folder`.
-fn target_path(item: &Node, folder: &str) -> Option<String> {
+fn target_or_source_path(item: &Node, folder: &str) -> Option<String> {
     let path = item
         .get_text("target")
         .or_else(|| item.get_text("source"))?;

@@ -65,7 +65,7 @@ impl Linter {
                     .iter()
                     .filter(|(key, _)| shape.schema_for_key(key).is_none())
                 {
-                    self.check_extension(key, entry, shape, path);
+                    self.check_extension_typo(key, entry, shape, path);
                 }
             }
             (ValueSchema::Names(inner) | ValueSchema::NamesOrList(inner), Value::Map(entries)) => {
@@ -86,7 +86,7 @@ impl Linter {
     }
 
     /// Warns if an `x-` key of the mapping at `path` is meant to be `x-skep`.
-    fn check_extension(&mut self, key: &str, value: &Node, parent: &ValueSchema, path: &str) {
+    fn check_extension_typo(&mut self, key: &str, value: &Node, parent: &ValueSchema, path: &str) {
         let is_read_in = |shape: &ValueSchema| {
             mapping_keys(value).any(|key| shape.schema_for_key(key).is_some())
         };

@@ -254,7 +254,7 @@ impl Loader<'_> {
     ) -> Result<Node> {
         let mut whole = Node::new_mapping([], &SourceLocation::default());
         for (path, node) in documents {
-            push_include(&path, chain)?;
+            push_to_include_chain(&path, chain)?;
             let mut next = self.normalize(node, folder, scope)?;
             self.resolve_includes(&mut next, folder, scope, chain)?;
             self.resolve_all_extends(&mut next, &path, scope)?;
@@ -453,7 +453,7 @@ fn decode_file(data: std::io::Result<Vec<u8>>, path: &Path, field: &str) -> Resu
     text.map_err(|e| Error::invalid(field, format!("{}: {e}", path.display())))
 }
 
-fn push_include(path: &Path, chain: &mut Vec<PathBuf>) -> Result<()> {
+fn push_to_include_chain(path: &Path, chain: &mut Vec<PathBuf>) -> Result<()> {
     if chain.iter().any(|p| p == path) || chain.len() >= CHAIN_MAX {
         let message = "files include each other in a cycle";
         return Err(Error::invalid(path.display().to_string(), message));

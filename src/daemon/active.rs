@@ -150,7 +150,7 @@ impl ActiveNode {
         };
         let token = CancellationToken::new();
         let manager = Arc::new(Mutex::new(manager));
-        let renewal = Renewer::start_with(
+        let renewal = Renewer::start_with_local_issuer(
             credentials.clone(),
             host.keeper.clone(),
             ManagerAddresses {

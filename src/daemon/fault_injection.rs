@@ -109,7 +109,8 @@ async fn serve_drill_requests(
                     duration = ?cut.duration,
                     "failure drill: partitioning this manager from the network"
                 );
-                let begun = run_nft(&partition_script(port, cut.spared, cut.duration)).await;
+                let begun =
+                    run_nft(&network_partition_script(port, cut.spared, cut.duration)).await;
                 let failed = begun.is_err();
                 let _ = cut.begun.send(begun);
                 if !failed {
@@ -125,7 +126,7 @@ async fn serve_drill_requests(
 
 /// Returns the script that drops all traffic to and from `port` on this host. Spares the connection
 /// from `spared`, over which the requester hears that the cut has begun.
-fn partition_script(port: u16, spared: Option<SocketAddr>, duration: Duration) -> String {
+fn network_partition_script(port: u16, spared: Option<SocketAddr>, duration: Duration) -> String {
     let pass = spared.map_or_else(String::new, |peer| {
         let ip = peer.ip().to_canonical();
         let family = if ip.is_ipv4() { "ip" } else { "ip6" };
@@ -180,11 +181,11 @@ mod tests {
 
     #[test]
     fn all_traffic_is_dropped_except_the_requester() {
-        let all = partition_script(2377, None, CUT_MAX * 2);
+        let all = network_partition_script(2377, None, CUT_MAX * 2);
         assert!(!all.contains("accept"), "{all}");
         assert_eq!(all.matches("tcp dport @cut drop").count(), 2);
         assert!(all.contains("{ 2377 timeout 60000ms }"), "{all}");
-        let mapped = partition_script(
+        let mapped = network_partition_script(
             2377,
             Some("[::ffff:10.0.0.9]:40000".parse().unwrap()),
             CUT_MAX,
@@ -195,7 +196,7 @@ mod tests {
             mapped.matches("ip daddr 10.0.0.9 tcp dport 40000").count(),
             2
         );
-        let six = partition_script(2377, Some("[fd00::9]:40000".parse().unwrap()), CUT_MAX);
+        let six = network_partition_script(2377, Some("[fd00::9]:40000".parse().unwrap()), CUT_MAX);
         assert!(six.contains("ip6 saddr fd00::9 tcp sport 40000"), "{six}");
     }
 }

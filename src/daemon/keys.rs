@@ -53,7 +53,7 @@ impl KeyCache {
     }
 
     /// Returns the keys with which this node's private key may be encrypted on disk.
-    pub fn node_wrapping_keys(&self, data: &DataDir) -> Result<Vec<Key>> {
+    pub fn key_encryption_keys(&self, data: &DataDir) -> Result<Vec<Key>> {
         if !data.manager_keys_path().exists() {
             return Ok(Vec::new());
         }

@@ -332,7 +332,7 @@ impl Host {
 
     /// Loads this node's certificate, with its private key decrypted.
     pub(super) fn load_certificates(&self) -> Result<CertificateFiles> {
-        let keys = self.keys.node_wrapping_keys(&self.data)?;
+        let keys = self.keys.key_encryption_keys(&self.data)?;
         self.keeper.load(&keys)?.ok_or_else(|| {
             Error::precondition("this node's certificates are missing").hint(
                 "restore the certificates directory in the data directory, or leave the swarm \

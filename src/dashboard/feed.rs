@@ -98,7 +98,7 @@ fn publish_changes(board: &ViewerHub, changes: &ChangedObjects) {
 
 fn update_snapshot_tasks(snapshot: &mut Snapshot, delta: &mut Delta, tasks: &FetchedTasks) {
     if tasks.all {
-        let gone = snapshot.services_with_tasks();
+        let gone = snapshot.service_ids_with_tasks();
         for service in gone.iter().filter(|s| !tasks.by_service.contains_key(*s)) {
             snapshot.update_tasks::<view::Task<'_>>(delta, service, []);
         }

@@ -58,10 +58,10 @@ async fn publish_load(client: &Client, board: &ViewerHub, past: bool) -> Result<
     let now_ns = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or(0);
     let at = now_ns / 1_000_000;
     if past {
-        let message = json!({ "at": at, "past": load_histories(&load) });
+        let message = json!({ "at": at, "past": usage_history_by_id(&load) });
         board.publish_load_history(&snapshot::to_json(&message));
     } else {
-        let message = json!({ "at": at, "now": current_loads(&load) });
+        let message = json!({ "at": at, "now": current_usage_by_id(&load) });
         board.publish_load(&snapshot::to_json(&message));
     }
     Ok(())
@@ -94,7 +94,7 @@ fn iter_load_metrics(load: &LoadResponse) -> impl Iterator<Item = &Load> {
     load.services.iter().chain(&load.nodes)
 }
 
-fn current_loads(load: &LoadResponse) -> BTreeMap<&str, CurrentLoad> {
+fn current_usage_by_id(load: &LoadResponse) -> BTreeMap<&str, CurrentLoad> {
     let newest =
         iter_load_metrics(load).filter_map(|l| Some((l.id.as_str(), l.points.last()?.into())));
     newest.collect()
@@ -108,19 +108,19 @@ struct LoadHistory {
     connections: Vec<f64>,
 }
 
-fn load_histories(load: &LoadResponse) -> BTreeMap<&str, LoadHistory> {
+fn usage_history_by_id(load: &LoadResponse) -> BTreeMap<&str, LoadHistory> {
     // Intervals end at the same times for all objects.
     let ends = iter_load_metrics(load).filter_map(|l| Some(l.points.last()?.at_ns));
     let end_ns = ends.max().unwrap_or_default();
     let hours = iter_load_metrics(load).filter(|l| !l.points.is_empty());
     hours
-        .map(|l| (l.id.as_str(), load_history(&l.points, end_ns)))
+        .map(|l| (l.id.as_str(), usage_per_minute(&l.points, end_ns)))
         .collect()
 }
 
 /// Returns one value for each minute from the first point to `end_ns`; 0 where nothing was
 /// measured, because nothing ran.
-fn load_history(points: &[LoadPoint], end_ns: i64) -> LoadHistory {
+fn usage_per_minute(points: &[LoadPoint], end_ns: i64) -> LoadHistory {
     let minute = |point: &LoadPoint| (end_ns - point.at_ns + MINUTE_NS / 2) / MINUTE_NS;
     let by_minute: BTreeMap<i64, &LoadPoint> = points.iter().map(|p| (minute(p), p)).collect();
     let first = by_minute.keys().next_back().copied().unwrap_or_default();
@@ -144,7 +144,7 @@ pub(super) struct TaskLoadRequest {
 }
 
 /// Returns the current load of a service's tasks by their ids.
-pub(super) async fn fetch_task_loads(client: &Client, of: TaskLoadRequest) -> Result<Value> {
+pub(super) async fn fetch_task_usage(client: &Client, of: TaskLoadRequest) -> Result<Value> {
     let request = LoadRequest {
         services: vec![of.of],
         ..LoadRequest::default()
@@ -211,10 +211,10 @@ mod tests {
             nodes: vec![load("a", vec![point(1, 3), point(0, 4)]), load("b", vec![])],
             ..LoadResponse::default()
         };
-        let hours = load_histories(&load);
+        let hours = usage_history_by_id(&load);
         assert_eq!(hours["ended"].cpu, [1.0, 0.0, 2.0, 0.0, 0.0]);
         assert_eq!(hours["a"].cpu, [3.0, 4.0]);
         assert!(!hours.contains_key("b"));
-        assert_eq!(current_loads(&load)["a"].cpu, 4.0);
+        assert_eq!(current_usage_by_id(&load)["a"].cpu, 4.0);
     }
 }

@@ -201,7 +201,7 @@ impl ServerState {
         let value = match call {
             "explain" => calls::explain_service(client, &read_json(body).await?).await?,
             "history" => details::fetch_history(client, &read_json(body).await?).await?,
-            "load" => loads::fetch_task_loads(client, read_json(body).await?).await?,
+            "load" => loads::fetch_task_usage(client, read_json(body).await?).await?,
             "networks" => calls::check_networks(client).await?,
             "series" => loads::fetch_series(client, read_json(body).await?).await?,
             "volumes" => storage::list_volumes(client).await?,

@@ -151,7 +151,7 @@ impl Snapshot {
     }
 
     /// Returns the services that have tasks.
-    pub fn services_with_tasks(&self) -> Vec<String> {
+    pub fn service_ids_with_tasks(&self) -> Vec<String> {
         self.of_service.keys().cloned().collect()
     }
 

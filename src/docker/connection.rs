@@ -119,7 +119,7 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
             return Ok(());
         };
         if let Some(api) = router.secondary_api_for_request(head.path(), head.user_agent()) {
-            let stream = Box::new(prepend_buffered(stream, bytes));
+            let stream = Box::new(prepend_buffered_bytes(stream, bytes));
             let served = api.serve(stream, router.caller_identity(), router.engine().clone());
             return tokio::select! {
                 served = served => served,
@@ -167,7 +167,7 @@ async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Res
 }
 
 /// Returns the stream with the bytes in front of it that were read already.
-fn prepend_buffered(stream: ClientStream, bytes: Vec<u8>) -> impl Stream + 'static {
+fn prepend_buffered_bytes(stream: ClientStream, bytes: Vec<u8>) -> impl Stream + 'static {
     let (read, write) = split(stream);
     join(Cursor::new(bytes).chain(read), write)
 }
@@ -191,7 +191,11 @@ async fn serve_last_request(
         Ok(_) => Ok(matched),
         Err(error) => Err(error.clone()),
     });
-    let io = WriteTimeoutStream::new(prepend_buffered(stream, bytes), patience, PIECE_TIMEOUT);
+    let io = WriteTimeoutStream::new(
+        prepend_buffered_bytes(stream, bytes),
+        patience,
+        PIECE_TIMEOUT,
+    );
     let respond = |request: Request<Incoming>| async {
         match &matched {
             Ok(matched) => {

@@ -165,7 +165,7 @@ pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
         shown = shown.with_services_and_peers(&services, &tasks, &nodes);
     }
     let mut shown = crate::json::to_json_value(&shown)?;
-    if let Some(containers) = local_containers(call, network.id()).await?
+    if let Some(containers) = fetch_attached_containers(call, network.id()).await?
         && let Value::Object(fields) = &mut shown
     {
         fields.insert("Containers".to_owned(), containers);
@@ -178,7 +178,10 @@ pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
 }
 
 /// Returns the containers of this host on a network of the swarm.
-async fn local_containers(call: &ApiCall<'_>, id: &str) -> Result<Option<Value>, ApiError> {
+async fn fetch_attached_containers(
+    call: &ApiCall<'_>,
+    id: &str,
+) -> Result<Option<Value>, ApiError> {
     let engine = call.router.engine();
     let filters = json!({ "label": [format!("{LABEL}={id}")] }).to_string();
     let target = format!("/networks?filters={}", percent_encode(&filters));

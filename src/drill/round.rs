@@ -96,7 +96,7 @@ pub(crate) async fn run_round(
         .collect();
     let kept: BTreeSet<String> = list_services(witness, &prefix).await?.into_iter().collect();
     let lost = acknowledged.iter().filter(|n| !kept.contains(**n)).count();
-    let back = wait_for_old_leader(witness, &leader.node_id, options.patience).await;
+    let back = wait_for_old_leader_to_return(witness, &leader.node_id, options.patience).await;
     if let Some(minority) = minority.filter(|_| back.is_some()) {
         let names = list_services(leader, &prefix)
             .await
@@ -233,7 +233,7 @@ async fn wait_for_client_recovery(
 
 /// Waits until the old leader's node is reachable again, because a supervisor has restarted it or
 /// its network is back. `None` on timeout.
-async fn wait_for_old_leader(
+async fn wait_for_old_leader_to_return(
     witness: &Manager,
     node_id: &str,
     patience: Duration,

@@ -12,7 +12,7 @@ use skep_proto::human;
 use skep_proto::v1::LoadRequest;
 
 use super::columns::{Row, cpu_sparkline, cpu_usage, format_age, format_bytes, task_state_cell};
-use super::gauges::request_with_history;
+use super::gauges::include_usage_history;
 use super::render::{BAD, BOLD, CURVE, DIM, PLAIN, WARNING, draw_lines, wrap_text};
 use super::swarm::{SwarmSnapshot, Task};
 use crate::ui::plain::escape_single_line;
@@ -62,10 +62,10 @@ impl DetailView {
         }
     }
 
-    pub fn load_request(&self) -> Option<LoadRequest> {
+    pub fn usage_request(&self) -> Option<LoadRequest> {
         match &self.subject {
             DetailTarget::Service(_) => None,
-            DetailTarget::Task(id) => Some(request_with_history(LoadRequest {
+            DetailTarget::Task(id) => Some(include_usage_history(LoadRequest {
                 tasks: vec![id.clone()],
                 ..LoadRequest::default()
             })),

@@ -10,7 +10,7 @@ use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::gauges::request_with_history;
+use super::gauges::include_usage_history;
 use super::screen::ScreenUpdate;
 
 /// Polling interval for the managers' reachability, which has no events.
@@ -59,7 +59,7 @@ async fn stream_changes(
 }
 
 /// Sends the load of all services and hosts, and that of the visible tasks, to the screen.
-pub(super) async fn poll_load(
+pub(super) async fn poll_resource_usage(
     client: Arc<Client>,
     mut task_request: watch::Receiver<Option<LoadRequest>>,
     updates: Sender<ScreenUpdate>,
@@ -71,8 +71,8 @@ pub(super) async fn poll_load(
         tokio::select! {
             _ = poll.tick() => {
                 let request = LoadRequest { without_tasks: true, ..LoadRequest::default() };
-                let request = if has_history { request } else { request_with_history(request) };
-                has_history |= send_load(&client, request, &updates, ScreenUpdate::Load).await;
+                let request = if has_history { request } else { include_usage_history(request) };
+                has_history |= fetch_and_send_usage(&client, request, &updates, ScreenUpdate::Load).await;
             }
             changed = task_request.changed() => {
                 if changed.is_err() {
@@ -86,13 +86,14 @@ pub(super) async fn poll_load(
             if has_task_history {
                 (request.past_ns, request.step_ns) = (0, 0);
             }
-            has_task_history |= send_load(&client, request, &updates, ScreenUpdate::TaskLoad).await;
+            has_task_history |=
+                fetch_and_send_usage(&client, request, &updates, ScreenUpdate::TaskLoad).await;
         }
     }
 }
 
 /// Requests load and sends it to the screen; returns whether both succeeded.
-async fn send_load(
+async fn fetch_and_send_usage(
     client: &Client,
     request: LoadRequest,
     updates: &Sender<ScreenUpdate>,

@@ -25,7 +25,7 @@ pub(super) struct UsageGauge {
 }
 
 /// Extends a request to the load of the last minutes.
-pub(super) fn request_with_history(request: LoadRequest) -> LoadRequest {
+pub(super) fn include_usage_history(request: LoadRequest) -> LoadRequest {
     LoadRequest {
         past_ns: STEP_NS * STEPS as i64,
         step_ns: STEP_NS,
@@ -104,7 +104,7 @@ impl UsageGauges {
     }
 
     /// Stores the load of all services and hosts.
-    pub fn update_swarm(&mut self, load: LoadResponse) {
+    pub fn update_services_and_hosts(&mut self, load: LoadResponse) {
         let points = load.nodes.iter().map(|node| &node.points);
         let mut sums: BTreeMap<i64, i64> = BTreeMap::new();
         for point in points.flat_map(|points| points.iter().rev().skip(1)) {
@@ -177,7 +177,7 @@ mod tests {
             ..LoadResponse::default()
         };
         let first = load("a", &[(100, 0), (101, 50), (103, 100)]);
-        gauges.update_swarm(response(vec![first, load("b", &[])]));
+        gauges.update_services_and_hosts(response(vec![first, load("b", &[])]));
         let curve = |gauges: &UsageGauges, scale| {
             gauges
                 .get("a")
@@ -195,11 +195,11 @@ mod tests {
             ""
         );
         // A second response within an interval, and one for the next interval.
-        gauges.update_swarm(response(vec![load("a", &[(103, 50)])]));
-        gauges.update_swarm(response(vec![load("a", &[(104, 100)])]));
+        gauges.update_services_and_hosts(response(vec![load("a", &[(103, 50)])]));
+        gauges.update_services_and_hosts(response(vec![load("a", &[(104, 100)])]));
         assert_eq!(curve(&gauges, None).trim_start(), "▁▅ ▅█");
         for step in 105..200 {
-            gauges.update_swarm(response(vec![load("a", &[(step, 1)])]));
+            gauges.update_services_and_hosts(response(vec![load("a", &[(step, 1)])]));
         }
         // An idle service has a flat curve.
         assert_eq!(curve(&gauges, None), "▁".repeat(STEPS));

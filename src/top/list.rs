@@ -8,7 +8,7 @@ use skep_proto::v1::LoadRequest;
 use unicode_width::UnicodeWidthStr;
 
 use super::columns::{self, Column, Field, Row, sort_key};
-use super::gauges::request_with_history;
+use super::gauges::include_usage_history;
 use super::render::{DIM, SELECTED, draw_lines};
 use super::swarm::{SwarmSnapshot, Task};
 use crate::ui::plain::escape_single_line;
@@ -70,8 +70,8 @@ impl List {
     }
 
     /// Returns the request for the load of the listed tasks; `None` for services and hosts.
-    pub fn load_request(&self) -> Option<LoadRequest> {
-        let request = request_with_history(LoadRequest::default());
+    pub fn usage_request(&self) -> Option<LoadRequest> {
+        let request = include_usage_history(LoadRequest::default());
         match &self.kind {
             ListKind::Services | ListKind::Hosts => None,
             // Requests no past load, because there may be many thousand tasks.

@@ -48,7 +48,11 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
     let (load, requests) = watch::channel(None);
     let tasks = [
         tokio::spawn(feed::watch_swarm(client.clone(), updates.clone())),
-        tokio::spawn(feed::poll_load(client.clone(), requests, updates.clone())),
+        tokio::spawn(feed::poll_resource_usage(
+            client.clone(),
+            requests,
+            updates.clone(),
+        )),
     ];
     let mut session = Session {
         screen: Screen::new(options.service),
@@ -117,7 +121,7 @@ struct Session {
 impl Session {
     /// Requests the log and the load that the screen needs.
     fn sync_requests(&mut self) {
-        let load = self.screen.load_request();
+        let load = self.screen.usage_request();
         self.load.send_if_modified(|now| {
             let is_new = *now != load;
             *now = load;

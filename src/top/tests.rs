@@ -208,7 +208,7 @@ fn a_waiting_task_says_why() {
     press(&mut screen, KeyCode::End);
     press(&mut screen, KeyCode::Enter);
     assert_eq!(screen.log_target().as_deref(), Some("s1t10"));
-    assert_eq!(screen.load_request().unwrap().tasks, ["s1t10"]);
+    assert_eq!(screen.usage_request().unwrap().tasks, ["s1t10"]);
     let line = |text: &str| LogLine {
         task: "web.10".into(),
         text: text.into(),

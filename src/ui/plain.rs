@@ -7,7 +7,7 @@ pub use crate::compat::ui_plain::*;
 
 /// Escapes control characters except newlines and tabs.
 pub fn escape_control_chars(text: &str) -> Cow<'_, str> {
-    escape_matching(text, |c| is_control(c) && !matches!(c, '\n' | '\t'))
+    escape_chars_if(text, |c| is_control(c) && !matches!(c, '\n' | '\t'))
 }
 
 /// Escapes control characters and replaces line breaks and tabs by spaces, for table cells and
@@ -17,10 +17,10 @@ pub fn escape_single_line(text: &str) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
     let spaced = text.replace("\r\n", " ").replace(['\n', '\t', '\r'], " ");
-    Cow::Owned(escape_matching(&spaced, is_control).into_owned())
+    Cow::Owned(escape_chars_if(&spaced, is_control).into_owned())
 }
 
-fn escape_matching(text: &str, is_odd: impl Fn(char) -> bool) -> Cow<'_, str> {
+fn escape_chars_if(text: &str, is_odd: impl Fn(char) -> bool) -> Cow<'_, str> {
     if !text.contains(&is_odd) {
         return Cow::Borrowed(text);
     }

@@ -37,7 +37,7 @@ impl Swarm {
 
     /// Asks once for a certificate instead of the expired one of `credentials`.
     async fn renew_expired(&self, credentials: &Credentials) -> Result<IssueResponse> {
-        let trust = Trust::Root(credentials.root_pem());
+        let trust = ClientTlsMode::Root(credentials.root_pem());
         let channel = dial(&self.addr.to_string(), &trust, &DialOptions::default()).await?;
         let csr_pem = request_pem();
         let signature = credentials.sign_renewal(&csr_pem).unwrap();

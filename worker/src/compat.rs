@@ -1,12 +1,16 @@
 //! Deprecated public names of earlier releases. Nothing in this workspace uses them.
 
 pub mod identity {
+    use std::sync::Arc;
+
     use skep_proto::Result;
     use skep_proto::seal::Key;
+    use skep_proto::transport::Credentials;
     use skep_proto::v1::Error;
     use tokio::sync::watch;
+    use tokio_util::sync::CancellationToken;
 
-    use crate::identity::{CertificateStore, Renewer};
+    use crate::identity::{CertificateStore, LocalIssuer, ManagerAddresses, Renewer};
 
     skep_proto::renamed! {
         type Joined = crate::identity::JoinOutcome;
@@ -23,7 +27,11 @@ pub mod identity {
     }
 
     impl Renewer {
-        skep_proto::renamed! { fn trouble(&self) -> watch::Receiver<Option<Error>> = watch_error; }
+        skep_proto::renamed! {
+            fn trouble(&self) -> watch::Receiver<Option<Error>> = watch_error;
+            fn start_with(credentials: Credentials, keeper: Arc<CertificateStore>, managers: impl Into<ManagerAddresses>, own: LocalIssuer, shutdown: CancellationToken)
+                -> Self = Self::start_with_local_issuer;
+        }
 
         #[deprecated = "use `wait_for_shutdown`"]
         pub async fn ended(self) {

@@ -60,7 +60,7 @@ pub async fn refresh_description<R: Runtime>(
     name: String,
     declared: Vec<GenericResource>,
 ) {
-    let places = gpus::SearchPaths::default();
+    let places = gpus::GpuSearchPaths::default();
     let (mut is_available, mut is_full) = (true, false);
     loop {
         let failure = async {

@@ -16,14 +16,14 @@ const SPEC_BYTES_MAX: u64 = 4 << 20;
 
 /// Paths searched for GPUs.
 #[derive(Debug, Clone)]
-pub struct SearchPaths {
+pub struct GpuSearchPaths {
     /// Folders with CDI specs.
     pub cdi: Vec<PathBuf>,
     /// Folder of device files.
     pub dev: PathBuf,
 }
 
-impl Default for SearchPaths {
+impl Default for GpuSearchPaths {
     fn default() -> Self {
         Self {
             cdi: vec!["/etc/cdi".into(), "/var/run/cdi".into()],
@@ -37,7 +37,7 @@ impl Default for SearchPaths {
 pub fn with_detected_gpus(
     declared: &[GenericResource],
     facts: &EngineInfo,
-    places: &SearchPaths,
+    places: &GpuSearchPaths,
 ) -> Vec<GenericResource> {
     let mut all = declared.to_vec();
     if all.iter().any(|r| r.kind == GPU_KIND) {
@@ -54,7 +54,7 @@ pub fn with_detected_gpus(
     all
 }
 
-fn detect_gpus(facts: &EngineInfo, places: &SearchPaths) -> Vec<String> {
+fn detect_gpus(facts: &EngineInfo, places: &GpuSearchPaths) -> Vec<String> {
     let listed = dedup_devices(facts.engine.cdi_devices.iter().cloned().collect());
     if !listed.is_empty() {
         return listed;
@@ -184,8 +184,8 @@ mod tests {
         }
     }
 
-    fn places(dir: &Path) -> SearchPaths {
-        SearchPaths {
+    fn places(dir: &Path) -> GpuSearchPaths {
+        GpuSearchPaths {
             cdi: vec![dir.join("etc"), dir.join("run")],
             dev: dir.join("dev"),
         }

@@ -10,7 +10,7 @@ pub(crate) fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T)
 }
 
 /// Sets the fault of `key`, or clears it; returns whether that is a change.
-pub(crate) fn publish_error<K: Ord>(
+pub(crate) fn set_or_clear_error<K: Ord>(
     faults: &watch::Sender<BTreeMap<K, String>>,
     key: K,
     fault: Option<&String>,

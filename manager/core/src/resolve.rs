@@ -17,7 +17,7 @@ const MATCHES_SHOWN_MAX: usize = 5;
 
 /// Returns the service that `reference` refers to.
 pub fn service<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Service>> {
-    require_reference("service", reference)?;
+    require_nonempty_reference("service", reference)?;
     let by_id = world.service(reference);
     match by_id.or_else(|| world.service_named(reference)) {
         Some(service) => Ok(service),
@@ -27,7 +27,7 @@ pub fn service<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Service>
 
 /// Returns the secret that `reference` refers to; by name, the newest revision.
 pub fn secret<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Secret>> {
-    require_reference("secret", reference)?;
+    require_nonempty_reference("secret", reference)?;
     let by_id = world.secret(reference);
     match by_id.or_else(|| world.secret_named(reference)) {
         Some(secret) => Ok(secret),
@@ -37,13 +37,13 @@ pub fn secret<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Secret>> 
 
 /// Returns the config that `reference` refers to; by name, the newest revision.
 pub fn config<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Config>> {
-    let found = world.config(config_or_kube_object(world, reference)?.id());
+    let found = world.config(find_config_or_kube_object(world, reference)?.id());
     found.ok_or_else(|| Error::not_found("config", reference))
 }
 
 /// Like [`config`], but also finds the configs that stand for Kubernetes objects.
-pub(crate) fn config_or_kube_object(world: &World, reference: &str) -> Result<Arc<Config>> {
-    require_reference("config", reference)?;
+pub(crate) fn find_config_or_kube_object(world: &World, reference: &str) -> Result<Arc<Config>> {
+    require_nonempty_reference("config", reference)?;
     let by_id = world.config_or_kube_object_by_id(reference);
     if let Some(config) = by_id.or_else(|| world.config_or_kube_object_by_name(reference)) {
         return Ok(config);
@@ -58,7 +58,7 @@ pub(crate) fn config_or_kube_object(world: &World, reference: &str) -> Result<Ar
 
 /// Returns the volume with exactly this name, as engines know no other way to refer to one.
 pub fn volume<'a>(world: &'a World, name: &str) -> Result<&'a Arc<SwarmVolume>> {
-    require_reference("volume", name)?;
+    require_nonempty_reference("volume", name)?;
     let found = world.volume(name);
     let names = world.volumes().map(|volume| volume.name.as_str());
     found.ok_or_else(|| Error::not_found("volume", name).suggest(name, names))
@@ -67,7 +67,7 @@ pub fn volume<'a>(world: &'a World, name: &str) -> Result<&'a Arc<SwarmVolume>> 
 /// Returns the network that `reference` refers to. One that was removed and waits for its
 /// last tasks is found by its full id only.
 pub fn network<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Network>> {
-    require_reference("network", reference)?;
+    require_nonempty_reference("network", reference)?;
     let by_id = world.network(reference);
     if let Some(network) = by_id.or_else(|| world.network_named(reference)) {
         return Ok(network);
@@ -79,7 +79,7 @@ pub fn network<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Network>
 /// Returns the node that `reference` refers to, also by its hostname or the name that an
 /// operator gave it.
 pub fn node<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Node>> {
-    require_reference("node", reference)?;
+    require_nonempty_reference("node", reference)?;
     if let Some(node) = world.node(reference) {
         return Ok(node);
     }
@@ -118,7 +118,7 @@ fn require_unique_node<'a>(name: &str, mut nodes: Vec<&'a Arc<Node>>) -> Result<
 /// Returns the task that `reference` refers to, also by its container's name, or by `web.3`:
 /// the newest record of that slot that has not ended.
 pub fn task<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Task>> {
-    require_reference("task", reference)?;
+    require_nonempty_reference("task", reference)?;
     if let Some(task) = world.task(reference) {
         return Ok(task);
     }
@@ -158,7 +158,7 @@ fn similar_services_hint(world: &World, reference: &str) -> Option<String> {
 }
 
 /// Returns the error for a reference that is neither a service's nor a task's.
-pub fn no_such_service_or_task(world: &World, reference: &str) -> Error {
+pub fn no_such_service_or_task_error(world: &World, reference: &str) -> Error {
     let lists = "skep service ls lists services; skep service ps SERVICE lists their tasks";
     Error::new(
         Code::NotFound,
@@ -218,7 +218,7 @@ pub fn service_or_task(world: &World, reference: &str) -> Result<String> {
         found => found.map(|service| service.id()),
     };
     id.map(str::to_owned).map_err(|error| match error.code() {
-        Code::NotFound => no_such_service_or_task(world, reference),
+        Code::NotFound => no_such_service_or_task_error(world, reference),
         _ => error,
     })
 }
@@ -231,7 +231,7 @@ pub fn node_name(node: &Node) -> &str {
     }
 }
 
-fn require_reference(kind: &str, reference: &str) -> Result<()> {
+fn require_nonempty_reference(kind: &str, reference: &str) -> Result<()> {
     if reference.is_empty() {
         return Err(Error::invalid(kind, format!("no {kind} specified"))
             .hint("specify its id, name or id prefix"));

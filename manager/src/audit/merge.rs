@@ -7,7 +7,7 @@ use futures_util::stream::{self, StreamExt};
 use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::{AuditGap, AuditRecord, AuditResponse};
 
-use super::{AuditRecordStream, BATCH_MAX, to_batch_response};
+use super::{AuditRecordStream, BATCH_MAX, records_to_response};
 
 /// Log of one manager.
 struct ManagerLog {
@@ -75,7 +75,7 @@ async fn next_merged_item(sources: &mut [ManagerLog]) -> Option<Item> {
         if let Some(source) = sources.iter_mut().find(awaited) {
             // What is ready goes first, because the other manager may take a while.
             if !batch.is_empty() {
-                return Some(to_batch_response(batch));
+                return Some(records_to_response(batch));
             }
             if let Some(gap) = source.read_next_message().await {
                 return Some(Item::Gap(gap));
@@ -91,7 +91,7 @@ async fn next_merged_item(sources: &mut [ManagerLog]) -> Option<Item> {
             }
         }
         if !batch.is_empty() {
-            return Some(to_batch_response(batch));
+            return Some(records_to_response(batch));
         }
         let live = sources
             .iter_mut()

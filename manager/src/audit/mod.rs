@@ -155,7 +155,7 @@ impl AuditLog {
                 since_ns = records.last().map_or(since_ns, |last| last.at_ns + 1);
                 records.retain(|record| filter.matches(record));
                 for batch in records.chunks(BATCH_MAX) {
-                    if !send_response_item(out, to_batch_response(batch.to_vec())).await {
+                    if !send_response_item(out, records_to_response(batch.to_vec())).await {
                         return Ok(());
                     }
                 }
@@ -173,7 +173,7 @@ impl AuditLog {
                     Ok(record) if record.at_ns < since_ns => {}
                     Ok(record) => {
                         since_ns = record.at_ns + 1;
-                        let batch = || to_batch_response(vec![AuditRecord::clone(&record)]);
+                        let batch = || records_to_response(vec![AuditRecord::clone(&record)]);
                         if filter.matches(&record) && !send_response_item(out, batch()).await {
                             return Ok(());
                         }
@@ -187,7 +187,7 @@ impl AuditLog {
     }
 }
 
-fn to_batch_response(records: Vec<AuditRecord>) -> Item {
+fn records_to_response(records: Vec<AuditRecord>) -> Item {
     Item::Batch(AuditBatch { records })
 }
 

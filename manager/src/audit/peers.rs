@@ -13,7 +13,7 @@ use skep_proto::v1::{AuditRequest, Node};
 use skep_proto::{Error, Result};
 
 use super::{AuditLog, AuditRecordFilter, AuditRecordStream, merge};
-use crate::seam::forwarded_request;
+use crate::seam::new_forwarded_request;
 
 /// Timeout for a manager to begin its answer.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -56,7 +56,7 @@ impl AuditLog {
         let addr = manager.map_or("", |manager| manager.addr.as_str());
         let trust = ClientTlsMode::Credentials(self.0.credentials.clone());
         let channel = dial(addr, &trust, &DialOptions::default()).await?;
-        let request = forwarded_request(request.clone());
+        let request = new_forwarded_request(request.clone());
         let answer = ControlClient::new(channel).audit(request).await?;
         let records = answer.into_inner();
         Ok(records.map(|part| part.map_err(Error::from)).boxed())

@@ -187,7 +187,7 @@ async fn logs_are_merged_by_time_and_a_missing_one_is_named() {
     let log = |times: &[i64]| {
         let batches: Vec<Result<AuditResponse>> = times
             .chunks(2)
-            .map(|two| part(to_batch_response(two.iter().map(|ns| at(*ns)).collect())))
+            .map(|two| part(records_to_response(two.iter().map(|ns| at(*ns)).collect())))
             .collect();
         stream::iter(batches).boxed()
     };

@@ -215,7 +215,8 @@ async fn resume_voting_when_caught_up(core: &ConsensusCore) {
         );
         core.persist_with_retry(Store::record_lost_writes).await;
         core.catch_up().await;
-        core.persist_with_retry(Store::confirm_caught_up).await;
+        core.persist_with_retry(Store::flush_and_clear_lost_writes)
+            .await;
         core.eligibility.abstains.send_replace(false);
         tracing::info!("this manager has caught up and is voting again");
     }

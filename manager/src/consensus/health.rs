@@ -144,7 +144,7 @@ impl ConsensusCore {
     /// Returns the unhealthy members: as the leader sees them, or else as this manager does.
     pub(super) fn unhealthy_members(&self) -> UnhealthyMembers {
         let mut problems = self
-            .unhealthy_members_from_leader()
+            .unhealthy_members_reported_by_leader()
             .unwrap_or_else(|| self.assess_health().problems);
         if let Some(problem) = self.own_health_problem() {
             problems.insert(self.me.raft_id, problem.to_string());
@@ -161,7 +161,7 @@ impl ConsensusCore {
     }
 
     /// Returns the assessment of the leader, if that is another manager and it sends one.
-    fn unhealthy_members_from_leader(&self) -> Option<UnhealthyMembers> {
+    fn unhealthy_members_reported_by_leader(&self) -> Option<UnhealthyMembers> {
         let leadership = self.leadership.borrow().clone();
         let leader = leadership.leader?.raft_id;
         let report = self.reports.borrow().get(&leader).cloned()?;

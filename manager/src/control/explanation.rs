@@ -32,7 +32,7 @@ pub(super) fn resolve_explain_target(world: &World, reference: &str) -> Result<S
 }
 
 /// Summarizes an explanation of the whole swarm.
-pub(super) fn set_problem_count_headline(said: &mut Explanation) {
+pub(super) fn summarize_swarm_problems(said: &mut Explanation) {
     said.headline = match said.problems.len() {
         0 => "nothing is wrong".to_owned(),
         1 => "1 thing is wrong".to_owned(),

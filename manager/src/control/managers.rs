@@ -88,7 +88,7 @@ pub(super) fn add_health_to_explanation(
 mod tests {
     use super::*;
     use crate::consensus::HealthProblem::{DiskFull, Learner, Unreachable};
-    use crate::control::explanation::set_problem_count_headline;
+    use crate::control::explanation::summarize_swarm_problems;
 
     fn explained(voters: u64, unhealthy: &[(u64, consensus::HealthProblem)]) -> Explanation {
         let mut explanation = Explanation {
@@ -98,7 +98,7 @@ mod tests {
         let unhealthy = unhealthy.iter().map(|(id, why)| (*id, why.to_string()));
         let (voters, unhealthy) = ((1..=voters).collect(), unhealthy.collect());
         add_health_to_explanation(&mut explanation, &World::default(), &voters, &unhealthy);
-        set_problem_count_headline(&mut explanation);
+        summarize_swarm_problems(&mut explanation);
         explanation
     }
 

@@ -74,7 +74,7 @@ pub(super) fn find_running_task<'a>(world: &'a World, reference: &str) -> Result
         return Err(not_service);
     }
     let task = resolve::task(world, reference).map_err(|error| match error.code() {
-        Code::NotFound => resolve::no_such_service_or_task(world, reference),
+        Code::NotFound => resolve::no_such_service_or_task_error(world, reference),
         _ => error,
     })?;
     Some(task.as_ref()).filter(is_running).ok_or_else(|| {

@@ -87,7 +87,7 @@ pub fn task_change_affects_node(before: &Task, after: &Task) -> bool {
 
 /// Returns the task template versions of a service whose content changed in place: mostly new
 /// registry credentials, which restart nothing but may help a pull in progress.
-pub fn changed_template_versions(before: &Service, after: &Service) -> Vec<u64> {
+pub fn templates_changed_in_place(before: &Service, after: &Service) -> Vec<u64> {
     let changed = after.templates.iter().filter(|new| {
         let old = before.template(new.version);
         old.is_some_and(|old| old.task != new.task || !has_same_node_ports(old, new))

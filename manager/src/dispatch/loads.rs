@@ -14,7 +14,7 @@ use super::leadership_term::LeadershipTerm;
 use crate::clock::now_ns;
 use crate::control::LoadMetricsProvider;
 use crate::metrics::{Store, query_load};
-use crate::seam::forwarded_request;
+use crate::seam::new_forwarded_request;
 
 /// Maximum load readings of a worker in one message; it keeps fewer.
 const READINGS_MAX: usize = 128;
@@ -33,7 +33,7 @@ impl LeadershipTerm {
         let mut loads = self.loads.lock();
         let before = left_out(&loads);
         for reading in batch.readings.iter().take(READINGS_MAX) {
-            loads.add_reading(node_id, reading, now_ns, service_of, is_service);
+            loads.add_load_reading(node_id, reading, now_ns, service_of, is_service);
         }
         let ports = left_out(&loads);
         drop(loads);
@@ -68,6 +68,6 @@ impl Dispatcher {
             LeaderLocation::Other(channel) => channel,
         };
         let mut client = ControlClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        await_leader_response(client.load(forwarded_request(request))).await
+        await_leader_response(client.load(new_forwarded_request(request))).await
     }
 }

@@ -117,7 +117,7 @@ impl Mailbox {
     }
 
     /// Acknowledges committed batches. Bounded by the batches that a session may have in flight.
-    pub fn ack(&self, sequences: impl IntoIterator<Item = u64>) {
+    pub fn ack_status_batches(&self, sequences: impl IntoIterator<Item = u64>) {
         self.update_pending(|due| due.acks.extend(sequences));
     }
 
@@ -191,7 +191,7 @@ mod tests {
         let mailbox = Mailbox::default();
         mailbox.mark_tasks_changed(3, ["b", "a"].map(TaskId::from));
         mailbox.mark_tasks_changed(4, [TaskId::from("a")]);
-        mailbox.ack([1, 2]);
+        mailbox.ack_status_batches([1, 2]);
         let due = mailbox.take_pending().await;
         assert_eq!(due.version, 4);
         assert_eq!(due.dirty.into_iter().collect::<Vec<_>>(), ["a", "b"]);

@@ -16,7 +16,7 @@ use super::leadership_term::LeadershipTerm;
 use super::networks::tables::data_path_addr;
 use super::{Dispatcher, MESSAGE_BYTES_MAX};
 use crate::control::NetworkStatusProvider;
-use crate::seam::forwarded_request;
+use crate::seam::new_forwarded_request;
 
 impl NetworkStatusProvider for Dispatcher {
     fn check(&self, forwarded: bool) -> BoxFuture<'_, Result<CheckNetworksResponse>> {
@@ -33,7 +33,7 @@ impl Dispatcher {
             LeaderLocation::Other(channel) => channel,
         };
         let mut client = ControlClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        await_leader_response(client.check_networks(forwarded_request(CheckNetworksRequest {})))
+        await_leader_response(client.check_networks(new_forwarded_request(CheckNetworksRequest {})))
             .await
     }
 }

@@ -29,7 +29,7 @@ use super::Dispatcher;
 use super::leader_forwarding::{LeaderLocation, retry_until_leader_responds};
 use super::leadership_term::LeadershipTerm;
 use crate::control::{ContainerConnector, ContainerRequests, ContainerResponses};
-use crate::seam::forwarded_request;
+use crate::seam::new_forwarded_request;
 
 /// Maximum pending callbacks from nodes.
 const ORDERS_MAX: usize = 256;
@@ -116,7 +116,7 @@ impl Dispatcher {
             Error::internal("the connection to the leader was closed before the request was sent")
         };
         to.send(open).await.map_err(gone)?;
-        let call = forwarded_request(ReceiverStream::new(requests));
+        let call = new_forwarded_request(ReceiverStream::new(requests));
         let responses = ControlClient::new(channel).reach(call).await;
         let responses = responses.map_err(|status| {
             if status.details().is_empty() {

@@ -11,7 +11,7 @@ use skep_proto::v1::{Cluster, Node, Role, Service, Task};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
-use super::assignment::{changed_template_versions, manager_addr, task_change_affects_node};
+use super::assignment::{manager_addr, task_change_affects_node, templates_changed_in_place};
 use super::leadership_term::LeadershipTerm;
 use super::networks::NetworkChanges;
 use crate::identity::{needs_renewal, trusted_roots_digest};
@@ -132,7 +132,7 @@ impl RoutingBatch {
         let (Some(before), Some(after)) = (before, after) else {
             return;
         };
-        let versions = changed_template_versions(before, after);
+        let versions = templates_changed_in_place(before, after);
         if versions.is_empty() {
             return;
         }

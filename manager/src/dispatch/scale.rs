@@ -95,7 +95,7 @@ pub(super) async fn run_autoscaler(term: Arc<LeadershipTerm>) {
                         .await;
                     continue;
                 }
-                None => match scaling.metric_availability_update(service, uncounted) {
+                None => match scaling.detect_metric_availability_change(service, uncounted) {
                     Some(cause) => (service.replicas(), cause),
                     None => continue,
                 },
@@ -108,7 +108,7 @@ pub(super) async fn run_autoscaler(term: Arc<LeadershipTerm>) {
 impl ScalingState {
     /// Returns why a metric of the service is unknown if its state does not say so yet, or an empty
     /// text if it says so and all are known again.
-    fn metric_availability_update(
+    fn detect_metric_availability_change(
         &self,
         service: &Service,
         uncounted: Option<&Node>,

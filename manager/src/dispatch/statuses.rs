@@ -51,11 +51,11 @@ pub(super) async fn commit_status_batches(
         }
         let reports = latest_reports_for_node(&term.world(), node_id, reports);
         for chunk in reports.chunks(REPORTS_MAX) {
-            while write_reports(term, node_id, chunk).await.is_err() {
+            while commit_task_reports(term, node_id, chunk).await.is_err() {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
-        session.mailbox.ack(sequences);
+        session.mailbox.ack_status_batches(sequences);
     }
 }
 
@@ -73,7 +73,7 @@ pub(super) async fn commit_ended_tasks(
         })
     });
     for chunk in ended.chunks(REPORTS_MAX) {
-        write_reports(term, node_id, chunk).await?;
+        commit_task_reports(term, node_id, chunk).await?;
     }
     Ok(())
 }
@@ -128,7 +128,11 @@ pub(super) fn has_task_ended(report: &TaskReport) -> bool {
 }
 
 /// Commits reports. Fails only if a retry may help; rejected reports are dropped.
-async fn write_reports(term: &LeadershipTerm, node_id: &str, reports: &[TaskReport]) -> Result<()> {
+async fn commit_task_reports(
+    term: &LeadershipTerm,
+    node_id: &str,
+    reports: &[TaskReport],
+) -> Result<()> {
     let verb = Verb::ReportStatuses(ReportStatuses {
         node_id: node_id.to_owned(),
         reports: reports.to_vec(),

@@ -350,15 +350,15 @@ impl TestCa {
 }
 
 /// Stub for parts of the manager that these tests do not call.
-struct UnusedDependency;
+struct StubDependency;
 
-impl control::MemberHealth for UnusedDependency {
+impl control::MemberHealth for StubDependency {
     fn reachability(&self) -> std::collections::BTreeMap<u64, Reachability> {
         Default::default()
     }
 }
 
-impl control::ManagerTerminator for UnusedDependency {
+impl control::ManagerTerminator for StubDependency {
     fn end(
         &self,
         _: EndManagerRequest,
@@ -401,12 +401,12 @@ impl Manager {
             node_id: node_id.to_owned(),
             follow: swarm.memory.clone(),
             write: swarm.clone(),
-            members: Arc::new(UnusedDependency),
+            members: Arc::new(StubDependency),
             logs: Arc::new(dispatcher.clone()),
             networks: Arc::new(dispatcher.clone()),
             loads: Arc::new(dispatcher.clone()),
             reach: Arc::new(dispatcher.clone()),
-            ender: Arc::new(UnusedDependency),
+            ender: Arc::new(StubDependency),
             explain: |_, _, _| Err(Error::internal("nobody asks")),
             foresee: skep_core::planner::simulate_changes,
             audit: crate::audit::AuditLog::open(None, credentials.clone()),

@@ -61,7 +61,7 @@ impl LeadershipTerm {
         let mut reports = self.wakes.reports.lock();
         for service in held.services {
             let counts = match service.waited_ns {
-                ..=0 => affected_service(&world, &service).is_some(),
+                ..=0 => service_changed_by_request(&world, &service).is_some(),
                 // A report is recorded even if it changes nothing, so that repetitions are
                 // recognized.
                 _ => world.service(&service.service_id).is_some(),
@@ -78,7 +78,7 @@ impl LeadershipTerm {
     /// Commits the effect of a report: starts the first task, or records how long a client waited.
     async fn commit_wake_up_request(&self, held: HeldService) {
         let world = self.world();
-        let Some(service) = affected_service(&world, &held) else {
+        let Some(service) = service_changed_by_request(&world, &held) else {
             return;
         };
         if held.waited_ns <= 0 {
@@ -103,7 +103,10 @@ impl LeadershipTerm {
 }
 
 /// Returns the service if the report would change its state.
-fn affected_service<'a>(world: &'a World, held: &HeldService) -> Option<&'a Arc<Service>> {
+fn service_changed_by_request<'a>(
+    world: &'a World,
+    held: &HeldService,
+) -> Option<&'a Arc<Service>> {
     let service = world.service(&held.service_id)?;
     connection_hold_timeout_ns(service.spec.as_ref()?)?;
     let is_new = match held.waited_ns {

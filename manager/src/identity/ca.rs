@@ -80,7 +80,7 @@ pub struct RootAuthority {
 crate::debug::debug_one_field!(RootAuthority, "digest", |this| this.root.digest);
 
 /// Returns the root that the cluster stores.
-pub(super) fn require_root(cluster: &Cluster) -> Result<&RootCa> {
+pub(super) fn require_root_ca(cluster: &Cluster) -> Result<&RootCa> {
     let root = cluster.root_ca.as_ref();
     root.ok_or_else(|| Error::internal("the cluster has no root certificate").on("cluster"))
 }

@@ -6,7 +6,7 @@ use skep_proto::transport::PeerRole;
 use skep_proto::v1::{Cluster, ContextGrant, ContextRole, IssueOperatorRequest};
 use skep_proto::{Error, Result};
 
-use super::ca::{RootAuthority, Subject, generate_key_and_csr, require_root};
+use super::ca::{RootAuthority, Subject, generate_key_and_csr, require_root_ca};
 use crate::clock::now_ns;
 
 const SECOND_NS: i64 = 1_000_000_000;
@@ -83,7 +83,7 @@ pub fn issue_client_certificate(
     }
     let role = PeerRole::from_context_role(role)
         .ok_or_else(|| Error::invalid("role", "is not supported by this version"))?;
-    let root = require_root(cluster)?;
+    let root = require_root_ca(cluster)?;
     let (key_pem, csr) = generate_key_and_csr()?;
     let subject = Subject {
         name: name.clone(),

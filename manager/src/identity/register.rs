@@ -27,7 +27,7 @@ pub(super) struct ValidatedJoinRequest {
 
 /// Start and end of the certificate's validity, Unix ns.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Validity {
+pub(super) struct CertificateValidity {
     pub now_ns: i64,
     pub not_after_ns: i64,
 }
@@ -60,7 +60,7 @@ impl ValidatedJoinRequest {
     pub fn into_registration_request(
         self,
         granted: JoinTokenGrant,
-        times: Validity,
+        times: CertificateValidity,
         from: IpAddr,
         trust: &str,
     ) -> Result<(Csr, WriteRequest)> {

@@ -19,7 +19,7 @@ use skep_proto::v1::{Cluster, JoinTokens, RootCa, RotateRootCa, write_request::V
 use skep_proto::{Error, Result};
 use tokio_util::sync::CancellationToken;
 
-use super::ca::{RootAuthority, require_root};
+use super::ca::{RootAuthority, require_root_ca};
 use super::own_root::{is_same_certificate, parse_custom_root};
 use super::random::{generate_join_token, generate_token_secret, write_request_with_id};
 use super::trusted_roots_digest;
@@ -33,7 +33,7 @@ const RETRY: Duration = Duration::from_secs(3);
 /// Builds the write that begins a root rotation, with the root supplied in `asked` or a generated
 /// one. Refused while another rotation is in progress.
 pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateRootCa> {
-    let root = require_root(cluster)?;
+    let root = require_root_ca(cluster)?;
     let now_ns = now_ns();
     let own = parse_custom_root(asked, now_ns)?;
     let is_present = own

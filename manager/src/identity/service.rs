@@ -20,7 +20,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Request, Response};
 
 use super::authorize::{authorize, authorize_expired_renewal, require_cluster};
-use super::ca::{Csr, RootAuthority, Subject, require_root};
+use super::ca::{Csr, RootAuthority, Subject, require_root_ca};
 use super::random::write_request_with_id;
 use super::self_issue::EXPIRY_NS_MAX;
 use super::{cert_expiry_ns, next_certificate_role, register, trusted_roots_digest};
@@ -95,7 +95,7 @@ impl IdentityService {
         let (role, labels) = (granted.role, granted.labels.len());
         let (now_ns, expiry_ns) = (now_ns(), self.cert_lifetime_ns(cluster));
         let not_after_ns = now_ns.saturating_add(expiry_ns);
-        let validity = register::Validity {
+        let validity = register::CertificateValidity {
             now_ns,
             not_after_ns,
         };
@@ -164,7 +164,7 @@ impl IdentityService {
     /// whose answer got lost could not ask again.
     async fn handle_renew_expired(&self, request: &RenewExpiredRequest) -> Result<IssueResponse> {
         let csr = Csr::parse(&request.csr_pem)?;
-        let roots = require_root(require_cluster(&self.follow.world())?)?.trusted_pem();
+        let roots = require_root_ca(require_cluster(&self.follow.world())?)?.trusted_pem();
         let (cert, signature) = (&request.cert_pem, &request.signature);
         let expired = ExpiredCertificate::verify(cert, signature, &request.csr_pem, &roots)?;
         let deadline = Instant::now() + CALL_TIMEOUT;
@@ -225,7 +225,7 @@ impl IdentityService {
             },
             cluster_id: cluster.id().to_owned(),
         };
-        let root = require_root(cluster)?;
+        let root = require_root_ca(cluster)?;
         let cert_pem =
             RootAuthority::from_root_ca(root)?.sign(csr, &subject, now_ns(), not_after_ns)?;
         Ok(IssueResponse {
@@ -266,7 +266,7 @@ impl Identity for IdentityService {
         _: Request<RootCertificateRequest>,
     ) -> RpcResult<RootCertificateResponse> {
         let world = self.follow.world();
-        let cert_pem = require_root(require_cluster(&world)?)?.cert_pem.clone();
+        let cert_pem = require_root_ca(require_cluster(&world)?)?.cert_pem.clone();
         Ok(Response::new(RootCertificateResponse { cert_pem }))
     }
 

@@ -267,7 +267,7 @@ impl Images for ImagesService {
         } else {
             let now = Instant::now();
             let group = self.groups.group_for_task(&world, &node_id, task_id, now);
-            sources::choose_sources(&world, &node_id, &group)
+            sources::choose_image_sources(&world, &node_id, &group)
         };
         Ok(Response::new(ImageSources { image_id, sources }))
     }

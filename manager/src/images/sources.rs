@@ -18,7 +18,11 @@ pub const CHAIN_MAX: usize = 32;
 const HOLDERS_MAX: usize = 8;
 
 /// Returns the sources for the node `asker`, which needs the image of this group.
-pub fn choose_sources(world: &World, asker: &str, group: &ImagePullGroup) -> Vec<ImageSource> {
+pub fn choose_image_sources(
+    world: &World,
+    asker: &str,
+    group: &ImagePullGroup,
+) -> Vec<ImageSource> {
     let ImagePullGroup { holders, fetching } = group;
     let mut ids: Vec<(&str, bool)> = Vec::new();
     let place = fetching.partition_point(|id| id.as_str() < asker);
@@ -200,7 +204,7 @@ mod tests {
 
     fn asked_at(world: &World, asker: &str, groups: &PullGroupCache, now: Instant) -> String {
         let group = groups.group_for_task(world, asker, &format!("on-{asker}"), now);
-        let sources = choose_sources(world, asker, &group);
+        let sources = choose_image_sources(world, asker, &group);
         let names = sources.iter().map(|s| {
             if s.relay {
                 format!("{} relays", s.hostname)

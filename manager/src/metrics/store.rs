@@ -112,7 +112,7 @@ pub fn time_slot(now_ns: u64) -> u32 {
 impl Store {
     /// Adds a host's reading. `service_of` returns a task's service if the task is on that host;
     /// `is_service`, whether a service exists. A host may report only on itself.
-    pub fn add_reading(
+    pub fn add_load_reading(
         &mut self,
         node_id: &str,
         reading: &LoadReading,
@@ -152,7 +152,7 @@ impl Store {
                 *used_ns = host.counted_ns.max(*used_ns);
             }
         }
-        self.add_traffic(node_id, traffic, &before, at, seconds, is_service);
+        self.add_connection_stats(node_id, traffic, &before, at, seconds, is_service);
         let points_max = (TASK_POINTS_MAX / self.tasks.len().max(1)).clamp(POINTS_MIN, POINTS_MAX);
         for load in &reading.tasks {
             if let Some(task) = self.tasks.get_mut(load.task_id.as_str()) {
@@ -183,7 +183,7 @@ impl Store {
         self.remove_expired(now_ns);
     }
 
-    fn add_traffic(
+    fn add_connection_stats(
         &mut self,
         node_id: &str,
         traffic: &[TrafficLoad],

@@ -131,7 +131,7 @@ impl Worker {
         let is_service = |id: &str| world.service(id).is_some();
         let reading = &self.reading;
         self.store
-            .add_reading(node_id, reading, now_ns, service_of, is_service);
+            .add_load_reading(node_id, reading, now_ns, service_of, is_service);
     }
 
     fn read(&self, request: &LoadRequest, now_ns: u64) -> LoadResponse {
@@ -463,7 +463,7 @@ fn a_repeated_count_keeps_its_own_time() {
             }),
             ..LoadReading::default()
         };
-        store.add_reading("n1", &reading, second * SECOND, |_| None, |id| id == "s1");
+        store.add_load_reading("n1", &reading, second * SECOND, |_| None, |id| id == "s1");
     };
     take(100, 0);
     take(150, 50);

@@ -10,7 +10,7 @@ use skep_proto::{Error, Result};
 use tokio::sync::Mutex;
 use tonic::transport::Channel;
 
-use crate::seam::{Leader, forwarded_request};
+use crate::seam::{Leader, new_forwarded_request};
 
 /// Maximum size of a request or response, in bytes; a proposal has a lower limit of its own.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
@@ -51,7 +51,7 @@ impl Forwarder {
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         // The leader must not forward again, because two managers that take each other for the
         // leader would send a request back and forth.
-        let mut request = forwarded_request(request);
+        let mut request = new_forwarded_request(request);
         // The leader's timeout is slightly shorter, so that its error still reaches the
         // caller.
         let left = deadline.saturating_duration_since(Instant::now());

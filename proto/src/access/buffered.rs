@@ -173,7 +173,7 @@ impl http_body::Body for ChunkedBody {
         }
         let frame = match ready!(Pin::new(&mut self.waiting).poll_next(cx)) {
             Some(frame) => Ok(frame),
-            None => read_timeout_trailers(),
+            None => dropped_response_trailers(),
         };
         self.ended = !matches!(&frame, Ok(frame) if frame.is_data());
         Poll::Ready(Some(frame))
@@ -185,7 +185,7 @@ impl http_body::Body for ChunkedBody {
 }
 
 /// Returns the end of an answer that was dropped.
-fn read_timeout_trailers() -> Result<Frame<Bytes>, Status> {
+fn dropped_response_trailers() -> Result<Frame<Bytes>, Status> {
     let error = Error::timeout("the response was dropped because it was not read in time")
         .hint("retry, and read the response without delay");
     let mut trailers = HeaderMap::new();

@@ -131,13 +131,14 @@ impl CallerMemoryBudget {
     }
 
     /// Returns the permits for an answer. One that is larger than the whole room takes all of it.
-    fn permits_for(&self, bytes: usize) -> u32 {
+    fn permits_for_bytes(&self, bytes: usize) -> u32 {
         u32::try_from(bytes.min(self.bytes)).unwrap_or(u32::MAX)
     }
 
     fn try_acquire(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let free = self.free.clone();
-        free.try_acquire_many_owned(self.permits_for(bytes)).ok()
+        free.try_acquire_many_owned(self.permits_for_bytes(bytes))
+            .ok()
     }
 
     async fn acquire(&self, bytes: usize, give_up_at: Instant) -> Option<OwnedSemaphorePermit> {
@@ -145,7 +146,7 @@ impl CallerMemoryBudget {
             return None;
         }
         let free = self.free.clone();
-        let place = free.acquire_many_owned(self.permits_for(bytes));
+        let place = free.acquire_many_owned(self.permits_for_bytes(bytes));
         timeout_at(give_up_at, place).await.ok()?.ok()
     }
 }
@@ -167,13 +168,17 @@ impl MethodMemoryBudget {
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     {
         if self.is_write {
-            self.serve_write(service, request).await
+            self.respond_to_write_call(service, request).await
         } else {
-            self.serve_read(service, request).await
+            self.respond_to_read_call(service, request).await
         }
     }
 
-    async fn serve_write<S>(self, mut service: S, request: Request<Body>) -> Response<Body>
+    async fn respond_to_write_call<S>(
+        self,
+        mut service: S,
+        request: Request<Body>,
+    ) -> Response<Body>
     where
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     {
@@ -189,7 +194,7 @@ impl MethodMemoryBudget {
         self.attach_permit(answer, needed.unwrap_or(place))
     }
 
-    async fn serve_read<S>(self, mut service: S, request: Request<Body>) -> Response<Body>
+    async fn respond_to_read_call<S>(self, mut service: S, request: Request<Body>) -> Response<Body>
     where
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     {

@@ -34,7 +34,7 @@ pub fn to_typed_form(object: &mut Object) {
 pub fn to_label_form(object: &mut Object) {
     match &mut object.object {
         Some(object::Object::Service(service)) => service_to_label_form(service),
-        Some(object::Object::KubeObject(typed)) => *object = to_config(typed).into(),
+        Some(object::Object::KubeObject(typed)) => *object = kube_object_to_config(typed).into(),
         _ => {}
     }
 }
@@ -65,7 +65,7 @@ pub fn take_kube_object(config: &mut Config) -> Option<KubeObject> {
 }
 
 /// Returns the config that stands for an object.
-pub fn to_config(object: &KubeObject) -> Config {
+pub fn kube_object_to_config(object: &KubeObject) -> Config {
     let mut config = to_config_without_data(object);
     let spec = config.spec.get_or_insert_default();
     spec.data.clone_from(&object.record);
@@ -89,7 +89,7 @@ pub fn to_config_without_data(object: &KubeObject) -> Config {
 }
 
 /// Returns the spec, without name and data, of the config that writes an object.
-pub fn config_spec(key: KubeKey<'_>, volumes: Option<String>) -> FileSpec {
+pub fn config_spec_for_kube_key(key: KubeKey<'_>, volumes: Option<String>) -> FileSpec {
     let object = KubeObject {
         kind: key.kind.to_owned(),
         namespace: Some(key.namespace.to_owned()),

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use super::{TemplateError, error_at};
+use super::{TemplateError, error_at_offset};
 
 /// Maximum nesting of parentheses.
 const PARENTHESES_MAX: usize = 32;
@@ -14,7 +14,7 @@ const ELSE_IFS_MAX: usize = 100;
 
 /// Returns the template with characters in place of their numbers; fails if the template is nested too deeply.
 pub fn preprocess(text: &str) -> Result<Cow<'_, str>, TemplateError> {
-    let wrong = |at, message| error_at(text.as_bytes(), at, message);
+    let wrong = |at, message| error_at_offset(text.as_bytes(), at, message);
     let quoted = scan_actions(text).map_err(|at| wrong(at, "the template is nested too deeply"))?;
     if quoted.is_empty() {
         return Ok(Cow::Borrowed(text));

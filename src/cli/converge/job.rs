@@ -7,7 +7,7 @@ use skep_proto::names::NamedEnum;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{JobRun, Node, Service, Task, TaskState};
 
-use super::view::{align_labelled_rows, task_state_step};
+use super::view::{align_labelled_rows, progress_step_for_state};
 use super::{hints, start_failures};
 use crate::cli::rows::status_reason;
 use crate::ui::Progress;
@@ -205,7 +205,7 @@ impl TaskRow {
         if with_bar {
             format!(
                 "{word:<9} {}",
-                format_bar(task_state_step(self.state), STEPS)
+                format_bar(progress_step_for_state(self.state), STEPS)
             )
         } else {
             word.to_owned()

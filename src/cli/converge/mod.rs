@@ -206,7 +206,7 @@ async fn poll_until_converged(
             wait.blocked_since = None;
         }
         let result = if service.is_job() {
-            if let Some(reason) = skip_wait_reason(&service, waiting.goal) {
+            if let Some(reason) = reason_to_skip_wait(&service, waiting.goal) {
                 progress.set_footer(&reason);
                 return Ok(());
             }
@@ -239,7 +239,7 @@ async fn find_blocking_volume_move(client: &Client, tasks: &[Task]) -> Result<Op
 }
 
 /// Returns why there is nothing to wait for, if the job is stopped or waits for its schedule.
-fn skip_wait_reason(service: &Service, goal: WaitGoal) -> Option<String> {
+fn reason_to_skip_wait(service: &Service, goal: WaitGoal) -> Option<String> {
     let name = service.name();
     if service.is_stopped() {
         return Some(format!("job {name} is stopped"));

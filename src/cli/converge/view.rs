@@ -265,7 +265,7 @@ impl SlotProgress {
         let mut text = if with_bar {
             format!(
                 "{word:<STATE_WIDTH$} {}",
-                format_bar(task_state_step(self.state), STEPS)
+                format_bar(progress_step_for_state(self.state), STEPS)
             )
         } else {
             word.to_owned()
@@ -278,7 +278,7 @@ impl SlotProgress {
 }
 
 /// Returns the step that a task has reached, out of [`STEPS`].
-pub(super) fn task_state_step(state: TaskState) -> usize {
+pub(super) fn progress_step_for_state(state: TaskState) -> usize {
     match state {
         TaskState::New => 1,
         TaskState::Pending => 3,
@@ -303,14 +303,12 @@ fn is_up_to_date(service: &Service, task: &Task) -> bool {
         service.template(task.template_version),
         service.current_template(),
     ) {
-        (Some(of_task), Some(newest)) => {
-            specs_for_comparison(of_task) == specs_for_comparison(newest)
-        }
+        (Some(of_task), Some(newest)) => comparable_specs(of_task) == comparable_specs(newest),
         _ => false,
     }
 }
 
-fn specs_for_comparison(template: &Template) -> (TaskSpec, EndpointSpec) {
+fn comparable_specs(template: &Template) -> (TaskSpec, EndpointSpec) {
     let mut task = template.task.clone().unwrap_or_default();
     task.placement = None;
     for container in task.containers_mut() {

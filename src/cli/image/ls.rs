@@ -56,7 +56,7 @@ fn display_names(image: &HeldImage) -> Vec<String> {
 
 /// Maps image ids to the id to show. Engines may have different ids for one image, of which the
 /// smallest that any node has is shown.
-fn display_ids_by_image_id<'a>(nodes: &[&'a NodeImages]) -> BTreeMap<&'a str, &'a str> {
+fn choose_display_ids<'a>(nodes: &[&'a NodeImages]) -> BTreeMap<&'a str, &'a str> {
     let held: BTreeSet<&str> = nodes
         .iter()
         .flat_map(|node| &node.images)
@@ -81,7 +81,7 @@ fn display_ids_by_image_id<'a>(nodes: &[&'a NodeImages]) -> BTreeMap<&'a str, &'
 
 fn render_image_table(nodes: &[NodeImages], format: Option<&str>) -> skep_proto::Result<String> {
     let known: Vec<&NodeImages> = nodes.iter().filter(|n| n.error.is_empty()).collect();
-    let shown = display_ids_by_image_id(&known);
+    let shown = choose_display_ids(&known);
     let mut images: BTreeMap<(String, &str), (i64, Vec<&str>)> = BTreeMap::new();
     for node in &known {
         for image in &node.images {

@@ -12,7 +12,7 @@ use super::Args;
 use super::swarm::DockerSwarmClient;
 use super::volumes::{ExistingSwarmObjects, VolumeAdoptionPlan};
 use crate::cli::node::update_spec;
-use crate::cli::stack::apply::{create_network_request, upsert_service_request};
+use crate::cli::stack::apply::{build_service_upsert, create_network_request};
 use crate::cli::stored_file::StoredSecretOrConfig;
 use crate::cli::values::join_pairs;
 use crate::cli::{CommandError, CommandResult, Session, exit_if_failed};
@@ -145,12 +145,12 @@ async fn apply_plan(
     let mut failed = false;
     for network in &plan.networks {
         ui.write_line(&format!("Creating network {}", network.name))?;
-        failed |= !write_and_report(ui, client, create_network_request(network)).await;
+        failed |= !send_write_and_report(ui, client, create_network_request(network)).await;
     }
     for config in &plan.configs {
         ui.write_line(&format!("Creating config {}", config.name))?;
         let verb = create_secret_or_config(Kind::Config, config.clone());
-        failed |= !write_and_report(ui, client, verb).await;
+        failed |= !send_write_and_report(ui, client, verb).await;
     }
     for (node, labels) in &plan.labels {
         ui.write_line(&format!("Updating node {node}"))?;
@@ -177,13 +177,13 @@ async fn apply_plan(
         let mut spec = service.clone();
         spec.stopped |= stopped;
         volumes.stop_service_if_data_at_risk(ui, &mut spec);
-        failed |= !write_and_report(ui, client, upsert_service_request(spec, None)).await;
+        failed |= !send_write_and_report(ui, client, build_service_upsert(spec, None)).await;
     }
     Ok(failed)
 }
 
 /// Returns whether the write succeeded. Reports a failure, which does not stop the migration.
-pub(super) async fn write_and_report(ui: &mut Ui, client: &Client, verb: Verb) -> bool {
+pub(super) async fn send_write_and_report(ui: &mut Ui, client: &Client, verb: Verb) -> bool {
     report_write_result(ui, client.write(verb).await.map(|done| done.warnings))
 }
 

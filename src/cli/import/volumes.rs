@@ -9,7 +9,7 @@ use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::{AdoptVolume, Node, Service, ServiceSpec, SwarmVolume};
 
 use crate::cli::CommandResult;
-use crate::cli::stack::apply::upsert_service_request;
+use crate::cli::stack::apply::build_service_upsert;
 use crate::ui::Ui;
 
 /// Objects of this swarm that decide about volumes.
@@ -129,8 +129,8 @@ impl VolumeAdoptionPlan {
                 continue;
             }
             ui.write_line(&format!("Updating service {}", spec.name))?;
-            let update = upsert_service_request(spec, Some(service));
-            succeeded &= super::docker::write_and_report(ui, client, update).await;
+            let update = build_service_upsert(spec, Some(service));
+            succeeded &= super::docker::send_write_and_report(ui, client, update).await;
         }
         Ok(succeeded)
     }

@@ -72,7 +72,7 @@ fn keep_resolved_image(
 }
 
 /// Creates the service, or updates the existing one.
-pub fn upsert_service_request(spec: ServiceSpec, now: Option<&Service>) -> Verb {
+pub fn build_service_upsert(spec: ServiceSpec, now: Option<&Service>) -> Verb {
     match now {
         None => Verb::CreateService(CreateService { spec: Some(spec) }),
         Some(now) => Verb::UpdateService(UpdateService {
@@ -95,7 +95,7 @@ pub fn remove_internal_dependency_warnings(stack: &Stack, warnings: &mut Vec<Str
 
 /// Creates or updates a secret or config. With `keep_services`, services keep the old content until
 /// their own update, so that they roll only once.
-pub fn upsert_file_request(
+pub fn build_file_upsert(
     file: &DesiredFile,
     now: Option<&StoredSecretOrConfig>,
     keep_services: bool,
@@ -301,7 +301,7 @@ pub async fn print_deploy_plan(
             container.secrets.retain(|f| !is_new(Kind::Secret, &f.name));
             container.configs.retain(|f| !is_new(Kind::Config, &f.name));
         }
-        let mut plan = plan::request_plan(client, upsert_service_request(spec, now)).await?;
+        let mut plan = plan::request_plan(client, build_service_upsert(spec, now)).await?;
         remove_internal_dependency_warnings(stack, &mut plan.warnings);
         if has_stand_in {
             let fields = &mut plan.fields;

@@ -53,12 +53,12 @@ fn planned_writes(stack: &Stack, present: &DeployedStack) -> Vec<(String, Verb)>
             // Truncates content beyond the limit, because references need only the object to exist.
             None => file.spec.data.truncate(1),
         }
-        writes.push((about, apply::upsert_file_request(&file, now, true)));
+        writes.push((about, apply::build_file_upsert(&file, now, true)));
     }
     for service in &stack.services {
         let name = &service.spec.name;
         let now = present.services.get(name);
-        let verb = apply::upsert_service_request(apply::desired_spec(service, now), now);
+        let verb = apply::build_service_upsert(apply::desired_spec(service, now), now);
         writes.push((format!("service {name}"), verb));
     }
     writes

@@ -227,7 +227,7 @@ async fn deploy_secrets_and_configs<'a>(
         let name = &file.spec.name;
         let now = present.secrets_or_configs(file.kind).get(name);
         let response = client
-            .write(apply::upsert_file_request(file, now, true))
+            .write(apply::build_file_upsert(file, now, true))
             .await?;
         ui.print_warnings(&response.warnings);
         let after = response
@@ -291,7 +291,7 @@ async fn deploy_services(
         // Dry runs hide credentials. Jobs are not updated for these, or they would run again.
         let with_credentials =
             !spec.is_job() && spec.containers().any(|c| !c.registry_auth.is_empty());
-        let verb = apply::upsert_service_request(spec, now);
+        let verb = apply::build_service_upsert(spec, now);
         match now {
             None => ui.write_line(&format!("Creating service {name}"))?,
             Some(now) => {
@@ -345,7 +345,7 @@ async fn update_dependent_services(
 ) -> CommandResult {
     for (file, now) in renewed {
         let response = client
-            .write(apply::upsert_file_request(file, Some(&now), false))
+            .write(apply::build_file_upsert(file, Some(&now), false))
             .await?;
         if !response.related.is_empty() {
             ui.status(&format!("updates {}", response.related.join(", ")));

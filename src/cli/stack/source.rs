@@ -70,13 +70,13 @@ impl ComposeSource {
         }
         let stack = stack::convert(&name, &loaded, &LocalFileSystem)?;
         ui.print_warnings(&stack.warnings);
-        ui.set_field_terminology(compose_key_names(&loaded, &stack));
+        ui.set_field_terminology(compose_terminology(&loaded, &stack));
         Ok(stack)
     }
 }
 
 /// Returns the terms in which the managers' messages about the stack are shown: the keys of its files.
-fn compose_key_names(loaded: &ComposeProject, stack: &Stack) -> Terminology {
+fn compose_terminology(loaded: &ComposeProject, stack: &Stack) -> Terminology {
     let services = stack.services.iter().map(|service| {
         let spec = &service.spec;
         let key = spec.name.strip_prefix(&format!("{}_", stack.name));

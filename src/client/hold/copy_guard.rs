@@ -103,7 +103,7 @@ impl<'a> VolumeCopyGuard<'a> {
                 other.running && (&other.service_id, other.slot) == (&used.service_id, used.slot)
             };
             let is_running = uses.iter().any(runs);
-            if !is_running && self.slot_moved_to_other_node(used, &held.node_id).await {
+            if !is_running && self.has_slot_left_node(used, &held.node_id).await {
                 continue;
             }
             let added = self.holds.acquire_hold(used, &held.node_id).await;
@@ -135,7 +135,7 @@ impl<'a> VolumeCopyGuard<'a> {
 
     /// Whether the slot runs on another node, and has left only containers of ended tasks on this one.
     /// In doubt it has not, because a slot that is stopped needlessly costs less than a torn copy.
-    async fn slot_moved_to_other_node(&self, used: &VolumeUse, node_id: &str) -> bool {
+    async fn has_slot_left_node(&self, used: &VolumeUse, node_id: &str) -> bool {
         // A hold on a global service is for one node only.
         if used.slot == 0 {
             return false;

@@ -156,7 +156,7 @@ fn report_unused_key(
     if is_empty_value(value) {
         return;
     }
-    let why = match find_rule(known, &path) {
+    let why = match find_unsupported_key_rule(known, &path) {
         Some(rule) if rule.can_ignore_value(value) => return,
         Some(rule) if !rule.why.is_empty() => rule.why,
         _ => "a stack has nothing like it",
@@ -165,7 +165,10 @@ fn report_unused_key(
 }
 
 /// Returns the rule for the key at the end of a path.
-pub fn find_rule<'a>(known: &'a [UnsupportedKey], path: &str) -> Option<&'a UnsupportedKey> {
+pub fn find_unsupported_key_rule<'a>(
+    known: &'a [UnsupportedKey],
+    path: &str,
+) -> Option<&'a UnsupportedKey> {
     known.iter().find(|rule| {
         path.strip_suffix(rule.key)
             .is_some_and(|before| before.is_empty() || before.ends_with('.'))

@@ -45,12 +45,12 @@ pub fn parse_mount(text: &str) -> ParseResult<Mount> {
             Some((key, value)) => (key.trim().to_ascii_lowercase(), Some(value)),
             None => (field.trim().to_ascii_lowercase(), None),
         };
-        set_field(&mut mount, &key, value)?;
+        set_mount_field(&mut mount, &key, value)?;
     }
     validate_mount(mount)
 }
 
-fn set_field(mount: &mut Mount, key: &str, value: Option<&str>) -> ParseResult<()> {
+fn set_mount_field(mount: &mut Mount, key: &str, value: Option<&str>) -> ParseResult<()> {
     match (key, value) {
         ("readonly" | "ro", value) => mount.read_only = parse_bool_field(key, value)?,
         ("bind-create-src", value) => mount.create_mountpoint = parse_bool_field(key, value)?,

@@ -77,12 +77,13 @@ pub fn scaling_from_labels(labels: &BTreeMap<String, String>) -> ParseResult<Opt
             min: 1,
             ..Scaling::default()
         });
-        set_field(rule, name, value.trim()).map_err(|why| format!("label {label}: {why}"))?;
+        set_scaling_field(rule, name, value.trim())
+            .map_err(|why| format!("label {label}: {why}"))?;
     }
     Ok(scaling)
 }
 
-fn set_field(rule: &mut Scaling, name: &str, value: &str) -> ParseResult<()> {
+fn set_scaling_field(rule: &mut Scaling, name: &str, value: &str) -> ParseResult<()> {
     let number = || {
         let parsed = value.parse::<u64>();
         parsed.map_err(|_| format!("{value:?} is not a whole number"))

@@ -191,7 +191,7 @@ fn write_volume_backup_metrics(page: &mut MetricsWriter, world: &World) {
         (
             "skep_volume_backup_due_timestamp_seconds",
             "Unix time at which the next volume backup is due; in the past if overdue.",
-            (|status| timestamp_seconds(status.due_at_ns)) as fn(&BackupStatus) -> Option<f64>,
+            (|status| to_unix_seconds(status.due_at_ns)) as fn(&BackupStatus) -> Option<f64>,
         ),
         (
             "skep_volume_backup_failures_in_a_row",
@@ -201,7 +201,7 @@ fn write_volume_backup_metrics(page: &mut MetricsWriter, world: &World) {
         (
             "skep_volume_backup_last_success_timestamp_seconds",
             "Unix time of the last successful volume backup.",
-            |status| timestamp_seconds(status.last.as_ref()?.at_ns),
+            |status| to_unix_seconds(status.last.as_ref()?.at_ns),
         ),
         (
             "skep_volume_backup_size_bytes",
@@ -224,7 +224,7 @@ fn write_volume_backup_metrics(page: &mut MetricsWriter, world: &World) {
 }
 
 /// Returns a time in seconds; `None` if there is none.
-fn timestamp_seconds(at_ns: i64) -> Option<f64> {
+fn to_unix_seconds(at_ns: i64) -> Option<f64> {
     (at_ns != 0).then_some(at_ns as f64 / 1e9)
 }
 

@@ -21,7 +21,7 @@ static API_NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let order = "Image Labels Command Args Hostname Env Dir User Groups Privileges Init StopSignal \
         TTY OpenStdin ReadOnly Mounts StopGracePeriod Healthcheck Hosts DNSConfig Secrets Configs \
         Isolation Sysctls CapabilityAdd CapabilityDrop Ulimits";
-    append_unlisted_fields(order, api_fields())
+    append_unlisted_fields(order, docker_api_fields())
 });
 
 /// Fields of `inspect`, in its order.
@@ -44,7 +44,7 @@ fn append_unlisted_fields(
 }
 
 /// Returns the plain fields that Docker's API has.
-fn api_fields() -> impl Iterator<Item = &'static Field> {
+fn docker_api_fields() -> impl Iterator<Item = &'static Field> {
     FIELDS
         .iter()
         .filter(|field| field.origin == FieldOrigin::Docker)
@@ -127,7 +127,7 @@ fn read_scalar_field<'de, A: MapAccess<'de>>(
     name: &str,
     map: &mut A,
 ) -> Result<Option<(&'static str, Value)>, A::Error> {
-    let Some(field) = api_fields().find(|field| field.json == name) else {
+    let Some(field) = docker_api_fields().find(|field| field.json == name) else {
         return map.next_value().map(|IgnoredAny| None);
     };
     let value = match field.kind {
@@ -196,7 +196,7 @@ impl ContainerSpec {
         mut self,
         mut base: v1::ContainerSpec,
     ) -> Result<v1::ContainerSpec, ConversionError> {
-        for field in api_fields() {
+        for field in docker_api_fields() {
             (field.set)(&mut base, self.plain.remove(field.json).unwrap_or_default());
         }
         if base.isolation == "default" {

@@ -54,7 +54,7 @@ fn fully_populated_message<T: Message + Default>(name: &str) -> T {
 }
 
 /// Returns the JSON of an object for `inspect` and for Docker's API, as text.
-fn render_views(inspect: impl Serialize, api: impl Serialize) -> String {
+fn render_inspect_and_api_json(inspect: impl Serialize, api: impl Serialize) -> String {
     let [inspect, api] = [
         to_pretty_json(&inspect).unwrap(),
         to_pretty_json(&api).unwrap(),
@@ -66,7 +66,7 @@ fn render_views(inspect: impl Serialize, api: impl Serialize) -> String {
 fn services() {
     let of = |service: &v1::Service| {
         let networks = NetworkIndex::default();
-        render_views(
+        render_inspect_and_api_json(
             Service::new(service, &networks),
             Service::for_api(service, &networks),
         )
@@ -79,7 +79,7 @@ fn services() {
 fn tasks() {
     let of = |task: &v1::Task, service: Option<&v1::Service>| {
         let networks = NetworkIndex::default();
-        render_views(
+        render_inspect_and_api_json(
             Task::new(task, service, &networks),
             Task::for_api(task, service, &networks),
         )
@@ -99,7 +99,9 @@ fn tasks() {
 #[test]
 fn nodes() {
     let root = v1::RootCa::default();
-    let of = |node: &v1::Node| render_views(Node::from(node), Node::for_api(node, Some(&root)));
+    let of = |node: &v1::Node| {
+        render_inspect_and_api_json(Node::from(node), Node::for_api(node, Some(&root)))
+    };
     insta::assert_snapshot!("node", of(&fully_populated_message("Node")));
     insta::assert_snapshot!("node_empty", of(&v1::Node::default()));
 }
@@ -112,7 +114,7 @@ fn the_swarm() {
             Cluster::new(cluster, View::Api).with_join_tokens(cluster),
             Info::new(&info, Some(cluster)),
         );
-        render_views(Cluster::from(cluster), api)
+        render_inspect_and_api_json(Cluster::from(cluster), api)
     };
     insta::assert_snapshot!("cluster", of(&fully_populated_message("Cluster")));
     insta::assert_snapshot!("cluster_empty", of(&v1::Cluster::default()));
@@ -121,7 +123,7 @@ fn the_swarm() {
 #[test]
 fn secrets_and_configs() {
     let of = |object: v1::Object| {
-        render_views(File::from_object(&object), File::new(&object, View::Api))
+        render_inspect_and_api_json(File::from_object(&object), File::new(&object, View::Api))
     };
     insta::assert_snapshot!(
         "secret",

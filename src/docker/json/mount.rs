@@ -67,7 +67,7 @@ json_objects! {
         size_bytes: i64 = mount.tmpfs_size_bytes,
         mode: u32 = mount.tmpfs_mode,
         /// Mount options, each a flag or a name with its value.
-        options: Vec<Vec<String>> = split_options(&mount.tmpfs_options),
+        options: Vec<Vec<String>> = split_tmpfs_options(&mount.tmpfs_options),
     }
 }
 
@@ -80,7 +80,7 @@ pub fn mount_type_name(kind: MountType) -> &'static str {
     }
 }
 
-fn split_options(options: &str) -> Vec<Vec<String>> {
+fn split_tmpfs_options(options: &str) -> Vec<Vec<String>> {
     let words = |option: &str| option.splitn(2, '=').map(str::to_owned).collect();
     let options = options.split(',').filter(|option| !option.is_empty());
     options.map(words).collect()

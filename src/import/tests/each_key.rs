@@ -106,7 +106,9 @@ fn lost(system: System, known: &[UnsupportedKey], text: &str) -> Vec<String> {
         // A rule may cover a whole subtree of a manifest.
         let mut above = path.as_str();
         loop {
-            if read::find_rule(known, above).is_some_and(|rule| rule.can_ignore_value(value)) {
+            if read::find_unsupported_key_rule(known, above)
+                .is_some_and(|rule| rule.can_ignore_value(value))
+            {
                 return false;
             }
             match above.rsplit_once('.') {

@@ -120,7 +120,7 @@ fn serve_document(page: Route) -> ApiResult {
 /// Identifies the documents' content, so that clients read them again after an update.
 fn api_documents_hash() -> String {
     let content = format!("{}{:?}", env!("CARGO_PKG_VERSION"), crate::kinds::KINDS);
-    names::suffix_from_id(&content, 10)
+    names::name_suffix_from_id(&content, 10)
 }
 
 fn version_info() -> Value {

@@ -31,7 +31,7 @@ pub(super) fn service_name(space: &str, name: &str) -> String {
 }
 
 /// Derives a part of a name from an id; equal ids give equal parts.
-pub(super) fn suffix_from_id(id: &str, length: usize) -> String {
+pub(super) fn name_suffix_from_id(id: &str, length: usize) -> String {
     // FNV-1a, whose result is the same on every manager and in every version.
     let hash = id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
@@ -85,8 +85,8 @@ mod tests {
 
     #[test]
     fn generated_name_parts_are_stable_and_distinct() {
-        assert_eq!(suffix_from_id("a", 7), suffix_from_id("a", 7));
-        assert_ne!(suffix_from_id("a", 7), suffix_from_id("b", 7));
-        assert_eq!(suffix_from_id("", 10).len(), 10);
+        assert_eq!(name_suffix_from_id("a", 7), name_suffix_from_id("a", 7));
+        assert_ne!(name_suffix_from_id("a", 7), name_suffix_from_id("b", 7));
+        assert_eq!(name_suffix_from_id("", 10).len(), 10);
     }
 }

@@ -86,19 +86,17 @@ fn action_for_attributes(asked: &Value) -> SwarmAction {
         "Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" | "Pod"
             if get("subresource") != "eviction" =>
         {
-            SwarmAction::Write(workload_write_request(space, name))
+            SwarmAction::Write(verb_for_workload_write(space, name))
         }
-        "Secret" if is_read => {
-            SwarmAction::ReadSecret(stored_object_write_request(kind, space, name))
-        }
+        "Secret" if is_read => SwarmAction::ReadSecret(verb_for_config_write(kind, space, name)),
         // All resources, those that are unknown here, nodes and evictions, which drain a node.
         "" | "Node" | "Pod" => SwarmAction::Write(Verb::UpdateNode(UpdateNode::default())),
-        _ => SwarmAction::Write(stored_object_write_request(kind, space, name)),
+        _ => SwarmAction::Write(verb_for_config_write(kind, space, name)),
     }
 }
 
 /// Returns the write of a workload; without a name, of any in the namespace.
-fn workload_write_request(space: &str, name: &str) -> Verb {
+fn verb_for_workload_write(space: &str, name: &str) -> Verb {
     let mut spec = ServiceSpec {
         name: match space {
             "" => String::new(),
@@ -113,7 +111,7 @@ fn workload_write_request(space: &str, name: &str) -> Verb {
 }
 
 /// Returns the write of the config that holds an object of another kind.
-fn stored_object_write_request(kind: Option<&Kind>, space: &str, name: &str) -> Verb {
+fn verb_for_config_write(kind: Option<&Kind>, space: &str, name: &str) -> Verb {
     let (kind, is_namespaced) = kind.map_or(("", true), |kind| (kind.kind, kind.is_namespaced));
     let (space, name) = match (is_namespaced, space) {
         (true, "") => ("", ""),
@@ -127,7 +125,7 @@ fn stored_object_write_request(kind: Option<&Kind>, space: &str, name: &str) -> 
     };
     Verb::CreateFile(CreateFile {
         kind: FileKind::Config.into(),
-        spec: Some(label_form::config_spec(key, None)),
+        spec: Some(label_form::config_spec_for_kube_key(key, None)),
     })
 }
 

@@ -210,7 +210,7 @@ pub(super) async fn list_object_summaries(
                 meta: listed.meta().clone(),
                 record: ObjectRecord {
                     object: json!({"kind": kind, "metadata": {"name": name, "namespace": space}}),
-                    volumes: volume_sources(&listed),
+                    volumes: claim_volume_sources(&listed),
                     ..ObjectRecord::default()
                 },
             }),
@@ -220,7 +220,7 @@ pub(super) async fn list_object_summaries(
     Ok(all)
 }
 
-fn volume_sources(object: &KubeObject) -> VolumeSourcesBySubPath {
+fn claim_volume_sources(object: &KubeObject) -> VolumeSourcesBySubPath {
     serde_json::from_str(object.volumes()).unwrap_or_default()
 }
 
@@ -275,7 +275,7 @@ pub(super) fn collect_strings<'a>(value: &'a Value, words: &mut BTreeSet<&'a str
 fn object_from_config(config: object::Object) -> Option<StoredObject> {
     let stored = to_kube_object(config)?;
     let mut record = ObjectRecord::parse(&stored.record)?;
-    record.volumes = volume_sources(&stored);
+    record.volumes = claim_volume_sources(&stored);
     let key = object_key_from_json(&record.object);
     let is_consistent = stored.key().is_same_object(key)
         && backing_config_name(&stored) == config_name(key.kind, key.namespace, key.name);
@@ -296,7 +296,7 @@ pub(super) async fn save_object(
     let spec = FileSpec {
         name: config_name(key.kind, key.namespace, key.name),
         data: record.serialize().into_bytes(),
-        ..label_form::config_spec(key, volumes)
+        ..label_form::config_spec_for_kube_key(key, volumes)
     };
     let verb = match before {
         None => Verb::CreateFile(CreateFile {

@@ -14,7 +14,7 @@ pub(super) fn strip_digest(name: &str) -> &str {
 }
 
 /// Gives the containers of a pod template the images that the task has.
-pub(super) fn sync_images(template: &mut Value, task: &TaskSpec) {
+pub(super) fn copy_images_from_task(template: &mut Value, task: &TaskSpec) {
     for list in ["containers", "initContainers"] {
         let found = template.get_mut("spec").and_then(|spec| spec.get_mut(list));
         let found = found.and_then(Value::as_array_mut);

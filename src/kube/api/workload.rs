@@ -41,7 +41,7 @@ impl<'a> Workload<'a> {
         let (space, name) = names::namespaced_name(service);
         let record = ObjectRecord::from_service(service).map(|mut record| {
             // Scaled, or given another image, by other clients.
-            sync_from_service(&mut record.object, service);
+            sync_replicas_and_images(&mut record.object, service);
             record
         });
         let record =
@@ -109,7 +109,7 @@ fn workload_kind(service: &Service) -> &'static str {
 }
 
 /// Takes over the number of replicas and the images from the service.
-fn sync_from_service(object: &mut Value, service: &Service) {
+fn sync_replicas_and_images(object: &mut Value, service: &Service) {
     let has_replicas = matches!(str_at(object, "/kind"), "Deployment" | "StatefulSet");
     if has_replicas && let Some(Value::Object(spec)) = object.get_mut("spec") {
         spec.insert("replicas".to_owned(), json!(service.replicas()));
@@ -117,7 +117,7 @@ fn sync_from_service(object: &mut Value, service: &Service) {
     let pointer = pod_template_pointer(str_at(object, "/kind"));
     let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
     if let (Some(template), Some(task)) = (object.pointer_mut(pointer), task) {
-        template::sync_images(template, task);
+        template::copy_images_from_task(template, task);
     }
 }
 

@@ -14,7 +14,7 @@ fn is_control_plane_label(key: &str) -> bool {
 }
 
 /// Returns a label's key without its domain.
-fn strip_domain(key: &str) -> &str {
+fn strip_label_prefix(key: &str) -> &str {
     key.rsplit('/').next().unwrap_or(key)
 }
 
@@ -141,7 +141,7 @@ impl Importer {
             "kubernetes.io/arch" => format!("node.platform.arch{operator}{value}"),
             key if is_control_plane_label(key) => format!("node.role{operator}manager"),
             // Nodes without the label meet this as well, so nobody has to set it.
-            key if operator == "!=" => format!("node.labels.{}!={value}", strip_domain(key)),
+            key if operator == "!=" => format!("node.labels.{}!={value}", strip_label_prefix(key)),
             _ => {
                 let label = self.require_node_label(who, key, value);
                 format!("node.labels.{label}{operator}{value}")
@@ -152,7 +152,7 @@ impl Importer {
 
     /// Returns the label's key without its domain, which constraints do not allow.
     fn require_node_label(&mut self, who: &str, key: &str, value: &str) -> String {
-        let short = strip_domain(key);
+        let short = strip_label_prefix(key);
         let text = format!(
             "requires the node label {short}={value}: skep node update --label-add \
              {short}={value} NODE"

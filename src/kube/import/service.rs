@@ -48,7 +48,7 @@ impl ConvertedWorkload {
     }
 
     /// Returns the number of each container port, by its name and by its number.
-    fn port_map(&self) -> BTreeMap<String, u16> {
+    fn container_port_numbers(&self) -> BTreeMap<String, u16> {
         let mut numbers = BTreeMap::new();
         for port in &self.ports {
             for word in [port.name.to_string(), port.container_port.to_string()] {
@@ -111,7 +111,7 @@ impl Importer {
             return spec.mark_handled();
         }
         made.has_address = true;
-        let (known, target) = (made.port_map(), made.service.clone());
+        let (known, target) = (made.container_port_numbers(), made.service.clone());
         let mut ports = Vec::new();
         for port in &spec.ports {
             match resolve_port(&known, port) {

@@ -115,7 +115,7 @@ impl Importer {
     }
 
     /// Returns the namespace of an object that names this one, and the volumes of its claims.
-    fn namespace_bindings(&mut self, given: &str) -> (String, &mut ClaimBindings) {
+    fn namespace_and_claim_bindings(&mut self, given: &str) -> (String, &mut ClaimBindings) {
         let space = match (given, &self.space) {
             ("", Some(space)) => space.as_str(),
             ("", None) => KUBE_DEFAULT_SPACE,
@@ -137,7 +137,7 @@ impl Importer {
                 // A longer name is refused later, and would be copied for each template.
                 if units::check_name_length("", str_at(object, "/metadata/name")).is_ok() {
                     let (_, bindings) =
-                        self.namespace_bindings(str_at(object, "/metadata/namespace"));
+                        self.namespace_and_claim_bindings(str_at(object, "/metadata/namespace"));
                     bindings.bind(&owner, |_| true);
                 }
             }
@@ -159,7 +159,7 @@ impl Importer {
         mount: &VolumeMount,
     ) -> Result<Mount> {
         common.allowance.consume(owner.name().len())?;
-        let (space, bindings) = self.namespace_bindings(&common.pod.metadata.namespace);
+        let (space, bindings) = self.namespace_and_claim_bindings(&common.pod.metadata.namespace);
         let source = bindings.bind(owner, |_| true).ok_or_else(|| {
             let why = format!("the claims {}-N belong to other workloads", owner.name());
             Error::invalid(common.who, why).hint("rename its volumeClaimTemplates")

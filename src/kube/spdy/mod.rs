@@ -195,7 +195,7 @@ impl Connection {
         if IGNORED.contains(&kind) {
             return Ok(None);
         }
-        let (whole, rest) = split_u32(frame)?;
+        let (whole, rest) = split_leading_u32(frame)?;
         // The first bit is reserved in all but pings.
         let number = whole & 0x7fff_ffff;
         Ok(Some(match kind {
@@ -246,24 +246,24 @@ impl Connection {
 const SHORT: FrameError = FrameError("the SPDY frame is too short");
 
 /// Splits a number off the front.
-fn split_u32(bytes: &[u8]) -> Result<(u32, &[u8]), FrameError> {
+fn split_leading_u32(bytes: &[u8]) -> Result<(u32, &[u8]), FrameError> {
     let (number, rest) = bytes.split_first_chunk().ok_or(SHORT)?;
     Ok((u32::from_be_bytes(*number), rest))
 }
 
 /// Parses an inflated header block: a count, then names and values, each after its length.
 fn parse_headers(block: &[u8]) -> Result<Vec<(String, String)>, FrameError> {
-    fn split_string(block: &[u8]) -> Result<(String, &[u8]), FrameError> {
-        let (length, rest) = split_u32(block)?;
+    fn split_leading_string(block: &[u8]) -> Result<(String, &[u8]), FrameError> {
+        let (length, rest) = split_leading_u32(block)?;
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         let (text, rest) = rest.split_at_checked(length).ok_or(SHORT)?;
         Ok((String::from_utf8_lossy(text).into_owned(), rest))
     }
-    let (count, mut rest) = split_u32(block)?;
+    let (count, mut rest) = split_leading_u32(block)?;
     let mut headers = Vec::new();
     for _ in 0..count {
-        let (name, after) = split_string(rest)?;
-        let (value, after) = split_string(after)?;
+        let (name, after) = split_leading_string(rest)?;
+        let (value, after) = split_leading_string(after)?;
         headers.push((name.to_ascii_lowercase(), value));
         rest = after;
     }

@@ -88,7 +88,7 @@ fn status_reason(status: &Value) -> &str {
 }
 
 /// Returns how far the init containers are, such as `Init:0/2`; `None` once they are done.
-fn init_progress(pod: &Value) -> Option<String> {
+fn init_container_progress(pod: &Value) -> Option<String> {
     let total = array_len_at(pod, "/spec/initContainers");
     let all =
         items_at(pod, "/status/initContainerStatuses").zip(items_at(pod, "/spec/initContainers"));
@@ -108,7 +108,7 @@ pub(super) fn pod_status(pod: &Value) -> String {
     }
     let phase = str_at(pod, "/status/phase");
     if phase == "Pending"
-        && let Some(progress) = init_progress(pod)
+        && let Some(progress) = init_container_progress(pod)
     {
         return progress;
     }
@@ -149,7 +149,7 @@ pub(super) fn service_ports(service: &Value) -> String {
 }
 
 /// Returns the number of entries of a ConfigMap or Secret.
-pub(super) fn entry_count(object: &Value) -> usize {
+pub(super) fn data_entry_count(object: &Value) -> usize {
     fields_at(object, "/data").count() + fields_at(object, "/binaryData").count()
 }
 

@@ -142,7 +142,7 @@ const ALL: &[(&str, &[Column])] = &[
         "ConfigMap",
         &[
             NAME,
-            number_column("Data", Custom(|o, _| json!(entry_count(o)))),
+            number_column("Data", Custom(|o, _| json!(data_entry_count(o)))),
             AGE,
         ],
     ),
@@ -151,7 +151,7 @@ const ALL: &[(&str, &[Column])] = &[
         &[
             NAME,
             column("Type", Text("/type")),
-            number_column("Data", Custom(|o, _| json!(entry_count(o)))),
+            number_column("Data", Custom(|o, _| json!(data_entry_count(o)))),
             AGE,
         ],
     ),

@@ -126,10 +126,10 @@ impl Screen {
     }
 
     /// Returns the request for the load of the visible tasks.
-    pub fn load_request(&mut self) -> Option<LoadRequest> {
+    pub fn usage_request(&mut self) -> Option<LoadRequest> {
         match self.current_detail() {
-            Some(detail) => detail.load_request(),
-            None => self.current_list()?.load_request(),
+            Some(detail) => detail.usage_request(),
+            None => self.current_list()?.usage_request(),
         }
     }
 
@@ -142,7 +142,7 @@ impl Screen {
                 (self.stale_reason, self.has_data) = (None, true);
                 self.open_initial_service();
             }
-            ScreenUpdate::Load(load) => self.swarm.gauges.update_swarm(load),
+            ScreenUpdate::Load(load) => self.swarm.gauges.update_services_and_hosts(load),
             ScreenUpdate::TaskLoad(load) => self.swarm.gauges.update_tasks(load),
             ScreenUpdate::Log(id, lines) => {
                 if let Some(detail) = self.current_detail().filter(|d| d.id() == id) {

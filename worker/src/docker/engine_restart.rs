@@ -11,7 +11,7 @@ use crate::engine::{ASK_TIMEOUT, Client};
 const BRIDGE: &str = "bridge";
 
 /// Returns whether the engine was started after `finished_at`, when a container ended.
-pub async fn has_restarted_since(client: &Client, finished_at: Option<&str>) -> bool {
+pub async fn has_engine_restarted_since(client: &Client, finished_at: Option<&str>) -> bool {
     let Some(finished_ns) = finished_at.and_then(parse_time) else {
         return false;
     };

@@ -40,7 +40,7 @@ use tokio::sync::Semaphore;
 use tokio_stream::wrappers::BroadcastStream;
 
 use self::engine::TargetEngine;
-use self::engine_restart::has_restarted_since;
+use self::engine_restart::has_engine_restarted_since;
 use self::events::convert_event;
 use self::host::EngineHost;
 use self::pin::SubpathBindMounts;
@@ -141,7 +141,7 @@ impl DockerRuntime {
             Some(bridges) => bridges.prepare_for_task(assignment).await?,
             None => Vec::new(),
         };
-        joined.extend(spec::engine_networks(assignment));
+        joined.extend(spec::requested_engine_networks(assignment));
         Ok(joined)
     }
 
@@ -284,7 +284,8 @@ impl Runtime for DockerRuntime {
             self.probes
                 .update_container_health(view, check.as_deref(), is_paused);
             if view.phase == ContainerPhase::Exited {
-                view.with_engine = has_restarted_since(&self.client, finished_at.as_deref()).await;
+                view.with_engine =
+                    has_engine_restarted_since(&self.client, finished_at.as_deref()).await;
             }
         }
         Ok(seen)

@@ -48,7 +48,9 @@ pub async fn open_connection(
             };
             let stat = answer.headers().get(PATH_STAT);
             let stat = stat.and_then(|value| STANDARD.decode(value).ok());
-            Ok(ContainerStreams::from_data(stat.unwrap_or_default().into()))
+            Ok(ContainerStreams::from_output_bytes(
+                stat.unwrap_or_default().into(),
+            ))
         }
         What::ReadFiles(files) => {
             stream_get_response(client, &archive_url(container, &files.path)).await
@@ -70,7 +72,7 @@ pub async fn open_connection(
             let ports = state.pointer("/Config/ExposedPorts");
             let ports = ports.and_then(Value::as_object).into_iter().flatten();
             let lines: String = ports.map(|(port, _)| format!("{port}\n")).collect();
-            Ok(ContainerStreams::from_data(lines.into()))
+            Ok(ContainerStreams::from_output_bytes(lines.into()))
         }
         What::Port(port) => {
             let number = u16::try_from(port.number).ok().filter(|port| *port > 0);
@@ -83,7 +85,9 @@ pub async fn open_connection(
         What::Ways(ways) => {
             let pid = container_pid(client, container).await?;
             let tried = connectivity::run_connectivity_checks(pid, ways.ways).await?;
-            Ok(ContainerStreams::from_data(tried.encode_to_vec().into()))
+            Ok(ContainerStreams::from_output_bytes(
+                tried.encode_to_vec().into(),
+            ))
         }
         What::Engine(_)
         | What::ListVolumes(_)

@@ -101,7 +101,7 @@ pub fn build_create_request(
 
 /// Returns the engine's own networks that a task requests, and the container whose network
 /// namespace a sidecar joins.
-pub fn engine_networks(assignment: &Assignment) -> impl Iterator<Item = NetworkEndpoint> {
+pub fn requested_engine_networks(assignment: &Assignment) -> impl Iterator<Item = NetworkEndpoint> {
     let spec = assignment.spec.iter();
     let asked = spec.flat_map(|spec| &spec.networks);
     let own = asked.filter(|a| {
@@ -271,7 +271,7 @@ fn host_config(container: &ContainerSpec, limits: Option<&ResourceLimits>) -> Re
         dns: dns.and_then(|d| non_empty_list(&d.nameservers)),
         dns_search: dns.and_then(|d| non_empty_list(&d.search)),
         dns_options: dns.and_then(|d| non_empty_list(&d.options)),
-        extra_hosts: Some(convert_hosts(&container.hosts)?),
+        extra_hosts: Some(convert_extra_hosts(&container.hosts)?),
         sysctls: (!container.sysctls.is_empty())
             .then(|| container.sysctls.clone().into_iter().collect()),
         ulimits: (!container.ulimits.is_empty()).then(|| {
@@ -287,7 +287,7 @@ fn host_config(container: &ContainerSpec, limits: Option<&ResourceLimits>) -> Re
 }
 
 /// Converts `IP name…` lines to the engine's `name:IP`; only the first name is used.
-fn convert_hosts(lines: &[String]) -> Result<Vec<String>> {
+fn convert_extra_hosts(lines: &[String]) -> Result<Vec<String>> {
     let convert = |line: &String| {
         let mut words = line.split_whitespace();
         match (words.next(), words.next()) {

@@ -61,12 +61,12 @@ impl Renewer {
         shutdown: CancellationToken,
     ) -> Self {
         let own: LocalIssuer = Arc::new(|_, _| None);
-        Self::start_with(credentials, keeper, managers, own, shutdown)
+        Self::start_with_local_issuer(credentials, keeper, managers, own, shutdown)
     }
 
     /// Starts like [`Self::start`]. If the certificate has expired and no manager renews it, `own`
     /// is asked.
-    pub fn start_with(
+    pub fn start_with_local_issuer(
         credentials: Credentials,
         keeper: Arc<CertificateStore>,
         managers: impl Into<ManagerAddresses>,

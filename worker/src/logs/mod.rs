@@ -32,10 +32,10 @@ struct ActiveSubscription {
 pub struct LogPublishers {
     credentials: Credentials,
     open: Arc<Mutex<BTreeMap<String, ActiveSubscription>>>,
-    start: Arc<SpawnPublisher>,
+    start: Arc<SpawnPublisherFn>,
 }
 
-type SpawnPublisher = dyn Fn(&str, LogSubscription) -> AbortOnDropHandle<()> + Send + Sync;
+type SpawnPublisherFn = dyn Fn(&str, LogSubscription) -> AbortOnDropHandle<()> + Send + Sync;
 
 impl std::fmt::Debug for LogPublishers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

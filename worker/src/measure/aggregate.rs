@@ -9,7 +9,7 @@ pub fn sum_by_task(loads: Vec<TaskLoad>) -> Vec<TaskLoad> {
     for load in loads {
         let (task_id, companion) = companions::split_reference(&load.task_id);
         match tasks.last_mut().filter(|task| task.task_id == task_id) {
-            Some(task) if !companion.is_empty() => add_load(task, &load),
+            Some(task) if !companion.is_empty() => accumulate_task_load(task, &load),
             // Without its main container, a task that is about to end has no load.
             _ if !companion.is_empty() => {}
             _ => tasks.push(load),
@@ -18,7 +18,7 @@ pub fn sum_by_task(loads: Vec<TaskLoad>) -> Vec<TaskLoad> {
     tasks
 }
 
-fn add_load(task: &mut TaskLoad, own: &TaskLoad) {
+fn accumulate_task_load(task: &mut TaskLoad, own: &TaskLoad) {
     // Differs whenever one of the containers is started again.
     task.life = task.life.wrapping_mul(31).wrapping_add(own.life);
     task.cpu_ns = task.cpu_ns.saturating_add(own.cpu_ns);

@@ -182,7 +182,7 @@ impl Cgroup {
                     let usage = files.read_or_empty(memory, "memory.usage_in_bytes");
                     load.memory_usage_bytes = parse::parse_single_number(usage).unwrap_or(0);
                     let limit = files.read_or_empty(memory, "memory.limit_in_bytes");
-                    load.memory_limit_bytes = parse::limit_bytes(limit);
+                    load.memory_limit_bytes = parse::parse_byte_limit(limit);
                     let stat = files.read_or_empty(memory, "memory.stat");
                     let cache = parse::value_for_key(stat, "total_inactive_file").unwrap_or(0);
                     load.memory_bytes = load.memory_usage_bytes.saturating_sub(cache);
@@ -193,7 +193,7 @@ impl Cgroup {
                 }
                 let file = "blkio.throttle.io_service_bytes";
                 if let Some(text) = blkio.as_ref().and_then(|blkio| files.try_read(blkio, file)) {
-                    (load.read_bytes, load.written_bytes) = parse::io_bytes_v1(text);
+                    (load.read_bytes, load.written_bytes) = parse::parse_io_bytes_v1(text);
                 }
                 Some(load)
             }
@@ -211,14 +211,14 @@ fn read_v2_usage(folder: &Path, files: &mut FileReader) -> Option<TaskLoad> {
     };
     let usage = files.read_or_empty(folder, "memory.current");
     load.memory_usage_bytes = parse::parse_single_number(usage).unwrap_or(0);
-    load.memory_limit_bytes = parse::limit_bytes(files.read_or_empty(folder, "memory.max"));
+    load.memory_limit_bytes = parse::parse_byte_limit(files.read_or_empty(folder, "memory.max"));
     let stat = files.read_or_empty(folder, "memory.stat");
     let cache = parse::value_for_key(stat, "inactive_file").unwrap_or(0);
     load.memory_bytes = load.memory_usage_bytes.saturating_sub(cache);
     load.memory_rss_bytes = parse::value_for_key(stat, "anon").unwrap_or(0);
     load.pids = parse_count(files.read_or_empty(folder, "pids.current"));
     (load.read_bytes, load.written_bytes) =
-        parse::io_bytes_v2(files.read_or_empty(folder, "io.stat"));
+        parse::parse_io_bytes_v2(files.read_or_empty(folder, "io.stat"));
     Some(load)
 }
 

@@ -19,7 +19,7 @@ pub fn read_host_load(folder: &Path, files: &mut FileReader) -> HostLoad {
     let stalled = proc.join("pressure");
     if let Some(cpu) = files.try_read(&stalled, "cpu").map(str::to_owned) {
         let memory = files.read_or_empty(&stalled, "memory").to_owned();
-        host.pressure = Some(parse::pressure_stalls(
+        host.pressure = Some(parse::parse_pressure_stalls(
             &cpu,
             &memory,
             files.read_or_empty(&stalled, "io"),

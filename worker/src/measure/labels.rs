@@ -41,9 +41,9 @@ impl From<&Assignment> for TaskMetadata {
 
 /// Names of all tasks on this host, by task id.
 #[derive(Debug, Default)]
-pub struct TaskLabels(RwLock<BTreeMap<TaskId, Arc<TaskMetadata>>>);
+pub struct TaskMetadataIndex(RwLock<BTreeMap<TaskId, Arc<TaskMetadata>>>);
 
-impl TaskLabels {
+impl TaskMetadataIndex {
     /// Adds the names of tasks that were restored after a restart.
     pub fn add_restored_tasks<'a>(&self, assignments: impl Iterator<Item = &'a Assignment>) {
         let mut held = self.0.write();

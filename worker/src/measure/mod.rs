@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::cgroup::{Cgroup, CgroupMounts, FileReader};
-pub use self::labels::{TaskLabels, TaskMetadata};
+pub use self::labels::{TaskMetadata, TaskMetadataIndex};
 use self::traffic::TrafficMeter;
 use crate::network::Networks;
 use crate::network::tables::Tables;
@@ -51,7 +51,7 @@ pub struct RecentLoads {
     run: u64,
     start: Instant,
     /// Names of the tasks.
-    pub labels: TaskLabels,
+    pub labels: TaskMetadataIndex,
     interval: watch::Sender<Duration>,
     /// Number of load readings taken; the newest one's sequence number.
     taken: watch::Sender<u64>,
@@ -63,7 +63,7 @@ impl Default for RecentLoads {
         Self {
             run: rand::random(),
             start: Instant::now(),
-            labels: TaskLabels::default(),
+            labels: TaskMetadataIndex::default(),
             interval: watch::Sender::new(INTERVAL_MIN),
             taken: watch::Sender::default(),
             kept: Mutex::default(),
@@ -256,7 +256,7 @@ impl KernelUsageReader {
                 load.task_id.clone_from(&task.task_id);
                 load.life = task.pid.unsigned_abs();
                 (load.received_bytes, load.sent_bytes) =
-                    parse::network_bytes(self.files.read_or_empty(&process, "net/dev"));
+                    parse::parse_network_bytes(self.files.read_or_empty(&process, "net/dev"));
                 self.cgroups
                     .insert(task.task_id.clone(), (task.pid, cgroup));
                 tasks.push(load);

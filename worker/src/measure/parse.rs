@@ -19,14 +19,14 @@ pub fn parse_single_number(text: &str) -> Option<u64> {
 }
 
 /// Returns a limit in bytes; 0 if there is none.
-pub fn limit_bytes(text: &str) -> u64 {
+pub fn parse_byte_limit(text: &str) -> u64 {
     parse_single_number(text)
         .filter(|n| *n < LIMIT_NONE)
         .unwrap_or(0)
 }
 
 /// Returns the bytes read and written, over all devices, from `io.stat` of cgroup v2.
-pub fn io_bytes_v2(text: &str) -> (u64, u64) {
+pub fn parse_io_bytes_v2(text: &str) -> (u64, u64) {
     let sum = |key: &str| {
         let words = text.split_ascii_whitespace();
         let bytes = words.filter_map(|word| word.strip_prefix(key)?.parse::<u64>().ok());
@@ -37,7 +37,7 @@ pub fn io_bytes_v2(text: &str) -> (u64, u64) {
 
 /// Returns the bytes read and written, over all devices, from `blkio.throttle.io_service_bytes` of
 /// cgroup v1.
-pub fn io_bytes_v1(text: &str) -> (u64, u64) {
+pub fn parse_io_bytes_v1(text: &str) -> (u64, u64) {
     let sum = |wanted: &str| {
         let bytes = text.lines().filter_map(|line| {
             let mut words = line.split(' ');
@@ -51,7 +51,7 @@ pub fn io_bytes_v1(text: &str) -> (u64, u64) {
 
 /// Returns the bytes received and sent, over all devices but the loopback one, from
 /// `/proc/PID/net/dev`.
-pub fn network_bytes(text: &str) -> (u64, u64) {
+pub fn parse_network_bytes(text: &str) -> (u64, u64) {
     let devices = text.lines().filter_map(|line| line.split_once(':'));
     let devices = devices.filter(|(name, _)| name.trim() != "lo");
     devices.fold((0, 0), |(received, sent), (_, numbers)| {
@@ -102,7 +102,7 @@ pub fn fill_load_averages(text: &str, host: &mut HostLoad) {
 }
 
 /// Returns the stall times from `/proc/pressure/cpu`, `memory` and `io`.
-pub fn pressure_stalls(cpu: &str, memory: &str, io: &str) -> Pressure {
+pub fn parse_pressure_stalls(cpu: &str, memory: &str, io: &str) -> Pressure {
     let total = |text: &str, who: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(who))?;
         let (_, microseconds) = line.split_once("total=")?;
@@ -133,20 +133,23 @@ mod tests {
 
     #[test]
     fn unlimited_reads_as_zero_in_v1_and_v2() {
-        assert_eq!(limit_bytes("max\n"), 0);
-        assert_eq!(limit_bytes("9223372036854771712\n"), 0);
-        assert_eq!(limit_bytes("67108864\n"), 64 << 20);
+        assert_eq!(parse_byte_limit("max\n"), 0);
+        assert_eq!(parse_byte_limit("9223372036854771712\n"), 0);
+        assert_eq!(parse_byte_limit("67108864\n"), 64 << 20);
     }
 
     #[test]
     fn disks_are_summed() {
         let v2 = "8:16 rbytes=1459200 wbytes=314773504 rios=192 wios=353 dbytes=0 dios=0\n\
                   8:0 rbytes=800 wbytes=4 rios=1 wios=1 dbytes=5 dios=1\n";
-        assert_eq!(io_bytes_v2(v2), (1_460_000, 314_773_508));
+        assert_eq!(parse_io_bytes_v2(v2), (1_460_000, 314_773_508));
         let v1 = "8:16 Read 4096\n8:16 Write 512\n8:16 Sync 512\n8:16 Async 4096\n\
                   8:16 Total 4608\n8:0 Read 4\nTotal 4612\n";
-        assert_eq!(io_bytes_v1(v1), (4100, 512));
-        assert_eq!((io_bytes_v1(""), io_bytes_v2("")), ((0, 0), (0, 0)));
+        assert_eq!(parse_io_bytes_v1(v1), (4100, 512));
+        assert_eq!(
+            (parse_io_bytes_v1(""), parse_io_bytes_v2("")),
+            ((0, 0), (0, 0))
+        );
     }
 
     #[test]
@@ -156,7 +159,7 @@ mod tests {
                lo: 9999999    1    0    0    0     0          0         0  9999999    1    0    0\n \
              eth0:1296    16    0    0    0     0          0         0      126    3    0    0\n \
              eth1: 4    16    0    0    0     0          0         0      6    3    0    0\n";
-        assert_eq!(network_bytes(text), (1300, 132));
+        assert_eq!(parse_network_bytes(text), (1300, 132));
     }
 
     #[test]
@@ -184,7 +187,7 @@ mod tests {
         let line = |total: u64| format!("avg10=91.44 avg60=92.80 avg300=85.23 total={total}\n");
         let cpu = format!("some {}", line(7));
         let memory = format!("some {}full {}", line(5), line(3));
-        let read = pressure_stalls(&cpu, &memory, "");
+        let read = parse_pressure_stalls(&cpu, &memory, "");
         assert_eq!((read.cpu_some_ns, read.io_full_ns), (7000, 0));
         assert_eq!((read.memory_some_ns, read.memory_full_ns), (5000, 3000));
     }
@@ -196,7 +199,7 @@ mod tests {
             fill_cpu_usage(text, &mut host);
             fill_memory_usage(text, &mut host);
             fill_load_averages(text, &mut host);
-            assert_eq!(network_bytes(text), (0, 0));
+            assert_eq!(parse_network_bytes(text), (0, 0));
         }
         assert_eq!(host, HostLoad::default());
     }

@@ -22,7 +22,7 @@ use crate::network::plan::Planner;
 use crate::network::plan::chains::LINKS_PORT;
 use crate::network::plan::family::Family;
 use crate::network::plan::routes::TUNNEL;
-use crate::network::plan::tunnel_addr::source_addr;
+use crate::network::plan::tunnel_addr::tunnel_source_addr;
 use crate::network::tables::Tables;
 use crate::publish::send_if_changed;
 
@@ -76,7 +76,7 @@ pub async fn run(networks: Arc<Networks>) {
 
 /// Sends and answers probes; fails if the socket cannot be set up.
 async fn exchange_probes(networks: &Networks, here: IpAddr) -> io::Result<()> {
-    let own = SocketAddr::from((source_addr(here), LINKS_PORT));
+    let own = SocketAddr::from((tunnel_source_addr(here), LINKS_PORT));
     // The largest payload that containers can send at the default MTU.
     let headers = 2 * Family::from_addr(&here).header_bytes() + VXLAN_BYTES + UDP_HEADER_BYTES;
     let whole = (MTU_DEFAULT - headers) as usize;
@@ -119,7 +119,7 @@ async fn exchange_probes(networks: &Networks, here: IpAddr) -> io::Result<()> {
                     let hosts = peer_hosts(&tables.borrow_and_update(), here);
                     links.retain(|_, (host, _)| hosts.contains(host));
                     for host in hosts {
-                        let link = links.entry(source_addr(host));
+                        let link = links.entry(tunnel_source_addr(host));
                         link.or_insert_with(|| (host, ProbeState::default()));
                     }
                 }

@@ -119,7 +119,7 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
         let now = tables.borrow_and_update().clone();
         // Until a leader has sent network tables, the kernel keeps the state of an earlier run.
         let step = async { now.revision == 0 || keeper.apply_tables(&now, is_look).await };
-        let (is_done, was_disturbed) = run_and_detect_changes(notices.as_ref(), step).await;
+        let (is_done, was_disturbed) = run_detecting_external_changes(notices.as_ref(), step).await;
         if is_look || !is_done {
             looked_at = Instant::now();
             let interval = notices.as_ref().map_or(BLIND_INTERVAL, |_| LOOK_INTERVAL);
@@ -144,7 +144,7 @@ fn next_check_time(looked_at: Instant) -> Instant {
 
 /// Runs `work` and returns whether others changed something meanwhile. Reads notifications all the
 /// time, because those of our own changes could overflow the kernel's buffer.
-async fn run_and_detect_changes<T>(
+async fn run_detecting_external_changes<T>(
     notices: Option<&ChangeMonitor>,
     work: impl Future<Output = T>,
 ) -> (T, bool) {

@@ -24,9 +24,9 @@ const REACHED_MAX: usize = 128;
 
 /// Opens connections into containers. They outlive the session that requested them.
 #[derive(Clone)]
-pub struct ContainerAccess(Arc<SpawnRelay>);
+pub struct ContainerAccess(Arc<SpawnRelayFn>);
 
-type SpawnRelay = dyn Fn(&str, ReachOrder) + Send + Sync;
+type SpawnRelayFn = dyn Fn(&str, ReachOrder) + Send + Sync;
 
 impl std::fmt::Debug for ContainerAccess {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -25,7 +25,7 @@ pub struct ContainerStreams {
 
 impl ContainerStreams {
     /// Creates a connection whose whole output is `data`.
-    pub(crate) fn from_data(data: Bytes) -> Self {
+    pub(crate) fn from_output_bytes(data: Bytes) -> Self {
         Self::from_output(futures_util::stream::iter([Ok(OutputChunk::stdout(data))]))
     }
 

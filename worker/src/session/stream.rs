@@ -337,7 +337,7 @@ impl Session {
                         return format!("manager {addr}: {why}");
                     }
                 }
-                permit = wait_for_statuses(&self.board, &up) => {
+                permit = wait_for_statuses_to_send(&self.board, &up) => {
                     let Some(permit) = permit else {
                         return format!("manager {addr} stopped reading from the session stream");
                     };
@@ -469,7 +469,7 @@ fn metadata_text<'a>(status: &'a tonic::Status, key: &str) -> Option<&'a str> {
 }
 
 /// Waits for task statuses to send and for room in the queue; `None` if the connection is closed.
-async fn wait_for_statuses<'a>(
+async fn wait_for_statuses_to_send<'a>(
     board: &crate::task::TaskStatusTracker,
     up: &'a mpsc::Sender<WorkerMessage>,
 ) -> Option<mpsc::Permit<'a, WorkerMessage>> {

@@ -266,7 +266,7 @@ pub fn combined_status(
         // The task has ended once all its containers have.
         state if state > TaskState::Running && !members.iter().all(|(m, _)| m.has_ended()) => {
             let mut roles = members.iter().map(|(_, role)| role);
-            if main.has_run() && roles.all(|role| role.is_init() || role.has_run) {
+            if main.was_running_and_healthy() && roles.all(|role| role.is_init() || role.has_run) {
                 // A state never goes back. The exit code tells that the task serves nobody any more;
                 // a container that is gone has none.
                 let container = status.container.get_or_insert_default();

@@ -65,7 +65,7 @@ fn open_backup_file(path: &Path) -> io::Result<File> {
 /// Answers with the reason why backups cannot go to the destination; with nothing if none is found.
 pub async fn check_destination(asked: TryBackupDestination) -> ContainerStreams {
     let reason = if asked.directory.is_empty() {
-        let tried = tokio::time::timeout(TRIAL_TIMEOUT, check_command(&asked.command));
+        let tried = tokio::time::timeout(TRIAL_TIMEOUT, check_backup_command(&asked.command));
         tried.await.unwrap_or_default()
     } else {
         let tried = tokio::time::timeout(TRIAL_TIMEOUT, check_directory(asked.directory));
@@ -98,7 +98,7 @@ async fn check_directory(directory: String) -> Option<String> {
 }
 
 /// Checks a command's syntax, and that its first program exists. Runs nothing of it.
-async fn check_command(command: &str) -> Option<String> {
+async fn check_backup_command(command: &str) -> Option<String> {
     if !shell_command_succeeds(&["-n", "-c", command]).await? {
         return Some("the command has a shell syntax error".to_owned());
     }

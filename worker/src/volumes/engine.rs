@@ -37,7 +37,7 @@ pub async fn list(client: &Client, name: &str) -> Result<Vec<Volume>> {
             None => return Ok(Vec::new()),
         }
     };
-    let mut uses = container_uses_by_volume(client).await?;
+    let mut uses = list_uses_by_volume(client).await?;
     let volume = |found: bollard::models::Volume| Volume {
         uses: uses.remove(&found.name).unwrap_or_default(),
         name: found.name,
@@ -67,18 +67,18 @@ pub async fn find(client: &Client, name: &str) -> Result<Option<Volume>> {
 }
 
 /// Returns the containers that mount each volume, in any state.
-async fn container_uses_by_volume(client: &Client) -> Result<HashMap<String, Vec<VolumeUse>>> {
+async fn list_uses_by_volume(client: &Client) -> Result<HashMap<String, Vec<VolumeUse>>> {
     let options = ListContainersOptionsBuilder::default().all(true).build();
     let mut uses: HashMap<String, Vec<VolumeUse>> = HashMap::new();
     for container in client.list_containers(ASK_TIMEOUT, options).await? {
-        for (volume, used) in container_volume_uses(container) {
+        for (volume, used) in volumes_used_by_container(container) {
             uses.entry(volume).or_default().push(used);
         }
     }
     Ok(uses)
 }
 
-fn container_volume_uses(container: ContainerSummary) -> Vec<(String, VolumeUse)> {
+fn volumes_used_by_container(container: ContainerSummary) -> Vec<(String, VolumeUse)> {
     use ContainerSummaryStateEnum as S;
     let state = container.state.unwrap_or(S::EMPTY);
     let names = container.names.unwrap_or_default();

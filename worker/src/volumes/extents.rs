@@ -78,7 +78,7 @@ impl Read for SparseReader<'_> {
 
 /// Completes the header of a file that may have holes. Returns what follows the header: the rest
 /// of the list of parts, and the data.
-pub fn prepare_file_data<'a>(
+pub fn prepare_sparse_entry<'a>(
     file: &'a File,
     size: u64,
     blocks: u64,

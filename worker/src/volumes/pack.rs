@@ -196,7 +196,7 @@ impl<W: Write> Packer<W> {
             return self.append(records, header, path, io::empty());
         }
         let (list, mut data) =
-            extents::prepare_file_data(&file, meta.size(), meta.blocks(), &mut header)?;
+            extents::prepare_sparse_entry(&file, meta.size(), meta.blocks(), &mut header)?;
         self.append(records, header, path, list.chain(&mut data))?;
         let after = file.metadata()?;
         let times = |meta: &Metadata| (meta.mtime(), meta.mtime_nsec(), meta.size());

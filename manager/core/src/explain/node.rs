@@ -238,7 +238,8 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
         );
         return vec![note, remove_hint];
     }
-    let from = cluster
+    let from = world
+        .cluster()
         .and_then(|cluster| absence_tracking_period(cluster, now))
         .map_or(now, |watch| watch.since_ns);
     let seen = now.saturating_sub(node_down_since(node).max(from));

@@ -16,7 +16,7 @@ use super::dirty::TimerTarget;
 use super::draft::PlanDraft;
 use super::settings::{is_down_worker, node_removal_timeout};
 use super::{DecisionReason, Planner};
-use crate::state::change::put;
+use crate::state::change::put_change;
 use crate::state::node::LEFT;
 use crate::state::node_removal::removal_changes;
 use crate::state::service::pins_slots_to_nodes;
@@ -132,7 +132,7 @@ impl Planner {
             }),
             ..Cluster::clone(cluster)
         };
-        draft.apply_change(put(noted));
+        draft.apply_change(put_change(noted));
         self.dirty
             .set_timer(now.saturating_add(NOTE_EVERY_NS), TimerTarget::Absent);
     }

@@ -13,7 +13,7 @@ use skep_proto::v1::{Change, Kind, Service, Task, TaskPatch, change};
 use super::read_cache::ReadCache;
 use super::task_records;
 use super::{CHANGES_MAX, DecisionReason};
-use crate::state::change::{assign_unless_empty, put, remove};
+use crate::state::change::{assign_unless_empty, put_change, remove};
 use crate::state::{
     AppliedTransaction, Id, IdMap, Nanos, ObjectChange, SERVICE_BYTES_MAX, Seed, SlotKey, World,
 };
@@ -31,7 +31,7 @@ pub(super) struct PlanDraft {
     /// Changes in the order made; `None` where a later one undid an earlier one.
     changes: Vec<Option<PlannedChange>>,
     /// Index in `changes` of each object's change.
-    at: ChangeIndex,
+    at: ChangePositions,
     /// Number of tasks created so far; the next task's id derives from it.
     tasks_made: u64,
     recent: RefCell<ReadCache>,
@@ -39,12 +39,12 @@ pub(super) struct PlanDraft {
 
 /// Index of each object's change, by id. Tasks have their own map, because most changes are theirs.
 #[derive(Default)]
-struct ChangeIndex {
+struct ChangePositions {
     tasks: IdMap<usize>,
     others: BTreeMap<(Kind, Id), usize>,
 }
 
-impl ChangeIndex {
+impl ChangePositions {
     fn get(&self, (kind, id): &(Kind, Id)) -> Option<usize> {
         match kind {
             Kind::Task => self.tasks.get(id).copied(),
@@ -86,7 +86,7 @@ impl PlanDraft {
             reasons: Vec::new(),
             failures: BTreeMap::new(),
             changes: Vec::new(),
-            at: ChangeIndex::default(),
+            at: ChangePositions::default(),
             tasks_made: 0,
             recent: RefCell::default(),
         }
@@ -142,7 +142,7 @@ impl PlanDraft {
             return AppliedTransaction::default();
         }
         let key = (Kind::Service, Id::from(service.id()));
-        let put = put(service);
+        let put = put_change(service);
         let applied = self.apply_to_world(&put);
         self.record_change(key, PlannedChange::Change(put));
         applied
@@ -218,7 +218,7 @@ impl PlanDraft {
             PlannedChange::Patch(patch) => Some(Change {
                 change: Some(change::Change::Task(patch)),
             }),
-            PlannedChange::Task(_) => Some(put(Arc::unwrap_or_clone(made?))),
+            PlannedChange::Task(_) => Some(put_change(Arc::unwrap_or_clone(made?))),
         };
         let changes = changes.into_iter().zip(made).filter_map(change);
         (changes.collect(), self.reasons)

@@ -48,7 +48,7 @@ impl Planner {
         };
         let mut service = Service::clone(service);
         let cause = format!("service {} depends on it", dependent.name());
-        sleep::rescale(&mut service, 0, 1, &cause, draft.now);
+        sleep::set_replicas_without_update(&mut service, 0, 1, &cause, draft.now);
         let applied = draft.put_service(service);
         self.observe(&applied);
     }

@@ -36,7 +36,7 @@ struct SlotSummary {
 
 impl SlotSummary {
     /// Returns the slot's membership in the sets of [`SlotIndex`], in the order of `reindex_slot`.
-    fn index_set_flags(&self) -> [bool; 5] {
+    fn index_memberships(&self) -> [bool; 5] {
         [
             self.turn == SlotUpdateState::Outdated,
             self.turn == SlotUpdateState::Unreachable,
@@ -132,7 +132,8 @@ impl SlotIndex {
         };
         self.occupied = adjust(self.occupied, |s| s.occupied);
         self.up = adjust(self.up, |s| s.leave.up);
-        let marks = |of: Option<&SlotSummary>| of.map_or([false; 5], SlotSummary::index_set_flags);
+        let marks =
+            |of: Option<&SlotSummary>| of.map_or([false; 5], SlotSummary::index_memberships);
         let sets = [
             &mut self.outdated,
             &mut self.unreachable,

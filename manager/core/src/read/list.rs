@@ -32,7 +32,7 @@ pub fn get(world: &World, view: &LiveManagerStatus, request: &GetRequest) -> Res
         Kind::Task => view.to_response_object((**resolve::task(world, reference)?).clone()),
         Kind::Secret => view.to_response_object((**resolve::secret(world, reference)?).clone()),
         Kind::Config => {
-            let config = resolve::config_or_kube_object(world, reference)?;
+            let config = resolve::find_config_or_kube_object(world, reference)?;
             view.to_response_object(Arc::unwrap_or_clone(config))
         }
         Kind::Network => view.to_response_object((**resolve::network(world, reference)?).clone()),

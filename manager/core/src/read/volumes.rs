@@ -229,7 +229,7 @@ mod tests {
 
     use super::*;
     use crate::testing::{NODE, Swarm, container, create};
-    use crate::verbs::put;
+    use crate::verbs::put_change;
 
     #[test]
     fn volume_filters_match_the_docker_client() {
@@ -283,7 +283,7 @@ mod tests {
             })
             .to_vec();
         swarm.world.apply(&skep_proto::v1::Transaction {
-            changes: vec![put(service.clone())],
+            changes: vec![put_change(service.clone())],
             ..Default::default()
         });
         swarm.place("t2", &name, 2, NODE, TaskState::Running);

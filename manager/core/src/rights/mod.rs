@@ -142,7 +142,7 @@ impl Rights {
 
     /// Refuses a write that the role or its scope does not allow. If that depends on its outcome,
     /// `simulate` is called for the changes that it would make; `None` if it would fail.
-    pub(crate) fn check_simulated_write(
+    pub(crate) fn authorize_write_with(
         &self,
         world: &World,
         verb: &Verb,

@@ -314,7 +314,7 @@ impl ProposedSpec<'_> {
             if bare.contains('.') {
                 return refused(format!("use the alias {alias}, which contains a dot"));
             }
-            if let Some(user) = self.service_using_name(network, bare) {
+            if let Some(user) = self.conflicting_service(network, bare) {
                 return refused(format!(
                     "use the name {bare}, which belongs to service {user}"
                 ));
@@ -325,7 +325,7 @@ impl ProposedSpec<'_> {
 
     /// Returns a service outside the scope that is called `name`, or that belongs to the network's
     /// stack and has this alias there. Guests may share aliases, as stacks behind one proxy do.
-    fn service_using_name(&self, network: &Network, name: &str) -> Option<&str> {
+    fn conflicting_service(&self, network: &Network, name: &str) -> Option<&str> {
         let owner = network.owner_stack();
         let hosts = self.world.services_owned_by(owner).filter(|service| {
             let on = service.spec.iter().flat_map(network_attachments);

@@ -114,7 +114,7 @@ impl Rights {
             let found = resolve::secret(world, reference)?;
             return self.check_scope("secret", found.name(), found.owner_stack());
         }
-        self.check_config_scope(resolve::config_or_kube_object(world, reference)?.as_ref())
+        self.check_config_scope(resolve::find_config_or_kube_object(world, reference)?.as_ref())
     }
 
     /// Refuses a new object that would be outside the scope, or have a name of another stack.

@@ -42,7 +42,7 @@ impl WriteAction {
                 Kind::Secret => {
                     resolve::secret(world, reference).map(|s| kube::display_name(s.file()))
                 }
-                _ => resolve::config_or_kube_object(world, reference)
+                _ => resolve::find_config_or_kube_object(world, reference)
                     .map(|c| kube::display_name(c.file())),
             };
             name.unwrap_or_else(|_| reference.clone())

@@ -216,7 +216,7 @@ impl World {
             O::Config(new) => self.bump_version(new.clone(), at_ns),
             O::Network(new) => self.bump_version(new.clone(), at_ns),
             O::Volume(new) => self.bump_version(new.clone(), at_ns),
-            O::KubeObject(new) => self.bump_version(label_form::to_config(new), at_ns),
+            O::KubeObject(new) => self.bump_version(label_form::kube_object_to_config(new), at_ns),
         })
     }
 

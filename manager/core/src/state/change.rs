@@ -12,7 +12,7 @@ pub(crate) fn new_meta(id: String) -> Meta {
     }
 }
 
-pub(crate) fn put(object: impl Into<Object>) -> Change {
+pub(crate) fn put_change(object: impl Into<Object>) -> Change {
     Change {
         change: Some(change::Change::Put(Box::new(object.into()))),
     }

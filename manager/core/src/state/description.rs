@@ -85,7 +85,7 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
         }
     }
     if let Some(volumes) = &mut accepted.volumes {
-        check_volumes(&at("volumes"), volumes)?;
+        check_reported_volumes(&at("volumes"), volumes)?;
         volumes.volumes.sort_by(|a, b| a.name.cmp(&b.name));
         volumes.volumes.dedup_by(|a, b| a.name == b.name);
     }
@@ -95,7 +95,7 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
     Ok(accepted)
 }
 
-fn check_volumes(at: &str, reported: &ReportedVolumes) -> Result<()> {
+fn check_reported_volumes(at: &str, reported: &ReportedVolumes) -> Result<()> {
     check::check_max_count(at, "volumes", reported.volumes.len(), volumes::REPORTED_MAX)?;
     for volume in &reported.volumes {
         check_name(at, &volume.name, volumes::NAME_BYTES_MAX)?;

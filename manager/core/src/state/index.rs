@@ -251,11 +251,11 @@ impl Index {
     }
 
     pub fn reindex_secret(&mut self, before: Option<&Arc<Secret>>, after: Option<&Arc<Secret>>) {
-        index_file_name(&mut self.secret_by_name, before, after);
+        reindex_secret_or_config_name(&mut self.secret_by_name, before, after);
     }
 
     pub fn reindex_config(&mut self, before: Option<&Arc<Config>>, after: Option<&Arc<Config>>) {
-        index_file_name(&mut self.config_by_name, before, after);
+        reindex_secret_or_config_name(&mut self.config_by_name, before, after);
     }
 
     pub fn reindex_kube_object(
@@ -430,7 +430,7 @@ fn removed_node_ids(cluster: Option<&Arc<Cluster>>) -> impl Iterator<Item = &str
 
 /// Indexes a secret or config by name. A superseded revision gives up its name, and may be
 /// stored before or after its successor.
-fn index_file_name<T: SecretOrConfig>(
+fn reindex_secret_or_config_name<T: SecretOrConfig>(
     by_name: &mut OrdMap<String, String>,
     before: Option<&Arc<T>>,
     after: Option<&Arc<T>>,

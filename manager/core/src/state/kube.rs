@@ -82,14 +82,18 @@ impl World {
 
 /// Returns the config that stands for an object.
 pub(super) fn kube_object_as_config(object: &Arc<KubeObject>) -> Arc<Config> {
-    Arc::new(label_form::to_config(object))
+    Arc::new(label_form::kube_object_to_config(object))
 }
 
 /// A config is stored in one of two tables, and an update of its labels may move it to the other.
 impl TableRow for Config {
     fn find_by_id<'a>(world: &'a World, id: &str) -> Option<Cow<'a, Self>> {
         let config = world.config(id).map(|config| Cow::Borrowed(&**config));
-        config.or_else(|| Some(Cow::Owned(label_form::to_config(world.kube_object(id)?))))
+        config.or_else(|| {
+            Some(Cow::Owned(label_form::kube_object_to_config(
+                world.kube_object(id)?,
+            )))
+        })
     }
 
     fn replace_in_table(world: &mut World, id: &str, new: Option<Arc<Self>>) -> Option<Arc<Self>> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Change, Kind, Node, RemovedNode, Task, TaskPatch, TaskState, TaskStatus};
 
-use super::change::{patch_task, put, remove as without};
+use super::change::{patch_task, put_change, remove as without};
 use super::{Nanos, SECOND_NS, World, cluster};
 
 /// How long a removed node is refused after its certificate has expired, because clocks differ.
@@ -32,7 +32,7 @@ pub(crate) fn removal_changes(world: &World, node: &Node, now: Nanos, why: &str)
             until_ns: expiry.saturating_add(REFUSED_MARGIN_NS),
             why: why.to_owned(),
         });
-        changes.push(put(next));
+        changes.push(put_change(next));
     }
     changes
 }

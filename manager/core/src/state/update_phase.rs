@@ -32,7 +32,7 @@ pub(crate) fn is_awaiting_promotion(service: &Service) -> bool {
 }
 
 /// Returns the settings of the current update or rollback.
-pub(crate) fn active_config(service: &Service) -> UpdateConfig {
+pub(crate) fn active_update_config(service: &Service) -> UpdateConfig {
     let back = matches!(
         update_state(service),
         Some(State::RollbackStarted | State::RollbackPaused)
@@ -53,7 +53,9 @@ pub(crate) fn is_in_canary_phase(service: &Service) -> bool {
     let promoted = service.update_status.as_ref().is_some_and(|s| s.promoted);
     match update_state(service) {
         Some(State::Canary) => true,
-        Some(State::Updating | State::Paused) => !promoted && active_config(service).canary > 0,
+        Some(State::Updating | State::Paused) => {
+            !promoted && active_update_config(service).canary > 0
+        }
         _ => false,
     }
 }

@@ -148,7 +148,7 @@ pub(crate) fn nodes_equal_ignoring_volumes(before: &Node, after: &Node) -> bool 
 }
 
 /// Iterates over the objects of `table` that `index` lists under `key`.
-fn indexed_objects<'a, T>(
+fn lookup_via_index<'a, T>(
     index: &'a OrdMap<Id, OrdSet<Id>>,
     key: &str,
     table: &'a OrdMap<Id, Arc<T>>,
@@ -197,7 +197,7 @@ impl World {
         &'a self,
         node_id: &str,
     ) -> impl Iterator<Item = &'a Arc<SwarmVolume>> + use<'a> {
-        indexed_objects(&self.index.volumes_by_node, node_id, &self.volumes)
+        lookup_via_index(&self.index.volumes_by_node, node_id, &self.volumes)
     }
 
     /// Iterates over the volumes that a service owns, even if it was removed.
@@ -205,7 +205,7 @@ impl World {
         &'a self,
         service_id: &str,
     ) -> impl Iterator<Item = &'a Arc<SwarmVolume>> + use<'a> {
-        indexed_objects(&self.index.volumes_by_service, service_id, &self.volumes)
+        lookup_via_index(&self.index.volumes_by_service, service_id, &self.volumes)
     }
 
     /// Iterates over the volumes with an unfinished move or a discarded copy.
@@ -219,7 +219,7 @@ impl World {
         &'a self,
         volume: &str,
     ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
-        indexed_objects(&self.index.tasks_by_volume, volume, &self.tasks)
+        lookup_via_index(&self.index.tasks_by_volume, volume, &self.tasks)
     }
 
     /// Iterates over the tasks that mount a volume, have a node and have not ended.
@@ -227,7 +227,7 @@ impl World {
         &'a self,
         volume: &str,
     ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
-        indexed_objects(&self.index.holders_by_volume, volume, &self.tasks)
+        lookup_via_index(&self.index.holders_by_volume, volume, &self.tasks)
     }
 
     /// Iterates over the nodes that report a volume of this name.
@@ -235,7 +235,7 @@ impl World {
         &'a self,
         volume: &str,
     ) -> impl Iterator<Item = &'a Arc<Node>> + use<'a> {
-        indexed_objects(&self.index.nodes_by_volume, volume, &self.nodes)
+        lookup_via_index(&self.index.nodes_by_volume, volume, &self.nodes)
     }
 }
 

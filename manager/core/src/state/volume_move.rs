@@ -8,7 +8,7 @@ use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{Change, Node, SwarmVolume, VolumeMove};
 
-use super::change::put;
+use super::change::put_change;
 use super::volume::{change_copy_states, current_node_id, make_copy_current, set_copy_state};
 use super::{Nanos, SECOND_NS, World};
 
@@ -54,7 +54,7 @@ impl ActiveMove {
             ..volume
         });
         let differs = |new: &SwarmVolume| world.volume(&new.name).is_none_or(|old| **old != *new);
-        volumes.filter(differs).map(put).collect()
+        volumes.filter(differs).map(put_change).collect()
     }
 
     pub fn enter_stage(&mut self, stage: Stage, now: Nanos) {

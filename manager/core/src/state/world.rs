@@ -356,7 +356,7 @@ impl World {
             O::Config(new) => self.upsert_object(new),
             O::Network(new) => self.upsert_object(new),
             O::Volume(new) => self.upsert_object(new),
-            O::KubeObject(new) => self.upsert_object(label_form::to_config(&new)),
+            O::KubeObject(new) => self.upsert_object(label_form::kube_object_to_config(&new)),
         })
     }
 

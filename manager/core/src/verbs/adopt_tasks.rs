@@ -14,7 +14,7 @@ use skep_proto::v1::{
 };
 
 use super::session::sanitize_status;
-use super::{Context, new_meta, patch_task, put};
+use super::{Context, new_meta, patch_task, put_change};
 use crate::planner::task_records::{slot_key, slot_key_on_node};
 use crate::state::World;
 use crate::state::volume::make_copy_current;
@@ -49,7 +49,7 @@ pub(super) fn adopt_tasks(
             after.apply_change(&replaced, context.now);
             changes.push(replaced);
         }
-        let task = put(Task {
+        let task = put_change(Task {
             meta: Some(new_meta(report.task_id.clone())),
             node_id: node_id.to_owned(),
             desired: before.target_state().into(),
@@ -72,7 +72,7 @@ pub(super) fn adopt_tasks(
             if let Some(node) = context.world.node(node_id).filter(|_| elsewhere) {
                 let mut volume = SwarmVolume::clone(found);
                 make_copy_current(&mut volume, node, State::Outdated);
-                let change = put(volume);
+                let change = put_change(volume);
                 after.apply_change(&change, context.now);
                 changes.push(change);
             }

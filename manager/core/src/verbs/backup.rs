@@ -12,7 +12,7 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::cluster::require_cluster;
-use super::{Context, ExecutedWrite, put, put_if_changed};
+use super::{Context, ExecutedWrite, put_change, put_if_changed};
 use crate::explain::volume_backups::REMEDY;
 use crate::planner::volume_backups;
 use crate::resolve;
@@ -33,7 +33,12 @@ pub(super) fn trigger_backup(context: &Context<'_>, verb: &RunBackup) -> Result<
         next.backup
             .get_or_insert_default()
             .mark_requested(context.now);
-        return Ok(context.respond(Kind::Cluster, found.id(), vec![put(next)], Vec::new()));
+        return Ok(context.respond(
+            Kind::Cluster,
+            found.id(),
+            vec![put_change(next)],
+            Vec::new(),
+        ));
     }
     let (service, places) = volume_backups::resolve_backup_request(context.world, &verb.volume)?;
     let mut next = Service::clone(service);
@@ -42,7 +47,12 @@ pub(super) fn trigger_backup(context: &Context<'_>, verb: &RunBackup) -> Result<
             status.mark_requested(context.now);
         }
     }
-    Ok(context.respond(Kind::Service, service.id(), vec![put(next)], Vec::new()))
+    Ok(context.respond(
+        Kind::Service,
+        service.id(),
+        vec![put_change(next)],
+        Vec::new(),
+    ))
 }
 
 /// Records an outcome. That of a volume names its file with the directory, if it is in one.
@@ -62,15 +72,15 @@ pub(super) fn record_outcome(context: &Context<'_>, verb: &RecordBackup) -> Resu
                 let service = services
                     .entry(ServiceId::from(&one.service_id))
                     .or_insert_with(|| Service::clone(found));
-                record_for_volume(context, service, &one, verb.due_at_ns, outcome.clone());
+                record_volume_outcome(context, service, &one, verb.due_at_ns, outcome.clone());
             }
         }
         let is_new = |service: &Service| {
             let found = context.world.service(service.id());
             found.is_some_and(|found| **found != *service)
         };
-        let changes = services.into_values().filter(is_new).map(put);
-        let changes = changes.chain(noted.map(put)).collect();
+        let changes = services.into_values().filter(is_new).map(put_change);
+        let changes = changes.chain(noted.map(put_change)).collect();
         return Ok(context.acknowledge(&volume.service_id, changes, Vec::new()));
     }
     let mut next = Arc::unwrap_or_clone(found.clone());
@@ -120,7 +130,7 @@ fn volume_backup_status<'a>(
 }
 
 /// Records the outcome in the service, unless the slot or its schedule is gone since.
-fn record_for_volume(
+fn record_volume_outcome(
     context: &Context<'_>,
     service: &mut Service,
     volume: &SlotVolume,

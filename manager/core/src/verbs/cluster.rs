@@ -9,7 +9,9 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, LEVEL, Result};
 
-use super::{Context, ExecutedWrite, check_version, join_token, network, put, put_if_changed};
+use super::{
+    Context, ExecutedWrite, check_version, join_token, network, put_change, put_if_changed,
+};
 use crate::planner::volume_backups;
 use crate::state::cluster::trusted_roots_digest;
 use crate::state::{backup, check, cluster, node};
@@ -51,7 +53,11 @@ pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Executed
     cluster::update_unlock_key(&mut founded, false, &asked.unlock_key)?;
     let manager = build_first_manager(context, first, node_spec);
     let ingress = network::initial_ingress(context, &founded, &manager)?;
-    let changes = vec![put(founded), put(manager), put(ingress)];
+    let changes = vec![
+        put_change(founded),
+        put_change(manager),
+        put_change(ingress),
+    ];
     Ok(context.respond(Kind::Cluster, asked.id(), changes, Vec::new()))
 }
 
@@ -105,7 +111,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Exec
     }
     let mut changes = Vec::new();
     if backup::cluster_backup_schedule(&next) != backup::cluster_backup_schedule(found) {
-        changes.extend(volume_backups::reschedule_failed_backups(context.world).map(put));
+        changes.extend(volume_backups::reschedule_failed_backups(context.world).map(put_change));
     }
     changes.extend(put_if_changed(Some(found), next));
     Ok(context.respond(Kind::Cluster, found.id(), changes, Vec::new()))
@@ -134,7 +140,12 @@ pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Resu
     }
     next.root_ca = Some(root.clone());
     next.join_tokens = Some(tokens.clone());
-    Ok(context.respond(Kind::Cluster, found.id(), vec![put(next)], Vec::new()))
+    Ok(context.respond(
+        Kind::Cluster,
+        found.id(),
+        vec![put_change(next)],
+        Vec::new(),
+    ))
 }
 
 /// Raises the state's level. Whether all managers know it is for the caller to check.

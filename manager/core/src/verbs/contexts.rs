@@ -8,7 +8,7 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::cluster::require_cluster;
-use super::{Context, ExecutedWrite, put};
+use super::{Context, ExecutedWrite, put_change};
 use crate::state::{Nanos, SECOND_NS, check};
 
 /// Maximum length of a context's name, in characters.
@@ -86,7 +86,7 @@ pub(super) fn record_context(context: &Context<'_>, verb: &RecordContext) -> Res
         revoked_at_ns: 0,
         ..grant.clone()
     });
-    Ok(context.acknowledge(&grant.name, vec![put(next)], Vec::new()))
+    Ok(context.acknowledge(&grant.name, vec![put_change(next)], Vec::new()))
 }
 
 /// Refuses all certificates of the name: the recorded ones, and those from before they were
@@ -135,7 +135,7 @@ pub(super) fn revoke(context: &Context<'_>, verb: &RevokeContext) -> Result<Exec
         node_id: name.clone(),
         until_ns: context.now.saturating_add(VALID_FOR_NS_MAX),
     });
-    Ok(context.acknowledge(name, vec![put(next)], warnings))
+    Ok(context.acknowledge(name, vec![put_change(next)], warnings))
 }
 
 /// Returns the cluster object without contexts that have expired.

@@ -17,7 +17,9 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::update_service::replace_spec;
-use super::{Context, ExecutedWrite, check_version, new_meta, put, references, remove as removal};
+use super::{
+    Context, ExecutedWrite, check_version, new_meta, put_change, references, remove as removal,
+};
 use crate::resolve;
 use crate::state::check;
 use crate::state::file::{self, File};
@@ -39,7 +41,12 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateFile) -> Result<Execute
             )));
     }
     let id = new_id(context, kind, &spec.name)?;
-    let changes = vec![put(build_secret_or_config(kind, &id, spec.clone(), 1))];
+    let changes = vec![put_change(build_secret_or_config(
+        kind,
+        &id,
+        spec.clone(),
+        1,
+    ))];
     Ok(context.respond(kind, &id, changes, Vec::new()))
 }
 
@@ -73,12 +80,12 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Execute
         check_same_stack(kind, old, &spec).map_err(|e| e.on(about.as_str()))?;
         file::validate(kind, &spec).map_err(|e| e.on(about.as_str()))?;
         let id = new_id(context, kind, &spec.name)?;
-        let new = put(build_secret_or_config(kind, &id, spec, revision + 1));
+        let new = put_change(build_secret_or_config(kind, &id, spec, revision + 1));
         return Ok(update_services(context, verb, &found, &id, vec![new]));
     }
     let mut changes = Vec::new();
     if spec != *old {
-        changes.push(put(build_secret_or_config(
+        changes.push(put_change(build_secret_or_config(
             kind,
             found.id(),
             spec,
@@ -152,7 +159,7 @@ fn update_services(
     let unused = references::remove_unused_revisions(context, pairs, renewed);
     let mut names: Vec<String> = moved.iter().map(|(b, _)| b.name().to_owned()).collect();
     names.sort();
-    changes.extend(moved.into_iter().map(|(_, after)| put(after)));
+    changes.extend(moved.into_iter().map(|(_, after)| put_change(after)));
     changes.extend(unused);
     let execution = context.respond(kind, new, changes, Vec::new());
     execution.with_related_objects(names)
@@ -282,7 +289,7 @@ fn resolve_file(context: &Context<'_>, kind: Kind, reference: &str) -> Result<Fi
     Ok(if kind == Kind::Secret {
         resolve::secret(context.world, reference)?.clone() as File
     } else {
-        resolve::config_or_kube_object(context.world, reference)? as File
+        resolve::find_config_or_kube_object(context.world, reference)? as File
     })
 }
 

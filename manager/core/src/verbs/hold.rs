@@ -4,7 +4,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{HoldSlot, Kind, Service, SlotHold, SwarmVolume, volume_copy::State};
 use skep_proto::{Error, Result};
 
-use super::{Context, ExecutedWrite, home, put, put_if_changed};
+use super::{Context, ExecutedWrite, home, put_change, put_if_changed};
 use crate::planner::fit::probe::node_rejection_reason;
 use crate::planner::home::with_slot_home_node;
 use crate::planner::task_records::slot_key_on_node;
@@ -59,7 +59,7 @@ pub(super) fn update_slot_lock(context: &Context<'_>, verb: &HoldSlot) -> Result
             for found in home::slot_volumes(context.world, found, verb.slot) {
                 let mut volume = SwarmVolume::clone(found);
                 make_copy_current(&mut volume, node, State::Outdated);
-                patches.push(put(volume));
+                patches.push(put_change(volume));
             }
             // Their containers would keep the old copy of the volumes in use.
             let records = context.world.tasks_in_slot(&slot.key);

@@ -44,7 +44,7 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Change, Kind, Object, Transaction, WriteRequest, WriteResponse};
 use skep_proto::{Error, Result};
 
-pub(crate) use crate::state::change::{new_meta, patch_node, patch_task, put, remove};
+pub(crate) use crate::state::change::{new_meta, patch_node, patch_task, put_change, remove};
 pub use restore::{restored_world, was_manager};
 
 pub use crate::compat::verbs::*;
@@ -73,7 +73,7 @@ fn put_if_changed<T: PartialEq + Into<Object>>(stored: Option<&Arc<T>>, new: T) 
     if stored.is_some_and(|stored| **stored == new) {
         return Vec::new();
     }
-    vec![put(new)]
+    vec![put_change(new)]
 }
 
 /// Turns a write into changes of `world`, which become its next version. `now` is the
@@ -113,7 +113,7 @@ pub fn execute(
 impl rights::Rights {
     /// Refuses a write that the role or its scope does not allow, trying it out where necessary.
     pub fn check_write(&self, world: &World, verb: &Verb) -> Result<()> {
-        self.check_simulated_write(world, verb, || {
+        self.authorize_write_with(world, verb, || {
             let request = WriteRequest {
                 verb: Some(verb.clone()),
                 ..WriteRequest::default()
@@ -165,7 +165,7 @@ fn with_version_bump(context: &Context<'_>, kind: Kind, execution: ExecutedWrite
         meta.version = context.next_version();
     }
     let mut changes = execution.changes;
-    changes.push(put(object));
+    changes.push(put_change(object));
     let renewed = context.respond(kind, id, changes, execution.response.warnings);
     renewed.with_related_objects(execution.response.related)
 }

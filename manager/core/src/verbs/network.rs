@@ -9,7 +9,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::{Context, ExecutedWrite, new_meta, put, remove as removal};
+use super::{Context, ExecutedWrite, new_meta, put_change, remove as removal};
 use crate::read::filter::FilterTerms;
 use crate::resolve;
 use crate::state::network::attached::first_container_on_network;
@@ -44,7 +44,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateNetwork) -> Result<Exec
     }
     let new = build_network(context, context.world, spec).map_err(|e| e.on(about))?;
     let id = new.id().to_owned();
-    Ok(context.respond(Kind::Network, &id, vec![put(new)], warnings))
+    Ok(context.respond(Kind::Network, &id, vec![put_change(new)], warnings))
 }
 
 /// Returns the ingress network of a new swarm.
@@ -54,7 +54,7 @@ pub(super) fn initial_ingress(
     manager: &Node,
 ) -> Result<Network> {
     let mut world = World::default();
-    for object in [put(cluster.clone()), put(manager.clone())] {
+    for object in [put_change(cluster.clone()), put_change(manager.clone())] {
         world.apply_change(&object, context.now);
     }
     build_network(context, &world, &network::default_ingress_spec())
@@ -121,7 +121,7 @@ fn live_task_on_network<'a>(world: &'a World, network: &Network) -> Option<&'a A
 fn removal_change(world: &World, network: &Network) -> Change {
     let mut rooms = network.subnets.iter().filter_map(AddressRange::for_subnet);
     if rooms.any(|room| world.addresses().any_allocated(&room)) {
-        return put(Network {
+        return put_change(Network {
             removed: true,
             ..network.clone()
         });

@@ -111,7 +111,7 @@ pub(super) fn set_manager_status(
             None => Ok(context.acknowledge(id, Vec::new(), Vec::new())),
         };
     };
-    let manager = verb.manager.clone().map(stored_manager_status);
+    let manager = verb.manager.clone().map(without_live_fields);
     if node.manager == manager {
         return Ok(context.respond(Kind::Node, id, Vec::new(), Vec::new()));
     }
@@ -125,7 +125,7 @@ pub(super) fn set_manager_status(
 }
 
 /// Returns the part of a manager's status that is stored; the rest is added in responses.
-fn stored_manager_status(manager: ManagerStatus) -> ManagerStatus {
+fn without_live_fields(manager: ManagerStatus) -> ManagerStatus {
     ManagerStatus {
         raft_id: manager.raft_id,
         addr: manager.addr,

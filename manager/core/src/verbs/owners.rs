@@ -13,7 +13,7 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::cluster::require_cluster;
-use super::{Context, ExecutedWrite, put, put_if_changed};
+use super::{Context, ExecutedWrite, put_change, put_if_changed};
 use crate::resolve;
 use crate::state::service::PRIORITY_MAX;
 use crate::state::{World, check};
@@ -96,7 +96,7 @@ pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Resu
         }
         Kind::Config => {
             let mut config =
-                Arc::unwrap_or_clone(resolve::config_or_kube_object(world, &verb.reference)?);
+                Arc::unwrap_or_clone(resolve::find_config_or_kube_object(world, &verb.reference)?);
             if world.kube_object(config.id()).is_some() {
                 let message =
                     "a Kubernetes object cannot be transferred: it belongs to its namespace";
@@ -120,7 +120,7 @@ pub(super) fn transfer_ownership(context: &Context<'_>, verb: &SetOwner) -> Resu
         }
     };
     let id = object.id().to_owned();
-    Ok(context.respond(verb.kind(), &id, vec![put(object)], Vec::new()))
+    Ok(context.respond(verb.kind(), &id, vec![put_change(object)], Vec::new()))
 }
 
 /// Replaces the grant of a stack. Services that exceed it keep running.

@@ -6,7 +6,7 @@ use skep_proto::v1::{
     Cluster, Head, Node, NodeState, NodeStatus, Record, Role, Transaction, record,
 };
 
-use super::put;
+use super::put_change;
 use crate::state::{Nanos, SECOND_NS, World};
 
 /// Assumed maximum of state versions per second, so that a restored swarm repeats none.
@@ -26,14 +26,14 @@ pub fn restored_world(mut world: World, node: Node, now: Nanos) -> World {
         record: Some(record::Record::Head(Head { version })),
     });
     let cluster = world.cluster().map(|cluster| {
-        put(Cluster {
+        put_change(Cluster {
             restored_at_ns: now,
             ..Cluster::clone(cluster)
         })
     });
     let others = world.nodes().filter_map(|old| node_after_restore(old, now));
-    let changes = cluster.into_iter().chain(others.map(put));
-    let changes = changes.chain([put(node)]).collect();
+    let changes = cluster.into_iter().chain(others.map(put_change));
+    let changes = changes.chain([put_change(node)]).collect();
     world.apply(&Transaction {
         at_ns: now,
         changes,

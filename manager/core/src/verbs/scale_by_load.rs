@@ -8,7 +8,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::{Context, ExecutedWrite, put};
+use super::{Context, ExecutedWrite, put_change};
 use crate::explain::service::no_ready_task_reason;
 use crate::resolve;
 use crate::state::service::{REPLICAS_MAX, addresses, sleep};
@@ -32,11 +32,13 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleByLoad) -> Result<Execute
     let mut service = Service::clone(found);
     let (from, cause, now) = (verb.from, &verb.cause, context.now);
     match verb.step() {
-        Step::None => sleep::rescale(&mut service, from, verb.replicas, cause, now),
+        Step::None => {
+            sleep::set_replicas_without_update(&mut service, from, verb.replicas, cause, now)
+        }
         Step::Close => service.sleep.get_or_insert_default().closing = true,
         Step::Reopen => service.sleep.get_or_insert_default().closing = false,
         Step::Sleep => {
-            sleep::rescale(&mut service, from, 0, cause, now);
+            sleep::set_replicas_without_update(&mut service, from, 0, cause, now);
             service.sleep = Some(Sleep {
                 closing: false,
                 at_ns: now,
@@ -47,7 +49,7 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleByLoad) -> Result<Execute
     for spec in service.spec.iter().chain(&service.previous_spec) {
         addresses::validate(spec).map_err(|e| e.on(format!("service {}", found.name())))?;
     }
-    Ok(context.acknowledge(found.id(), vec![put(service)], Vec::new()))
+    Ok(context.acknowledge(found.id(), vec![put_change(service)], Vec::new()))
 }
 
 /// Wakes a sleeping service whose tasks `updated` changes. Its first task is then monitored like that
@@ -65,7 +67,7 @@ pub(super) fn wake_for_update(
         return updated;
     }
     let cause = "a task must run to verify the update";
-    sleep::rescale(&mut updated, 0, replicas, cause, context.now);
+    sleep::set_replicas_without_update(&mut updated, 0, replicas, cause, context.now);
     updated.update_status.get_or_insert_with(|| UpdateStatus {
         state: State::Updating.into(),
         started_at_ns: context.now,
@@ -88,6 +90,6 @@ fn record_wake_latency(
     let first = service.scaled.as_mut();
     let first = first.filter(|last| last.from == 0 && last.waited_ns == 0);
     let changes = first.map(|last| last.waited_ns = waited_ns);
-    let changes = changes.map(|()| put(service)).into_iter().collect();
+    let changes = changes.map(|()| put_change(service)).into_iter().collect();
     context.acknowledge(found.id(), changes, Vec::new())
 }

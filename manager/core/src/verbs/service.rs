@@ -6,7 +6,7 @@ use skep_proto::v1::{CreateService, Kind, RemoveService, Service, ServiceSpec};
 use skep_proto::{Code, Error, Result};
 
 use super::{
-    Context, ExecutedWrite, mounts, new_meta, put, references, remove as removal, template,
+    Context, ExecutedWrite, mounts, new_meta, put_change, references, remove as removal, template,
 };
 use crate::explain::volume_backups::{backup_limit_warning, missing_destination_warning};
 use crate::planner::fit::constraint::{Constraint, KEYS};
@@ -55,7 +55,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
     new.wording = service::original_spec(written, &spec);
     new.spec = Some(spec);
     service::job::start(&mut new, context.now);
-    Ok(context.respond(Kind::Service, &id, vec![put(new)], warnings))
+    Ok(context.respond(Kind::Service, &id, vec![put_change(new)], warnings))
 }
 
 /// Removes a service. Its name can be reused at once; the planner ends its tasks.

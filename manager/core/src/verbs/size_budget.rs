@@ -10,7 +10,7 @@ use skep_proto::v1::{Change, Kind, Object, Service, Template};
 use skep_proto::{Code, Error, Result};
 
 use super::limits::{CHANGE_BYTES_MAX, count_slots_with_volumes, stored_service};
-use super::{Context, ExecutedWrite, put, references};
+use super::{Context, ExecutedWrite, put_change, references};
 use crate::state::update_phase::may_roll_back;
 use crate::state::{SERVICE_BYTES_MAX, World};
 
@@ -47,7 +47,7 @@ pub(super) fn shrink_to_fit(context: &Context<'_>, execution: ExecutedWrite) -> 
                 service.name()
             ));
         }
-        *change = put(smaller);
+        *change = put_change(smaller);
     }
     // What the services let go of may have had the last reference to a revision of a secret or config.
     let after = changes.iter().filter_map(stored_service);

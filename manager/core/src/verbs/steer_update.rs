@@ -6,7 +6,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::{Context, ExecutedWrite, put, update_service};
+use super::{Context, ExecutedWrite, put_change, update_service};
 use crate::planner::follow_image;
 use crate::resolve;
 use crate::state::Nanos;
@@ -29,7 +29,12 @@ pub(super) fn control_update(context: &Context<'_>, verb: &SteerUpdate) -> Resul
         }
         (Action::Abort, Some(State::Updating | State::Paused | State::Canary)) => {
             let service = update_service::roll_back(context, found, follow_image::ABORTED)?;
-            return Ok(context.respond(Kind::Service, found.id(), vec![put(service)], Vec::new()));
+            return Ok(context.respond(
+                Kind::Service,
+                found.id(),
+                vec![put_change(service)],
+                Vec::new(),
+            ));
         }
         // Idempotent: the update is in that state already.
         (Action::Pause, Some(State::Paused | State::RollbackPaused))
@@ -42,7 +47,12 @@ pub(super) fn control_update(context: &Context<'_>, verb: &SteerUpdate) -> Resul
     };
     let mut service = Service::clone(found);
     service.update_status = Some(status);
-    Ok(context.respond(Kind::Service, found.id(), vec![put(service)], Vec::new()))
+    Ok(context.respond(
+        Kind::Service,
+        found.id(),
+        vec![put_change(service)],
+        Vec::new(),
+    ))
 }
 
 fn has_canaries(service: &Service) -> bool {

@@ -12,7 +12,7 @@ use skep_proto::{Code, Error, Result};
 
 use super::service::validate_spec;
 use super::{
-    Context, ExecutedWrite, check_version, home, mounts, put, references, scale_by_load,
+    Context, ExecutedWrite, check_version, home, mounts, put_change, references, scale_by_load,
     steer_update, template,
 };
 use crate::explain::volume_backups::{backup_limit_warning, missing_destination_warning};
@@ -103,7 +103,7 @@ pub(super) fn update(
     service.wording = original_spec(spec, &meant);
     let abandoned = home::unbind_slots(context, &mut service, &verb.reset_homes)?;
     let mut changes = build_response(context, found, service).changes;
-    changes.extend(abandoned.into_iter().map(put));
+    changes.extend(abandoned.into_iter().map(put_change));
     Ok(context.respond(Kind::Service, found.id(), changes, warnings))
 }
 
@@ -170,7 +170,12 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
     set_mode(&mut service.wording, mode);
     service.spec = Some(spec);
     job::handle_update(&mut service, before.as_ref(), context.now);
-    Ok(context.respond(Kind::Service, found.id(), vec![put(service)], warnings))
+    Ok(context.respond(
+        Kind::Service,
+        found.id(),
+        vec![put_change(service)],
+        warnings,
+    ))
 }
 
 fn set_mode(spec: &mut Option<Box<ServiceSpec>>, mode: Option<Mode>) {
@@ -262,7 +267,7 @@ pub(super) fn build_response(
         Vec::new()
     } else {
         let unused = references::remove_unused_revisions(context, [(found, Some(&service))], None);
-        let mut changes = vec![put(service)];
+        let mut changes = vec![put_change(service)];
         changes.extend(unused);
         changes
     };

@@ -13,7 +13,7 @@ use skep_proto::v1::{
 use skep_proto::volumes::NAME_BYTES_MAX;
 use skep_proto::{Error, Result};
 
-use super::{Context, ExecutedWrite, put, put_if_changed};
+use super::{Context, ExecutedWrite, put_change, put_if_changed};
 use crate::planner::volumes::target::{MoveBlocker, VolumeGroup};
 use crate::resolve::{self, node_name};
 use crate::state::volume::{
@@ -419,7 +419,7 @@ fn start_move(
         return Err(Error::precondition(message).hint(hint));
     }
     let mut world = context.world.clone();
-    world.apply_change(&put(volume), context.now);
+    world.apply_change(&put_change(volume), context.now);
     let group = VolumeGroup::for_volume(&world, resolve::volume(&world, name)?);
     if let Some(other) = group.volumes.values().find(|v| v.active_move().is_some()) {
         return Err(being_moved_error(&other.name));

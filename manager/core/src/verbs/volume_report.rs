@@ -9,7 +9,7 @@ use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{Change, NodePatch, ReportVolume, SwarmVolume, Task};
 use skep_proto::{Error, Result};
 
-use super::{Context, ExecutedWrite, patch_node, put};
+use super::{Context, ExecutedWrite, patch_node, put_change};
 use crate::planner::volumes::target::{MoveBlocker, VolumeGroup};
 use crate::resolve::{self, node_name};
 use crate::state::volume::current_node_id;
@@ -48,7 +48,7 @@ fn record_deletion(context: &Context<'_>, verb: &ReportVolume) -> Vec<Change> {
             volume.backup = None;
         }
         volume.copies.retain(|copy| copy.node_id != verb.node_id);
-        changes.push(put(volume));
+        changes.push(put_change(volume));
     }
     changes
 }

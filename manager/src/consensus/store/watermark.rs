@@ -75,7 +75,7 @@ impl Store {
     }
 
     /// Flushes the writes that make up for the lost ones, and then forgets the loss. Blocks.
-    pub(in crate::consensus) fn confirm_caught_up(&self) -> io::Result<()> {
+    pub(in crate::consensus) fn flush_and_clear_lost_writes(&self) -> io::Result<()> {
         self.flush()?;
         self.location().clear_lost_writes()
     }

@@ -103,7 +103,7 @@ impl ControlService {
         if reference.is_empty() {
             let voters = self.parts.members.voters().into_keys().collect();
             managers::add_health_to_explanation(&mut explanation, world, &voters, unhealthy);
-            explanation::set_problem_count_headline(&mut explanation);
+            explanation::summarize_swarm_problems(&mut explanation);
         }
         let view = self.cluster_status_view();
         for node in &mut explanation.nodes {

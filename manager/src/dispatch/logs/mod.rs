@@ -62,7 +62,7 @@ impl LogTarget {
         let placed = |task: &&Arc<Task>| world.node(&task.node_id).is_some();
         match self {
             Self::Labels(_) => {
-                let services = self.services(world);
+                let services = self.matching_services(world);
                 let tasks = services.flat_map(|s| world.tasks_of_service(s.id()));
                 tasks.filter(placed).cloned().collect()
             }
@@ -74,7 +74,7 @@ impl LogTarget {
     /// Whether further tasks or log lines may come.
     fn may_produce_more_logs(&self, world: &World) -> bool {
         match self {
-            Self::Labels(_) => self.services(world).next().is_some(),
+            Self::Labels(_) => self.matching_services(world).next().is_some(),
             Self::Service(id) => world.service(id).is_some(),
             Self::Task(id) => world.task(id).is_some_and(|task| !task.is_terminal()),
         }
@@ -89,7 +89,7 @@ impl LogTarget {
     }
 
     /// Returns the services with the requested labels.
-    fn services<'a>(&'a self, world: &'a World) -> impl Iterator<Item = &'a Arc<Service>> {
+    fn matching_services<'a>(&'a self, world: &'a World) -> impl Iterator<Item = &'a Arc<Service>> {
         let has = move |service: &Arc<Service>| {
             let (Self::Labels(labels), Some(spec)) = (self, &service.spec) else {
                 return false;

@@ -18,7 +18,7 @@ use super::broker::{WAITING_MAX, subscribe};
 use crate::control::LogProvider;
 use crate::dispatch::leader_forwarding::{LeaderLocation, retry_until_leader_responds};
 use crate::dispatch::{Dispatcher, MESSAGE_BYTES_MAX};
-use crate::seam::forwarded_request;
+use crate::seam::new_forwarded_request;
 
 /// How far a request to a new leader reaches back before the newest relayed line. Older lines were
 /// all relayed before the change.
@@ -76,7 +76,7 @@ impl Dispatcher {
         };
         let responses = ControlClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .logs(forwarded_request(request.clone()))
+            .logs(new_forwarded_request(request.clone()))
             .await?
             .into_inner();
         Ok(responses.map_err(Error::from).boxed())

@@ -26,7 +26,7 @@ use skep_proto::{Error, Result};
 
 use super::swarm::DockerSwarmClient;
 use crate::cli::service::registry::add_credentials;
-use crate::cli::stack::apply::upsert_service_request;
+use crate::cli::stack::apply::build_service_upsert;
 use crate::cli::values::{join_pairs, parse_duration};
 use crate::cli::{CommandError, CommandResult, Exit, Session};
 use crate::ui::Ui;
@@ -352,7 +352,7 @@ impl Takeover<'_> {
     ) -> Result<()> {
         let mut spec = service.spec.clone().unwrap_or_default();
         edit(&mut spec);
-        let verb = upsert_service_request(spec, Some(service));
+        let verb = build_service_upsert(spec, Some(service));
         self.client.write(verb).await.map(drop)
     }
 }

@@ -52,12 +52,12 @@ impl SecretConfigUpdateFlags {
 
     /// Applies the additions and removals to the container's secrets and configs.
     pub fn apply(&self, container: &mut ContainerSpec) {
-        update_references(&mut container.secrets, &self.secret_add, &self.secret_rm);
-        update_references(&mut container.configs, &self.config_add, &self.config_rm);
+        update_file_references(&mut container.secrets, &self.secret_add, &self.secret_rm);
+        update_file_references(&mut container.configs, &self.config_add, &self.config_rm);
     }
 }
 
-fn update_references(files: &mut Vec<FileReference>, add: &[FileReference], rm: &[String]) {
+fn update_file_references(files: &mut Vec<FileReference>, add: &[FileReference], rm: &[String]) {
     files.retain(|file| {
         !rm.iter()
             .any(|name| name.eq_ignore_ascii_case(&file.name) || *name == file.id)
@@ -77,7 +77,7 @@ mod tests {
             ..FileReference::default()
         };
         let mut files = vec![file("a", "a"), file("b", "x"), file("b", "y")];
-        update_references(&mut files, &[file("c", "a"), file("d", "d")], &["B".into()]);
+        update_file_references(&mut files, &[file("c", "a"), file("d", "d")], &["B".into()]);
         assert_eq!(files, [file("c", "a"), file("d", "d")]);
     }
 }

@@ -19,7 +19,7 @@ use crate::backup::DecryptedContent;
 use crate::cli::CommandResult;
 use crate::cli::converge::{WaitFlags, wait_for_convergence};
 use crate::cli::service::plan::{self, DryRunFlags, DryRunOutcome};
-use crate::cli::stack::apply::upsert_service_request;
+use crate::cli::stack::apply::build_service_upsert;
 use crate::cli::stored_file::StoredSecretOrConfig;
 use crate::cli::swarm::backup::inspect::display_name;
 use crate::ui::Ui;
@@ -99,10 +99,10 @@ pub async fn run(
                 fetch_current_service(client, service).await?,
             );
             let foreseen =
-                upsert_service_request(remove_object_references(&spec, &new), now.as_ref());
+                build_service_upsert(remove_object_references(&spec, &new), now.as_ref());
             let plan = plan::request_plan(client, foreseen).await?;
             outcome = outcome.max(plan::print_plan(ui, &DryRunFlags::default(), &plan)?);
-            verbs.push(upsert_service_request(spec, now.as_ref()));
+            verbs.push(build_service_upsert(spec, now.as_ref()));
             continue;
         }
         let step = plan_restore_step(client, object).await?;

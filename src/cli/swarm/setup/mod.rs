@@ -69,7 +69,7 @@ fn parse_network(text: &str) -> Result<String, String> {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     for path in &args.package {
-        software::check_package(path)?;
+        software::check_debian_package(path)?;
     }
     let contexts = Contexts::for_user()?;
     if let Some(name) = &args.name {

@@ -22,7 +22,7 @@ pub(super) enum InstallSource<'a> {
 }
 
 /// Checks that a file is a Debian package.
-pub(super) fn check_package(path: &Path) -> Result<()> {
+pub(super) fn check_debian_package(path: &Path) -> Result<()> {
     let invalid = |why: &str| Error::invalid("--package", format!("{}: {why}", path.display()));
     let mut start = Vec::new();
     std::fs::File::open(path)

@@ -56,7 +56,7 @@ pub(super) async fn set_up_swarm(
     if goal.cluster_id.is_none() {
         setup.create_swarm().await?;
     }
-    let (manager, roster) = setup.find_manager().await?;
+    let (manager, roster) = setup.find_responding_manager().await?;
     setup.join_hosts(manager, &roster).await;
     let roster = setup.wait_for_ready_nodes(manager).await?;
     let managers = setup.filter_hosts(|info| info.swarm.is_manager).into_iter();
@@ -219,7 +219,7 @@ impl Setup<'_, '_> {
     }
 
     /// Returns the first manager that can list the nodes.
-    async fn find_manager(&self) -> Result<(usize, SwarmMembers)> {
+    async fn find_responding_manager(&self) -> Result<(usize, SwarmMembers)> {
         for host in self.filter_hosts(|info| info.swarm.is_manager) {
             if let Some(roster) = self
                 .fleet

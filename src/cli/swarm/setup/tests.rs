@@ -8,7 +8,7 @@ use skep_proto::v1::Role;
 use super::facts::{HostFacts, Info, Membership, State, SwarmMembers};
 use super::parse_network;
 use super::plan::{self, SavedContext};
-use super::software::{InstallSource, check_package, choose_install_source};
+use super::software::{InstallSource, check_debian_package, choose_install_source};
 
 /// Returns the info of a manager of this swarm, or of a host without one if it is empty.
 fn info(cluster_id: &str) -> Info {
@@ -178,5 +178,5 @@ fn bad_arguments_are_refused() {
         assert!(parse_network(text).is_err(), "{text}");
     }
     let file = tempfile::NamedTempFile::new().unwrap();
-    assert_refused(check_package(file.path()), "not a Debian package");
+    assert_refused(check_debian_package(file.path()), "not a Debian package");
 }

@@ -173,12 +173,12 @@ impl<'a> TakeoverPlan<'a> {
             }
             specs.push(spec);
         }
-        setup.add_networks(old, new, plan.networks, &specs, &replaced)?;
+        setup.add_network_steps(old, new, plan.networks, &specs, &replaced)?;
         for config in plan.configs {
             let text = format!("config {}: create", config.name);
             setup.add_step(text, create_secret_or_config(Kind::Config, config));
         }
-        setup.add_volumes(old, new, &moving, &specs);
+        setup.add_volume_steps(old, new, &moving, &specs);
         for spec in specs {
             let text = format!("service {}: create", spec.name);
             let create = CreateService { spec: Some(spec) };
@@ -432,7 +432,7 @@ impl<'a> TakeoverPlan<'a> {
     }
 
     /// Creates the missing networks, and replaces unused ones that overlap the Docker Swarm's.
-    fn add_networks(
+    fn add_network_steps(
         &mut self,
         old: &SourceSwarm,
         new: &TargetSwarm,
@@ -499,7 +499,7 @@ impl<'a> TakeoverPlan<'a> {
         Ok(())
     }
 
-    fn add_volumes(
+    fn add_volume_steps(
         &mut self,
         old: &SourceSwarm,
         new: &TargetSwarm,

@@ -64,7 +64,7 @@ fn mount_point(container: &str, path: &str) -> MountPoint {
     (container.to_owned(), claim::normalize_sub_path(path))
 }
 
-fn is_volume(mount: &Mount) -> bool {
+fn is_volume_mount(mount: &Mount) -> bool {
     mount.r#type() == MountType::Volume && !mount.source.is_empty()
 }
 
@@ -82,7 +82,7 @@ pub(super) fn claim_mounts_by_path<'a>(
     let companions = companions.map(|own| (own.name.as_str(), &own.container));
     for (name, container) in [("", &task.container)].into_iter().chain(companions) {
         let mounts = container.iter().flat_map(|container| &container.mounts);
-        for mount in mounts.filter(|mount| is_volume(mount)) {
+        for mount in mounts.filter(|mount| is_volume_mount(mount)) {
             if let Some((place, wanted)) = wanted.remove_entry(&mount_point(name, &mount.target)) {
                 all.insert(place, (wanted, mount));
             }
@@ -105,7 +105,7 @@ fn claim_mounts_mut<'a>(
     let companions = companions.map(|own| (own.name.as_str(), &mut own.container));
     for (name, container) in [("", &mut task.container)].into_iter().chain(companions) {
         let mounts = container.iter_mut().flat_map(|own| &mut own.mounts);
-        for mount in mounts.filter(|mount| is_volume(mount)) {
+        for mount in mounts.filter(|mount| is_volume_mount(mount)) {
             if let Some((place, wanted)) = wanted.remove_entry(&mount_point(name, &mount.target)) {
                 all.push((place, wanted, mount));
             }

@@ -49,7 +49,7 @@ pub(super) fn list_claims(state: &SwarmObjects, wanted: ObjectFilter<'_>) -> Vec
             own.extend(names.map(|name| claim_from_template(&claims, template, &name)));
         }
         for claim in &mut own {
-            fill_status(claim, &claims, state);
+            fill_claim_status(claim, &claims, state);
         }
         all.append(&mut own);
     }
@@ -72,7 +72,7 @@ fn claim_from_template(
     let meta = volume.map_or(template.meta, |volume| volume.meta());
     let mut claim = template.object.clone();
     json_merge_patch(&mut claim, &json!({"apiVersion": "v1", "kind": CLAIM}));
-    let code = names::suffix_from_id(&format!("{}/{name}", claims.space), 13);
+    let code = names::name_suffix_from_id(&format!("{}/{name}", claims.space), 13);
     let metadata = [
         ("name", json!(name)),
         ("uid", json!(format!("claim-{code}"))),
@@ -85,7 +85,7 @@ fn claim_from_template(
 
 /// Adds the volume, its node and the status. A claim that no pod has mounted yet is bound as well,
 /// because `helm --wait` waits for that.
-fn fill_status(claim: &mut Value, claims: &NamespaceClaims<'_>, state: &SwarmObjects) {
+fn fill_claim_status(claim: &mut Value, claims: &NamespaceClaims<'_>, state: &SwarmObjects) {
     let name = str_at(claim, "/metadata/name");
     let names = claims.volumes_for_claim(name);
     let volumes = claims.volumes;

@@ -86,7 +86,7 @@ fn event_object(
 ) -> Value {
     let get = |pointer| str_at(about, pointer);
     let at = format_time(at_ns);
-    let code = names::suffix_from_id(&format!("{}{reason}", get("/uid")), 12);
+    let code = names::name_suffix_from_id(&format!("{}{reason}", get("/uid")), 12);
     json!({
         "apiVersion": "v1",
         "kind": "Event",

@@ -85,7 +85,7 @@ pub(in crate::api) fn find_by_name<'s>(
 
 /// Returns the name of a task's pod.
 pub(super) fn task_pod_name(workload: &Workload<'_>, task: &Task) -> String {
-    let code = names::suffix_from_id(task.id(), CODE_LEN);
+    let code = names::name_suffix_from_id(task.id(), CODE_LEN);
     let owner = workload.name;
     match workload.kind {
         "Pod" => owner.to_owned(),
@@ -260,7 +260,7 @@ fn template_for_task(workload: &Workload<'_>, task: &Task) -> Value {
     if task.template_version != workload.service.template_version {
         let of_task = workload.service.template(task.template_version);
         if let Some(spec) = of_task.and_then(|template| template.task.as_ref()) {
-            template::sync_images(&mut template, spec);
+            template::copy_images_from_task(&mut template, spec);
         }
     }
     template

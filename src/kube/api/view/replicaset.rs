@@ -18,7 +18,7 @@ const HASH: &str = "pod-template-hash";
 
 /// Returns the hash that names a template.
 pub(super) fn template_hash(service: &Service, template: u64) -> String {
-    names::suffix_from_id(&format!("{}/{template}", service.id()), 9)
+    names::name_suffix_from_id(&format!("{}/{template}", service.id()), 9)
 }
 
 /// Adds the hash to the labels of a template, an object or a selector.
@@ -34,7 +34,7 @@ pub(super) fn list_replica_sets(workload: &Workload<'_>, state: &SwarmObjects) -
     if workload.kind != "Deployment" {
         return Vec::new();
     }
-    history::all_revisions(workload, template::sync_images)
+    history::all_revisions(workload, template::copy_images_from_task)
         .iter()
         .map(|revision| to_replica_set(workload, state, revision))
         .collect()

@@ -18,7 +18,7 @@ pub(super) fn list_controller_revisions(
     if !["StatefulSet", "DaemonSet"].contains(&workload.kind) {
         return Vec::new();
     }
-    history::all_revisions(workload, template::sync_images)
+    history::all_revisions(workload, template::copy_images_from_task)
         .iter()
         .map(|revision| to_controller_revision(workload, state, revision))
         .collect()

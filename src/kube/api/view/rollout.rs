@@ -85,7 +85,7 @@ fn blocking_reason(workload: &Workload<'_>, state: &SwarmObjects) -> Option<Stri
 
 /// Adds a space to the manifest that `kubectl apply` keeps in an annotation, so that applying the same
 /// manifest again is a write. After a rollback, only a write ends the report of the failure.
-pub(super) fn invalidate_last_applied(object: &mut Value) {
+pub(super) fn force_next_apply(object: &mut Value) {
     let pointer = "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration";
     if let Some(Value::String(applied)) = object.pointer_mut(pointer) {
         applied.push(' ');

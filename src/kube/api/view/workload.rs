@@ -41,7 +41,7 @@ impl Workload<'_> {
             }
         }
         if history::rolled_back_update_status(self).is_some() {
-            rollout::invalidate_last_applied(&mut object);
+            rollout::force_next_apply(&mut object);
         }
         fill_defaults(&mut object, self.kind, self.name);
         set_field(&mut object, "status", status::workload_status(self, state));

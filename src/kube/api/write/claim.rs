@@ -30,7 +30,7 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until no other request of this host chooses volumes: helm writes objects side by side, and two
 /// of them must not take the same name.
-async fn lock_bindings() -> Result<MutexGuard<'static, ()>> {
+async fn lock_claim_bindings() -> Result<MutexGuard<'static, ()>> {
     static TURN: Mutex<()> = Mutex::const_new(());
     let turn = timeout(TURN_TIMEOUT, TURN.lock()).await;
     let why = "timed out waiting for other claims to be bound";
@@ -50,7 +50,7 @@ pub(super) async fn create_claim(
     warnings: &mut Vec<String>,
 ) -> Result<()> {
     let (space, name) = (&draft.about.space, &draft.about.name);
-    let _turn = lock_bindings().await?;
+    let _turn = lock_claim_bindings().await?;
     let state = SwarmObjects::read(client, CLAIM, space, name).await?;
     let mut claims = NamespaceClaims::from_state(&state, space);
     let owner = VolumeOwner::Claim(name.clone());
@@ -85,7 +85,7 @@ pub(super) async fn bind_mounts(
         return Ok(Vec::new());
     }
     let (space, name) = (&draft.about.space, &draft.about.name);
-    let _turn = lock_bindings().await?;
+    let _turn = lock_claim_bindings().await?;
     let state = SwarmObjects::read(client, CLAIM, space, name).await?;
     let mut claims = NamespaceClaims::from_state(&state, space);
     let mut warnings = Vec::from_iter(claims.bind_mounts(spec, object, now)?);
@@ -230,7 +230,7 @@ pub(super) async fn delete_namespace_claims(
         .flat_map(|s| state.volumes.names_for_source(s))
         .collect();
     for name in names {
-        discard_volume(client, &claims, name, warnings).await?;
+        schedule_volume_deletion(client, &claims, name, warnings).await?;
     }
     Ok(())
 }
@@ -265,7 +265,7 @@ async fn discard_unshared_volume(
     warnings: &mut Vec<String>,
 ) -> Result<()> {
     let Some(other) = claims.bindings.conflicting_owner(owner, name) else {
-        return discard_volume(client, claims, name, warnings).await;
+        return schedule_volume_deletion(client, claims, name, warnings).await;
     };
     if claims.volumes.is_active(name) {
         let other = other.name();
@@ -278,7 +278,7 @@ async fn discard_unshared_volume(
 }
 
 /// Has the managers delete a volume once its tasks have ended.
-async fn discard_volume(
+async fn schedule_volume_deletion(
     client: &Client,
     claims: &NamespaceClaims<'_>,
     name: &str,

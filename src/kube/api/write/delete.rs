@@ -17,7 +17,7 @@ use super::super::response::{ApiResult, json_response, to_object_api_error};
 use super::super::router::Router;
 use super::super::workload::Workload;
 use super::super::{names, quota, state, stored};
-use super::draft::is_outdated;
+use super::draft::is_version_outdated;
 use super::{
     BackingObject, ExistingObject, claim, find_existing_object, managed_object_error, related,
     workload,
@@ -135,7 +135,7 @@ fn check_preconditions(
         0 => found("resourceVersion").parse().unwrap_or_default(),
         newest => newest,
     };
-    if is_outdated(about, version, newest)? {
+    if is_version_outdated(about, version, newest)? {
         return refused("ResourceVersion", version, found("resourceVersion"));
     }
     Ok(())

@@ -40,7 +40,7 @@ pub(super) fn given_or_generated_name(object: &Value) -> String {
         ("", "") => String::new(),
         ("", start) => {
             let seed = rand::random::<u128>().to_string();
-            format!("{start}{}", names::suffix_from_id(&seed, 5))
+            format!("{start}{}", names::name_suffix_from_id(&seed, 5))
         }
         (name, _) => name.to_owned(),
     }
@@ -186,7 +186,7 @@ fn check_resource_version(
     let is_replaced = !uid.is_empty() && uid != str_at(&now.shown, "/metadata/uid");
     let version = str_at(object, "/metadata/resourceVersion");
     // A derived object has version 0: nobody's change can be lost.
-    if is_replaced || is_outdated(about, version, now.version)? {
+    if is_replaced || is_version_outdated(about, version, now.version)? {
         return Err(about.conflict_error());
     }
     Ok(())
@@ -195,7 +195,7 @@ fn check_resource_version(
 /// Whether an object, last changed at the version `newest`, was changed after the one that a client has.
 /// An empty version stands for any. The status of a workload's tasks does not count as a change of the
 /// workload.
-pub(super) fn is_outdated(
+pub(super) fn is_version_outdated(
     about: &RequestTarget,
     version: &str,
     newest: u64,

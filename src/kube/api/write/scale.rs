@@ -9,7 +9,7 @@ use skep_proto::v1::write_request::Verb;
 use super::super::request::{ApiRequest, RequestTarget};
 use super::super::response::{ApiResult, json_response, to_object_api_error};
 use super::super::router::Router;
-use super::draft::is_outdated;
+use super::draft::is_version_outdated;
 use super::{BackingObject, find_existing_object};
 use crate::failure::StatusError;
 use crate::json::{fields_at, value_at};
@@ -39,7 +39,7 @@ pub(super) async fn handle_scale(
         }
     }
     let version = str_at(&scale, "/metadata/resourceVersion");
-    if is_outdated(about, version, now.version)? {
+    if is_version_outdated(about, version, now.version)? {
         return Err(about.conflict_error());
     }
     let wanted = scale.pointer("/spec/replicas").and_then(Value::as_u64);

@@ -354,7 +354,7 @@ pub(super) async fn create_dependencies(
     }
     for file in &after.files {
         if renamed.contains(&file.spec.name) || !before.files.contains(file) {
-            has_changed |= upsert_file(client, file).await?;
+            has_changed |= upsert_secret_or_config(client, file).await?;
         }
     }
     Ok(has_changed)
@@ -408,7 +408,7 @@ pub(super) fn migrate_legacy_file_names(
 }
 
 /// Creates a secret or config, or gives the present one another content. Returns whether it existed.
-async fn upsert_file(client: &Arc<Client>, file: &DesiredFile) -> Result<bool> {
+async fn upsert_secret_or_config(client: &Arc<Client>, file: &DesiredFile) -> Result<bool> {
     let name = &file.spec.name;
     let listed = client
         .list(file.kind, vec![filter_term("name", name)])

@@ -26,7 +26,7 @@ use crate::network::docker::recreate::{KNOWS_UNPROTECTED, LABEL_API, parse_api_v
 use crate::network::plan::family::Family;
 use crate::network::plan::items::{bridge_name, unsupported_reason};
 use crate::network::{Networks, kernel};
-use crate::publish::publish_error;
+use crate::publish::set_or_clear_error;
 use crate::runtime::{ContainerOwner, Result, RuntimeError};
 
 /// Label of an engine's network with the id of the swarm's network.
@@ -176,7 +176,7 @@ impl BridgeNetworks {
             Err(RuntimeError::Unavailable(_)) => return created,
             Err(error) => Some(error.to_string()),
         };
-        publish_error(&self.networks.unmade, network.id.clone(), why.as_ref());
+        set_or_clear_error(&self.networks.unmade, network.id.clone(), why.as_ref());
         created
     }
 

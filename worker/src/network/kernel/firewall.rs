@@ -6,7 +6,7 @@
 //! - Containers send DNS queries to the host, which a firewall such as ufw would refuse.
 //! - firewalld refuses traffic of all devices that are in none of its zones.
 
-use crate::network::kernel::{hairpin, ipv6, run_for_output, run_program};
+use crate::network::kernel::{hairpin, ipv6, run_and_capture_output, run_program};
 use crate::network::plan::chains::{ANNOUNCER_PORT, BRIDGE_PREFIX};
 use crate::network::plan::routes::{SEALED, TUNNEL};
 
@@ -25,7 +25,7 @@ const PASSING: [&str; 6] = [
 ];
 
 /// Returns the matches of the rules that accept incoming traffic, as `iptables -S` prints them.
-fn input_chain_rule_specs() -> [String; 5] {
+fn input_accept_rules() -> [String; 5] {
     [
         "-i skep-+ -p udp -m udp --dport 53".to_owned(),
         "-i skep-+ -p tcp -m tcp --dport 53".to_owned(),
@@ -102,7 +102,7 @@ fn missing_rules(listed: &str) -> Vec<String> {
     }
     // The rules are added even if the policy accepts everything, because it may change unnoticed.
     if has_engine || has("-P INPUT DROP") {
-        rules.extend(input_chain_rule_specs().map(|what| format!("INPUT {what} -j ACCEPT")));
+        rules.extend(input_accept_rules().map(|what| format!("INPUT {what} -j ACCEPT")));
     }
     rules.retain(|rule| !has(&format!("-A {rule}")));
     rules
@@ -111,13 +111,13 @@ fn missing_rules(listed: &str) -> Vec<String> {
 /// Reverts [`add_exceptions`], except for zones, whose entries have no effect without the devices.
 pub async fn remove_exceptions() {
     let passing = [OF_ENGINE, "FORWARD"].map(|chain| PASSING.map(|what| format!("{chain} {what}")));
-    let coming = input_chain_rule_specs().map(|what| format!("INPUT {what}"));
+    let coming = input_accept_rules().map(|what| format!("INPUT {what}"));
     for rule in passing.into_iter().flatten().chain(coming) {
         let args = format!("-w 5 -D {rule} -j ACCEPT");
         let args: Vec<&str> = args.split(' ').collect();
         // The rule is in one of the chains, or in none if the engine does not filter.
-        let _ = run_for_output("iptables", &args, "").await;
-        let _ = run_for_output("ip6tables", &args, "").await;
+        let _ = run_and_capture_output("iptables", &args, "").await;
+        let _ = run_and_capture_output("ip6tables", &args, "").await;
     }
 }
 

@@ -9,7 +9,7 @@ use skep_proto::v1::{Endpoint, NetworkTables};
 
 use crate::network::kernel::{link_addresses, str_field};
 use crate::network::plan::KernelState;
-use crate::network::plan::routes::{EntryKey, SEALED, TUNNEL};
+use crate::network::plan::routes::{RoutingEntryKey, SEALED, TUNNEL};
 
 const SETTINGS: &str = "/proc/sys/net/ipv6";
 /// Minimum MTU of a link that carries IPv6, in bytes.
@@ -42,7 +42,9 @@ pub fn drop_neighbours_of_missing_bridges(wanted: &mut KernelState) {
         *known.entry(bridge.clone()).or_insert_with(exists)
     };
     let paths = &mut wanted.paths;
-    paths.retain(|place, bridge| !matches!(place, EntryKey::ProxyNeighbour(_)) || is_there(bridge));
+    paths.retain(|place, bridge| {
+        !matches!(place, RoutingEntryKey::ProxyNeighbour(_)) || is_there(bridge)
+    });
 }
 
 /// Returns the sysctl settings for forwarding, and those of the tunnel or a bridge. Omits missing

@@ -24,7 +24,7 @@ use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Ruleset, Table, removal_script};
 pub use crate::network::plan::routes::str_field;
 use crate::network::plan::routes::{self, CommandBatches, TUNNEL, is_encrypted_route};
-use crate::network::plan::tunnel_addr::{source_addr, tunnel_mac};
+use crate::network::plan::tunnel_addr::{tunnel_mac, tunnel_source_addr};
 
 /// Timeout for one run of `ip`, `nft` or another tool.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -60,14 +60,16 @@ impl ObservedState {
                 return (Some(Ruleset::default()), Ok::<_, String>(Vec::new()));
             }
             let args = ["-6", "-force", "-j", "-d", "-batch", "-"];
-            let (rules, rows) =
-                tokio::join!(table(Table::Ip6), run_for_output("ip", &args, &questions6));
+            let (rules, rows) = tokio::join!(
+                table(Table::Ip6),
+                run_and_capture_output("ip", &args, &questions6)
+            );
             (rules, rows.map(|output| parse_json_rows(&output.stdout)))
         };
         let (bridge, ip, rows, frames, (ip6, rows6)) = tokio::join!(
             table(Table::Bridge),
             table(Table::Ip),
-            run_for_output("ip", &["-force", "-j", "-d", "-batch", "-"], &questions),
+            run_and_capture_output("ip", &["-force", "-j", "-d", "-batch", "-"], &questions),
             run_program("bridge", &frames, ""),
             of_ipv6,
         );
@@ -124,7 +126,7 @@ impl ObservedState {
         let is_own = carrier.is_some() || addr.is_ipv6();
         let local = is_own.then(|| addr.to_string());
         let mut set = format!("link set dev {TUNNEL} address {mac} mtu {mtu} up\n");
-        let speaker = source_addr(addr);
+        let speaker = tunnel_source_addr(addr);
         if speaker != addr {
             set.push_str(&format!("addr replace {speaker}/48 dev {TUNNEL} nodad\n"));
         }
@@ -343,7 +345,7 @@ pub async fn add_proxy_neighbours(paths: &routes::RoutingEntries) -> Result<(), 
 
 /// Runs a program, and returns its output if it succeeds.
 pub async fn run_program(program: &str, args: &[&str], input: &str) -> Result<String, String> {
-    let output = run_for_output(program, args, input).await?;
+    let output = run_and_capture_output(program, args, input).await?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
@@ -363,7 +365,11 @@ fn first_error_line(said: &str) -> String {
 }
 
 /// Runs a program, and returns its exit status and output.
-pub async fn run_for_output(program: &str, args: &[&str], input: &str) -> Result<Output, String> {
+pub async fn run_and_capture_output(
+    program: &str,
+    args: &[&str],
+    input: &str,
+) -> Result<Output, String> {
     let run = async {
         let mut child = Command::new(program)
             .args(args)

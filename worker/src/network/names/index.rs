@@ -250,13 +250,13 @@ impl NameIndex {
         let mut called = named.iter().filter(is_called);
         called.find_map(|network| {
             let found = self.find_on_network(&network.id, name, None);
-            found.or_else(|| self.find_pod(&network.id, name, last))
+            found.or_else(|| self.find_pod_addrs(&network.id, name, last))
         })
     }
 
     /// Returns the addresses of one task by its name in Kubernetes, where the tasks of the workload
     /// `db` are called "db-0.SERVICE", "db-1.SERVICE" and so on.
-    fn find_pod(&self, network_id: &str, name: &str, stack: &str) -> Option<Vec<IpAddr>> {
+    fn find_pod_addrs(&self, network_id: &str, name: &str, stack: &str) -> Option<Vec<IpAddr>> {
         let (pod, service) = name.split_once('.')?;
         let (workload, index) = pod.rsplit_once('-')?;
         let slot = index.parse::<u64>().ok()?.checked_add(1)?;

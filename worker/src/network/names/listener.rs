@@ -14,7 +14,7 @@ use super::index::QuerySource;
 use super::response::{Reply, error_response, handle_query};
 use super::upstream::{read_message, write_message};
 use super::{DnsServerState, ListenerErrors};
-use crate::publish::publish_error;
+use crate::publish::set_or_clear_error;
 
 /// Interval between attempts to listen on an address.
 const RETRY: Duration = Duration::from_secs(2);
@@ -303,7 +303,7 @@ fn report_bind_error(
 ) {
     let (addr, protocol) = at;
     let fault = error.map(|error| format!("cannot serve DNS on {addr} over {protocol}: {error}"));
-    if publish_error(faults, at, fault.as_ref())
+    if set_or_clear_error(faults, at, fault.as_ref())
         && let Some(fault) = fault
     {
         tracing::warn!("{fault}; is another DNS server listening on all of this host's addresses?");

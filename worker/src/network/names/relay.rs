@@ -23,7 +23,7 @@ use super::listener::{NetworkResolver, Resolver, serve_tcp, serve_udp};
 use super::response::{PROBE, Reply, queried_name};
 use super::upstream::{exchange_udp, read_message, write_message};
 use crate::network::namespace::{BYPASS, ENGINE_RESOLVER, Namespace, Process, RELAY};
-use crate::publish::publish_error;
+use crate::publish::set_or_clear_error;
 
 /// Maximum containers that wait to be looked at.
 const ARRIVALS_MAX: usize = 4096;
@@ -93,7 +93,7 @@ impl RelayRegistry {
     }
 
     fn report_error(&self, process: &Process, fault: Option<String>) {
-        if publish_error(&self.faults, process.clone(), fault.as_ref())
+        if set_or_clear_error(&self.faults, process.clone(), fault.as_ref())
             && let Some(fault) = fault
         {
             tracing::warn!("{fault}");

@@ -11,7 +11,7 @@ use crate::network::plan::balance::BackendTarget;
 use crate::network::plan::chains::{self, BRIDGE_PREFIX, NetworkKind};
 use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Table, short_digest};
-use crate::network::plan::routes::{EntryKey, RoutingEntries, next_hop};
+use crate::network::plan::routes::{RoutingEntries, RoutingEntryKey, next_hop};
 use crate::network::plan::service::{
     balance_published_ports, balance_virtual_addr, group_by_ports, protocol_number,
     task_published_ports, to_backend_target,
@@ -75,8 +75,8 @@ pub fn plan_network(network: &HostNetwork) -> KernelState {
         }
         if network.encrypted {
             wanted.paths.extend([
-                (EntryKey::Blackhole(subnet.clone()), String::new()),
-                (EntryKey::Unreachable(subnet), String::new()),
+                (RoutingEntryKey::Blackhole(subnet.clone()), String::new()),
+                (RoutingEntryKey::Unreachable(subnet), String::new()),
             ]);
         }
     }
@@ -89,8 +89,8 @@ pub fn plan_remote_host(addr: IpAddr) -> KernelState {
     let mut wanted = KernelState::default();
     wanted.rules.add_to_set(table, "hosts", addr.to_string());
     let paths = &mut wanted.paths;
-    paths.insert(EntryKey::FdbEntry(mac.clone()), addr.to_string());
-    paths.extend(neighbour_addrs(addr).map(|end| (EntryKey::Neighbour(end), mac.clone())));
+    paths.insert(RoutingEntryKey::FdbEntry(mac.clone()), addr.to_string());
+    paths.extend(neighbour_addrs(addr).map(|end| (RoutingEntryKey::Neighbour(end), mac.clone())));
     wanted
 }
 
@@ -105,7 +105,7 @@ pub fn proxy_neighbours(tables: &Tables, network_id: &str, node_id: &str) -> Rou
             paths.extend(tasks.flat_map(|task| served.plan_task(task, node_id).paths));
         }
     }
-    paths.retain(|place, _| matches!(place, EntryKey::ProxyNeighbour(_)));
+    paths.retain(|place, _| matches!(place, RoutingEntryKey::ProxyNeighbour(_)));
     paths
 }
 
@@ -207,7 +207,7 @@ impl<'a> ServiceOnNetwork<'a> {
             if let Some(host) = host {
                 wanted.extend(plan_remote_host(host));
                 let way = next_hop(&next_hop_spec(host, family), self.network.encrypted);
-                wanted.paths.insert(EntryKey::TaskRoute(addr), way);
+                wanted.paths.insert(RoutingEntryKey::TaskRoute(addr), way);
                 self.add_proxy_neighbour(&mut wanted, addr);
             }
             // Senders that would receive packets from their own address, and so need source NAT: a
@@ -243,7 +243,9 @@ impl<'a> ServiceOnNetwork<'a> {
             && !self.network.ingress
         {
             let bridge = bridge_name(&self.network.id);
-            wanted.paths.insert(EntryKey::ProxyNeighbour(addr), bridge);
+            wanted
+                .paths
+                .insert(RoutingEntryKey::ProxyNeighbour(addr), bridge);
         }
     }
 }

@@ -27,7 +27,7 @@ use crate::network::plan::items::{
 };
 use crate::network::plan::nftables::{Ruleset, Table, count_differing_keys};
 use crate::network::plan::routes::{
-    EntryKey, MARKS, MARKS_MASK, RoutingEntries, is_encrypted_route, next_hop,
+    MARKS, MARKS_MASK, RoutingEntries, RoutingEntryKey, is_encrypted_route, next_hop,
 };
 use crate::network::plan::tunnel_addr::{next_hop_spec, tunnel_mac};
 use crate::network::tables::{Key, Tables};
@@ -55,8 +55,8 @@ impl KernelState {
     /// tunnel.
     fn remove_hosts(&mut self, known: impl Fn(&str) -> bool) {
         self.paths.retain(|place, value| match place {
-            EntryKey::FdbEntry(mac) => !known(mac),
-            EntryKey::Neighbour(_) => !known(value),
+            RoutingEntryKey::FdbEntry(mac) => !known(mac),
+            RoutingEntryKey::Neighbour(_) => !known(value),
             _ => true,
         });
         let is_new = |addr: &str| {
@@ -76,7 +76,7 @@ impl KernelState {
     /// Returns the addresses of the tasks that this kernel state has entries for.
     pub fn task_addrs(&self) -> BTreeSet<IpAddr> {
         let routed = self.paths.keys().filter_map(|place| match place {
-            EntryKey::TaskRoute(addr) => Some(*addr),
+            RoutingEntryKey::TaskRoute(addr) => Some(*addr),
             _ => None,
         });
         let last = |(pair, _): (&str, _)| pair.rsplit(" . ").next()?.parse().ok();
@@ -212,9 +212,9 @@ impl Planner {
             new.rules.extend(chains::base_chains(&here));
             for family in here.families() {
                 new.paths.extend([
-                    (EntryKey::UnencryptedRule(family), String::new()),
-                    (EntryKey::UnmarkedRule(family), String::new()),
-                    (EntryKey::UnmarkedTarget(family), String::new()),
+                    (RoutingEntryKey::UnencryptedRule(family), String::new()),
+                    (RoutingEntryKey::UnmarkedRule(family), String::new()),
+                    (RoutingEntryKey::UnmarkedTarget(family), String::new()),
                 ]);
             }
         }
@@ -256,17 +256,17 @@ impl Planner {
         old.remove_hosts(|_| true);
         new.remove_hosts(|addr| self.hosts.contains(addr));
         let neighbours = new.paths.iter().filter_map(|(place, mac)| match place {
-            EntryKey::Neighbour(_) => Some(mac.clone()),
+            RoutingEntryKey::Neighbour(_) => Some(mac.clone()),
             _ => None,
         });
         self.hosts.extend(neighbours);
         let under = here.addr.map(|own| Family::from_addr(&own));
         new.paths.retain(|place, value| match place {
             // The tunnel cannot reach hosts of the other family, which is among the faults.
-            EntryKey::FdbEntry(_) => {
+            RoutingEntryKey::FdbEntry(_) => {
                 value.parse().ok().map(|addr| Family::from_addr(&addr)) == under
             }
-            EntryKey::Neighbour(IpAddr::V6(_)) => here.ipv6,
+            RoutingEntryKey::Neighbour(IpAddr::V6(_)) => here.ipv6,
             _ => true,
         });
         if !here.ipv6 {
@@ -329,8 +329,8 @@ impl Planner {
             rules.add_to_map(family.table(), "peers", mac.clone(), mark.to_string());
             let hop = next_hop(&next_hop_spec(addr, family), here.seals_ingress);
             wanted.paths.extend([
-                (EntryKey::MarkRoute(family, mark), hop),
-                (EntryKey::MarkRule(family, mark), String::new()),
+                (RoutingEntryKey::MarkRoute(family, mark), hop),
+                (RoutingEntryKey::MarkRule(family, mark), String::new()),
             ]);
         }
         wanted

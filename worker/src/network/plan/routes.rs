@@ -25,7 +25,7 @@ pub const MARKS_MASK: u32 = 0xff00_0000;
 
 /// Key of a route, rule, neighbour or FDB entry; the kernel holds one of each.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum EntryKey {
+pub enum RoutingEntryKey {
     /// VXLAN FDB entry: remote host for this MAC.
     FdbEntry(String),
     /// Neighbour entry: MAC of a host within the tunnel.
@@ -34,13 +34,13 @@ pub enum EntryKey {
     MarkRoute(Family, u32),
     /// Rule by which packets without a firewall mark, the majority, skip the rules for marks.
     UnmarkedRule(Family),
-    /// Rule that sends packets with this firewall mark to its [`EntryKey::MarkRoute`].
+    /// Rule that sends packets with this firewall mark to its [`RoutingEntryKey::MarkRoute`].
     MarkRule(Family, u32),
     /// Rule from which packets without a firewall mark continue.
     UnmarkedTarget(Family),
     /// Route to a task: next hop of its host, and tunnel device.
     TaskRoute(IpAddr),
-    /// Rule that checks what arrived unencrypted against the [`EntryKey::Blackhole`] routes.
+    /// Rule that checks what arrived unencrypted against the [`RoutingEntryKey::Blackhole`] routes.
     UnencryptedRule(Family),
     /// Blackhole route for the subnet of an encrypted network: drops what arrived for it
     /// unencrypted, even if the nftables rules are gone.
@@ -63,7 +63,7 @@ pub fn is_encrypted_route(way: &str) -> bool {
     way.ends_with(SEALED)
 }
 
-impl EntryKey {
+impl RoutingEntryKey {
     /// Whether the kernel keeps the entry when the tunnel's device is removed.
     pub fn survives_tunnel_removal(&self) -> bool {
         !matches!(
@@ -88,7 +88,7 @@ impl EntryKey {
 }
 
 /// Routes, rules, neighbour and FDB entries; values: an address, MAC, next hop, bridge, or nothing.
-pub type RoutingEntries = BTreeMap<EntryKey, String>;
+pub type RoutingEntries = BTreeMap<RoutingEntryKey, String>;
 
 /// Returns the commands that add or replace the entries of `want` that `has` lacks.
 pub fn commands_to_add(has: &RoutingEntries, want: &RoutingEntries) -> CommandBatches {
@@ -117,13 +117,13 @@ pub struct CommandBatches {
 
 impl CommandBatches {
     fn new<'a>(
-        entries: impl Iterator<Item = (&'a EntryKey, &'a String)>,
-        command: fn(&EntryKey, &str) -> String,
+        entries: impl Iterator<Item = (&'a RoutingEntryKey, &'a String)>,
+        command: fn(&RoutingEntryKey, &str) -> String,
     ) -> Self {
         let mut lines = Self::default();
         for (place, value) in entries {
             let text = match (place, place.family()) {
-                (EntryKey::FdbEntry(_), _) => &mut lines.bridge,
+                (RoutingEntryKey::FdbEntry(_), _) => &mut lines.bridge,
                 (_, Family::V4) => &mut lines.ip,
                 (_, Family::V6) => &mut lines.ip6,
             };
@@ -140,66 +140,72 @@ const UNMARKED: u32 = 24_000;
 const MARKED: u32 = 24_001;
 /// Highest priority number of our routing rules.
 pub const OTHERS: u32 = 24_002;
-/// Routing table of the [`EntryKey::Blackhole`] routes; no host has this number as its firewall
+/// Routing table of the [`RoutingEntryKey::Blackhole`] routes; no host has this number as its firewall
 /// mark.
 const BARRED: u32 = MARKS;
-/// Metric of the [`EntryKey::Unreachable`] routes; any other route to the subnet has precedence.
+/// Metric of the [`RoutingEntryKey::Unreachable`] routes; any other route to the subnet has precedence.
 const KEPT_METRIC: u32 = 4_000_000;
 
-fn set_entry_command(place: &EntryKey, value: &str) -> String {
+fn set_entry_command(place: &RoutingEntryKey, value: &str) -> String {
     match place {
-        EntryKey::FdbEntry(mac) => {
+        RoutingEntryKey::FdbEntry(mac) => {
             format!("fdb replace {mac} dev {TUNNEL} dst {value} self permanent")
         }
-        EntryKey::Neighbour(addr) => {
+        RoutingEntryKey::Neighbour(addr) => {
             format!("neigh replace {addr} lladdr {value} dev {TUNNEL} nud permanent")
         }
-        EntryKey::MarkRoute(_, mark) => {
+        RoutingEntryKey::MarkRoute(_, mark) => {
             format!("route replace default via {value} onlink table {mark} proto {PROTOCOL}")
         }
-        EntryKey::TaskRoute(addr) => {
+        RoutingEntryKey::TaskRoute(addr) => {
             let bits = Family::from_addr(addr).addr_bits();
             format!("route replace {addr}/{bits} via {value} onlink proto {PROTOCOL}")
         }
-        EntryKey::ProxyNeighbour(addr) => format!("neigh replace proxy {addr} dev {value}"),
-        EntryKey::Blackhole(_) | EntryKey::Unreachable(_) => {
+        RoutingEntryKey::ProxyNeighbour(addr) => format!("neigh replace proxy {addr} dev {value}"),
+        RoutingEntryKey::Blackhole(_) | RoutingEntryKey::Unreachable(_) => {
             format!("route replace {}", reject_route_spec(place))
         }
         _ => format!("rule add {}", rule_spec(place)),
     }
 }
 
-fn remove_entry_command(place: &EntryKey, value: &str) -> String {
+fn remove_entry_command(place: &RoutingEntryKey, value: &str) -> String {
     match place {
-        EntryKey::FdbEntry(mac) => format!("fdb del {mac} dev {TUNNEL} self"),
-        EntryKey::Neighbour(addr) => format!("neigh del {addr} dev {TUNNEL}"),
-        EntryKey::MarkRoute(_, mark) => format!("route del default table {mark} proto {PROTOCOL}"),
-        EntryKey::TaskRoute(addr) => {
+        RoutingEntryKey::FdbEntry(mac) => format!("fdb del {mac} dev {TUNNEL} self"),
+        RoutingEntryKey::Neighbour(addr) => format!("neigh del {addr} dev {TUNNEL}"),
+        RoutingEntryKey::MarkRoute(_, mark) => {
+            format!("route del default table {mark} proto {PROTOCOL}")
+        }
+        RoutingEntryKey::TaskRoute(addr) => {
             let bits = Family::from_addr(addr).addr_bits();
             format!("route del {addr}/{bits} proto {PROTOCOL}")
         }
-        EntryKey::ProxyNeighbour(addr) => format!("neigh del proxy {addr} dev {value}"),
-        EntryKey::Blackhole(_) | EntryKey::Unreachable(_) => {
+        RoutingEntryKey::ProxyNeighbour(addr) => format!("neigh del proxy {addr} dev {value}"),
+        RoutingEntryKey::Blackhole(_) | RoutingEntryKey::Unreachable(_) => {
             format!("route del {}", reject_route_spec(place))
         }
         _ => format!("rule del {}", rule_spec(place)),
     }
 }
 
-fn reject_route_spec(place: &EntryKey) -> String {
+fn reject_route_spec(place: &RoutingEntryKey) -> String {
     let what = match place {
-        EntryKey::Blackhole(subnet) => format!("blackhole {subnet} table {BARRED}"),
-        EntryKey::Unreachable(subnet) => format!("unreachable {subnet} metric {KEPT_METRIC}"),
+        RoutingEntryKey::Blackhole(subnet) => format!("blackhole {subnet} table {BARRED}"),
+        RoutingEntryKey::Unreachable(subnet) => {
+            format!("unreachable {subnet} metric {KEPT_METRIC}")
+        }
         _ => String::new(),
     };
     format!("{what} proto {PROTOCOL}")
 }
 
-fn rule_spec(place: &EntryKey) -> String {
+fn rule_spec(place: &RoutingEntryKey) -> String {
     let what = match place {
-        EntryKey::UnencryptedRule(_) => format!("pref {GUARDED} iif {TUNNEL} lookup {BARRED}"),
-        EntryKey::MarkRule(_, mark) => format!("pref {MARKED} fwmark {mark} lookup {mark}"),
-        EntryKey::UnmarkedRule(_) => {
+        RoutingEntryKey::UnencryptedRule(_) => {
+            format!("pref {GUARDED} iif {TUNNEL} lookup {BARRED}")
+        }
+        RoutingEntryKey::MarkRule(_, mark) => format!("pref {MARKED} fwmark {mark} lookup {mark}"),
+        RoutingEntryKey::UnmarkedRule(_) => {
             format!("pref {UNMARKED} not fwmark {MARKS}/{MARKS_MASK} goto {OTHERS}")
         }
         _ => format!("pref {OTHERS} nop"),
@@ -228,23 +234,23 @@ pub fn parse_entries(rows: &[Value], family: Family) -> RoutingEntries {
         let table = str_field(row, "table").map(str::parse::<u32>);
         if let Some(mac) = str_field(row, "mac") {
             let host = str_field(row, "dst")?;
-            return Some((EntryKey::FdbEntry(mac.to_owned()), host.to_owned()));
+            return Some((RoutingEntryKey::FdbEntry(mac.to_owned()), host.to_owned()));
         }
         if let Some(mac) = str_field(row, "lladdr") {
-            return Some((EntryKey::Neighbour(addr?), mac.to_owned()));
+            return Some((RoutingEntryKey::Neighbour(addr?), mac.to_owned()));
         }
         if row.get("proxy").is_some() {
             let (Some(IpAddr::V6(addr)), bridge) = (addr, str_field(row, "dev")?) else {
                 return None;
             };
-            return Some((EntryKey::ProxyNeighbour(addr), bridge.to_owned()));
+            return Some((RoutingEntryKey::ProxyNeighbour(addr), bridge.to_owned()));
         }
         match (str_field(row, "type"), str_field(row, "dst")) {
             (Some("blackhole"), Some(subnet)) => {
-                return Some((EntryKey::Blackhole(subnet.into()), String::new()));
+                return Some((RoutingEntryKey::Blackhole(subnet.into()), String::new()));
             }
             (Some("unreachable"), Some(subnet)) => {
-                return Some((EntryKey::Unreachable(subnet.into()), String::new()));
+                return Some((RoutingEntryKey::Unreachable(subnet.into()), String::new()));
             }
             _ => {}
         }
@@ -257,8 +263,8 @@ pub fn parse_entries(rows: &[Value], family: Family) -> RoutingEntries {
             let via = format!("{via} dev {}", str_field(row, "dev").unwrap_or_default());
             // `ip` shows the main routing table by its name, or not at all.
             return match (table, addr) {
-                (Some(Ok(mark)), None) => Some((EntryKey::MarkRoute(family, mark), via)),
-                (_, Some(addr)) => Some((EntryKey::TaskRoute(addr), via)),
+                (Some(Ok(mark)), None) => Some((RoutingEntryKey::MarkRoute(family, mark), via)),
+                (_, Some(addr)) => Some((RoutingEntryKey::TaskRoute(addr), via)),
                 _ => None,
             };
         }
@@ -267,10 +273,10 @@ pub fn parse_entries(rows: &[Value], family: Family) -> RoutingEntries {
         }
         let priority = row.get("priority").and_then(Value::as_u64);
         let place = match priority.and_then(|p| u32::try_from(p).ok())? {
-            GUARDED => EntryKey::UnencryptedRule(family),
-            UNMARKED => EntryKey::UnmarkedRule(family),
-            OTHERS => EntryKey::UnmarkedTarget(family),
-            _ => EntryKey::MarkRule(family, table?.ok()?),
+            GUARDED => RoutingEntryKey::UnencryptedRule(family),
+            UNMARKED => RoutingEntryKey::UnmarkedRule(family),
+            OTHERS => RoutingEntryKey::UnmarkedTarget(family),
+            _ => RoutingEntryKey::MarkRule(family, table?.ok()?),
         };
         Some((place, String::new()))
     });
@@ -299,31 +305,43 @@ mod tests {
     fn all() -> RoutingEntries {
         let family = Family::V4;
         RoutingEntries::from([
-            (EntryKey::FdbEntry(MAC.into()), PEER.into()),
-            (EntryKey::Neighbour(addr(PEER)), MAC.into()),
-            (EntryKey::Neighbour(addr(WITHIN)), MAC.into()),
+            (RoutingEntryKey::FdbEntry(MAC.into()), PEER.into()),
+            (RoutingEntryKey::Neighbour(addr(PEER)), MAC.into()),
+            (RoutingEntryKey::Neighbour(addr(WITHIN)), MAC.into()),
             (
-                EntryKey::MarkRoute(family, MARKS + 1),
+                RoutingEntryKey::MarkRoute(family, MARKS + 1),
                 next_hop(PEER, false),
             ),
             (
-                EntryKey::MarkRoute(Family::V6, MARKS + 1),
+                RoutingEntryKey::MarkRoute(Family::V6, MARKS + 1),
                 next_hop(WITHIN, false),
             ),
-            (EntryKey::UnencryptedRule(Family::V4), String::new()),
-            (EntryKey::Blackhole("10.0.2.0/24".into()), String::new()),
-            (EntryKey::Unreachable("10.0.2.0/24".into()), String::new()),
-            (EntryKey::TaskRoute(addr("10.0.2.6")), next_hop(PEER, true)),
-            (EntryKey::UnmarkedRule(family), String::new()),
-            (EntryKey::MarkRule(family, MARKS + 1), String::new()),
-            (EntryKey::UnmarkedTarget(family), String::new()),
-            (EntryKey::TaskRoute(addr("10.0.1.6")), next_hop(PEER, false)),
+            (RoutingEntryKey::UnencryptedRule(Family::V4), String::new()),
+            (
+                RoutingEntryKey::Blackhole("10.0.2.0/24".into()),
+                String::new(),
+            ),
+            (
+                RoutingEntryKey::Unreachable("10.0.2.0/24".into()),
+                String::new(),
+            ),
+            (
+                RoutingEntryKey::TaskRoute(addr("10.0.2.6")),
+                next_hop(PEER, true),
+            ),
+            (RoutingEntryKey::UnmarkedRule(family), String::new()),
+            (RoutingEntryKey::MarkRule(family, MARKS + 1), String::new()),
+            (RoutingEntryKey::UnmarkedTarget(family), String::new()),
+            (
+                RoutingEntryKey::TaskRoute(addr("10.0.1.6")),
+                next_hop(PEER, false),
+            ),
         ])
     }
 
     #[test]
     fn moved_task_needs_one_route_command() {
-        let task = EntryKey::TaskRoute(addr("10.0.1.6"));
+        let task = RoutingEntryKey::TaskRoute(addr("10.0.1.6"));
         let mut want = all();
         want.insert(task.clone(), next_hop("10.78.0.12", false));
         let moved = commands_to_add(&all(), &want);
@@ -343,9 +361,9 @@ mod tests {
     fn encrypted_network_routes_only_through_its_tunnel() {
         let subnet = "10.0.2.0/24".to_owned();
         let want = RoutingEntries::from([
-            (EntryKey::UnencryptedRule(Family::V4), String::new()),
-            (EntryKey::Blackhole(subnet.clone()), String::new()),
-            (EntryKey::Unreachable(subnet), String::new()),
+            (RoutingEntryKey::UnencryptedRule(Family::V4), String::new()),
+            (RoutingEntryKey::Blackhole(subnet.clone()), String::new()),
+            (RoutingEntryKey::Unreachable(subnet), String::new()),
         ]);
         let lines = [
             "rule add pref 23999 iif skep0 lookup 1577058304 protocol 94",
@@ -361,9 +379,9 @@ mod tests {
         assert_eq!(gone, undone.join("\n") + "\n");
         let subnet = "fd00:2::/64".to_owned();
         let want = RoutingEntries::from([
-            (EntryKey::UnencryptedRule(Family::V6), String::new()),
-            (EntryKey::Blackhole(subnet.clone()), String::new()),
-            (EntryKey::Unreachable(subnet), String::new()),
+            (RoutingEntryKey::UnencryptedRule(Family::V6), String::new()),
+            (RoutingEntryKey::Blackhole(subnet.clone()), String::new()),
+            (RoutingEntryKey::Unreachable(subnet), String::new()),
         ]);
         let ipv6 = commands_to_add(&RoutingEntries::new(), &want);
         assert_eq!(ipv6.ip, "");
@@ -406,16 +424,16 @@ mod tests {
         let family = Family::V6;
         let want = RoutingEntries::from([
             (
-                EntryKey::MarkRoute(family, MARKS + 1),
+                RoutingEntryKey::MarkRoute(family, MARKS + 1),
                 next_hop(WITHIN, false),
             ),
-            (EntryKey::UnmarkedRule(family), String::new()),
+            (RoutingEntryKey::UnmarkedRule(family), String::new()),
             (
-                EntryKey::TaskRoute(addr("fd00::6")),
+                RoutingEntryKey::TaskRoute(addr("fd00::6")),
                 next_hop(WITHIN, false),
             ),
             (
-                EntryKey::ProxyNeighbour("fd00::6".parse().unwrap()),
+                RoutingEntryKey::ProxyNeighbour("fd00::6".parse().unwrap()),
                 "skep-net".into(),
             ),
         ]);
@@ -442,7 +460,7 @@ mod tests {
             "via": {"family": "inet6", "host": WITHIN}});
         let found = parse_entries(&[row], Family::V4);
         let want = RoutingEntries::from([(
-            EntryKey::TaskRoute(addr("10.0.1.6")),
+            RoutingEntryKey::TaskRoute(addr("10.0.1.6")),
             format!("inet6 {WITHIN} dev skep0"),
         )]);
         assert_eq!(found, want);

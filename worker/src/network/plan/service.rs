@@ -143,14 +143,14 @@ fn queue_connections_statement(group: &ServiceTasks) -> Option<String> {
 }
 
 /// Tasks that publish the same ports: these ports, and the tasks with their addresses.
-pub type PortGroup<'a> = (&'a [PortConfig], Vec<(&'a Endpoint, IpAddr)>);
+pub type TasksWithSamePorts<'a> = (&'a [PortConfig], Vec<(&'a Endpoint, IpAddr)>);
 
 /// Destination of published ports.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct PortDestination {
     /// Whether the agent's proxy takes the connections, because a task expects the PROXY protocol.
     is_announced: bool,
-    /// Indexes of [`PortGroup`] tasks, and the port that these listen on; `None`: the published one plus
+    /// Indexes of [`TasksWithSamePorts`] tasks, and the port that these listen on; `None`: the published one plus
     /// `offset`.
     to: Vec<(usize, Option<u16>)>,
     /// Difference between the ports of the tasks and the published ones.
@@ -226,8 +226,8 @@ pub fn group_by_ports<'a>(
     group: &'a ServiceTasks,
     family: Family,
     node_id: &str,
-) -> Vec<PortGroup<'a>> {
-    let mut alike: Vec<PortGroup<'_>> = Vec::new();
+) -> Vec<TasksWithSamePorts<'a>> {
+    let mut alike: Vec<TasksWithSamePorts<'_>> = Vec::new();
     for task in ready_tasks(group, family, node_id) {
         let ports = task_published_ports(group, task.0);
         let mut known = alike.iter_mut();
@@ -243,7 +243,7 @@ pub fn group_by_ports<'a>(
 /// Returns the published ports by protocol and destination, in ascending order.
 fn ports_by_destination<'a>(
     group: &'a ServiceTasks,
-    alike: &[PortGroup<'a>],
+    alike: &[TasksWithSamePorts<'a>],
     is_held: bool,
 ) -> BTreeMap<(u32, PortDestination), Vec<BoundPort<'a>>> {
     let at = |p: &'a PortConfig| (protocol_number(p), p.published_port, p.bind.as_str());

@@ -149,8 +149,8 @@ fn service_routes_to_its_tasks_from_its_own_network() {
     ] {
         assert!(script.contains(rule), "{rule}\n{script}");
     }
-    let routed: Vec<&EntryKey> = all.paths.keys().collect();
-    let task = |addr: [u8; 4]| EntryKey::TaskRoute(IpAddr::from(addr));
+    let routed: Vec<&RoutingEntryKey> = all.paths.keys().collect();
+    let task = |addr: [u8; 4]| RoutingEntryKey::TaskRoute(IpAddr::from(addr));
     assert!(routed.contains(&&task([10, 0, 1, 6])) && !routed.contains(&&task([10, 0, 1, 5])));
 }
 
@@ -388,18 +388,20 @@ fn encrypted_traffic_uses_the_tunnel_or_is_dropped() {
     let tables = tables(told);
     let mut planner = planner();
     let ways = |wanted: &KernelState| -> Vec<String> {
-        let ways = wanted
-            .paths
-            .iter()
-            .filter(|(place, _)| matches!(place, EntryKey::TaskRoute(_) | EntryKey::MarkRoute(..)));
+        let ways = wanted.paths.iter().filter(|(place, _)| {
+            matches!(
+                place,
+                RoutingEntryKey::TaskRoute(_) | RoutingEntryKey::MarkRoute(..)
+            )
+        });
         ways.map(|(_, way)| way.clone()).collect()
     };
     let closed = planner.full_state(&tables);
     assert_eq!(ways(&closed), [""; 0]);
     for subnet in ["10.0.0.0/24", "10.0.1.0/24"] {
         for place in [
-            EntryKey::Blackhole(subnet.into()),
-            EntryKey::Unreachable(subnet.into()),
+            RoutingEntryKey::Blackhole(subnet.into()),
+            RoutingEntryKey::Unreachable(subnet.into()),
         ] {
             assert!(closed.paths.contains_key(&place), "{place:?}");
         }
@@ -481,26 +483,26 @@ fn ipv6_routes_to_the_same_tasks() {
         assert!(script.contains(rule), "{rule}\n{script}");
     }
     let there = "fd73:6b65:7000::a4e:b dev skep0";
-    let path = |place: &EntryKey| all.paths.get(place).map(String::as_str);
+    let path = |place: &RoutingEntryKey| all.paths.get(place).map(String::as_str);
     let six = |addr: &str| addr.parse::<std::net::Ipv6Addr>().unwrap();
     assert_eq!(
-        path(&EntryKey::TaskRoute(six("fd00:1::6").into())),
+        path(&RoutingEntryKey::TaskRoute(six("fd00:1::6").into())),
         Some(there)
     );
     assert_eq!(
-        path(&EntryKey::MarkRoute(Family::V6, MARKS + 1)),
+        path(&RoutingEntryKey::MarkRoute(Family::V6, MARKS + 1)),
         Some(there)
     );
     // The network's bridge answers for tasks elsewhere, and for service addresses.
     for addr in ["fd00:1::6", "fd00:1::2"] {
         assert_eq!(
-            path(&EntryKey::ProxyNeighbour(six(addr))),
+            path(&RoutingEntryKey::ProxyNeighbour(six(addr))),
             Some("skep-net"),
             "{addr}"
         );
     }
     assert_eq!(
-        path(&EntryKey::ProxyNeighbour(six("fd00:1::5"))),
+        path(&RoutingEntryKey::ProxyNeighbour(six("fd00:1::5"))),
         None,
         "it answers itself"
     );
@@ -536,9 +538,9 @@ fn hosts_can_be_reached_over_ipv6() {
     }
     let all = planner().full_state(&tables(told.clone()));
     let mac = tunnel_mac(there.parse().unwrap());
-    let path = |place: &EntryKey| all.paths.get(place).map(String::as_str);
-    assert_eq!(path(&EntryKey::FdbEntry(mac)), Some(there));
-    let by = path(&EntryKey::TaskRoute(IpAddr::from([10, 0, 1, 6]))).unwrap();
+    let path = |place: &RoutingEntryKey| all.paths.get(place).map(String::as_str);
+    assert_eq!(path(&RoutingEntryKey::FdbEntry(mac)), Some(there));
+    let by = path(&RoutingEntryKey::TaskRoute(IpAddr::from([10, 0, 1, 6]))).unwrap();
     assert!(by.starts_with("inet6 fd73:6b65:7000:"), "{by}");
     assert_eq!(
         planner().configuration_errors(&tables(told.clone())),

@@ -55,7 +55,7 @@ pub fn neighbour_addrs(host: IpAddr) -> impl Iterator<Item = IpAddr> {
 
 /// Returns the source address of a host's own packets through the tunnel: its own IPv4 address, or
 /// its IPv6 address within the tunnel, because IPv6 packets need a route there.
-pub fn source_addr(host: IpAddr) -> IpAddr {
+pub fn tunnel_source_addr(host: IpAddr) -> IpAddr {
     host_overlay_addr(host, Family::from_addr(&host))
 }
 
@@ -82,12 +82,12 @@ mod tests {
         assert_eq!(tunnel_mac(host), "02:5e:0a:4e:00:0b");
         assert_eq!(next_hop_spec(host, Family::V4), "10.78.0.11");
         assert_eq!(next_hop_spec(host, Family::V6), "fd73:6b65:7000::a4e:b");
-        assert_eq!(source_addr(host), host);
+        assert_eq!(tunnel_source_addr(host), host);
         let one: IpAddr = "2001:db8::1".parse().unwrap();
         let other: IpAddr = "2001:db8::2".parse().unwrap();
         assert!(tunnel_mac(one).starts_with("06:") && tunnel_mac(one) != tunnel_mac(other));
         let prefix = SUBNET_WITHIN.trim_end_matches(":/48");
-        assert!(source_addr(one).to_string().starts_with(prefix));
+        assert!(tunnel_source_addr(one).to_string().starts_with(prefix));
         assert_eq!(
             next_hop_spec(one, Family::V4),
             format!("inet6 {}", next_hop_spec(one, Family::V6))

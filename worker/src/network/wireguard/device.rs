@@ -15,8 +15,8 @@ use super::keys::{Key, Keys};
 use crate::network::kernel::firewall;
 use crate::network::kernel::ipv6::MTU_MIN;
 use crate::network::kernel::{
-    MTU_DEFAULT, apply_sysctls, is_up, link_addresses, link_mtu, parse_json_rows, run_for_output,
-    run_ip_batch, run_program, run_script, str_field,
+    MTU_DEFAULT, apply_sysctls, is_up, link_addresses, link_mtu, parse_json_rows,
+    run_and_capture_output, run_ip_batch, run_program, run_script, str_field,
 };
 use crate::network::plan::chains::{LocalHostSettings, TUNNEL_ID};
 use crate::network::plan::family::Family;
@@ -58,7 +58,7 @@ impl DeviceState {
              neigh show dev {SEALED} nud permanent\n"
         );
         let (rows, frames, dump) = tokio::join!(
-            run_for_output("ip", &["-force", "-j", "-d", "-batch", "-"], &questions),
+            run_and_capture_output("ip", &["-force", "-j", "-d", "-batch", "-"], &questions),
             run_program("bridge", &["-j", "fdb", "show", "dev", SEALED], ""),
             run_program("wg", &["show", WIREGUARD, "dump"], ""),
         );

@@ -17,7 +17,7 @@ impl TaskMachine {
     }
 
     /// Returns whether the container was running and healthy before it ended.
-    pub fn has_run(&self) -> bool {
+    pub fn was_running_and_healthy(&self) -> bool {
         self.has_run
     }
 

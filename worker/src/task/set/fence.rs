@@ -34,7 +34,7 @@ impl FencingMonitor {
     }
 
     /// Whether a container depends on the lease.
-    pub(super) fn is_needed(&self) -> bool {
+    pub(super) fn has_lease_dependents(&self) -> bool {
         !self.guarded.is_empty()
     }
 }

@@ -203,8 +203,8 @@ impl<R: Runtime> TaskLoop<R> {
                     self.start_container_listing();
                     Vec::new()
                 }
-                _ = lease.tick(), if self.fence.is_needed() => self.check_lease(),
-                _ = outage.tick(), if self.give_up_at.is_some() => self.check_outage(),
+                _ = lease.tick(), if self.fence.has_lease_dependents() => self.check_lease(),
+                _ = outage.tick(), if self.give_up_at.is_some() => self.enforce_outage_deadlines(),
                 () = tokio::time::sleep(left), if wake.is_some() => {
                     // Steps all state machines, as it is unknown which are due; the others ask for
                     // the same time again.

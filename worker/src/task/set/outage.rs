@@ -42,7 +42,7 @@ impl<R: Runtime> TaskLoop<R> {
 
     /// Kills fenced containers, and after the grace period ends the tasks that do not run. Returns the
     /// containers to step.
-    pub(super) fn check_outage(&mut self) -> Vec<String> {
+    pub(super) fn enforce_outage_deadlines(&mut self) -> Vec<String> {
         let is_over = self.give_up_at.is_some_and(|at| at <= Instant::now());
         let why = self.engine_error.borrow().clone();
         let ids = self.all_container_ids();

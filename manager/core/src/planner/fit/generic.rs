@@ -175,7 +175,7 @@ pub(crate) fn adjust_allocated_resources(
         let of_kind = taken.entry(resource.kind.clone()).or_default();
         of_kind.count = of_kind.count.saturating_add(sign * resource.count);
         for name in &resource.names {
-            adjust_entry(&mut of_kind.names, name, sign);
+            adjust_count_for_key(&mut of_kind.names, name, sign);
         }
         if *of_kind == AllocatedResources::default() {
             taken.remove(&resource.kind);
@@ -189,7 +189,11 @@ pub(super) fn adjust_count(count: u32, sign: i64) -> u32 {
 }
 
 /// Adjusts the count of `key`, and removes its entry at zero.
-pub(super) fn adjust_entry<K: Ord + Clone>(counts: &mut BTreeMap<K, u32>, key: &K, sign: i64) {
+pub(super) fn adjust_count_for_key<K: Ord + Clone>(
+    counts: &mut BTreeMap<K, u32>,
+    key: &K,
+    sign: i64,
+) {
     let count = counts.entry(key.clone()).or_default();
     *count = adjust_count(*count, sign);
     if *count == 0 {

@@ -20,7 +20,7 @@ use super::networks::{
 use super::usage::ClusterUsage;
 use super::verdict::RejectionCounts;
 use crate::planner::home::with_slot_home_node;
-use crate::state::change::put;
+use crate::state::change::put_change;
 use crate::state::{Nanos, World};
 
 /// Computes verdicts for the tasks of `service`. Searches the swarm once, however many of them wait.
@@ -133,7 +133,7 @@ pub fn node_rejection_reason(
         ..Task::default()
     };
     let mut world = world.clone();
-    world.apply_change(&put(moved.clone()), now);
+    world.apply_change(&put_change(moved.clone()), now);
     let verdict = SchedulabilityChecker::new(&world, &moved, now).why_unschedulable(&task)?;
     Some(verdict.summary.clone())
 }

@@ -8,7 +8,9 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{GenericResource, Node, PortConfig, PortMode, Task, TaskState};
 
 use super::filter::TaskRequirements;
-use super::generic::{AllocationsByKind, adjust_allocated_resources, adjust_count, adjust_entry};
+use super::generic::{
+    AllocationsByKind, adjust_allocated_resources, adjust_count, adjust_count_for_key,
+};
 use crate::planner::lookup::status_applied_at;
 use crate::state::{Id, IdMap, Nanos, SECOND_NS};
 
@@ -100,12 +102,12 @@ impl NodeUsage {
         self.memory_bytes = self.memory_bytes.saturating_add(sign * claim.memory_bytes);
         if claim.live {
             self.live = adjust_count(self.live, sign);
-            adjust_entry(&mut self.live_of, &claim.service, sign);
+            adjust_count_for_key(&mut self.live_of, &claim.service, sign);
         } else {
             self.stopping = adjust_count(self.stopping, sign);
         }
         for port in &claim.ports {
-            adjust_entry(&mut self.ports, port, sign);
+            adjust_count_for_key(&mut self.ports, port, sign);
         }
         adjust_allocated_resources(&mut self.generic, &claim.generic, sign);
     }

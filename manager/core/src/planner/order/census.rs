@@ -14,7 +14,7 @@ use crate::state::{Nanos, World};
 
 /// Contribution of one task to the counts of its service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct TaskCountDelta {
+struct TaskContribution {
     live: bool,
     started: bool,
     running: bool,
@@ -25,7 +25,7 @@ struct TaskCountDelta {
     waiting: bool,
 }
 
-impl TaskCountDelta {
+impl TaskContribution {
     fn for_task(service: Option<&Service>, task: &Task) -> Self {
         let state = task.state();
         let live = task.is_live();
@@ -51,7 +51,7 @@ fn service_epoch(service: Option<&Arc<Service>>) -> (bool, i64) {
 /// Task counts of one service.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ServiceTaskCounts {
-    marks: BTreeMap<TaskId, TaskCountDelta>,
+    marks: BTreeMap<TaskId, TaskContribution>,
     /// Whether the service was stopped when it was counted, and from when its records count.
     life: (bool, i64),
     pub live: usize,
@@ -91,7 +91,7 @@ impl ServiceTaskCounts {
         id: &str,
         task: Option<&Task>,
     ) -> bool {
-        let new = task.map(|task| TaskCountDelta::for_task(service.map(|s| &**s), task));
+        let new = task.map(|task| TaskContribution::for_task(service.map(|s| &**s), task));
         self.set_waiting(id, task.filter(|_| new.is_some_and(|n| n.waiting)));
         let old = match new {
             Some(new) => self.marks.insert(id.into(), new),
@@ -139,7 +139,7 @@ impl ServiceTaskCounts {
         }
     }
 
-    fn adjust_counts(&mut self, mark: TaskCountDelta, more: bool) {
+    fn adjust_counts(&mut self, mark: TaskContribution, more: bool) {
         let step: isize = if more { 1 } else { -1 };
         let add = |total: &mut usize, counts: bool| {
             *total = total.saturating_add_signed(if counts { step } else { 0 });

@@ -178,7 +178,7 @@ impl DependencyTracker {
 
     /// Returns the waiting tasks of `service_id` that may not have
     /// `message` yet, and whether the message is new.
-    fn tasks_to_notify(
+    fn tasks_needing_message(
         &mut self,
         service_id: &str,
         open: bool,
@@ -314,7 +314,7 @@ impl Planner {
             format_waiting_message(&unmet)
         };
         let was_open = self.order.gates.get(&id).is_some_and(|g| g.open);
-        let (listeners, news) = self.order.tasks_to_notify(&id, open, &message);
+        let (listeners, news) = self.order.tasks_needing_message(&id, open, &message);
         if was_open != open {
             let woken = listeners.iter().map(|id| id.as_str().into());
             self.dirty.tasks.extend(woken);

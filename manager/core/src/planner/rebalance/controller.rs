@@ -17,7 +17,7 @@ use crate::state::cluster::REBALANCE_COOL_DOWN_NS_DEFAULT;
 use crate::state::{Nanos, World, update_phase};
 
 /// Returns when a node last came or went, or the service last got a task.
-fn last_topology_change_at(world: &World, service: &Service) -> Nanos {
+fn last_node_or_task_change_at(world: &World, service: &Service) -> Nanos {
     let statuses = world.nodes().filter_map(|n| n.status.as_ref());
     let tasks = world.tasks_of_service(service.id());
     let created = tasks.map(|t| t.meta().created_at_ns);
@@ -77,7 +77,7 @@ impl Planner {
         }
         let cool_down = config.cool_down_ns;
         let cool_down = cool_down.unwrap_or(REBALANCE_COOL_DOWN_NS_DEFAULT).max(0);
-        let due = last_topology_change_at(&draft.world, service).saturating_add(cool_down);
+        let due = last_node_or_task_change_at(&draft.world, service).saturating_add(cool_down);
         if due > draft.now {
             let id = ServiceId::from(service.id());
             self.dirty.set_timer(due, TimerTarget::Service(id));

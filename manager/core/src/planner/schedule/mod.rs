@@ -387,7 +387,7 @@ impl Planner {
             ..TaskPatch::default()
         });
         self.observe_placement(draft, &applied);
-        self.observe_volume_reservation(draft, task, node.id());
+        self.observe_volume_user_placement(draft, task, node.id());
         draft.reasons.push(DecisionReason::Placed {
             task: task.short_name(),
             node: node_display_name(node),

@@ -174,7 +174,7 @@ fn released(replicas: u64) -> Lab {
     });
     sleep(&mut lab, "web");
     let mut service = lab.world.service("web").unwrap().as_ref().clone();
-    crate::state::service::sleep::rescale(&mut service, 0, replicas, "", 0);
+    crate::state::service::sleep::set_replicas_without_update(&mut service, 0, replicas, "", 0);
     let mut spec = service.spec.clone().unwrap();
     let container = spec.task.as_mut().unwrap().container.as_mut().unwrap();
     container.image = "web:new".to_owned();

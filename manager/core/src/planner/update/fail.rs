@@ -17,7 +17,7 @@ use crate::planner::draft::{PlanDraft, UpdateFailures};
 use crate::planner::follow_image::{is_auto_update_in_progress, record_rollback};
 use crate::state::service::requires_task_replacement;
 use crate::state::service::sleep::was_woken_for_update;
-use crate::state::update_phase::{active_config, is_awaiting_promotion, started_at};
+use crate::state::update_phase::{active_update_config, is_awaiting_promotion, started_at};
 use crate::state::{Nanos, file};
 use crate::text::format_duration;
 
@@ -35,7 +35,7 @@ pub(in crate::planner) fn count_failure(
     let made_by_it =
         task.template_version == service.template_version && task.meta().created_at_ns >= began;
     let is_first = task.restarts.as_ref().is_none_or(|r| r.count == 0);
-    let monitor = monitor_period_ns(&active_config(service));
+    let monitor = monitor_period_ns(&active_update_config(service));
     let soon = is_awaiting_promotion(service)
         || ran_since.is_none_or(|since| draft.now.saturating_sub(since) <= monitor);
     if !made_by_it || !is_first || !soon || task.state() == TaskState::Shutdown {

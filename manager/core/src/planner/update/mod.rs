@@ -22,7 +22,7 @@ use super::draft::PlanDraft;
 use super::task_records::NewTask;
 use super::{Planner, TaskActionCause};
 use crate::state::service::{UPDATE_MONITOR_NS_DEFAULT, UPDATE_PROGRESS_DEADLINE_NS_DEFAULT};
-use crate::state::update_phase::{active_config, is_paused, is_updating};
+use crate::state::update_phase::{active_update_config, is_paused, is_updating};
 use crate::state::{Nanos, SlotKey};
 use progress::RolloutProgress;
 
@@ -60,7 +60,7 @@ impl Planner {
         if is_paused(service) {
             return;
         }
-        let config = active_config(service);
+        let config = active_update_config(service);
         let progress = RolloutProgress::new(fleet, &config, &status, draft.now);
         if progress.slots > status.slots {
             let slots = progress.slots;

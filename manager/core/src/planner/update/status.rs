@@ -6,7 +6,7 @@ use skep_proto::v1::{Service, UpdateStatus, update_status::State};
 use super::progress::RolloutProgress;
 use crate::planner::draft::PlanDraft;
 use crate::planner::{DecisionReason, Planner};
-use crate::state::update_phase::active_config;
+use crate::state::update_phase::active_update_config;
 
 impl Planner {
     pub(super) fn begin_update(&mut self, draft: &mut PlanDraft, service: &Service, slots: usize) {
@@ -35,7 +35,8 @@ impl Planner {
         let failures = progress.failure_count(status);
         let mut failed_task = status.failed_task.clone();
         if failures > 0 {
-            let (task, why) = self.last_failure(draft, &active_config(service), status, progress);
+            let (task, why) =
+                self.last_failure(draft, &active_update_config(service), status, progress);
             message.push_str(&format!(
                 " with failures: {failures} of {} tasks, most recently task {task}{why}",
                 status.slots

@@ -103,7 +103,7 @@ fn has_health_check(world: &World, task: &Task) -> bool {
 
 impl<'a> MoveStateMachine<'a> {
     /// Whether this time has come. Sets the timer if not.
-    fn has_waited_or_set_timer(&mut self, since: Nanos, wait: Nanos) -> bool {
+    fn poll_deadline(&mut self, since: Nanos, wait: Nanos) -> bool {
         let at = since.saturating_add(wait);
         if at > self.now {
             self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
@@ -116,7 +116,7 @@ impl<'a> MoveStateMachine<'a> {
         let Some(node) = self.world.node(node_id) else {
             return true;
         };
-        node_down_time(node).is_some_and(|since| self.has_waited_or_set_timer(since, wait))
+        node_down_time(node).is_some_and(|since| self.poll_deadline(since, wait))
     }
 
     fn host_name(&self, node_id: &str) -> String {
@@ -175,7 +175,7 @@ impl<'a> MoveStateMachine<'a> {
         };
         let longest = tasks.iter().filter_map(period).max().unwrap_or(0);
         let wait = STOP_NS_MAX.saturating_add(longest);
-        self.has_waited_or_set_timer(self.moving.state.stage_at_ns, wait)
+        self.poll_deadline(self.moving.state.stage_at_ns, wait)
     }
 
     fn advance_before_switch(&mut self) {
@@ -295,7 +295,7 @@ impl<'a> MoveStateMachine<'a> {
                 .iter()
                 .filter(|task| !has_health_check(self.world, task));
             let newest = unchecked.map(|task| status_applied_at(task)).max();
-            if newest.is_none_or(|since| self.has_waited_or_set_timer(since, STEADY_NS)) {
+            if newest.is_none_or(|since| self.poll_deadline(since, STEADY_NS)) {
                 let up_at = live.iter().map(|task| status_applied_at(task)).max();
                 self.moving.state.downtime_ns =
                     up_at.map_or(0, |at| at.saturating_sub(state.stopped_at_ns).max(0));
@@ -312,10 +312,10 @@ impl<'a> MoveStateMachine<'a> {
         let patience =
             START_NS_MAX.saturating_add(live.iter().filter_map(start_period).max().unwrap_or(0));
         if let Some(why) =
-            refused.filter(|_| self.has_waited_or_set_timer(state.stage_at_ns, TARGET_WAIT_NS_MAX))
+            refused.filter(|_| self.poll_deadline(state.stage_at_ns, TARGET_WAIT_NS_MAX))
         {
             self.begin_rollback(why);
-        } else if self.has_waited_or_set_timer(state.stage_at_ns, patience) {
+        } else if self.poll_deadline(state.stage_at_ns, patience) {
             let patience = format_duration(patience);
             self.begin_rollback(&format!(
                 "the tasks did not become healthy within {patience}"

@@ -13,7 +13,7 @@ use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::PlanDraft;
 use crate::planner::fit::filter::{TaskRequirements, meets_placement};
-use crate::state::change::put;
+use crate::state::change::put_change;
 use crate::state::volume::{current_node_id, owning_service};
 use crate::state::volume_move::ActiveMove;
 use crate::state::{Nanos, SECOND_NS, World};
@@ -44,7 +44,7 @@ fn changes_for_move_state(volume: &SwarmVolume, state: Option<VolumeMove>) -> Ve
     if volume.r#move == state {
         return Vec::new();
     }
-    vec![put(SwarmVolume {
+    vec![put_change(SwarmVolume {
         r#move: state,
         ..volume.clone()
     })]

@@ -25,7 +25,7 @@ use skep_proto::v1::{Change, Kind, SwarmVolume, Task};
 use super::Planner;
 use super::dirty::TimerTarget;
 use super::draft::PlanDraft;
-use crate::state::change::{put, remove};
+use crate::state::change::{put_change, remove};
 use crate::state::service::{current_volumes, is_singleton};
 use crate::state::volume::is_single_copy;
 use crate::state::{SlotKey, World};
@@ -94,7 +94,7 @@ impl Planner {
         let after = record::desired_volume_record(&draft.world, name, draft.now);
         if before.as_deref() != after.as_ref() {
             // The change marks the volume again, for the steps below.
-            let change = after.map_or_else(|| remove(Kind::Volume, name), put);
+            let change = after.map_or_else(|| remove(Kind::Volume, name), put_change);
             return self.apply_volume_changes(draft, vec![change]);
         }
         let Some(volume) = before else {
@@ -151,7 +151,7 @@ impl Planner {
 
     /// Handles a task that has just got its node. If it is the first with a new volume, the others
     /// that mount the volume have to follow it, even within this decision.
-    pub(super) fn observe_volume_reservation(
+    pub(super) fn observe_volume_user_placement(
         &mut self,
         draft: &PlanDraft,
         task: &Task,

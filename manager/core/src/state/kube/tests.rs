@@ -35,7 +35,7 @@ fn object_spec(kind: &str, namespace: &str, data: &str) -> FileSpec {
     FileSpec {
         name: format!("{kind}.{namespace}"),
         data: data.into(),
-        ..label_form::config_spec(key, None)
+        ..label_form::config_spec_for_kube_key(key, None)
     }
 }
 

@@ -129,7 +129,7 @@ fn overlapping_subnets(site: &Ipv6Net, net: &Ipv6Net) -> impl Iterator<Item = u1
 pub fn dual_stack_addrs(network: &Network, addr: u32) -> Vec<String> {
     let mut addrs = vec![Ipv4Addr::from(addr).to_string()];
     let ipv6 = || {
-        let (first, base) = base_addresses(network)?;
+        let (first, base) = subnet_base_addresses(network)?;
         let number = u128::from(addr.checked_sub(first)?);
         Some(Ipv6Addr::from(base + number).to_string())
     };
@@ -139,7 +139,7 @@ pub fn dual_stack_addrs(network: &Network, addr: u32) -> Vec<String> {
 
 /// Returns the IPv6 range that corresponds to an IPv4 range of the network.
 pub(super) fn ipv6_range_for_ipv4(network: &Network, part: Ipv4Net) -> Option<Ipv6Net> {
-    let (first, base) = base_addresses(network)?;
+    let (first, base) = subnet_base_addresses(network)?;
     let number = u128::from(u32::from(part.network()).checked_sub(first)?);
     let bits = 32 - part.prefix_len();
     Ipv6Net::new(Ipv6Addr::from(base + number), 128 - bits).ok()
@@ -149,7 +149,7 @@ pub(super) fn ipv6_range_for_ipv4(network: &Network, part: Ipv4Net) -> Option<Ip
 /// reserved.
 pub(super) fn reserved_ipv4_addrs(network: &Network) -> Vec<u32> {
     let subnet = network.subnets.iter().find(|subnet| is_ipv6(subnet));
-    let (Some((first, base)), Some(subnet)) = (base_addresses(network), subnet) else {
+    let (Some((first, base)), Some(subnet)) = (subnet_base_addresses(network), subnet) else {
         return Vec::new();
     };
     let kept = subnet.reserved.values().chain([&subnet.gateway]);
@@ -162,7 +162,7 @@ pub(super) fn reserved_ipv4_addrs(network: &Network) -> Vec<u32> {
 }
 
 /// Returns the first address of the network's IPv4 subnet, and of its IPv6 subnet.
-fn base_addresses(network: &Network) -> Option<(u32, u128)> {
+fn subnet_base_addresses(network: &Network) -> Option<(u32, u128)> {
     let ipv4 = network.subnets.iter().find(|subnet| !is_ipv6(subnet))?;
     let ipv4: Ipv4Net = ipv4.subnet.parse().ok()?;
     let ipv6 = network.subnets.iter().find(|subnet| is_ipv6(subnet))?;

@@ -18,7 +18,7 @@ pub(super) fn validate(field: &str, image: &str) -> Result<()> {
     if image.is_empty() {
         return Err(Error::invalid(field, "image reference must be provided"));
     }
-    match syntax_error(image) {
+    match find_syntax_error(image) {
         None => Ok(()),
         Some(fault) => Err(Error::invalid(
             field,
@@ -45,7 +45,7 @@ fn is_registry(component: &str) -> bool {
         || component.chars().any(|c| c.is_ascii_uppercase())
 }
 
-fn syntax_error(image: &str) -> Option<&'static str> {
+fn find_syntax_error(image: &str) -> Option<&'static str> {
     let (rest, digest) = match image.split_once('@') {
         Some((rest, digest)) => (rest, Some(digest)),
         None => (image, None),

@@ -40,7 +40,13 @@ pub(crate) fn wake_failure(service: &Service) -> Option<&str> {
 
 /// Sets the number of replicas without an update, so that a rollback keeps it. Records `cause`
 /// unless that is empty.
-pub(crate) fn rescale(service: &mut Service, from: u64, to: u64, cause: &str, now: Nanos) {
+pub(crate) fn set_replicas_without_update(
+    service: &mut Service,
+    from: u64,
+    to: u64,
+    cause: &str,
+    now: Nanos,
+) {
     let specs = service.spec.iter_mut().chain(&mut service.previous_spec);
     let wordings = service.wording.as_deref_mut().into_iter();
     let wordings = wordings.chain(service.previous_wording.as_deref_mut());

@@ -301,7 +301,7 @@ fn port_limit_fits_five_times_in_the_size_limit() {
             ..EndpointSpec::default()
         });
         let service = crate::testing::service("w", spec, 1);
-        check_changes(&swarm.world, &[put(service)])
+        check_changes(&swarm.world, &[put_change(service)])
     };
     assert!(with(PORTS_MAX - 1, 1).is_ok());
     let error = with(PORTS_MAX, 1).unwrap_err();
