@@ -150,7 +150,8 @@ pub mod control {
 
     impl ControlService {
         skep_proto::renamed! {
-            async fn issue_context(&self, request: &IssueOperatorRequest, origin: &RequestOrigin, deadline: Instant)
+            async fn issue_context(&self, request: &IssueOperatorRequest,
+                origin: &RequestOrigin, deadline: Instant)
                 -> Result<IssueOperatorResponse> = issue_client_certificate;
         }
     }
@@ -220,10 +221,12 @@ pub mod identity {
         fn is_removal(error: &Error, node_id: &str) -> bool
             = crate::identity::is_node_removed_error;
         fn issue_context(cluster: &Cluster, request: &IssueOperatorRequest)
-            -> Result<(OperatorCredentials, ContextGrant)> = crate::identity::issue_client_certificate;
+            -> Result<(OperatorCredentials, ContextGrant)>
+            = crate::identity::issue_client_certificate;
         fn issue_operator(cluster: &Cluster, name: &str, valid_for_ns: i64)
             -> Result<OperatorCredentials> = crate::identity::issue_operator_certificate;
-        fn issue_to_itself(world: &World, node_id: &str, csr_pem: &[u8], asked_for: Duration, expiry_ns: Option<i64>)
+        fn issue_to_itself(world: &World, node_id: &str,
+            csr_pem: &[u8], asked_for: Duration, expiry_ns: Option<i64>)
             -> Option<Result<IssueResponse>> = crate::identity::self_issue_certificate;
         fn join_token(root_digest: &str) -> Result<String> = crate::identity::generate_join_token;
         fn refuse(world: &World, peer: &Peer) -> Result<()> = crate::identity::check_not_revoked;

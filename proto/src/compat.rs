@@ -310,8 +310,10 @@ pub mod transport {
         type Accepted = crate::transport::IncomingByRole;
         type Origin = crate::transport::RequestOrigin;
         use Trust = crate::transport::ClientTlsMode;
-        fn accept_apart(listener: TcpListener, credentials: Credentials, options: AcceptOptions, threads: Handle)
-            -> [ReceiverStream<io::Result<TlsConnection>>; 2] = crate::transport::accept_managers_separately;
+        fn accept_apart(listener: TcpListener, credentials: Credentials,
+            options: AcceptOptions, threads: Handle)
+            -> [ReceiverStream<io::Result<TlsConnection>>; 2]
+            = crate::transport::accept_managers_separately;
         fn accept_with(listener: TcpListener, credentials: Credentials, options: AcceptOptions)
             -> ReceiverStream<io::Result<TlsConnection>> = crate::transport::accept_with_options;
         fn tune(tcp: &TcpStream, user_timeout: Duration) -> io::Result<()>

@@ -47,7 +47,8 @@ pub mod root {
     impl Client {
         skep_proto::renamed! {
             fn inside(daemon: Routes, timeout: Duration) -> Self = Self::in_process;
-            fn inside_for(behalf: Option<DelegatedCaller>, daemon: Routes, timeout: Duration) -> Self
+            fn inside_for(behalf: Option<DelegatedCaller>, daemon: Routes, timeout: Duration)
+                -> Self
                 = Self::in_process_on_behalf_of;
             fn through(self, via: &'static str) -> Self = with_audit_source;
             fn control(&self) -> Result<ControlClient<Transport>> = control_client;

@@ -29,7 +29,8 @@ pub mod identity {
     impl Renewer {
         skep_proto::renamed! {
             fn trouble(&self) -> watch::Receiver<Option<Error>> = watch_error;
-            fn start_with(credentials: Credentials, keeper: Arc<CertificateStore>, managers: impl Into<ManagerAddresses>, own: LocalIssuer, shutdown: CancellationToken)
+            fn start_with(credentials: Credentials, keeper: Arc<CertificateStore>,
+                managers: impl Into<ManagerAddresses>, own: LocalIssuer, shutdown: CancellationToken)
                 -> Self = Self::start_with_local_issuer;
         }
 
@@ -159,7 +160,8 @@ pub mod network_tables {
     impl Tables {
         skep_proto::renamed! {
             fn tell(&mut self, change: NetworkTables) -> Result<(), String> = apply_change;
-            fn of(&self, network_id: &str) -> impl Iterator<Item = (&Key, &ServiceTasks)> = services_on_network;
+            fn of(&self, network_id: &str) -> impl Iterator<Item = (&Key, &ServiceTasks)>
+                = services_on_network;
         }
     }
 

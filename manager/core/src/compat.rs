@@ -394,7 +394,8 @@ pub mod state_backup {
             = crate::state::backup::overdue_by_ns;
         fn record(cluster: &mut Cluster, due_at_ns: Nanos, outcome: BackupOutcome, now: Nanos)
             = crate::state::backup::record_backup_outcome;
-        fn record_in(status: &mut BackupStatus, due_at_ns: Nanos, outcome: BackupOutcome, now: Nanos, next: impl Fn(Nanos)
+        fn record_in(status: &mut BackupStatus, due_at_ns: Nanos,
+            outcome: BackupOutcome, now: Nanos, next: impl Fn(Nanos)
             -> Nanos) = crate::state::backup::record_outcome_in_status;
         fn schedule(cluster: &Cluster) -> Option<&BackupSchedule>
             = crate::state::backup::cluster_backup_schedule;
@@ -599,7 +600,8 @@ pub mod state_service {
         fn canonical(spec: &ServiceSpec) -> ServiceSpec
             = crate::state::service::canonical_service_spec;
         fn has_homes(service: &Service) -> bool = crate::state::service::pins_slots_to_nodes;
-        fn replaces_tasks(old: (Option<&TaskSpec>, Option<&EndpointSpec>), new: (Option<&TaskSpec>, Option<&EndpointSpec>))
+        fn replaces_tasks(old: (Option<&TaskSpec>, Option<&EndpointSpec>),
+            new: (Option<&TaskSpec>, Option<&EndpointSpec>))
             -> bool = crate::state::service::requires_task_replacement;
         fn slot_backups(spec: &ServiceSpec) -> usize
             = crate::state::service::count_backed_up_volumes;
@@ -685,7 +687,8 @@ pub mod verbs {
     use crate::state::{Nanos, World};
 
     skep_proto::renamed! {
-        fn shown_again(world: &World, id: &str) -> Option<Object> = crate::verbs::object_for_replayed_request;
+        fn shown_again(world: &World, id: &str) -> Option<Object>
+            = crate::verbs::object_for_replayed_request;
         fn restored(world: World, node: Node, now: Nanos) -> World = crate::verbs::restored_world;
         type Execution = crate::verbs::ExecutedWrite;
     }

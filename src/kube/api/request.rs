@@ -162,7 +162,7 @@ impl ApiRequest {
     }
 
     /// Whether the write is a dry run by its parameters or by the `DeleteOptions` in its body.
-    pub fn is_dry_run_with_options(&self, options: &Value) -> Result<bool, StatusError> {
+    pub fn is_dry_run_in_query_or_body(&self, options: &Value) -> Result<bool, StatusError> {
         let given = items_at(options, "/dryRun").as_slice();
         let texts = given.iter().map(|value| value.as_str().unwrap_or_default());
         check_option_values("dryRun", texts, &["All"])?;

@@ -36,7 +36,7 @@ impl Planner {
                     .node(&task.node_id)
                     .is_some_and(|n| is_active_node(n))
                 && !is_task_outdated(&draft.world, &service, &wants, task)
-                && volumes::volume_stop_reason(&draft.world, task).is_none()
+                && volumes::stop_reason_from_volumes(&draft.world, task).is_none()
         };
         let Some(old) = records.iter().rfind(came_back) else {
             return;

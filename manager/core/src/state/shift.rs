@@ -33,11 +33,11 @@ fn shift_cluster(cluster: &mut Cluster, by: Nanos, now: Nanos) {
         shift_timestamp(&mut watch.at_ns, by);
     }
     if let Some(status) = &mut cluster.backup {
-        shift_backup_status(status, by);
+        shift_backup_times(status, by);
     }
 }
 
-fn shift_backup_status(status: &mut BackupStatus, by: Nanos) {
+fn shift_backup_times(status: &mut BackupStatus, by: Nanos) {
     shift_timestamp(&mut status.retry_at_ns, by);
     for outcome in [&mut status.last, &mut status.failed].into_iter().flatten() {
         shift_timestamp(&mut outcome.at_ns, by);
@@ -79,7 +79,7 @@ fn shift_service(service: &mut Service, by: Nanos, now: Nanos) {
         let next = |after| backup::next_due_time(&settings.cron, &settings.timezone, after);
         for status in of.slots.iter_mut().filter_map(|slot| slot.status.as_mut()) {
             backup::shift_due_time(status, by, now, next);
-            shift_backup_status(status, by);
+            shift_backup_times(status, by);
         }
     }
     let Some(status) = &mut service.schedule_status else {

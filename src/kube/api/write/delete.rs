@@ -54,7 +54,7 @@ pub(super) async fn handle_delete(
     let given = policies.into_iter().filter(|policy| !policy.is_empty());
     let known = ["Foreground", "Background", "Orphan"];
     check_option_values("propagationPolicy", given, &known)?;
-    let is_dry = call.is_dry_run_with_options(&options)?;
+    let is_dry = call.is_dry_run_in_query_or_body(&options)?;
     let fail = |error: Error| to_object_api_error(error, about);
     let client = router.client();
     match (about.kind.kind, &now.source) {

@@ -30,7 +30,7 @@ pub(super) async fn handle_eviction(
         })?;
     }
     let options = eviction.get("deleteOptions").unwrap_or(&Value::Null);
-    let is_dry = call.is_dry_run_with_options(options)?;
+    let is_dry = call.is_dry_run_in_query_or_body(options)?;
     let mut attempt = 1;
     loop {
         match drain_node(router, about, is_dry).await {

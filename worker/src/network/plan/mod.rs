@@ -53,7 +53,7 @@ impl KernelState {
 
     /// Removes the FDB and neighbour entries of the hosts that `known` selects by their MACs in the
     /// tunnel.
-    fn remove_hosts(&mut self, known: impl Fn(&str) -> bool) {
+    fn remove_tunnel_peers(&mut self, known: impl Fn(&str) -> bool) {
         self.paths.retain(|place, value| match place {
             RoutingEntryKey::FdbEntry(mac) => !known(mac),
             RoutingEntryKey::Neighbour(_) => !known(value),
@@ -253,8 +253,8 @@ impl Planner {
         if before.revision == 0 {
             self.hosts.clear();
         }
-        old.remove_hosts(|_| true);
-        new.remove_hosts(|addr| self.hosts.contains(addr));
+        old.remove_tunnel_peers(|_| true);
+        new.remove_tunnel_peers(|addr| self.hosts.contains(addr));
         let neighbours = new.paths.iter().filter_map(|(place, mac)| match place {
             RoutingEntryKey::Neighbour(_) => Some(mac.clone()),
             _ => None,

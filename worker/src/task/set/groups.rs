@@ -65,7 +65,7 @@ impl<R: Runtime> TaskLoop<R> {
         let (task_id, _) = companions::split_reference(id);
         let others: Vec<String> = self.companion_ids(task_id).cloned().collect();
         if others.is_empty() || !self.entries.contains_key(task_id) {
-            return self.step_machine(id);
+            return self.step_state_machine(id);
         }
         let mut wake = None;
         let mut ids = vec![task_id.to_owned()];
@@ -75,7 +75,7 @@ impl<R: Runtime> TaskLoop<R> {
             let before = self.container_states(&ids);
             wake = earliest_deadline(wake, self.coordinate_containers(task_id));
             for id in &ids {
-                wake = earliest_deadline(wake, self.step_machine(id));
+                wake = earliest_deadline(wake, self.step_state_machine(id));
             }
             if self.container_states(&ids) == before {
                 break;

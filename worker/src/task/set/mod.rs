@@ -429,7 +429,7 @@ impl<R: Runtime> TaskLoop<R> {
             .min()
     }
 
-    fn step_machine(&mut self, task_id: &str) -> Option<i64> {
+    fn step_state_machine(&mut self, task_id: &str) -> Option<i64> {
         self.fence_if_lease_expired(task_id);
         let entry = self.entries.get_mut(task_id)?;
         if entry.machine.should_abort_operation()

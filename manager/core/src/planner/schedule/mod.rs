@@ -209,9 +209,9 @@ impl Planner {
             };
             is_news = is_news
                 || was_kept(number) != (refused == RefusalReason::Kept)
-                || was
-                    .get(number)
-                    .is_some_and(|was| self.has_refusal_changed(&wants, was.as_deref(), *number));
+                || was.get(number).is_some_and(|was| {
+                    self.has_rejection_reason_changed(&wants, was.as_deref(), *number)
+                });
             can_push = can_push || self.can_preempt_on(draft, &wants, *number);
         }
         if is_news {
@@ -224,7 +224,7 @@ impl Planner {
     }
 
     /// Whether a node now refuses a task for another reason than its earlier version `before` did.
-    fn has_refusal_changed(
+    fn has_rejection_reason_changed(
         &self,
         wants: &TaskRequirements,
         before: Option<&Node>,

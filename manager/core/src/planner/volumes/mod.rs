@@ -31,7 +31,7 @@ use crate::state::volume::is_single_copy;
 use crate::state::{SlotKey, World};
 
 pub(super) use tasks::{
-    has_data_on_node, is_waiting_for_volume_move, prepare_task, volume_stop_reason,
+    has_data_on_node, is_waiting_for_volume_move, prepare_task, stop_reason_from_volumes,
 };
 
 /// Number of task records up to which a volume is evaluated after each change of one.

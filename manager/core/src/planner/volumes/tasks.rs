@@ -68,7 +68,7 @@ pub(in crate::planner) fn is_waiting_for_volume_move(world: &World, task: &Task)
 }
 
 /// Returns why a task must not run on its node because of its volumes; `None` if it may.
-pub(in crate::planner) fn volume_stop_reason(
+pub(in crate::planner) fn stop_reason_from_volumes(
     world: &World,
     task: &Task,
 ) -> Option<TaskActionCause> {
@@ -113,7 +113,7 @@ impl Planner {
         for task in draft.slot_tasks(key) {
             self.annotate_task_volumes(draft, service, &task);
             if task.is_live()
-                && let Some(because) = volume_stop_reason(&draft.world, &task)
+                && let Some(because) = stop_reason_from_volumes(&draft.world, &task)
             {
                 self.stop_task(draft, &task, TaskState::Shutdown, because);
                 stopped = Some((task, because));
