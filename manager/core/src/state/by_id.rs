@@ -2,19 +2,21 @@
 //! nothing can come to depend on an order.
 
 use std::fmt;
+use std::hash::BuildHasher;
 
-use hashbrown::HashMap;
+use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
 use rustc_hash::FxBuildHasher;
 
 use super::id::Id;
 
 /// Maps ids to values.
 #[derive(Clone)]
-pub struct IdMap<T>(HashMap<Id, T, FxBuildHasher>);
+pub struct IdMap<T>(HashTable<(Id, T)>);
 
 impl<T> Default for IdMap<T> {
     fn default() -> Self {
-        Self(HashMap::default())
+        Self(HashTable::new())
     }
 }
 
@@ -24,15 +26,21 @@ impl<T> fmt::Debug for IdMap<T> {
     }
 }
 
+fn hash(id: &Id) -> u64 {
+    FxBuildHasher.hash_one(id)
+}
+
 impl<T> IdMap<T> {
     /// Returns the value for this id.
     pub fn get(&self, id: &Id) -> Option<&T> {
-        self.0.get(id)
+        let found = self.0.find(hash(id), |(of, _)| of == id);
+        found.map(|(_, value)| value)
     }
 
     /// Returns a mutable reference to the value for this id.
     pub fn get_mut(&mut self, id: &Id) -> Option<&mut T> {
-        self.0.get_mut(id)
+        let found = self.0.find_mut(hash(id), |(of, _)| of == id);
+        found.map(|(_, value)| value)
     }
 
     /// Whether this id has a value.
@@ -42,12 +50,22 @@ impl<T> IdMap<T> {
 
     /// Inserts a value. Returns the old one.
     pub fn insert(&mut self, id: Id, value: T) -> Option<T> {
-        self.0.insert(id, value)
+        let entry = self
+            .0
+            .entry(hash(&id), |(of, _)| *of == id, |(id, _)| hash(id));
+        match entry {
+            Entry::Occupied(mut place) => Some(std::mem::replace(&mut place.get_mut().1, value)),
+            Entry::Vacant(place) => {
+                place.insert((id, value));
+                None
+            }
+        }
     }
 
     /// Removes a value and returns it.
     pub fn remove(&mut self, id: &Id) -> Option<T> {
-        self.0.remove(id)
+        let found = self.0.find_entry(hash(id), |(of, _)| of == id);
+        found.ok().map(|entry| entry.remove().0.1)
     }
 
     /// Whether the map is empty.
@@ -59,7 +77,11 @@ impl<T> IdMap<T> {
 impl<T: Default> IdMap<T> {
     /// Returns the value for this id, inserting the default if it has none.
     pub fn get_or_default(&mut self, id: &Id) -> &mut T {
-        self.0.entry(id.clone()).or_default()
+        let entry = self
+            .0
+            .entry(hash(id), |(of, _)| of == id, |(id, _)| hash(id));
+        let entry = entry.or_insert_with(|| (id.clone(), T::default()));
+        &mut entry.into_mut().1
     }
 }
 
