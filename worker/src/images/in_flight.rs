@@ -18,7 +18,7 @@ pub struct Progress {
     pub total_bytes: u64,
     /// Whether the layers are known, and those to be downloaded are registered in the spool.
     pub began: bool,
-    /// What a pull appends to its status message, such as `: 40 %`.
+    /// Suffix of a pull's status message, such as `: 40 %`.
     pub detail: String,
     /// Result of the transfer, once it has ended.
     pub end: Option<Result<()>>,
