@@ -277,8 +277,6 @@ fn no_file_is_too_long() {
     let long: Vec<String> = files()
         .iter()
         .filter(|path| is_written(path) && !path.starts_with("docs/reference/commands/"))
-        // A list of old names is one idea, however long.
-        .filter(|path| !path.ends_with("/compat.rs"))
         .map(|path| (path, read(path).lines().count()))
         .filter(|(_, lines)| *lines > LINES_MAX)
         .map(|(path, lines)| format!("{path}: {lines} lines"))
