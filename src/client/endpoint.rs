@@ -126,16 +126,10 @@ impl Endpoint {
                 Ok(_) => Ok(()),
                 Err(error) => Err(connect_error(path, &error)),
             },
-            EndpointKind::Remote(addr, trust) => match dial(addr, trust, &dial_options()).await {
-                Ok(_) => Ok(()),
-                Err(error) if error.message.contains("invalid peer certificate") => Err(error
-                    .hint(
-                        "if the swarm's root CA was rotated, or this address now belongs to \
-                         another swarm, run skep context create on a manager and import the new \
-                         context",
-                    )),
-                Err(error) => Err(error),
-            },
+            EndpointKind::Remote(addr, trust) => {
+                let channel = dial(addr, trust, &dial_options()).await;
+                channel.map(drop).map_err(with_untrusted_root_hint)
+            }
             EndpointKind::InProcess => Ok(()),
         }
     }
@@ -156,6 +150,19 @@ fn dial_options() -> DialOptions {
         connect_timeout: CONNECT_TIMEOUT,
         ..DialOptions::default()
     }
+}
+
+/// Adds a hint if the manager's certificate was issued by a root CA that the context does not trust.
+fn with_untrusted_root_hint(error: Error) -> Error {
+    // rustls reports a bad signature if the other root has the same subject.
+    let causes = ["UnknownIssuer", "BadSignature"];
+    if !causes.iter().any(|cause| error.message.contains(cause)) {
+        return error;
+    }
+    error.hint(
+        "if the swarm's root CA was rotated, or this address now belongs to another swarm, run \
+         skep context create on a manager and import the new context",
+    )
 }
 
 fn connect_error(path: &Path, error: &std::io::Error) -> Error {
