@@ -214,7 +214,7 @@ mod tests {
 
     use super::*;
 
-    async fn said(mut from: BoxStream<'static, Result<OutputChunk>>) -> (String, String) {
+    async fn collect_output(mut from: BoxStream<'static, Result<OutputChunk>>) -> (String, String) {
         let (mut out, mut err) = (Vec::new(), Vec::new());
         while let Some(piece) = from.next().await {
             let piece = piece.unwrap();
@@ -273,7 +273,7 @@ mod tests {
                 tokio::task::yield_now().await;
                 near.write_all(&second).await.unwrap();
             });
-            let heard = said(stream_output(far, true)).await;
+            let heard = collect_output(stream_output(far, true)).await;
             assert_eq!(heard, ("out more".to_owned(), "err".to_owned()), "{cut}");
         }
     }
@@ -284,7 +284,7 @@ mod tests {
         near.write_all(b"\x01\0\0\0\0\0\0\x09rest").await.unwrap();
         drop(near);
         assert_eq!(
-            said(stream_raw_output(far)).await.0,
+            collect_output(stream_raw_output(far)).await.0,
             "\x01\0\0\0\0\0\0\x09rest"
         );
     }
