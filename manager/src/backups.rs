@@ -15,10 +15,10 @@ use skep_core::state::{Nanos, ObjectChange, World, backup};
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{BackupOutcome, BackupPart, BackupSchedule, BackupStatus, RecordBackup};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::now_ns;
+use crate::clock::{now_ns, to_duration};
 pub use crate::compat::backups::*;
 use crate::control;
 use crate::identity::write_request_with_id;
@@ -103,10 +103,8 @@ impl BackupScheduler {
             } else {
                 None
             };
-            let mut pause = begins_at.map_or(LOOK_MAX, |at| {
-                let left = at.saturating_sub(now_ns()).max(0);
-                Duration::from_nanos(left.unsigned_abs()).min(LOOK_MAX)
-            });
+            let left = begins_at.map(|at| to_duration(at.saturating_sub(now_ns())));
+            let mut pause = left.unwrap_or(LOOK_MAX).min(LOOK_MAX);
             // The leader before may still run the command after its copy.
             if matches!(self.subject, BackupTarget::Volumes(_)) {
                 pause = pause.max(HANDOVER.saturating_sub(led.1.elapsed()));
@@ -251,8 +249,7 @@ fn truncate_text(text: &str) -> String {
 
 fn backup_timeout_error() -> Error {
     let minutes = TIMEOUT.as_secs() / 60;
-    let message = format!("the backup timed out after {minutes} minutes");
-    Error::new(Code::Timeout, message)
+    Error::timeout(format!("the backup timed out after {minutes} minutes"))
         .hint("check whether the disk or the backup command is hanging on that host")
 }
 

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial};
-use skep_proto::v1::control_client::ControlClient;
+use skep_proto::transport::Credentials;
 use skep_proto::v1::{GetRequest, Kind, Node, WriteRequest, object};
 use skep_proto::{Error, Result};
+
+use crate::seam::dial_manager;
 
 /// Pause between two rounds of attempts over all managers.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
@@ -48,18 +49,17 @@ pub(crate) async fn fetch_node(
     node_id: &str,
     timeout: Duration,
 ) -> Result<Node> {
-    let trust = ClientTlsMode::Credentials(credentials.clone());
     let mut last = Error::unavailable("no other manager of the swarm is known");
     for addr in managers {
         let asked = async {
-            let channel = dial(addr, &trust, &DialOptions::default()).await?;
+            let mut client = dial_manager(addr, credentials).await?;
             let mut request = tonic::Request::new(GetRequest {
                 kind: Kind::Node.into(),
                 reference: node_id.to_owned(),
                 version: 0,
             });
             request.set_timeout(timeout);
-            let response = ControlClient::new(channel).get(request).await?;
+            let response = client.get(request).await?;
             Ok::<_, Error>(response.into_inner().object)
         };
         last = match tokio::time::timeout(timeout, asked).await {
@@ -80,10 +80,9 @@ async fn write_via_manager(
     request: &WriteRequest,
     deadline: Instant,
 ) -> Result<()> {
-    let trust = ClientTlsMode::Credentials(credentials.clone());
-    let channel = dial(addr, &trust, &DialOptions::default()).await?;
+    let mut client = dial_manager(addr, credentials).await?;
     let mut request = tonic::Request::new(request.clone());
     request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-    ControlClient::new(channel).write(request).await?;
+    client.write(request).await?;
     Ok(())
 }

@@ -11,6 +11,7 @@ use skep_proto::v1::{EndManagerRequest, MountType, Node, NodeState, Task, end_ma
 use skep_proto::{Error, Result};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::clock::to_duration;
 use crate::control;
 use crate::manager::{FailureMode, NetworkPartition};
 use crate::seam::StateReader;
@@ -39,7 +40,7 @@ impl control::ManagerTerminator for DrillService {
         caller: Option<SocketAddr>,
     ) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let duration = Duration::from_nanos(u64::try_from(request.cut_for_ns).unwrap_or(0));
+            let duration = to_duration(request.cut_for_ns);
             if request.isolate_node_number != 0 {
                 return self
                     .isolate_node(request.isolate_node_number, duration, caller)

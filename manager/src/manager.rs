@@ -372,7 +372,7 @@ impl Manager {
 
     /// Returns every voter by its Raft id, and whether it is healthy.
     pub fn voters(&self) -> std::collections::BTreeMap<u64, bool> {
-        control::Members::voters(&self.consensus)
+        control::MemberHealth::voters(&self.consensus)
     }
 
     /// Returns the unhealthy managers by their Raft id, each with the reason.

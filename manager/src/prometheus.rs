@@ -76,7 +76,7 @@ impl Server {
     }
 
     async fn send_query(&self, query: &str) -> Result<f64, String> {
-        let query: String = query.bytes().map(percent_encode).collect();
+        let query = percent_encode(query);
         let url = self.url.trim_end_matches('/');
         let uri = format!("{url}/api/v1/query?query={query}");
         let uri: Uri = uri.parse().map_err(|_| "is not a valid URL".to_owned())?;
@@ -106,14 +106,15 @@ fn authorization_header(user: &str, secret: &[u8]) -> Result<HeaderValue, String
     Ok(value)
 }
 
-/// Percent-encodes a byte of the query.
-pub(crate) fn percent_encode(byte: u8) -> String {
-    match byte {
+/// Percent-encodes a value for a URL's query.
+pub(crate) fn percent_encode(text: &str) -> String {
+    let encode = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
             char::from(byte).to_string()
         }
         _ => format!("%{byte:02X}"),
-    }
+    };
+    text.bytes().map(encode).collect()
 }
 
 fn parse_response(status: StatusCode, body: &[u8]) -> Result<f64, String> {

@@ -8,12 +8,14 @@ use std::time::Instant;
 use futures_util::future::BoxFuture;
 use skep_core::state::{AppliedTransaction, ObjectChange, World};
 use skep_proto::Result;
-use skep_proto::transport::FORWARDED_METADATA;
+use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, FORWARDED_METADATA, dial};
+use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{WriteRequest, WriteResponse};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 use tonic::metadata::MetadataValue;
+use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 pub use crate::compat::seam::*;
@@ -91,6 +93,16 @@ pub(crate) fn write_request_in_term(term: u64, verb: Verb) -> WriteRequest {
         verb: Some(verb),
         ..WriteRequest::default()
     }
+}
+
+/// Connects to the control service of the manager at `addr`.
+pub(crate) async fn dial_manager(
+    addr: &str,
+    credentials: &Credentials,
+) -> Result<ControlClient<Channel>> {
+    let trust = ClientTlsMode::Credentials(credentials.clone());
+    let channel = dial(addr, &trust, &DialOptions::default()).await?;
+    Ok(ControlClient::new(channel))
 }
 
 /// Marks a call as forwarded, so that the receiver does not forward it again.

@@ -7,13 +7,11 @@ use futures_util::stream::{self, StreamExt};
 use skep_core::resolve::node_name;
 use skep_core::state::World;
 use skep_proto::objects::Identified;
-use skep_proto::transport::{ClientTlsMode, DialOptions, dial};
-use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{AuditRequest, Node};
 use skep_proto::{Error, Result};
 
 use super::{AuditLog, AuditRecordFilter, AuditRecordStream, merge};
-use crate::seam::new_forwarded_request;
+use crate::seam::{dial_manager, new_forwarded_request};
 
 /// Timeout for a manager to begin its answer.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,11 +52,9 @@ impl AuditLog {
     ) -> Result<AuditRecordStream> {
         let manager = node.manager.as_ref();
         let addr = manager.map_or("", |manager| manager.addr.as_str());
-        let trust = ClientTlsMode::Credentials(self.0.credentials.clone());
-        let channel = dial(addr, &trust, &DialOptions::default()).await?;
+        let mut client = dial_manager(addr, &self.0.credentials).await?;
         let request = new_forwarded_request(request.clone());
-        let answer = ControlClient::new(channel).audit(request).await?;
-        let records = answer.into_inner();
+        let records = client.audit(request).await?.into_inner();
         Ok(records.map(|part| part.map_err(Error::from)).boxed())
     }
 }

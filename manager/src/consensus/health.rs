@@ -171,17 +171,10 @@ impl ConsensusCore {
     /// Returns the problem that this manager knows of itself.
     pub(super) fn own_health_problem(&self) -> Option<HealthProblem> {
         let disk = *self.disk.problem.borrow();
-        disk.or_else(|| {
-            self.fatal
-                .borrow()
-                .as_ref()
-                .map(|_| HealthProblem::StoreFailed)
-        })
-        .or_else(|| {
-            self.eligibility
-                .is_abstaining()
-                .then_some(HealthProblem::LostWrites)
-        })
+        let has_failed = self.fatal.borrow().is_some();
+        let abstains = self.eligibility.is_abstaining();
+        disk.or(has_failed.then_some(HealthProblem::StoreFailed))
+            .or(abstains.then_some(HealthProblem::LostWrites))
     }
 
     /// Assesses all members from this manager's own observations.

@@ -18,6 +18,7 @@ use super::convert::member_to_proto;
 use super::core::{ConsensusCore, consensus_stopped_error};
 use super::network::TrafficClass;
 use super::types::{LogId, Member, RaftGroupMembership, RaftId, TypeConfig, Vote};
+use crate::clock::to_nanos;
 use crate::seam::Leader;
 
 /// Timeout for connecting back to a joining manager at its own address.
@@ -473,6 +474,5 @@ fn replication_lag(last: Option<u64>, matched: Option<&LogId>) -> u64 {
 }
 
 fn remaining_ns(deadline: Instant) -> i64 {
-    let left = deadline.saturating_duration_since(Instant::now());
-    i64::try_from(left.as_nanos()).unwrap_or(i64::MAX)
+    to_nanos(deadline.saturating_duration_since(Instant::now()))
 }

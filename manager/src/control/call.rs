@@ -7,7 +7,7 @@ use skep_core::state::World;
 use skep_proto::transport::{Caller, FORWARDED_METADATA, Peer, PeerRole, RequestOrigin};
 use skep_proto::v1::Asker;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 use tonic::metadata::MetadataMap;
 
 use crate::identity::{authorize_request, caller_rights};
@@ -107,7 +107,7 @@ impl AuthorizedCall {
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         let done = tokio::time::timeout_at(self.deadline.into(), work).await;
-        done.map_err(|_| Error::new(Code::Timeout, format!("timed out waiting for {what}")))?
+        done.map_err(|_| Error::timeout(format!("timed out waiting for {what}")))?
     }
 
     /// Refuses a verb reserved for managers if an operator sends it.

@@ -4,20 +4,17 @@ use std::time::Instant;
 
 use skep_core::rights::WriteAction;
 use skep_proto::names::NamedEnum;
-use skep_proto::objects::Identified;
 use skep_proto::transport::RequestOrigin;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    AuditRecord, ContextRole, IssueOperatorRequest, IssueOperatorResponse, ManagerPeer,
-    RecordContext, WriteRequest,
+    AuditRecord, ContextRole, IssueOperatorRequest, IssueOperatorResponse, RecordContext,
 };
 use skep_proto::{Code, Result};
 
 use super::service::ControlService;
 use crate::audit::new_audit_record;
 use crate::identity::authorize::require_cluster;
-use crate::identity::{issue_client_certificate, random_id};
-use crate::seam::new_write_request;
+use crate::identity::{issue_client_certificate, manager_peers, write_request_with_id};
 
 impl ControlService {
     /// Issues a certificate to a user of this host's socket. Its rights are committed first, so that
@@ -33,10 +30,7 @@ impl ControlService {
         let role = grant.role();
         let verb = Verb::RecordContext(RecordContext { grant: Some(grant) });
         let deed = WriteAction::from_verb(&world, &verb);
-        let write = WriteRequest {
-            request_id: random_id()?,
-            ..new_write_request(verb)
-        };
+        let write = write_request_with_id(0, verb)?;
         if let Err(error) = self.parts.write.write(write, deadline).await {
             // A leader of an older version does not know the verb, and accepts the certificate.
             let is_unknown_verb = error.code() == Code::Invalid && error.field == "verb";
@@ -48,18 +42,12 @@ impl ControlService {
             detail: role.word().to_owned(),
             ..new_audit_record(origin, deed.action, deed.object, &world, self.node_id())
         });
-        let managers = world.nodes().filter_map(|node| {
-            node.manager.as_ref().map(|manager| ManagerPeer {
-                node_id: node.id().to_owned(),
-                addr: manager.addr.clone(),
-            })
-        });
         Ok(IssueOperatorResponse {
             cert_pem: operator.cert_pem,
             key_pem: operator.key_pem,
             root_pem: operator.root_pem,
             cluster_id: operator.cluster_id,
-            managers: managers.collect(),
+            managers: manager_peers(&world),
         })
     }
 }

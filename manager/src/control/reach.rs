@@ -42,7 +42,7 @@ pub(super) async fn split_first_message(
     mut requests: Streaming<ReachRequest>,
 ) -> Result<(Reach, ContainerRequests)> {
     let first = tokio::time::timeout(FIRST_TIMEOUT, requests.message()).await;
-    let first = first.map_err(|_| Error::new(Code::Timeout, "the request stream is empty"))??;
+    let first = first.map_err(|_| Error::timeout("the request stream is empty"))??;
     let Some(reach_request::Item::Open(reach)) = first.and_then(|first| first.item) else {
         let message = "the first message must specify the operation";
         return Err(Error::invalid("item", message));

@@ -96,7 +96,8 @@ impl ControlService {
         }
     }
 
-    /// Records a call that clients repeat when they reconnect, with the error that refused it.
+    /// Records a call that programs may repeat, such as a read of secrets or keys, with the error that
+    /// refused it.
     pub(super) fn audit_call_outcome(
         &self,
         call: &AuthorizedCall,
@@ -129,14 +130,6 @@ impl ControlService {
             });
         }
         Ok(())
-    }
-
-    /// Records a read of secrets or keys, which changes nothing and may be repeated by programs.
-    pub(super) fn audit_read(&self, call: &AuthorizedCall, action: &str, object: &str) {
-        if !call.from_manager {
-            let record = self.build_audit_record(&call.origin, action, object.to_owned());
-            self.audit_log().record_read(record);
-        }
     }
 
     /// Records a refused call, and returns its error.

@@ -350,11 +350,12 @@ impl Control for ControlService {
     }
 
     async fn list(&self, request: Request<ListRequest>) -> RpcResult<ListResponse> {
-        let call = self.authorize_call(&request, "List", "ls")?;
+        let mut call = self.authorize_call(&request, "List", "ls")?;
         let world = self.authorized_linearizable_read(&call).await?;
         let mut list = read::list(&world, &self.cluster_status_view(), request.get_ref())?;
         if request.get_ref().kind() == Kind::Secret {
-            self.audit_read(&call, "secret ls", "");
+            call.action = "secret ls";
+            self.audit_call_outcome(&call, "", None);
         }
         list.objects
             .iter_mut()
@@ -473,7 +474,7 @@ impl Control for ControlService {
     ) -> RpcResult<UnlockKeyResponse> {
         let call = self.authorize_call(&request, "GetUnlockKey", "swarm unlock-key")?;
         let world = self.authorized_linearizable_read(&call).await?;
-        self.audit_read(&call, call.action, "");
+        self.audit_call_outcome(&call, "", None);
         let key = world.cluster().and_then(|c| cluster::unlock_key(c));
         let key = key.map(UnlockKey::from_bytes).transpose()?;
         Ok(Response::new(UnlockKeyResponse {
@@ -489,7 +490,7 @@ impl Control for ControlService {
         let world = self.authorized_linearizable_read(&call).await?;
         let term = self.parts.follow.leadership().borrow().term;
         tracing::info!(caller = ?call.caller, version = world.version(), "creating a backup");
-        self.audit_read(&call, call.action, "");
+        self.audit_call_outcome(&call, "", None);
         let parts = backup::stream_backup(world, term, now_ns())?;
         Ok(self.respond_with_stream(&call, parts, slot))
     }

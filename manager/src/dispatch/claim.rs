@@ -11,6 +11,7 @@ use skep_proto::{Code, Error};
 
 use super::leadership_term::LeadershipTerm;
 use super::node_registry::{NodeEntry, Session};
+use crate::clock::to_duration;
 
 /// Timeout for the answer to a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,7 +37,7 @@ impl From<&Hello> for WorkerProcessIdentity {
     fn from(hello: &Hello) -> Self {
         Self {
             instance: hello.instance,
-            age: Duration::from_nanos(u64::try_from(hello.age_ns).unwrap_or(0)),
+            age: to_duration(hello.age_ns),
         }
     }
 }

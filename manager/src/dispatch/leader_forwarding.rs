@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_proto::transport::{ClientTlsMode, DialOptions, dial};
+use skep_proto::v1::control_client::ControlClient;
 use skep_proto::{Error, Result};
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -12,6 +12,7 @@ use tonic::{Response, Status};
 
 use super::Dispatcher;
 use super::leadership_term::LeadershipTerm;
+use crate::seam::dial_manager;
 
 /// Timeout for finding a leader that answers.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,8 +28,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) enum LeaderLocation {
     /// This manager is the leader.
     Us(Arc<LeadershipTerm>),
-    /// Another manager is the leader; a channel to it.
-    Other(Channel),
+    /// Another manager is the leader; a client for it.
+    Other(ControlClient<Channel>),
 }
 
 impl Dispatcher {
@@ -43,9 +44,8 @@ impl Dispatcher {
         let Some(leader) = other else {
             return Ok(LeaderLocation::Us(self.current_term(BEGIN_TIMEOUT).await?));
         };
-        let trust = ClientTlsMode::Credentials(self.credentials.clone());
-        let channel = dial(&leader.addr, &trust, &DialOptions::default()).await?;
-        Ok(LeaderLocation::Other(channel))
+        let client = dial_manager(&leader.addr, &self.credentials).await?;
+        Ok(LeaderLocation::Other(client))
     }
 }
 

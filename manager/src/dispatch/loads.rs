@@ -3,7 +3,6 @@
 use futures_util::future::BoxFuture;
 use skep_proto::Result;
 use skep_proto::access::ANSWER_BYTES_MAX;
-use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{LoadBatch, LoadRequest, LoadResponse};
 
 use super::Dispatcher;
@@ -63,11 +62,11 @@ impl LoadMetricsProvider for Dispatcher {
 
 impl Dispatcher {
     async fn query_load(&self, request: LoadRequest, forwarded: bool) -> Result<LoadResponse> {
-        let channel = match self.locate_leader(forwarded).await? {
+        let client = match self.locate_leader(forwarded).await? {
             LeaderLocation::Us(term) => return term.read_load_metrics(&request),
-            LeaderLocation::Other(channel) => channel,
+            LeaderLocation::Other(client) => client,
         };
-        let mut client = ControlClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let mut client = client.max_decoding_message_size(ANSWER_BYTES_MAX);
         await_leader_response(client.load(new_forwarded_request(request))).await
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use skep_proto::Result;
 use skep_proto::objects::Identified;
-use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{CheckNetworksRequest, CheckNetworksResponse, HostCheck, Node, Unheard};
 
 use super::leader_forwarding::{
@@ -28,11 +27,11 @@ impl NetworkStatusProvider for Dispatcher {
 impl Dispatcher {
     /// Asks the leader, because the hosts report to it.
     async fn query_network_status(&self, forwarded: bool) -> Result<CheckNetworksResponse> {
-        let channel = match self.locate_leader(forwarded).await? {
+        let client = match self.locate_leader(forwarded).await? {
             LeaderLocation::Us(term) => return Ok(network_status(&term)),
-            LeaderLocation::Other(channel) => channel,
+            LeaderLocation::Other(client) => client,
         };
-        let mut client = ControlClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
         await_leader_response(client.check_networks(new_forwarded_request(CheckNetworksRequest {})))
             .await
     }

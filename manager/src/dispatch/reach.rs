@@ -15,7 +15,6 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use skep_proto::companions;
-use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{
     Reach, ReachOrder, ReachRequest, ReachResponse, reach_request, reach_response,
 };
@@ -104,9 +103,9 @@ pub(super) async fn accept_reverse_connection(
 
 impl Dispatcher {
     async fn try_connect(&self, reach: &Reach, forwarded: bool) -> Result<ContainerConnection> {
-        let channel = match self.locate_leader(forwarded).await? {
+        let mut client = match self.locate_leader(forwarded).await? {
             LeaderLocation::Us(term) => return request_reverse_connection(&term, reach).await,
-            LeaderLocation::Other(channel) => channel,
+            LeaderLocation::Other(client) => client,
         };
         let (to, requests) = mpsc::channel(WAITING_MAX);
         let open = ReachRequest {
@@ -117,7 +116,7 @@ impl Dispatcher {
         };
         to.send(open).await.map_err(gone)?;
         let call = new_forwarded_request(ReceiverStream::new(requests));
-        let responses = ControlClient::new(channel).reach(call).await;
+        let responses = client.reach(call).await;
         let responses = responses.map_err(|status| {
             if status.details().is_empty() {
                 // The call is not retried, because the command may already have run.

@@ -27,15 +27,11 @@ pub(super) async fn detect_state_rollback(
 ) -> Result<(), CloseReason> {
     let world = term.world();
     if hello.term > term.number {
-        if world
-            .node(node_id)
-            .and_then(|node| reported_newer_term(node))
-            != Some(hello.term)
-        {
+        let node = world.node(node_id);
+        if node.and_then(|node| reported_newer_term(node)) != Some(hello.term) {
             // Fails on a leader that was deposed, which is the usual cause of a newer term.
-            let marked =
-                mark_node_awaiting_reconnect(term, node_id, format!("{NEWER_TERM}{}", hello.term));
-            marked.await.map_err(CloseReason::Refused)?;
+            let message = format!("{NEWER_TERM}{}", hello.term);
+            mark_node_awaiting_reconnect(term, node_id, message).await?;
         }
         if !term.is_outdated.swap(true, Ordering::Relaxed) {
             tracing::error!(
@@ -60,8 +56,7 @@ pub(super) async fn detect_state_rollback(
     };
     if hello.revision > newest {
         let message = "the node has seen a newer swarm state than the managers have";
-        let marked = mark_node_awaiting_reconnect(term, node_id, message.to_owned());
-        marked.await.map_err(CloseReason::Refused)?;
+        mark_node_awaiting_reconnect(term, node_id, message.to_owned()).await?;
         tracing::warn!(
             node_id,
             seen = hello.revision,
@@ -77,12 +72,13 @@ async fn mark_node_awaiting_reconnect(
     term: &LeadershipTerm,
     node_id: &str,
     message: String,
-) -> Result<()> {
+) -> Result<(), CloseReason> {
     let verb = Verb::NodeLost(NodeLost {
         node_ids: vec![node_id.to_owned()],
         state: NodeState::Unknown.into(),
         message,
         awaited: true,
     });
-    term.write(verb, WRITE_TIMEOUT).await.map(|_| ())
+    let written = term.write(verb, WRITE_TIMEOUT).await;
+    written.map(|_| ()).map_err(CloseReason::Refused)
 }

@@ -50,10 +50,7 @@ pub(super) async fn run_autoscaler(term: Arc<LeadershipTerm>) {
     let mut known = BTreeMap::<ServiceId, ScalingState>::new();
     let began_at = term.monotonic_ns();
     loop {
-        tokio::select! {
-            () = term.token.cancelled() => return,
-            () = tokio::time::sleep(PAUSE) => {}
-        }
+        tokio::time::sleep(PAUSE).await;
         let world = term.world();
         let all = world.services().filter(|service| is_autoscaled(service));
         let scaled: Vec<Arc<Service>> = all.cloned().collect();
@@ -243,7 +240,6 @@ impl LeadershipTerm {
     }
 }
 
-#[allow(clippy::cast_possible_truncation)]
 fn task_metrics(loads: &Store, task: &Task, now: u32) -> TaskLoadMetrics {
     let container = task.status.as_ref().and_then(|s| s.container.as_ref());
     let health = container.map_or("", |container| container.health.as_str());

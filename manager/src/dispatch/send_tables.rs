@@ -26,10 +26,7 @@ impl WorkerSession<'_> {
             let (networks, peers) = &needed;
             self.term
                 .interests
-                .subscribe_to_networks(self.node_id, networks);
-            if *peers {
-                self.term.interests.subscribe_to_peers(self.node_id);
-            }
+                .subscribe(self.node_id, networks, *peers);
             world = self.term.world();
             if required_networks(&world, self.node_id, world.tasks_on_node(self.node_id)) == needed
             {
@@ -61,10 +58,7 @@ impl WorkerSession<'_> {
         let (networks, peers) = required_networks(&world, self.node_id, &own);
         let new: Vec<&String> = networks.difference(&sent.networks).collect();
         if !new.is_empty() || (peers && !sent.peers) {
-            self.term.interests.subscribe_to_networks(self.node_id, new);
-            if peers {
-                self.term.interests.subscribe_to_peers(self.node_id);
-            }
+            self.term.interests.subscribe(self.node_id, new, peers);
             world = self.term.world();
         }
         let mut tables =

@@ -122,10 +122,7 @@ fn service_changed_by_request<'a>(
 /// Processes the hosts' reports until the leadership ends.
 pub(super) async fn process_wake_up_requests(term: Arc<LeadershipTerm>) {
     loop {
-        tokio::select! {
-            () = term.token.cancelled() => return,
-            () = term.wakes.more.notified() => {}
-        }
+        term.wakes.more.notified().await;
         let asked = std::mem::take(&mut term.wakes.reports.lock().services).into_values();
         join_all(asked.map(|held| term.commit_wake_up_request(held))).await;
     }

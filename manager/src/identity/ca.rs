@@ -1,7 +1,5 @@
 //! Certificate authority of the cluster: its root, and the certificates that it signs.
 
-use std::time::Duration;
-
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
     DnType, DnValue, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
@@ -12,12 +10,15 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
+use skep_proto::objects::Identified;
 use skep_proto::token::root_digest;
 use skep_proto::transport::{CERT_BACKDATE_NS, HTTP_SERVER_NAME, PeerRole};
-use skep_proto::v1::{Cluster, RootCa};
+use skep_proto::v1::{Cluster, IssueResponse, Role, RootCa};
 use skep_proto::{Error, Result, seal};
 use x509_parser::der_parser::asn1_rs::Tag;
 use x509_parser::extensions::ParsedExtension;
+
+use crate::clock::{now_ns, to_duration};
 
 /// Common name of the root, and an additional DNS name in managers' certificates.
 pub const ROOT_NAME: &str = "swarm-ca";
@@ -71,6 +72,16 @@ pub struct Subject {
     pub cluster_id: String,
 }
 
+impl Subject {
+    pub(super) fn new(name: &str, role: PeerRole, cluster_id: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            role,
+            cluster_id: cluster_id.to_owned(),
+        }
+    }
+}
+
 /// Root certificate and its key.
 pub struct RootAuthority {
     root: RootCa,
@@ -83,6 +94,30 @@ crate::debug::debug_one_field!(RootAuthority, "digest", |this| this.root.digest)
 pub(super) fn require_root_ca(cluster: &Cluster) -> Result<&RootCa> {
     let root = cluster.root_ca.as_ref();
     root.ok_or_else(|| Error::internal("the cluster has no root certificate").on("cluster"))
+}
+
+/// Signs a node's certificate with the cluster's root. The response lists no managers.
+pub(super) fn issue_node_certificate(
+    cluster: &Cluster,
+    csr: &Csr,
+    node_id: &str,
+    role: Role,
+    not_after_ns: i64,
+) -> Result<IssueResponse> {
+    let peer_role = match role {
+        Role::Manager => PeerRole::Manager,
+        Role::Worker => PeerRole::Worker,
+    };
+    let subject = Subject::new(node_id, peer_role, cluster.id());
+    let root = require_root_ca(cluster)?;
+    Ok(IssueResponse {
+        cert_pem: RootAuthority::from_root_ca(root)?.sign(csr, &subject, now_ns(), not_after_ns)?,
+        root_pem: root.trusted_pem(),
+        node_id: subject.name,
+        cluster_id: subject.cluster_id,
+        role: role.into(),
+        ..IssueResponse::default()
+    })
 }
 
 /// Generates a private key, PEM, and a certificate signing request for it.
@@ -249,11 +284,7 @@ impl RootAuthority {
     pub(super) fn verify_trusted_by(&self, roots: &[u8], now_ns: i64) -> Result<()> {
         let not = |e: &dyn std::fmt::Display| Error::internal(e.to_string());
         let (_, csr) = generate_key_and_csr()?;
-        let subject = Subject {
-            name: "probe".to_owned(),
-            role: PeerRole::Manager,
-            cluster_id: "probe".to_owned(),
-        };
+        let subject = Subject::new("probe", PeerRole::Manager, "probe");
         let not_after_ns = now_ns.saturating_add(CERT_BACKDATE_NS);
         let signed = self.sign(&csr, &subject, now_ns, not_after_ns)?;
         let chain = parse_certificates(&signed)?;
@@ -270,8 +301,7 @@ impl RootAuthority {
         let verifier = WebPkiClientVerifier::builder_with_provider(store.into(), provider)
             .build()
             .map_err(|e| not(&e))?;
-        let now =
-            UnixTime::since_unix_epoch(Duration::from_nanos(u64::try_from(now_ns).unwrap_or(0)));
+        let now = UnixTime::since_unix_epoch(to_duration(now_ns));
         verifier
             .verify_client_cert(leaf, intermediates, now)
             .map_err(|e| not(&e))?;
@@ -356,8 +386,7 @@ fn set_serial_and_validity(
     now_ns: i64,
     not_after_ns: i64,
 ) -> Result<()> {
-    let at =
-        |ns: i64| date_time_ymd(1970, 1, 1) + Duration::from_nanos(u64::try_from(ns).unwrap_or(0));
+    let at = |ns: i64| date_time_ymd(1970, 1, 1) + to_duration(ns);
     params.not_before = at(now_ns.saturating_sub(CERT_BACKDATE_NS));
     params.not_after = at(not_after_ns);
     let mut bytes = seal::random_bytes::<16>()?;

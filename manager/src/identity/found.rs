@@ -119,11 +119,7 @@ pub(super) fn create_first_manager(
 ) -> Result<FirstManager> {
     let (now_ns, node_id) = (now_ns(), random_id()?);
     let not_after_ns = now_ns.saturating_add(host.cert_expiry_ns.unwrap_or(expiry_ns));
-    let subject = Subject {
-        name: node_id.clone(),
-        role: PeerRole::Manager,
-        cluster_id: cluster_id.to_owned(),
-    };
+    let subject = Subject::new(&node_id, PeerRole::Manager, cluster_id);
     let (key_pem, csr) = generate_key_and_csr()?;
     let cert_pem = authority.sign(&csr, &subject, now_ns, not_after_ns)?;
     let addr = host.manager.addr.rsplit_once(':');

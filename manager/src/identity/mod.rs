@@ -30,6 +30,7 @@ pub(crate) use restore::next_unused_raft_term;
 pub use restore::{FirstManagerOptions, RestoredSwarm, restore};
 pub use rotation::{begin_rotation, run_root_rotation_finisher};
 pub use self_issue::self_issue_certificate;
+pub(crate) use service::manager_peers;
 pub use service::{IdentityOptions, IdentityService};
 pub use skep_core::state::cluster::trusted_roots_digest;
 pub use skep_core::state::node::next_certificate_role;

@@ -85,11 +85,7 @@ pub fn issue_client_certificate(
         .ok_or_else(|| Error::invalid("role", "is not supported by this version"))?;
     let root = require_root_ca(cluster)?;
     let (key_pem, csr) = generate_key_and_csr()?;
-    let subject = Subject {
-        name: name.clone(),
-        role,
-        cluster_id: cluster.id().to_owned(),
-    };
+    let subject = Subject::new(name, role, cluster.id());
     let authority = RootAuthority::from_root_ca(root)?;
     let operator = OperatorCredentials {
         cert_pem: authority.sign(&csr, &subject, now_ns, grant.not_after_ns)?,

@@ -25,13 +25,6 @@ pub(super) struct ValidatedJoinRequest {
     description: NodeDescription,
 }
 
-/// Start and end of the certificate's validity, Unix ns.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct CertificateValidity {
-    pub now_ns: i64,
-    pub not_after_ns: i64,
-}
-
 impl ValidatedJoinRequest {
     /// Validates everything that can be checked without the swarm's state.
     pub fn parse(request: IssueRequest) -> Result<Self> {
@@ -60,8 +53,9 @@ impl ValidatedJoinRequest {
     pub fn into_registration_request(
         self,
         granted: JoinTokenGrant,
-        times: CertificateValidity,
         from: IpAddr,
+        now_ns: i64,
+        not_after_ns: i64,
         trust: &str,
     ) -> Result<(Csr, WriteRequest)> {
         let JoinTokenGrant { role, labels } = granted;
@@ -81,11 +75,11 @@ impl ValidatedJoinRequest {
             status: Some(NodeStatus {
                 state: NodeState::Unknown.into(),
                 addr: from.to_string(),
-                since_ns: times.now_ns,
+                since_ns: now_ns,
                 ..NodeStatus::default()
             }),
             role: role.into(),
-            cert_not_after_ns: times.not_after_ns,
+            cert_not_after_ns: not_after_ns,
             cert_trust: trust.to_owned(),
             ..Node::default()
         };

@@ -108,12 +108,7 @@ fn may_complete_rotation(changed: &ObjectChange) -> bool {
         ObjectChange::Node(before, Some(after)) => before
             .as_ref()
             .is_none_or(|before| before.cert_trust != after.cert_trust),
-        ObjectChange::Service(..)
-        | ObjectChange::Task(..)
-        | ObjectChange::Secret(..)
-        | ObjectChange::Config(..)
-        | ObjectChange::Network(..)
-        | ObjectChange::Volume(..) => false,
+        _ => false,
     }
 }
 

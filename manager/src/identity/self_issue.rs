@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use skep_core::state::World;
 use skep_proto::objects::Identified;
-use skep_proto::transport::PeerRole;
 use skep_proto::v1::{IssueResponse, Role};
 use skep_proto::{Error, Result};
 
-use super::ca::{Csr, RootAuthority, Subject};
+use super::ca::{Csr, issue_node_certificate};
 use super::{cert_expiry_ns, next_certificate_role};
 use crate::clock::now_ns;
 
@@ -56,28 +55,13 @@ fn issue_own_certificate(
     if node.is_none_or(|node| next_certificate_role(node) != Role::Manager) {
         return Err(not_one("the local state shows that this node was demoted"));
     }
-    let root = cluster
-        .root_ca
-        .as_ref()
-        .ok_or_else(|| not_one("the local state has no root certificate"))?;
-    let subject = Subject {
-        name: node_id.to_owned(),
-        role: PeerRole::Manager,
-        cluster_id: cluster.id().to_owned(),
-    };
+    if cluster.root_ca.is_none() {
+        return Err(not_one("the local state has no root certificate"));
+    }
     let expiry_ns = expiry_ns.unwrap_or_else(|| cert_expiry_ns(cluster.spec.as_ref()));
-    let now_ns = now_ns();
-    let not_after_ns = now_ns.saturating_add(expiry_ns.min(EXPIRY_NS_MAX));
+    let not_after_ns = now_ns().saturating_add(expiry_ns.min(EXPIRY_NS_MAX));
     let csr = Csr::parse(csr_pem)?;
-    Ok(IssueResponse {
-        cert_pem: RootAuthority::from_root_ca(root)?.sign(&csr, &subject, now_ns, not_after_ns)?,
-        root_pem: root.trusted_pem(),
-        node_id: subject.name,
-        cluster_id: subject.cluster_id,
-        role: Role::Manager.into(),
-        managers: Vec::new(),
-        confirm: false,
-    })
+    issue_node_certificate(cluster, &csr, node_id, Role::Manager, not_after_ns)
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Request, Response};
 
 use super::authorize::{authorize, authorize_expired_renewal, require_cluster};
-use super::ca::{Csr, RootAuthority, Subject, require_root_ca};
+use super::ca::{Csr, issue_node_certificate, require_root_ca};
 use super::random::write_request_with_id;
 use super::self_issue::EXPIRY_NS_MAX;
 use super::{cert_expiry_ns, next_certificate_role, register, trusted_roots_digest};
@@ -95,29 +95,16 @@ impl IdentityService {
         let (role, labels) = (granted.role, granted.labels.len());
         let (now_ns, expiry_ns) = (now_ns(), self.cert_lifetime_ns(cluster));
         let not_after_ns = now_ns.saturating_add(expiry_ns);
-        let validity = register::CertificateValidity {
-            now_ns,
-            not_after_ns,
-        };
-        let (csr, write) = wanted.into_registration_request(
-            granted,
-            validity,
-            from,
-            &trusted_roots_digest(cluster),
-        )?;
+        let trust = trusted_roots_digest(cluster);
+        let (csr, write) =
+            wanted.into_registration_request(granted, from, now_ns, not_after_ns, &trust)?;
         let node = register::registered_node(self.write.write(write, deadline).await?, role)?;
         // A retry finds the node that the first attempt registered, and its expiry.
         let not_after_ns = if node.cert_not_after_ns.saturating_sub(now_ns) > expiry_ns / 2 {
             node.cert_not_after_ns
         } else {
-            self.record_cert_expiry(
-                &node,
-                role,
-                trusted_roots_digest(cluster),
-                not_after_ns,
-                deadline,
-            )
-            .await?;
+            self.record_cert_expiry(&node, role, trust, not_after_ns, deadline)
+                .await?;
             not_after_ns
         };
         tracing::info!(
@@ -127,7 +114,7 @@ impl IdentityService {
             labels,
             "node joining"
         );
-        self.sign_node_certificate(&world, cluster, &csr, &node, role, not_after_ns)
+        self.sign_node_certificate(&world, &csr, &node, role, not_after_ns)
     }
 
     async fn handle_renew(&self, request: &RenewRequest, caller: &Caller) -> Result<IssueResponse> {
@@ -153,8 +140,7 @@ impl IdentityService {
         let not_after_ns = now_ns().saturating_add(self.cert_lifetime_ns(cluster));
         self.record_cert_expiry(node, role, recorded, not_after_ns, deadline)
             .await?;
-        let mut response =
-            self.sign_node_certificate(&world, cluster, &csr, node, role, not_after_ns)?;
+        let mut response = self.sign_node_certificate(&world, &csr, node, role, not_after_ns)?;
         response.confirm = confirm;
         Ok(response)
     }
@@ -178,14 +164,8 @@ impl IdentityService {
         let cluster = require_cluster(&world)?;
         let expiry_ns = self.cert_lifetime_ns(cluster).min(EXPIRY_NS_MAX);
         let not_after_ns = now_ns().saturating_add(expiry_ns);
-        self.sign_node_certificate(
-            &world,
-            cluster,
-            &csr,
-            node,
-            next_certificate_role(node),
-            not_after_ns,
-        )
+        let role = next_certificate_role(node);
+        self.sign_node_certificate(&world, &csr, node, role, not_after_ns)
     }
 
     /// Commits a certificate's expiry before the certificate is returned, so that a removed node is
@@ -208,50 +188,33 @@ impl IdentityService {
         self.write.write(request, deadline).await.map(|_| ())
     }
 
+    /// Signs a node's certificate. The response lists all managers, the leader first.
     fn sign_node_certificate(
         &self,
         world: &World,
-        cluster: &Cluster,
         csr: &Csr,
         node: &Node,
         role: Role,
         not_after_ns: i64,
     ) -> Result<IssueResponse> {
-        let subject = Subject {
-            name: node.id().to_owned(),
-            role: match role {
-                Role::Manager => PeerRole::Manager,
-                Role::Worker => PeerRole::Worker,
-            },
-            cluster_id: cluster.id().to_owned(),
-        };
-        let root = require_root_ca(cluster)?;
-        let cert_pem =
-            RootAuthority::from_root_ca(root)?.sign(csr, &subject, now_ns(), not_after_ns)?;
-        Ok(IssueResponse {
-            node_id: subject.name,
-            cluster_id: subject.cluster_id,
-            role: role.into(),
-            cert_pem,
-            root_pem: root.trusted_pem(),
-            managers: self.managers(world),
-            confirm: false,
-        })
-    }
-
-    /// Returns all managers, the leader first.
-    fn managers(&self, world: &World) -> Vec<ManagerPeer> {
+        let issued =
+            issue_node_certificate(require_cluster(world)?, csr, node.id(), role, not_after_ns)?;
         let leader = self.follow.leadership().borrow().leader.clone();
         let leads = |id: &str| leader.as_ref().is_some_and(|leader| leader.node_id == id);
-        let managers = world.nodes().filter_map(|node| {
-            let addr = node.manager.as_ref()?.addr.clone();
-            let node_id = node.id().to_owned();
-            Some(ManagerPeer { node_id, addr })
-        });
-        let mut managers: Vec<ManagerPeer> = managers.collect();
+        let mut managers = manager_peers(world);
         managers.sort_by_key(|manager| !leads(&manager.node_id));
-        managers
+        Ok(IssueResponse { managers, ..issued })
     }
+}
+
+/// Returns the ids and addresses of all managers.
+pub(crate) fn manager_peers(world: &World) -> Vec<ManagerPeer> {
+    let managers = world.nodes().filter_map(|node| {
+        let addr = node.manager.as_ref()?.addr.clone();
+        let node_id = node.id().to_owned();
+        Some(ManagerPeer { node_id, addr })
+    });
+    managers.collect()
 }
 
 fn caller_ip(caller: &Caller) -> IpAddr {

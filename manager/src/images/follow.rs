@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::registry::{LookupError, RegistryClient, is_on_docker_hub};
 use super::{ImagesService, LOOKUP_TIMEOUT};
 use crate::audit::new_audit_record;
+use crate::clock::to_nanos;
 use crate::seam::{Leadership, StateWriter, write_request_in_term};
 
 /// Pause between two passes over the services that follow a tag.
@@ -48,7 +49,7 @@ impl ImagesService {
 
     async fn poll_image_tags_as_leader(&self, write: &dyn StateWriter, term: u64) {
         let begun = Instant::now();
-        let now = || Nanos::try_from(begun.elapsed().as_nanos()).unwrap_or(Nanos::MAX);
+        let now = || to_nanos(begun.elapsed());
         let mut tags = LookupSchedule::default();
         let mut asked = FuturesUnordered::new();
         let mut pause = tokio::time::interval(PAUSE);

@@ -12,12 +12,7 @@ const CPUS_TOLERANCE: f64 = 1.25;
 
 /// Returns the increase per second; `None` if the counter was reset.
 fn rate_per_second(now: u64, before: u64, seconds: f64) -> Option<f64> {
-    Some(gauge_value(now.checked_sub(before)?) / seconds)
-}
-
-#[allow(clippy::cast_precision_loss)]
-fn gauge_value(value: u64) -> f64 {
-    value as f64
+    Some(now.checked_sub(before)? as f64 / seconds)
 }
 
 /// Returns a task's resource use between two readings. `None` if its container restarted in
@@ -28,7 +23,7 @@ pub fn task_usage(now: &TaskLoad, before: &TaskLoad, seconds: f64, cpus: u32) ->
     let usage = Usage {
         cpus: rate(|task| task.cpu_ns)? / 1e9,
         throttled: rate(|task| task.throttled_ns)? / 1e9,
-        memory: gauge_value(now.memory_bytes),
+        memory: now.memory_bytes as f64,
         pids: f64::from(now.pids),
         read: rate(|task| task.read_bytes)?,
         written: rate(|task| task.written_bytes)?,
@@ -47,7 +42,7 @@ pub fn host_usage(now: &HostLoad, before: &HostLoad, seconds: f64) -> Option<Usa
         .saturating_sub(now.memory_available_bytes);
     (cpus <= f64::from(now.cpus.max(1)) * CPUS_TOLERANCE).then_some(Usage {
         cpus,
-        memory: gauge_value(used),
+        memory: used as f64,
         ..Usage::default()
     })
 }
@@ -75,7 +70,7 @@ pub fn connection_stats(
         .iter()
         .filter_map(|port| rate_per_second(port.opened, *before.get(&port_key(port))?, seconds));
     ConnectionStats {
-        open: now.iter().map(|port| gauge_value(port.open)).sum(),
+        open: now.iter().map(|port| port.open as f64).sum(),
         opened: opened.sum(),
     }
 }

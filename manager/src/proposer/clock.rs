@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use skep_core::state::{Nanos, World};
 use skep_proto::objects::Identified;
 
-use crate::clock::now_ns;
+use crate::clock::{now_ns, to_nanos};
 
 /// Maximum difference from the host's clock that is corrected at once and not logged.
 const SKEW_NS_MAX: Nanos = 5_000_000_000;
@@ -56,8 +56,7 @@ impl Clock {
     /// Returns the swarm's time. `host` is the wall clock, `at` the monotonic clock at the
     /// same moment.
     fn time_at(&mut self, host: Nanos, at: Instant) -> Nanos {
-        let since = at.saturating_duration_since(self.read_at);
-        let passed = Nanos::try_from(since.as_nanos()).unwrap_or(Nanos::MAX);
+        let passed = to_nanos(at.saturating_duration_since(self.read_at));
         let steady = self.last.saturating_add(passed);
         let off = host.saturating_sub(steady);
         let next = if off.saturating_abs() > SKEW_NS_MAX {

@@ -1,13 +1,13 @@
 //! Forwards writes to the leader over mutual TLS.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_proto::transport::{ClientTlsMode, Credentials, DialOptions, dial_lazy};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{WriteRequest, WriteResponse};
 use skep_proto::{Error, Result};
-use tokio::sync::Mutex;
 use tonic::transport::Channel;
 
 use crate::seam::{Leader, new_forwarded_request};
@@ -18,14 +18,10 @@ pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// Cached connection to the current leader.
 pub(super) struct Forwarder {
     credentials: Credentials,
-    connection: Mutex<Option<Connection>>,
-    dialled: AtomicU64,
+    connection: Mutex<Option<Arc<Connection>>>,
 }
 
-#[derive(Clone)]
 struct Connection {
-    /// Number that distinguishes this connection from earlier and later ones.
-    number: u64,
     addr: String,
     channel: Channel,
 }
@@ -35,7 +31,6 @@ impl Forwarder {
         Self {
             credentials,
             connection: Mutex::new(None),
-            dialled: AtomicU64::new(0),
         }
     }
 
@@ -45,8 +40,8 @@ impl Forwarder {
         request: WriteRequest,
         deadline: Instant,
     ) -> Result<WriteResponse> {
-        let used = self.connection(&leader.addr).await;
-        let mut client = ControlClient::new(used.channel)
+        let used = self.connection(&leader.addr);
+        let mut client = ControlClient::new(used.channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         // The leader must not forward again, because two managers that take each other for the
@@ -64,16 +59,16 @@ impl Forwarder {
                 let broken = status.details().is_empty();
                 let error = Error::from(status);
                 if broken && error.is_retryable() {
-                    let mut connection = self.connection.lock().await;
-                    connection.take_if(|now| now.number == used.number);
+                    let mut connection = self.connection.lock();
+                    connection.take_if(|now| Arc::ptr_eq(now, &used));
                 }
                 Err(error)
             }
         }
     }
 
-    async fn connection(&self, addr: &str) -> Connection {
-        let mut connection = self.connection.lock().await;
+    fn connection(&self, addr: &str) -> Arc<Connection> {
+        let mut connection = self.connection.lock();
         if let Some(now) = connection.as_ref().filter(|now| now.addr == addr) {
             return now.clone();
         }
@@ -82,12 +77,10 @@ impl Forwarder {
             ..DialOptions::default()
         };
         let trust = ClientTlsMode::Credentials(self.credentials.clone());
-        let channel = dial_lazy(addr, &trust, &options);
-        let new = Connection {
-            number: self.dialled.fetch_add(1, Ordering::Relaxed),
+        let new = Arc::new(Connection {
             addr: addr.to_owned(),
-            channel,
-        };
+            channel: dial_lazy(addr, &trust, &options),
+        });
         connection.insert(new).clone()
     }
 }

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::batch::Batch;
 use super::clock::Clock;
 use super::{QueuedWrite, TransactionCommitter, WriteOutcome};
+use crate::clock::to_duration;
 use crate::seam::{Leadership, StateReader};
 
 /// Maximum size of one entry's changes, in bytes; below the limit of consensus. A larger decision
@@ -86,9 +87,8 @@ impl LeaderLoop {
             let first = match wake_at {
                 Some(at) if at <= now => self.requests.try_recv().ok(),
                 _ => {
-                    let pause = wake_at.map_or(WAKE_MAX, |at| {
-                        Duration::from_nanos(at.saturating_sub(now).unsigned_abs()).min(WAKE_MAX)
-                    });
+                    let left = wake_at.map(|at| to_duration(at.saturating_sub(now)));
+                    let pause = left.unwrap_or(WAKE_MAX).min(WAKE_MAX);
                     tokio::select! {
                         biased;
                         changed = self.leadership.changed() => {

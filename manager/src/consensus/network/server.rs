@@ -21,6 +21,7 @@ use skep_proto::v1::{
 use skep_proto::{Error, LEVEL, host};
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::clock::to_duration;
 use crate::consensus::convert::{
     append_from_proto, append_result_to_proto, log_id_from_proto, log_id_to_proto,
     member_from_proto, require_vote, vote_to_proto,
@@ -137,8 +138,7 @@ fn consensus_stopped_status(error: impl std::fmt::Display) -> Status {
 }
 
 fn deadline_after(from_now_ns: i64) -> Instant {
-    let patience = Duration::from_nanos(from_now_ns.max(0).unsigned_abs());
-    Instant::now() + patience.min(CHANGE_MAX)
+    Instant::now() + to_duration(from_now_ns).min(CHANGE_MAX)
 }
 
 #[tonic::async_trait]

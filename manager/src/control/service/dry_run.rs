@@ -172,7 +172,7 @@ impl ControlService {
                 if Instant::now() < call.deadline {
                     Ok(write)
                 } else {
-                    Err(Error::new(Code::Timeout, "the dry run timed out")
+                    Err(Error::timeout("the dry run timed out")
                         .hint("try another manager, or deploy fewer services at a time"))
                 }
             };

@@ -69,16 +69,13 @@ pub(super) fn list_volumes(
 ) -> Result<impl Stream<Item = Result<NodeVolumes>> + use<>> {
     let nodes = resolve_nodes(&world, &asked.nodes)?;
     let filter = Arc::new(VolumeFilter::new(&asked.filters)?);
-    let ask = ListVolumes {
-        name: asked.name,
-        sizes: asked.sizes,
-    };
+    let (name, sizes) = (asked.name, asked.sizes);
     let mut removed = Vec::new();
     if asked.nodes.is_empty() {
         for (node_id, hostname) in removed_nodes_with_copies(&world) {
             let mut volumes = recorded_volumes(&world, &node_id);
             volumes.retain(|volume| {
-                matches_volume_name(&ask, volume) && filter.matches_volume(volume)
+                matches_volume_name(&name, volume) && filter.matches_volume(volume)
             });
             removed.extend((!volumes.is_empty()).then(|| NodeVolumes {
                 node_id,
@@ -90,7 +87,7 @@ pub(super) fn list_volumes(
     }
     let parts = parts.clone();
     let answers = stream::iter(nodes).map(move |node| {
-        let (parts, world, ask) = (parts.clone(), world.clone(), ask.clone());
+        let (parts, world, name) = (parts.clone(), world.clone(), name.clone());
         let filter = filter.clone();
         async move {
             let mut answer = NodeVolumes {
@@ -98,7 +95,7 @@ pub(super) fn list_volumes(
                 hostname: resolve::node_name(&node).to_owned(),
                 ..NodeVolumes::default()
             };
-            match list_node_volumes(&parts, &node, ask.clone()).await {
+            match list_node_volumes(&parts, &node, &name, sizes).await {
                 Ok(volumes) => answer.volumes = volumes,
                 Err(error) => answer.error = error.message,
             }
@@ -110,7 +107,7 @@ pub(super) fn list_volumes(
                     .and_then(|r| r.copy_on_node(node.id()));
                 let is_lost =
                     || copy.is_some_and(|copy| copy.missing) && node.volume(&volume.name).is_none();
-                matches_volume_name(&ask, volume) && (!answer.error.is_empty() || is_lost())
+                matches_volume_name(&name, volume) && (!answer.error.is_empty() || is_lost())
             };
             let mut unlisted = recorded_volumes(&world, node.id());
             unlisted.retain(is_unlisted);
@@ -128,8 +125,8 @@ pub(super) fn list_volumes(
         .chain(stream::iter(removed).map(Ok)))
 }
 
-fn matches_volume_name(ask: &ListVolumes, volume: &Volume) -> bool {
-    ask.name.is_empty() || ask.name == volume.name
+fn matches_volume_name(name: &str, volume: &Volume) -> bool {
+    name.is_empty() || name == volume.name
 }
 
 /// Adds the sizes to the volumes of a drain's plan, as far as their node measures them by `deadline`.
@@ -144,13 +141,8 @@ pub(super) async fn add_volume_sizes(
         let Some(node) = copy.and_then(|copy| world.node(&copy.node_id)) else {
             return;
         };
-        let ask = ListVolumes {
-            name: planned.name.clone(),
-            sizes: true,
-        };
-        let found = list_node_volumes(parts, node, ask)
-            .await
-            .unwrap_or_default();
+        let found = list_node_volumes(parts, node, &planned.name, true).await;
+        let found = found.unwrap_or_default();
         planned.size_bytes = found.first().and_then(|volume| volume.size_bytes);
     });
     let _ = tokio::time::timeout_at(deadline.into(), sizes).await;
@@ -165,19 +157,19 @@ fn resolve_nodes(world: &World, references: &[String]) -> Result<Vec<Arc<Node>>>
     Ok(nodes.into_iter().cloned().collect())
 }
 
+/// Asks a node for its volume `name`, or for all if that is empty. `sizes`: it also measures them.
 async fn list_node_volumes(
     parts: &ControlDependencies,
     node: &Node,
-    ask: ListVolumes,
+    name: &str,
+    sizes: bool,
 ) -> Result<Vec<Volume>> {
     if node.state() != NodeState::Ready {
         return Err(Error::unavailable("the node is not connected"));
     }
-    let limit = if ask.sizes {
-        SIZES_TIMEOUT
-    } else {
-        LIST_TIMEOUT
-    };
+    let name = name.to_owned();
+    let ask = ListVolumes { name, sizes };
+    let limit = if sizes { SIZES_TIMEOUT } else { LIST_TIMEOUT };
     let asked = async {
         let mut line = VolumeStream::open(parts, node.id(), What::ListVolumes(ask)).await?;
         let mut data = Vec::new();

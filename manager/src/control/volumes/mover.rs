@@ -14,7 +14,7 @@ use skep_proto::v1::report_volume::Event;
 use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{ListVolumes, NodeState, RaiseLevel, RemoveVolume, ReportVolume, VolumeMove};
+use skep_proto::v1::{NodeState, RaiseLevel, RemoveVolume, ReportVolume, VolumeMove};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -293,11 +293,8 @@ impl VolumeMover<'_> {
             }
             _ => {}
         }
-        let ask = ListVolumes {
-            name: name.to_owned(),
-            sizes: false,
-        };
-        if list_node_volumes(self.parts, target, ask).await?.is_empty() {
+        let found = list_node_volumes(self.parts, target, name, false).await?;
+        if found.is_empty() {
             return Ok(());
         }
         Err(Error::precondition(format!(

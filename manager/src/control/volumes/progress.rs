@@ -13,7 +13,7 @@ use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    ChangeVolume, ListVolumes, MoveVolumeRequest, NodeState, VolumeMove, VolumeMoved, volume_moved,
+    ChangeVolume, MoveVolumeRequest, NodeState, VolumeMove, VolumeMoved, volume_moved,
 };
 use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
@@ -40,11 +40,8 @@ pub async fn start_move(
 ) -> Result<impl Stream<Item = Result<VolumeMoved>> + use<>> {
     let (name, id) = (asked.name.clone(), asked.id.clone());
     if world.volume(&name).is_none() {
-        let ask = ListVolumes {
-            name: name.clone(),
-            sizes: false,
-        };
-        let found = list_node_volumes(parts, resolve::node(&world, &asked.from)?, ask).await?;
+        let source = resolve::node(&world, &asked.from)?;
+        let found = list_node_volumes(parts, source, &name, false).await?;
         let volume = found.iter().find(|volume| volume.name == name);
         let volume = volume.ok_or_else(|| Error::not_found("volume", &name))?;
         if volume.driver != "local" || !volume.options.is_empty() {

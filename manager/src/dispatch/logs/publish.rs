@@ -43,32 +43,23 @@ pub async fn relay_node_logs(
         outcome: StreamOutcome::Broken,
         clock: term.shared.clock,
     };
-    loop {
-        let ended = tokio::select! {
-            biased;
-            () = term.token.cancelled() => return Err(not_leader_status(&term.shared.leadership())),
-            () = subscription.done.cancelled() => return Ok(()),
-            ended = relay_message(term, &subscription, &part, message) => ended,
-        };
-        if ended {
-            stream.outcome = StreamOutcome::Complete;
-            return Ok(());
+    let relay = async {
+        while !relay_message(term, &subscription, &part, message).await {
+            message = match next_message(&mut inbound, subscription.follow).await {
+                Ok(Some(next)) => next,
+                Ok(None) => return StreamOutcome::Broken,
+                Err(why) => return StreamOutcome::Missing(why),
+            };
         }
-        let next = tokio::select! {
-            biased;
-            () = term.token.cancelled() => return Err(not_leader_status(&term.shared.leadership())),
-            () = subscription.done.cancelled() => return Ok(()),
-            next = next_message(&mut inbound, subscription.follow) => next,
-        };
-        match next {
-            Ok(Some(more)) => message = more,
-            Ok(None) => return Ok(()),
-            Err(why) => {
-                stream.outcome = StreamOutcome::Missing(why);
-                return Ok(());
-            }
-        }
+        StreamOutcome::Complete
+    };
+    tokio::select! {
+        biased;
+        () = term.token.cancelled() => return Err(not_leader_status(&term.shared.leadership())),
+        () = subscription.done.cancelled() => {}
+        outcome = relay => stream.outcome = outcome,
     }
+    Ok(())
 }
 
 /// Relays one message with log lines. Returns whether it was the last one that is wanted.

@@ -8,7 +8,6 @@ use std::task::{Context, Poll};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, Stream};
 use futures_util::{StreamExt, TryStreamExt};
-use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{LogsRequest, LogsResponse, logs_response};
 use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
@@ -68,13 +67,13 @@ impl Dispatcher {
         request: &LogsRequest,
         forwarded: bool,
     ) -> Result<LeaderLogStream> {
-        let channel = match self.locate_leader(forwarded).await? {
+        let client = match self.locate_leader(forwarded).await? {
             LeaderLocation::Us(term) => {
                 return Ok(ReceiverStream::new(subscribe(&term, request.clone())?).boxed());
             }
-            LeaderLocation::Other(channel) => channel,
+            LeaderLocation::Other(client) => client,
         };
-        let responses = ControlClient::new(channel)
+        let responses = client
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .logs(new_forwarded_request(request.clone()))
             .await?

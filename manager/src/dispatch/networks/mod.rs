@@ -35,16 +35,20 @@ struct Subscribers {
 }
 
 impl NetworkSubscriptions {
-    /// Subscribes the node to changes of these networks.
-    pub fn subscribe_to_networks<'a>(
+    /// Subscribes the node to changes of these networks, and with `peers` to those of all other hosts.
+    pub fn subscribe<'a>(
         &self,
         node_id: &str,
         networks: impl IntoIterator<Item = &'a String>,
+        peers: bool,
     ) {
         let mut wanted = self.0.lock();
         for id in networks {
             let nodes = wanted.networks.entry(id.clone()).or_default();
             nodes.insert(node_id.into());
+        }
+        if peers {
+            wanted.peers.insert(node_id.into());
         }
     }
 
@@ -57,11 +61,6 @@ impl NetworkSubscriptions {
                 wanted.networks.remove(network);
             }
         }
-    }
-
-    /// Subscribes the node to changes of all other hosts.
-    pub fn subscribe_to_peers(&self, node_id: &str) {
-        self.0.lock().peers.insert(node_id.into());
     }
 
     /// Returns the nodes affected by the changes, except for changes that affect every node.

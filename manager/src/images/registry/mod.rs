@@ -173,9 +173,9 @@ impl RegistryClient {
         if !scheme.eq_ignore_ascii_case("bearer") || uri.scheme_str() != Some("https") {
             return Err(denied("requires an unsupported authentication scheme"));
         }
-        let encoded = |text: &str| text.bytes().map(percent_encode).collect::<String>();
-        let service = encoded(&auth_challenge_parameter(parameters, "service").unwrap_or_default());
-        let scope = encoded(&format!("repository:{repository}:pull"));
+        let service =
+            percent_encode(&auth_challenge_parameter(parameters, "service").unwrap_or_default());
+        let scope = percent_encode(&format!("repository:{repository}:pull"));
         let query = format!("service={service}&scope={scope}");
         let (uri, request, body) = if own.identitytoken.is_empty() {
             let sign = if realm.contains('?') { '&' } else { '?' };
@@ -186,7 +186,7 @@ impl RegistryClient {
             let uri = format!("{realm}{sign}{query}").parse().unwrap_or(uri);
             (uri, request, String::new())
         } else {
-            let token = encoded(&own.identitytoken);
+            let token = percent_encode(&own.identitytoken);
             let form = "application/x-www-form-urlencoded";
             let request = Request::builder().method(Method::POST);
             let body =
